@@ -1,0 +1,103 @@
+"""Read LoRAs in diffusers' names layer by layer. diffusers' loader for the model translates others; importing it takes seconds."""
+
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import cached_property
+from importlib import import_module
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from aiprod_components.errors import CheckpointError
+from aiprod_components.models.lora_headers import (
+    KEY,
+    NUMBERS,
+    ROLES,
+    Layout,
+    Shapes,
+    layout_of,
+    read_alphas,
+    read_layout,
+)
+from aiprod_components.models.lora_layers import LayerNames
+from aiprod_components.models.tensor_file import TensorFile
+
+if TYPE_CHECKING:
+    from torch import Tensor
+
+    from aiprod_components.models.lora import Lora
+
+FACTOR = re.compile(r"\.((?P<down>lora_A|lora_down|down)|lora_B|lora_up|up)(\.default)?\.weight$")
+
+
+@dataclass(frozen=True)
+class LibraryLoraReader:
+    """Reads LoRAs for a transformer with the `known` weights. `loader` is diffusers' class for its LoRAs. Methods raise CheckpointError."""
+
+    known: Shapes
+    loader: str | None
+
+    def layout(self, file: Path) -> Layout:
+        if (direct := self._direct(file)) is not None:
+            return direct
+        outline = _outline(file)
+        layout = self._converted(file, outline)[0]
+        kept = {*NUMBERS, *(role for layer in layout.layers.values() for role in layer.keys)}
+        dropped = [key for key in outline if (found := KEY.fullmatch(key)) and ROLES[found["role"]] not in kept]  # such as DoRA's lengths
+        return replace(layout, skipped=(*layout.skipped, *dropped))
+
+    def load(self, file: Path) -> "Lora":
+        from aiprod_components.models.lora import lora_of
+
+        stored = TensorFile(file)
+        alphas = read_alphas(stored)
+        if (direct := self._direct(file)) is not None:
+            return lora_of(direct, stored.read, alphas, file)
+        layout, tensors = self._converted(file, stored.read_all())
+        # The loaders fold in the alphas that are tensors, and know of no others.
+        return lora_of(layout, tensors.__getitem__, replace(alphas, own={}, patterns={}, common=None) if alphas.own else alphas, file)
+
+    def outline(self, file: Path) -> "Lora":
+        """Make a LoRA of the same shapes from the file's header."""
+        from aiprod_components.models.lora import outline_lora, outline_tensors
+
+        tensors = outline_tensors(file)
+        if (direct := self._direct(file)) is not None:
+            return outline_lora(direct, tensors, file)
+        return outline_lora(*self._converted(file, tensors), file)
+
+    def _direct(self, file: Path) -> Layout | None:
+        """Return the layout of a file that needs no translation by diffusers."""
+        with suppress(CheckpointError):
+            layout = read_layout(file, self._names)
+            return layout if layout.layers.keys() <= self.known.keys() else None
+        return None
+
+    @cached_property
+    def _names(self) -> LayerNames:
+        return LayerNames(self.known)
+
+    def _converted(self, file: Path, tensors: "Mapping[str, Tensor]") -> "tuple[Layout, Mapping[str, Tensor]]":
+        convert: Any = getattr(import_module("diffusers.loaders.lora_pipeline"), str(self.loader)).lora_state_dict
+        try:
+            converted: dict[str, Any] = convert(dict(tensors))
+        except Exception as error:  # it raises anything for names that it does not expect
+            raise CheckpointError(
+                f"{file} is no LoRA that diffusers reads for this model ({type(error).__name__}: {str(error)[:200]}); "
+                "name one that was trained on it"
+            ) from error
+        return layout_of({key: tuple(tensor.shape) for key, tensor in converted.items()}, file, self._names), converted
+
+
+def _outline(file: Path) -> "dict[str, Tensor]":
+    """Return tensors that are converted like the file's, with factors of rank 1."""
+    import torch
+
+    found = dict[str, Any]()
+    for key, stored in TensorFile(file).shapes.items():
+        shape = list(stored)
+        if len(shape) > 1 and (factor := FACTOR.search(key)):
+            shape[0 if factor["down"] else 1] = 1
+        found[key] = torch.ones(shape)
+    return found
