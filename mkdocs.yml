@@ -52,6 +52,7 @@ nav:
           - ComfyUI: comfyui.md
       - Serve models:
           - LTX-2: ltx2.md
+          - MiniMax-H3: minimax-h3.md
           - Other models of diffusers: models.md
           - other-engines.md
           - fitting.md

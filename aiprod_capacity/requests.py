@@ -37,5 +37,9 @@ def grey_picture(family: Family) -> bytes:
 
 def _least_fields(family: Family, pipeline: str) -> dict[str, Any]:
     grey = {name: Picture(grey_picture(family)) for name in family.required_fields}
-    pictures = {name: {"picture": picture} if name == "image" else picture for name, picture in grey.items()}
+    pictures: dict[str, Any] = dict(grey)
+    if "image" in grey:
+        pictures["image"] = {"picture": grey["image"]}
+    if "reference_images" in grey:
+        pictures["reference_images"] = (grey["reference_images"],)
     return {"prompt": PROMPT, "pipeline": pipeline, **pictures}

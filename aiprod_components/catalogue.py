@@ -4,7 +4,21 @@ import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from aiprod_components.licences import APACHE, COGVIDEOX, FLUX_1, FLUX_2, LTX_20, LTX_23, LTX_25, LTX_VIDEO, MIT, SKYWORK, TENCENT, Licence
+from aiprod_components.licences import (
+    APACHE,
+    COGVIDEOX,
+    FLUX_1,
+    FLUX_2,
+    LTX_20,
+    LTX_23,
+    LTX_25,
+    LTX_VIDEO,
+    MINIMAX_H3,
+    MIT,
+    SKYWORK,
+    TENCENT,
+    Licence,
+)
 
 # What LTX-2 refines with, where its folders lack it.
 UPSAMPLER_23 = "dg845/LTX-2.3-Spatial-Upsampler-Diffusers"
@@ -45,6 +59,7 @@ CATALOGUE = {
     "ltx2.3": Published("diffusers/LTX-2.3-Diffusers", 71, LTX_23, "ltx2", {"upsampler": UPSAMPLER_23, "distilled_lora": DISTILLED_23}),
     "ltx2.3-distilled": Published("diffusers/LTX-2.3-Distilled-Diffusers", 71, LTX_23, "ltx2", {"upsampler": UPSAMPLER_23}),
     "ltx2.5": Published("Lightricks/LTX-2.5-Diffusers", 71, LTX_25, "ltx2"),
+    "minimax-h3": Published("MiniMaxAI/MiniMax-H3", 125, MINIMAX_H3, "modular"),
     "hunyuan1.5-480p": Published("hunyuanvideo-community/HunyuanVideo-1.5-Diffusers-480p_t2v", 34, TENCENT),
     "hunyuan1.5-720p": Published("hunyuanvideo-community/HunyuanVideo-1.5-Diffusers-720p_t2v", 34, TENCENT),
     "ltx-video": Published("Lightricks/LTX-Video", 14, LTX_VIDEO),

@@ -29,6 +29,11 @@ TENCENT = Licence(
         "over 100 million monthly users at the model's release need a separate licence",
     ),
 )
+MINIMAX_H3 = Licence(
+    "MiniMax H3 Community",
+    "https://github.com/MiniMax-AI/MiniMax-H3/blob/main/LICENSE",
+    ("not for the EU, the UK, South Korea or the USA", "over US$20 million of yearly revenue need a written authorisation"),
+)
 LTX_20 = Licence(
     "LTX-2 Community",
     "https://huggingface.co/Lightricks/LTX-2",

@@ -55,10 +55,10 @@ def _plan(family: Family, name: str, *, is_small: bool) -> Plan:
     is_short = is_small and name not in REFINING and ONE_STAGE in pipelines_of(family)
     pipeline = ONE_STAGE if is_short else default_pipeline(family)
     known = fields_of(pipeline, family)
-    pictures = {"image": {"picture": _picture()}, "last_frame": _picture()}
+    pictures = {"image": {"picture": _picture()}, "last_frame": _picture(), "reference_images": (_picture(),)}
     needed = {*family.required_fields, *(["image"] if name == "vae_encoder" else [])}
     fields: dict[str, Any] = {"prompt": "a red ball", "pipeline": pipeline, "seed": 0, **REACHING.get(name, {})}
-    fields |= {field: value for field, value in pictures.items() if field in needed}
+    fields |= {field: value for field, value in pictures.items() if field in needed and field in known}
     if "acceleration" in known:  # whatever the default is, any client may ask for the VAE
         fields["acceleration"] = EXACT
     if pipeline == "native" and name not in SAMPLING:  # its passes cannot be left out on the meta device, and take seconds there

@@ -1,6 +1,7 @@
 """Sizes, uploaded files and finished videos."""
 
 import hashlib
+import math
 from dataclasses import dataclass, field
 from fractions import Fraction
 from functools import cached_property
@@ -67,10 +68,11 @@ class LatentGrid:
 
     def check(self, video: VideoShape, *, space_multiple: int) -> None:
         """Raise InvalidRequestError, naming the nearest valid value, when a side or the number of frames does not fit the grid."""
-        if (video.num_frames - 1) % self.time:
-            nearest = round((video.num_frames - 1) / self.time) * self.time + 1
+        rest = self.frames_in(1)
+        if (video.num_frames - rest) % self.time:
+            nearest = round((video.num_frames - rest) / self.time) * self.time + rest
             raise InvalidRequestError(
-                f"num_frames must be 1 + a multiple of {self.time}, got {video.num_frames}; nearest is {nearest}", field="num_frames"
+                f"num_frames must be {rest} + a multiple of {self.time}, got {video.num_frames}; nearest is {nearest}", field="num_frames"
             )
         for side, value in (("height", video.height), ("width", video.width)):
             if value % space_multiple:
@@ -78,6 +80,24 @@ class LatentGrid:
                 raise InvalidRequestError(
                     f"{side} must be a multiple of {space_multiple} for this pipeline, got {value}; nearest is {nearest}", field=side
                 )
+
+
+@dataclass(frozen=True, kw_only=True)
+class ClipGrid(LatentGrid):
+    """The latent space of a VAE that encodes clips of `time` frames into `clip_latents` each. A video is whole clips and a rest."""
+
+    clip_latents: int
+    rest_frames: int
+    rest_latents: int
+
+    def shape_of(self, video: VideoShape) -> tuple[int, int, int, int]:
+        channels, _, height, width = super().shape_of(video)
+        return channels, video.num_frames // self.time * self.clip_latents + self.rest_latents, height, width
+
+    def frames_in(self, latent_frames: int) -> int:
+        """Return the length of the shortest video that has so many latent frames."""
+        clips = math.ceil((latent_frames - self.rest_latents) / self.clip_latents)
+        return clips * self.time + self.rest_frames
 
 
 @dataclass(frozen=True)

@@ -134,7 +134,9 @@ def config() -> Iterator[str]:
         if architecture.names:
             yield f"Families: {', '.join(f'`{family}`' for family in architecture.names)}."
         yield f"Stages: {', '.join(f'`{stage}`' for stage in architecture.stages)}."
-        yield _fields(TypeAdapter(architecture.options).json_schema(), {})
+        schema = TypeAdapter(architecture.options).json_schema()
+        offered = {option: each for option, each in schema["properties"].items() if option in architecture.options.names()}
+        yield _fields(schema | {"properties": offered}, {})
     for title, model in MODELS.items():
         yield from _model(title, model)
     yield "## Defaults of deployments"

@@ -222,5 +222,6 @@ AUTOCAST.fallback(torch.library.fallthrough_kernel, "AutocastPrivateUse1")
 LIBRARY = torch.library.Library("aten", "IMPL")
 for operation, implementation in {"empty.memory_format": _empty, "empty_strided": _empty_strided, "_copy_from": _copy_from}.items():
     LIBRARY.impl(operation, implementation, "PrivateUse1")
+LIBRARY.impl("_local_scalar_dense", lambda number: number.held.item(), "PrivateUse1")  # for `torch.tensor` of the device's numbers
 for factory in ("arange", "arange.start", "arange.start_step", "linspace", "eye", "eye.m"):  # they would resize an empty tensor
     LIBRARY.impl(factory, _factory(factory), "PrivateUse1")

@@ -58,6 +58,8 @@ def _plan(body: Mapping[str, Any], reader: RequestReader) -> PlannedRequest:
     if family := reader.families.get(str(body["model"]).partition("/")[0]):
         needed = [RENAMED.get(name, name) for name in family.required_fields]
         files = {name: grey_picture(family) for name in needed if name not in body}
+    if "reference_images" in files:
+        body = {**body, "reference_images": [{"file": "reference_images"}]}
     return reader.read(Body({"prompt": PROMPT, **body}, files, is_json=True))
 
 

@@ -68,6 +68,8 @@ def fit(
             args |= precision
             family = _family(args, pipeline)
         given: dict[str, Any] = {name: grey_picture(family) for name in (*family.required_fields, *["image"] * picture)}
+        if "reference_images" in given:
+            given["reference_images"] = [given["reference_images"]]
         given |= {"size": size, "num_frames": num_frames, "num_inference_steps": steps, "acceleration": acceleration}
         named = f"{family.name}/{pipeline}" if pipeline else family.name
         asked = understand(PROMPT, VideoSettings(model=named, seed=0, **given), family=family)

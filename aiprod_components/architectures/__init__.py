@@ -30,7 +30,7 @@ from aiprod_components.models.tensor_file import TensorFile, copy_errors
 from aiprod_components.models.tiny_decoder_file import ENDINGS, SAFETENSORS
 from aiprod_components.stages import stages_of
 
-FOLDERS = ("remote", "aiprod", "ltx2", "diffusers")  # the first that claims a family serves it
+FOLDERS = ("remote", "aiprod", "ltx2", "modular", "diffusers")  # the first that claims a family serves it
 ARCHITECTURES: dict[str, Architecture[Family]] = {name: import_module(f"{__name__}.{name}").ARCHITECTURE for name in FOLDERS}
 FAMILIES = {name: architecture for architecture in ARCHITECTURES.values() for name in architecture.names}  # those with fixed names
 ADDED = "AIPROD_ARCHITECTURE"  # names the record of one more, which has no options of its own
@@ -150,7 +150,7 @@ def _published(given: Mapping[str, Any]) -> Published | None:
 
 def name_family(weights: str) -> str:
     """Return a name for the family of a folder, or of a model on the hub. Raises CheckpointError."""
-    folder, named = open_folder(weights)
+    folder, named = open_folder(weights, takes_modular=True)
     kind = str(read_json(folder / INDEX).get("_class_name")) if (folder / INDEX).is_file() else ""
     fixed = [each.names[0] for each in ARCHITECTURES.values() if each.index_classes and kind.startswith(each.index_classes)]
     short = named and short_name(named.repository)

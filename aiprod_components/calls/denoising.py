@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, ClassVar, cast
 from aiprod_components.calls.costs import AUDIO_LATENT_BYTES, JUDGING_LEVELS, UPSAMPLER_WEIGHT, VAE_WEIGHT, latent_work
 from aiprod_components.calls.sampling import Guidance, Guide, LoraUse, Pin, Sampling, Schedule, SoundPin
 from aiprod_components.calls.skips import word_skipped
-from aiprod_components.plan import Call, Input, Work
+from aiprod_components.plan import OMIT_IF_NONE, Call, Input, Work
 from aiprod_components.values import LatentGrid, VideoShape
 
 if TYPE_CHECKING:  # so that planning does not load torch
@@ -69,6 +69,7 @@ class Sample(Call["Latents"]):
     references: int = 0
     control_strength: float = 1.0
     high_steps: int | None = None
+    picture_tokens: int | None = field(default=None, kw_only=True, metadata=OMIT_IF_NONE)  # that given pictures add to each pass
 
     @property
     def steps(self) -> int:
@@ -100,7 +101,8 @@ class Sample(Call["Latents"]):
 
     def work(self, grid: LatentGrid) -> Work:
         video = replace(self.video, num_frames=self.video.num_frames + self.references * grid.time)
-        return latent_work(grid, video, network_calls=self.passes_in(self.steps))
+        work = latent_work(grid, video, network_calls=self.passes_in(self.steps))
+        return replace(work, tokens=work.tokens + grid.audio_tokens_of(video) + (self.picture_tokens or 0))
 
 
 @dataclass(frozen=True)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 
 from aiprod_components.calls import Denoise, Sample, Schedule
 from aiprod_components.calls.partial_guidance import PartialGuidance
+from aiprod_components.calls.pictures import Pictures
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.architecture import Architecture
 from aiprod_components.families.chaining import UNCHAINED as UNCHAINED
@@ -60,6 +61,7 @@ class Family(LoraLookup):
     architecture: ClassVar[Architecture[Any]]
     encodes_alone: ClassVar[bool] = False  # whether a prompt's embeds differ when a negative prompt is encoded with it
     antialiases_keyframes: ClassVar[bool] = True  # whether pictures beside other conditions are downscaled so, as in training
+    can_skip_passes: ClassVar[bool] = True  # whether its denoiser follows a call's `Skips`
 
     name: str
     title: str
@@ -89,6 +91,7 @@ class Family(LoraLookup):
     magnitudes: tuple[Magnitudes, ...] = ()  # the operator's tables, by which fast requests skip passes
     encoding: Encoding = field(default_factory=Encoding)
     has_one_size: bool = False  # whether it makes only frames as large as those of `video`
+    has_one_rate: bool = False  # whether it makes only the frame rate of `video`
     largest_size: tuple[int, int] | None = None  # the width and the height up to which it has positions, beside `limits`
     is_distilled: bool = False  # whether the denoiser samples in a few predefined steps without a LoRA
     warning: str | None = None  # what the operator should know at start
@@ -126,6 +129,13 @@ class Family(LoraLookup):
     def always_encodes(self) -> bool:
         """Whether sampling needs the VAE encoder's result even where no picture is given."""
         return False
+
+    def check_pictures(self, pictures: Pictures) -> None:
+        """Raise InvalidRequestError for pictures that the model cannot read."""
+
+    def picture_tokens(self, pictures: Pictures) -> int:
+        """Estimate the tokens that each encoder makes of pictures, where the text encoder sees them too. Otherwise return 0."""
+        return 0
 
     def published_settings(self, pixels: float) -> Mapping[str, Any]:
         """Return defaults of requests beside those of `sampling`, for frames of this size."""

@@ -39,7 +39,8 @@ def plan_video(request: VideoRequest, *, family: Family, families: Mapping[str, 
 
 def makes_stills(family: Family) -> bool:
     """Return whether a model makes pictures from text alone."""
-    return not family.required_fields and issubclass(PIPELINES[default_pipeline(family)], WithFormat)
+    has_single_frames = family.grid.frames_in(1) == 1
+    return has_single_frames and not family.required_fields and issubclass(PIPELINES[default_pipeline(family)], WithFormat)
 
 
 def _still(request: FromPicture, family: Family) -> VideoRequest:

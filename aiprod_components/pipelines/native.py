@@ -4,12 +4,13 @@ import math
 from collections.abc import Collection
 from dataclasses import replace
 from itertools import pairwise
-from typing import Annotated, ClassVar, Literal, Self
+from typing import Annotated, Any, ClassVar, Literal, Self
 
 from pydantic import Field
 
-from aiprod_components.calls import DecodeVideo, EncodeFirstFrame, EncodePrompt, Sample, SampleRest, Schedule
+from aiprod_components.calls import DecodeAudio, DecodeVideo, EncodeFirstFrame, EncodePrompt, Sample, SampleRest, Schedule
 from aiprod_components.calls.partial_guidance import ALL_LEVELS, PartialGuidance
+from aiprod_components.calls.pictures import EncodePictures, EncodePromptWithPictures, Pictures
 from aiprod_components.calls.sampling import OWN_SAMPLERS
 from aiprod_components.diffusion.schedulers import check_sigmas
 from aiprod_components.errors import InvalidRequestError
@@ -21,7 +22,7 @@ from aiprod_components.pipelines.field_types import FootageField, OneOf, Picture
 from aiprod_components.pipelines.mixins import FromPicture, Prompted, WithCamera, WithDraft, WithFormat
 from aiprod_components.pipelines.source_clip import has_readable_sound, sound_warnings
 from aiprod_components.pipelines.video_request import MediaByField, check_interval, check_steps, check_text
-from aiprod_components.plan import PlanBuilder
+from aiprod_components.plan import PlanBuilder, Ref
 from aiprod_components.values import Footage
 
 SMALLEST_STEP = 1e-5  # between two sigmas: diffusers' samplers divide by it, in float32
@@ -108,6 +109,7 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
                 raise InvalidRequestError(message, field="sigmas")
         check_interval(self.guidance_interval)
         self._check_guidance_is_used()
+        family.check_pictures(self._pictures)
         if self.last_frame is not None and self.num_frames == 1:
             raise InvalidRequestError("last_frame needs a video, and num_frames is 1; ask for more, or leave it out", field="last_frame")
         if self.num_frames < (
@@ -152,14 +154,28 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
         rates = f"{mask.frame_rate:.5g} a second instead of {clip.frame_rate:.5g}"
         return [f"mask_video has as many frames as reference_video, but {rates}, so they drift apart; save it at the same rate"]
 
-    def record(self, steps: PlanBuilder, family: Family) -> None:
+    @property
+    def _pictures(self) -> Pictures:
+        return Pictures(self.video, self.image and self.image.picture, self.last_frame, self.reference_images)
+
+    def _record_encoders(self, steps: PlanBuilder, family: Family, negative: str | None) -> tuple[Ref[Any], Ref[Any] | None]:
+        """Return the encoded prompt, and the encoded media if the model needs any."""
         (text,) = self.texts(steps, family)
-        negative = None if family.embeds_guidance else self.negative
+        pictures = self._pictures
+        if tokens := family.picture_tokens(pictures):
+            prompt = steps.add("prompt", EncodePromptWithPictures(text, negative, pictures, tokens))
+            return prompt, steps.add("pictures", EncodePictures(pictures, tokens))
         prompt = steps.add("prompt", EncodePrompt(text, negative))
-        first, footage = self.image and self.image.picture, self._footage().get("reference_video")
+        if pictures.first is None and not family.always_encodes:
+            return prompt, None
+        footage = self._footage().get("reference_video")
         mask = self.mask or self.mask_video
-        encode = EncodeFirstFrame(prompt, first, self.video, self.last_frame, footage, mask, self.reference_images, self.show_masked)
-        given = steps.add("first_frame", encode) if first is not None or family.always_encodes else None
+        encode = EncodeFirstFrame(prompt, pictures.first, self.video, pictures.last, footage, mask, pictures.references, self.show_masked)
+        return prompt, steps.add("first_frame", encode)
+
+    def record(self, steps: PlanBuilder, family: Family) -> None:
+        negative = None if family.embeds_guidance else self.negative
+        prompt, given = self._record_encoders(steps, family, negative)
         second = None if self.guidance_scale_2 is None else max(self.guidance_scale_2, 1.0)
         call = Sample(
             prompt,
@@ -175,6 +191,8 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
             references=len(self.reference_images),
             control_strength=1.0 if self.reference_video is None else self.reference_video.strength,
         )
+        if tokens := family.picture_tokens(self._pictures):
+            call = replace(call, references=0, picture_tokens=2 * tokens)  # those of both encoders
         partial = PartialGuidance(self.guidance_interval, self.guidance_reuse_after)
         if partial != PartialGuidance():
             priced = replace(partial, passes=family.step_passes(call, partial))
@@ -184,7 +202,10 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
             loras = tuple(use for use in call.loras if family.lora(use.name).noise != "low")
             call = replace(call, high_steps=high_steps)
             call = SampleRest(**vars(call), begun=steps.add("draft_high", replace(call, loras=loras)))
-        picture = None if first is None else given
+        picture = None if self.image is None else given
+        footage = self._footage().get("reference_video")
         sound = footage if footage is not None and self.output_format == "mp4" and has_readable_sound(footage) else None
         clips = (steps.add("draft", call),)
+        if family.makes_sound:
+            sound = steps.add("sound", DecodeAudio(clips, self.video))
         steps.add("video", DecodeVideo(clips, self.video, container=self.output_format, sound=sound, picture=picture))

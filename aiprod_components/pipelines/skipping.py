@@ -57,6 +57,8 @@ def guided_steps(call: Denoise | Sample, family: Family) -> list[bool]:
 
 def skipping_fault(call: Denoise | Sample, family: Family) -> str | None:
     """Return why a call can skip no pass whatever the tables say, or None."""
+    if not family.can_skip_passes:
+        return f"{family.name} computes all of its passes"
     if getattr(family.options, "cache", 0):
         return f"{family.name} is served with the option cache, which skips blocks of every request by its own rule"
     sampler = call.schedule.sampler if isinstance(call, Sample) else call.sampling.sampler

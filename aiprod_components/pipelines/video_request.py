@@ -183,6 +183,9 @@ class VideoRequest(BaseModel, frozen=True):
         size, own = (f"{each.width}x{each.height}" for each in (self.video, family.video))
         if family.has_one_size and size != own:
             raise InvalidRequestError(f"{family.name} makes {own} only, got {size}; leave the size out", field="width")
+        if family.has_one_rate and self.frame_rate != family.video.frame_rate:
+            message = f"{family.name} makes {family.video.frame_rate:g} frames per second only, got {self.frame_rate:g}; leave the rate out"
+            raise InvalidRequestError(message, field="frame_rate")
         width, height = family.largest_size or (self.video.width, self.video.height)
         if self.video.width > width or self.video.height > height:
             field = "width" if self.video.width > width else "height"

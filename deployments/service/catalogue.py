@@ -64,7 +64,7 @@ def describe_family(family: Family, reader: RequestReader) -> Model:
         "abilities": _abilities(family),
         "loras": [_describe_lora(name, lora, family) for name, lora in family.loras.items()],
         "limits": ModelLimits(**asdict(family.limits), uploads={**UPLOAD_LIMITS}),
-        "grid": ModelGrid(**asdict(family.grid)),
+        "grid": ModelGrid(time=family.grid.time, space=family.grid.space, channels=family.grid.channels, audio_rate=family.grid.audio_rate),
     }
 
 

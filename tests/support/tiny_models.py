@@ -24,6 +24,13 @@ def make_folder(folder, version):
     return _copy(f"ltx-{version}", partial(tiny_ltx2.make_folder, version=version), folder)
 
 
+def write_h3(folder):
+    """Copy MiniMax-H3 into a folder."""
+    from testbed.models import tiny_h3
+
+    return _copy("h3", tiny_h3.write_h3, folder)
+
+
 def _copy(name, build, folder):
     built = Path(os.environ[RUN_FOLDER], name)
     with FileLock(f"{built}.lock"):

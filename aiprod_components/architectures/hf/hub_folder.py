@@ -7,7 +7,7 @@ import os
 from pathlib import Path
 
 from aiprod_components.architectures.hf.folder import LICENCES, check_weights, read_index, read_json, stem_of, weight_names
-from aiprod_components.architectures.hf.unserved import MODULAR_INDEX, modular_error
+from aiprod_components.architectures.hf.unserved import MODULAR_INDEX, name_modular, names_modular
 from aiprod_components.errors import CheckpointError
 from aiprod_components.hub import COMMIT, HubName, find_name
 
@@ -17,22 +17,40 @@ SMALL = (".json", ".model", ".txt", ".jinja")  # configs and tokenizers
 VARIANTS = ("bf16", None, "fp16")  # the first that is published is fetched: a folder may have the same weights in float32 too
 
 
-def open_folder(weights: str) -> tuple[Path, HubName | None]:
+def fetch_index(weights: str) -> Path | None:
+    """Return a model's standard index, else its modular one, else None. Raises CheckpointError."""
+    name = find_name(weights)
+    for file in (INDEX, MODULAR_INDEX):
+        if name is None and os.path.lexists(Path(weights, file)):
+            return Path(weights, file)
+        if name is not None and file in name.sizes:
+            return name.fetch([file]) / file
+    return None
+
+
+def is_modular(weights: str) -> bool:
+    """Return whether a model is a modular pipeline. One whose index cannot be read is not: opening it says why."""
+    try:
+        index = fetch_index(weights)
+        return index is not None and index.is_file() and names_modular(index, read_json(index))
+    except (CheckpointError, OSError):
+        return False
+
+
+def open_folder(weights: str, *, takes_modular: bool = False) -> tuple[Path, HubName | None]:
     """Return the folder of a model, with its name if it comes from the hub. Raises CheckpointError."""
+    index = fetch_index(weights)
+    if index is not None and index.name == MODULAR_INDEX and not takes_modular:
+        pipeline = name_modular(read_json(index))
+        raise CheckpointError(f"{weights} is of a {pipeline}, which this family does not serve; give the model a name of its own")
     if (name := find_name(weights)) is None:
-        folder = Path(weights)
-        if os.path.lexists(folder / MODULAR_INDEX) and not os.path.lexists(folder / INDEX):
-            raise modular_error(folder, read_json(folder / MODULAR_INDEX))
-        return folder, None
-    if INDEX not in name.sizes:
-        if MODULAR_INDEX in name.sizes:
-            raise modular_error(weights, read_json(name.fetch([MODULAR_INDEX]) / MODULAR_INDEX))
+        return Path(weights), None
+    if index is None:
         twin = "" if name.repository.lower().endswith("diffusers") else f", often called {name.repository}-Diffusers"
         raise CheckpointError(
             f"{weights} has no {INDEX}; name the model in the layout of diffusers{twin}; `aiprod models` lists known ones"
         )
-    folder = name.fetch([INDEX])
-    parts = {*(part for part, kind in read_json(folder / INDEX).items() if isinstance(kind, list) and kind[:1] != [None]), *UNLISTED}
+    parts = {*(part for part, kind in read_json(index).items() if isinstance(kind, list) and kind[:1] != [None]), *UNLISTED}
     configs = [file for file in name.sizes if file.partition("/")[0] in parts and file.endswith(SMALL) and ".index." not in file]
     return name.fetch([*configs, *(file for file in (*LICENCES, "README.md") if file in name.sizes)]), name
 

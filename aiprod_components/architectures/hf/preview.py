@@ -77,11 +77,11 @@ def load_colours(family: FolderFamily, fit: Callable[[Any], ColourMap | None]) -
 
 
 @torch.no_grad()
-def fit_colours(vae: Any, *, side: int = SIDE) -> ColourMap | None:
+def fit_colours(vae: Any, *, side: int = SIDE, scale: Callable[[Tensor], Tensor] = lambda pixels: pixels * 2 - 1) -> ColourMap | None:
     """Fit the map for a VAE in float32 (None: its latents are no colours). The pictures need more latents than these have channels."""
     pictures = photographic_noise(PICTURES, side)
     kernel = next(weight for weight in vae.parameters() if weight.ndim > 3)
-    is_of_videos, given = kernel.ndim == 5, pictures.to(kernel.device) * 2 - 1
+    is_of_videos, given = kernel.ndim == 5, scale(pictures.to(kernel.device))
     # One by one, since not every VAE takes several.
     encoded = [vae.encode(picture if is_of_videos else picture[:, :, 0]).latent_dist.mode() for picture in given.split(1)]
     latents = normalize(vae, torch.cat(encoded).cpu())

@@ -14,21 +14,28 @@ MOST_QUOTED = 80  # characters of a name
 
 
 def unserved_error(file: Path, index: Config, *, served: Iterable[str]) -> CheckpointError:
-    """Return the error for a model_index.json whose pipeline has no row. That file, too, can name a modular one."""
+    """Return the error for a model_index.json whose pipeline has no row."""
     name = str(index.get("_class_name"))
-    if BLOCKS in index or name.endswith("ModularPipeline"):
-        return modular_error(file, index)
     return CheckpointError(
         f"{file} is of a {name[:MOST_QUOTED]}, which is not served; {ELSEWHERE}, "
         f"or add its rows to kinds.py and builds.py {GUIDE}; the served pipelines are: {', '.join(served)}"
     )
 
 
-def modular_error(source: Path | str, index: Config) -> CheckpointError:
-    """Return the error for a modular pipeline. One without a class of its own is named by its blocks."""
+def names_modular(file: Path, index: Config) -> bool:
+    """Return whether an index is of a modular pipeline, as a model_index.json can be too."""
+    return file.name == MODULAR_INDEX or BLOCKS in index or str(index.get("_class_name")).endswith("ModularPipeline")
+
+
+def name_modular(index: Config) -> str:
+    """Name a modular pipeline: one without a class of its own by its blocks."""
     names = [index.get("_class_name"), index.get(BLOCKS)]
-    name = next((str(each) for each in names if each and each != "ModularPipeline"), "ModularPipeline")
+    return next((str(each)[:MOST_QUOTED] for each in names if each and each != "ModularPipeline"), "ModularPipeline")
+
+
+def modular_error(source: Path | str, index: Config, *, served: Iterable[str]) -> CheckpointError:
+    """Return the error for a modular pipeline that has no row."""
     return CheckpointError(
-        f"{source} is of a {name[:MOST_QUOTED]}, and modular pipelines are not served; name the model's standard folder "
-        f"if `aiprod models` lists one, {ELSEWHERE}, or add an architecture for it {GUIDE}"
+        f"{source} is of a {name_modular(index)}, which is not served; name the model's standard folder if `aiprod models` lists one, "
+        f"{ELSEWHERE}, or add its row to modular/kinds.py {GUIDE}; the served modular pipelines are: {', '.join(served)}"
     )

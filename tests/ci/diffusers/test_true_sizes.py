@@ -76,7 +76,7 @@ def fit(folder: Path, *arguments: str) -> dict[str, Any]:
 
 
 def test_every_short_name_has_a_true_size():
-    assert NAMED.keys() == {name for name in CATALOGUE if not name.startswith("ltx2")}
+    assert NAMED.keys() == {name for name, each in CATALOGUE.items() if each.architecture is None}
 
 
 @pytest.mark.parametrize("name", slow_but([*NAMED, *UNNAMED], *QUICK))

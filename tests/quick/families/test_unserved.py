@@ -9,7 +9,7 @@ from aiprod_components.errors import CheckpointError
 from tests.support.hub import running_hub
 
 MODULAR, STANDARD = "modular_model_index.json", "model_index.json"
-H3 = {"_class_name": "MiniMaxH3ModularPipeline", "_blocks_class_name": "MiniMaxH3Blocks"}
+HELIOS = {"_class_name": "HeliosModularPipeline", "_blocks_class_name": "HeliosBlocks"}
 SANA = {"_class_name": "SanaPipeline"}
 
 
@@ -23,11 +23,11 @@ def write(folder, indexes):
 @pytest.mark.parametrize(
     ("name", "indexes", "said"),
     [
-        ("new", {MODULAR: H3}, "MiniMaxH3ModularPipeline.*other-engines.md.*an architecture"),
-        ("ltx2", {MODULAR: H3}, "MiniMaxH3ModularPipeline.*an architecture"),
-        ("new", {STANDARD: H3}, "MiniMaxH3ModularPipeline.*an architecture"),
-        ("new", {MODULAR: H3 | {"_class_name": "ModularPipeline"}}, "MiniMaxH3Blocks"),
-        ("new", {MODULAR: H3, STANDARD: SANA}, "SanaPipeline.*other-engines.md.*kinds.py.*WanPipeline"),
+        ("new", {MODULAR: HELIOS}, "HeliosModularPipeline.*other-engines.md.*modular/kinds.py.*MiniMaxH3"),
+        ("ltx2", {MODULAR: HELIOS}, "HeliosModularPipeline.*name of its own"),
+        ("new", {STANDARD: HELIOS}, "HeliosModularPipeline.*modular/kinds.py.*MiniMaxH3"),
+        ("new", {MODULAR: HELIOS | {"_class_name": "ModularPipeline"}}, "HeliosBlocks"),
+        ("new", {MODULAR: HELIOS, STANDARD: SANA}, "SanaPipeline.*other-engines.md.*kinds.py.*WanPipeline"),
         ("new", {MODULAR: []}, MODULAR),
     ],
 )
@@ -38,7 +38,7 @@ def test_a_folder_is_refused_with_the_name_of_its_pipeline(name, indexes, said, 
 
 def test_only_the_index_of_a_modular_model_is_fetched(tmp_path, monkeypatch):
     with running_hub(tmp_path / "cache", monkeypatch) as hub:
-        hub.publish("someone/new", write(tmp_path / "model", {MODULAR: H3, "config.json": {}}))
-        with pytest.raises(CheckpointError, match=r"someone/new.*MiniMaxH3ModularPipeline"):
+        hub.publish("someone/new", write(tmp_path / "model", {MODULAR: HELIOS, "config.json": {}}))
+        with pytest.raises(CheckpointError, match=r"someone/new.*HeliosModularPipeline"):
             make_family("new", weights="someone/new")
     assert hub.sent == [MODULAR]

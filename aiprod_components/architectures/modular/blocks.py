@@ -1,0 +1,45 @@
+"""a model's blocks -> those of one stage, with only its parts -> the values that they make"""
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+import torch
+from diffusers.modular_pipelines.modular_pipeline import PipelineState
+
+from aiprod_components.architectures.hf.networks import network_class
+from aiprod_components.architectures.modular.family import ModularFamily
+from aiprod_components.architectures.modular.inputs import Values
+from aiprod_components.values import VideoShape
+
+
+class StageBlocks:
+    """A pipeline with these parts alone. Its blocks compute where its networks are, and without any on the host."""
+
+    def __init__(self, family: ModularFamily, stage: str, parts: Mapping[str, Any]) -> None:
+        kind = network_class("diffusers", family.kind.pipeline)
+        self._all = network_class("diffusers", kind.default_blocks_name)()
+        self._prefixes = tuple(f"{name}." for name in family.kind.blocks[stage])
+        self.pipeline = kind(blocks=self._all, modular_config_dict=dict(family.settings))
+        self.pipeline.update_components(**parts)
+
+    def choose(self, given: Iterable[str]) -> list[Any]:
+        """Return the stage's blocks for a request that has inputs of these names."""
+        chosen = self._all.get_execution_blocks(**dict.fromkeys(given, True)).sub_blocks
+        return [block for name, block in chosen.items() if f"{name}.".startswith(self._prefixes)]
+
+    @torch.inference_mode()
+    def run_some(self, blocks: Iterable[Any], values: Values) -> PipelineState:
+        state = PipelineState(values=dict(values))
+        for block in blocks:
+            _, state = block(self.pipeline, state)
+        return state
+
+    def run(self, values: Values) -> Values:
+        """Run all of the stage's blocks, and return the outputs that they declare."""
+        blocks = self.choose(values)
+        made = self.run_some(blocks, values).values
+        return {output.name: made[output.name] for block in blocks for output in block.intermediate_outputs}
+
+
+def shape_inputs(video: VideoShape) -> Values:
+    return {"height": video.height, "width": video.width, "num_frames": video.num_frames}

@@ -1,0 +1,117 @@
+"""The family of a modular pipeline: one workflow of a model, as its row describes it."""
+
+import math
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from aiprod_components.architectures.hf.family import FolderFamily
+from aiprod_components.architectures.hf.lora_reader import LibraryLoraReader
+from aiprod_components.architectures.modular import ARCHITECTURE
+from aiprod_components.architectures.modular.kinds import Kind, Workflow
+from aiprod_components.architectures.modular.options import ModularOptions
+from aiprod_components.calls.pictures import Pictures
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.models.lora_headers import Layout, Shapes
+
+if TYPE_CHECKING:
+    import torch
+
+    from aiprod_components.models.lora import Lora
+
+GUIDANCE = ("negative_prompt", "guidance_scale", "guidance_scale_2", "guidance_interval", "guidance_reuse_after")
+# Fields of requests -> what a model does without them, and the way out.
+ABSENT = {
+    **dict.fromkeys(GUIDANCE, "was trained to do without guidance; leave it out"),
+    **dict.fromkeys(("sampler", "sigmas", "boundary_ratio"), "has its own sampler and schedule; leave it out"),
+    **dict.fromkeys(("reference_video", "mask", "mask_video", "show_masked"), "takes no video or mask here; leave it out"),
+    "image_strength": "keeps the picture as it is; leave it out",
+}
+
+
+@dataclass(frozen=True, kw_only=True)
+class ModularFamily(FolderFamily):
+    """`settings` are the numbers in the folder's index, which blocks read as their config."""
+
+    architecture = ARCHITECTURE
+    can_skip_passes = False
+
+    options: ModularOptions
+    kind: Kind
+    workflow: Workflow
+    settings: Mapping[str, float]
+
+    @property
+    def absent_fields(self) -> Mapping[str, str]:
+        of_others = {
+            field: f"takes it only when it is served with workflow: {name}; leave it out, or name such a model"
+            for name, workflow in self.kind.workflows.items()
+            for field in workflow.takes
+            if field not in self.workflow.takes
+        }
+        return {field: f"{self.name} {reason}" for field, reason in (ABSENT | of_others).items()}
+
+    @property
+    def required_fields(self) -> frozenset[str]:
+        return frozenset(self.workflow.needs)
+
+    def check_pictures(self, pictures: Pictures) -> None:
+        field = "reference_images"
+        if field in self.required_fields and not pictures.references:
+            raise InvalidRequestError(f"{field} is empty, and {self.name} needs a picture; send one", field=field)
+        widest = self.kind.widest_reference
+        for picture in pictures.references:
+            if picture.aspect is not None and not 1 / widest <= picture.aspect <= widest:
+                message = f"{field} must be within 1:{widest} and {widest}:1, got {picture.aspect:.3g}:1; crop the picture"
+                raise InvalidRequestError(message, field=field)
+
+    def picture_tokens(self, pictures: Pictures) -> int:
+        _, _, height, width = self.grid.shape_of(pictures.video)
+        return pictures.frame_count * height * width + len(pictures.references) * self.kind.reference_tokens
+
+    @property
+    def float8_shares(self) -> Mapping[str, float]:
+        return self.kind.float8_shares
+
+    @cached_property
+    def fingerprint(self) -> str:
+        return self.fingerprint_with({})
+
+    def networks_of(self, stage: str) -> tuple[str, ...]:
+        return self.workflow.networks.get(stage, ())
+
+    def has_part(self, name: str) -> bool:
+        return any(name in networks for networks in self.workflow.networks.values())
+
+    def class_of(self, name: str) -> tuple[str, str]:
+        return self.kind.networks[name]
+
+    def dtype_of(self, name: str) -> "torch.dtype":
+        import torch
+
+        return torch.float32 if name == "audio_vae" else self.options.dtype
+
+    def count_weights(self, name: str) -> int:
+        """Count only the weights that a stage keeps."""
+        if name not in self.kind.unused:
+            return super().count_weights(name)
+        unused = re.compile(rf"({self.kind.unused[name]})\.")
+        return sum(math.prod(shape) for key, shape in self.shapes(name).items() if not unused.match(key))
+
+    def changeable_shapes(self, name: str) -> Shapes:
+        return self._lora_reader.known
+
+    @cached_property
+    def _lora_reader(self) -> LibraryLoraReader:
+        shapes = self.shapes(self.networks_of("denoiser")[0])
+        known = {key.removesuffix(".weight"): shape for key, shape in shapes.items() if not key.endswith(".bias")}
+        return LibraryLoraReader(known, self.kind.lora_loader)
+
+    def read_lora(self, file: Path) -> Layout:
+        return self._lora_reader.layout(file)
+
+    def load_lora(self, file: Path) -> "Lora":
+        return self._lora_reader.load(file)

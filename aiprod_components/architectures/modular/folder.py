@@ -1,0 +1,64 @@
+"""the folder of a modular pipeline -> its row -> a checked family
+
+The index may name other repositories and classes for the parts. Only the folder's own parts are read, with the row's classes.
+"""
+
+from aiprod_components.architectures.hf.family import check_packages
+from aiprod_components.architectures.hf.folder import check_tokenizer, check_weights, read_json
+from aiprod_components.architectures.hf.hub_folder import fetch_index, open_folder, title_of
+from aiprod_components.architectures.hf.unserved import MODULAR_INDEX, modular_error, names_modular
+from aiprod_components.architectures.modular.family import ModularFamily
+from aiprod_components.architectures.modular.kinds import KINDS
+from aiprod_components.architectures.modular.options import ModularOptions
+from aiprod_components.calls import Guidance
+from aiprod_components.errors import CheckpointError, ConfigError, checkpoint_errors
+from aiprod_components.families.base import SamplingDefaults
+
+
+def make(name: str, weights: str, options: ModularOptions) -> ModularFamily:
+    """Make the family `name` of a folder. Raises CheckpointError, and ConfigError for an unknown workflow."""
+    check_packages(f"model {name}")
+    file = fetch_index(weights)
+    if file is None or not names_modular(file, index := read_json(file)):
+        raise CheckpointError(f"{weights} has no {MODULAR_INDEX}; name the folder of {name} in the layout of diffusers")
+    if (kind := KINDS.get(str(index.get("_class_name")))) is None:
+        raise modular_error(weights, index, served=KINDS)
+    workflow = options.workflow or next(iter(kind.workflows))
+    if workflow not in kind.workflows:
+        raise ConfigError(f"workflow {workflow!r} is unknown; it is one of {', '.join(kind.workflows)}")
+    folder, hub = open_folder(weights, takes_modular=True)
+    family = ModularFamily(
+        name=name,
+        title=f"{kind.title} {workflow}: {title_of(folder)}, {options.precision}",
+        licence=kind.licence.name,
+        grid=kind.grid,
+        limits=kind.limits,
+        sampling=SamplingDefaults(num_inference_steps=kind.steps, guidance=Guidance(scale=1.0), negative_prompt=""),
+        video=kind.video,
+        frame_rates=(kind.video.frame_rate,),
+        has_one_rate=True,
+        weights=folder,
+        hub=hub,
+        components={},
+        options=options,
+        kind=kind,
+        workflow=kind.workflows[workflow],
+        settings={key: value for key, value in index.items() if isinstance(value, int | float)},
+    )
+    with checkpoint_errors(folder):
+        check_tokenizer(folder / "tokenizer")
+        for part, config in kind.other_parts.items():
+            read_json(folder / part / config)
+        for network in filter(family.has, kind.networks):
+            _check_network(family, network)
+    return family
+
+
+def _check_network(family: ModularFamily, name: str) -> None:
+    file = family.part(name) / "config.json"
+    config = read_json(file)
+    for key, expected in family.kind.geometry.get(name, {}).items():
+        if config.get(key, expected) != expected:
+            raise CheckpointError(f"{file} has {key} {str(config[key])[:80]}, and only {expected} is served; fetch the official folder")
+    if not family.is_deferred(name):
+        check_weights(family.part(name))

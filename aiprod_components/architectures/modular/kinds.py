@@ -1,0 +1,131 @@
+"""The modular pipelines that are served, a row for each. Rows are read without torch."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from aiprod_components.families.architecture import Lazy
+from aiprod_components.families.limits import Limits
+from aiprod_components.licences import MINIMAX_H3, Licence
+from aiprod_components.values import ClipGrid, LatentGrid, VideoShape
+
+if TYPE_CHECKING:
+    from aiprod_components.architectures.modular.inputs import Inputs
+
+
+@dataclass(frozen=True)
+class Workflow:
+    """The tasks of one transformer: each stage's networks, and the fields with pictures that requests may or must have."""
+
+    networks: Mapping[str, tuple[str, ...]]
+    takes: tuple[str, ...]
+    needs: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, kw_only=True)
+class Kind:
+    """A model whose loop takes one unguided Euler step at a time.
+
+    pipeline          its class in diffusers, as its index names it
+    networks          the library and the class of each
+    other_parts       the folders without weights beside the tokenizer's, each with a file that it must have
+    blocks            stage -> the names of its blocks, or of their groups
+    schedulers        each value that a step changes -> the part that changes it, of the class `scheduler`
+    workflows         the first is the default
+    geometry          what the parts' configs must say: blocks assume it of the networks that their stage lacks
+    unused            network -> a pattern of its modules that no result depends on
+    reference_tokens  about how many tokens each encoder makes of a reference picture
+    widest_reference  the most that one side of such a picture may be of the other
+    """
+
+    title: str
+    licence: Licence
+    pipeline: str
+    inputs: "Lazy[Inputs]"
+    lora_loader: str
+    networks: Mapping[str, tuple[str, str]]
+    other_parts: Mapping[str, str]
+    blocks: Mapping[str, tuple[str, ...]]
+    scheduler: str
+    schedulers: Mapping[str, str]
+    workflows: Mapping[str, Workflow]
+    geometry: Mapping[str, Mapping[str, Any]]
+    unused: Mapping[str, str]
+    grid: LatentGrid
+    limits: Limits
+    video: VideoShape
+    steps: int
+    reference_tokens: int
+    widest_reference: int
+    float8_shares: Mapping[str, float]
+
+
+H3_STAGES = {"text_encoder": ("text_encoder",), "audio_decoder": ("audio_vae",), "vae_decoder": ("vae",)}
+H3_TRANSFORMERS = ("transformer", "transformer_ref")
+H3 = Kind(
+    title="MiniMax H3",
+    licence=MINIMAX_H3,
+    pipeline="MiniMaxH3ModularPipeline",
+    inputs=Lazy(f"{__package__}.h3_inputs:INPUTS"),
+    lora_loader="MiniMaxH3LoraLoaderMixin",
+    networks={
+        "text_encoder": ("transformers", "Qwen3VLForConditionalGeneration"),
+        "vae": ("diffusers", "AutoencoderKLMiniMaxH3"),
+        "audio_vae": ("diffusers", "AutoencoderKLMiniMaxH3Audio"),
+        **dict.fromkeys(H3_TRANSFORMERS, ("diffusers", "MiniMaxH3Transformer3DModel")),
+    },
+    other_parts={
+        "processor": "tokenizer_config.json",
+        "scheduler": "scheduler_config.json",
+        "audio_scheduler": "scheduler_config.json",
+    },
+    blocks={
+        "text_encoder": ("before_encode", "text_encoder"),
+        "vae_encoder": ("before_encode", "vae_encoder"),
+        "denoiser": ("denoise",),
+        "audio_decoder": ("decode.audio",),
+        "vae_decoder": ("decode.video",),
+    },
+    scheduler="MiniMaxH3Scheduler",
+    schedulers={"latents": "scheduler", "audio_latents": "audio_scheduler"},
+    workflows={
+        "fl2va": Workflow(
+            H3_STAGES | {"vae_encoder": ("vae",), "denoiser": ("transformer",)},
+            takes=("image", "first_frame_model", "last_frame"),
+        ),
+        "ref2va": Workflow(
+            H3_STAGES | {"vae_encoder": ("vae", "audio_vae"), "denoiser": ("transformer_ref",)},
+            takes=("reference_images",),
+            needs=("reference_images",),
+        ),
+    },
+    geometry={
+        "vae": {
+            "latent_channels": 24,
+            "clip_length": 17,
+            "token_drop": 3,
+            "spatial_downsample_factors": [2, 2, 2, 2, 1, 1],
+            "temporal_downsample_factors": [1, 2, 2, 1, 1, 1],
+        },
+        "audio_vae": {"latent_channels": 32, "sampling_rate": 32000},
+        **{name: {"patch_size": [1, 2, 2]} for name in H3_TRANSFORMERS},
+    },
+    # H3 reads what enters layer 50 of 64. That layer stays, since the last state is normalized.
+    unused={"text_encoder": r"lm_head|model\.language_model\.layers\.(5[1-9]|6\d)"},
+    grid=ClipGrid(time=17, space=32, channels=96, audio_rate=80.0, clip_latents=5, rest_frames=5, rest_latents=2),
+    limits=Limits(
+        min_frames=124,
+        max_frames=345,
+        min_side=64,
+        max_side=2016,
+        max_pixels=768 * 1344,
+        max_steps=100,
+        max_prompt_bytes=16_000,
+    ),
+    video=VideoShape(124, 768, 1344, 24.0),
+    steps=49,
+    reference_tokens=64 * 114,  # 16:9 at a short side of 2048
+    widest_reference=4,
+    float8_shares={"text_encoder": 0.52, "denoiser": 0.51},
+)
+KINDS = {kind.pipeline: kind for kind in (H3,)}

@@ -1,0 +1,62 @@
+"""Load the networks of one stage onto its device, once in a process."""
+
+import re
+from functools import partial
+
+import torch
+from torch import nn
+
+from aiprod_components.architectures.hf.conversion import Conversion
+from aiprod_components.architectures.hf.fuser import make_fuser
+from aiprod_components.architectures.hf.placement import prepare_encoder
+from aiprod_components.architectures.hf.prepare import prepare_transformer
+from aiprod_components.architectures.modular.family import ModularFamily
+from aiprod_components.families.weight_sizes import StageNetwork
+from aiprod_components.kernels.float8 import Float8Linear
+from aiprod_components.models.lora_fuser import LoraFuser
+from aiprod_components.stages.shared_networks import load_once
+
+
+def load_networks(family: ModularFamily, stage: str, *, device: torch.device) -> dict[str, nn.Module]:
+    """Load the networks of an encoder or a decoder. Raises CheckpointError."""
+
+    def load(name: str) -> nn.Module:
+        if stage != "text_encoder":
+            return family.load(name).to(device)
+        encoder = family.load(name, conversion=Conversion(family.options.precision))
+        if name in family.kind.unused:
+            _drop_modules(encoder, family.kind.unused[name])
+        return prepare_encoder(encoder, family.options, device=device)
+
+    return {name: load_once(StageNetwork(family, stage, name), partial(load, name), device=device) for name in family.networks_of(stage)}
+
+
+def load_transformer(family: ModularFamily, name: str, *, device: torch.device) -> LoraFuser:
+    """Load a transformer, ready for LoRAs. Raises CheckpointError."""
+
+    def load() -> LoraFuser:
+        transformer = family.load(name, conversion=Conversion(family.options.precision))
+        prepare_transformer(transformer, family.options, device=device)
+        _list_biases_first(transformer)
+        return make_fuser(transformer, family, device=device)
+
+    return load_once(StageNetwork(family, "denoiser", name), load, device=device)
+
+
+def _drop_modules(network: nn.Module, pattern: str) -> None:
+    paths = [path for path, _ in network.named_modules() if re.fullmatch(pattern, path)]
+    for path in reversed(paths):
+        parent, _, name = path.rpartition(".")
+        if isinstance(owner := network.get_submodule(parent), nn.ModuleList):
+            del owner[int(name)]
+        else:
+            network.set_submodule(path, nn.Identity())
+
+
+def _list_biases_first(transformer: nn.Module) -> None:
+    """Reorder the parameters of our float8 layers. H3 casts a modulation's input to the dtype of its first one."""
+    for layer in transformer.modules():
+        if isinstance(layer, Float8Linear):
+            weight = layer.weight
+            del layer.weight
+            layer.weight = weight

@@ -1,0 +1,51 @@
+"""The calls of models that show a request's pictures to both their text encoder and their VAE."""
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, ClassVar
+
+from aiprod_components.calls.costs import EMBED_BYTES, FLOAT, VAE_WEIGHT
+from aiprod_components.calls.prompts import EncodePrompt
+from aiprod_components.plan import Call, Input, Work
+from aiprod_components.values import LatentGrid, Picture, Video, VideoShape
+
+if TYPE_CHECKING:  # so that planning does not load torch
+    from aiprod_components.tensors import Latents
+
+
+@dataclass(frozen=True)
+class Pictures:
+    """The first and the last frame of `video`, and pictures of things that it shows."""
+
+    video: VideoShape
+    first: Picture | Input[Video] | None = None
+    last: Picture | None = None
+    references: tuple[Picture, ...] = ()
+
+    @property
+    def frame_count(self) -> int:
+        return sum(frame is not None for frame in (self.first, self.last))
+
+
+@dataclass(frozen=True)
+class EncodePromptWithPictures(EncodePrompt):
+    """Encode a prompt together with pictures, which add about so many `tokens`."""
+
+    pictures: Pictures
+    tokens: int
+
+    def work(self, grid: LatentGrid) -> Work:
+        tokens = super().work(grid).tokens + self.tokens
+        return Work(1, tokens, tokens * EMBED_BYTES)
+
+
+@dataclass(frozen=True)
+class EncodePictures(Call["Latents"]):
+    """Encode each picture by itself, into about so many `tokens` in all."""
+
+    stage: ClassVar[str] = "vae_encoder"
+    weight: ClassVar[float] = VAE_WEIGHT
+    pictures: Pictures
+    tokens: int
+
+    def work(self, grid: LatentGrid) -> Work:
+        return Work(1, self.tokens, self.tokens * grid.channels * FLOAT)

@@ -1,0 +1,36 @@
+"""MiniMax-H3 is rehearsed, laid out and warmed up."""
+
+import json
+
+import pytest
+from typer.testing import CliRunner
+
+from aiprod_cli.main import app
+from aiprod_components.catalogue import CATALOGUE
+from aiprod_components.local import NoProgress
+from aiprod_components.stages import stages_of
+from aiprod_components.trial_calls import trial_call
+from tests.support.hub import running_hub
+from tests.support.k8s.overlays import k8s
+
+
+def test_fit_rehearses_every_stage_with_a_reference(h3, served):
+    words = ["fit", "it", "--weights", str(h3), "--arg", "workflow=ref2va", "--size", "64x64", "--card", "H100", "--json"]
+    ended = CliRunner().invoke(app, words, catch_exceptions=False)
+    assert ended.exit_code == 0, ended.output
+    assert {each["stage"] for each in json.loads(ended.stdout)["stages"]} == set(stages_of(served().family))
+
+
+def test_an_overlay_is_planned_by_its_name(h3, tmp_path, monkeypatch):
+    with running_hub(tmp_path / "cache", monkeypatch) as hub:
+        hub.publish(CATALOGUE["minimax-h3"].repository, h3)
+        words = ("--gpus", "H100:2", "--arg", "workflow=ref2va", "--request=size=64x64", "--trial-stores")
+        ended = k8s("init", "minimax-h3", *words, "--output", tmp_path / "overlay")
+    assert ended.exit_code == 0, ended.output
+
+
+@pytest.mark.parametrize("workflow", ["fl2va", "ref2va"])
+def test_every_stage_answers_its_warm_up(workflow, served):
+    model = served(workflow)
+    for stage in stages_of(model.family):
+        assert model.stages[stage].run(trial_call(model.family, stage), NoProgress()) is not None
