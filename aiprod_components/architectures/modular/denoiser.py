@@ -71,7 +71,7 @@ class ModularDenoiser(PreparesSampling):
         self._loras = StageLoras(family, fuser)
         self._on_host = StageBlocks(family, "denoiser", {})
         self._on_device = StageBlocks(family, "denoiser", {name: fuser.model})
-        self._token_bytes = count_token_bytes([fuser.model])
+        self._token_bytes = round(family.kind.memory_factor * count_token_bytes([fuser.model]))
         self._arriving_bytes = arriving_bytes(family, "denoiser")
 
     def run(self, call: Sample | Pause | PreparedSampling, progress: Progress) -> TensorTree:

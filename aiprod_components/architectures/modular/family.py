@@ -74,7 +74,13 @@ class ModularFamily(FolderFamily):
 
     @property
     def float8_shares(self) -> Mapping[str, float]:
-        return self.kind.float8_shares
+        shares = self.kind.float8_shares.items()
+        return {stage: share for stage, share in shares if not any(map(self.is_quantized, self.networks_of(stage)))}
+
+    def single_file(self, name: str) -> str | None:
+        """Let the option `transformer` replace the workflow's, whatever that is called."""
+        is_served = name in self.networks_of("denoiser") and name not in self.replaced
+        return super().single_file("transformer" if is_served else name)
 
     @cached_property
     def fingerprint(self) -> str:

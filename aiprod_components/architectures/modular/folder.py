@@ -3,7 +3,7 @@
 The index may name other repositories and classes for the parts. Only the folder's own parts are read, with the row's classes.
 """
 
-from aiprod_components.architectures.hf.family import check_packages
+from aiprod_components.architectures.hf.family import check_packages, check_single_files
 from aiprod_components.architectures.hf.folder import check_tokenizer, check_weights, read_json
 from aiprod_components.architectures.hf.hub_folder import fetch_index, open_folder, title_of
 from aiprod_components.architectures.hf.unserved import MODULAR_INDEX, modular_error, names_modular
@@ -45,20 +45,23 @@ def make(name: str, weights: str, options: ModularOptions) -> ModularFamily:
         workflow=kind.workflows[workflow],
         settings={key: value for key, value in index.items() if isinstance(value, int | float)},
     )
+    if family.is_gguf("transformer"):
+        raise CheckpointError(f"transformer {options.transformer} is GGUF, which is not read for {kind.title}; name a .safetensors file")
     with checkpoint_errors(folder):
+        check_single_files(family)
         check_tokenizer(folder / "tokenizer")
         for part, config in kind.other_parts.items():
-            read_json(folder / part / config)
+            _check_config(family, part, config)
         for network in filter(family.has, kind.networks):
-            _check_network(family, network)
+            _check_config(family, network, "config.json")
+            if not family.is_deferred(network):
+                check_weights(family.part(network))
     return family
 
 
-def _check_network(family: ModularFamily, name: str) -> None:
-    file = family.part(name) / "config.json"
+def _check_config(family: ModularFamily, name: str, file_name: str) -> None:
+    file = family.part(name) / file_name
     config = read_json(file)
-    for key, expected in family.kind.geometry.get(name, {}).items():
+    for key, expected in family.kind.configs.get(name, {}).items():
         if config.get(key, expected) != expected:
             raise CheckpointError(f"{file} has {key} {str(config[key])[:80]}, and only {expected} is served; fetch the official folder")
-    if not family.is_deferred(name):
-        check_weights(family.part(name))

@@ -32,10 +32,11 @@ class Kind:
     blocks            stage -> the names of its blocks, or of their groups
     schedulers        each value that a step changes -> the part that changes it, of the class `scheduler`
     workflows         the first is the default
-    geometry          what the parts' configs must say: blocks assume it of the networks that their stage lacks
+    configs           what the parts' configs must say, such as the geometry that blocks assume of other stages' networks
     unused            network -> a pattern of its modules that no result depends on
     reference_tokens  about how many tokens each encoder makes of a reference picture
     widest_reference  the most that one side of such a picture may be of the other
+    memory_factor     a pass's memory by `aiprod fit`, over that by `count_token_bytes`
     """
 
     title: str
@@ -49,7 +50,7 @@ class Kind:
     scheduler: str
     schedulers: Mapping[str, str]
     workflows: Mapping[str, Workflow]
-    geometry: Mapping[str, Mapping[str, Any]]
+    configs: Mapping[str, Mapping[str, Any]]
     unused: Mapping[str, str]
     grid: LatentGrid
     limits: Limits
@@ -57,6 +58,7 @@ class Kind:
     steps: int
     reference_tokens: int
     widest_reference: int
+    memory_factor: float
     float8_shares: Mapping[str, float]
 
 
@@ -99,7 +101,8 @@ H3 = Kind(
             needs=("reference_images",),
         ),
     },
-    geometry={
+    configs={
+        **{name: {"stochastic_sampling": False} for name in ("scheduler", "audio_scheduler")},
         "vae": {
             "latent_channels": 24,
             "clip_length": 17,
@@ -126,6 +129,7 @@ H3 = Kind(
     steps=49,
     reference_tokens=64 * 114,  # 16:9 at a short side of 2048
     widest_reference=4,
+    memory_factor=1.6,
     float8_shares={"text_encoder": 0.52, "denoiser": 0.51},
 )
 KINDS = {kind.pipeline: kind for kind in (H3,)}

@@ -5,11 +5,11 @@ from typing import Annotated
 
 from pydantic import Field
 
-from aiprod_components.architectures.hf.options import REPLACEABLE, ComputeOptions
+from aiprod_components.architectures.hf.options import ComputeOptions
 from aiprod_components.families.options import Saving
 
 WORKFLOW = "Which transformer of MiniMax-H3 is served: fl2va (text, first and last frames; the default) or ref2va (reference pictures)."
-NOT_OFFERED = ("tiling", "compile", "cache", *REPLACEABLE)
+NOT_OFFERED = ("tiling", "compile", "cache", "transformer_2", "text_encoder", "vae")
 
 
 @dataclass(frozen=True)

@@ -6,6 +6,7 @@ from typing import Any
 from torch import nn
 
 from aiprod_components.architectures.hf.conversion import Conversion
+from aiprod_components.architectures.hf.outline import as_quantized
 from aiprod_components.architectures.modular.family import ModularFamily
 from aiprod_components.families.base import Family
 from aiprod_components.families.outlined import OutlinedLoras
@@ -16,7 +17,7 @@ OF_PICTURES = ("pixel_values", "image_grid_thw", "mm_token_type_ids")
 
 class OutlinedModular(OutlinedLoras, ModularFamily):
     def load(self, name: str, *, used: str | None = None, conversion: Conversion | None = None) -> nn.Module:
-        network: Any = self.outline(name)
+        network: Any = as_quantized(self.outline(name), self.quantized_bytes(name))
         if name == "text_encoder":
             network.base_model.register_forward_pre_hook(_read_pictures_as_words, with_kwargs=True)
         return network

@@ -134,7 +134,8 @@ def test_a_lora_acts_as_in_diffusers_and_only_on_its_request(write, h3, served, 
     assert torch.equal(plain, latents_of(served()))
 
 
-@pytest.mark.parametrize("precision", slow_but(["float8", "float8_products"], "float8"))
+@pytest.mark.slow
+@pytest.mark.parametrize("precision", ["float8", "float8_products"])
 def test_float8_stays_near(precision, h3, served):
     fields = TASKS["first"][1]
     spacing = torch.finfo(torch.float8_e4m3fn).eps
