@@ -7,11 +7,15 @@ from typer.testing import CliRunner
 
 from aiprod_cli.main import app
 from aiprod_components.catalogue import CATALOGUE
+from aiprod_components.errors import AiprodError
 from aiprod_components.local import NoProgress
 from aiprod_components.stages import stages_of
+from aiprod_components.training.tuning.planning import plan_run
 from aiprod_components.trial_calls import trial_call
 from tests.support.hub import running_hub
 from tests.support.k8s.overlays import k8s
+from tests.support.training.awkward import moving, write
+from tests.support.training.runs import Quiet
 
 
 def test_fit_rehearses_every_stage_with_a_reference(h3, served):
@@ -19,6 +23,12 @@ def test_fit_rehearses_every_stage_with_a_reference(h3, served):
     ended = CliRunner().invoke(app, words, catch_exceptions=False)
     assert ended.exit_code == 0, ended.output
     assert {each["stage"] for each in json.loads(ended.stdout)["stages"]} == set(stages_of(served().family))
+
+
+def test_training_refuses_it(h3, tmp_path):
+    write(tmp_path / "clips/a.mp4", moving(17), caption="a square", heard=False)
+    with pytest.raises(AiprodError, match="train"):
+        plan_run(tmp_path / "clips", {"model": "it", "weights": str(h3), "trigger": "zorb"}, folder=tmp_path / "run", watcher=Quiet())
 
 
 def test_an_overlay_is_planned_by_its_name(h3, tmp_path, monkeypatch):
