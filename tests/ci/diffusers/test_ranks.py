@@ -10,7 +10,7 @@ from deployments.stage.stage_thread import StageThread
 from deployments.stage.turn import Turn
 from tests.support.diffusers.asking import Served
 from tests.support.diffusers.drafts import distance, draft_of, drawn, latents_in
-from tests.support.diffusers.ranks import ROUNDING, WatchedTurn, dividing_thread, on_ranks
+from tests.support.diffusers.ranks import ROUNDING, WatchedTurn, dividing_thread, on_ranks, wait_until_idle
 
 # A model for each class of transformers that can be divided so, and for each of Wan's kinds of input.
 BY_TOKENS = ("wan-2.2-5b", "wan-2.2-a14b-i2v", "wan-flf2v", "wan-vace", "skyreels-v2-i2v")
@@ -39,6 +39,7 @@ def test_a_video_gives_a_rank_to_another_and_both_end_as_in_one_process(folder_o
         thread, second = dividing_thread(shared), WatchedTurn(calls[1], shared)
         first = WatchedTurn(calls[0], shared, after={2: lambda: thread.answer(second)})
         made = [thread.answer(first).result(60), second.answer.result(60)]
+        wait_until_idle(thread)
     assert first.sizes[:3] == [2, 2, 1] and second.steps_on[0] == range(1, 2)
     for latents, call in zip(made, calls, strict=True):
         assert distance(latents_in(latents), drawn(served.stages["denoiser"], call)) < ROUNDING

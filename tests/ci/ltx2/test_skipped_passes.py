@@ -11,7 +11,7 @@ from aiprod_components.local import NoProgress
 from aiprod_components.pipelines import parse_request
 from aiprod_components.stages import make_stage
 from aiprod_components.stages.rank_group import Ranks
-from tests.support.diffusers.ranks import WatchedTurn, dividing_thread
+from tests.support.diffusers.ranks import WatchedTurn, dividing_thread, wait_until_idle
 from tests.support.diffusers.steps import stored
 from tests.support.ltx2.counting import CPU, Counting
 from tests.support.ltx2.desk import family_of
@@ -77,6 +77,7 @@ def test_ranks_skip_as_one_process_does_also_when_a_video_changes_them(ltx2):
         first.after[1] = lambda: thread.answer(second)
         thread.answer(first)
         made = [turn.answer.result(120) for turn in (first, second)]
+        wait_until_idle(thread)
     assert max(map(latents_apart, made, alone)) < TOLERANCE
 
 

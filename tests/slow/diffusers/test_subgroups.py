@@ -30,7 +30,7 @@ from tests.support.diffusers.apart import CPU
 from tests.support.diffusers.asking import Served
 from tests.support.diffusers.drafts import body_of, distance, draft_of, drawn, latents_in
 from tests.support.diffusers.loras import write_lora
-from tests.support.diffusers.ranks import ROUNDING, WatchedTurn, dividing_thread, on_ranks
+from tests.support.diffusers.ranks import ROUNDING, WatchedTurn, dividing_thread, on_ranks, wait_until_idle
 from tests.support.ltx2.rank_processes import RankProcess
 
 SOON = 240  # seconds, on a busy machine
@@ -59,6 +59,7 @@ def arriving(thread, first, *others, after=1):
     first.after[after] = lambda: [thread.answer(turn) for turn in others]
     thread.answer(first)
     assert not wait([turn.answer for turn in (first, *others)], SOON).not_done
+    wait_until_idle(thread)
 
 
 def check(served, *turns):
@@ -190,6 +191,7 @@ def test_a_long_step_of_a_rank_alone_is_no_hang(served):
         until = time.monotonic() + SOON
         while wait([first.answer, second.answer], 0.1).not_done and time.monotonic() < until:
             thread.look_for_hang()
+        wait_until_idle(thread)
         assert range(1, 2) in first.steps_on + second.steps_on
         check(served, first, second)
 

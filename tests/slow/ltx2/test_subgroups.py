@@ -5,7 +5,7 @@ from contextlib import closing
 from aiprod_components.local import LocalStages
 from aiprod_components.stages import make_stage
 from aiprod_components.stages.rank_group import Ranks
-from tests.support.diffusers.ranks import WatchedTurn, dividing_thread
+from tests.support.diffusers.ranks import WatchedTurn, dividing_thread, wait_until_idle
 from tests.support.ltx2.desk import family_of
 from tests.support.ltx2.parallel import PROMPT, REQUESTS, TOLERANCE, call_of, latents_apart
 from tests.support.ltx2.rank_processes import CPU, RankProcess
@@ -22,5 +22,6 @@ def test_videos_and_a_sound_change_their_ranks(folder_of):
         first.after[1] = lambda: [thread.answer(turn) for turn in others]
         thread.answer(first)
         made = [turn.answer.result(120) for turn in turns]
+        wait_until_idle(thread)
     assert {ranks for turn in turns for ranks in turn.steps_on} == {range(2), range(1), range(1, 2)}
     assert max(map(latents_apart, made, expected)) < TOLERANCE

@@ -25,6 +25,11 @@ def dividing_thread(stage):
     return thread
 
 
+def wait_until_idle(thread):
+    """Wait until the subgroups of answered videos are released. A group that is closed while its ranks are busy stays in this process."""
+    thread.submit(lambda: None).result(60)
+
+
 class WatchedTurn(Turn):
     """A turn that notes the ranks of its steps. `after[n]` is called in the replica's thread after its nth step."""
 
