@@ -227,8 +227,9 @@ def test_jobs_survive_a_lost_rank(served, tmp_path, monkeypatch):
     def note_step(turn, *given, **more):
         advance(turn, *given, **more)
         deadlines.add(turn.deadline - turn.since < 3600)
-        steps.append(turn.ranks)
-        if len(steps) == 4:
+        if len(deadlines) == 2:  # one video may take many steps during the other's first
+            steps.append(turn.ranks)
+        if len(steps) == 1:
             started[0].end()
 
     def new_denoiser():
