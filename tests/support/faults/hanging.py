@@ -56,7 +56,7 @@ def _make_fault(marker, *, sets_limit):
     def install(actor):
         from deployments.config.settings import StageConfig
 
-        replica = serve.get_replica_context().servable_object
+        replica = serve.get_replica_context().servable_object._replica
         stage = replica._stage.stage
 
         def step(states):
