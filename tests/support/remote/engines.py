@@ -31,7 +31,7 @@ class VllmOmni:
     """vLLM-Omni 0.30.0: answers about a failed job with the status of its error."""
 
     picture = "input_reference"
-    texts = TEXTS
+    texts = (*TEXTS, "aspect_ratio")
     whole = WHOLE
     created_status, failed_status = 200, 500
     working: tuple[str, int | None] = "in_progress", 0  # status and progress
@@ -130,6 +130,7 @@ class SglangDiffusion(VllmOmni):
     With a `bucket`, it names that as the place of its files, and does not serve them.
     """
 
+    texts = TEXTS
     whole = (*WHOLE, "fps")
     failed_status = 200
     working = "in_progress", 1
@@ -227,6 +228,7 @@ class FastVideo(SglangDiffusion):
 class TensorRtLlm(VllmOmni):
     """TensorRT-LLM: states and errors of its own, another name for the picture, and AVI unless it is asked for mp4."""
 
+    texts = TEXTS
     picture = "image_reference"
     created_status, failed_status = 202, 200
     working = "generating", None

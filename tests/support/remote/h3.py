@@ -30,7 +30,6 @@ def frames_of(seconds):
 class H3OnVllmOmni(VllmOmni):
     """Takes the request, and checks it in its worker."""
 
-    texts = (*VllmOmni.texts, "aspect_ratio")
     failed_status = 400
 
     def begin(self, job, fields):
