@@ -44,6 +44,7 @@ from aiprod_components.calls import (
     Upsample,
 )
 from aiprod_components.calls.partial_guidance import PartialGuidance
+from aiprod_components.calls.pictures import EncodePictures, EncodePromptWithPictures, Pictures
 from aiprod_components.calls.skips import Skips
 from aiprod_components.plan import Call, Plan, PlanBuilder, Ref, Step, Work, fill, identify, uses_uploads
 from aiprod_components.values import Footage, FootageShape, LatentGrid, Picture, Sound, Upload, VideoShape
@@ -62,9 +63,12 @@ GIVEN: dict[str, Any] = {
 # One of every kind, with something in every field; between them they refer to every step of `SOURCES`.
 SCHEDULE = calls.Schedule(5.0, "euler", (1.0, 0.0), 0.9, 3.0, PartialGuidance((0.2, 0.8), 0.5, (2, 1)), SKIPS)
 DECODED = ((Ref("tail"), Ref("picture")), VIDEO, 9, "mp4", Ref("tail"), Ref("picture"), (Ref("tail"),), 0.5, (Ref("prompt"),), 9)
+PICTURES = Pictures(VIDEO, Picture(b"picture"), Picture(b"last"), (Picture(b"thing"),))
 SAMPLES: tuple[Call[Any], ...] = (
     EnhancePrompt("a ball", ("a cube", Ref("enhanced"))),
     EncodePrompt("a ball", "blur"),
+    EncodePromptWithPictures("a ball", "blur", PICTURES, 9),
+    EncodePictures(PICTURES, 9),
     EncodePicture(Picture(b"picture"), 64, 32, antialias=False),
     EncodeFootage(Footage(b"footage"), 24, VIDEO, "canny"),
     EncodeTracks((((0, 12.5, 8.0), (8, 30.0, 8.0)),), VIDEO),
@@ -79,8 +83,10 @@ SAMPLES: tuple[Call[Any], ...] = (
     EncodeTail(Ref("tail"), VIDEO, 3),
     Denoise(Ref("prompt"), VIDEO, SAMPLING, **GIVEN),
     DenoiseSound(Ref("prompt"), VIDEO, SAMPLING, GIVEN["loras"]),
-    Sample(Ref("prompt"), VIDEO, 8, 3.0, 2, 7, Ref("tail"), GIVEN["loras"], SCHEDULE, high_steps=3),
-    calls.SampleRest(Ref("prompt"), VIDEO, 8, 3.0, 2, 7, Ref("tail"), GIVEN["loras"], SCHEDULE, high_steps=3, begun=Ref("picture")),
+    Sample(Ref("prompt"), VIDEO, 8, 3.0, 2, 7, Ref("tail"), GIVEN["loras"], SCHEDULE, high_steps=3, picture_tokens=9),
+    calls.SampleRest(
+        Ref("prompt"), VIDEO, 8, 3.0, 2, 7, Ref("tail"), GIVEN["loras"], SCHEDULE, high_steps=3, picture_tokens=9, begun=Ref("picture")
+    ),
     calls.Pause(Denoise(Ref("prompt"), VIDEO, SAMPLING, **GIVEN), 2),
     Upsample(Ref("tail"), VIDEO, "upsampler"),
     Refine(Ref("prompt"), Ref("tail"), VIDEO, SAMPLING, **GIVEN),
@@ -146,7 +152,8 @@ def changed(value: Any) -> Iterator[Any]:
 
 
 def test_every_kind_of_call_has_a_sample_with_something_in_every_field():
-    kinds = {kind for kind in vars(calls).values() if isinstance(kind, type) and issubclass(kind, Call) and is_dataclass(kind)}
+    offered = vars(calls) | vars(calls.pictures)
+    kinds = {kind for kind in offered.values() if isinstance(kind, type) and issubclass(kind, Call) and is_dataclass(kind)}
     assert {type(sample) for sample in SAMPLES} == kinds
     assert all(getattr(sample, field.name) not in (None, ()) for sample in SAMPLES for field in fields(sample))  # type: ignore[arg-type]
 
