@@ -119,7 +119,7 @@ def write_small_parts(folder: Path, **settings: int) -> None:
     Qwen2VLImageProcessorPil(**pictures).save_pretrained(folder / "processor")
     parts = {**H3.networks, "tokenizer": ("transformers", "Qwen2Tokenizer"), "processor": ("transformers", "Qwen3VLProcessor")}
     for name, shift in (("scheduler", 12.0), ("audio_scheduler", 3.0)):
-        parts[name] = ("diffusers", H3.scheduler)
+        parts[name] = ("diffusers", H3.loop.schedulers[name])
         network_class(*parts[name])(shift).save_pretrained(folder / name)
     index: dict[str, Any] = {"_class_name": H3.pipeline, "_blocks_class_name": "MiniMaxH3Blocks", **settings}
     for name, kind in parts.items():

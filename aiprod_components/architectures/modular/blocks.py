@@ -5,10 +5,12 @@ from typing import Any
 
 import torch
 from diffusers.modular_pipelines.modular_pipeline import PipelineState
+from torch import nn
 
 from aiprod_components.architectures.hf.networks import network_class
 from aiprod_components.architectures.modular.family import ModularFamily
 from aiprod_components.architectures.modular.inputs import Values
+from aiprod_components.devices import CPU
 from aiprod_components.values import VideoShape
 
 
@@ -39,6 +41,16 @@ class StageBlocks:
         blocks = self.choose(values)
         made = self.run_some(blocks, values).values
         return {output.name: made[output.name] for block in blocks for output in block.intermediate_outputs}
+
+
+def hollow_network(family: ModularFamily, name: str) -> nn.Module:
+    """Build a network on the host whose weights take no memory. Blocks there can ask it for its config, dtype and positions."""
+    network = family.outline(name)
+    for layer in network.modules():
+        for key, weight in list(layer.named_parameters(recurse=False)):
+            one = torch.zeros((), dtype=weight.dtype, device=CPU)
+            layer.register_parameter(key, nn.Parameter(one.expand(weight.shape), requires_grad=False))
+    return network
 
 
 def shape_inputs(video: VideoShape) -> Values:

@@ -1,10 +1,10 @@
 """the blocks before a pipeline's loop -> its `loop_step`, once for each turn -> the blocks after it
 
-Only the loop runs on the device. The other blocks draw noise and arrange tokens, and run on the host.
+The blocks before the loop draw noise and arrange tokens. They run on the host while a call is prepared.
+The model's row has the form of its loop (`loops.py`).
 """
 
-import copy
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, cast
 
@@ -15,9 +15,10 @@ from torch import Tensor
 
 from aiprod_components.architectures.hf.networks import load_errors, network_class
 from aiprod_components.architectures.hf.preview import fit_colours, load_colours
-from aiprod_components.architectures.modular.blocks import StageBlocks, shape_inputs
+from aiprod_components.architectures.modular.blocks import StageBlocks, hollow_network, shape_inputs
 from aiprod_components.architectures.modular.family import ModularFamily
 from aiprod_components.architectures.modular.inputs import Values
+from aiprod_components.architectures.modular.loops import Latents, Named
 from aiprod_components.architectures.modular.networks import load_transformer
 from aiprod_components.calls import Pause, Sample
 from aiprod_components.devices import CPU
@@ -29,16 +30,31 @@ from aiprod_components.stages.prepared_sampling import PreparedSampling, Prepare
 from aiprod_components.stages.stage_loras import StageLoras
 from aiprod_components.tensors import TensorTree
 
-Latents = Mapping[str, Tensor]
+
+@dataclass(frozen=True)
+class Begun:
+    """What the blocks before the loop have made of a call, in main memory. Nothing changes it.
+
+    values, groups  what the remaining blocks read, and diffusers' groups of its names
+    schedulers      as they are before the first step
+    generator       its state after the first noise
+    """
+
+    loop: Any
+    after_loop: Sequence[Any]
+    values: TensorTree
+    groups: dict[str, list[str]]
+    schedulers: Named
+    generator: UInt8[Tensor, "N"]
 
 
 @dataclass(frozen=True)
 class LoopState:
-    """A request between two steps. All but `done`, `latents` and `heading` follow from its call.
+    """A request between two steps. All but `done`, `latents`, `generator` and `heading` follow from its call.
 
-    fixed, groups  the values that no step changes, and diffusers' groups of their names
-    schedulers     as they are before the first step
-    heading        the clean latents that the last step predicted
+    fixed      the values that no step changes
+    generator  its state, which stays on the host: some loops draw noise
+    heading    the clean latents that the last step predicted
     """
 
     call: Sample
@@ -46,15 +62,13 @@ class LoopState:
     after_loop: Sequence[Any]
     fixed: Values
     groups: dict[str, list[str]]
-    schedulers: Values
+    schedulers: Named
     latents: Latents
+    generator: UInt8[Tensor, "N"]
+    total: int
     heading: Latents | None = None
     done: int = 0
     rows: int = 1
-
-    @property
-    def total(self) -> int:
-        return len(self.fixed["timesteps"])
 
 
 class ModularDenoiser(PreparesSampling):
@@ -64,12 +78,13 @@ class ModularDenoiser(PreparesSampling):
         self._family = family
         self._device = device
         self._inputs = family.kind.inputs.load()
-        self._schedulers = {name: _load_scheduler(family, name) for name in family.kind.schedulers.values()}
+        self._loop = family.kind.loop
+        self._schedulers = {name: _load_scheduler(family, name, kind) for name, kind in self._loop.schedulers.items()}
         self._colours = load_colours(family, lambda vae: fit_colours(vae, scale=self._inputs.scale_pixels))
         (name,) = family.networks_of("denoiser")
         fuser = load_transformer(family, name, device=device)
         self._loras = StageLoras(family, fuser)
-        self._on_host = StageBlocks(family, "denoiser", {})
+        self._hollow = {name: hollow_network(family, name)}
         self._on_device = StageBlocks(family, "denoiser", {name: fuser.model})
         self._token_bytes = round(family.kind.memory_factor * count_token_bytes([fuser.model]))
         self._arriving_bytes = arriving_bytes(family, "denoiser")
@@ -77,30 +92,39 @@ class ModularDenoiser(PreparesSampling):
     def run(self, call: Sample | Pause | PreparedSampling, progress: Progress) -> TensorTree:
         return run_steps(self, call, progress)
 
-    def _draw(self, call: Sample) -> None:
-        """Draw nothing ahead: the blocks draw in their own order."""
+    def prepared_bytes(self, call: Sample) -> int:
+        encoded = (call.prompt_embeds, call.first_frame)
+        return super().prepared_bytes(call) + sum(each.data.nbytes for each in encoded if isinstance(each, TensorTree))
+
+    @torch.inference_mode()
+    def _draw(self, call: Sample) -> Begun:
+        """Run the blocks before the loop. They change their schedulers, so each call has a pipeline of its own."""
+        given, values = cast(TensorTree, call.prompt_embeds).open(CPU)
+        if call.first_frame is not None:
+            values |= cast(TensorTree, call.first_frame).open(CPU)[1]
+        values |= shape_inputs(call.video) | self._inputs.of_sampling(call, values)
+        generator = torch.Generator().manual_seed(call.seed)
+        schedulers = self._loop.for_call(self._schedulers, call)
+
+        on_host = StageBlocks(self._family, "denoiser", {**self._hollow, **schedulers})
+        blocks = on_host.choose(given)
+        at = next(at for at, block in enumerate(blocks) if isinstance(block, LoopSequentialPipelineBlocks))
+        made = on_host.run_some(blocks[:at], values | {"generator": generator})
+
+        read = {each.name for block in blocks[at:] for each in block.inputs}.union(*made.kwargs_mapping.values()) - {"generator"}
+        kept = TensorTree.of({name: value for name, value in made.values.items() if name in read})
+        return Begun(blocks[at], blocks[at + 1 :], kept, made.kwargs_mapping, schedulers, generator.get_state())
 
     @torch.inference_mode()
     def start(self, call: Sample | PreparedSampling) -> LoopState:
-        sample: Sample = PreparedSampling.of(call).call
-        given, values = cast(TensorTree, sample.prompt_embeds).open(CPU)
-        if sample.first_frame is not None:
-            values |= cast(TensorTree, sample.first_frame).open(CPU)[1]
-        values |= shape_inputs(sample.video) | self._inputs.of_sampling(sample, values)
-        values["generator"] = torch.Generator().manual_seed(sample.seed)
-
-        blocks = self._on_host.choose(given)
-        at = next(at for at, block in enumerate(blocks) if isinstance(block, LoopSequentialPipelineBlocks))
-        schedulers = copy.deepcopy(self._schedulers)
-        if sample.schedule.flow_shift is not None:
-            schedulers["scheduler"].set_shift(sample.schedule.flow_shift)
-        self._on_host.pipeline.update_components(**schedulers)
-        begun = self._on_host.run_some(blocks[:at], values)
-
-        read = {each.name for block in blocks[at:] for each in block.inputs}.union(*begun.kwargs_mapping.values())
-        fixed = TensorTree.of({name: value for name, value in begun.values.items() if name in read}).open(self._device)
-        latents = {name: fixed.pop(name) for name in self._family.kind.schedulers}
-        return LoopState(sample, blocks[at], blocks[at + 1 :], fixed, begun.kwargs_mapping, schedulers, latents)
+        prepared = PreparedSampling.of(call)
+        begun: Begun = prepared.drawn or self._draw(prepared.call)
+        fixed = begun.values.open(self._device)
+        latents = {name: fixed.pop(name) for name in self._loop.changes}
+        total = len(self._loop.levels(fixed))
+        return LoopState(
+            prepared.call, begun.loop, begun.after_loop, fixed, begun.groups, begun.schedulers, latents, begun.generator, total
+        )
 
     def kind(self, state: LoopState) -> Hashable:
         return state.call.video, state.call.loras
@@ -111,24 +135,22 @@ class ModularDenoiser(PreparesSampling):
 
     @torch.inference_mode()
     def _step(self, state: LoopState) -> LoopState:
-        # The blocks change schedulers and latents in place, and a step that fails may be taken again.
-        schedulers = {name: copy.copy(scheduler) for name, scheduler in state.schedulers.items()}
-        values = state.fixed | {name: each.clone() for name, each in state.latents.items()}
-        for scheduler in schedulers.values():
-            scheduler.set_begin_index(state.done)
+        # The blocks change schedulers, latents and the generator in place, and a step that fails may be taken again.
+        schedulers = self._loop.for_step(state.schedulers, state.done)
+        generator = torch.Generator()
+        generator.set_state(state.generator)
+        values = state.fixed | {name: each.clone() for name, each in state.latents.items()} | {"generator": generator}
         pipeline = self._on_device.pipeline
         pipeline.update_components(**schedulers)
         own = state.loop.get_block_state(PipelineState(values=values, kwargs_mapping=state.groups))
         self._loras.load(state.call.loras)
         with plain_forms(self._family.options.reference), self._loras.beside([state.call.loras]):
-            _, own = state.loop.loop_step(pipeline, own, i=state.done, t=own.timesteps[state.done])
+            _, own = state.loop.loop_step(pipeline, own, **self._loop.arguments(values, state.done))
 
-        latents = {name: getattr(own, name) for name in state.latents}
-        heading: dict[str, Tensor] = {}
-        for name, part in self._family.kind.schedulers.items():
-            level, next_level = schedulers[part].sigmas[state.done : state.done + 2].tolist()
-            heading[name] = torch.lerp(state.latents[name], latents[name], level / (level - next_level))  # the step, on to level 0
-        return replace(state, latents=latents, heading=heading, done=state.done + 1)
+        after = own.as_dict()
+        latents = {name: after[name] for name in state.latents}
+        heading = self._loop.predicted(state.latents, after, schedulers, state.done)
+        return replace(state, latents=latents, generator=generator.get_state(), heading=heading, done=state.done + 1)
 
     def finish(self, state: LoopState) -> TensorTree:
         """Return what the decoders read. Raises NumericalError when numbers overflowed."""
@@ -141,10 +163,12 @@ class ModularDenoiser(PreparesSampling):
         return self.finish(replace(after, latents=after.heading))
 
     def keep(self, state: LoopState) -> TensorTree:
-        return TensorTree.of({"done": state.done, "latents": state.latents})
+        return TensorTree.of({"done": state.done, "latents": state.latents, "generator": state.generator})
 
     def resume(self, state: LoopState, kept: TensorTree) -> LoopState:
-        return replace(state, **kept.open(self._device))
+        changed = kept.open(CPU)
+        latents = {name: each.to(self._device) for name, each in changed.pop("latents").items()}
+        return replace(state, latents=latents, **changed)
 
     def preview(self, before: LoopState, after: LoopState) -> UInt8[Tensor, "T h w 3"] | None:
         if self._colours is None or after.heading is None:
@@ -152,11 +176,10 @@ class ModularDenoiser(PreparesSampling):
         return self._colours.frames(self._unpack(after, after.heading)["latents"])
 
     def _unpack(self, state: LoopState, latents: Latents) -> Latents:
-        on_host = {name: each.cpu() for name, each in latents.items()}
-        made = self._on_host.run_some(state.after_loop, state.fixed | on_host).values
+        made = self._on_device.run_some(state.after_loop, {**state.fixed, **latents}).values
         return {name: made[name] for name in latents}
 
 
-def _load_scheduler(family: ModularFamily, name: str) -> Any:
+def _load_scheduler(family: ModularFamily, name: str, kind: str) -> Any:
     with load_errors(family.part(name)):
-        return network_class("diffusers", family.kind.scheduler).from_pretrained(family.part(name), local_files_only=True)
+        return network_class("diffusers", kind).from_pretrained(family.part(name), local_files_only=True)

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from aiprod_components.architectures.modular.loops import EulerLoop, Loop
 from aiprod_components.families.architecture import Lazy
 from aiprod_components.families.limits import Limits
 from aiprod_components.licences import MINIMAX_H3, Licence
@@ -24,13 +25,13 @@ class Workflow:
 
 @dataclass(frozen=True, kw_only=True)
 class Kind:
-    """A model whose loop takes one unguided Euler step at a time.
+    """A model with one loop, each of whose steps is one pass through its transformer.
 
     pipeline          its class in diffusers, as its index names it
     networks          the library and the class of each
     other_parts       the folders without weights beside the tokenizer's, each with a file that it must have
     blocks            stage -> the names of its blocks, or of their groups
-    schedulers        each value that a step changes -> the part that changes it, of the class `scheduler`
+    loop              how its loop is taken step by step
     workflows         the first is the default
     configs           what the parts' configs must say, such as the geometry that blocks assume of other stages' networks
     unused            network -> a pattern of its modules that no result depends on
@@ -47,8 +48,7 @@ class Kind:
     networks: Mapping[str, tuple[str, str]]
     other_parts: Mapping[str, str]
     blocks: Mapping[str, tuple[str, ...]]
-    scheduler: str
-    schedulers: Mapping[str, str]
+    loop: Loop
     workflows: Mapping[str, Workflow]
     configs: Mapping[str, Mapping[str, Any]]
     unused: Mapping[str, str]
@@ -88,8 +88,7 @@ H3 = Kind(
         "audio_decoder": ("decode.audio",),
         "vae_decoder": ("decode.video",),
     },
-    scheduler="MiniMaxH3Scheduler",
-    schedulers={"latents": "scheduler", "audio_latents": "audio_scheduler"},
+    loop=EulerLoop("MiniMaxH3Scheduler", {"latents": "scheduler", "audio_latents": "audio_scheduler"}),
     workflows={
         "fl2va": Workflow(
             H3_STAGES | {"vae_encoder": ("vae",), "denoiser": ("transformer",)},

@@ -1,5 +1,8 @@
 """MiniMax-H3 in stages makes the frames and the sound of diffusers' own pipeline."""
 
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+
 import pytest
 import torch
 from diffusers.modular_pipelines.minimax_h3 import MiniMaxH3ImageReference
@@ -73,6 +76,17 @@ def test_requests_take_turns_and_resume_on_another_denoiser(h3, served, original
     (last,) = other.step([other.resume(other.start(calls[0]), one.keep(states[0]))])
     expected = run_original(original)
     assert all(torch.equal(each, expected[name]) for name, each in other.finish(last).open(CPU).items())
+
+
+def test_calls_are_prepared_side_by_side_and_start_without_their_inputs(served):
+    denoiser = served().stages["denoiser"]
+    calls = [draft_of(served(), **BODY | {"flow_shift": shift, "num_inference_steps": steps}) for shift, steps in ((2.0, 1), (9.0, 2))]
+    with ThreadPoolExecutor(2) as threads:
+        prepared = list(threads.map(lambda call: denoiser.prepare(call, NoProgress()), calls))
+    for call, ready in zip(calls, prepared, strict=True):
+        bare = replace(ready, call=replace(call, prompt_embeds=None))
+        expected = denoiser.run(call, NoProgress()).data
+        assert all(torch.equal(denoiser.run(bare, NoProgress()).data, expected) for _ in range(2))
 
 
 def test_a_client_finishes_a_draft_and_gets_the_video_with_sound(served, original, tmp_path):

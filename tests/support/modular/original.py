@@ -16,7 +16,7 @@ BODY = {"prompt": PROMPT, "seed": SEED, "size": "96x64", "num_inference_steps": 
 def load_original(folder, dtype=torch.float32):
     """Only the processor is ours, since Qwen3-VL's needs torchvision."""
     pipeline = ModularPipeline.from_pretrained(str(folder))
-    names = [*H3.networks, *H3.schedulers.values(), "tokenizer"]
+    names = [*H3.networks, *H3.loop.schedulers, "tokenizer"]
     pipeline.load_components(names, pretrained_model_name_or_path=str(folder), dtype=dtype)
     pipeline.update_components(processor=INPUTS.load_text_parts(folder)["processor"])
     pipeline.set_progress_bar_config(disable=True)

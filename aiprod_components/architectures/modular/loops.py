@@ -1,0 +1,119 @@
+"""The forms of a pipeline's loop, as far as a denoiser must know them to take one step at a time. They are read without torch."""
+
+import copy
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Protocol
+
+if TYPE_CHECKING:
+    from torch import Tensor
+
+    from aiprod_components.calls import Sample
+
+Named = Mapping[str, Any]
+Latents = Mapping[str, "Tensor"]
+
+
+class Loop(Protocol):
+    """`schedulers` are a request's own, and `values` those that the loop's blocks read or write."""
+
+    @property
+    def changes(self) -> Sequence[str]:
+        """The names of the tensors that a step changes."""
+        ...
+
+    @property
+    def schedulers(self) -> Mapping[str, str]:
+        """The parts that are schedulers, each with its class in diffusers."""
+        ...
+
+    def levels(self, values: Named) -> Sequence[Any]:
+        """Return the noise level at which each step begins, in the model's own unit."""
+        ...
+
+    def arguments(self, values: Named, step: int) -> Named:
+        """Return the keywords of `loop_step`."""
+        ...
+
+    def for_call(self, schedulers: Named, call: "Sample") -> Named:
+        """Return copies of the folder's schedulers for a call."""
+        ...
+
+    def for_step(self, schedulers: Named, step: int) -> Named:
+        """Return copies of a call's schedulers that are about to take this step."""
+        ...
+
+    def predicted(self, before: Latents, values: Named, schedulers: Named, step: int) -> Latents:
+        """Return the clean latents that a step has predicted, from the values after it."""
+        ...
+
+
+@dataclass(frozen=True)
+class EulerLoop:
+    """Steps along `timesteps`. `stepped` maps each tensor to the part that steps it, which is a `scheduler` without a history."""
+
+    scheduler: str
+    stepped: Mapping[str, str]
+
+    @property
+    def changes(self) -> Sequence[str]:
+        return tuple(self.stepped)
+
+    @property
+    def schedulers(self) -> Mapping[str, str]:
+        return dict.fromkeys(self.stepped.values(), self.scheduler)
+
+    def levels(self, values: Named) -> Sequence[Any]:
+        return values["timesteps"]
+
+    def arguments(self, values: Named, step: int) -> Named:
+        return {"i": step, "t": self.levels(values)[step]}
+
+    def for_call(self, schedulers: Named, call: "Sample") -> Named:
+        own = copy.deepcopy(schedulers)
+        if call.schedule.flow_shift is not None:
+            own[self.stepped["latents"]].set_shift(call.schedule.flow_shift)
+        return own
+
+    def for_step(self, schedulers: Named, step: int) -> Named:
+        own = {name: copy.copy(scheduler) for name, scheduler in schedulers.items()}
+        for scheduler in own.values():
+            scheduler.set_begin_index(step)
+        return own
+
+    def predicted(self, before: Latents, values: Named, schedulers: Named, step: int) -> Latents:
+        clean: dict[str, Tensor] = {}
+        for name, part in self.stepped.items():
+            level, next_level = schedulers[part].sigmas[step : step + 2].tolist()
+            clean[name] = before[name].lerp(values[name], level / (level - next_level))  # the step, on to level 0
+        return clean
+
+
+@dataclass(frozen=True)
+class RenoisingLoop:
+    """Predicts clean latents at each of `sigmas`, and adds new noise. `predictions` maps each tensor to the name of its prediction."""
+
+    predictions: Mapping[str, str]
+
+    @property
+    def changes(self) -> Sequence[str]:
+        return tuple(self.predictions)
+
+    @property
+    def schedulers(self) -> Mapping[str, str]:
+        return {}
+
+    def levels(self, values: Named) -> Sequence[Any]:
+        return values["sigmas"][:-1]
+
+    def arguments(self, values: Named, step: int) -> Named:
+        return {"i": step, "sigma": self.levels(values)[step]}
+
+    def for_call(self, schedulers: Named, call: "Sample") -> Named:
+        return {}
+
+    def for_step(self, schedulers: Named, step: int) -> Named:
+        return {}
+
+    def predicted(self, before: Latents, values: Named, schedulers: Named, step: int) -> Latents:
+        return {name: values[prediction] for name, prediction in self.predictions.items()}
