@@ -11,6 +11,7 @@ from aiprod_components.licences import MINIMAX_H3, Licence
 from aiprod_components.values import ClipGrid, LatentGrid, VideoShape
 
 if TYPE_CHECKING:
+    from aiprod_components.architectures.modular.decoding import Decoding
     from aiprod_components.architectures.modular.inputs import Inputs
 
 
@@ -32,6 +33,8 @@ class Kind:
     other_parts       the folders without weights beside the tokenizer's, each with a file that it must have
     blocks            stage -> the names of its blocks, or of their groups
     loop              how its loop is taken step by step
+    decoding          how its latents become frames
+    sample_rate       of the sound that it makes
     workflows         the first is the default
     configs           what the parts' configs must say, such as the geometry that blocks assume of other stages' networks
     unused            network -> a pattern of its modules that no result depends on
@@ -49,6 +52,8 @@ class Kind:
     other_parts: Mapping[str, str]
     blocks: Mapping[str, tuple[str, ...]]
     loop: Loop
+    decoding: "Lazy[Decoding]"
+    sample_rate: int
     workflows: Mapping[str, Workflow]
     configs: Mapping[str, Mapping[str, Any]]
     unused: Mapping[str, str]
@@ -89,6 +94,8 @@ H3 = Kind(
         "vae_decoder": ("decode.video",),
     },
     loop=EulerLoop("MiniMaxH3Scheduler", {"latents": "scheduler", "audio_latents": "audio_scheduler"}),
+    decoding=Lazy(f"{__package__}.decoding:BY_CLIPS"),
+    sample_rate=32_000,
     workflows={
         "fl2va": Workflow(
             H3_STAGES | {"vae_encoder": ("vae",), "denoiser": ("transformer",)},

@@ -9,11 +9,14 @@ from diffusers.modular_pipelines.minimax_h3 import MiniMaxH3ImageReference
 from safetensors.torch import save_file
 
 from aiprod_components.architectures.hf import preview
+from aiprod_components.calls import DecodeVideo
 from aiprod_components.devices import CPU
+from aiprod_components.errors import CancelledError
 from aiprod_components.local import NoProgress
 from aiprod_components.media.footage import probe_footage
 from aiprod_components.stages.parked_state import ParkedState
-from aiprod_components.values import Footage
+from aiprod_components.tensors import TensorTree
+from aiprod_components.values import Footage, VideoShape
 from testbed.servers.one_process import OneProcess, Replicas
 from tests.support.diffusers.asking import Served, pattern, sent
 from tests.support.diffusers.drafts import distance, draft_of
@@ -87,6 +90,18 @@ def test_calls_are_prepared_side_by_side_and_start_without_their_inputs(served):
         bare = replace(ready, call=replace(call, prompt_embeds=None))
         expected = denoiser.run(call, NoProgress()).data
         assert all(torch.equal(denoiser.run(bare, NoProgress()).data, expected) for _ in range(2))
+
+
+def test_frames_leave_and_a_cancellation_is_heard_after_the_first_clip(served):
+    class Cancelling:
+        def advance(self, done, total):
+            raise CancelledError(f"{done} of {total}")
+
+    call = DecodeVideo((TensorTree.of({"latents": torch.zeros(1, 24, 37, 4, 4)}),), VideoShape(124, 64, 64, 24.0))
+    pieces = []
+    with pytest.raises(CancelledError, match="17 of 124"):
+        pieces.extend(served().stages["vae_decoder"].compute(call, Cancelling()).pieces)
+    assert sum(piece.shape[1] for piece in pieces) == 17
 
 
 def test_a_client_finishes_a_draft_and_gets_the_video_with_sound(served, original, tmp_path):
