@@ -35,6 +35,12 @@ EPSILON = 1e-6
 # Model -> its heads and the tokens of its default video.
 TRANSFORMERS = {"Wan 5B": (24, 27_280), "Wan 14B": (40, 75_600), "LTX-2": (32, 24_576)}
 FEED_FORWARDS = {"Wan 5B": 14_336, "Wan 14B": 13_824, "LTX-2": 16_384}
+H3_TOKENS = 37_760
+H3_WIDTH = 5376
+H3_GROUPS = 9
+H3_HEADS = 56
+H3_ANGLES = 48
+H3_FEED_FORWARD = 14_336
 # Height, width and channels in Wan's decoders. The rows of a frame stand for its tokens.
 FRAMES = {"Wan 5B, 256 channels": (352, 640, 256), "Wan 5B, 512 channels": (352, 640, 512), "Wan 14B": (720, 1280, 96)}
 
@@ -67,6 +73,22 @@ def _gates(model: str, noise: Noise, count: int) -> Arguments:
     return noise(1, count, heads, HEAD), noise(1, count, heads)
 
 
+def _numbered_sum_and_norm(noise: Noise, count: int) -> Arguments:
+    x = noise(1, count, H3_WIDTH)
+    gate, shift, scale = noise(1, H3_GROUPS, 3, H3_WIDTH).unbind(dim=2)
+    groups = torch.arange(count, device=x.device) % H3_GROUPS
+    return x, noise(1, count, H3_WIDTH), gate, Norm("rms", EPSILON, noise(H3_WIDTH), shift, scale), groups
+
+
+def _rotated_heads(noise: Noise, count: int) -> Arguments:
+    angles = noise(count, H3_ANGLES).float()
+    return noise(1, count, H3_HEADS, HEAD), noise(HEAD), EPSILON, angles.cos(), angles.sin()
+
+
+def _gated_rows(noise: Noise, count: int) -> Arguments:
+    return (noise(1, count, 2 * H3_FEED_FORWARD),)
+
+
 def _rows(model: str, noise: Noise, count: int) -> Arguments:
     return (noise(count, FEED_FORWARDS[model]),)
 
@@ -93,8 +115,10 @@ def _in_decoders(arguments: Callable[[str, Noise, int], Arguments]) -> dict[str,
 TRUE_WIDTHS: Mapping[AnyKernel, Mapping[str, Case]] = {
     tokens.normalize: _in_transformers(_norm),
     tokens.add_gated: _in_transformers(_sum),
-    tokens.add_and_normalize: _in_transformers(_sum_and_norm),
+    tokens.add_and_normalize: _in_transformers(_sum_and_norm) | {"H3": (_numbered_sum_and_norm, H3_TOKENS)},
     tokens.normalize_and_rotate: _in_transformers(_rotation),
+    tokens.normalize_heads_and_rotate: {"H3": (_rotated_heads, H3_TOKENS)},
+    tokens.swiglu: {"H3": (_gated_rows, H3_TOKENS)},
     tokens.gate_heads: _in_transformers(_gates),
     float8.narrow: _in_transformers(_rows),
     vae.activate_frames: _in_decoders(_activation),

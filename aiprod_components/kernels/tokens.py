@@ -1,6 +1,7 @@
-"""What the blocks of Wan and LTX-2 do to their tokens between two matrix products, each as one kernel. All compute in float32.
+"""What the blocks of Wan, LTX-2 and H3 do to their tokens between two matrix products, each as one kernel. All compute in float32.
 
 A gate, shift or scale has the shape batch x groups x width. The groups are equally long runs of tokens with one noise level.
+Or `groups` gives the number of each token's group, and the whole batch shares them.
 """
 
 from functools import partial
@@ -8,13 +9,14 @@ from typing import Any, Literal, NamedTuple
 
 import torch
 import torch.nn.functional as F
-from jaxtyping import Float
+from jaxtyping import Float, Int
 from torch import Tensor
 
 from aiprod_components.kernels.fused import Noise, fused
 
 Tokens = Float[Tensor, "B N W"]
 ByGroup = Float[Tensor, "#B _ W"]
+Groups = Int[Tensor, " N"]
 
 TRITON = "triton_tokens"
 HEADS = 12  # of trials, as in Wan 1.3B
@@ -53,10 +55,26 @@ def _add_norm_trial(kind: Any, noise: Noise, tokens: int) -> tuple[Any, ...]:
     return *_add_trial(noise, tokens), _norm_trial(kind, noise, tokens)[1]
 
 
+def _numbered_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+    x, update, _ = _add_trial(noise, tokens)
+    gate, shift, scale = noise(1, 3, 3, WIDTH).unbind(dim=2)
+    groups = torch.arange(tokens, device=x.device) % 3
+    return x, update, gate, Norm("rms", 1e-6, noise(WIDTH), shift, scale), groups
+
+
 def _rotation_trial(noise: Noise, tokens: int, *, is_interleaved: bool) -> tuple[Any, ...]:
     sizes = (1, tokens, 1) if is_interleaved else (2, tokens, HEADS)
     angles = noise(*sizes, HEAD // 2).float()
     return noise(2, tokens, WIDTH), noise(WIDTH), 1e-6, Angles(angles.cos(), angles.sin(), is_interleaved)
+
+
+def _heads_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+    angles = noise(tokens, 3 * HEAD // 8).float()
+    return noise(2, tokens, HEADS, HEAD), noise(HEAD), 1e-6, angles.cos(), angles.sin()
+
+
+def _swiglu_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+    return (noise(2, tokens, 2 * WIDTH),)
 
 
 def _gate_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
@@ -64,7 +82,7 @@ def _gate_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
 
 
 @fused(TRITON, *(partial(_norm_trial, kind) for kind in ("layer", "rms", "none")))
-def normalize(x: Tokens, norm: Norm) -> Tokens:
+def normalize(x: Tokens, norm: Norm, groups: Groups | None = None) -> Tokens:
     """Normalize each token, then scale and shift it."""
     made = x.float()
     weight = None if norm.weight is None else norm.weight.float()
@@ -75,27 +93,28 @@ def normalize(x: Tokens, norm: Norm) -> Tokens:
     elif weight is not None:
         made = made * weight
     if norm.shift is not None:
-        groups = made.unflatten(1, (norm.shift.shape[1], -1))
-        shift = norm.shift[:, :, None].float()
-        made = groups + shift if norm.scale is None else torch.addcmul(shift, groups, 1 + norm.scale[:, :, None].float())
+        shift = _by_run(norm.shift.float(), groups)
+        runs = made.unflatten(1, (shift.shape[1], -1))
+        made = runs + shift if norm.scale is None else torch.addcmul(shift, runs, _by_run(1 + norm.scale.float(), groups))
     return made.reshape(x.shape).to(x.dtype)
 
 
 @fused(TRITON, _add_trial)
-def add_gated(x: Tokens, update: Tokens, gate: ByGroup | None) -> Tokens:
+def add_gated(x: Tokens, update: Tokens, gate: ByGroup | None, groups: Groups | None = None) -> Tokens:
     """Return `x + gate * update`."""
     if gate is None:
         return x + update
-    groups = (gate.shape[1], -1)
-    made = torch.addcmul(x.unflatten(1, groups), update.unflatten(1, groups), gate[:, :, None])
+    gates = _by_run(gate, groups)
+    runs = (gates.shape[1], -1)
+    made = torch.addcmul(x.unflatten(1, runs), update.unflatten(1, runs), gates)
     return made.flatten(1, 2).to(x.dtype)
 
 
-@fused(TRITON, *(partial(_add_norm_trial, kind) for kind in ("layer", "rms")))
-def add_and_normalize(x: Tokens, update: Tokens, gate: ByGroup | None, norm: Norm) -> tuple[Tokens, Tokens]:
+@fused(TRITON, *(partial(_add_norm_trial, kind) for kind in ("layer", "rms")), _numbered_trial)
+def add_and_normalize(x: Tokens, update: Tokens, gate: ByGroup | None, norm: Norm, groups: Groups | None = None) -> tuple[Tokens, Tokens]:
     """Return `x + gate * update`, and its normalized form."""
-    total = add_gated.plain(x, update, gate)
-    return total, normalize.plain(total, norm)
+    total = add_gated.plain(x, update, gate, groups)
+    return total, normalize.plain(total, norm, groups)
 
 
 @fused(TRITON, *(partial(_rotation_trial, is_interleaved=each) for each in (True, False)))
@@ -110,10 +129,35 @@ def normalize_and_rotate(x: Tokens, weight: Tensor, epsilon: float, angles: Angl
     return torch.stack(turned, dim=pair).flatten(2).to(x.dtype)
 
 
+@fused(TRITON, _heads_trial)
+def normalize_heads_and_rotate(
+    x: Float[Tensor, "B N H D"], weight: Float[Tensor, " D"], epsilon: float, cos: Float[Tensor, "N A"], sin: Float[Tensor, "N A"]
+) -> Float[Tensor, "B N H D"]:
+    """Normalize each head by itself. Its first A channels turn with the next A, and the others stay."""
+    half = cos.shape[-1]
+    cos = cos[:, None].float()
+    sin = sin[:, None].float()
+    a, b, rest = _rms_norm(x.float(), weight.float(), epsilon).tensor_split([half, 2 * half], dim=-1)
+    turned = [torch.addcmul(a * cos, b, sin, value=-1), torch.addcmul(a * sin, b, cos)]
+    return torch.cat([*turned, rest], dim=-1).to(x.dtype)
+
+
+@fused(TRITON, _swiglu_trial)
+def swiglu(x: Float[Tensor, "B N W"]) -> Float[Tensor, "B N W//2"]:
+    """Multiply the first half of each token by the SiLU of its second half."""
+    values, gates = x.chunk(2, dim=-1)
+    return values * F.silu(gates)
+
+
 @fused(TRITON, _gate_trial)
 def gate_heads(x: Float[Tensor, "B N H D"], logits: Float[Tensor, "B N H"]) -> Float[Tensor, "B N H D"]:
     """Weight each head of each token by a factor between 0 and 2."""
     return x * (2 * torch.sigmoid(logits))[..., None]
+
+
+def _by_run(by_group: Tensor, groups: Tensor | None) -> Tensor:
+    """Return a row for each run of tokens, with an axis for those. With `groups`, each token is a run."""
+    return (by_group if groups is None else by_group.index_select(1, groups))[:, :, None]
 
 
 def _rms_norm(x: Tensor, weight: Tensor | None, epsilon: float) -> Tensor:

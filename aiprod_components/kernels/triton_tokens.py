@@ -25,6 +25,11 @@ def load_float32(pointers, inside):
     return tl.load(pointers, mask=inside, other=0.0).to(tl.float32)
 
 
+@triton.jit
+def _group_of(token, groups, group_tokens):
+    return token // group_tokens if groups is None else tl.load(groups + token)
+
+
 @triton.jit(do_not_specialize=["gate_tokens", "shift_tokens", "scale_tokens"])
 def _add_and_normalize(
     x,
@@ -32,6 +37,7 @@ def _add_and_normalize(
     total,
     normal,
     weight,
+    groups,
     gate,
     gate_step,
     gate_tokens,
@@ -54,7 +60,7 @@ def _add_and_normalize(
     if update is not None:
         added = load_float32(update + at, inside)
         if gate is not None:
-            added *= load_float32(gate + token // gate_tokens * gate_step + channels, inside)
+            added *= load_float32(gate + _group_of(token, groups, gate_tokens) * gate_step + channels, inside)
         values += added
         tl.store(total + at, values, mask=inside)
     if normal is not None:
@@ -65,9 +71,9 @@ def _add_and_normalize(
         if weight is not None:
             values *= load_float32(weight + channels, inside)
         if scale is not None:
-            values *= 1 + load_float32(scale + token // scale_tokens * scale_step + channels, inside)
+            values *= 1 + load_float32(scale + _group_of(token, groups, scale_tokens) * scale_step + channels, inside)
         if shift is not None:
-            values += load_float32(shift + token // shift_tokens * shift_step + channels, inside)
+            values += load_float32(shift + _group_of(token, groups, shift_tokens) * shift_step + channels, inside)
         tl.store(normal + at, values, mask=inside)
 
 
@@ -122,6 +128,55 @@ def _normalize_and_rotate(
         tl.store(out + at + HALF, a * s + b * c, mask=in_head)
 
 
+@triton.jit(do_not_specialize=["positions"])
+def _normalize_heads_and_rotate(
+    x,
+    weight,
+    cos,
+    sin,
+    out,
+    positions,
+    epsilon,
+    HEADS: tl.constexpr,
+    HEAD: tl.constexpr,
+    HALF: tl.constexpr,
+    HEADS_BLOCK: tl.constexpr,
+    HALF_BLOCK: tl.constexpr,
+    REST_BLOCK: tl.constexpr,
+):
+    token = tl.program_id(0).to(tl.int64)
+    heads = tl.arange(0, HEADS_BLOCK)[:, None]
+    pairs = tl.arange(0, HALF_BLOCK)[None, :]
+    others = 2 * HALF + tl.arange(0, REST_BLOCK)[None, :]
+    turns = (heads < HEADS) & (pairs < HALF)
+    stays = (heads < HEADS) & (others < HEAD)
+    head = (token * HEADS + heads) * HEAD
+    a = load_float32(x + head + pairs, turns)
+    b = load_float32(x + head + HALF + pairs, turns)
+    rest = load_float32(x + head + others, stays)
+    squares = tl.sum(a * a + b * b, axis=1) + tl.sum(rest * rest, axis=1)
+    factor = tl.rsqrt(squares / HEAD + epsilon)[:, None]
+    a *= factor * load_float32(weight + pairs, pairs < HALF)
+    b *= factor * load_float32(weight + HALF + pairs, pairs < HALF)
+    angle = token % positions * HALF + pairs
+    c = load_float32(cos + angle, pairs < HALF)
+    s = load_float32(sin + angle, pairs < HALF)
+    tl.store(out + head + pairs, a * c - b * s, mask=turns)
+    tl.store(out + head + HALF + pairs, a * s + b * c, mask=turns)
+    tl.store(out + head + others, rest * factor * load_float32(weight + others, others < HEAD), mask=stays)
+
+
+@triton.jit
+def _swiglu(x, out, WIDTH: tl.constexpr, BLOCK: tl.constexpr):
+    token = tl.program_id(0).to(tl.int64)
+    for first in range(0, WIDTH, BLOCK):
+        channels = first + tl.arange(0, BLOCK)
+        inside = channels < WIDTH
+        values = load_float32(x + 2 * token * WIDTH + channels, inside)
+        gates = load_float32(x + (2 * token + 1) * WIDTH + channels, inside)
+        tl.store(out + token * WIDTH + channels, values * gates * tl.sigmoid(gates), mask=inside)
+
+
 @triton.jit
 def _gate_heads(x, logits, out, HEADS: tl.constexpr, HEAD: tl.constexpr, HEADS_BLOCK: tl.constexpr, HEAD_BLOCK: tl.constexpr):
     token = tl.program_id(0).to(tl.int64)
@@ -144,25 +199,32 @@ def _narrow(x, out, scales, least, largest, WIDTH: tl.constexpr, BLOCK: tl.const
     tl.store(scales + token, scale)
 
 
-def normalize(x: Tensor, norm: Norm) -> Tensor:
-    return add_and_normalize(x, None, None, norm)[1]
+def normalize(x: Tensor, norm: Norm, groups: Tensor | None = None) -> Tensor:
+    return add_and_normalize(x, None, None, norm, groups)[1]
 
 
-def add_gated(x: Tensor, update: Tensor, gate: Tensor | None) -> Tensor:
-    return add_and_normalize(x, update, gate, None)[0]
+def add_gated(x: Tensor, update: Tensor, gate: Tensor | None, groups: Tensor | None = None) -> Tensor:
+    return add_and_normalize(x, update, gate, None, groups)[0]
 
 
 def add_and_normalize(
-    x: Tensor, update: Tensor | None, gate: Tensor | None, norm: Norm | None, *, dtype: torch.dtype | None = None
+    x: Tensor,
+    update: Tensor | None,
+    gate: Tensor | None,
+    norm: Norm | None,
+    groups: Tensor | None = None,
+    *,
+    dtype: torch.dtype | None = None,
 ) -> tuple[Any, Any]:
     batch, tokens, width = x.shape
     total = None if update is None else x.new_empty(x.shape)
     normal = None if norm is None else x.new_empty(x.shape, dtype=dtype)
     norm = norm or Norm("none")
+    of_batch = None if groups is None else groups.expand(batch, -1).contiguous()
     block = triton.next_power_of_2(width)
     _launch(
         _add_and_normalize,
-        (x.contiguous(), _dense(update), total, normal, _dense(norm.weight)),
+        (x.contiguous(), _dense(update), total, normal, _dense(norm.weight), of_batch),
         (*group_arguments(gate, x), *group_arguments(norm.shift, x), *group_arguments(norm.scale, x)),
         (norm.epsilon, norm.kind, width, block),
         tokens=batch * tokens,
@@ -188,6 +250,30 @@ def normalize_and_rotate(x: Tensor, weight: Tensor, epsilon: float, angles: Angl
         tokens=batch * tokens,
         numbers=4 * heads_block * half_block,
     )
+    return out
+
+
+def normalize_heads_and_rotate(x: Tensor, weight: Tensor, epsilon: float, cos: Tensor, sin: Tensor) -> Tensor:
+    batch, tokens, heads, head = x.shape
+    half = cos.shape[-1]
+    out = x.new_empty(x.shape)
+    heads_block = triton.next_power_of_2(heads)
+    half_block = triton.next_power_of_2(half)
+    rest_block = triton.next_power_of_2(max(head - 2 * half, 1))
+    _launch(
+        _normalize_heads_and_rotate,
+        (x.contiguous(), weight.contiguous(), cos.contiguous(), sin.contiguous(), out),
+        (tokens, epsilon, heads, head, half, heads_block, half_block, rest_block),
+        tokens=batch * tokens,
+        numbers=heads_block * (2 * half_block + rest_block),
+    )
+    return out
+
+
+def swiglu(x: Tensor) -> Tensor:
+    batch, tokens, both = x.shape
+    out = x.new_empty((batch, tokens, both // 2))
+    _launch(_swiglu, (x.contiguous(), out), (both // 2, PER_WARP), tokens=batch * tokens, numbers=PER_WARP)
     return out
 
 
@@ -230,5 +316,5 @@ def group_arguments(by_group: Tensor | None, x: Tensor) -> tuple[Tensor | None, 
 
 def _launch(kernel: Any, *arguments: tuple[Any, ...], tokens: int, numbers: int) -> None:
     """Start a program for each token, with enough warps to hold so many numbers."""
-    warps = min(max(numbers // PER_WARP, 4), 16)
+    warps = min(max(triton.next_power_of_2(numbers) // PER_WARP, 4), 16)
     kernel[(tokens,)](*(each for some in arguments for each in some), num_warps=warps)

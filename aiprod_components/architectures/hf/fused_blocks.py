@@ -1,4 +1,4 @@
-"""What the fused blocks of Wan and LTX-2 are made of.
+"""What the fused blocks of Wan, LTX-2 and H3 are made of.
 
 A fused block takes the place of one of diffusers', with its layers under their names. It calls each linear layer as a module, so LoRAs,
 float8, int8, GGUF and offloading work as they do without it.
@@ -25,10 +25,14 @@ class FusedBlock(nn.Module):
 
 
 class Residual:
-    """The tokens on their way through a block. An update waits for the next norm, whose kernel adds it."""
+    """The tokens on their way through a block. An update waits for the next norm, whose kernel adds it.
 
-    def __init__(self, tokens: Tensor) -> None:
+    `groups` numbers each token's group, where these are no equally long runs.
+    """
+
+    def __init__(self, tokens: Tensor, groups: Tensor | None = None) -> None:
         self._tokens = tokens
+        self._groups = groups
         self._waiting: tuple[Tensor, Tensor | None] | None = None
 
     def add(self, update: Tensor, gate: Tensor | None = None) -> None:
@@ -37,14 +41,14 @@ class Residual:
 
     def normalized(self, norm: Norm) -> Tensor:
         if self._waiting is None:
-            return normalize(self._tokens, norm)
-        self._tokens, normal = add_and_normalize(self._tokens, *self._waiting, norm)
+            return normalize(self._tokens, norm, self._groups)
+        self._tokens, normal = add_and_normalize(self._tokens, *self._waiting, norm, self._groups)
         self._waiting = None
         return normal
 
     def total(self) -> Tensor:
         if self._waiting is not None:
-            self._tokens = add_gated(self._tokens, *self._waiting)
+            self._tokens = add_gated(self._tokens, *self._waiting, self._groups)
             self._waiting = None
         return self._tokens
 

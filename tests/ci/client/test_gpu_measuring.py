@@ -38,7 +38,7 @@ def test_a_kernels_samples_are_the_results_of_sampled_tokens(name):
     kernel = fused.all_kernels()[name]
     generator = torch.Generator().manual_seed(0)
     trials = [kernel.variants[0]]
-    if "Wan 5B" in TRUE_WIDTHS.get(kernel, {}):  # the frames of true size take too long
+    if TRUE_WIDTHS.get(kernel, {}).keys() & {"Wan 5B", "H3"}:  # the frames of true size take too long
         trials += [trial for trial, _ in TRUE_WIDTHS[kernel].values()]
     for trial in trials:
         given = trial(lambda *sizes: torch.randn(sizes, generator=generator), TOKENS)
