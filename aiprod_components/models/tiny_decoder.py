@@ -89,8 +89,10 @@ class TinyDecoder(nn.Module):
     def features(self, latents: Float[Tensor, "1 C t h w"]) -> Iterator[Planes]:
         """Yield for each latent frame what `draw` turns into its frames."""
         past: Past = {}
+        clip_latents = self.config.clip_latents or latents.shape[2]
         for number, latent in enumerate(latents.to(self.enter.weight).split(1, dim=2)):
-            yield self._features(latent, past)[-1 if number == 0 else 0 :]  # the first stands for one frame
+            features = self._features(latent, past)
+            yield features if number % clip_latents else features[-1:]
 
     def draw(self, features: Planes) -> Float[Tensor, "N 3 Y X"]:
         x = self._levels[-1].finish(features)

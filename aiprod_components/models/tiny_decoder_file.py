@@ -23,9 +23,10 @@ PUBLISHED: Mapping[str, tuple[str, ...]] = {
     "taew2_2": ("taew2_2", "taew2_2_super"),
     "taeltx_2": ("taeltx_2",),
     "taeltx2_3": ("taeltx2_3", "taeltx2_3_wide"),
+    "taeh3": ("taeh3",),
 }
 # For other models, and LightX2V's, some of which read latents that are not normalized.
-UNSUPPORTED = ("taehv", "taehv1_5", "taehv1_5_super", "taecvx", "taeos1_3", "taeh3", "lighttaew2_1", "lighttaew2_2", "lighttaehy1_5")
+UNSUPPORTED = ("taehv", "taehv1_5", "taehv1_5_super", "taecvx", "taeos1_3", "lighttaew2_1", "lighttaew2_2", "lighttaehy1_5")
 
 
 class _Places(NamedTuple):
@@ -45,11 +46,15 @@ PLACES: Mapping[Form, _Places] = {"base": _BASE, "wide": _BASE, "super": _Places
 
 @dataclass(frozen=True)
 class TinyDecoderConfig:
-    """`grid` is that of the latents. `widths` are those of the three levels and of the last layer's input."""
+    """`grid` is that of the latents. `widths` are those of the three levels and of the last layer's input.
+
+    A clip's first latent frame stands for one frame. Each has `clip_latents`; None: the video is one clip.
+    """
 
     form: Form
     grid: LatentGrid
     widths: tuple[int, ...]
+    clip_latents: int | None = None
 
     @property
     def patch(self) -> int:
@@ -68,6 +73,7 @@ class TinyLatents:
 
     grid: LatentGrid
     name: str | None = None
+    clip_latents: int | None = None
 
     @property
     def way_out(self) -> str:
@@ -95,7 +101,7 @@ class TinyLatents:
         if found != wanted:
             theirs, ours = (f"{channels} channels for {side}x{side} pixels" for channels, side in (found, wanted))
             raise CheckpointError(f"tiny_decoder {file} reads latents of {theirs}, and this model's have {ours}; {self.way_out}")
-        return TinyDecoderConfig(form, self.grid, tuple(shape[1] for shape in others))
+        return TinyDecoderConfig(form, self.grid, tuple(shape[1] for shape in others), self.clip_latents)
 
 
 def layer_names(form: Form) -> dict[str, str]:

@@ -21,7 +21,7 @@ from aiprod_components.stages import make_stage
 from aiprod_components.stages.tiny_decoding import TinyDecoding
 from aiprod_components.tensors import Latents
 from aiprod_components.values import LatentGrid
-from tests.support.models.taehv import FILES, decoded_whole, differ_by_rounding, noise, taehv_tensors, write_taehv
+from tests.support.models.taehv import FILES, PUBLISHED_WIDTHS, decoded_whole, differ_by_rounding, noise, taehv_tensors, write_taehv
 
 CPU = torch.device("cpu")
 # Five numbers that taehv.py of github.com/madebyollin/taehv (1f14a56, and its branch for `wide`) decodes with these weights and latents.
@@ -62,6 +62,14 @@ def test_the_frames_are_those_of_the_authors_code(name, ending, tmp_path):
     assert frames.shape == (1 + 2 * grid.time, 3, 2 * grid.space, 3 * grid.space)
     assert frames[PLACES].clamp(0, 1).tolist() == pytest.approx(AUTHORS[name], abs=3e-5)  # which have five digits
     torch.testing.assert_close(network(torch.cat([-given, given]))[1].transpose(0, 1), frames, atol=1e-4, rtol=0)
+
+
+def test_each_of_h3s_clips_begins_with_a_single_frame_as_in_the_authors_code(tmp_path):
+    latents = TinyLatents(LatentGrid(4, 16, 24), "taeh3", clip_latents=5)
+    network = read_tiny_decoder(Path(write_taehv(tmp_path, "taeh3", widths=PUBLISHED_WIDTHS["base"])), latents)
+    frames = streamed(network, noise("latents", 1, 24, 12, 2, 3))
+    assert len(frames) == 39
+    assert frames[[0, 16, 17, 18, -1], *PLACES[1:]].tolist() == pytest.approx([0.3909, 0.45672, 0.48889, 0.55459, 0.56656], abs=3e-5)
 
 
 def test_of_a_file_that_grows_too_many_frames_the_last_count(tmp_path):

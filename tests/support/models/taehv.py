@@ -17,6 +17,7 @@ FILES = {
     "taew2_2_super": ("super", 48, 2, (1, 2, 2)),
     "taeltx2_3": ("base", 128, 4, (2, 2, 2)),
     "taeltx2_3_wide": ("wide", 128, 4, (2, 2, 2)),
+    "taeh3": ("base", 24, 2, (1, 2, 2)),
     "miniature": ("super", 64, 2, (1, 2, 2)),
 }
 
