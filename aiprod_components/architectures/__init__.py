@@ -117,7 +117,9 @@ def _with_tiny_decoder(family: Family, given: str | None) -> Family:
     if given is None:
         return family
     if (latents := family.tiny_latents) is None:
-        raise ConfigError(f"tiny_decoder is for Wan, SkyReels, LTX-2 and AIPROD v2, and {family.name} is none of them; leave it out")
+        raise ConfigError(
+            f"tiny_decoder is for Wan, SkyReels, LTX-2, MiniMax-H3 and AIPROD v2, and {family.name} is none of them; leave it out"
+        )
     name = find_name(given)
     file = Path(given) if name is None else name.place
     if file.suffix not in ENDINGS or not (file.is_file() if name is None else "" in name.sizes):

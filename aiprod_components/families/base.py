@@ -61,7 +61,6 @@ class Family(LoraLookup):
     architecture: ClassVar[Architecture[Any]]
     encodes_alone: ClassVar[bool] = False  # whether a prompt's embeds differ when a negative prompt is encoded with it
     antialiases_keyframes: ClassVar[bool] = True  # whether pictures beside other conditions are downscaled so, as in training
-    can_skip_passes: ClassVar[bool] = True  # whether its denoiser follows a call's `Skips`
 
     name: str
     title: str
@@ -233,6 +232,11 @@ class Family(LoraLookup):
     def first_transformer_steps(self, call: Sample) -> int:
         """Estimate how many steps of a call's whole schedule the first of two transformers takes, or the only one."""
         return call.num_inference_steps
+
+    @property
+    def can_skip_passes(self) -> bool:
+        """Whether its denoiser follows a call's `Skips`."""
+        return True
 
     @property
     def guides_in_rows(self) -> bool:

@@ -24,9 +24,7 @@ class SharedAttention(WanAttention):
         self._shares = shares
 
     def over_all_tokens(self, attend: Callable[..., Tensor], *parts: Tensor) -> Tensor:
-        if self._shares.ranks == 1:
-            return attend(*parts)
-        return self._shares.by_tokens(attend(*self._shares.by_heads(torch.cat(parts)).chunk(len(parts))))
+        return self._shares.over_all_tokens(attend, *parts)
 
 
 def share_tokens(transformer: Any, group: dist.ProcessGroup) -> Shares:

@@ -3,6 +3,7 @@
 For attention the ranks exchange them, so that each has all tokens for a share of the heads. Shares may differ by a token.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 import torch
@@ -48,6 +49,12 @@ class Shares:
 
     def heads_of(self, whole: Float[Tensor, "B T H D"]) -> Float[Tensor, "B T h D"]:
         return whole.chunk(self.ranks, dim=2)[self.group.rank()]
+
+    def over_all_tokens(self, attend: Callable[..., Tensor], *parts: Tensor) -> Tensor:
+        """Call an attention with this rank's heads of all tokens, and return the result for this rank's tokens."""
+        if self.ranks == 1:
+            return attend(*parts)
+        return self.by_tokens(attend(*self.by_heads(torch.cat(parts)).chunk(len(parts))))
 
     def by_heads(self, x: Float[Tensor, "B s H D"]) -> Float[Tensor, "B S h D"]:
         """Exchange this rank's tokens with all heads for all tokens with this rank's heads."""

@@ -9,7 +9,7 @@ from aiprod_components.families.architecture import EXTRAS, Architecture, Lazy, 
 from aiprod_components.families.base import RANDOM, Family
 from aiprod_components.stages import PROMPT_ENHANCER
 
-UNUSED = ("magnitudes", "depth_estimator", "pose_estimator")
+UNUSED = ("depth_estimator", "pose_estimator")
 
 ARCHITECTURE = Architecture[Family](
     name="modular",
@@ -21,7 +21,7 @@ ARCHITECTURE = Architecture[Family](
         "prompt_enhancer": PROMPT_ENHANCER,
         "text_encoder": StageCode(f"{__name__}.encoders:ModularPromptEncoder"),
         "vae_encoder": StageCode(f"{__name__}.encoders:ModularVAEEncoder"),
-        "denoiser": StageCode(f"{__name__}.denoiser:ModularDenoiser"),
+        "denoiser": StageCode(f"{__name__}.denoiser:ModularDenoiser", shards=True),
         "audio_decoder": StageCode(f"{__name__}.decoders:ModularAudioDecoder", exists=lambda family: family.makes_sound),
         "vae_decoder": StageCode(f"{__name__}.decoders:ModularVAEDecoder"),
     },

@@ -4,6 +4,8 @@ from collections.abc import Iterator
 from typing import cast
 
 import torch
+from jaxtyping import Float
+from torch import Tensor
 
 from aiprod_components.architectures.modular.blocks import StageBlocks
 from aiprod_components.architectures.modular.family import ModularFamily
@@ -42,6 +44,9 @@ class ModularVAEDecoder(VideoDecoder):
                 yield to_host(to_bytes(part))
             done += piece.shape[2]
             report()
+
+    def normalized(self, clip: object) -> Float[Tensor, "1 C T h w"]:
+        return cast(TensorTree, clip).open(self._device)["latents"]
 
 
 class ModularAudioDecoder:

@@ -1,15 +1,16 @@
 """the blocks before a pipeline's loop -> its `loop_step`, once for each turn -> the blocks after it
 
 The blocks before the loop draw noise and arrange tokens. They run on the host while a call is prepared.
-The model's row has the form of its loop (`loops.py`).
+The model's row has the form of its loop (`loops.py`), and each rank takes its steps (`stepping.py`).
 """
 
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, cast
 
 import torch
-from diffusers.modular_pipelines.modular_pipeline import LoopSequentialPipelineBlocks, PipelineState
+from diffusers.modular_pipelines.modular_pipeline import LoopSequentialPipelineBlocks
 from jaxtyping import UInt8
 from torch import Tensor
 
@@ -19,15 +20,15 @@ from aiprod_components.architectures.modular.blocks import StageBlocks, hollow_n
 from aiprod_components.architectures.modular.family import ModularFamily
 from aiprod_components.architectures.modular.inputs import Values
 from aiprod_components.architectures.modular.loops import Latents, Named
-from aiprod_components.architectures.modular.networks import load_transformer
+from aiprod_components.architectures.modular.stepping import LoopState, Point, Stepper
 from aiprod_components.calls import Pause, Sample
 from aiprod_components.devices import CPU
 from aiprod_components.errors import NumericalError
 from aiprod_components.families.weight_sizes import arriving_bytes
-from aiprod_components.kernels.fused import plain_forms
 from aiprod_components.stages.base import Progress, run_steps
 from aiprod_components.stages.prepared_sampling import PreparedSampling, PreparesSampling, count_token_bytes
-from aiprod_components.stages.stage_loras import StageLoras
+from aiprod_components.stages.rank_group import Ranks, SamplerOnRanks
+from aiprod_components.stages.tiny_decoding import load_tiny_decoder
 from aiprod_components.tensors import TensorTree
 
 
@@ -48,45 +49,21 @@ class Begun:
     generator: UInt8[Tensor, "N"]
 
 
-@dataclass(frozen=True)
-class LoopState:
-    """A request between two steps. All but `done`, `latents`, `generator` and `heading` follow from its call.
-
-    fixed      the values that no step changes
-    generator  its state, which stays on the host: some loops draw noise
-    heading    the clean latents that the last step predicted
-    """
-
-    call: Sample
-    loop: Any
-    after_loop: Sequence[Any]
-    fixed: Values
-    groups: dict[str, list[str]]
-    schedulers: Named
-    latents: Latents
-    generator: UInt8[Tensor, "N"]
-    total: int
-    heading: Latents | None = None
-    done: int = 0
-    rows: int = 1
-
-
-class ModularDenoiser(PreparesSampling):
+class ModularDenoiser(SamplerOnRanks, PreparesSampling):
     _family: ModularFamily
 
-    def __init__(self, family: ModularFamily, *, device: torch.device) -> None:
+    def __init__(self, family: ModularFamily, *, device: torch.device, ranks: Ranks | None = None) -> None:
+        """With `ranks`, other processes compute a share of every pass."""
         self._family = family
         self._device = device
         self._inputs = family.kind.inputs.load()
         self._loop = family.kind.loop
         self._schedulers = {name: _load_scheduler(family, name, kind) for name, kind in self._loop.schedulers.items()}
-        self._colours = load_colours(family, lambda vae: fit_colours(vae, scale=self._inputs.scale_pixels))
-        (name,) = family.networks_of("denoiser")
-        fuser = load_transformer(family, name, device=device)
-        self._loras = StageLoras(family, fuser)
-        self._hollow = {name: hollow_network(family, name)}
-        self._on_device = StageBlocks(family, "denoiser", {name: fuser.model})
-        self._token_bytes = round(family.kind.memory_factor * count_token_bytes([fuser.model]))
+        self._tiny = load_tiny_decoder(family, device=device)
+        self._colours = None if self._tiny else load_colours(family, lambda vae: fit_colours(vae, scale=self._inputs.scale_pixels))
+        self._hollow = {name: hollow_network(family, name) for name in family.networks_of("denoiser")}
+        self._stepper: Stepper = self._hold(partial(Stepper, family), ranks, device=device)
+        self._token_bytes = round(family.kind.memory_factor * count_token_bytes([self._stepper.transformer]))
         self._arriving_bytes = arriving_bytes(family, "denoiser")
 
     def run(self, call: Sample | Pause | PreparedSampling, progress: Progress) -> TensorTree:
@@ -122,61 +99,52 @@ class ModularDenoiser(PreparesSampling):
         fixed = begun.values.open(self._device)
         latents = {name: fixed.pop(name) for name in self._loop.changes}
         total = len(self._loop.levels(fixed))
-        return LoopState(
-            prepared.call, begun.loop, begun.after_loop, fixed, begun.groups, begun.schedulers, latents, begun.generator, total
-        )
+        point = Point(0, latents, begun.generator)
+        return LoopState(prepared.call, begun.loop, begun.after_loop, fixed, begun.groups, begun.schedulers, total, point)
 
     def kind(self, state: LoopState) -> Hashable:
         return state.call.video, state.call.loras
 
     def step(self, states: Sequence[LoopState]) -> list[LoopState]:
-        """Take one step for each state, one after the other: the blocks take no batches."""
-        return [self._step(state) for state in states]
-
-    @torch.inference_mode()
-    def _step(self, state: LoopState) -> LoopState:
-        # The blocks change schedulers, latents and the generator in place, and a step that fails may be taken again.
-        schedulers = self._loop.for_step(state.schedulers, state.done)
-        generator = torch.Generator()
-        generator.set_state(state.generator)
-        values = state.fixed | {name: each.clone() for name, each in state.latents.items()} | {"generator": generator}
-        pipeline = self._on_device.pipeline
-        pipeline.update_components(**schedulers)
-        own = state.loop.get_block_state(PipelineState(values=values, kwargs_mapping=state.groups))
-        self._loras.load(state.call.loras)
-        with plain_forms(self._family.options.reference), self._loras.beside([state.call.loras]):
-            _, own = state.loop.loop_step(pipeline, own, **self._loop.arguments(values, state.done))
-
-        after = own.as_dict()
-        latents = {name: after[name] for name in state.latents}
-        heading = self._loop.predicted(state.latents, after, schedulers, state.done)
-        return replace(state, latents=latents, generator=generator.get_state(), heading=heading, done=state.done + 1)
+        return self._call_ranks("step", states)
 
     def finish(self, state: LoopState) -> TensorTree:
         """Return what the decoders read. Raises NumericalError when numbers overflowed."""
-        if not all(each.isfinite().all() for each in state.latents.values()):
-            raise NumericalError("the latents are not finite after the last step; lower the scales of loras")
-        return TensorTree.of(self._unpack(state, state.latents))
+        return self._to_decode(state, state.point.latents)
 
     def foresee(self, before: LoopState, after: LoopState) -> TensorTree:
         assert after.heading is not None, "a pause follows a step"
-        return self.finish(replace(after, latents=after.heading))
+        return self._to_decode(after, after.heading)
 
     def keep(self, state: LoopState) -> TensorTree:
-        return TensorTree.of({"done": state.done, "latents": state.latents, "generator": state.generator})
+        """Keep the point of a pass that is remembered, and not what it has added, which is many times as large."""
+        kept = vars(state.point)
+        return TensorTree.of(kept if state.added_at is None else kept | {"added_at": vars(state.added_at)})
 
     def resume(self, state: LoopState, kept: TensorTree) -> LoopState:
-        changed = kept.open(CPU)
-        latents = {name: each.to(self._device) for name, each in changed.pop("latents").items()}
-        return replace(state, latents=latents, **changed)
+        """Return the kept state. Before a skipped pass this takes a step, to compute what was remembered."""
+        values = kept.open(CPU)
+        if "added_at" in values:
+            (state,) = self.step([replace(state, point=self._open_point(values["added_at"]))])
+        return replace(state, point=self._open_point(values), heading=None)
 
     def preview(self, before: LoopState, after: LoopState) -> UInt8[Tensor, "T h w 3"] | None:
-        if self._colours is None or after.heading is None:
+        if after.heading is None:
             return None
-        return self._colours.frames(self._unpack(after, after.heading)["latents"])
+        if self._tiny is not None:
+            return self._tiny.preview(self._unpack(after, after.heading)["latents"])
+        return None if self._colours is None else self._colours.frames(self._unpack(after, after.heading)["latents"])
+
+    def _open_point(self, kept: Values) -> Point:
+        return Point(kept["done"], {name: each.to(self._device) for name, each in kept["latents"].items()}, kept["generator"])
+
+    def _to_decode(self, state: LoopState, latents: Latents) -> TensorTree:
+        if not all(each.isfinite().all() for each in latents.values()):
+            raise NumericalError("the latents are not finite after the last step; lower the scales of loras")
+        return TensorTree.of(self._unpack(state, latents))
 
     def _unpack(self, state: LoopState, latents: Latents) -> Latents:
-        made = self._on_device.run_some(state.after_loop, {**state.fixed, **latents}).values
+        made = self._stepper.blocks.run_some(state.after_loop, {**state.fixed, **latents}).values
         return {name: made[name] for name in latents}
 
 

@@ -9,13 +9,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from aiprod_components.architectures.hf.family import FolderFamily
+from aiprod_components.architectures.hf.folder import describe_config
 from aiprod_components.architectures.hf.lora_reader import LibraryLoraReader
 from aiprod_components.architectures.modular import ARCHITECTURE
 from aiprod_components.architectures.modular.kinds import Kind, Workflow
 from aiprod_components.architectures.modular.options import ModularOptions
 from aiprod_components.calls.pictures import Pictures
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.families.division import Division
 from aiprod_components.models.lora_headers import Layout, Shapes
+from aiprod_components.models.tiny_decoder_file import TinyLatents
 
 if TYPE_CHECKING:
     import torch
@@ -37,7 +40,6 @@ class ModularFamily(FolderFamily):
     """`settings` are the numbers in the folder's index, which blocks read as their config."""
 
     architecture = ARCHITECTURE
-    can_skip_passes = False
 
     options: ModularOptions
     kind: Kind
@@ -71,6 +73,24 @@ class ModularFamily(FolderFamily):
     def picture_tokens(self, pictures: Pictures) -> int:
         _, _, height, width = self.grid.shape_of(pictures.video)
         return pictures.frame_count * height * width + len(pictures.references) * self.kind.reference_tokens
+
+    @property
+    def can_skip_passes(self) -> bool:
+        return self.kind.tuning is not None
+
+    @property
+    def tiny_latents(self) -> TinyLatents | None:
+        return self.kind.tiny_latents
+
+    @property
+    def division(self) -> Division:
+        (transformer,) = self.networks_of("denoiser")
+        return Division(heads=describe_config(self.part(transformer)).get("num_attention_heads", 0))
+
+    def sharing_fault(self, stage: str) -> str | None:
+        if stage == "denoiser" and self.kind.tuning is None:
+            return f"ranks cannot divide the tokens of {self.kind.title}; leave placement_group_bundles out"
+        return super().sharing_fault(stage)
 
     @property
     def float8_shares(self) -> Mapping[str, float]:

@@ -8,11 +8,13 @@ from aiprod_components.architectures.modular.loops import EulerLoop, Loop
 from aiprod_components.families.architecture import Lazy
 from aiprod_components.families.limits import Limits
 from aiprod_components.licences import MINIMAX_H3, Licence
+from aiprod_components.models.tiny_decoder_file import TinyLatents
 from aiprod_components.values import ClipGrid, LatentGrid, VideoShape
 
 if TYPE_CHECKING:
     from aiprod_components.architectures.modular.decoding import Decoding
     from aiprod_components.architectures.modular.inputs import Inputs
+    from aiprod_components.architectures.modular.passes import Tuning
 
 
 @dataclass(frozen=True)
@@ -35,6 +37,8 @@ class Kind:
     loop              how its loop is taken step by step
     decoding          how its latents become frames
     sample_rate       of the sound that it makes
+    tuning            its fused blocks, with which it also takes ranks and skips passes
+    tiny_latents      the latents as a tiny decoder reads them
     workflows         the first is the default
     configs           what the parts' configs must say, such as the geometry that blocks assume of other stages' networks
     unused            network -> a pattern of its modules that no result depends on
@@ -65,6 +69,8 @@ class Kind:
     widest_reference: int
     memory_factor: float
     float8_shares: Mapping[str, float]
+    tuning: "Lazy[Tuning] | None" = None
+    tiny_latents: TinyLatents | None = None
 
 
 H3_STAGES = {"text_encoder": ("text_encoder",), "audio_decoder": ("audio_vae",), "vae_decoder": ("vae",)}
@@ -137,5 +143,7 @@ H3 = Kind(
     widest_reference=4,
     memory_factor=1.6,
     float8_shares={"text_encoder": 0.52, "denoiser": 0.51},
+    tuning=Lazy(f"{__package__}.h3_blocks:TUNING"),
+    tiny_latents=TinyLatents(LatentGrid(time=4, space=16, channels=24), "taeh3", clip_latents=5),
 )
 KINDS = {kind.pipeline: kind for kind in (H3,)}

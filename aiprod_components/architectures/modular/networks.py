@@ -36,6 +36,8 @@ def load_transformer(family: ModularFamily, name: str, *, device: torch.device) 
 
     def load() -> LoraFuser:
         transformer = family.load(name, conversion=Conversion(family.options.precision))
+        if family.kind.tuning is not None and not family.options.reference:
+            family.kind.tuning.load().fuse_blocks(transformer)
         prepare_transformer(transformer, family.options, device=device)
         _list_biases_first(transformer)
         return make_fuser(transformer, family, device=device)

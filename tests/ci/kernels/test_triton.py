@@ -54,7 +54,7 @@ def test_a_transformer_on_interpreted_kernels_computes_what_diffusers_does(model
 
 @needs_triton
 @pytest.mark.slow
-@pytest.mark.parametrize(("model", "heads", "capability"), [("wan", 24, 89), ("wan", 40, 90), ("ltx2", 32, 90)])
+@pytest.mark.parametrize(("model", "heads", "capability"), [("wan", 24, 89), ("wan", 40, 90), ("ltx2", 32, 90), ("h3", 56, 90)])
 def test_a_transformer_of_true_width_compiles_only_for_its_first_video(model, heads, capability):
     first, *later = in_a_new_process(without_a_card.compiled_by_size, model, heads, capability)
     assert first > 0 and later == [first, first]

@@ -64,9 +64,12 @@ def test_frames_and_sound_are_those_of_diffusers(task, served, original):
 
 
 @pytest.mark.slow
-def test_the_default_options_equal_diffusers_in_bfloat16(h3):
+def test_in_bfloat16_the_reference_equals_diffusers_and_the_default_path_rounds_no_more(h3, original):
     _, fields, inputs = TASKS["both"]
-    assert_equal(results_of(Served(h3, precision="bfloat16"), **fields), run_original(load_original(h3, torch.bfloat16), **inputs))
+    expected = run_original(load_original(h3, torch.bfloat16), **inputs)
+    assert_equal(results_of(Served(h3, precision="bfloat16", reference=True), **fields), expected)
+    exact = run_original(original, **inputs)["latents"]
+    assert distance(latents_of(Served(h3, precision="bfloat16"), **fields), exact) < 1.2 * distance(expected["latents"], exact)
 
 
 def test_requests_take_turns_and_resume_on_another_denoiser(h3, served, original):
@@ -160,10 +163,10 @@ def test_a_lora_acts_as_in_diffusers_and_only_on_its_request(write, h3, served, 
     model = Served(h3, loras=str(tmp_path))
     pipeline = load_original(h3)
     pipeline.load_lora_weights(str(tmp_path), weight_name="style.safetensors")
-    changed = latents_of(model, loras=[{"name": "style"}])
     plain = latents_of(model)
+    changed = latents_of(model, loras=[{"name": "style"}])
     assert distance(changed, run_original(pipeline)["latents"]) < ROUNDING < distance(changed, plain) / 100
-    assert torch.equal(plain, latents_of(served()))
+    assert torch.equal(latents_of(model), plain)
 
 
 @pytest.mark.slow

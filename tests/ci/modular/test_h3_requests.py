@@ -57,10 +57,10 @@ def test_a_prompt_with_a_reserved_token_fails_as_the_clients_fault(served):
     assert raised.value.field == "prompt"
 
 
-def test_it_offers_no_ranks_stills_or_skipped_passes(served):
+def test_it_offers_no_stills_and_skips_passes_only_with_a_table(served):
     family = served().family
     (warning,) = warn_of_acceleration(served().read(acceleration="regular").plan, family)
-    assert family.sharing_fault("denoiser") and not makes_stills(family) and "calibrate" not in warning
+    assert not makes_stills(family) and "aiprod calibrate" in warning
 
 
 @pytest.mark.parametrize("args", [{"cache": 0.1}, {"compile": True}, {"tiling": "never"}, {"vae": "a.safetensors"}, {"workflow": "all"}])

@@ -10,7 +10,7 @@ PICTURES = {"image": "input_reference", "last_frame": "last_frame"}
 
 def draft_of(served, *, steps=4, **fields):
     """Return the first call of a denoiser, with the pictures that the model needs."""
-    needed = {PICTURES[name]: sent(pattern(served.side, shift=len(name))) for name in served.family.required_fields}
+    needed = {PICTURES[name]: sent(pattern(served.side, shift=len(name))) for name in served.family.required_fields - fields.keys()}
     results = {}
     for step in served.read(**{"num_inference_steps": steps} | needed | fields).plan.steps:
         call = fill(step.call, results)

@@ -163,4 +163,32 @@ def _ltx2(*, heads, head):
     return LTX2VideoTransformer3DModel(**config), fuse_blocks, arguments
 
 
-MODELS = {"wan": _wan, "ltx2": _ltx2}
+def _h3(*, heads, head):
+    from diffusers import MiniMaxH3Transformer3DModel
+
+    from aiprod_components.architectures.modular.h3_blocks import TUNING
+
+    def arguments(*, frames):
+        """Return those of three words, a token of sound for each frame, and two of video. The first frame is given."""
+        text, sound, video = torch.arange(3 + 3 * frames).split([3, frames, 2 * frames])
+        return {
+            "hidden_states": torch.randn(2, 2 * frames, 96),
+            "audio_hidden_states": torch.randn(2, frames, 32),
+            "encoder_hidden_states": torch.randn(2, 3, 8),
+            "timestep": torch.tensor([0.3, 1.0]),
+            "timestep_indices": torch.tensor([0] * (3 + frames) + [1] * 2 + [0] * (2 * frames - 2)),
+            "token_tags": torch.tensor([1] * 3 + [2] * frames + [0] * 2 * frames),
+            "position_ids": 9 * torch.rand(3 + 3 * frames, 3),
+            "text_indices": text,
+            "audio_indices": sound,
+            "video_indices": video,
+            "return_dict": False,
+        }
+
+    width = 3 * heads * head // 4
+    sizes = {"num_attention_heads": heads, "attention_head_dim": head, "hidden_size": width, "ffn_dim": 8 * width // 3}
+    config = sizes | {"rope_freq_dim": head // 8, "text_dim": 8, "time_embed_hidden_dim": 8, "time_embed_dim": 8}
+    return MiniMaxH3Transformer3DModel(num_layers=1, num_refiner_layers=1, **config), TUNING.fuse_blocks, arguments
+
+
+MODELS = {"wan": _wan, "ltx2": _ltx2, "h3": _h3}

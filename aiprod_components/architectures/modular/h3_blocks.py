@@ -1,0 +1,65 @@
+"""Compute the blocks of MiniMax-H3 with fused kernels, on diffusers' own layers, and let ranks divide their tokens."""
+
+from typing import Any
+
+from diffusers.models.attention_dispatch import dispatch_attention_fn
+from jaxtyping import Float
+from torch import Tensor, nn
+
+from aiprod_components.architectures.hf.fused_blocks import FusedBlock, Residual
+from aiprod_components.architectures.hf.token_shares import Rotation, Shares
+from aiprod_components.architectures.modular.passes import Tuning
+from aiprod_components.kernels.tokens import Norm, normalize_heads_and_rotate, swiglu
+
+
+class H3Tuning:
+    def fuse_blocks(self, transformer: Any) -> None:
+        transformer.transformer_blocks = nn.ModuleList(map(H3Block, transformer.transformer_blocks))
+        for block in transformer.transformer_blocks:
+            block.attn.set_processor(H3Attention())
+
+    def share_attention(self, block: Any, shares: Shares) -> None:
+        block.attn.set_processor(H3Attention(shares, backend=block.attn.processor._attention_backend))
+
+    def own_arguments(self, shares: Shares, arguments: tuple[Any, ...]) -> tuple[Any, ...]:
+        time, groups, rotation = arguments
+        return time, shares.of(groups, dim=0), tuple(shares.of(part, dim=0) for part in rotation)
+
+
+class H3Block(FusedBlock):
+    def forward(self: Any, tokens: Tensor, time: Tensor, groups: Tensor, rotation: Rotation) -> Tensor:
+        """Modulate each token by its group: the tokens of one kind, such as sound, with one noise level."""
+        shift, scale, gate, ffn_shift, ffn_scale, ffn_gate = (by_group[None] for by_group in self.adaln_proj(time))
+        attention_norm = Norm("rms", self.norm1.eps, self.norm1.weight, shift, scale)
+        ffn_norm = Norm("rms", self.norm2.eps, self.norm2.weight, ffn_shift, ffn_scale)
+        gated, _, project_back = self.ff.net
+        x = Residual(tokens, groups)
+        x.add(self.attn(x.normalized(attention_norm), rotation), gate)
+        x.add(project_back(swiglu(gated.proj(x.normalized(ffn_norm)))), ffn_gate)
+        return x.total()
+
+
+class H3Attention:
+    """Replaces diffusers' attention processor. With `shares` it attends to the tokens of all ranks."""
+
+    def __init__(self, shares: Shares | None = None, *, backend: Any = None) -> None:
+        self._shares = shares
+        self._attention_backend = backend  # diffusers sets it here
+
+    def __call__(self, attn: Any, tokens: Tensor, rotation: Rotation, mask: None = None) -> Tensor:
+        cos, sin = (part.chunk(2, dim=-1)[0] for part in rotation)  # the angles stand twice
+
+        def heads(layer: nn.Module) -> Float[Tensor, "B N H D"]:
+            return layer(tokens).unflatten(2, (attn.heads, -1))
+
+        query = normalize_heads_and_rotate(heads(attn.to_q), attn.norm_q.weight, attn.norm_q.eps, cos, sin)
+        key = normalize_heads_and_rotate(heads(attn.to_k), attn.norm_k.weight, attn.norm_k.eps, cos, sin)
+        parts = query, key, heads(attn.to_v)
+        attended = self._attend(*parts) if self._shares is None else self._shares.over_all_tokens(self._attend, *parts)
+        return attn.to_out[0](attended.flatten(2))
+
+    def _attend(self, query: Float[Tensor, "B N H D"], key: Tensor, value: Tensor) -> Float[Tensor, "B N H D"]:
+        return dispatch_attention_fn(query, key, value, backend=self._attention_backend).to(query.dtype)
+
+
+TUNING: Tuning = H3Tuning()

@@ -1,0 +1,83 @@
+"""the tokens before a transformer's first block -> this rank's share through all blocks, or through none -> the tokens after the last
+
+All ranks compute the few layers around the blocks for all tokens. So what a request remembers for a skipped pass (`calls/skips.py`) is
+whole on each, and it can go on with other ranks.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Protocol
+
+import torch.distributed as dist
+from torch import Tensor
+
+from aiprod_components.architectures.hf.routed_blocks import RoutedBlocks
+from aiprod_components.architectures.hf.token_shares import Shares, check_heads
+
+
+class Tuning(Protocol):
+    """What a model may add to its row, if its `transformer_blocks` take one stream of tokens and then other arguments, all by place."""
+
+    def fuse_blocks(self, transformer: Any) -> None:
+        """Replace the blocks of a transformer that has not been placed yet."""
+        ...
+
+    def share_attention(self, block: Any, shares: Shares) -> None:
+        """Let a block, fused or not, attend to the tokens of all ranks."""
+        ...
+
+    def own_arguments(self, shares: Shares, arguments: tuple[Any, ...]) -> tuple[Any, ...]:
+        """Return a block's other arguments for this rank's tokens."""
+        ...
+
+
+@dataclass
+class BlockPass:
+    """A pass that is given what its blocks have `added` skips them. Another that `remembers` has that afterwards."""
+
+    added: Tensor | None = None
+    remembers: bool = False
+
+
+class Passes:
+    """The passes of a transformer that has been placed."""
+
+    def __init__(self, transformer: Any, tuning: Tuning) -> None:
+        self._tuning = tuning
+        self._heads: int = transformer.config.num_attention_heads
+        self._shares: Shares | None = None
+        if not isinstance(transformer.transformer_blocks, RoutedBlocks):  # two models may have one transformer
+            transformer.transformer_blocks = RoutedBlocks(transformer.transformer_blocks)
+        self._blocks: RoutedBlocks = transformer.transformer_blocks
+
+    def share(self, group: dist.ProcessGroup) -> None:
+        """Do only this rank's share from now on. Raises ConfigError unless their number divides the attention heads."""
+        check_heads(self._heads, ranks=group.size())
+        self._shares = Shares(group)
+        for block in self._blocks:
+            self._tuning.share_attention(block, self._shares)
+
+    @contextmanager
+    def making(self, block_pass: BlockPass) -> Iterator[None]:
+        """Make this pass in the transformer's call inside."""
+        with self._blocks.routed(lambda blocks: iter([partial(self._take, block_pass, blocks)])):
+            yield
+
+    def _take(self, block_pass: BlockPass, blocks: Iterator[Any], tokens: Tensor, *arguments: Any) -> Tensor:
+        if block_pass.added is not None:
+            return tokens + block_pass.added
+        made = self._compute(blocks, tokens, arguments)
+        if block_pass.remembers:
+            block_pass.added = made - tokens
+        return made
+
+    def _compute(self, blocks: Iterator[Any], tokens: Tensor, arguments: tuple[Any, ...]) -> Tensor:
+        if (shares := self._shares) is not None:
+            shares.divide(tokens.shape[1])
+            tokens = shares.of(tokens, dim=1)
+            arguments = self._tuning.own_arguments(shares, arguments)
+        for block in blocks:
+            tokens = block(tokens, *arguments)
+        return tokens if shares is None else shares.all_tokens(tokens)

@@ -1,0 +1,123 @@
+"""a request's state -> its pipeline's `loop_step`, with this rank's transformer -> the next state"""
+
+from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
+from dataclasses import dataclass, replace
+from typing import Any
+
+import torch
+import torch.distributed as dist
+from diffusers.modular_pipelines.modular_pipeline import PipelineState
+from jaxtyping import UInt8
+from torch import Tensor
+
+from aiprod_components.architectures.modular.blocks import StageBlocks
+from aiprod_components.architectures.modular.family import ModularFamily
+from aiprod_components.architectures.modular.inputs import Values
+from aiprod_components.architectures.modular.loops import Latents, Named
+from aiprod_components.architectures.modular.networks import load_transformer
+from aiprod_components.architectures.modular.passes import BlockPass, Passes
+from aiprod_components.calls import Pass, Sample
+from aiprod_components.calls.skips import Skips
+from aiprod_components.kernels.fused import plain_forms
+from aiprod_components.stages.stage_loras import StageLoras
+
+PASS: Pass = "conditional"  # the only one of a step
+
+
+@dataclass(frozen=True)
+class Point:
+    """All that steps change of a request. The generator's state stays on the host: some loops draw noise."""
+
+    done: int
+    latents: Latents
+    generator: UInt8[Tensor, "N"]
+
+
+@dataclass(frozen=True)
+class LoopState:
+    """A request between two steps. All before `point` follows from its call.
+
+    fixed     the values that no step changes
+    heading   the clean latents that the last step predicted
+    added     what the transformer's blocks have added to its tokens, if the next step needs that
+    added_at  the point from which a step computes that again
+    """
+
+    call: Sample
+    loop: Any
+    after_loop: Sequence[Any]
+    fixed: Values
+    groups: dict[str, list[str]]
+    schedulers: Named
+    total: int
+    point: Point
+    heading: Latents | None = None
+    added: Tensor | None = None
+    added_at: Point | None = None
+    rows: int = 1
+
+    @property
+    def done(self) -> int:
+        return self.point.done
+
+    @property
+    def remembered(self) -> Mapping[Pass, Tensor]:
+        return {} if self.added is None else {PASS: self.added}
+
+
+class Stepper:
+    """What each rank of a denoiser has. All ranks take the whole step, and share its pass."""
+
+    def __init__(self, family: ModularFamily, device: torch.device) -> None:
+        self._family = family
+        (name,) = family.networks_of("denoiser")
+        fuser = load_transformer(family, name, device=device)
+        self.transformer = fuser.model
+        self.blocks = StageBlocks(family, "denoiser", {name: fuser.model})
+        self._loras = StageLoras(family, fuser)
+        self._passes = None if family.kind.tuning is None else Passes(fuser.model, family.kind.tuning.load())
+
+    def share(self, group: dist.ProcessGroup) -> None:
+        assert self._passes is not None, "other families refuse ranks"
+        self._passes.share(group)
+
+    def step(self, states: Sequence[LoopState]) -> list[LoopState]:
+        """Take one step for each state, one after the other: the blocks take no batches."""
+        return [self._step(state) for state in states]
+
+    def lighten(self, state: LoopState) -> LoopState:
+        return state if state.added is None else replace(state, added=None)
+
+    @torch.inference_mode()
+    def _step(self, state: LoopState) -> LoopState:
+        skips = state.call.schedule.skips or Skips()
+        is_skipped = skips.has(state.done, PASS) and state.added is not None
+        block_pass = BlockPass(state.added if is_skipped else None, remembers=skips.remembers(state.done, PASS))
+        self._loras.load(state.call.loras)
+        with (
+            plain_forms(self._family.options.reference),
+            self._loras.beside([state.call.loras]),
+            nullcontext() if self._passes is None else self._passes.making(block_pass),
+        ):
+            after = self._run_loop_step(state)
+        if not block_pass.remembers:
+            return replace(after, added=None, added_at=None)
+        return after if is_skipped else replace(after, added=block_pass.added, added_at=state.point)
+
+    def _run_loop_step(self, state: LoopState) -> LoopState:
+        # The blocks change schedulers, latents and the generator in place, and a step that fails may be taken again.
+        form = self._family.kind.loop
+        before = state.point
+        schedulers = form.for_step(state.schedulers, before.done)
+        generator = torch.Generator()
+        generator.set_state(before.generator.cpu())  # other ranks get all tensors on their devices
+        values = state.fixed | {name: each.clone() for name, each in before.latents.items()} | {"generator": generator}
+        pipeline = self.blocks.pipeline
+        pipeline.update_components(**schedulers)
+        own = state.loop.get_block_state(PipelineState(values=values, kwargs_mapping=state.groups))
+        _, own = state.loop.loop_step(pipeline, own, **form.arguments(values, before.done))
+
+        made = own.as_dict()
+        point = Point(before.done + 1, {name: made[name] for name in before.latents}, generator.get_state())
+        return replace(state, point=point, heading=form.predicted(before.latents, made, schedulers, before.done))
