@@ -1,15 +1,19 @@
-"""`aiprod serve` runs on a machine with null cards: real Ray and Serve, and Wan 2.2 5B at true size."""
+"""`aiprod serve` runs on a machine with null cards: real Ray and Serve, and Wan 2.2 5B and MiniMax-H3 at true size."""
 
 import sys
+from contextlib import contextmanager
 from pathlib import Path
 
 import psutil
 import pytest
 
+from aiprod_capacity.cards import CardKind
 from aiprod_cli.serving.local_server import free_port
+from aiprod_cli.serving.made_config import make_config
 from aiprod_client import Client, VideoSettings
+from testbed.instruments.stage_costs import recorded
 from testbed.null_card.ledger import read_ledger
-from testbed.null_card.machine import environment_for
+from testbed.null_card.machine import MODELS, environment_for
 from testbed.null_card.models import true_model
 from testbed.servers.programs import running_program
 
@@ -18,21 +22,48 @@ pytestmark = [pytest.mark.timeout(1800), pytest.mark.cluster]
 AIPROD = Path(sys.executable).with_name("aiprod")
 
 
-def test_pools_take_the_cards_that_they_name_and_do_not_run_out_of_memory(true_models, tmp_path):
-    ledger = tmp_path / "ledger"
-    variables = environment_for("4090", ledger=ledger, count=3) | {"AIPROD_DATA": str(tmp_path / "data")}
+@contextmanager
+def serving(*words, card, count, folder):
+    """Give a client of `aiprod serve` with these words. The cards' ledger is in the folder."""
+    variables = environment_for(card, ledger=folder / "ledger", count=count) | {"AIPROD_DATA": str(folder / "data")}
     port = free_port()
-    command = [AIPROD, "serve", true_model("wan2.2-5b", true_models), "--pools", "--port", port]
-    with running_program(command, port=port, ready="/readyz", cwd=tmp_path, log=tmp_path / "log", variables=variables) as (url, pid):
-        with Client(url) as client:
-            created = [client.create(f"a red ball {number}", VideoSettings(num_inference_steps=3)) for number in range(3)]
-            assert [client.wait(video.id).status for video in created] == ["completed"] * 3
-        counts = read_ledger(ledger)
+    command = [AIPROD, "serve", *words, "--port", port]
+    with running_program(command, port=port, ready="/readyz", cwd=folder, log=folder / "log", variables=variables) as (url, pid):
+        try:
+            with Client(url) as client:
+                yield client
+        finally:
+            server = psutil.Process(pid)
+            server.terminate()
+            psutil.wait_procs(server.children(recursive=True), timeout=120)
+
+
+def test_pools_take_the_cards_that_they_name_and_do_not_run_out_of_memory(true_models, tmp_path):
+    with serving(true_model("wan2.2-5b", true_models), "--pools", card="4090", count=3, folder=tmp_path) as client:
+        created = [client.create(f"a red ball {number}", VideoSettings(num_inference_steps=3)) for number in range(3)]
+        assert [client.wait(video.id).status for video in created] == ["completed"] * 3
+        counts = read_ledger(tmp_path / "ledger")
         replicas = [(psutil.Process(each), cards) for each, cards in counts.cards.items() if psutil.pid_exists(each)]
         named = [(process.environ()["AIPROD_CARDS"].split(","), cards) for process, cards in replicas]
         assert all(len(cards) == 1 and str(cards[0]) in allowed for allowed, cards in named)
         assert {cards[0] for _, cards in named} == {0, 1, 2}
         assert (counts.out_of_memory, counts.fallbacks) == (0, 0)
-        server = psutil.Process(pid)
-        server.terminate()
-        psutil.wait_procs(server.children(recursive=True), timeout=120)
+
+
+@pytest.mark.parametrize("pools", [False, True], ids=["whole", "pools"])
+@pytest.mark.parametrize("count", [2, 8])
+def test_the_default_job_of_h3_completes_in_the_planners_layout(count, pools, true_models, tmp_path):
+    """The layout is that for a machine with enough main memory, which weights without numbers do not need."""
+    (model,) = (costs := recorded("minimax-h3")).models
+    args = {"name": "minimax-h3", "weights": str(true_model("minimax-h3", true_models))}
+    costs = costs.model_copy(update={"models": (model.model_copy(update={"args": args}),)})
+    card = CardKind(MODELS["H100"].name, (MODELS["H100"].mebibytes << 20) / 1e9)
+    made = make_config(costs, [card] * count, pools=pools)
+    made.write(tmp_path / "layout.yaml")
+    sys.stdout.write(f"{made.summary}\n")
+    with serving("--config", tmp_path / "layout.yaml", card="H100", count=count, folder=tmp_path) as client:
+        video = client.wait(client.create("a fox runs over crunching snow").id)
+        assert (video.status, video.size, video.num_frames) == ("completed", "1344x768", 124)
+        counts = read_ledger(tmp_path / "ledger")
+    sys.stdout.write(f"{counts}\n")
+    assert all(counts.peaks[:count]) and (counts.out_of_memory, counts.fallbacks, counts.bad_grids) == (0, 0, 0)
