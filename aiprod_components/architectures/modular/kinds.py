@@ -141,7 +141,7 @@ H3 = Kind(
     steps=49,
     reference_tokens=64 * 114,  # 16:9 at a short side of 2048
     widest_reference=4,
-    memory_factor=1.6,
+    memory_factor=1.7,  # with `reference`; fused blocks take a quarter less
     float8_shares={"text_encoder": 0.52, "denoiser": 0.51},
     tuning=Lazy(f"{__package__}.h3_blocks:TUNING"),
     tiny_latents=TinyLatents(LatentGrid(time=4, space=16, channels=24), "taeh3", clip_latents=5),
