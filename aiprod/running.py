@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from aiprod_client.settings import FILES, VideoSettings
+from aiprod_client.settings import FILE_LISTS, FILES, VideoSettings
 from aiprod_client.video import GeneratedVideo, StageTime
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.pipelines.video_request import VideoRequest
@@ -41,7 +41,7 @@ def _check_types(settings: VideoSettings) -> None:
         try:
             json.dumps(VideoSettings(**{name: value}).body(""))
         except WRONG_TYPE as error:
-            way_out = "give a file's bytes or its path" if name in FILES else "see help(VideoSettings)"
+            way_out = "give a file's bytes or its path" if name in (*FILES, *FILE_LISTS) else "see help(VideoSettings)"
             raise InvalidRequestError(f"{name} has a wrong type, got {shown(value)}; {way_out}", field=name) from error
 
 

@@ -27,7 +27,7 @@ from aiprod_client.errors import AiprodClientError, NoAnswerError
 from aiprod_client.many import IN_FLIGHT, PATIENCE, Items, Result, Sleep, Wanted
 from aiprod_client.playing import Failures
 from aiprod_client.retries import DEFAULT_RETRIES, LONGEST_RETRY_AFTER, is_outage
-from aiprod_client.settings import FILES, Media, VideoSettings, read_media
+from aiprod_client.settings import FILE_LISTS, FILES, Media, VideoSettings, as_list, read_media
 from aiprod_client.transports import is_this_machine
 
 try:
@@ -53,7 +53,12 @@ CHANNEL_OPTIONS = {
 def ask_for(prompt: str, settings: VideoSettings = VideoSettings()) -> pb.CreateVideoRequest:
     """Return the message for `GrpcClient.create`, `generate` and `plan`."""
     sent = {name: getattr(settings, setting) for setting, (name, _) in FILES.items()}
-    body = replace(settings, **dict.fromkeys(FILES)).body(prompt)
+    lists = [name for name, key in FILE_LISTS.items() if key != "image_url" and getattr(settings, name)]
+    body = replace(settings, **dict.fromkeys([*FILES, *lists])).body(prompt)
+    for name in lists:
+        files = {f"{name}.{index}": media for index, media in enumerate(as_list(getattr(settings, name)))}
+        body[name] = [{"file": at} for at in files]
+        sent |= files
     request = pb.CreateVideoRequest(**{name: value for name, value in body.items() if name in _TYPED})
     request.settings.update({name: value for name, value in body.items() if name not in _TYPED})
     for name, media in sent.items():

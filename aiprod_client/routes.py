@@ -11,7 +11,7 @@ import httpx2
 
 from aiprod_client.connection import Request
 from aiprod_client.errors import AiprodClientError
-from aiprod_client.settings import FILES
+from aiprod_client.settings import FILE_LISTS, FILES
 from aiprod_client.video import VideoJob
 
 VIDEOS = "/v1/videos"
@@ -50,13 +50,20 @@ def _encode(body: Mapping[str, Any]) -> tuple[bytes, str]:
     if len(content) <= MOST_BYTES or not (files := dict(_large_files(body))):
         return content, JSON
     del content
-    return _encode_form({name: value for name, value in body.items() if name not in files}, files)
+    fields = {name: value for name, value in body.items() if name not in files}
+    for name in FILE_LISTS:
+        if isinstance(listed := body.get(name), list):
+            fields[name] = [{"file": at} if (at := f"{name}.{index}") in files else each for index, each in enumerate(listed)]
+    return _encode_form(fields, files)
 
 
 def _large_files(body: Mapping[str, Any]) -> Iterator[tuple[str, bytes]]:
-    """Yield the videos and sounds that a body has as data URLs."""
-    for name, key in FILES.values():
-        medium = body.get(name)
+    """Yield the videos and sounds that a body has as data URLs, by their places in it."""
+    media = [(name, key, body.get(name)) for name, key in FILES.values()]
+    for name, key in FILE_LISTS.items():
+        if isinstance(listed := body.get(name), list):
+            media += [(f"{name}.{index}", key, each) for index, each in enumerate(listed)]
+    for name, key, medium in media:
         if key != "image_url" and isinstance(medium, Mapping) and (start := DATA_URL.match(str(medium.get(key)))):
             yield name, base64.b64decode(medium[key][start.end() :])
 

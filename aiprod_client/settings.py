@@ -26,6 +26,8 @@ FILES = {
     "mask_video": ("mask_video", "video_url"),
     "sound": ("sound", "audio_url"),
 }
+# A setting that is a list of files -> the key of each one's URL.
+FILE_LISTS = {"reference_images": "image_url", "reference_videos": "video_url", "reference_sounds": "audio_url"}
 
 
 @dataclass(frozen=True)
@@ -72,6 +74,8 @@ class VideoSettings:
       first_frame_model: Another model, which makes the first frame instead of a given `image`.
       last_frame: A picture that the video ends with.
       reference_images: Pictures of people or things that the video shows.
+      reference_videos: Videos whose subjects, motion or sound the video takes up, for a model that takes several.
+      reference_sounds: Voices or music that the video's sound takes up.
       mask: A picture that selects where `reference_video` is made anew: white on black, strokes, or a transparent hole.
       mask_video: The same for each frame, as a video.
       keyframes: Pictures for other frames.
@@ -112,6 +116,8 @@ class VideoSettings:
     first_frame_model: str | None = None
     last_frame: Media | None = None
     reference_images: Sequence[Media] = ()
+    reference_videos: Sequence[Media] = ()
+    reference_sounds: Sequence[Media] = ()
     mask: Media | None = None
     mask_video: Media | None = None
     keyframes: tuple[Keyframe, ...] = ()
@@ -134,8 +140,9 @@ class VideoSettings:
         for setting, (name, key) in FILES.items():
             if (media := getattr(self, setting)) is not None:
                 body[name] = {key: data_url(media, key)}
-        if self.reference_images:
-            body["reference_images"] = [{"image_url": data_url(picture, "image_url")} for picture in self.reference_images]
+        for name, key in FILE_LISTS.items():
+            if listed := getattr(self, name):
+                body[name] = [{key: data_url(media, key)} for media in as_list(listed)]
         if self.keyframes:
             body["keyframes"] = [_keyframe(keyframe) for keyframe in self.keyframes]
         if tracks := _without_arrays(self.tracks):
@@ -147,7 +154,7 @@ class VideoSettings:
         return _without_arrays(body | dict(self.more))
 
 
-_CONVERTED = (*FILES, "keyframes", "reference_images", "tracks", "loras", "more")  # settings that a body has in another form
+_CONVERTED = (*FILES, *FILE_LISTS, "keyframes", "tracks", "loras", "more")  # settings that a body has in another form
 
 
 def _without_arrays(value: Any) -> Any:
@@ -166,6 +173,11 @@ def _without_arrays(value: Any) -> Any:
 def _keyframe(keyframe: Keyframe) -> dict[str, Any]:
     strength = {} if keyframe.strength is None else {"strength": keyframe.strength}
     return {"frame": keyframe.frame, "image_url": data_url(keyframe.picture, "image_url"), **strength}
+
+
+def as_list(media: Media | Sequence[Media]) -> Sequence[Media]:
+    """Return one file as a list of one: a path is no list of its characters."""
+    return [media] if isinstance(media, bytes | str | os.PathLike) else media
 
 
 def read_media(media: Media) -> bytes:

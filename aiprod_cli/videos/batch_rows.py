@@ -33,7 +33,7 @@ from deployments.service.batch_input import ENDPOINT, IMAGES_ENDPOINT
 from deployments.service.reading.body import Body
 from deployments.service.reading.image_requests import read_images
 from deployments.service.reading.shapes import SHAPE_FIELDS
-from deployments.service.reading.uploads import PICTURE_LISTS, URL, URL_KEYS
+from deployments.service.reading.uploads import LISTS, URL, URL_KEYS
 
 Fields = dict[str, Any]
 
@@ -44,6 +44,8 @@ ALTERNATIVES = (
     ({"size"}, {"width", "height", *SHAPE_FIELDS}),
     ({"input_reference"}, {"first_frame_model"}),
     ({"mask"}, {"mask_video"}),
+    ({"reference_video"}, {"reference_videos"}),
+    ({"sound"}, {"reference_sounds"}),
     ({"lora"}, {"loras"}),
     ({"sigmas"}, SCHEDULE),
 )
@@ -220,9 +222,9 @@ class _RowReader:
         body = dict(own)
         for field in own.keys() & URL_KEYS.keys():
             body[field] = self._medium(own[field], URL_KEYS[field])
-        for field in own.keys() & PICTURE_LISTS:
-            pictures = own[field] if isinstance(own[field], list) else [own[field]]
-            body[field] = [self._medium(picture, "image_url") for picture in pictures]
+        for field in own.keys() & LISTS.keys():
+            listed = own[field] if isinstance(own[field], list) else [own[field]]
+            body[field] = [self._medium(each, LISTS[field]) for each in listed]
         if own.get("output_format") in PICTURES and LENGTHS.isdisjoint(own):
             body["num_frames"] = 1
         replaced = _replaced_options(body)

@@ -12,7 +12,7 @@ from typing import Annotated, Any
 import typer
 
 from aiprod_client.errors import AiprodClientError
-from aiprod_client.settings import FILES, Keyframe, VideoSettings
+from aiprod_client.settings import FILE_LISTS, FILES, Keyframe, VideoSettings
 from aiprod_components.errors import InvalidRequestError
 
 SETTINGS = {setting.name: setting.type for setting in fields(VideoSettings)}
@@ -22,6 +22,8 @@ RENAMED = {
     "num_inference_steps": "steps",
     "keyframes": "keyframe",
     "reference_images": "reference_image",
+    "reference_videos": "reference_video",
+    "reference_sounds": "reference_sound",
     "tracks": "track",
     "loras": "lora",
     "more": "set",
@@ -34,6 +36,8 @@ ALSO_BY_SET = {"seconds", "guidance_scale_2", "guidance_interval", "guidance_reu
 REPEATED = {
     "keyframes": ("FRAME=FILE", "A picture for a frame of the video."),
     "reference_images": ("FILE", "A picture of a person or a thing that the video shows."),
+    "reference_videos": ("FILE", "A video that the new one follows: an mp4, mov or webm file. MiniMax-H3 takes several."),
+    "reference_sounds": ("FILE", "A voice or music that the video's sound takes up."),
     "tracks": ("FRAME:X,Y…", 'A path that a thing follows, in pixels: "0:30,64 32:100,64".'),
     "loras": ("NAME[=SCALE]", "A LoRA of the family and its scale."),
     "more": ("FIELD=VALUE", "Any other field of the API; the value is JSON or text."),
@@ -48,7 +52,7 @@ def _option(name: str) -> Any:
     return Annotated[Path | None if name in FILES else SETTINGS[name], typer.Option(FLAGS[name], help=text)]
 
 
-OPTIONS = {name: _option(name) for name in SETTINGS}
+OPTIONS = {name: _option(name) for name in SETTINGS if name != "reference_video"}  # which is its option, given once
 
 
 def with_option_names(message: str) -> str:
@@ -71,9 +75,11 @@ def with_settings(command: Callable[..., None]) -> Callable[..., None]:
     @functools.wraps(command)
     def collect(**arguments: Any) -> None:
         chosen: dict[str, Any] = {name: arguments.pop(name) for name in OPTIONS}
-        chosen |= {name: _read(chosen[name], field=name) for name in FILES}
+        chosen |= {name: _read(chosen[name], field=name) for name in FILES if name in chosen}
+        chosen |= {name: tuple(_read(Path(file), field=name) for file in chosen[name] or []) for name in FILE_LISTS}
+        if len(chosen["reference_videos"]) == 1:
+            (chosen["reference_video"],) = chosen.pop("reference_videos")
         chosen["keyframes"] = tuple(map(_keyframe, chosen["keyframes"] or []))
-        chosen["reference_images"] = tuple(_read(Path(file), field="reference_images") for file in chosen["reference_images"] or [])
         chosen["tracks"] = tuple(map(_track, chosen["tracks"] or []))
         chosen["loras"] = once(map(read_lora, chosen["loras"] or []), option="--lora")
         named = [(name, value) for name in ALSO_BY_SET if (value := chosen.pop(name)) is not None]
@@ -133,7 +139,7 @@ def _other(text: str) -> tuple[str, Any]:
     name, equals, value = text.partition("=")
     if not equals:
         raise InvalidRequestError(f"--set must be FIELD=VALUE, such as sampler=heun, got {text!r}", field="set")
-    if name in ("prompt", "input_reference") or name in OPTIONS.keys() - ALSO_BY_SET:
+    if name in ("prompt", "input_reference") or name in SETTINGS.keys() - ALSO_BY_SET:
         raise InvalidRequestError(f"--set {name} is an argument of its own; see --help", field=name)
     try:
         return name, json.loads(value)

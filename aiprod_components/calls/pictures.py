@@ -1,12 +1,12 @@
 """The calls of models that show a request's pictures to both their text encoder and their VAE."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, ClassVar
 
 from aiprod_components.calls.costs import EMBED_BYTES, FLOAT, VAE_WEIGHT
 from aiprod_components.calls.prompts import EncodePrompt
-from aiprod_components.plan import Call, Input, Work
-from aiprod_components.values import LatentGrid, Picture, Video, VideoShape
+from aiprod_components.plan import OMIT_IF_NONE, Call, Input, Work
+from aiprod_components.values import Footage, LatentGrid, Picture, Sound, Video, VideoShape
 
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import Latents
@@ -14,12 +14,14 @@ if TYPE_CHECKING:  # so that planning does not load torch
 
 @dataclass(frozen=True)
 class Pictures:
-    """The first and the last frame of `video`, and pictures of things that it shows."""
+    """The first and the last frame of `video`, and the pictures, videos and sounds that it refers to."""
 
     video: VideoShape
     first: Picture | Input[Video] | None = None
     last: Picture | None = None
     references: tuple[Picture, ...] = ()
+    videos: tuple[Footage, ...] | None = field(default=None, metadata=OMIT_IF_NONE)
+    sounds: tuple[Sound, ...] | None = field(default=None, metadata=OMIT_IF_NONE)
 
     @property
     def frame_count(self) -> int:
@@ -40,7 +42,7 @@ class EncodePromptWithPictures(EncodePrompt):
 
 @dataclass(frozen=True)
 class EncodePictures(Call["Latents"]):
-    """Encode each picture by itself, into about so many `tokens` in all."""
+    """Encode each picture, video and sound by itself, into about so many `tokens` in all."""
 
     stage: ClassVar[str] = "vae_encoder"
     weight: ClassVar[float] = VAE_WEIGHT

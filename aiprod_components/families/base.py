@@ -129,11 +129,20 @@ class Family(LoraLookup):
         """Whether sampling needs the VAE encoder's result even where no picture is given."""
         return False
 
+    @property
+    def most_references(self) -> Mapping[str, int]:
+        """Each list of references that the model may take -> how many it may have."""
+        return {"reference_images": 5}
+
     def check_pictures(self, pictures: Pictures) -> None:
         """Raise InvalidRequestError for pictures that the model cannot read."""
 
     def picture_tokens(self, pictures: Pictures) -> int:
-        """Estimate the tokens that each encoder makes of pictures, where the text encoder sees them too. Otherwise return 0."""
+        """Estimate the tokens that the VAEs make of pictures, where the text encoder sees them too. Otherwise return 0."""
+        return 0
+
+    def seen_tokens(self, pictures: Pictures) -> int:
+        """Estimate the tokens that the text encoder makes of them."""
         return 0
 
     def published_settings(self, pixels: float) -> Mapping[str, Any]:

@@ -76,6 +76,7 @@ def read_footage(
     frame_rate: float,
     start: int = 0,
     watch: Callable[[], None] = lambda: None,
+    field: str = FIELD,
 ) -> UInt8[np.ndarray, "1 T H W 3"]:
     """Return frames at `frame_rate`, upright, cropped to the middle and resized: for each time the frame that is nearest to it.
 
@@ -84,10 +85,10 @@ def read_footage(
     """
     shape = probe_footage(footage)
     end = start + num_frames
-    check_length(shape, num_frames=end, frame_rate=frame_rate, field=FIELD)
+    check_length(shape, num_frames=end, frame_rate=frame_rate, field=field)
     asked = {"num_frames": end, "start": start, "height": height, "width": width}
     period = str(1 / exact_rate(frame_rate))
-    task = Task("read_footage", FIELD, footage.data, REMEDY, {**asked, "period": period})
+    task = Task("read_footage", field, footage.data, REMEDY, {**asked, "period": period})
     limits = reading_limits(shape, VideoShape(num_frames, height, width, frame_rate), start=start)
     clip = np.empty((num_frames, height, width, 3), np.uint8)
     with read_in_sandbox([task], limits=limits) as answers:

@@ -77,13 +77,13 @@ def probe_sound(sound: Sound | Footage) -> float:
 
 
 def read_sound(
-    sound: Sound | Footage, *, sample_rate: int, start: float, seconds: float, watch: Callable[[], None] = lambda: None
+    sound: Sound | Footage, *, sample_rate: int, start: float, seconds: float, watch: Callable[[], None] = lambda: None, field: str = ""
 ) -> Float[np.ndarray, "2 N"]:
     """Return `seconds` of stereo sound from second `start` on, with silence where the file has none.
 
     Raises InvalidMediaError when the file is damaged. `watch` is called at every block; what it raises stops the work.
     """
-    field = FOOTAGE_FIELD if isinstance(sound, Footage) else FIELD
+    field = field or (FOOTAGE_FIELD if isinstance(sound, Footage) else FIELD)
     task = Task("read_sound", field, sound.data, REMEDY, {})
     with read_in_sandbox([task], limits=READING) as answers:
         blocks = list(_take_until(receive_blocks(task, answers, watch=watch), start + seconds + MARGIN))

@@ -1,7 +1,7 @@
 """The model's own pipeline: text to a video or a picture in one stage, with the model's schedule and guidance."""
 
 import math
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from dataclasses import replace
 from itertools import pairwise
 from typing import Annotated, Any, ClassVar, Literal, Self
@@ -18,7 +18,8 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.ranges import FlowShift, NoiseLevel, Scale
 from aiprod_components.media.footage import check_length, probe_footage
 from aiprod_components.media.masks import judge_mask
-from aiprod_components.pipelines.field_types import FootageField, OneOf, PictureField, Reference
+from aiprod_components.media.sounds import probe_sound
+from aiprod_components.pipelines.field_types import FootageField, OneOf, PictureField, Reference, SoundField
 from aiprod_components.pipelines.mixins import FromPicture, Prompted, WithCamera, WithDraft, WithFormat
 from aiprod_components.pipelines.source_clip import has_readable_sound, sound_warnings
 from aiprod_components.pipelines.video_request import MediaByField, check_interval, check_steps, check_text
@@ -26,7 +27,8 @@ from aiprod_components.plan import PlanBuilder, Ref
 from aiprod_components.values import Footage
 
 SMALLEST_STEP = 1e-5  # between two sigmas: diffusers' samplers divide by it, in float32
-MOST_REFERENCES = 5
+MOST_REFERENCES = {"reference_images": 9, "reference_videos": 3, "reference_sounds": 3}  # of any model
+SMALL_CUT = 0.1  # seconds that a reference may lose without a warning
 NEED_GUIDANCE = ("negative_prompt", "guidance_interval", "guidance_reuse_after")
 
 
@@ -62,7 +64,9 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
         default=None, description="Explicit noise levels, falling from 1 to 0. Replaces flow_shift and num_inference_steps."
     )
     last_frame: PictureField | None = None
-    reference_images: tuple[PictureField, ...] = Field(default=(), max_length=MOST_REFERENCES)
+    reference_images: tuple[PictureField, ...] = Field(default=(), max_length=MOST_REFERENCES["reference_images"])
+    reference_videos: tuple[FootageField, ...] = Field(default=(), max_length=MOST_REFERENCES["reference_videos"])
+    reference_sounds: tuple[SoundField, ...] = Field(default=(), max_length=MOST_REFERENCES["reference_sounds"])
     reference_video: Reference | None = None
     mask: PictureField | None = None
     mask_video: FootageField | None = None
@@ -71,6 +75,12 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
         title="Show what is masked",
         description="Let the model see what the mask selects, as a control such as depth or poses. By default it sees grey there.",
     )
+
+    @classmethod
+    def required_fields(cls, family: Family) -> frozenset[str]:
+        """Leave out reference pictures where videos can take their place. The family checks that there is one of them."""
+        required = super().required_fields(family)
+        return required if "reference_videos" in family.absent_fields else required - {"reference_images"}
 
     @property
     def _is_guided(self) -> bool:
@@ -109,6 +119,9 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
                 raise InvalidRequestError(message, field="sigmas")
         check_interval(self.guidance_interval)
         self._check_guidance_is_used()
+        for field, most in family.most_references.items():
+            if (count := len(getattr(self, field))) > most:
+                raise InvalidRequestError(f"{field} must be at most {most} for {family.name}, got {count}; leave some out", field=field)
         family.check_pictures(self._pictures)
         if self.last_frame is not None and self.num_frames == 1:
             raise InvalidRequestError("last_frame needs a video, and num_frames is 1; ask for more, or leave it out", field="last_frame")
@@ -136,12 +149,26 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
 
     def warnings_for(self, family: Family) -> list[str]:
         """Decode the mask, too. Raises InvalidMediaError if it is damaged."""
-        said = super().warnings_for(family)
+        said = [*super().warnings_for(family), *self._reference_warnings(family)]
         if self.reference_video is None:
             return said
         for field, mask in (("mask", self.mask), ("mask_video", self.mask_video)):
             said += [] if mask is None else judge_mask(mask, self.video, field=field)
         return said + self._mask_rate_warnings(self.reference_video.footage) + sound_warnings(self.reference_video.footage, is_kept=True)
+
+    def _reference_warnings(self, family: Family) -> Iterator[str]:
+        """Say what the model does not get of reference videos and sounds."""
+        lengths = {f"reference_sounds.{index}": probe_sound(sound) for index, sound in enumerate(self.reference_sounds)}
+        for index, footage in enumerate(self.reference_videos):
+            shape = probe_footage(footage)
+            lengths[f"reference_videos.{index}"] = shape.seconds
+            if shape.sound_tracks and not shape.sound_seconds:
+                yield f"reference_videos.{index}: its sound cannot be decoded, so it counts as silent; save the clip with AAC sound"
+        for field, seconds in lengths.items():
+            if seconds > self.video.seconds + SMALL_CUT:
+                is_longest = self.num_frames == self.lengths(family)[-1]
+                way_out = "cut it to the part that counts" if is_longest else "set seconds for more"
+                yield f"{field}: only the first {self.video.seconds:.2f} s of its {seconds:.2f} s are used; {way_out}"
 
     def _mask_rate_warnings(self, footage: Footage) -> list[str]:
         """Warn of a mask that was drawn frame by frame, and saved at another rate."""
@@ -156,14 +183,16 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
 
     @property
     def _pictures(self) -> Pictures:
-        return Pictures(self.video, self.image and self.image.picture, self.last_frame, self.reference_images)
+        first = self.image and self.image.picture
+        videos = self.reference_videos or None
+        return Pictures(self.video, first, self.last_frame, self.reference_images, videos, self.reference_sounds or None)
 
     def _record_encoders(self, steps: PlanBuilder, family: Family, negative: str | None) -> tuple[Ref[Any], Ref[Any] | None]:
         """Return the encoded prompt, and the encoded media if the model needs any."""
         (text,) = self.texts(steps, family)
         pictures = self._pictures
         if tokens := family.picture_tokens(pictures):
-            prompt = steps.add("prompt", EncodePromptWithPictures(text, negative, pictures, tokens))
+            prompt = steps.add("prompt", EncodePromptWithPictures(text, negative, pictures, family.seen_tokens(pictures)))
             return prompt, steps.add("pictures", EncodePictures(pictures, tokens))
         prompt = steps.add("prompt", EncodePrompt(text, negative))
         if pictures.first is None and not family.always_encodes:
@@ -192,7 +221,7 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
             control_strength=1.0 if self.reference_video is None else self.reference_video.strength,
         )
         if tokens := family.picture_tokens(self._pictures):
-            call = replace(call, references=0, picture_tokens=2 * tokens)  # those of both encoders
+            call = replace(call, references=0, picture_tokens=tokens + family.seen_tokens(self._pictures))
         partial = PartialGuidance(self.guidance_interval, self.guidance_reuse_after)
         if partial != PartialGuidance():
             priced = replace(partial, passes=family.step_passes(call, partial))

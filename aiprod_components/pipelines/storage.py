@@ -20,7 +20,15 @@ IN_ANY_RECORD = (
     "acceleration",
 )
 # Left out at their defaults, so that a server without these fields can take the job during an upgrade.
-STORED_IF_USED = ("draft", "guidance_interval", "guidance_reuse_after", "show_masked", "acceleration")
+STORED_IF_USED = (
+    "draft",
+    "guidance_interval",
+    "guidance_reuse_after",
+    "show_masked",
+    "acceleration",
+    "reference_videos",
+    "reference_sounds",
+)
 
 
 def dump_request(request: VideoRequest) -> tuple[dict[str, Any], dict[str, bytes]]:

@@ -97,7 +97,7 @@ PUBLISHED: dict[str, dict[str, Any]] = {
 
 
 def write_h3(folder: Path) -> Path:
-    write_small_parts(folder, reference_image_short_edge=64)
+    write_small_parts(folder, reference_image_short_edge=64, canvas_short_edge=64, canvas_max_pixels=64 * 128)
     with torch.random.fork_rng(devices=[]):
         torch.manual_seed(0)
         for name, kind in H3.networks.items():
@@ -117,6 +117,9 @@ def write_small_parts(folder: Path, **settings: int) -> None:
         tokenizer.save_pretrained(folder / name)
     pictures: Any = {"patch_size": 16, "size": {"shortest_edge": 32**2, "longest_edge": 4096**2}}
     Qwen2VLImageProcessorPil(**pictures).save_pretrained(folder / "processor")
+    pixels = {"shortest_edge": 64**2, "longest_edge": settings.get("canvas_max_pixels", 1024**2) * 24}
+    videos = {"video_processor_type": "Qwen3VLVideoProcessor", "size": pixels}
+    (folder / "processor/video_preprocessor_config.json").write_text(json.dumps(videos))
     parts = {**H3.networks, "tokenizer": ("transformers", "Qwen2Tokenizer"), "processor": ("transformers", "Qwen3VLProcessor")}
     for name, shift in (("scheduler", 12.0), ("audio_scheduler", 3.0)):
         parts[name] = ("diffusers", H3.loop.schedulers[name])

@@ -74,6 +74,8 @@ ABSENT = {
     "sampler": "has one sampler, its own; leave it out",
     "last_frame": "takes no last frame; leave it out, or name Wan's I2V, FLF2V or VACE",
     **dict.fromkeys(EDITING[1:], "does not follow or edit a video; leave it out, or name Wan VACE"),
+    "reference_videos": "takes no list of videos; send one reference_video to Wan VACE, or name MiniMax-H3",
+    "reference_sounds": "takes no sounds; leave them out, or name MiniMax-H3",
     **dict.fromkeys(("flow_shift", "sigmas"), "has a fixed schedule; leave it out"),
     **dict.fromkeys(("guidance_scale_2", "boundary_ratio"), "has one transformer; leave it out"),
     **dict.fromkeys(PARTIAL_GUIDANCE, "treats all steps alike; leave it out, or name Wan or SkyReels"),
@@ -138,6 +140,7 @@ class DiffusersFamily(FolderFamily):
         kind = self.kind
         yield from ("image", "first_frame_model") if kind.with_picture is None else ("image_strength",)
         yield from (name for name in RARE_FIELDS if name not in kind.takes)
+        yield from ("reference_videos", "reference_sounds")
         lacks = {
             "negative_prompt": kind.guidance != "prompts",
             "guidance_scale": kind.guidance == "none",

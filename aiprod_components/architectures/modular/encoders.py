@@ -1,6 +1,11 @@
-"""a prompt and its pictures -> the encoders' blocks -> the values that the denoiser's blocks read"""
+"""a prompt and its media -> the encoders' blocks -> the values that the denoiser's blocks read
 
+Uploads are decoded while a call is prepared. The blocks that a row has under `PREPARING` run then too, on the host.
+"""
+
+from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, cast
 
 import numpy as np
@@ -10,80 +15,151 @@ from torch import Tensor
 
 from aiprod_components.architectures.modular.blocks import StageBlocks, shape_inputs
 from aiprod_components.architectures.modular.family import ModularFamily
-from aiprod_components.architectures.modular.inputs import ReadPictures, Values
+from aiprod_components.architectures.modular.inputs import ReadPictures, ReadVideo, Values
+from aiprod_components.architectures.modular.kinds import PREPARING
 from aiprod_components.architectures.modular.networks import load_networks
-from aiprod_components.calls import EncodePrompt
+from aiprod_components.architectures.modular.references import IMAGES, SOUNDS, VIDEOS, References
+from aiprod_components.calls import FLOAT, EncodePrompt
 from aiprod_components.calls.pictures import EncodePictures, EncodePromptWithPictures, Pictures
+from aiprod_components.media.footage import read_footage
 from aiprod_components.media.pictures import as_picture, guess_pixels, read_picture, read_whole_picture
+from aiprod_components.media.sounds import STEREO, read_sound
 from aiprod_components.media.technical_check import cells_of
 from aiprod_components.stages.base import Progress
 from aiprod_components.tensors import TensorTree
+from aiprod_components.values import Footage, Sound
 
 Encode = EncodePrompt | EncodePictures
+Watch = Callable[[], None]
 
 
 @dataclass(frozen=True)
 class PreparedPictures:
-    call: Encode
-    pictures: ReadPictures
+    """A call's inputs, what the preparing blocks have `made` of them, and the cells of its first frame."""
+
+    given: Values
+    made: Values
+    first: Tensor | None
 
 
 class _Encoder:
     """Its result is a pair: the names of the inputs, and the outputs that can travel."""
 
-    def __init__(self, family: ModularFamily, stage: str, parts: Values, *, device: torch.device) -> None:
+    def __init__(self, family: ModularFamily, stage: str, parts: Values) -> None:
+        self._family = family
         self._inputs = family.kind.inputs.load()
-        self._blocks = StageBlocks(family, stage, parts | load_networks(family, stage, device=device))
+        self._blocks = StageBlocks(family, stage, parts)
+        self._preparing = StageBlocks(family, PREPARING, {}) if PREPARING in family.kind.blocks else None
 
     def prepared_bytes(self, call: Encode) -> int:
         if (pictures := _pictures_of(call)) is None:
             return 0
-        frames = pictures.frame_count * pictures.video.height * pictures.video.width
-        return 3 * (frames + sum(map(guess_pixels, pictures.references)))
+        pixels = pictures.frame_count * pictures.video.height * pictures.video.width
+        if (references := self._family.references_of(pictures)) is None:
+            return 3 * pixels
+        scaled = references.rules.picture_tokens * references.grid.space**2
+        pixels += sum(guess_pixels(each) + scaled for each in pictures.references)
+        return 3 * pixels + self._timed_bytes(references)
 
     def prepare(self, call: Encode, progress: Progress) -> PreparedPictures:
-        pictures = _pictures_of(call)
-        return PreparedPictures(call, ReadPictures() if pictures is None else _read(pictures, progress))
+        given = self._inputs.of_prompt(cast(str, call.prompt)) if isinstance(call, EncodePrompt) else {}
+        if (pictures := _pictures_of(call)) is None:
+            return PreparedPictures(given | self._inputs.of_pictures(ReadPictures()), {}, None)
+        read = self._read(pictures, partial(progress.advance, 0, 1))
+        given |= self._inputs.of_pictures(read) | shape_inputs(pictures.video)
+        made = {} if self._preparing is None else self._inputs.prepare_media(self._preparing, given)
+        first = None if read.first is None else cells_of(torch.from_numpy(np.array(read.first))[None])[0]
+        return PreparedPictures(given, made, first)
 
     def run(self, call: Encode | PreparedPictures, progress: Progress) -> TensorTree:
         prepared = call if isinstance(call, PreparedPictures) else self.prepare(call, progress)
-        given = self._inputs.of_pictures(prepared.pictures)
-        if (pictures := _pictures_of(prepared.call)) is not None:
-            given |= shape_inputs(pictures.video)
-        if isinstance(prepared.call, EncodePrompt):
-            given |= self._inputs.of_prompt(cast(str, prepared.call.prompt))
-        made = {name: value for name, value in self._blocks.run(given).items() if _can_travel(value)}
+        made = prepared.made | self._encode(prepared.given | prepared.made, partial(progress.advance, 0, 1))
         progress.advance(1, 1)
-        first = prepared.pictures.first
-        seen = None if first is None else cells_of(torch.from_numpy(np.array(first))[None])[0]
-        return TensorTree.of((list(given), made), picture=seen)
+        outputs = {name: value for name, value in made.items() if _can_travel(value)}
+        return TensorTree.of((list(prepared.given), outputs), picture=prepared.first)
+
+    def _read(self, pictures: Pictures, watch: Watch) -> ReadPictures:
+        def frame(given: Any) -> Image.Image | None:
+            if given is None:
+                return None
+            return Image.fromarray(read_picture(as_picture(given), height=pictures.video.height, width=pictures.video.width)[0, 0])
+
+        first, last = frame(pictures.first), frame(pictures.last)
+        if (references := self._family.references_of(pictures)) is None:
+            return ReadPictures(first, last)
+        stills: list[Image.Image] = []
+        for picture in pictures.references:
+            watch()
+            stills.append(Image.fromarray(read_whole_picture(picture, field=IMAGES)))
+        videos: list[ReadVideo] = []
+        for footage in references.videos:
+            sound = self._read_sound(references, footage, watch) if references.seconds_of(footage) else None
+            videos.append(ReadVideo(self._read_frames(references, footage, watch), sound))
+        sounds = [self._read_sound(references, sound, watch) for sound in references.sounds]
+        return ReadPictures(first, last, tuple(stills), tuple(videos), tuple(sounds))
+
+    def _timed_bytes(self, references: References) -> int:
+        """Count the bytes that are read of videos and sounds."""
+        raise NotImplementedError
+
+    def _read_frames(self, references: References, footage: Footage, watch: Watch) -> np.ndarray:
+        raise NotImplementedError
+
+    def _read_sound(self, references: References, medium: Footage | Sound, watch: Watch) -> Tensor:
+        raise NotImplementedError
+
+    def _encode(self, values: Values, watch: Watch) -> Values:
+        raise NotImplementedError
 
 
 class ModularPromptEncoder(_Encoder):
+    """It sees few of a video's frames, and learns of a sound only that it is there."""
+
     def __init__(self, family: ModularFamily, *, device: torch.device) -> None:
-        super().__init__(family, "text_encoder", family.kind.inputs.load().load_text_parts(family.folder), device=device)
+        networks = load_networks(family, "text_encoder", device=device)
+        parts = family.kind.inputs.load().load_text_parts(family.folder, networks["text_encoder"], device=device)
+        super().__init__(family, "text_encoder", parts | networks)
+
+    def _timed_bytes(self, references: References) -> int:
+        return 3 * sum(references.seen_shape_of(each).pixels for each in references.videos)
+
+    def _read_frames(self, references: References, footage: Footage, watch: Watch) -> np.ndarray:
+        shape = references.shape_of(footage)
+        frames = np.zeros((shape.num_frames, shape.height, shape.width, 3), np.uint8)  # pages that stay zero take no memory
+        seen = read_footage(footage, **vars(references.seen_shape_of(footage)), watch=watch, field=VIDEOS)
+        frames[:: references.rules.seen_every] = seen[0]
+        return frames
+
+    def _read_sound(self, references: References, medium: Footage | Sound, watch: Watch) -> Tensor:
+        return torch.zeros(STEREO, 0)
+
+    def _encode(self, values: Values, watch: Watch) -> Values:
+        return self._blocks.run(values)
 
 
 class ModularVAEEncoder(_Encoder):
     def __init__(self, family: ModularFamily, *, device: torch.device) -> None:
-        super().__init__(family, "vae_encoder", {}, device=device)
+        super().__init__(family, "vae_encoder", load_networks(family, "vae_encoder", device=device))
+
+    def _timed_bytes(self, references: References) -> int:
+        samples = round(STEREO * references.sound_seconds * references.rules.sample_rate)
+        return 3 * sum(references.shape_of(each).pixels for each in references.videos) + FLOAT * samples
+
+    def _read_frames(self, references: References, footage: Footage, watch: Watch) -> np.ndarray:
+        return read_footage(footage, **vars(references.shape_of(footage)), watch=watch, field=VIDEOS)[0]
+
+    def _read_sound(self, references: References, medium: Footage | Sound, watch: Watch) -> Tensor:
+        rate = references.rules.sample_rate
+        seconds = max(references.seconds_of(medium), 1 / rate)
+        field = VIDEOS if isinstance(medium, Footage) else SOUNDS
+        return torch.from_numpy(read_sound(medium, sample_rate=rate, start=0.0, seconds=seconds, watch=watch, field=field))
+
+    def _encode(self, values: Values, watch: Watch) -> Values:
+        return self._inputs.encode_media(self._blocks, values, watch)
 
 
 def _pictures_of(call: Encode) -> Pictures | None:
     return call.pictures if isinstance(call, EncodePictures | EncodePromptWithPictures) else None
-
-
-def _read(pictures: Pictures, progress: Progress) -> ReadPictures:
-    def frame(given: Any) -> Image.Image | None:
-        if given is None:
-            return None
-        return Image.fromarray(read_picture(as_picture(given), height=pictures.video.height, width=pictures.video.width)[0, 0])
-
-    references: list[Image.Image] = []
-    for picture in pictures.references:
-        progress.advance(0, 1)
-        references.append(Image.fromarray(read_whole_picture(picture, field="reference_images")))
-    return ReadPictures(frame(pictures.first), frame(pictures.last), tuple(references))
 
 
 def _can_travel(value: Any) -> bool:

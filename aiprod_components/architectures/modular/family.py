@@ -14,6 +14,7 @@ from aiprod_components.architectures.hf.lora_reader import LibraryLoraReader
 from aiprod_components.architectures.modular import ARCHITECTURE
 from aiprod_components.architectures.modular.kinds import Kind, Workflow
 from aiprod_components.architectures.modular.options import ModularOptions
+from aiprod_components.architectures.modular.references import IMAGES, SOUNDS, VIDEOS, References
 from aiprod_components.calls.pictures import Pictures
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.division import Division
@@ -30,7 +31,7 @@ GUIDANCE = ("negative_prompt", "guidance_scale", "guidance_scale_2", "guidance_i
 ABSENT = {
     **dict.fromkeys(GUIDANCE, "was trained to do without guidance; leave it out"),
     **dict.fromkeys(("sampler", "sigmas", "boundary_ratio"), "has its own sampler and schedule; leave it out"),
-    **dict.fromkeys(("reference_video", "mask", "mask_video", "show_masked"), "takes no video or mask here; leave it out"),
+    **dict.fromkeys(("reference_video", "mask", "mask_video", "show_masked"), "does not edit a video; leave it out"),
     "image_strength": "keeps the picture as it is; leave it out",
 }
 
@@ -54,25 +55,40 @@ class ModularFamily(FolderFamily):
             for field in workflow.takes
             if field not in self.workflow.takes
         }
-        return {field: f"{self.name} {reason}" for field, reason in (ABSENT | of_others).items()}
+        of_none = dict.fromkeys((IMAGES, VIDEOS, SOUNDS), "takes no references; leave them out") if self.kind.references is None else {}
+        return {field: f"{self.name} {reason}" for field, reason in (ABSENT | of_none | of_others).items()}
 
     @property
     def required_fields(self) -> frozenset[str]:
         return frozenset(self.workflow.needs)
 
+    @property
+    def most_references(self) -> Mapping[str, int]:
+        return {} if self.kind.references is None else self.kind.references.most
+
+    def references_of(self, pictures: Pictures) -> References | None:
+        """Return a request's references as the model reads them, or None if it takes none."""
+        rules = self.kind.references
+        return None if rules is None else References(pictures, rules.with_settings(self.settings), self.grid)
+
     def check_pictures(self, pictures: Pictures) -> None:
-        field = "reference_images"
-        if field in self.required_fields and not pictures.references:
-            raise InvalidRequestError(f"{field} is empty, and {self.name} needs a picture; send one", field=field)
-        widest = self.kind.widest_reference
-        for picture in pictures.references:
-            if picture.aspect is not None and not 1 / widest <= picture.aspect <= widest:
-                message = f"{field} must be within 1:{widest} and {widest}:1, got {picture.aspect:.3g}:1; crop the picture"
-                raise InvalidRequestError(message, field=field)
+        if IMAGES in self.required_fields and not pictures.references and not pictures.videos:
+            lack = "sounds alone are not enough" if pictures.sounds else "there is none"
+            raise InvalidRequestError(f"{self.name} needs a picture or a video, and {lack}; send {IMAGES} or {VIDEOS}", field=IMAGES)
+        if references := self.references_of(pictures):
+            references.check(most_tokens=self.options.max_reference_tokens)
 
     def picture_tokens(self, pictures: Pictures) -> int:
+        references = self.references_of(pictures)
+        return self._frame_tokens(pictures) + (references.latent_tokens if references else 0)
+
+    def seen_tokens(self, pictures: Pictures) -> int:
+        references = self.references_of(pictures)
+        return self._frame_tokens(pictures) + (references.seen_tokens if references else 0)
+
+    def _frame_tokens(self, pictures: Pictures) -> int:
         _, _, height, width = self.grid.shape_of(pictures.video)
-        return pictures.frame_count * height * width + len(pictures.references) * self.kind.reference_tokens
+        return pictures.frame_count * height * width
 
     @property
     def can_skip_passes(self) -> bool:

@@ -1,52 +1,76 @@
 """The inputs of MiniMax-H3's blocks."""
 
+from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import torch
-from diffusers.modular_pipelines.minimax_h3.references import MiniMaxH3ImageReference
-from torch import Tensor
-from transformers import ProcessorMixin, Qwen2VLImageProcessorPil
+from diffusers.modular_pipelines.minimax_h3 import MiniMaxH3AudioReference, MiniMaxH3ImageReference, MiniMaxH3VideoReference
+from torch import Tensor, nn
 from transformers.utils.constants import IMAGENET_DEFAULT_MEAN, IMAGENET_DEFAULT_STD
 
 from aiprod_components.architectures.hf.networks import load_errors, load_tokenizer
-from aiprod_components.architectures.modular.inputs import Inputs, ReadPictures, Values
+from aiprod_components.architectures.modular.h3_clips import encode_reference
+from aiprod_components.architectures.modular.inputs import Blocks, Inputs, ReadPictures, Values
+from aiprod_components.architectures.modular.qwen_vision import IMAGE_TOKEN, VIDEO_TOKEN, VisionProcessor
 from aiprod_components.calls import Sample
 from aiprod_components.errors import InvalidRequestError
 
-IMAGE_TOKEN = "<|image_pad|>"
-VIDEO_TOKEN = "<|video_pad|>"
+READ_STATE = 50  # of the text encoder's hidden states
 
 
-class PictureProcessor(ProcessorMixin):
-    """Qwen3-VL's processor without its part for videos, which needs torchvision."""
-
-    def __init__(self, image_processor: Any, tokenizer: Any) -> None:
-        super().__init__(image_processor, tokenizer)
-        self.image_token_id = tokenizer.convert_tokens_to_ids(IMAGE_TOKEN)
-
-
-class H3Inputs:
-    def load_text_parts(self, folder: Path) -> Values:
+class H3Inputs(Inputs):
+    def load_text_parts(self, folder: Path, encoder: Any, *, device: torch.device) -> Values:
         tokenizer = load_tokenizer(folder / "tokenizer")
+        processor = VisionProcessor(tokenizer)
         with load_errors(folder / "processor"):
-            pictures = Qwen2VLImageProcessorPil.from_pretrained(folder / "processor", local_files_only=True)
-        return {"tokenizer": tokenizer, "processor": PictureProcessor(pictures, tokenizer)}
+            processor.read_settings(folder / "processor", device=device, dtype=encoder.dtype)
+        encoder.base_model.language_model.register_forward_pre_hook(_keep_one_state, with_kwargs=True)
+        return {"tokenizer": tokenizer, "processor": processor}
 
     def of_prompt(self, prompt: str) -> Values:
         if token := next((each for each in (IMAGE_TOKEN, VIDEO_TOKEN) if each in prompt), None):
-            raise InvalidRequestError(f"prompt has {token}, which the model reserves; name a picture as <Picture 1>", field="prompt")
+            way_out = "name a picture as <Picture 1>, and a video as <Video 1>"
+            raise InvalidRequestError(f"prompt has {token}, which the model reserves; {way_out}", field="prompt")
         return {"prompt": prompt}
 
     def of_pictures(self, pictures: ReadPictures) -> Values:
-        if pictures.references:
-            return {"references": [MiniMaxH3ImageReference(each) for each in pictures.references]}
+        references = [
+            *map(MiniMaxH3ImageReference, pictures.references),
+            *(MiniMaxH3VideoReference(each.frames, audio=each.sound) for each in pictures.videos),
+            *map(MiniMaxH3AudioReference, pictures.sounds),
+        ]
+        if references:
+            return {"references": references}
         frames = {"image": pictures.first, "last_image": pictures.last}
         return {name: frame for name, frame in frames.items() if frame is not None}
 
+    def prepare_media(self, blocks: Blocks, given: Values) -> Values:
+        """Keep videos as they were read. The block would scale some again, since rounding has changed their shape."""
+        if (references := given.get("references")) is None:
+            return blocks.run(given)
+        brief = [replace(each, frames=each.frames[:1]) if each.kind == "video" else each for each in references]
+        made = blocks.run(given | {"references": brief})
+        for read, normalized in zip(references, made["normalized_references"], strict=True):
+            if read.kind == "video":
+                normalized.frames = read.frames
+        return made
+
+    def encode_media(self, blocks: Blocks, values: Values, watch: Callable[[], None]) -> Values:
+        """Leave pictures and all sound to the block. Videos follow the pictures, and so do their latents."""
+        if (references := values.get("normalized_references")) is None:
+            return blocks.run(values)
+        others = [each for each in references if each.kind == "image"]
+        others += [MiniMaxH3AudioReference(each.audio) for each in references if each.has_audio]
+        made = blocks.run(values | {"normalized_references": others})
+        made["condition_latents"] += [
+            encode_reference(blocks.pipeline, each.frames, watch=watch) for each in references if each.kind == "video"
+        ]
+        return made | {"reference_kinds": [(each.kind, each.has_audio) for each in references]}
+
     def of_sampling(self, call: Sample, encoded: Values) -> Values:
-        # The layout reads only the kind of each reference, so their pixels do not travel.
-        references = [MiniMaxH3ImageReference(torch.empty(0)) for _ in encoded.get("condition_latents", ())]
+        references = [_empty_reference(*each) for each in encoded.get("reference_kinds", ())]
         levels = call.num_inference_steps + 1  # H3 counts the final 0 too
         return {"num_inference_steps": levels, "normalized_references": references}
 
@@ -54,6 +78,19 @@ class H3Inputs:
         mean = pixels.new_tensor(IMAGENET_DEFAULT_MEAN).view(3, 1, 1, 1)
         deviation = pixels.new_tensor(IMAGENET_DEFAULT_STD).view(3, 1, 1, 1)
         return (pixels - mean) / deviation
+
+
+def _empty_reference(kind: str, has_sound: bool) -> object:
+    """Return what the layout reads of a reference, so that its pixels and samples need not travel."""
+    nothing = torch.empty(0)
+    if kind == "video":
+        return MiniMaxH3VideoReference(nothing, audio=nothing if has_sound else None)
+    return MiniMaxH3AudioReference(nothing) if has_sound else MiniMaxH3ImageReference(nothing)
+
+
+def _keep_one_state(_: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
+    """Have transformers keep only the state that is read. All 52 take 0.5 MB a token, which is 35 GB for nine pictures."""
+    return args, kwargs | {"output_hidden_states": [READ_STATE]}
 
 
 INPUTS: Inputs = H3Inputs()

@@ -1,9 +1,13 @@
 """What a model adds to its row: the translation of our calls into the inputs of its blocks."""
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, Protocol, runtime_checkable
 
+import numpy as np
+import torch
+from jaxtyping import Float, UInt8
 from PIL.Image import Image
 from torch import Tensor
 
@@ -13,17 +17,37 @@ Values = dict[str, Any]  # by the names that blocks declare
 
 
 @dataclass(frozen=True)
+class ReadVideo:
+    frames: UInt8[np.ndarray, "T H W 3"]
+    sound: Float[Tensor, "2 N"] | None
+
+
+@dataclass(frozen=True)
 class ReadPictures:
-    """A request's pictures. The frames have the video's size, and the references their own."""
+    """A request's media. The frames have the video's size, pictures their own, and videos and sounds that of `References`.
+
+    For the text encoder, the frames that it does not see are black, and sounds are empty.
+    """
 
     first: Image | None = None
     last: Image | None = None
     references: tuple[Image, ...] = ()
+    videos: tuple[ReadVideo, ...] = ()
+    sounds: tuple[Float[Tensor, "2 N"], ...] = ()
+
+
+@runtime_checkable
+class Blocks(Protocol):
+    """The blocks of a stage, and the pipeline that has its networks."""
+
+    pipeline: Any
+
+    def run(self, values: Values) -> Values: ...
 
 
 class Inputs(Protocol):
-    def load_text_parts(self, folder: Path) -> Values:
-        """Load the text encoder's parts that have no weights. Raises CheckpointError."""
+    def load_text_parts(self, folder: Path, encoder: Any, *, device: torch.device) -> Values:
+        """Load the parts without weights for a text encoder that computes on `device`. Raises CheckpointError."""
         ...
 
     def of_prompt(self, prompt: str) -> Values:
@@ -33,6 +57,14 @@ class Inputs(Protocol):
     def of_pictures(self, pictures: ReadPictures) -> Values:
         """Return the inputs of both encoders. Their names choose the blocks of the denoiser too."""
         ...
+
+    def prepare_media(self, blocks: Blocks, given: Values) -> Values:
+        """Return what the preparing blocks make of these inputs. This runs in any thread."""
+        return blocks.run(given)
+
+    def encode_media(self, blocks: Blocks, values: Values, watch: Callable[[], None]) -> Values:
+        """Return what the VAE encoder's blocks make. Long work calls `watch`, which raises when it is cancelled."""
+        return blocks.run(values)
 
     def of_sampling(self, call: Sample, encoded: Values) -> Values:
         """Return what the denoiser's blocks need beside the shape, the generator and the encoders' tensors."""

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from aiprod_components.architectures.modular.loops import EulerLoop, Loop
+from aiprod_components.architectures.modular.references import IMAGES, SOUNDS, VIDEOS, ReferenceRules
 from aiprod_components.families.architecture import Lazy
 from aiprod_components.families.limits import Limits
 from aiprod_components.licences import MINIMAX_H3, Licence
@@ -15,6 +16,8 @@ if TYPE_CHECKING:
     from aiprod_components.architectures.modular.decoding import Decoding
     from aiprod_components.architectures.modular.inputs import Inputs
     from aiprod_components.architectures.modular.passes import Tuning
+
+PREPARING = "preparing"  # in place of a stage: the blocks that scale a call's media on the host, before each encoder's own
 
 
 @dataclass(frozen=True)
@@ -42,8 +45,7 @@ class Kind:
     workflows         the first is the default
     configs           what the parts' configs must say, such as the geometry that blocks assume of other stages' networks
     unused            network -> a pattern of its modules that no result depends on
-    reference_tokens  about how many tokens each encoder makes of a reference picture
-    widest_reference  the most that one side of such a picture may be of the other
+    references        how it takes reference pictures, videos and sounds, if it does
     memory_factor     a pass's memory by `aiprod fit`, over that by `count_token_bytes`
     """
 
@@ -65,8 +67,7 @@ class Kind:
     limits: Limits
     video: VideoShape
     steps: int
-    reference_tokens: int
-    widest_reference: int
+    references: ReferenceRules | None = None
     memory_factor: float
     float8_shares: Mapping[str, float]
     tuning: "Lazy[Tuning] | None" = None
@@ -93,8 +94,9 @@ H3 = Kind(
         "audio_scheduler": "scheduler_config.json",
     },
     blocks={
-        "text_encoder": ("before_encode", "text_encoder"),
-        "vae_encoder": ("before_encode", "vae_encoder"),
+        PREPARING: ("before_encode",),
+        "text_encoder": ("text_encoder",),
+        "vae_encoder": ("vae_encoder",),
         "denoiser": ("denoise",),
         "audio_decoder": ("decode.audio",),
         "vae_decoder": ("decode.video",),
@@ -109,8 +111,8 @@ H3 = Kind(
         ),
         "ref2va": Workflow(
             H3_STAGES | {"vae_encoder": ("vae", "audio_vae"), "denoiser": ("transformer_ref",)},
-            takes=("reference_images",),
-            needs=("reference_images",),
+            takes=(IMAGES, VIDEOS, SOUNDS),
+            needs=(IMAGES,),  # or videos
         ),
     },
     configs={
@@ -139,8 +141,16 @@ H3 = Kind(
     ),
     video=VideoShape(124, 768, 1344, 24.0),
     steps=49,
-    reference_tokens=64 * 114,  # 16:9 at a short side of 2048
-    widest_reference=4,
+    references=ReferenceRules(
+        most={IMAGES: 9, VIDEOS: 3, SOUNDS: 3},
+        most_in_all=12,
+        widest=4,
+        picture_tokens=64 * 114,  # 16:9 at a short side of 2048
+        canvas_short_edge=768,
+        canvas_max_pixels=768 * 1344,
+        seen_every=12,
+        sample_rate=32_000,
+    ),
     memory_factor=1.7,  # with `reference`; fused blocks take a quarter less
     float8_shares={"text_encoder": 0.52, "denoiser": 0.51},
     tuning=Lazy(f"{__package__}.h3_blocks:TUNING"),

@@ -12,7 +12,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.outlined import OutlinedLoras
 from aiprod_components.models.lora import Lora
 
-OF_PICTURES = ("pixel_values", "image_grid_thw", "mm_token_type_ids")
+OF_PICTURES = ("pixel_values", "image_grid_thw", "pixel_values_videos", "video_grid_thw", "mm_token_type_ids")
 
 
 class OutlinedModular(OutlinedLoras, ModularFamily):

@@ -12,7 +12,7 @@ from aiprod_components.media import picture_decoder, video_probe
 from aiprod_components.pipelines.keyframe_interpolation import MOST_KEYFRAMES
 from deployments.outgoing import Outgoing
 from deployments.service.reading.body import Body
-from deployments.service.reading.uploads import PICTURE_LISTS, URL_KEYS, large_media
+from deployments.service.reading.uploads import LISTS, URL_KEYS, large_media, placed_media, with_large_files
 from deployments.service.upload_room import CountBytes
 
 WEB_URL = re.compile("https?://", re.IGNORECASE)
@@ -27,7 +27,7 @@ async def download_media(body: Body, outgoing: Outgoing, count: CountBytes) -> B
     if not urls:
         return body
     large = {name: url for name, url in large_media(body.fields).items() if isinstance(url, str) and url in urls}
-    small = {url for field, url in web_urls(body.fields) if field.partition(".")[0] not in large}
+    small = {url for field, url in web_urls(body.fields) if field.rpartition(".")[0] not in large}
     slots = asyncio.Semaphore(AT_ONCE)
 
     async def download(url: str, field: str) -> bytes:
@@ -41,19 +41,15 @@ async def download_media(body: Body, outgoing: Outgoing, count: CountBytes) -> B
     finally:
         for task in downloads:  # when one fails, `gather` lets the others go on
             task.cancel()
-    body = body.with_files({name: contents[url] for name, url in large.items()})
+    body = with_large_files(body, {name: contents[url] for name, url in large.items()})
     data_urls = {url: f"data:application/octet-stream;base64,{base64.b64encode(contents[url]).decode()}" for url in small}
-    media = {name: body.fields[name] for name in (*URL_KEYS, *PICTURE_LISTS) if name in body.fields}
+    media = {name: body.fields[name] for name in (*URL_KEYS, *LISTS) if name in body.fields}
     return replace(body, fields=body.fields | _replace_urls(media, data_urls))
 
 
 def web_urls(fields: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield each field that names its medium by a web URL, with the URL."""
-    media = {name: fields.get(name) for name in URL_KEYS}
-    for name in PICTURE_LISTS:
-        if isinstance(pictures := fields.get(name), list):
-            media |= {f"{name}.{index}": picture for index, picture in enumerate(pictures)}
-    for field, medium in media.items():
+    for field, medium in placed_media(fields).items():
         for name in URL_KEYS.values():
             url = medium.get(name) if isinstance(medium, Mapping) else None
             if isinstance(url, str) and WEB_URL.match(url):

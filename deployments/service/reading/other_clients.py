@@ -27,6 +27,8 @@ LORA_TARGETS = {"high": "transformer", "low": "transformer_2"}
 TASKS = ("T2V", "I2V", "TI2V", "S2V", "V2V", "T2I")
 # The types of OpenRouter's references, other than pictures -> our field.
 REFERENCE_TYPES = {"video_url": "reference_video", "audio_url": "sound"}
+# Our field for one video or sound -> that for several.
+SEVERAL = {"reference_video": "reference_videos", "sound": "reference_sounds"}
 
 # Every request gets the model's full quality, whichever level it names.
 Quality = Literal[
@@ -66,6 +68,8 @@ class Synonym:
     def apply(self, name: str, value: Any, rest: Body) -> Body:
         if self.yields and self.ours in rest.fields:
             return rest
+        if self.ours in SEVERAL and len(media := _listed(value, field=name)) > 1:
+            return _rename(rest, SEVERAL[self.ours], media, source=name)
         if self.ours in MEDIA_NAMES:
             value = _single(value, field=name)
         return _rename(rest, self.ours, value, source=name)
@@ -113,12 +117,12 @@ class ByModel:
 
 def _read_references(name: str, media: list[Any], rest: Body) -> Body:
     """Give each of OpenRouter's references to the field for its type."""
-    for medium in media:
-        if (ours := _reference_field(medium)) is None:
-            continue
-        if rest.sent_as.get(ours) == name:
-            raise InvalidRequestError(f"{name} has several of type {medium['type']}; send one", field=name)
-        rest = _rename(rest, ours, medium, source=name)
+    for one, several in SEVERAL.items():
+        found = [medium for medium in media if _reference_field(medium) == one]
+        if len(found) == 1:
+            rest = _rename(rest, one, found[0], source=name)
+        elif found:
+            rest = _rename(rest, several, found, source=name)
     pictures = [medium for medium in media if _reference_field(medium) is None]
     return _rename(rest, "reference_images", pictures, source=name) if pictures else rest
 
@@ -314,6 +318,22 @@ def translate_references(body: Body) -> Body:
     if body.fields.get(name) is None:
         return body
     return _read_references(name, _listed(body.fields[name], field=name), _without(body, name))
+
+
+def list_references(family: Family, body: Body) -> Body:
+    """Read `reference_video` and `sound` as lists of one, for a model that takes several. An edit keeps its own meaning."""
+    for one, several in SEVERAL.items():
+        if several not in family.most_references or body.is_edit:
+            continue
+        source = body.sent_as.get(one, one)
+        if one in body.files:
+            place = f"{several}.0"
+            others = {name: file for name, file in body.files.items() if name != one}
+            body = replace(body, files=others).with_files({place: body.files[one]})
+            body = _rename(body, several, [{"file": place}], source=source)
+        if one in body.fields:
+            body = _rename(_without(body, one), several, [body.fields[one]], source=source)
+    return body
 
 
 def translate_for(family: Family, body: Body, *, known: Container[str]) -> Body:

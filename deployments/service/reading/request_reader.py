@@ -49,7 +49,7 @@ from deployments.service.reading.body import (
 from deployments.service.reading.job_options import JobFields
 from deployments.service.reading.media_fit import at_clip_length, clip_rate, is_edit, large_crops, rate_warnings, with_keyframe_last
 from deployments.service.reading.model_names import ModelNames
-from deployments.service.reading.other_clients import errors_as_sent, translate, translate_for
+from deployments.service.reading.other_clients import errors_as_sent, list_references, translate, translate_for
 from deployments.service.reading.shapes import Change, Shape, split_shape
 from deployments.service.reading.uploads import MEDIA, MEDIA_NAMES, Uploads, unwrap_media
 
@@ -238,6 +238,7 @@ class RequestReader:
     def as_json(self, body: Body) -> Body:
         """Return a body in our own words, and a form's texts as the values that JSON has. Raises what `plan` raises."""
         body = translate(body)
+        body = list_references(self._family_of(body), body)
         family, pipeline = self._choose(body)
         key = (family.name, pipeline)
         body = translate_for(family, body, known=self._model_of(key).model_fields)
@@ -293,15 +294,18 @@ class RequestReader:
                     warnings=[*changes, *warnings],
                 )
 
-    def _choose(self, body: Body) -> tuple[Family, str]:
-        fields = body.fields
-        model = fields.get("model", self._default)
+    def _family_of(self, body: Body) -> Family:
+        model = body.fields.get("model", self._default)
         if not isinstance(model, str):
             message = f"model must be a string, got {shown(model)}"
             raise InvalidRequestError(f"{message}; {self._name_models()}", field="model")
-        family = self.find_family(model)
+        return self.find_family(model)
+
+    def _choose(self, body: Body) -> tuple[Family, str]:
+        fields = body.fields
+        family = self._family_of(body)
         _, pipeline = choose_pipeline(
-            self.names.resolve(model),
+            self.names.resolve(fields.get("model", self._default)),
             named=fields.get("pipeline"),
             fields=fields.keys() | body.files.keys(),
             families=self.families,
@@ -386,6 +390,9 @@ def _schema(model: type[VideoFields], family: Family, *, pipeline: type[VideoReq
     needed = [next(iter(fields)) for name, fields in MEDIA.items() if name in required]
     for name in needed:
         del schema["properties"][name]["default"]
+    for name, most in family.most_references.items():
+        if name in schema["properties"]:
+            schema["properties"][name]["anyOf"][0]["maxItems"] = most
     return {**schema, "required": [*schema.get("required", ()), *needed]}
 
 

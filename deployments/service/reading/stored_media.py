@@ -7,7 +7,7 @@ from typing import Any
 
 from aiprod_components.errors import InvalidRequestError, MissingArtifactError, NotFoundError, shown
 from deployments.service.reading.body import MAX_BYTES, MAX_WITH_FILES, Body
-from deployments.service.reading.uploads import PICTURE_LISTS, URL_KEYS, large_media
+from deployments.service.reading.uploads import LISTS, URL_KEYS, large_media, placed_media, with_large_files
 from deployments.service.upload_room import CountBytes
 from deployments.storage.artifacts import batch_file_key
 from deployments.storage.stores import Storage
@@ -18,8 +18,7 @@ FILE_ID = "file_id"
 
 async def read_stored_media(body: Body, storage: Storage, *, tenant: str, count: CountBytes) -> Body:
     """Return the body with contents in place of the ids of the tenant's files. Raises InvalidRequestError or NotFoundError."""
-    listed = [each for name in PICTURE_LISTS if isinstance(pictures := body.fields.get(name), list) for each in pictures]
-    if not any(map(_names_file, [*map(body.fields.get, URL_KEYS), *listed])):
+    if not any(map(_names_file, placed_media(body.fields).values())):
         return body
     return await in_store_thread(_StoredMedia(storage, tenant, count).put_into, body)
 
@@ -42,11 +41,12 @@ class _StoredMedia:
         large = large_media(body.fields, key=FILE_ID)
         fields = body.fields
         media = {name: self._with_url(fields[name], key, at=name) for name, key in URL_KEYS.items() if name in fields and name not in large}
-        for name in PICTURE_LISTS:
-            if isinstance(pictures := fields.get(name), list):
-                media[name] = [self._with_url(picture, "image_url", at=f"{name}.{index}") for index, picture in enumerate(pictures)]
+        for name, key in LISTS.items():
+            if isinstance(listed := fields.get(name), list):
+                placed = {f"{name}.{index}": each for index, each in enumerate(listed)}
+                media[name] = [each if at in large else self._with_url(each, key, at=at) for at, each in placed.items()]
         files = {name: self._read(file_id, field=f"{name}.{FILE_ID}", most=MAX_WITH_FILES) for name, file_id in large.items()}
-        return replace(body, fields={**fields, **media}).with_files(files)
+        return with_large_files(replace(body, fields={**fields, **media}), files)
 
     def _with_url(self, medium: Any, key: str, *, at: str) -> Any:
         if not _names_file(medium):

@@ -7,6 +7,7 @@ They come as files of a multipart body or as data URLs. Media behind web URLs or
 import base64
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Annotated, Any
 
 from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Field, WithJsonSchema
@@ -17,6 +18,7 @@ from aiprod_components.pipelines.field_errors import near_fields
 from aiprod_components.pipelines.field_types import FirstFrame, GivenSound, Keyframe, Reference, Strength
 from aiprod_components.pipelines.keyframe_interpolation import MOST_KEYFRAMES
 from aiprod_components.pipelines.native import MOST_REFERENCES
+from deployments.service.reading.body import Body
 
 # A client's field for a medium -> the key of its URL.
 URL_KEYS = {
@@ -24,8 +26,9 @@ URL_KEYS = {
     **dict.fromkeys(("reference_video", "mask_video"), "video_url"),
     "sound": "audio_url",
 }
-LARGE_MEDIA = ("reference_video", "mask_video", "sound")  # they may be too large for a data URL
-PICTURE_LISTS = ("keyframes", "reference_images")
+# The same for the fields that are lists of media.
+LISTS = {"keyframes": "image_url", "reference_images": "image_url", "reference_videos": "video_url", "reference_sounds": "audio_url"}
+LARGE_MEDIA = tuple(name for name, key in (URL_KEYS | LISTS).items() if key != "image_url")  # they may be too large for a data URL
 URL = re.compile(r"(data|https?):", re.IGNORECASE)
 # How files of the kinds that are taken begin, some of them after four bytes of length.
 BEGINNINGS = re.compile(rb"\x89PNG|\xff\xd8\xff|RIFF|....ftyp|\x1a\x45\xdf\xa3|ID3|\xff[\xe2-\xff]|fLaC|OggS", re.DOTALL)
@@ -52,9 +55,9 @@ def unwrap_media(fields: Mapping[str, Any]) -> dict[str, Any]:
     Other servers' clients also send the URL alone, or a part of a chat: {"type": "image_url", "image_url": {"url": URL}}.
     """
     media = {name: unwrap_medium(fields[name], key) for name, key in URL_KEYS.items() if name in fields}
-    for name in PICTURE_LISTS:
-        if isinstance(pictures := fields.get(name), list):
-            media[name] = [unwrap_medium(picture, "image_url") for picture in pictures]
+    for name, key in LISTS.items():
+        if isinstance(listed := fields.get(name), list):
+            media[name] = [unwrap_medium(each, key) for each in listed]
     return {**fields, **media}
 
 
@@ -69,10 +72,34 @@ def unwrap_medium(medium: Any, key: str) -> Any:
     return {**plain, key: inner["url"]} if isinstance(inner, Mapping) and "url" in inner else plain
 
 
+def placed_media(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Return what a body has for each medium by its place, such as `sound` or `keyframes.0`."""
+    media = {name: fields[name] for name in URL_KEYS if name in fields}
+    for name in LISTS:
+        if isinstance(listed := fields.get(name), list):
+            media |= {f"{name}.{index}": each for index, each in enumerate(listed)}
+    return media
+
+
 def large_media(fields: Mapping[str, Any], *, key: str | None = None) -> dict[str, Any]:
-    """Return by field what names a video or a sound: the value of its only key, `key` or its URL's."""
-    keys = {name: key or URL_KEYS[name] for name in LARGE_MEDIA if isinstance(fields.get(name), Mapping)}
-    return {name: fields[name][own] for name, own in keys.items() if fields[name].keys() == {own}}
+    """Return by place what names a video or a sound: the value of its only key, `key` or its URL's."""
+    found: dict[str, Any] = {}
+    for at, medium in placed_media(fields).items():
+        name = at.partition(".")[0]
+        own = key or (URL_KEYS | LISTS)[name]
+        if name in LARGE_MEDIA and isinstance(medium, Mapping) and medium.keys() == {own}:
+            found[at] = medium[own]
+    return found
+
+
+def with_large_files(body: Body, files: Mapping[str, bytes]) -> Body:
+    """Return the body with files at these places. A list names each by its place. Raises InvalidRequestError."""
+    lists = {
+        name: [{"file": at} if (at := f"{name}.{index}") in files else each for index, each in enumerate(listed)]
+        for name in LISTS
+        if isinstance(listed := body.fields.get(name), list)
+    }
+    return replace(body, fields=body.fields | lists).with_files(files)
 
 
 DataUrl = Annotated[str, AfterValidator(_read_data_url)]
@@ -107,6 +134,20 @@ class SentPicture(_Sent):
     file: str | None = Field(default=None, description="Name of a file in the same multipart body.")
 
 
+class SentFootage(_Sent):
+    """A video: as a data URL, or as a file of the same multipart body."""
+
+    video_url: DataUrl | None = Field(default=None, description=FootageReference.model_fields["video_url"].description)
+    file: str | None = Field(default=None, description="Name of a file in the same multipart body.")
+
+
+class SentSound(_Sent):
+    """A sound: as a data URL, or as a file of the same multipart body."""
+
+    audio_url: DataUrl | None = Field(default=None, description=SoundReference.model_fields["audio_url"].description)
+    file: str | None = Field(default=None, description="Name of a file in the same multipart body.")
+
+
 class SentKeyframe(SentPicture):
     """A picture for one frame of the video: as a data URL, or as a file of the same multipart body."""
 
@@ -130,6 +171,10 @@ def _medium(reference: type[_Sent], kind: str, description: str) -> Any:
     return Annotated[reference | None, BeforeValidator(check), WithJsonSchema(schema), Field(None, description=description)]
 
 
+def _references(name: str, sent: type[_Sent], description: str) -> dict[str, Any]:
+    return {name: Annotated[tuple[sent, ...] | None, Field(None, max_length=MOST_REFERENCES[name], description=description)]}
+
+
 # A request's media field -> the client's fields for it.
 MEDIA: dict[str, dict[str, Any]] = {
     "image": {
@@ -148,12 +193,9 @@ MEDIA: dict[str, dict[str, Any]] = {
     },
     "sound": {"sound": _medium(SoundReference, "audio/wav", "Sound to make the pictures for.")},
     "last_frame": {"last_frame": _medium(PictureReference, "image/png", "Picture to use as the last frame.")},
-    "reference_images": {
-        "reference_images": Annotated[
-            tuple[SentPicture, ...] | None,
-            Field(None, max_length=MOST_REFERENCES, description="Pictures of people or things that the video shows."),
-        ],
-    },
+    "reference_images": _references("reference_images", SentPicture, "Pictures of people or things that the video shows."),
+    "reference_videos": _references("reference_videos", SentFootage, "Videos whose subjects, motion or sound the video takes up."),
+    "reference_sounds": _references("reference_sounds", SentSound, "Voices or music that the video's sound takes up."),
     "mask": {
         "mask": _medium(
             PictureReference, "image/png", "Where reference_video is made anew: white on black, strokes, or a transparent hole."
@@ -164,7 +206,7 @@ MEDIA: dict[str, dict[str, Any]] = {
 
 
 MEDIA_NAMES = frozenset(name for fields in MEDIA.values() for name in fields)
-ALSO_FILE_NAMES = ("last_frame", "mask", "mask_video", "reference_images")  # released programs may call a keyframe's file so
+ALSO_FILE_NAMES = ("last_frame", "mask", "mask_video", *MOST_REFERENCES)  # released programs may call a keyframe's file so
 
 
 class Uploads:
@@ -180,24 +222,25 @@ class Uploads:
         The sandbox decodes all media in one visit, after all checks that need no decoding.
         """
         first = self._find("input_reference", strength="image_strength", what="a picture")
-        keyframes, others = (self._listed(name) for name in PICTURE_LISTS)
+        lists = {name: self._listed(name) for name in LISTS}
         videos = self._find("reference_video", strength="reference_strength", what="a video") | self._find("mask_video")
-        listed = {at: data for at, (data, _) in (keyframes | others).items()}
-        pictures, sound = first | listed | self._find("last_frame") | self._find("mask"), self._find("sound")
+        videos |= lists["reference_videos"]
+        pictures = first | lists["keyframes"] | lists["reference_images"] | self._find("last_frame") | self._find("mask")
+        sounds = self._find("sound") | lists["reference_sounds"]
         if self._unused:
             name = next(iter(self._unused))
-            files = f"the files are {', '.join(URL_KEYS)} and those that {' and '.join(PICTURE_LISTS)} name"
+            files = f"the files are {', '.join(URL_KEYS)} and those that {', '.join(LISTS)} name"
             way_out = f"did you mean {near}?" if (near := near_fields(name, list(URL_KEYS))) else files
             raise InvalidRequestError(f"{name} is not a file of a request: {way_out}", field=name)
-        media = check_media(pictures=pictures, footage=videos, sounds=sound)
-        checked = {**media.pictures, **media.footage}
+        media = check_media(pictures=pictures, footage=videos, sounds=sounds)
+        checked = {**media.pictures, **media.footage, **media.sounds}
         fields: dict[str, Any] = {name: checked[name] for name in ("last_frame", "mask", "mask_video") if name in checked}
-        if others:
-            fields["reference_images"] = tuple(media.pictures[at] for at in others)
+        fields |= {name: tuple(checked[at] for at in lists[name]) for name in MOST_REFERENCES if lists[name]}
         if (picture := media.pictures.get("input_reference")) is not None:
             fields["image"] = FirstFrame(picture=picture, strength=self._given.get("image_strength", 1.0))
-        if keyframes:
-            frames = (Keyframe(picture=media.pictures[at], frame=sent.frame, strength=sent.strength) for at, (_, sent) in keyframes.items())
+        if lists["keyframes"]:
+            keyframes = zip(lists["keyframes"], self._given["keyframes"], strict=True)
+            frames = (Keyframe(picture=media.pictures[at], frame=sent.frame, strength=sent.strength) for at, sent in keyframes)
             fields["keyframes"] = tuple(frames)
         if (footage := media.footage.get("reference_video")) is not None:
             fields["reference_video"] = Reference(footage=footage, strength=self._given.get("reference_strength", 1.0))
@@ -213,17 +256,18 @@ class Uploads:
             raise InvalidRequestError(f"{strength} needs {what}; send {name} too", field=strength)
         return {} if data is None else {name: data}
 
-    def _listed(self, name: str) -> dict[str, tuple[bytes, Any]]:
-        """Return the pictures of a list by their places in the body, each with what was sent for it."""
+    def _listed(self, name: str) -> dict[str, bytes]:
+        """Return the media of a list by their places in the body."""
         sent = {f"{name}.{index}": each for index, each in enumerate(self._given.get(name) or ())}
-        return {at: (self._listed_bytes(each, at=at), each) for at, each in sent.items()}
+        return {at: self._listed_bytes(each, LISTS[name], at=at) for at, each in sent.items()}
 
-    def _listed_bytes(self, sent: SentPicture, *, at: str) -> bytes:
-        if sent.image_url is not None and sent.file is None:
-            return _decode(sent.image_url, field=f"{at}.image_url")
-        if sent.file is not None and sent.image_url is None:
+    def _listed_bytes(self, sent: SentPicture | SentFootage | SentSound, key: str, *, at: str) -> bytes:
+        url = getattr(sent, key)
+        if url is not None and sent.file is None:
+            return _decode(url, field=f"{at}.{key}")
+        if sent.file is not None and url is None:
             return self._file(sent.file, field=f"{at}.file")
-        raise InvalidRequestError(f"{at} must have either image_url or file", field=at)
+        raise InvalidRequestError(f"{at} must have either {key} or file", field=at)
 
     def _file(self, name: str, *, field: str) -> bytes:
         """Return the file that a field names. Several fields may name the same file."""

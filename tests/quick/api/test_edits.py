@@ -114,3 +114,11 @@ def test_the_finished_video_has_the_tone_of_the_clip(codec, layout):
 )
 def test_sound_that_is_lost_gets_a_warning(sound, fields, loss):
     assert loss in losses(planned(clip(**sound), **fields))
+
+
+@pytest.mark.parametrize(("field", "media"), [("reference_images", [MASKED["mask"]] * 6), ("reference_videos", [{"file": "a"}])])
+def test_vace_keeps_its_own_limits_of_references(field, media):
+    with pytest.raises(InvalidRequestError) as refused:
+        READER.read(Body({"prompt": "a ball", "model": "vace", field: media}, is_json=True))
+    assert refused.value.field == field
+    assert READER.schemas["vace", "native"]["properties"]["reference_images"]["anyOf"][0]["maxItems"] == 5

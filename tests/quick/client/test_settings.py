@@ -3,10 +3,10 @@
 from dataclasses import fields
 from pathlib import Path
 
-from aiprod_cli.videos.options import OPTIONS
+from aiprod_cli.videos.options import FLAGS, OPTIONS
 from aiprod_client import Keyframe, VideoSettings
 from aiprod_client.grpc_client import ask_for
-from aiprod_client.settings import FILES
+from aiprod_client.settings import FILE_LISTS, FILES
 from aiprod_components.pipelines import PIPELINES, fields_of
 from deployments.service.reading.request_reader import PART_OF, RENAMED, VideoFields
 from deployments.service.reading.uploads import MEDIA_NAMES
@@ -15,15 +15,14 @@ from tests.support.bodies import picture
 
 def test_the_server_knows_every_setting() -> None:
     values = {field.name: b"" if field.name in FILES else field.name for field in fields(VideoSettings) if field.name != "more"}
-    body = VideoSettings(**{**values, "keyframes": (Keyframe(b"", 1),), "loras": {"canny": 1.0}, "reference_images": [b""]}).body(
-        "a red ball"
-    )
+    lists = {name: [b""] for name in FILE_LISTS}
+    body = VideoSettings(**{**values, "keyframes": (Keyframe(b"", 1),), "loras": {"canny": 1.0}, **lists}).body("a red ball")
     of_pipelines = {RENAMED.get(name, PART_OF.get(name, name)) for pipeline in PIPELINES for name in fields_of(pipeline)}
     assert body.keys() <= of_pipelines | VideoFields.model_fields.keys() | MEDIA_NAMES
 
 
 def test_every_setting_has_an_option() -> None:
-    assert OPTIONS.keys() == {field.name for field in fields(VideoSettings)}
+    assert {FLAGS[name] for name in OPTIONS} == {FLAGS[field.name] for field in fields(VideoSettings)}
 
 
 def test_a_file_may_be_given_by_its_path(tmp_path: Path) -> None:

@@ -63,7 +63,7 @@ GIVEN: dict[str, Any] = {
 # One of every kind, with something in every field; between them they refer to every step of `SOURCES`.
 SCHEDULE = calls.Schedule(5.0, "euler", (1.0, 0.0), 0.9, 3.0, PartialGuidance((0.2, 0.8), 0.5, (2, 1)), SKIPS)
 DECODED = ((Ref("tail"), Ref("picture")), VIDEO, 9, "mp4", Ref("tail"), Ref("picture"), (Ref("tail"),), 0.5, (Ref("prompt"),), 9)
-PICTURES = Pictures(VIDEO, Picture(b"picture"), Picture(b"last"), (Picture(b"thing"),))
+PICTURES = Pictures(VIDEO, Picture(b"picture"), Picture(b"last"), (Picture(b"thing"),), (Footage(b"footage"),), (Sound(b"sound"),))
 SAMPLES: tuple[Call[Any], ...] = (
     EnhancePrompt("a ball", ("a cube", Ref("enhanced"))),
     EncodePrompt("a ball", "blur"),

@@ -6,6 +6,7 @@ const ELSEWHERE = new Set(["model", "pipeline", "prompt", "seconds", "strict", "
 const LABELS = {
   num_frames: "Length", num_inference_steps: "Steps", guidance_scale: "Guidance", fps: "Frames per second", loras: "LoRAs",
   input_reference: "First frame", first_frame_model: "First frame made by", image_strength: "Hold on to the first frame", scale: "Scale", image_url: "Picture",
+  video_url: "Video", audio_url: "Sound",
   tracks: "Paths of things", reference_shows: "The video shows", control: "What to follow",
   user: "End user", stream: "Play while it is made", double_frame_rate: "Double the frame rate", next_prompts: "Prompts of later chunks", guidance_rescale: "Rescale",
   best_of: "Candidates to choose from", quality_threshold: "One more below a score of",
@@ -13,8 +14,8 @@ const LABELS = {
 };
 export const GIVEN = "Given"; // what the video is made from
 const GROUPS = {
-  [GIVEN]: ["input_reference", "first_frame_model", "image_strength", "last_frame", "reference_images", "reference_video",
-    "reference_strength", "mask", "mask_video", "show_masked", "from_seconds", "to_seconds",
+  [GIVEN]: ["input_reference", "first_frame_model", "image_strength", "last_frame", "reference_images", "reference_videos",
+    "reference_sounds", "reference_video", "reference_strength", "mask", "mask_video", "show_masked", "from_seconds", "to_seconds",
     "keep_sound", "sound", "tracks", "control", "reference_shows", "control_strength", "control_scale", "keyframes"],
   "": ["size", "num_frames", "num_inference_steps", "guidance_scale", "seed", "camera"],
   Guidance: ["negative_prompt", "guidance_scale_2", "guidance_rescale", "guidance_interval", "guidance_reuse_after",
@@ -105,13 +106,13 @@ function kindOf({ type, properties, enum: options, prefixItems, items }) {
   return { integer: "number", number: "number", boolean: "toggle" }[type] ?? "text";
 }
 
-/** A keyframe's picture is either data or a file; the form has one field for both. */
+/** A medium in a list is either data or a file; the form has one field for both. */
 function childrenOf({ properties, required }, root) {
-  const medium = "image_url" in properties;
+  const medium = Object.keys(MEDIA).some(url => url in properties);
   const names = Object.keys(properties).filter(name => !(medium && name === "file"));
   return names.map(name => {
     const child = describe(name, properties[name], root, required);
-    return medium && name === "image_url" ? { ...child, kind: "picture", required: true, help: "" } : child;
+    return name in MEDIA ? { ...child, kind: MEDIA[name], required: true, help: "" } : child;
   });
 }
 
@@ -289,7 +290,7 @@ function recordOf(fields, values, files, at = "") {
   const given = fields.filter(field => values[field.name] !== undefined && applies(field, values));
   const entries = given.map(field => [field.name, valueOf(field, values[field.name], files, at + field.name)]);
   const differing = entries.filter(([, value], place) => value !== undefined && !isDefault(given[place], value));
-  return Object.fromEntries(differing.map(([name, value]) => (name === "image_url" ? ["file", value] : [name, value])));
+  return Object.fromEntries(differing.map(([name, value]) => (name in MEDIA ? ["file", value] : [name, value])));
 }
 
 function valueOf(field, value, files, path) {
@@ -300,7 +301,7 @@ function valueOf(field, value, files, path) {
   if (field.kind === "lines") return value.filter(Boolean);
   if (!FILES.includes(field.kind)) return value;
   files[path] = value;
-  return field.name === "image_url" ? path : undefined; // files in a list need names, others are sent under their field's name
+  return field.name in MEDIA ? path : undefined; // files in a list need names, others are sent under their field's name
 }
 
 /** Options for fetch: JSON, or with files a form whose objects and lists are JSON texts. */

@@ -1,0 +1,133 @@
+"""a request's reference pictures, videos and sounds -> how a model reads them, their tokens, and its limits
+
+This needs no torch, since requests are checked and priced with it.
+"""
+
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+
+from aiprod_components.calls.pictures import Pictures
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.media.footage import probe_footage
+from aiprod_components.media.sounds import probe_sound
+from aiprod_components.values import Footage, LatentGrid, Sound, VideoShape
+
+IMAGES, VIDEOS, SOUNDS = "reference_images", "reference_videos", "reference_sounds"
+SEEN_TOGETHER = 2  # frames that the text encoder makes one set of tokens of
+
+
+@dataclass(frozen=True, kw_only=True)
+class ReferenceRules:
+    """How a model takes references. The index of its folder may set the two numbers of the canvas.
+
+    most, most_in_all  how many a request may have, by field and together
+    widest             the most that one side of a picture or a video may be of the other
+    picture_tokens     about how many tokens each encoder makes of a picture
+    canvas_short_edge  a video is scaled to this short side, or to `canvas_max_pixels` if that is smaller
+    seen_every         the text encoder sees one of so many frames
+    """
+
+    most: Mapping[str, int]
+    most_in_all: int
+    widest: int
+    picture_tokens: int
+    canvas_short_edge: int
+    canvas_max_pixels: int
+    seen_every: int
+    sample_rate: int
+
+    def with_settings(self, settings: Mapping[str, float]) -> "ReferenceRules":
+        return replace(self, **{name: int(settings[name]) for name in ("canvas_short_edge", "canvas_max_pixels") if name in settings})
+
+
+@dataclass(frozen=True)
+class References:
+    """The references of one request. Videos and sounds count only as far as its video lasts."""
+
+    pictures: Pictures
+    rules: ReferenceRules
+    grid: LatentGrid
+
+    @property
+    def videos(self) -> tuple[Footage, ...]:
+        return self.pictures.videos or ()
+
+    @property
+    def sounds(self) -> tuple[Sound, ...]:
+        return self.pictures.sounds or ()
+
+    def shape_of(self, footage: Footage) -> VideoShape:
+        """Return the shape at which a video is read."""
+        own, video = probe_footage(footage), self.pictures.video
+        frames = min(math.floor(own.seconds * video.frame_rate + 0.5), video.num_frames)
+        return VideoShape(frames, *self._canvas(own.height, own.width), video.frame_rate)
+
+    def _canvas(self, height: int, width: int) -> tuple[int, int]:
+        by_side = self.rules.canvas_short_edge / min(height, width)
+        scale = min(by_side, math.sqrt(self.rules.canvas_max_pixels / (height * width)))
+        unit = self.grid.space
+        return max(round(height * scale / unit), 1) * unit, max(round(width * scale / unit), 1) * unit
+
+    def seen_shape_of(self, footage: Footage) -> VideoShape:
+        """Return the shape of the frames that the text encoder sees of a video."""
+        shape, every = self.shape_of(footage), self.rules.seen_every
+        return replace(shape, num_frames=math.ceil(shape.num_frames / every), frame_rate=shape.frame_rate / every)
+
+    def seconds_of(self, medium: Footage | Sound) -> float:
+        """Return the seconds of sound that are read; 0 for a silent video."""
+        return min(probe_sound(medium), self.pictures.video.seconds)
+
+    @property
+    def sound_seconds(self) -> float:
+        return sum(map(self.seconds_of, (*self.videos, *self.sounds)))
+
+    @property
+    def latent_tokens(self) -> int:
+        """Estimate the tokens that the VAEs make."""
+        of_videos = sum(self.grid.tokens_of(self._whole_clips(self.shape_of(each))) for each in self.videos)
+        return self._picture_tokens + of_videos + math.ceil(self.sound_seconds * self.grid.audio_rate)
+
+    def _whole_clips(self, shape: VideoShape) -> VideoShape:
+        """Cut a video down to a length of the grid, but not below one clip."""
+        rest = self.grid.frames_in(1)
+        clips = max((shape.num_frames - rest) // self.grid.time, 1)
+        return replace(shape, num_frames=min(clips * self.grid.time + rest, shape.num_frames))
+
+    @property
+    def seen_tokens(self) -> int:
+        """Estimate the tokens that the text encoder makes. It hears no sound."""
+        shapes = map(self.seen_shape_of, self.videos)
+        pixels = sum(math.ceil(each.num_frames / SEEN_TOGETHER) * each.height * each.width for each in shapes)
+        return self._picture_tokens + pixels // self.grid.space**2
+
+    @property
+    def _picture_tokens(self) -> int:
+        return len(self.pictures.references) * self.rules.picture_tokens
+
+    def check(self, *, most_tokens: int) -> None:
+        """Raise InvalidRequestError for references that the model cannot read, or that are too many."""
+        counts = {IMAGES: len(self.pictures.references), VIDEOS: len(self.videos), SOUNDS: len(self.sounds)}
+        if (count := sum(counts.values())) > self.rules.most_in_all:
+            message = f"{IMAGES}, {VIDEOS} and {SOUNDS} must be at most {self.rules.most_in_all} together, got {count}; leave some out"
+            raise InvalidRequestError(message, field=IMAGES)
+        for index, picture in enumerate(self.pictures.references):
+            self._check_aspect(picture.aspect, field=IMAGES, index=index)
+        for index, footage in enumerate(self.videos):
+            own = probe_footage(footage)
+            self._check_aspect(own.width / own.height, field=VIDEOS, index=index)
+            if self.seen_shape_of(footage).num_frames < SEEN_TOGETHER:
+                least = (self.rules.seen_every + 1) / self.pictures.video.frame_rate
+                way_out = f"send a longer video, or one of its frames in {IMAGES}"
+                raise InvalidRequestError(f"{VIDEOS}.{index} must last {least:.2f} s, got {own.seconds:.2f} s; {way_out}", field=VIDEOS)
+        if (tokens := self.latent_tokens + self.seen_tokens) > most_tokens:
+            field = VIDEOS if self.videos else IMAGES
+            way_out = "leave some out, shorten the videos, or ask for fewer seconds" if self.videos else "leave some out"
+            message = f"{field}: the references have {tokens} tokens, and this model's max_reference_tokens is {most_tokens}; {way_out}"
+            raise InvalidRequestError(message, field=field)
+
+    def _check_aspect(self, aspect: float | None, *, field: str, index: int) -> None:
+        widest = self.rules.widest
+        if aspect is not None and not 1 / widest <= aspect <= widest:
+            message = f"{field}.{index} must be within 1:{widest} and {widest}:1, got {aspect:.3g}:1; crop it"
+            raise InvalidRequestError(message, field=field)
