@@ -74,21 +74,35 @@ def is_sent(field: str, dialect: Dialect) -> bool:
 
 def write_json(call: RequestVideo, png: bytes | None, *, model: str | None, dialect: Dialect, engine: Engine) -> dict[str, JsonValue]:
     """Return a request's fields, with its picture as a data URL. Fields without a value are left out."""
-    values = {name: read(call) for name, read in {**FROM_CALL, **DERIVED}.items()}
-    values["model"] = model
-    values[PICTURE] = None if png is None else f"data:image/png;base64,{base64.b64encode(png).decode()}"
-    own = {name: f"${field}" for field, name in _sent_names(dialect, engine).items()}
-    for_picture = {} if png is None else dialect.add_with_picture
-    return _fill_object({**engine.always, **own, **dialect.add, **for_picture}, values)
+    return _fill_fields(_template(png, dialect, engine), call, png, model=model)
 
 
 def write_form(call: RequestVideo, png: bytes | None, *, model: str | None, dialect: Dialect, engine: Engine) -> Form:
     """Return a request's fields, with its picture as a file. Values other than texts are written as JSON."""
-    fields = write_json(call, png, model=model, dialect=dialect, engine=engine)
-    form: Form = {name: (None, value if isinstance(value, str) else json.dumps(value)) for name, value in fields.items()}
+    template = _template(png, dialect, engine)
+    files: Form = {}
     if png is not None and (name := _sent_names(dialect, engine).get(PICTURE)):
-        form[name] = ("picture.png", png, "image/png")
-    return form
+        files[name] = ("picture.png", png, "image/png")
+    fields = _fill_fields({name: each for name, each in template.items() if name not in files}, call, png, model=model)
+    texts: Form = {name: (None, value if isinstance(value, str) else json.dumps(value)) for name, value in fields.items()}
+    return texts | files
+
+
+def _template(png: bytes | None, dialect: Dialect, engine: Engine) -> dict[str, JsonValue]:
+    """Return a request's fields with their variables."""
+    own = {name: f"${field}" for field, name in _sent_names(dialect, engine).items()}
+    for_picture = {} if png is None else dialect.add_with_picture
+    return {**engine.always, **own, **dialect.add, **for_picture}
+
+
+def _fill_fields(template: dict[str, JsonValue], call: RequestVideo, png: bytes | None, *, model: str | None) -> dict[str, JsonValue]:
+    """Fill in a request's values. The picture is encoded only if a field names it."""
+    values = {name: read(call) for name, read in {**FROM_CALL, **DERIVED}.items()}
+    values["model"] = model
+    values[PICTURE] = None
+    if png is not None and PICTURE in _variables_in(template):
+        values[PICTURE] = f"data:image/png;base64,{base64.b64encode(png).decode()}"
+    return _fill_object(template, values)
 
 
 def _sent_names(dialect: Dialect, engine: Engine) -> dict[str, str]:
