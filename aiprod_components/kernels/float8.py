@@ -155,7 +155,8 @@ class WidenedConv3d(nn.Conv3d):
 def _take_weights(own: nn.Module, layer: Any) -> None:
     """Give a layer the weight of another one in float8, and its bias as it is."""
     weight, scale = narrow_weight(layer.weight)
-    own.register_parameter("weight", nn.Parameter(weight, requires_grad=False))
+    # The bias comes first: diffusers takes a module's first parameter in floating point for its dtype, and casts inputs to that.
     own.register_parameter("bias", layer.bias)
+    own.register_parameter("weight", nn.Parameter(weight, requires_grad=False))
     own.register_buffer("scale", scale)
     own.train(layer.training)

@@ -13,7 +13,7 @@ from einops import einsum, rearrange
 from jaxtyping import Float
 from torch import Tensor, nn
 
-from aiprod_components.kernels.int8 import Int8Linear
+from aiprod_components.kernels.quantized import QuantizedLinear
 
 Place = Callable[[Tensor], Tensor]  # moves a tensor to where a layer computes, in its dtype
 
@@ -145,7 +145,7 @@ def _like(layer: Any, x: Tensor, weight: Tensor) -> Tensor:
 
 def _dense_weight(layer: Any) -> Tensor:
     """Return the weight of a linear layer in float32, however it is stored."""
-    if isinstance(layer, Int8Linear):
+    if isinstance(layer, QuantizedLinear):
         return layer.widen(torch.float32)
     if hasattr(layer.weight, "quant_type"):
         from diffusers.quantizers.gguf.utils import dequantize_gguf_tensor

@@ -1,7 +1,7 @@
 """stored tensor -> dtype of computation -> fused LoRA -> float8 with scales -> start cache -> weight
 
 Tensors take this way one at a time, so loading needs hardly more memory than the loaded network.
-The blocks of a file in int8 keep its integers and scales.
+The blocks of a file in int8 or NVFP4 keep its codes and scales.
 """
 
 import math
@@ -12,13 +12,12 @@ import torch
 from torch import Tensor, nn
 
 from aiprod_components.architectures.hf.fusion import Fusion
-from aiprod_components.architectures.hf.int8_weights import Int8Weight
 from aiprod_components.architectures.hf.placement import layers_to_narrow, narrow_layers
+from aiprod_components.architectures.hf.quantized_weights import QuantizedWeight
 from aiprod_components.architectures.hf.unread import Unread
 from aiprod_components.families.fingerprint import fingerprint_of
 from aiprod_components.kernels.float8 import NARROW, narrow_weight
 from aiprod_components.kernels.freed_memory import return_freed_memory
-from aiprod_components.kernels.int8 import Int8Linear
 from aiprod_components.models.lazy_tensors import LazyTensor
 from aiprod_components.room import total_bytes
 from aiprod_components.start_cache import start_cache
@@ -71,7 +70,7 @@ class _Recipe:
 def read_weights(unread: Unread, conversion: Conversion | None, *, origin: Callable[[], str]) -> nn.Module:
     """Give a network its weights, in main memory. `origin` hashes what they are read from."""
     if conversion is not None:
-        unread = _keep_int8(unread, conversion.fusion)
+        unread = _keep_quantized(unread, conversion.fusion)
     conversion = conversion or Conversion()
     recipes = _plan(unread, conversion)
     size = sum(each.source.numel() * each.dtype.itemsize for each in recipes if each.is_plain)
@@ -89,16 +88,16 @@ def read_weights(unread: Unread, conversion: Conversion | None, *, origin: Calla
     return unread.network
 
 
-def _keep_int8(unread: Unread, fusion: Fusion | None) -> Unread:
-    """Give a network layers in int8 for the weights that are stored so, unless a LoRA is fused into them."""
+def _keep_quantized(unread: Unread, fusion: Fusion | None) -> Unread:
+    """Give a network quantized layers for the weights that are stored so, unless a LoRA is fused into them."""
     tensors = dict(unread.tensors)
     for name, weight in unread.tensors.items():
         path = _layer_of(name)
         layer = unread.network.get_submodule(path)
         is_fused = fusion is not None and path in fusion.layers
-        if isinstance(weight, Int8Weight) and type(layer) is nn.Linear and not is_fused:
-            unread.network.set_submodule(path, Int8Linear(layer, group=weight.group))
-            tensors |= {name: weight.codes, f"{path}.scale": weight.scale}
+        if isinstance(weight, QuantizedWeight) and type(layer) is nn.Linear and not is_fused:
+            unread.network.set_submodule(path, weight.format.make_layer(layer, weight.parts))
+            tensors |= {f"{path}.{own}": part for own, part in weight.parts.items()}
     return Unread(unread.network, tensors)
 
 

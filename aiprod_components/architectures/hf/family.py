@@ -21,7 +21,7 @@ from aiprod_components.architectures.hf.folder import (
 )
 from aiprod_components.architectures.hf.hub_folder import fetch_weights
 from aiprod_components.architectures.hf.options import ComputeOptions
-from aiprod_components.architectures.hf.single_header import find_kept_int8
+from aiprod_components.architectures.hf.single_header import FileForm, Header, find_kept, select_keys
 from aiprod_components.errors import CheckpointError, checkpoint_errors
 from aiprod_components.extras import install_command
 from aiprod_components.families.base import Family
@@ -41,7 +41,6 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-SCALE_BYTES = 4  # of a row in int8
 PACKAGES = ("diffusers", "transformers", "accelerate")  # of the extra, without which no model loads
 
 
@@ -80,6 +79,10 @@ class FolderFamily(Family):
         """Return the layers that a part may have beyond those of its class."""
         return None
 
+    def form_of(self, name: str) -> FileForm | None:
+        """Return how a part's single files differ from its class."""
+        return None
+
     def hub_of(self, network: str) -> HubName | None:
         return super().hub_of(network) if network in self.replaced else self.hub
 
@@ -100,19 +103,19 @@ class FolderFamily(Family):
         return (self.single_file(name) or "").partition("@")[0].endswith(GGUF)
 
     def is_quantized(self, name: str) -> bool:
-        """Return whether a part stays in its file's GGUF or int8, whatever the precision."""
-        return self.is_gguf(name) or bool(self._int8_shapes(name))
+        """Return whether a part stays in its file's GGUF, int8 or NVFP4, whatever the precision."""
+        return self.is_gguf(name) or bool(find_kept(self._header_of(name), name))
 
-    def _int8_shapes(self, name: str) -> list[tuple[int, ...]]:
-        """Return the shapes of a part's weights that stay in int8. Its header is read once, since the file may be overwritten."""
+    def _header_of(self, name: str) -> Header:
+        """Return the header of a part's single file, if that is safetensors. It is read once, since the file may be overwritten."""
         if (file := self.single_file(name)) is None or self.is_gguf(name):
-            return []
-        if name not in self._known_int8:
-            self._known_int8[name] = _read_int8_shapes(file, name)
-        return self._known_int8[name]
+            return {}
+        if name not in self._headers:
+            self._headers[name] = _read_header(file, name)
+        return self._headers[name]
 
     @cached_property
-    def _known_int8(self) -> dict[str, list[tuple[int, ...]]]:
+    def _headers(self) -> dict[str, Header]:
         return {}
 
     def count_weights(self, name: str) -> int:
@@ -133,11 +136,12 @@ class FolderFamily(Family):
         return Content(kind, tuple(weight_files(self.part(name))))
 
     def quantized_bytes(self, name: str) -> int | None:
-        if shapes := self._int8_shapes(name):  # not the file's size: it may hold other networks too
+        header = self._header_of(name)
+        if header and (kept := find_kept(header, name, self.form_of(name)).values()):  # not the file's size: it may hold other networks
             whole = sum(weight.nbytes for weight in self.outline(name).parameters())
-            integers = sum(rows * columns for rows, columns in shapes)
-            wide = max(whole - integers * self.dtype_of(name).itemsize, 0)  # a larger model's file is refused only by `load`
-            return wide + integers + SCALE_BYTES * sum(rows for rows, _ in shapes)
+            replaced = sum(each.numbers for each in kept) * self.dtype_of(name).itemsize
+            wide = max(whole - replaced, 0)  # a larger model's file is refused only by `load`
+            return wide + sum(each.size for each in kept)
         if (file := self.single_file(name)) is None or not self.is_gguf(name):
             return None
         return Path(file).stat().st_size if (named := find_name(file)) is None else named.sizes[""]
@@ -160,8 +164,9 @@ class FolderFamily(Family):
         """Return the shapes of a part's weights: by their headers, or where they are not here by its config, which takes seconds."""
         if not self.is_deferred(name):
             return shapes_of(self.part(name))
-        with suppress(CheckpointError):
-            return shapes_of(self.part(name))
+        if self.single_file(name) is None or self.form_of(name) is None:  # or the file may have other shapes than the folder
+            with suppress(CheckpointError):
+                return shapes_of(self.part(name))
         return {key: tuple(weight.shape) for key, weight in self.outline(name).state_dict().items()}
 
     def outline(self, name: str) -> "nn.Module":
@@ -173,7 +178,11 @@ class FolderFamily(Family):
         if name in self.components:
             return self.components[name].outline(name, self.folder_of(name))
         with torch.device("meta"):
-            return build_network(*self.class_of(name), folder=self.part(name), dtype=self.dtype_of(name))
+            network = build_network(*self.class_of(name), folder=self.part(name), dtype=self.dtype_of(name))
+        if self.single_file(name) is not None and (form := self.form_of(name)) is not None:
+            header = self._header_of(name)
+            form.reshape(network, {own: header[key].shape for own, key in select_keys(header, name, form).items()})
+        return network
 
     def load(self, name: str, *, used: str | None = None, conversion: "Conversion | None" = None) -> "nn.Module":
         """Load a part for inference; `used` as for `load_network`. Raises CheckpointError when its weights are missing or do not fit."""
@@ -200,7 +209,8 @@ class FolderFamily(Family):
             if single is None:
                 unread = open_network(self.part(name), kind, dtype=dtype, used=used, extension=extension)
             else:
-                unread = open_single_file(single, self.part(name), kind, dtype=dtype, used=used, extension=extension)
+                form = self.form_of(name)
+                unread = open_single_file(single, self.part(name), kind, dtype=dtype, used=used, extension=extension, form=form)
             return seed_noise(read_weights(unread, conversion, origin=origin))
 
     def origin_of(self, name: str) -> str:
@@ -266,13 +276,13 @@ def _fetch_file(file: str) -> Path:
     return Path(file) if (named := find_name(file)) is None else named.fetch([""])
 
 
-def _read_int8_shapes(file: str, part: str) -> list[tuple[int, ...]]:
+def _read_header(file: str, part: str) -> Header:
     try:
         header = Path(file) if (named := find_name(file)) is None else fetch_header(named)
-        return list(find_kept_int8(open_weights(header), part).values())
+        return open_weights(header).entries
     except CheckpointError as error:  # an offline node needs only the files of its own stages
         logger.warning("%s is counted as not quantized: %s", part, error)
-        return []
+        return {}
 
 
 def check_single_files(family: FolderFamily) -> None:

@@ -27,7 +27,7 @@ PRECISION = (
     "bfloat16, float32; float8 halves the memory of the transformer's and the text encoder's weights; float8_products also multiplies "
     "them so in the transformer's blocks, on cards that can."
 )
-FILE = "A single file for this part's weights, here or as ORG/NAME/FILE: safetensors in the original names, scaled float8 or int8."
+FILE = "A single file for this part's weights, here or as ORG/NAME/FILE: safetensors in the original names, scaled float8, int8 or NVFP4."
 REPLACEABLE = ("transformer", "transformer_2", "text_encoder", "vae")
 OFFLOAD = "none; group keeps the transformer and the text encoder in main memory, and moves each block to the GPU when it is needed."
 ATTENTION = "native (PyTorch's), flash3, flash4, flash, xformers, sage (rounds to 8 bits), or auto, which times all but sage at start."

@@ -11,7 +11,7 @@ from aiprod_components.devices import check_float8
 from aiprod_components.errors import UnsupportedOptionError
 from aiprod_components.families.options import FLOAT8, GROUP, PRODUCTS
 from aiprod_components.kernels.float8 import MULTIPLE, Float8Linear, WidenedLinear, multiplies
-from aiprod_components.kernels.int8 import Int8Linear
+from aiprod_components.kernels.quantized import QuantizedLinear
 
 
 def check_device(options: ComputeOptions, device: torch.device) -> None:
@@ -78,9 +78,9 @@ def layers_to_narrow(network: nn.Module, precision: str | None) -> dict[str, typ
 
 
 def _is_quantized(network: nn.Module) -> bool:
-    """Return whether a network is in GGUF or int8. Its file has chosen which layers stay wide."""
+    """Return whether a network is in GGUF, int8 or NVFP4. Its file has chosen which layers stay wide."""
     has_quantizer = getattr(network, "hf_quantizer", None) is not None
-    return has_quantizer or any(isinstance(layer, Int8Linear) for layer in network.modules())
+    return has_quantizer or any(isinstance(layer, QuantizedLinear) for layer in network.modules())
 
 
 def _multiplied_layers(transformer: nn.Module) -> list[str]:

@@ -1,7 +1,7 @@
 """a single file of weights, and the config of a part -> that part's network
 
-The file may be in the original names or in diffusers', and in scaled float8, int8 or GGUF. It must hold the network's weights and
-no others: diffusers' own loader passes over what it does not know, such as scales, and the network then computes nonsense.
+The file may be in the original names or in diffusers', and in scaled float8, int8, NVFP4 or GGUF. It must hold the network's
+weights and no others: diffusers' own loader passes over what it does not know, such as scales, and then computes nonsense.
 """
 
 import re
@@ -15,9 +15,9 @@ from torch import Tensor, nn
 
 from aiprod_components.architectures.hf.folder import GGUF, open_weights, read_json
 from aiprod_components.architectures.hf.gguf_file import read_gguf
-from aiprod_components.architectures.hf.int8_weights import Int8Reader
 from aiprod_components.architectures.hf.networks import UNUSED, network_class
-from aiprod_components.architectures.hf.single_header import WHOLE, find_kept_int8, select_keys
+from aiprod_components.architectures.hf.quantized_formats import QuantizedReader
+from aiprod_components.architectures.hf.single_header import WHOLE, FileForm, find_kept, select_keys
 from aiprod_components.architectures.hf.unread import Extension, Unread, build_empty, open_encoder
 from aiprod_components.errors import CheckpointError
 from aiprod_components.models.lazy_tensors import LazyTensor, open_lazily
@@ -34,19 +34,37 @@ NESTED = {
 }
 # and what LTX-2 has since 2.3, which is renamed after it.
 ADDED = {r"prompt_adaln_single\.": "prompt_adaln.", r"up_blocks\.7\.": "up_blocks.3.upsamplers.0.", r"up_blocks\.8\.": "up_blocks.3."}
+# Tensors that tell a kind of file which is not read -> what that is, and the way out.
+UNREAD = {
+    r"^decoder\.conv_in_x_t\.": "has LTX-2.5's diffusion decoder, which is not served; "
+    "name ltx-2.5-video-vae-conv-bf16.safetensors, or leave vae out",
+}
 
 T = TypeVar("T", bound=Tensor)
 
 
 def open_single_file(
-    file: Path, part: Path, kind: tuple[str, str], *, dtype: torch.dtype, used: str | None = None, extension: Extension | None = None
+    file: Path,
+    part: Path,
+    kind: tuple[str, str],
+    *,
+    dtype: torch.dtype,
+    used: str | None = None,
+    extension: Extension | None = None,
+    form: FileForm | None = None,
 ) -> Unread:
     """Open a safetensors file, as `open_network` does a folder. Raises CheckpointError unless it fits the config in `part`."""
-    tensors = _open_scaled(file, part.name, dtype=dtype)
-    if kind[0] != "transformers":
-        network = build_empty(part, kind, dtype=dtype)
-        return Unread(network, _fitted(tensors, network, file, part, extension))
-    return open_encoder(_nest_language_model(tensors, used), part, kind, path=file, dtype=dtype, used=used)
+    tensors: dict[str, Any] = _open_scaled(file, part.name, form, dtype=dtype)
+    for pattern, fault in UNREAD.items():
+        if any(re.search(pattern, key) for key in tensors):
+            raise CheckpointError(f"{file} {fault}")
+    if kind[0] == "transformers" and form is None:
+        return open_encoder(_nest_language_model(tensors, used), part, kind, path=file, dtype=dtype, used=used)
+    network = build_empty(part, kind, dtype=dtype)
+    if form is not None:
+        form.reshape(network, {key: tuple(tensor.shape) for key, tensor in tensors.items()})
+        tensors = form.rename(network, tensors, file)
+    return Unread(network, _fitted(tensors, network, file, part, extension))
 
 
 def _nest_language_model(tensors: dict[str, T], used: str | None) -> dict[str, T]:
@@ -95,7 +113,7 @@ def _fitted(tensors: dict[str, T], network: nn.Module, file: Path, part: Path, e
     tensors = {key: tensor for key, tensor in named.items() if key in expected or not UNUSED.search(key)}
     if fault := _misfit({key: tuple(getattr(each, "quant_shape", each.shape)) for key, each in tensors.items()}, expected):
         raise CheckpointError(
-            f"{file} {fault}; name a file of this model's {part.name}, in bfloat16, float16, float8, scaled float8, int8 or GGUF"
+            f"{file} {fault}; name a file of this model's {part.name}, in bfloat16, float16, float8, scaled float8, int8, NVFP4 or GGUF"
         )
     return tensors
 
@@ -108,20 +126,20 @@ def read_directly(file: Path, keys: Collection[str]) -> dict[str, Tensor] | None
     return {key: stored.read(key) for key in keys} if stored.entries.keys() >= set(keys) else None
 
 
-def _open_scaled(file: Path, part: str, *, dtype: torch.dtype) -> dict[str, LazyTensor]:
+def _open_scaled(file: Path, part: str, form: FileForm | None, *, dtype: torch.dtype) -> dict[str, LazyTensor]:
     """Open the weights, each multiplied by its scale if it has one. A scale that is not used so stays, and is refused as unknown."""
     opened = open_weights(file)
     stored = open_lazily(opened)
-    keys = select_keys(opened, part)
-    kept = find_kept_int8(opened, part)
-    integers = Int8Reader(opened, dtype=dtype)
-    tensors: dict[str, Any] = {name: stored[key] for name, key in keys.items()}
+    keys = select_keys(opened.entries, part, form)
+    kept = find_kept(opened.entries, part, form)
+    reader = QuantizedReader(opened, dtype=dtype)
+    for key in keys.values():
+        if key.endswith(".weight") and not stored[key].is_floating_point():
+            quantized: Any = reader.open(key, stored)
+            stored[key] = quantized if key in kept else quantized.to(dtype)  # which drops the codes
+    tensors: dict[str, Any] = {name: stored[key] for name, key in keys.items() if key in stored}
     for key in [key for key in tensors if key.endswith(".weight")]:
         weight = tensors[key]
-        if not weight.is_floating_point():
-            weight = integers.open(keys[key], weight, tensors.pop(f"{key}_scale", None))
-            tensors[key] = weight if keys[key] in kept else weight.to(dtype)  # which drops the integers
-            continue
         for name in (key.removesuffix("weight") + ending for ending in SCALES):
             if name in tensors and tensors[name].numel() in (1, len(weight)):
                 weight = (weight.float() * tensors.pop(name).float().reshape(-1, *[1] * (weight.ndim - 1))).to(dtype)

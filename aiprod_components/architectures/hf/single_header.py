@@ -1,11 +1,19 @@
-"""Tell from a single file's header which tensors are a part's, and which of them stay in int8.
+"""Tell from a single file's header which tensors are a part's, and which of them stay quantized.
 
 Planning uses this too, so it does not import torch.
 """
 
+import math
 import re
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
 
-from aiprod_components.models.tensor_file import TensorFile
+from aiprod_components.models.tensor_file import Entry
+
+if TYPE_CHECKING:
+    from torch import Tensor
 
 # What stands before a network's names in a whole checkpoint, which has other networks too.
 WHOLE, WHOLE_VAE = "model.diffusion_model.", "vae."
@@ -14,23 +22,63 @@ NO_WEIGHTS = re.compile(r"(^|\.)(scaled_fp8|comfy_quant|scale_input|input_scale|
 # ComfyUI's files hold these too: LTX-2's connectors, which come from the folder, and Gemma's unused encoders.
 OTHER_NETWORKS = re.compile(r"_embeddings_connector\.|^(text_embedding_projection|vision_model|audio_model)\.")
 BLOCK_WEIGHT = re.compile(r"(blocks?|layers)\.\d+\..*\.weight$")
+VAE_BLOCK_WEIGHT = re.compile(r"^decoder\.transformer_blocks\.\d+\..*\.weight$")  # H3's decoder is a transformer
+SCALE_BYTES = 4  # of a row or a column
+NVFP4_BLOCK = 16  # numbers that share a scale of one byte
+
+Header = Mapping[str, Entry]
+Shapes = Mapping[str, tuple[int, ...]]
 
 
-def select_keys(file: TensorFile, part: str) -> dict[str, str]:
+@dataclass(frozen=True)
+class FileForm:
+    """How a part's single files differ from its class, where diffusers' tables of names do not tell.
+
+    reshape  changes a network without weights into that of a file with these shapes
+    rename   takes that network, the file's tensors and its path, and returns the tensors for it; it may raise CheckpointError
+    unused   a pattern that finds the names of tensors that are not read
+    """
+
+    reshape: Callable[[Any, Shapes], None] = lambda network, shapes: None
+    rename: Callable[[Any, "dict[str, Tensor]", Path], "dict[str, Tensor]"] = lambda network, tensors, file: tensors
+    unused: str | None = None
+
+
+@dataclass(frozen=True)
+class Kept:
+    """A weight that stays quantized: how many numbers it has, and its bytes with those of its scales."""
+
+    numbers: int
+    size: int
+
+
+def select_keys(header: Header, part: str, form: FileForm | None = None) -> dict[str, str]:
     """Return the file's keys of a part's weights and scales, by their names within that part."""
     prefix = WHOLE_VAE if part == "vae" else WHOLE
-    keys = [key for key in file.entries if not NO_WEIGHTS.search(key) and not OTHER_NETWORKS.search(key)]
+    keys = [key for key in header if not NO_WEIGHTS.search(key) and not OTHER_NETWORKS.search(key)]
     prefixed = [key for key in keys if key.startswith(prefix)]
-    return {key.removeprefix(prefix): key for key in sorted(prefixed or keys)}
+    named = {key.removeprefix(prefix): key for key in sorted(prefixed or keys)}
+    unused = form and form.unused
+    return {name: key for name, key in named.items() if not (unused and re.search(unused, name))}
 
 
-def find_kept_int8(file: TensorFile, part: str) -> dict[str, tuple[int, ...]]:
-    """Return the shapes of the weights that stay in int8, by their keys.
+def find_kept(header: Header, part: str, form: FileForm | None = None) -> dict[str, Kept]:
+    """Return the weights that stay in int8 or NVFP4, by their keys.
 
     They are the matrices in the blocks of a transformer or a text encoder. The few other layers are
     widened while they are read: networks tie their weights, or cast inputs to their dtype.
     """
-    if part == "vae":
-        return {}
-    entries = {key: file.entries[key] for key in select_keys(file, part).values() if BLOCK_WEIGHT.search(key)}
-    return {key: entry.shape for key, entry in entries.items() if entry.dtype == "I8" and len(entry.shape) == 2}
+    pattern = VAE_BLOCK_WEIGHT if part.endswith("vae") else BLOCK_WEIGHT
+    keys = [key for name, key in select_keys(header, part, form).items() if pattern.search(name)]
+    return {key: _count(header, key) for key in keys if header[key].dtype in ("I8", "U8") and len(header[key].shape) == 2}
+
+
+def _count(header: Header, key: str) -> Kept:
+    rows, width = header[key].shape
+    size = rows * (width + SCALE_BYTES)
+    if header[key].dtype == "I8":
+        return Kept(rows * width, size)
+    numbers = 2 * rows * width
+    of_inputs = header.get(f"{key.removesuffix('weight')}pre_quant_scale")
+    column_scales = 0 if of_inputs is None else math.prod(of_inputs.shape)
+    return Kept(numbers, size + numbers // NVFP4_BLOCK + SCALE_BYTES * column_scales)

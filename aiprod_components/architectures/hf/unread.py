@@ -16,9 +16,9 @@ import torch
 from torch import Tensor, nn
 
 from aiprod_components.architectures.hf.folder import open_weights, weight_files
-from aiprod_components.architectures.hf.int8_weights import Int8Weight
 from aiprod_components.architectures.hf.networks import UNUSED, load_errors, load_network, network_class
 from aiprod_components.architectures.hf.outline import build_network
+from aiprod_components.architectures.hf.quantized_weights import QuantizedWeight
 from aiprod_components.models.lazy_tensors import LazyTensor, as_lazy, open_lazily
 
 logger = logging.getLogger(__name__)
@@ -63,7 +63,7 @@ def as_unread(network: nn.Module) -> Unread:
 
 
 def build_empty(part: Path, kind: tuple[str, str], *, dtype: torch.dtype) -> Any:
-    """Build one of diffusers' networks with its buffers, and its weights on the meta device. Raises CheckpointError."""
+    """Build a network with its buffers, and its weights on the meta device. Raises CheckpointError."""
     from accelerate import init_empty_weights
     from diffusers.models.modeling_utils import no_init_weights
 
@@ -77,8 +77,8 @@ def open_encoder(
     """Open a network of transformers with the config in `part`. `path` is named in errors. Raises CheckpointError."""
     if unread := _match_encoder(tensors, part, kind, path=path, dtype=dtype, used=used):
         return unread
-    if any(isinstance(tensor, Int8Weight) for tensor in tensors.values()):
-        logger.warning("%s does not stay in int8: transformers skips or rearranges some of its tensors", path)
+    if any(isinstance(tensor, QuantizedWeight) for tensor in tensors.values()):
+        logger.warning("%s does not stay quantized: transformers skips or rearranges some of its tensors", path)
     made = network_class(*kind)
     wide = [*(made._keep_in_fp32_modules or ()), *(made._keep_in_fp32_modules_strict or ())]  # the declarations have no public names
     whole: dict[str, Tensor] = {}

@@ -11,14 +11,15 @@ from typing import TYPE_CHECKING
 from aiprod_components.architectures.hf.family import FolderFamily
 from aiprod_components.architectures.hf.folder import describe_config
 from aiprod_components.architectures.hf.lora_reader import LibraryLoraReader
+from aiprod_components.architectures.hf.single_header import FileForm
 from aiprod_components.architectures.modular import ARCHITECTURE
 from aiprod_components.architectures.modular.kinds import Kind, Workflow
 from aiprod_components.architectures.modular.options import ModularOptions
 from aiprod_components.architectures.modular.references import IMAGES, SOUNDS, VIDEOS, References
 from aiprod_components.calls.pictures import Pictures
-from aiprod_components.errors import InvalidRequestError
+from aiprod_components.errors import CheckpointError, InvalidRequestError
 from aiprod_components.families.division import Division
-from aiprod_components.models.lora_headers import Layout, Shapes
+from aiprod_components.models.lora_headers import Layout, Shapes, misfit
 from aiprod_components.models.tiny_decoder_file import TinyLatents
 
 if TYPE_CHECKING:
@@ -118,6 +119,10 @@ class ModularFamily(FolderFamily):
         is_served = name in self.networks_of("denoiser") and name not in self.replaced
         return super().single_file("transformer" if is_served else name)
 
+    def form_of(self, name: str) -> FileForm | None:
+        forms = self.kind.file_forms
+        return None if forms is None else forms.load().get(name)
+
     @cached_property
     def fingerprint(self) -> str:
         return self.fingerprint_with({})
@@ -153,7 +158,10 @@ class ModularFamily(FolderFamily):
         return LibraryLoraReader(known, self.kind.lora_loader)
 
     def read_lora(self, file: Path) -> Layout:
-        return self._lora_reader.layout(file)
+        layout = self._lora_reader.layout(file)
+        if self.options.transformer is not None and (fault := misfit(layout.shapes, self._lora_reader.known)):
+            raise CheckpointError(f"{fault}; if the file in the option transformer is pruned, this LoRA may need an unpruned one")
+        return layout
 
     def load_lora(self, file: Path) -> "Lora":
         return self._lora_reader.load(file)

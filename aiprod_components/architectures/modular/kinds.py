@@ -13,6 +13,7 @@ from aiprod_components.models.tiny_decoder_file import TinyLatents
 from aiprod_components.values import ClipGrid, LatentGrid, VideoShape
 
 if TYPE_CHECKING:
+    from aiprod_components.architectures.hf.single_header import FileForm
     from aiprod_components.architectures.modular.decoding import Decoding
     from aiprod_components.architectures.modular.inputs import Inputs
     from aiprod_components.architectures.modular.passes import Tuning
@@ -46,6 +47,7 @@ class Kind:
     configs           what the parts' configs must say, such as the geometry that blocks assume of other stages' networks
     unused            network -> a pattern of its modules that no result depends on
     references        how it takes reference pictures, videos and sounds, if it does
+    file_forms        network -> how its single files differ from its class
     memory_factor     a pass's memory by `aiprod fit`, over that by `count_token_bytes`
     """
 
@@ -63,6 +65,7 @@ class Kind:
     workflows: Mapping[str, Workflow]
     configs: Mapping[str, Mapping[str, Any]]
     unused: Mapping[str, str]
+    file_forms: "Lazy[Mapping[str, FileForm]] | None" = None
     grid: LatentGrid
     limits: Limits
     video: VideoShape
@@ -129,6 +132,7 @@ H3 = Kind(
     },
     # H3 reads what enters layer 50 of 64. That layer stays, since the last state is normalized.
     unused={"text_encoder": r"lm_head|model\.language_model\.layers\.(5[1-9]|6\d)"},
+    file_forms=Lazy(f"{__package__}.h3_files:FORMS"),
     grid=ClipGrid(time=17, space=32, channels=96, audio_rate=80.0, clip_latents=5, rest_frames=5, rest_latents=2),
     limits=Limits(
         min_frames=124,

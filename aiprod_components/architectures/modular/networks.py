@@ -12,7 +12,6 @@ from aiprod_components.architectures.hf.placement import prepare_encoder
 from aiprod_components.architectures.hf.prepare import prepare_transformer
 from aiprod_components.architectures.modular.family import ModularFamily
 from aiprod_components.families.weight_sizes import StageNetwork
-from aiprod_components.kernels.float8 import Float8Linear
 from aiprod_components.models.lora_fuser import LoraFuser
 from aiprod_components.stages.shared_networks import load_once
 
@@ -22,7 +21,7 @@ def load_networks(family: ModularFamily, stage: str, *, device: torch.device) ->
 
     def load(name: str) -> nn.Module:
         if stage != "text_encoder":
-            return family.load(name).to(device)
+            return family.load(name, conversion=Conversion()).to(device)  # which keeps a file's int8
         encoder = family.load(name, conversion=Conversion(family.options.precision))
         if name in family.kind.unused:
             _drop_modules(encoder, family.kind.unused[name])
@@ -39,7 +38,6 @@ def load_transformer(family: ModularFamily, name: str, *, device: torch.device) 
         if family.kind.tuning is not None and not family.options.reference:
             family.kind.tuning.load().fuse_blocks(transformer)
         prepare_transformer(transformer, family.options, device=device)
-        _list_biases_first(transformer)
         return make_fuser(transformer, family, device=device)
 
     return load_once(StageNetwork(family, "denoiser", name), load, device=device)
@@ -53,12 +51,3 @@ def _drop_modules(network: nn.Module, pattern: str) -> None:
             del owner[int(name)]
         else:
             network.set_submodule(path, nn.Identity())
-
-
-def _list_biases_first(transformer: nn.Module) -> None:
-    """Reorder the parameters of our float8 layers. H3 casts a modulation's input to the dtype of its first one."""
-    for layer in transformer.modules():
-        if isinstance(layer, Float8Linear):
-            weight = layer.weight
-            del layer.weight
-            layer.weight = weight

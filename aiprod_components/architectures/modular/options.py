@@ -1,7 +1,7 @@
 """The options of modular pipelines."""
 
 from dataclasses import dataclass, field
-from typing import Annotated
+from typing import Annotated, ClassVar
 
 from pydantic import Field
 
@@ -11,12 +11,16 @@ from aiprod_components.families.options import Saving
 
 WORKFLOW = "Which transformer of MiniMax-H3 is served: fl2va (text, first and last frames; the default) or ref2va (references)."
 REFERENCE_TOKENS = "The most tokens that a request's reference pictures, videos and sounds may add to its video."
-NOT_OFFERED = ("tiling", "compile", "cache", "transformer_2", "text_encoder", "vae")
+AUDIO_VAE = "A single file for the weights of the VAE for sound, here or as ORG/NAME/FILE."
+NOT_OFFERED = ("tiling", "compile", "cache", "transformer_2")
 
 
 @dataclass(frozen=True)
 class ModularOptions(ComputeOptions):
+    on_the_hub: ClassVar[tuple[str, ...]] = (*ComputeOptions.on_the_hub, "audio_vae")
+
     workflow: Annotated[str | None, Field(description=WORKFLOW)] = None
+    audio_vae: Annotated[str | None, Field(description=AUDIO_VAE)] = None
     # The default admits any twelve references of 16:9 for a video of the default length.
     max_reference_tokens: Annotated[int, Field(description=REFERENCE_TOKENS, ge=1)] = field(default=270_000, kw_only=True)
 
@@ -24,6 +28,10 @@ class ModularOptions(ComputeOptions):
         super().__post_init__()
         if type(most := self.max_reference_tokens) is not int or most < 1:
             raise ConfigError(f"max_reference_tokens must be a whole number from 1 on, got {most!r}")
+
+    @property
+    def files(self) -> dict[str, str]:
+        return super().files | ({} if self.audio_vae is None else {"audio_vae": self.audio_vae})
 
     @classmethod
     def names(cls) -> tuple[str, ...]:

@@ -1,4 +1,4 @@
-"""A single file in ComfyUI's int8 computes as the weights that it stands for, and stays int8 in memory."""
+"""A single file in ComfyUI's int8 or NVFP4 computes as the weights that it stands for, and stays so in memory."""
 
 import json
 
@@ -9,17 +9,16 @@ from safetensors.torch import load_file, save_file
 from aiprod_components.architectures.diffusers.loras import wan_name
 from aiprod_components.architectures.diffusers.parts import load_part
 from aiprod_components.architectures.hf import conversion
-from aiprod_components.architectures.hf.int8_weights import Int8Reader
+from aiprod_components.architectures.hf.quantized_formats import QuantizedReader
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.weight_sizes import resident_bytes
-from aiprod_components.kernels.int8 import widen_int8
 from aiprod_components.models.lazy_tensors import open_lazily
 from aiprod_components.models.tensor_file import TensorFile
 from aiprod_components.models.weight_changes import Decomposed, Difference
 from tests.support.diffusers.asking import Served
 from tests.support.diffusers.loras import write_lora
 from tests.support.pretend_offloading import offloading_on_the_cpu
-from tests.support.single_files import mark, rotate, write_int8
+from tests.support.single_files import mark, nvfp4_layer, rotate, write_int8, write_nvfp4
 
 PARTS = {"denoiser": "transformer", "text_encoder": "text_encoder"}
 CODES = torch.randint(-128, 128, (4, 512), dtype=torch.int8, generator=torch.Generator().manual_seed(0))
@@ -49,7 +48,7 @@ def open_layer(folder, changes, metadata=None):
     tensors = {"weight": CODES, "weight_scale": SCALE, "comfy_quant": mark(convrot=True)} | changes
     save_file({f"layer.{key}": each for key, each in tensors.items() if each is not None}, folder / "layer", metadata)
     stored = open_lazily(file := TensorFile(folder / "layer"))
-    return Int8Reader(file, dtype=torch.float32).open("layer.weight", stored["layer.weight"], stored.get("layer.weight_scale"))
+    return QuantizedReader(file, dtype=torch.float32).open("layer.weight", stored)
 
 
 @pytest.mark.parametrize("args", [{}, {"reference": True, "offload": "group"}], ids=str)
@@ -113,8 +112,8 @@ def test_marks_may_stand_in_the_header(tmp_path):
 def test_rows_that_are_split_and_joined_keep_their_integers(tmp_path):
     weight = open_layer(tmp_path, {})
     swapped = torch.cat(torch.chunk(weight, 2, dim=0)[::-1], dim=0)
-    widened = widen_int8(swapped.codes.read(), swapped.scale.read(), group=swapped.group, dtype=torch.float32)
-    assert torch.equal(widened, weight.read().roll(2, 0))
+    assert torch.equal(swapped.parts["weight"].read(), CODES.roll(2, 0))
+    assert torch.equal(swapped.read(), weight.read().roll(2, 0))
     assert torch.equal(weight.chunk(4, dim=1)[0].read(), weight.read()[:, :128])
 
 
@@ -134,3 +133,41 @@ def test_rows_that_are_split_and_joined_keep_their_integers(tmp_path):
 def test_other_variants_are_refused_with_their_value(changes, value, tmp_path):
     with pytest.raises(CheckpointError, match=value):
         open_layer(tmp_path, changes)
+
+
+def test_nvfp4_is_read_across_the_tiles_of_its_scales(tmp_path):
+    tensors, meant = nvfp4_layer(torch.randn(272, 80, generator=torch.Generator().manual_seed(0)), awq=True)
+    weight = open_layer(tmp_path, tensors)
+    assert torch.equal(weight.read(), meant)
+    swapped = torch.cat(weight.chunk(2)[::-1])
+    assert swapped.parts["weight"].dtype == torch.uint8 and torch.equal(swapped.read(), meant.roll(136, 0))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("args", [{}, {"offload": "group"}], ids=str)
+def test_a_transformer_in_nvfp4_takes_a_lora(args, wan, tmp_path):
+    weights = load_file(wan / "transformer/diffusion_pytorch_model.safetensors")
+    files = write_nvfp4(tmp_path / "files", {wan_name(key): each for key, each in weights.items()})
+    write_lora(tmp_path / "loras/style.safetensors", Served(wan).family)
+    asked = {"num_inference_steps": 1, "guidance_scale": 1, "loras": [{"name": "style"}]}
+    with offloading_on_the_cpu():
+        made, expected = (Served(wan, loras=str(tmp_path / "loras"), transformer=file, **args).latents(**asked) for file in files)
+    assert (made - expected).norm() / expected.norm() < 1e-5
+    assert load_part(Served(wan, transformer=files[0]).family, "transformer").blocks[0].ffn.net[2].weight.dtype == torch.uint8
+
+
+@pytest.mark.parametrize(
+    ("changes", "value"),
+    [
+        ({"comfy_quant": mark(format="nvfp4", convrot=True)}, "convrot"),
+        ({"weight": torch.zeros(16, 12, dtype=torch.uint8)}, r"\(16, 12\)"),
+        ({"weight_scale": torch.ones(16, 2).to(torch.float8_e4m3fn)}, r"\(16, 2\)"),
+        ({"weight_scale": torch.ones(128, 4)}, "float32"),
+        ({"weight_scale": None}, "without its weight_scale"),
+        ({"weight_scale_2": None}, "weight_scale_2"),
+        ({"pre_quant_scale": torch.ones(16)}, "pre_quant_scale"),
+    ],
+)
+def test_other_variants_of_nvfp4_are_refused_with_their_value(changes, value, tmp_path):
+    with pytest.raises(CheckpointError, match=value):
+        open_layer(tmp_path, nvfp4_layer(torch.ones(16, 32), awq=False)[0] | changes)

@@ -15,7 +15,7 @@ from aiprod_components.architectures.hf.conversion import Conversion
 from aiprod_components.architectures.ltx2.latents import Normalization
 from aiprod_components.architectures.ltx2.network import JointNetwork
 from aiprod_components.calls import LoraUse
-from aiprod_components.errors import InvalidRequestError
+from aiprod_components.errors import CheckpointError, InvalidRequestError
 from aiprod_components.local import LocalStages
 from testbed.models.tiny_ltx2 import make_lora
 from tests.support.ltx2.counting import Counting
@@ -129,6 +129,21 @@ def test_a_narrow_file_in_the_original_names_is_near_the_folder_also_with_a_lora
         assert 0 < (made - expected).norm() / expected.norm() < near
 
 
+@pytest.mark.slow
+def test_the_transformer_of_2_5_is_read_in_int8_under_its_own_names(folder_of, tmp_path):
+    families = [family_of(folder_of("2.5"), transformer=file) for file in write_own_names(folder_of("2.5"), write_int8, tmp_path)]
+    narrow, wide = (JointNetwork(family, "transformer", device=CPU)._transformer for family in families)
+    made, expected = (answers(each, dtype=torch.float32)[0] for each in (narrow, wide))
+    assert narrow.transformer_blocks[0].ff.net[2].weight.dtype == torch.int8
+    assert (made - expected).norm() / expected.norm() < 1e-5
+
+
+def test_a_vae_with_the_diffusion_decoder_is_refused_with_the_file_to_name(folder_of, tmp_path):
+    save_file({"decoder.conv_in_x_t.weight": torch.ones(2, 2)}, file := tmp_path / "vae.safetensors")
+    with pytest.raises(CheckpointError, match="vae-conv"):
+        family_of(folder_of("2.5"), vae=str(file)).load("vae")
+
+
 @pytest.mark.parametrize("reference", [False, pytest.param(True, marks=pytest.mark.slow)])
 def test_a_refiner_in_int8_stays_so_beside_its_distilled_lora(reference, folder_of, tmp_path):
     def write(folder, weights):
@@ -150,8 +165,10 @@ def test_a_refiner_in_int8_stays_so_beside_its_distilled_lora(reference, folder_
 def test_gemma_is_read_in_int8_under_the_names_of_comfyui(version, folder_of, tmp_path):
     whole = family_of(folder_of(version)).load("text_encoder")
     weights = whole.model.language_model.state_dict(prefix="model.")
-    others = ("text_embedding_projection.video_aggregate_embed.weight", "multi_modal_projector.embedding_projection.weight")
-    weights |= {key: torch.ones(4, 16) for key in others} | {"tokenizer_json": torch.zeros(9, dtype=torch.uint8)}
+    projectors = (f"{each}_projector.embedding_projection.weight" for each in ("audio", "multi_modal"))
+    others = ("text_embedding_projection.video_aggregate_embed.weight", "vision_model.patch_dense.weight", *projectors)
+    weights |= {key: torch.ones(4, 16) for key in others}
+    weights |= {key: torch.zeros(9, dtype=torch.uint8) for key in ("tokenizer_json", "hf_asset__tokenizer_config.json")}
     file, wide = write_int8(tmp_path, weights)
     whole.model.language_model.load_state_dict({key.removeprefix("model."): each for key, each in load_file(wide).items()}, strict=False)
     narrow = family_of(folder_of(version), text_encoder=file).load("text_encoder", conversion=Conversion())

@@ -1,0 +1,123 @@
+"""A lazy weight that also has the codes and scales that it is widened from, so that a layer can keep those."""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Protocol
+
+import torch
+from torch import Tensor, nn
+
+from aiprod_components.kernels.float8 import AT_ONCE, split_rows
+from aiprod_components.kernels.int8 import Int8Linear, widen_int8
+from aiprod_components.kernels.nvfp4 import Nvfp4Linear, widen_nvfp4
+from aiprod_components.kernels.quantized import QuantizedLinear
+from aiprod_components.models.lazy_tensors import LazyTensor
+
+SPLITS = (torch.chunk, torch.split, Tensor.chunk, Tensor.split)
+
+
+class Format(Protocol):
+    """How a weight is kept. Its `parts` are tensors, named as in its layer."""
+
+    def count_columns(self, codes: Tensor) -> int: ...
+
+    def widen(self, parts: Mapping[str, Tensor]) -> Tensor:
+        """Return the weight in float32."""
+        ...
+
+    def make_layer(self, layer: nn.Linear, parts: Mapping[str, Tensor]) -> QuantizedLinear:
+        """Return a layer without weights that can take the place of `layer`."""
+        ...
+
+
+@dataclass(frozen=True)
+class Int8:
+    """`group` is ConvRot's, or None without that rotation."""
+
+    group: int | None
+
+    def count_columns(self, codes: Tensor) -> int:
+        return codes.shape[1]
+
+    def widen(self, parts: Mapping[str, Tensor]) -> Tensor:
+        return widen_int8(parts["weight"], parts["scale"], group=self.group, dtype=torch.float32)
+
+    def make_layer(self, layer: nn.Linear, parts: Mapping[str, Tensor]) -> QuantizedLinear:
+        return Int8Linear(layer, group=self.group)
+
+
+@dataclass(frozen=True)
+class Nvfp4:
+    def count_columns(self, codes: Tensor) -> int:
+        return 2 * codes.shape[1]
+
+    def widen(self, parts: Mapping[str, Tensor]) -> Tensor:
+        return widen_nvfp4(parts["weight"], parts["scale"], parts["block_scale"], parts.get("column_scale"), dtype=torch.float32)
+
+    def make_layer(self, layer: nn.Linear, parts: Mapping[str, Tensor]) -> QuantizedLinear:
+        return Nvfp4Linear(layer, scales_columns="column_scale" in parts)
+
+
+class QuantizedWeight(LazyTensor):
+    """A lazy weight in floating point. Its parts are `by_rows`, with a row for each of its own, and `shared` by all rows.
+
+    Tables of names split, join and reorder weights by rows, which keeps the parts. Any other operation
+    gives a plain lazy tensor.
+    """
+
+    format: Format
+    by_rows: Mapping[str, LazyTensor]
+    shared: Mapping[str, LazyTensor]
+
+    @staticmethod
+    def of(format: Format, by_rows: Mapping[str, Any], shared: Mapping[str, Any], *, dtype: torch.dtype) -> "QuantizedWeight":
+        codes = by_rows["weight"]
+        outline = torch.empty(len(codes), format.count_columns(codes), dtype=dtype, device="meta")
+        weight = outline.as_subclass(QuantizedWeight)
+        weight.outline = outline
+        weight.read = partial(_read_widened, format, by_rows, shared, outline)
+        weight.is_stored = False
+        weight.format = format
+        weight.by_rows = by_rows
+        weight.shared = shared
+        return weight
+
+    @property
+    def parts(self) -> dict[str, LazyTensor]:
+        return {**self.by_rows, **self.shared}
+
+    @classmethod
+    def __torch_function__(cls, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Mapping[str, Any] | None = None) -> Any:
+        is_by_rows = (kwargs or {}).get("dim", 0) == 0
+        if is_by_rows and func in SPLITS and len(args) == 2:
+            whole, sizes = args
+            pieces = {name: func(part, sizes) for name, part in whole.by_rows.items()}
+            return tuple(whole.with_rows(lambda name, at=at: pieces[name][at]) for at in range(len(pieces["weight"])))
+        if is_by_rows and func is torch.cat and len(args) == 1 and _can_join(weights := args[0]):
+            return weights[0].with_rows(lambda name: func([each.by_rows[name] for each in weights]))
+        if func is Tensor.index_select and len(args) == 3 and args[1] == 0:
+            whole, _, rows = args
+            return whole.with_rows(lambda name: whole.by_rows[name].index_select(0, rows))
+        return super().__torch_function__(func, types, args, kwargs)
+
+    def with_rows(self, make: Callable[[str], Tensor]) -> "QuantizedWeight":
+        """Return a weight like this one, whose parts by rows are made from their names."""
+        return self.of(self.format, {name: make(name) for name in self.by_rows}, self.shared, dtype=self.dtype)
+
+
+def _can_join(weights: Sequence[Any]) -> bool:
+    if not all(isinstance(each, QuantizedWeight) for each in weights):
+        return False
+    kinds = {(each.format, *map(id, each.shared.values())) for each in weights}
+    return len(kinds) == 1
+
+
+def _read_widened(format: Format, by_rows: Mapping[str, LazyTensor], shared: Mapping[str, LazyTensor], outline: Tensor) -> Tensor:
+    """Widen a few rows at a time: Gemma's embeddings have 4 GB in float32."""
+    sliced = {name: part.read() for name, part in by_rows.items()}
+    whole = {name: part.read() for name, part in shared.items()}
+    weight = torch.empty_like(outline, device="cpu")
+    for rows in split_rows(weight, numbers=AT_ONCE):
+        weight[rows] = format.widen(whole | {name: part[rows] for name, part in sliced.items()})
+    return weight

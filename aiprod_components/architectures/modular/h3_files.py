@@ -1,0 +1,108 @@
+"""ComfyUI's single files for MiniMax-H3 -> the networks of diffusers and transformers, and their names"""
+
+import re
+from pathlib import Path
+from typing import Any
+
+import torch
+from einops import rearrange
+from torch import Tensor, nn
+
+from aiprod_components.architectures.hf.single_header import FileForm, Shapes
+from aiprod_components.architectures.modular.h3_pruned import prune
+from aiprod_components.errors import CheckpointError
+from aiprod_components.models.lora_layers import rename
+
+Tensors = dict[str, Any]  # lazy ones
+
+TABLE, OWN_TABLE = "adaln_t_table", "time_embedder.table"
+READ_LAYERS = 50  # of the language model; H3 reads their result before any norm
+ENCODER_NAMES = {r"^model\.(?=embed_tokens\.|layers\.)": "model.language_model.", r"^visual\.": "model.visual."}
+VAE_NAMES = {
+    r"^encoder\.down\.(\d+)\.block\.": r"encoder.down_blocks.\1.resnets.",
+    r"^encoder\.down\.(\d+)\.downsample\.": r"encoder.down_blocks.\1.downsamplers.0.",
+    r"\.nin_shortcut\.": ".conv_shortcut.",
+    r"^decoder\.x_embedder\.": "decoder.proj_in.",
+    r"\.to_out\.(?=weight|bias)": ".to_out.0.",
+    r"\.ff\.w1\.": ".ff.net.0.proj.",
+    r"\.ff\.w2\.": ".ff.net.2.",
+}
+STATISTICS = ("latents_mean", "latents_std")
+ROUNDING = 2**-8  # of statistics in bfloat16
+
+
+def _prune_by_table(transformer: Any, shapes: Shapes) -> None:
+    table = shapes.get(TABLE, ())
+    if len(table) == 2 and table[0] > 1:
+        prune(transformer, points=table[0], rank=table[1])
+
+
+def _name_table(transformer: Any, tensors: Tensors, file: Path) -> Tensors:
+    """Rename only the table, which diffusers' translation would refuse."""
+    return {OWN_TABLE if key == TABLE else key: tensor for key, tensor in tensors.items()}
+
+
+def _truncate_encoder(encoder: Any, shapes: Shapes) -> None:
+    """End the language model where ComfyUI's files do. Without its norm, its last state is the one that H3 reads."""
+    language_model = encoder.model.language_model
+    del language_model.layers[READ_LAYERS:]
+    language_model.norm = nn.Identity()
+    encoder.lm_head = nn.Identity()
+
+
+def _name_encoder(encoder: Any, tensors: Tensors, file: Path) -> Tensors:
+    return {rename(key, ENCODER_NAMES): tensor for key, tensor in tensors.items()}
+
+
+def _name_vae(vae: Any, tensors: Tensors, file: Path) -> Tensors:
+    heads = vae.config.decoder_num_attention_heads
+    named: Tensors = {}
+    for key, tensor in _drop_statistics(vae, tensors, file).items():
+        name = rename(key, VAE_NAMES)
+        if ".to_qkv." in key and tensor.ndim and len(tensor) % (3 * heads) == 0:
+            pieces = zip(("to_q", "to_k", "to_v"), _split_heads(tensor, heads), strict=True)
+            named |= {name.replace("to_qkv", own): piece for own, piece in pieces}
+        elif ".ff.w1." in key and tensor.ndim:  # the gate comes first, and in diffusers last
+            named[name] = torch.cat(tensor.chunk(2)[::-1])
+        else:
+            named[name] = tensor
+    return named
+
+
+def _split_heads(joined: Tensor, heads: int) -> list[Tensor]:
+    """Return the rows of queries, keys and values. Unlike in the transformer, they alternate head by head."""
+    rows = rearrange(torch.arange(len(joined)), "(head kind row) -> kind (head row)", head=heads, kind=3)
+    return [joined.index_select(0, each) for each in rows]
+
+
+def _fold_weight_norms(vae: nn.Module, shapes: Shapes) -> None:
+    """Give a convolution a plain weight where the file has one, instead of its direction and length."""
+    for path, layer in vae.named_modules():
+        if hasattr(layer, "weight_g") and f"{path}.weight" in shapes:
+            nn.utils.remove_weight_norm(layer)
+    vae.requires_grad_(False)
+
+
+def _drop_statistics(vae: Any, tensors: Tensors, file: Path) -> Tensors:
+    """Return all but the latents' statistics, which the blocks take from the config. Raises CheckpointError if they differ."""
+    for name in tensors.keys() & STATISTICS:
+        stored = tensors[name].read().float().flatten()
+        expected = torch.tensor(vae.config[name], dtype=torch.float32)
+        if stored.shape != expected.shape or not torch.allclose(stored, expected, rtol=ROUNDING):
+            raise CheckpointError(f"{file} has another {name} than this part's config.json; name the file of this VAE, or leave it out")
+    return {key: tensor for key, tensor in tensors.items() if key not in STATISTICS}
+
+
+_LATER_LAYERS = "|".join(map(str, range(READ_LAYERS, 64)))
+_TRANSFORMER = FileForm(_prune_by_table, _name_table, unused=re.escape(".to_gate_compress."))  # FastH3's gates for sparse attention
+FORMS = {
+    "transformer": _TRANSFORMER,
+    "transformer_ref": _TRANSFORMER,
+    "text_encoder": FileForm(
+        _truncate_encoder,
+        _name_encoder,
+        unused=rf"^(lm_head|model\.(language_model\.)?(norm|layers\.({_LATER_LAYERS})))\.",
+    ),
+    "vae": FileForm(rename=_name_vae, unused=r"^decoder\.mask_token$"),
+    "audio_vae": FileForm(_fold_weight_norms, _drop_statistics),
+}

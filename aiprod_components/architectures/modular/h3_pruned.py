@@ -1,0 +1,72 @@
+"""H3's transformer with pruned modulations, which has 20 of its 33 billion weights.
+
+The embedding of the noise level is a curve that lies in very few dimensions. A pruned file has a
+table of the curve's coordinates after the activation, and projections from these. Both compute in float32.
+The modules here have the calls, the results and the weights' names of those that they replace.
+"""
+
+from typing import Any
+
+import torch
+from jaxtyping import Float, Int
+from torch import Tensor, nn
+
+MODULATIONS = 6  # shift, scale and gate, for attention and for the feed-forward
+
+
+def prune(transformer: Any, *, points: int, rank: int) -> None:
+    """Give a transformer without weights the modules for a table of this shape."""
+    transformer.time_proj = nn.Identity()
+    transformer.time_embedder = CurveTable(points, rank)
+    for block in transformer.transformer_blocks:
+        block.adaln_proj = CurveModulation(block.adaln_proj, rank)
+    transformer.norm_out = CurveNormOut(transformer.norm_out, rank)
+    transformer.eval().requires_grad_(False)
+
+
+class CurveTable(nn.Module):
+    """Interpolates between the curve's points, which are evenly spaced over the times from 0 to 1."""
+
+    def __init__(self, points: int, rank: int) -> None:
+        super().__init__()
+        self.table = nn.Parameter(torch.empty(points, rank, dtype=torch.float32, device="meta"))
+
+    def forward(self, times: Float[Tensor, " T"]) -> Float[Tensor, "T R"]:
+        last = len(self.table) - 1
+        place = times.clamp(0, 1) * last
+        below = place.long().clamp(max=last - 1)
+        return torch.lerp(self.table[below], self.table[below + 1], (place - below)[:, None])
+
+
+class CurveProjection(nn.Linear):
+    """A linear layer in float32. As a class of its own, it is not narrowed to float8."""
+
+    def __init__(self, rank: int, outputs: int) -> None:
+        super().__init__(rank, outputs, device="meta", dtype=torch.float32)
+
+
+class CurveModulation(nn.Module):
+    """Makes a block's modulations, each with a row for every pair of a time and a modality."""
+
+    def __init__(self, whole: Any, rank: int) -> None:
+        super().__init__()
+        self.hidden_size: int = whole.hidden_size
+        self.linear = CurveProjection(rank, whole.linear.out_features)
+        self._dtype = whole.linear.weight.dtype
+
+    def forward(self, temb: Float[Tensor, "T R"]) -> tuple[Tensor, ...]:
+        rows = self.linear(temb).to(self._dtype).view(-1, MODULATIONS * self.hidden_size)
+        return rows.chunk(MODULATIONS, dim=-1)
+
+
+class CurveNormOut(nn.Module):
+    """Normalizes the last block's tokens, and modulates each by its time."""
+
+    def __init__(self, whole: Any, rank: int) -> None:
+        super().__init__()
+        self.norm: nn.Module = whole.norm
+        self.linear = CurveProjection(rank, whole.linear.out_features)
+
+    def forward(self, hidden_states: Float[Tensor, "B S D"], temb: Float[Tensor, "T R"], timestep_indices: Int[Tensor, " S"]) -> Tensor:
+        shift, scale = self.linear(temb).to(hidden_states.dtype).chunk(2, dim=-1)
+        return torch.addcmul(shift[timestep_indices], self.norm(hidden_states), (1 + scale)[timestep_indices])

@@ -1,0 +1,62 @@
+"""Weights in NVFP4, and the layer that computes with them on any device.
+
+A number has four bits, and each block of 16 in a row has a scale in float8. One more scale belongs
+to the whole weight; here each row has a copy of it. AWQ adds a scale for each column.
+"""
+
+from functools import cache
+
+import torch
+import torch.nn.functional as F
+from jaxtyping import Float, UInt8
+from torch import Tensor, nn
+
+from aiprod_components.kernels.quantized import QuantizedLinear
+
+BLOCK = 16
+MAGNITUDES = (0.0, 0.5, 1.0, 1.5, 2.0, 3.0, 4.0, 6.0)  # by the lower three bits; the fourth is the sign
+
+
+def widen_nvfp4(
+    codes: UInt8[Tensor, "M K/2"],
+    scale: Float[Tensor, "M 1"],
+    block_scale: UInt8[Tensor, "M K/16"],
+    column_scale: Float[Tensor, " K"] | None = None,
+    *,
+    dtype: torch.dtype,
+) -> Float[Tensor, "M K"]:
+    """Return the weight that codes and their scales stand for. `block_scale` has the bits of float8."""
+    build = _pairs if torch.compiler.is_compiling() else _cached_pairs
+    blocks = F.embedding(codes.int(), build(dtype, codes.device)).view(len(codes), -1, BLOCK)
+    blocks.mul_((block_scale.view(torch.float8_e4m3fn).float() * scale)[:, :, None])
+    weight = blocks.flatten(start_dim=1)
+    return weight if column_scale is None else weight.mul_(column_scale)
+
+
+def _pairs(dtype: torch.dtype, device: torch.device) -> Float[Tensor, "256 2"]:
+    """Build the two numbers of each byte. The first is in its high bits."""
+    numbers = (*MAGNITUDES, *(-each for each in MAGNITUDES))
+    return torch.tensor([(first, second) for first in numbers for second in numbers], dtype=dtype, device=device)
+
+
+_cached_pairs = cache(_pairs)
+
+
+class Nvfp4Linear(QuantizedLinear):
+    """A linear layer whose weight is kept in NVFP4."""
+
+    block_scale: Tensor
+    column_scale: Tensor | None
+
+    def __init__(self, layer: nn.Linear, *, scales_columns: bool) -> None:
+        rows, columns = layer.weight.shape
+        codes = torch.empty(rows, columns // 2, dtype=torch.uint8, device="meta")
+        super().__init__(layer, codes=codes)
+        # A parameter, so that offloading takes it off the card. As bytes, so that no library takes float8 for the network's dtype.
+        self.register_parameter("block_scale", nn.Parameter(codes.new_empty(rows, columns // BLOCK), requires_grad=False))
+        self.register_buffer("column_scale", codes.new_empty(columns, dtype=torch.float32) if scales_columns else None)
+
+    def widen(self, dtype: torch.dtype) -> Float[Tensor, "M K"]:
+        device = self.weight.device
+        column_scale = None if self.column_scale is None else self.column_scale.to(device)
+        return widen_nvfp4(self.weight, self.scale.to(device), self.block_scale, column_scale, dtype=dtype)

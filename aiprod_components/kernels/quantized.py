@@ -1,0 +1,30 @@
+"""The base of linear layers whose weight stays in its file's format, such as int8."""
+
+import torch
+import torch.nn.functional as F
+from jaxtyping import Float
+from torch import Tensor, nn
+
+
+class QuantizedLinear(nn.Linear):
+    """A linear layer whose weight is kept as codes with a scale for each row, and widened for each call."""
+
+    scale: Tensor
+
+    def __init__(self, layer: nn.Linear, *, codes: Tensor) -> None:
+        """Take another layer's sizes and bias. Like `codes`, the scales are left on the meta device."""
+        nn.Module.__init__(self)
+        self.in_features = layer.in_features
+        self.out_features = layer.out_features
+        self._dtype = layer.weight.dtype
+        self.register_parameter("weight", nn.Parameter(codes, requires_grad=False))
+        self.register_parameter("bias", layer.bias)
+        self.register_buffer("scale", codes.new_empty(len(codes), 1, dtype=torch.float32))
+        self.train(layer.training)
+
+    def widen(self, dtype: torch.dtype) -> Float[Tensor, "M K"]:
+        """Return the weight where its codes are. Offloading leaves buffers on the card."""
+        raise NotImplementedError
+
+    def forward(self, input: Tensor) -> Tensor:
+        return F.linear(input, self.widen(self._dtype), self.bias)
