@@ -9,6 +9,7 @@ from torch import nn
 
 from aiprod_components.calls import Denoise, DenoiseSound, Pause, Refine, Sample
 from aiprod_components.families.base import Family
+from aiprod_components.kernels.nvfp4 import Nvfp4Linear
 from aiprod_components.models.lora import Lora
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.lora_cache import lora_cache_of
@@ -68,9 +69,12 @@ class PreparesSampling:
 
 
 def count_token_bytes(networks: Iterable[nn.Module]) -> int:
-    """Estimate the bytes that a token takes while it passes these transformers. Weights in float8 compute in 16 bits."""
-    weights = (weight for network in networks for weight in network.parameters() if weight.ndim == 2)
-    return WIDEST_AT_ONCE * max(weight.shape[1] * max(weight.element_size(), 2) for weight in weights)
+    """Estimate the bytes that a token takes while it passes these transformers. Narrower weights compute in 16 bits."""
+    layers = [layer for network in networks for layer in network.modules()]
+    weights = (weight for layer in layers for weight in layer.parameters(recurse=False) if weight.ndim == 2)
+    by_weights = [weight.shape[1] * max(weight.element_size(), 2) for weight in weights]
+    packed = [2 * layer.in_features for layer in layers if isinstance(layer, Nvfp4Linear)]  # whose weight has half as many columns
+    return WIDEST_AT_ONCE * max(by_weights + packed)
 
 
 def _starts_video(call: Any) -> bool:

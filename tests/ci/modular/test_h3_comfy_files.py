@@ -1,5 +1,7 @@
 """The files that ComfyUI's templates name replace H3's parts, and stay as small in memory."""
 
+import shutil
+
 import pytest
 import torch
 from safetensors.torch import load_file, save_file
@@ -12,12 +14,14 @@ from aiprod_components.errors import CheckpointError, InvalidRequestError
 from aiprod_components.families.weight_sizes import resident_bytes
 from aiprod_components.local import NoProgress
 from aiprod_components.plan import fill
+from aiprod_components.stages.prepared_sampling import count_token_bytes
 from tests.support.diffusers.asking import Served, pattern, sent
 from tests.support.diffusers.drafts import distance
+from tests.support.hub import running_hub
 from tests.support.modular import comfy_files as comfy
 from tests.support.modular.original import BODY
 from tests.support.pretend_offloading import offloading_on_the_cpu
-from tests.support.single_files import write_int8, write_nvfp4
+from tests.support.single_files import write_int8, write_nvfp4, write_scaled
 
 ROUNDING = 1e-5  # of float32
 INT8 = 2 / 127
@@ -196,6 +200,54 @@ def test_all_files_together_make_a_video_and_rehearse(h3, files, tmp_path):
     rehearsed = Rehearsal(served.family, served.read(**body).plan).stages
     for stage in ("text_encoder", "denoiser", "vae_decoder"):
         assert rehearsed[stage].weights == pytest.approx(resident_bytes(served.family, stage), rel=0.02), stage
+
+
+@slow
+def test_files_on_the_hub_are_counted_by_their_headers_and_replace_all_weights(h3, files, tmp_path, monkeypatch):
+    here = files[0] | {"audio_vae": saved(tmp_path / "audio.safetensors", comfy.audio_vae_weights(h3 / "audio_vae"))}
+    (tmp_path / "files").mkdir()
+    for part, file in here.items():
+        shutil.copy(file, tmp_path / f"files/{part}.safetensors")
+    with running_hub(tmp_path / "cache", monkeypatch) as hub:
+        hub.publish("some/h3", h3)
+        hub.publish("some/files", tmp_path / "files")
+        named = Served("some/h3", **{part: f"some/files/{part}.safetensors" for part in here}).family
+        for part in files[0]:
+            assert named.quantized_bytes(part) == Served(h3, **here).family.quantized_bytes(part) > 0
+        assert not any(file.endswith(".safetensors") for file in hub.sent)
+        named.pull()
+        assert {file for file in hub.sent if file.endswith(".safetensors")} == {f"{part}.safetensors" for part in here}
+
+
+@slow
+@pytest.mark.parametrize("precision", ["bfloat16", "float8"])
+def test_a_pruned_transformer_in_scaled_float8_is_near(precision, h3, served, tmp_path):
+    file = write_scaled(tmp_path / "fp8.safetensors", comfy.pruned_weights(h3 / "transformer"), scale="weight_scale")
+    narrow = Served(h3, transformer=file, precision=precision)
+    assert distance(latents_of(narrow, given=served()), latents_of(served(), given=served())) < 2**-4  # the rounding of float8
+
+
+@slow
+def test_a_transformer_in_nvfp4_plans_as_much_memory_for_a_token(h3, tmp_path):
+    families = [
+        Served(h3, transformer=file, precision="bfloat16").family
+        for file in write_nvfp4(tmp_path, comfy.pruned_weights(h3 / "transformer"))
+    ]
+    narrow, wide = (each.load("transformer", conversion=Conversion()).transformer_blocks[0].ff for each in families)
+    assert narrow.net[0].proj.weight.dtype == torch.uint8 and count_token_bytes([narrow]) == count_token_bytes([wide])
+
+
+@slow
+def test_a_second_start_finds_the_same_weights_in_the_start_cache(h3, files, tmp_path, monkeypatch):
+    family = Served(h3, **files[0]).family
+    expected = {part: family.load(part, conversion=Conversion()).state_dict() for part in files[0]}
+    monkeypatch.setenv("AIPROD_START_CACHE", str(tmp_path))
+    monkeypatch.setenv("AIPROD_START_CACHE_GB", "1")
+    monkeypatch.setattr("aiprod_components.start_cache.FREE_SHARE", 0)
+    monkeypatch.setattr("aiprod_components.architectures.hf.conversion.LEAST_CACHED", 1)
+    for part in [*expected, *expected]:
+        torch.testing.assert_close(family.load(part, conversion=Conversion()).state_dict(), expected[part], rtol=0, atol=0)
+    assert len(list(tmp_path.glob("*.entry"))) == len(expected)
 
 
 @slow
