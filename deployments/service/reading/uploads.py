@@ -87,7 +87,7 @@ def large_media(fields: Mapping[str, Any], *, key: str | None = None) -> dict[st
     for at, medium in placed_media(fields).items():
         name = at.partition(".")[0]
         own = key or (URL_KEYS | LISTS)[name]
-        if name in LARGE_MEDIA and isinstance(medium, Mapping) and medium.keys() == {own}:
+        if name in LARGE_MEDIA and isinstance(medium, Mapping) and list(medium) == [own]:
             found[at] = medium[own]
     return found
 
