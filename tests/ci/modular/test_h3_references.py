@@ -31,6 +31,7 @@ from deployments.service.reading.media_downloads import download_media
 from testbed.servers.one_process import OneProcess, Replicas
 from tests.support.deployments.listening import saying, serving
 from tests.support.diffusers.asking import PROMPT, SEED, Served
+from tests.support.diffusers.drafts import distance
 from tests.support.media.sounds import tone
 from tests.support.modular.original import BODY, STEPS, frames_digest, load_original, run_original
 from tests.support.modular.references import RATE, as_fields, clip, moving, read_by_diffusers, still, voice
@@ -92,6 +93,14 @@ def test_they_are_equal_in_bfloat16_too(h3, tmp_path):
     model = Served(h3, workflow="ref2va", precision="bfloat16", reference=True)
     expected = run_original(load_original(h3, torch.bfloat16), references=read_by_diffusers(mixed(), tmp_path))
     assert run_steps(planned(model, mixed()).plan, model.stages)["video"].frames_digest == frames_digest(expected)
+
+
+@pytest.mark.slow
+def test_the_fused_blocks_differ_by_rounding(h3, original, tmp_path):
+    model = Served(h3, workflow="ref2va")
+    made = run_steps(planned(model, mixed()).plan, model.stages)["draft"].open(CPU)
+    expected = run_original(original, references=read_by_diffusers(mixed(), tmp_path))
+    assert all(distance(each, expected[name]) < 1e-5 for name, each in made.items())  # float32, with sums in another order
 
 
 @pytest.mark.slow
