@@ -53,6 +53,7 @@ nav:
       - Serve models:
           - LTX-2: ltx2.md
           - MiniMax-H3: minimax-h3.md
+          - JoyAI-Echo: joyai-echo.md
           - Other models of diffusers: models.md
           - other-engines.md
           - fitting.md

@@ -41,6 +41,11 @@ LTX_20 = Licence(
 )
 LTX_23 = replace(LTX_20, url="https://huggingface.co/Lightricks/LTX-2.3")
 LTX_25 = replace(LTX_20, url="https://huggingface.co/Lightricks/LTX-2.5-Diffusers")
+JOYAI_ECHO = Licence(
+    "LTX-2 Community; non-commercial",
+    "https://github.com/jd-opensource/JoyAI-Echo#license",
+    ("for research and non-commercial use only", "its text encoder, Gemma 3, is gated and has its own terms"),
+)
 LTX_VIDEO = Licence(
     "LTX-Video Open Weights",
     "https://huggingface.co/Lightricks/LTX-Video",

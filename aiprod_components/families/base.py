@@ -138,7 +138,7 @@ class Family(LoraLookup):
         """Raise InvalidRequestError for pictures that the model cannot read."""
 
     def picture_tokens(self, pictures: Pictures) -> int:
-        """Estimate the tokens that the VAEs make of pictures, where the text encoder sees them too. Otherwise return 0."""
+        """Estimate the tokens that the VAEs make of pictures, where they encode each by itself. Otherwise return 0."""
         return 0
 
     def seen_tokens(self, pictures: Pictures) -> int:

@@ -125,9 +125,8 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
         family.check_pictures(self._pictures)
         if self.last_frame is not None and self.num_frames == 1:
             raise InvalidRequestError("last_frame needs a video, and num_frames is 1; ask for more, or leave it out", field="last_frame")
-        if self.num_frames < (
-            least := family.grid.frames_in(max(len(self.reference_images), 1))
-        ):  # diffusers cuts their mask from the video's
+        least = family.grid.frames_in(max(len(self.reference_images), 1))  # diffusers cuts their mask from the video's
+        if self.num_frames < least and not family.picture_tokens(self._pictures):
             message = f"{len(self.reference_images)} reference_images need num_frames {least} or more, got {self.num_frames}"
             raise InvalidRequestError(message, field="reference_images")
         if self.mask is not None and self.mask_video is not None:
@@ -192,7 +191,8 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
         (text,) = self.texts(steps, family)
         pictures = self._pictures
         if tokens := family.picture_tokens(pictures):
-            prompt = steps.add("prompt", EncodePromptWithPictures(text, negative, pictures, family.seen_tokens(pictures)))
+            seen = family.seen_tokens(pictures)
+            prompt = steps.add("prompt", EncodePromptWithPictures(text, negative, pictures, seen) if seen else EncodePrompt(text, negative))
             return prompt, steps.add("pictures", EncodePictures(pictures, tokens))
         prompt = steps.add("prompt", EncodePrompt(text, negative))
         if pictures.first is None and not family.always_encodes:

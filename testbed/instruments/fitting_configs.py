@@ -18,11 +18,11 @@ from aiprod_components.architectures import make_family
 from aiprod_components.families.base import Family
 from aiprod_components.stages.vae_room import room_of_replica
 from deployments.config.view import ServeConfig
-from testbed.models.true_sizes import NAMED, NAMED_H3, NAMED_LTX2
+from testbed.models.true_sizes import NAMED, NAMED_ECHO, NAMED_H3, NAMED_LTX2
 
 CARDS = [CardKind(f"{size} GB", size) for size in (24, 48, 80, 141)]
 USUAL_CARDS = CARDS[:3]
-MODELS = (*NAMED, *NAMED_LTX2, NAMED_H3)
+MODELS = (*NAMED, *NAMED_LTX2, NAMED_H3, NAMED_ECHO)
 
 
 @cache

@@ -15,9 +15,9 @@ from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.architectures.hf.folder import stem_of
 from aiprod_components.architectures.hf.outline import build_network
 from aiprod_components.architectures.ltx2 import outline
-from aiprod_components.architectures.modular.kinds import H3
+from aiprod_components.architectures.modular.kinds import ECHO, H3
 from aiprod_components.models.configs import shapes_in
-from testbed.models import tiny_h3
+from testbed.models import tiny_echo, tiny_h3
 from testbed.models.sparse_wans import SPARSE, SparseWan
 from testbed.models.tiny_ltx2 import make_folder
 
@@ -107,6 +107,7 @@ NAMED: Mapping[str, tuple[str, Sizes]] = {
     "flux.2-dev": ("flux-2-dev", {}),
 }
 NAMED_H3 = "minimax-h3"
+NAMED_ECHO = "joyai-echo"
 NAMED_LTX2 = ("ltx2.0", "ltx2.3", "ltx2.3-distilled")  # the sizes of 2.5 are not known apart from those of 2.3
 
 
@@ -126,6 +127,8 @@ def write_true_model(name: str, folder: Path, *, tiny: Callable[[str], Path], **
         return _write_ltx2(name, folder)
     if name == NAMED_H3:
         return _write_h3(folder)
+    if name == NAMED_ECHO:
+        return _write_echo(folder)
     model, changed = NAMED.get(name, (name, {}))
     changed = {**changed, **transformer}
     shutil.copytree(tiny(model), folder, ignore=shutil.ignore_patterns("*.safetensors"))
@@ -174,6 +177,13 @@ def _write_h3(folder: Path) -> Path:
     tiny_h3.write_small_parts(folder)
     for part, kind in H3.networks.items():
         _write_part(_build(kind, tiny_h3.PUBLISHED.get(part, {})), folder / part)
+    return folder
+
+
+def _write_echo(folder: Path) -> Path:
+    tiny_echo.write_small_parts(folder)
+    for part, kind in ECHO.networks.items():
+        _write_part(_build(kind, outline.PUBLISHED["2.3"][part][2]), folder / part)
     return folder
 
 

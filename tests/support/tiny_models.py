@@ -31,6 +31,13 @@ def write_h3(folder):
     return _copy("h3", tiny_h3.write_h3, folder)
 
 
+def write_echo(folder):
+    """Copy JoyAI-Echo into a folder."""
+    from testbed.models import tiny_echo
+
+    return _copy("echo", tiny_echo.write_echo, folder)
+
+
 def _copy(name, build, folder):
     built = Path(os.environ[RUN_FOLDER], name)
     with FileLock(f"{built}.lock"):

@@ -240,16 +240,19 @@ class FolderFamily(Family):
 
     def _with_weights(self, name: str) -> Path:
         if (hub := self.hub_of(name)) is not None:
-            fetch_weights(hub, name)
+            self._fetch(hub, name)
             check_weights(self.part(name))
         return self.part(name)
+
+    def _fetch(self, hub: HubName, *parts: str) -> None:
+        fetch_weights(hub, *parts)
 
     def pull(self) -> None:
         networks = dict.fromkeys(name for stage in self.architecture.stages for name in self.networks_of(stage))
         parts = [name for name in networks if (self.part(name) / "config.json").is_file()]
         hubs = {name: hub for name in parts if self.single_file(name) is None and (hub := self.hub_of(name))}
         for hub in dict.fromkeys(hubs.values()):
-            fetch_weights(hub, *(name for name in hubs if hubs[name] == hub))
+            self._fetch(hub, *(name for name in hubs if hubs[name] == hub))
         for file in filter(None, map(self.single_file, parts)):
             _fetch_file(file)
         super().pull()

@@ -90,8 +90,9 @@ def read_shapes(file: Path) -> dict[str, tuple[int, ...]]:
 
 
 def stem_of(part: Path) -> str:
-    """Return how the names of a part's weight files begin."""
-    return TRANSFORMERS_STEM if part.name.startswith(TRANSFORMERS_PARTS) else DIFFUSERS_STEM
+    """Return how the names of a part's weight files begin. A model of transformers that stands alone has its tokenizer beside them."""
+    is_of_transformers = part.name.startswith(TRANSFORMERS_PARTS) or (part / "tokenizer_config.json").is_file()
+    return TRANSFORMERS_STEM if is_of_transformers else DIFFUSERS_STEM
 
 
 def weight_variant(part: Path) -> str | None:

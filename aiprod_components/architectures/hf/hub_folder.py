@@ -50,9 +50,14 @@ def open_folder(weights: str, *, takes_modular: bool = False) -> tuple[Path, Hub
         raise CheckpointError(
             f"{weights} has no {INDEX}; name the model in the layout of diffusers{twin}; `aiprod models` lists known ones"
         )
-    parts = {*(part for part, kind in read_json(index).items() if isinstance(kind, list) and kind[:1] != [None]), *UNLISTED}
+    parts = {*(part for part, kind in read_json(index).items() if _is_part(kind)), *UNLISTED}
     configs = [file for file in name.sizes if file.partition("/")[0] in parts and file.endswith(SMALL) and ".index." not in file]
     return name.fetch([*configs, *(file for file in (*LICENCES, "README.md") if file in name.sizes)]), name
+
+
+def _is_part(entry: object) -> bool:
+    """Return whether an entry of an index is a part. A modular index may name its class only in a third item, with its source."""
+    return isinstance(entry, list) and (entry[:1] != [None] or len(entry) > 2)
 
 
 def open_part(weights: str, part: str) -> tuple[Path, HubName | None]:

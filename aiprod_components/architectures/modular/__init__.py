@@ -1,4 +1,4 @@
-"""Models that diffusers has as modular pipelines, such as MiniMax-H3. `kinds.py` has a row for each.
+"""Models that diffusers has as modular pipelines, such as MiniMax-H3 and JoyAI-Echo. `kinds.py` has a row for each.
 
 Each stage runs some of the pipeline's own blocks (`blocks.py`).
 """

@@ -28,7 +28,7 @@ class Decoding(Protocol):
 class ByBlock:
     """The block decodes the whole video, in the VAE's own tiles of height and width."""
 
-    TILE_NUMBERS = 48  # that LTX-2's decoder holds for each pixel of a tile, as the meta device counts them
+    TILE_NUMBERS = 32  # that LTX-2's decoder holds for each pixel of a tile, as the meta device counts them
     COPIES = 3  # of the video, while the block scales its pixels
 
     def working_bytes(self, vae: Any, video: VideoShape) -> float:

@@ -15,7 +15,7 @@ from jaxtyping import UInt8
 from torch import Tensor
 
 from aiprod_components.architectures.hf.networks import load_errors, network_class
-from aiprod_components.architectures.hf.preview import fit_colours, load_colours
+from aiprod_components.architectures.hf.preview import ColourMap, fit_colours, load_colours
 from aiprod_components.architectures.modular.blocks import StageBlocks, hollow_network, shape_inputs
 from aiprod_components.architectures.modular.family import ModularFamily
 from aiprod_components.architectures.modular.inputs import Values
@@ -30,6 +30,8 @@ from aiprod_components.stages.prepared_sampling import PreparedSampling, Prepare
 from aiprod_components.stages.rank_group import Ranks, SamplerOnRanks
 from aiprod_components.stages.tiny_decoding import load_tiny_decoder
 from aiprod_components.tensors import TensorTree
+
+FITTED_LATENTS = 8  # along a side of the pictures to which the previews' colours are fitted
 
 
 @dataclass(frozen=True)
@@ -60,11 +62,14 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
         self._loop = family.kind.loop
         self._schedulers = {name: _load_scheduler(family, name, kind) for name, kind in self._loop.schedulers.items()}
         self._tiny = load_tiny_decoder(family, device=device)
-        self._colours = None if self._tiny else load_colours(family, lambda vae: fit_colours(vae, scale=self._inputs.scale_pixels))
+        self._colours = None if self._tiny else load_colours(family, self._fit_colours)
         self._hollow = {name: hollow_network(family, name) for name in family.networks_of("denoiser")}
         self._stepper: Stepper = self._hold(partial(Stepper, family), ranks, device=device)
         self._token_bytes = round(family.kind.memory_factor * count_token_bytes([self._stepper.transformer]))
         self._arriving_bytes = arriving_bytes(family, "denoiser")
+
+    def _fit_colours(self, vae: Any) -> ColourMap | None:
+        return fit_colours(vae.float(), side=FITTED_LATENTS * vae.spatial_compression_ratio, scale=self._inputs.scale_pixels)
 
     def run(self, call: Sample | Pause | PreparedSampling, progress: Progress) -> TensorTree:
         return run_steps(self, call, progress)

@@ -56,7 +56,7 @@ class _Encoder:
             return 0
         pixels = pictures.frame_count * pictures.video.height * pictures.video.width
         if (references := self._family.references_of(pictures)) is None:
-            return 3 * pixels
+            return 3 * (pixels + len(pictures.references) * pictures.video.height * pictures.video.width)
         scaled = references.rules.picture_tokens * references.grid.space**2
         pixels += sum(guess_pixels(each) + scaled for each in pictures.references)
         return 3 * pixels + self._timed_bytes(references)
@@ -75,18 +75,17 @@ class _Encoder:
         prepared = call if isinstance(call, PreparedPictures) else self.prepare(call, progress)
         made = prepared.made | self._encode(prepared.given | prepared.made, partial(progress.advance, 0, 1))
         progress.advance(1, 1)
-        outputs = {name: value for name, value in made.items() if _can_travel(value)}
+        outputs = {name: value for name, value in made.items() if name not in self._family.kind.unsent and _can_travel(value)}
         return TensorTree.of((list(prepared.given), outputs), picture=prepared.first)
 
     def _read(self, pictures: Pictures, watch: Watch) -> ReadPictures:
-        def frame(given: Any) -> Image.Image | None:
-            if given is None:
-                return None
+        def frame(given: Any) -> Image.Image:
+            watch()
             return Image.fromarray(read_picture(as_picture(given), height=pictures.video.height, width=pictures.video.width)[0, 0])
 
-        first, last = frame(pictures.first), frame(pictures.last)
+        first, last = (None if each is None else frame(each) for each in (pictures.first, pictures.last))
         if (references := self._family.references_of(pictures)) is None:
-            return ReadPictures(first, last)
+            return ReadPictures(first, last, tuple(map(frame, pictures.references)))
         stills: list[Image.Image] = []
         for picture in pictures.references:
             watch()
@@ -117,7 +116,7 @@ class ModularPromptEncoder(_Encoder):
 
     def __init__(self, family: ModularFamily, *, device: torch.device) -> None:
         networks = load_networks(family, "text_encoder", device=device)
-        parts = family.kind.inputs.load().load_text_parts(family.folder, networks["text_encoder"], device=device)
+        parts = family.kind.inputs.load().load_text_parts(family.part, networks["text_encoder"], device=device)
         super().__init__(family, "text_encoder", parts | networks)
 
     def _timed_bytes(self, references: References) -> int:

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from aiprod_components.architectures.hf.family import FolderFamily
-from aiprod_components.architectures.hf.folder import describe_config
+from aiprod_components.architectures.hf.folder import HASHED_ENDINGS, describe_config
 from aiprod_components.architectures.hf.lora_reader import LibraryLoraReader
 from aiprod_components.architectures.hf.single_header import FileForm
 from aiprod_components.architectures.modular import ARCHITECTURE
@@ -18,7 +18,10 @@ from aiprod_components.architectures.modular.options import ModularOptions
 from aiprod_components.architectures.modular.references import IMAGES, SOUNDS, VIDEOS, References
 from aiprod_components.calls.pictures import Pictures
 from aiprod_components.errors import CheckpointError, InvalidRequestError
+from aiprod_components.families.components import Description
 from aiprod_components.families.division import Division
+from aiprod_components.families.fingerprint import Files, files_below
+from aiprod_components.hub import HubName, fetch_model
 from aiprod_components.models.lora_headers import Layout, Shapes, misfit
 from aiprod_components.models.tiny_decoder_file import TinyLatents
 
@@ -35,11 +38,16 @@ ABSENT = {
     **dict.fromkeys(("reference_video", "mask", "mask_video", "show_masked"), "does not edit a video; leave it out"),
     "image_strength": "keeps the picture as it is; leave it out",
 }
+TEXT_PARTS = ("text_encoder", "tokenizer")  # which the option `text_model` names together
+IN_FLOAT32 = ("audio_vae", "vocoder")
 
 
 @dataclass(frozen=True, kw_only=True)
 class ModularFamily(FolderFamily):
-    """`settings` are the numbers in the folder's index, which blocks read as their config."""
+    """`settings` are the numbers in the folder's index, which blocks read as their config.
+
+    `text_folder` is that of the option `text_model`, and `text_hub` its name if it comes from the hub.
+    """
 
     architecture = ARCHITECTURE
 
@@ -47,6 +55,8 @@ class ModularFamily(FolderFamily):
     kind: Kind
     workflow: Workflow
     settings: Mapping[str, float]
+    text_folder: Path | None = None
+    text_hub: HubName | None = None
 
     @property
     def absent_fields(self) -> Mapping[str, str]:
@@ -56,8 +66,9 @@ class ModularFamily(FolderFamily):
             for field in workflow.takes
             if field not in self.workflow.takes
         }
-        of_none = dict.fromkeys((IMAGES, VIDEOS, SOUNDS), "takes no references; leave them out") if self.kind.references is None else {}
-        return {field: f"{self.name} {reason}" for field, reason in (ABSENT | of_none | of_others).items()}
+        untaken = (field for field in (IMAGES, VIDEOS, SOUNDS) if field not in self.most_references)
+        of_none = dict.fromkeys(untaken, "takes no such references; leave them out")
+        return {field: f"{self.name} {reason}" for field, reason in (ABSENT | dict(self.kind.absent) | of_none | of_others).items()}
 
     @property
     def required_fields(self) -> frozenset[str]:
@@ -65,7 +76,9 @@ class ModularFamily(FolderFamily):
 
     @property
     def most_references(self) -> Mapping[str, int]:
-        return {} if self.kind.references is None else self.kind.references.most
+        if self.kind.references is not None:
+            return self.kind.references.most
+        return {IMAGES: self.kind.memory_pictures} if self.kind.memory_pictures else {}
 
     def references_of(self, pictures: Pictures) -> References | None:
         """Return a request's references as the model reads them, or None if it takes none."""
@@ -81,15 +94,17 @@ class ModularFamily(FolderFamily):
 
     def picture_tokens(self, pictures: Pictures) -> int:
         references = self.references_of(pictures)
-        return self._frame_tokens(pictures) + (references.latent_tokens if references else 0)
+        if references is None:
+            return self._frame_tokens(pictures, pictures.frame_count + len(pictures.references))
+        return self._frame_tokens(pictures, pictures.frame_count) + references.latent_tokens
 
     def seen_tokens(self, pictures: Pictures) -> int:
         references = self.references_of(pictures)
-        return self._frame_tokens(pictures) + (references.seen_tokens if references else 0)
+        return 0 if references is None else self._frame_tokens(pictures, pictures.frame_count) + references.seen_tokens
 
-    def _frame_tokens(self, pictures: Pictures) -> int:
+    def _frame_tokens(self, pictures: Pictures, count: int) -> int:
         _, _, height, width = self.grid.shape_of(pictures.video)
-        return pictures.frame_count * height * width
+        return count * height * width
 
     @property
     def can_skip_passes(self) -> bool:
@@ -114,6 +129,38 @@ class ModularFamily(FolderFamily):
         shares = self.kind.float8_shares.items()
         return {stage: share for stage, share in shares if not any(map(self.is_quantized, self.networks_of(stage)))}
 
+    @property
+    def offload_shares(self) -> Mapping[str, float]:
+        return {**super().offload_shares, **self.kind.offload_shares}
+
+    @cached_property
+    def text_window(self) -> tuple[str, int] | None:
+        return None if self.kind.text_tokens is None else (str(self.part("tokenizer")), self.kind.text_tokens)
+
+    def _is_apart(self, name: str) -> bool:
+        return self.text_folder is not None and name in TEXT_PARTS and name not in self.replaced
+
+    def part(self, name: str) -> Path:
+        return self.text_folder if self.text_folder and self._is_apart(name) else super().part(name)
+
+    def hub_of(self, network: str) -> HubName | None:
+        return self.text_hub if self._is_apart(network) else super().hub_of(network)
+
+    def describe(self, name: str, folder: Path | None) -> Description:
+        if self._is_apart(name) and folder == self.folder:
+            return Description(describe_config(self.part(name)), self.shapes(name))
+        return super().describe(name, folder)
+
+    def _fetch(self, hub: HubName, *parts: str) -> None:
+        if hub == self.text_hub:
+            fetch_model(hub)
+        else:
+            super()._fetch(hub, *parts)
+
+    def _own_files(self) -> Files:
+        here = self.text_folder if self.text_hub is None else None
+        return [*super()._own_files(), *files_below("text_model", here, *HASHED_ENDINGS)]
+
     def single_file(self, name: str) -> str | None:
         """Let the option `transformer` replace the workflow's, whatever that is called."""
         is_served = name in self.networks_of("denoiser") and name not in self.replaced
@@ -125,7 +172,7 @@ class ModularFamily(FolderFamily):
 
     @cached_property
     def fingerprint(self) -> str:
-        return self.fingerprint_with({})
+        return self.fingerprint_with({"text_model": str(self.text_hub)})
 
     def networks_of(self, stage: str) -> tuple[str, ...]:
         return self.workflow.networks.get(stage, ())
@@ -139,7 +186,7 @@ class ModularFamily(FolderFamily):
     def dtype_of(self, name: str) -> "torch.dtype":
         import torch
 
-        return torch.float32 if name == "audio_vae" else self.options.dtype
+        return torch.float32 if name in IN_FLOAT32 else self.options.dtype
 
     def count_weights(self, name: str) -> int:
         """Count only the weights that a stage keeps."""

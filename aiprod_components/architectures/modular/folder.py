@@ -1,6 +1,7 @@
 """the folder of a modular pipeline -> its row -> a checked family
 
-The index may name other repositories and classes for the parts. Only the folder's own parts are read, with the row's classes.
+The index may name other repositories and classes for the parts.
+Only the folder's own parts and `text_model` are read, with the row's classes.
 """
 
 from aiprod_components.architectures.hf.family import check_packages, check_single_files
@@ -13,6 +14,7 @@ from aiprod_components.architectures.modular.options import ModularOptions
 from aiprod_components.calls import Guidance
 from aiprod_components.errors import CheckpointError, ConfigError, checkpoint_errors
 from aiprod_components.families.base import SamplingDefaults
+from aiprod_components.hub import fetch_folder, find_name
 
 
 def make(name: str, weights: str, options: ModularOptions) -> ModularFamily:
@@ -27,6 +29,10 @@ def make(name: str, weights: str, options: ModularOptions) -> ModularFamily:
     if workflow not in kind.workflows:
         raise ConfigError(f"workflow {workflow!r} is unknown; it is one of {', '.join(kind.workflows)}")
     folder, hub = open_folder(weights, takes_modular=True)
+    text_folder = None if options.text_model is None else fetch_folder(options.text_model, with_weights=False)
+    if text_folder is None and not (folder / "text_encoder").is_dir():
+        way_out = "fetch that folder, or name a model as text_model: for JoyAI-Echo google/gemma-3-12b-it"
+        raise CheckpointError(f"{weights} has no text_encoder; {way_out}")
     family = ModularFamily(
         name=name,
         title=f"{kind.title} {workflow}: {title_of(folder)}, {options.precision}",
@@ -44,12 +50,14 @@ def make(name: str, weights: str, options: ModularOptions) -> ModularFamily:
         kind=kind,
         workflow=kind.workflows[workflow],
         settings={key: value for key, value in index.items() if isinstance(value, int | float)},
+        text_folder=text_folder,
+        text_hub=None if options.text_model is None else find_name(options.text_model),
     )
     if family.is_gguf("transformer"):
         raise CheckpointError(f"transformer {options.transformer} is GGUF, which is not read for {kind.title}; name a .safetensors file")
     with checkpoint_errors(folder):
         check_single_files(family)
-        check_tokenizer(folder / "tokenizer")
+        check_tokenizer(family.part("tokenizer"))
         for part, config in kind.other_parts.items():
             _check_config(family, part, config)
         for network in filter(family.has, kind.networks):

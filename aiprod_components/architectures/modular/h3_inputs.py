@@ -21,11 +21,11 @@ READ_STATE = 50  # of the text encoder's hidden states
 
 
 class H3Inputs(Inputs):
-    def load_text_parts(self, folder: Path, encoder: Any, *, device: torch.device) -> Values:
-        tokenizer = load_tokenizer(folder / "tokenizer")
+    def load_text_parts(self, part: Callable[[str], Path], encoder: Any, *, device: torch.device) -> Values:
+        tokenizer = load_tokenizer(part("tokenizer"))
         processor = VisionProcessor(tokenizer)
-        with load_errors(folder / "processor"):
-            processor.read_settings(folder / "processor", device=device, dtype=encoder.dtype)
+        with load_errors(part("processor")):
+            processor.read_settings(part("processor"), device=device, dtype=encoder.dtype)
         encoder.base_model.language_model.register_forward_pre_hook(_keep_one_state, with_kwargs=True)
         return {"tokenizer": tokenizer, "processor": processor}
 

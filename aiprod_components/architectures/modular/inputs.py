@@ -46,8 +46,11 @@ class Blocks(Protocol):
 
 
 class Inputs(Protocol):
-    def load_text_parts(self, folder: Path, encoder: Any, *, device: torch.device) -> Values:
-        """Load the parts without weights for a text encoder that computes on `device`. Raises CheckpointError."""
+    def load_text_parts(self, part: Callable[[str], Path], encoder: Any, *, device: torch.device) -> Values:
+        """Load the parts without weights for a text encoder that computes on `device`. Raises CheckpointError.
+
+        `part` returns the folder of a part.
+        """
         ...
 
     def of_prompt(self, prompt: str) -> Values:

@@ -1,14 +1,14 @@
 """The modular pipelines that are served, a row for each. Rows are read without torch."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from aiprod_components.architectures.modular.loops import EulerLoop, Loop
+from aiprod_components.architectures.modular.loops import EulerLoop, Loop, RenoisingLoop
 from aiprod_components.architectures.modular.references import IMAGES, SOUNDS, VIDEOS, ReferenceRules
 from aiprod_components.families.architecture import Lazy
 from aiprod_components.families.limits import Limits
-from aiprod_components.licences import MINIMAX_H3, Licence
+from aiprod_components.licences import JOYAI_ECHO, MINIMAX_H3, Licence
 from aiprod_components.models.tiny_decoder_file import TinyLatents
 from aiprod_components.values import ClipGrid, LatentGrid, VideoShape
 
@@ -47,6 +47,10 @@ class Kind:
     configs           what the parts' configs must say, such as the geometry that blocks assume of other stages' networks
     unused            network -> a pattern of its modules that no result depends on
     references        how it takes reference pictures, videos and sounds, if it does
+    memory_pictures   how many reference pictures it takes otherwise: cropped like frames, and unseen by the text encoder
+    unsent            the outputs of encoders that no later stage reads
+    absent            the fields that it refuses beside those that all rows do, each with the reason
+    text_tokens       how many tokens of a prompt it reads, if not all
     file_forms        network -> how its single files differ from its class
     memory_factor     a pass's memory by `aiprod fit`, over that by `count_token_bytes`
     """
@@ -71,8 +75,13 @@ class Kind:
     video: VideoShape
     steps: int
     references: ReferenceRules | None = None
+    memory_pictures: int = 0
+    unsent: tuple[str, ...] = ()
+    absent: Mapping[str, str] = field(default_factory=dict[str, str])
+    text_tokens: int | None = None
     memory_factor: float
     float8_shares: Mapping[str, float]
+    offload_shares: Mapping[str, float] = field(default_factory=dict[str, float])
     tuning: "Lazy[Tuning] | None" = None
     tiny_latents: TinyLatents | None = None
 
@@ -160,4 +169,69 @@ H3 = Kind(
     tuning=Lazy(f"{__package__}.h3_blocks:TUNING"),
     tiny_latents=TinyLatents(LatentGrid(time=4, space=16, channels=24), "taeh3", clip_latents=5),
 )
-KINDS = {kind.pipeline: kind for kind in (H3,)}
+ECHO = Kind(
+    title="JoyAI-Echo",
+    licence=JOYAI_ECHO,
+    pipeline="EchoModularPipeline",
+    inputs=Lazy(f"{__package__}.echo_inputs:INPUTS"),
+    lora_loader="LTX2LoraLoaderMixin",
+    networks={
+        "text_encoder": ("transformers", "Gemma3ForConditionalGeneration"),
+        "connectors": ("ltx2", "LTX2TextConnectors"),
+        "transformer": ("diffusers", "LTX2VideoTransformer3DModel"),
+        "vae": ("diffusers", "AutoencoderKLLTX2Video"),
+        "audio_vae": ("diffusers", "AutoencoderKLLTX2Audio"),
+        "vocoder": ("ltx2", "LTX2VocoderWithBWE"),
+    },
+    other_parts={},
+    blocks={
+        "text_encoder": ("text_encoder",),
+        "vae_encoder": ("vae_encoder",),
+        "denoiser": ("denoise",),
+        "audio_decoder": ("decode.audio_decode",),
+        "vae_decoder": ("decode.video_decode",),
+    },
+    loop=RenoisingLoop({"latents": "predicted_video_x0", "audio_latents": "predicted_audio_x0"}),
+    decoding=Lazy(f"{__package__}.decoding:BY_BLOCK"),
+    sample_rate=48_000,
+    workflows={
+        "r2v": Workflow(
+            {
+                "text_encoder": ("text_encoder", "connectors"),
+                "vae_encoder": ("vae",),
+                "denoiser": ("transformer",),
+                "audio_decoder": ("audio_vae", "vocoder"),
+                "vae_decoder": ("vae",),
+            },
+            takes=("image", "first_frame_model", IMAGES),
+        ),
+    },
+    configs={
+        "vae": {"latent_channels": 128, "timestep_conditioning": False},
+        "audio_vae": {"mel_bins": 64, "sample_rate": 16_000, "mel_hop_length": 160},
+        "vocoder": {"_class_name": "LTX2VocoderWithBWE", "output_sampling_rate": 48_000},
+        "transformer": {"patch_size": 1, "patch_size_t": 1},
+    },
+    unused={"text_encoder": r"lm_head|(model\.)?vision_tower"},
+    grid=LatentGrid(time=8, space=32, channels=128, audio_rate=25.0),
+    limits=Limits(
+        min_frames=9,
+        max_frames=241,
+        min_side=64,
+        max_side=1920,
+        max_pixels=736 * 1280,
+        min_steps=8,
+        max_steps=8,
+        max_prompt_bytes=16_000,
+    ),
+    video=VideoShape(241, 736, 1280, 25.0),
+    steps=8,
+    memory_pictures=7,
+    unsent=("prompt_embeds", "prompt_attention_mask"),  # 385 MB, of which the connectors make 13
+    absent={"flow_shift": "has its own schedule; leave it out", "last_frame": "takes only a first frame; leave it out"},
+    text_tokens=1024,
+    memory_factor=2.4,
+    float8_shares={"text_encoder": 0.64, "denoiser": 0.51},
+    offload_shares={"text_encoder": 0.22},  # the connectors stay on the card
+)
+KINDS = {kind.pipeline: kind for kind in (H3, ECHO)}

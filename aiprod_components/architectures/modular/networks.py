@@ -2,6 +2,7 @@
 
 import re
 from functools import partial
+from typing import Any
 
 import torch
 from torch import nn
@@ -20,8 +21,11 @@ def load_networks(family: ModularFamily, stage: str, *, device: torch.device) ->
     """Load the networks of an encoder or a decoder. Raises CheckpointError."""
 
     def load(name: str) -> nn.Module:
-        if stage != "text_encoder":
-            return family.load(name, conversion=Conversion()).to(device)  # which keeps a file's int8
+        if name != "text_encoder":
+            network: Any = family.load(name, conversion=Conversion())  # which keeps a file's int8
+            if name == "vae":
+                network.enable_tiling()  # as the models are published
+            return network.to(device)
         encoder = family.load(name, conversion=Conversion(family.options.precision))
         if name in family.kind.unused:
             _drop_modules(encoder, family.kind.unused[name])

@@ -11,18 +11,20 @@ from aiprod_components.families.options import Saving
 
 WORKFLOW = "Which transformer of MiniMax-H3 is served: fl2va (text, first and last frames; the default) or ref2va (references)."
 REFERENCE_TOKENS = "The most tokens that a request's reference pictures, videos and sounds may add to its video."
+TEXT_MODEL = "A folder or ORG/NAME with the text encoder and its tokenizer, for a model whose folder has none, such as JoyAI-Echo."
 AUDIO_VAE = "A single file for the weights of the VAE for sound, here or as ORG/NAME/FILE."
 NOT_OFFERED = ("tiling", "compile", "cache", "transformer_2")
 
 
 @dataclass(frozen=True)
 class ModularOptions(ComputeOptions):
-    on_the_hub: ClassVar[tuple[str, ...]] = (*ComputeOptions.on_the_hub, "audio_vae")
+    on_the_hub: ClassVar[tuple[str, ...]] = (*ComputeOptions.on_the_hub, "audio_vae", "text_model")
 
     workflow: Annotated[str | None, Field(description=WORKFLOW)] = None
     audio_vae: Annotated[str | None, Field(description=AUDIO_VAE)] = None
     # The default admits any twelve references of 16:9 for a video of the default length.
     max_reference_tokens: Annotated[int, Field(description=REFERENCE_TOKENS, ge=1)] = field(default=270_000, kw_only=True)
+    text_model: Annotated[str | None, Field(description=TEXT_MODEL)] = field(default=None, kw_only=True)
 
     def __post_init__(self) -> None:
         super().__post_init__()

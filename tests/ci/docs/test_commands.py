@@ -49,6 +49,7 @@ ONLY_PARSED = {
     "fitting": "published weights; tests/ci/capacity/test_fit.py runs `fit`, and tests/cuda serves with these options",
     "acceleration": "published weights; test_skipped_passes.py of tests/ci/stages runs `calibrate`",
     "minimax-h3": "published weights; tests/ci/modular and tests/slow/modular serve, fit and lay out a tiny one",
+    "joyai-echo": "published weights; tests/ci/modular and tests/slow/modular serve, fit and lay out a tiny one",
     "controls": "RAFT's published weights",
     "own-model": "an hour or more; tests/ci/training/test_new_model.py takes a few steps of each part",
     "training-cards": "mT5 of the Hub; tests/ci/training/test_card_plans.py makes these plans",

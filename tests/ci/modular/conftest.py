@@ -1,5 +1,5 @@
 """Offer this subject's fixtures."""
 
-from tests.support.modular.fixtures import _one_thread, h3, served
+from tests.support.modular.fixtures import _one_thread, echo, echo_apart, h3, served, served_echo
 
-__all__ = ["_one_thread", "h3", "served"]
+__all__ = ["_one_thread", "echo", "echo_apart", "h3", "served", "served_echo"]

@@ -1,4 +1,4 @@
-"""MiniMax-H3 on a Serve cluster, with a deployment for each stage."""
+"""MiniMax-H3 and JoyAI-Echo on a Serve cluster, with a deployment for each stage."""
 
 import copy
 
@@ -10,32 +10,50 @@ from aiprod_components.values import Footage
 from tests.support.diffusers.asking import pattern, sent
 from tests.support.faults.chaos import await_all
 from tests.support.graph import PATIENCE
-from tests.support.modular.original import BODY
+from tests.support.modular import original, original_echo
 
 pytestmark = [pytest.mark.timeout(3 * PATIENCE)]
 
 
+# A model -> a request, and the seconds of its video.
+REQUESTS = {
+    "h3": (original.BODY | {"input_reference": sent(pattern(64))}, 124 / 24),
+    "echo": (original_echo.BODY | {"input_reference": sent(pattern(64)), "reference_images": [sent(pattern(80, shift=9))]}, 17 / 25),
+}
+
+
+@pytest.fixture(params=REQUESTS)
+def name(request):
+    return request.param
+
+
 @pytest.fixture
-def pools(graph, h3, served):
+def model(name, request):
+    """The same model in this process."""
+    return request.getfixturevalue("served")() if name == "h3" else request.getfixturevalue("served_echo")
+
+
+@pytest.fixture
+def pools(graph, name, model):
     config = copy.deepcopy(dict(graph.config))
     miniature, api = config["applications"]
     like = next(each for each in miniature["deployments"] if each["name"] == "text_encoder") | {"ray_actor_options": {"num_cpus": 0.05}}
-    deployments = [like | {"name": stage} for stage in stages_of(served().family)]
-    args = {"name": "h3", "weights": str(h3), "precision": "float32", "reference": True}
-    config["applications"].insert(1, {**miniature, "name": "h3", "args": args, "deployments": deployments})
+    deployments = [like | {"name": stage} for stage in stages_of(model.family)]
+    args = {"name": name, "weights": str(model.family.folder), "precision": "float32", "reference": True}
+    config["applications"].insert(1, {**miniature, "name": name, "args": args, "deployments": deployments})
     api["args"]["families"].append(args)
     graph.deploy(config, wait=True)
     yield graph
     graph.deploy(graph.config, wait=True)
 
 
-def test_a_client_gets_a_video_with_sound_from_five_pools(pools, served):
-    body = BODY | {"input_reference": sent(pattern(64))}
+def test_a_client_gets_a_video_with_sound_from_five_pools(pools, name, model):
+    body, seconds = REQUESTS[name]
     with pools.client() as http:
-        video = http.post("/v1/videos", json={"model": "h3", **body}).json()["id"]
+        video = http.post("/v1/videos", json={"model": name, **body}).json()["id"]
         job = await_all(pools, [video], patience=PATIENCE)[video]
         assert job["status"] == "completed", job
         file = probe_footage(Footage(http.get(f"/v1/videos/{video}/content").content))
-    assert {each["stage"] for each in job["stages"]} == set(stages_of(served().family))
-    assert job["frames_sha256"] == served().make(**body)
-    assert file.sound_seconds == pytest.approx(124 / 24, abs=0.1)
+    assert {each["stage"] for each in job["stages"]} == set(stages_of(model.family))
+    assert job["frames_sha256"] == model.make(**body)
+    assert file.sound_channels == 2 and file.sound_seconds == pytest.approx(seconds, abs=0.1)

@@ -30,7 +30,7 @@ from aiprod_components.values import Footage, Picture, Video
 from testbed.models.tiny_ltx2 import make_lora
 from testbed.pretend_device import CPU, PRETEND, PretendTensor
 from tests.support.stages.language_model import GOOD, learn, make_tokenizer, question, save
-from tests.support.tiny_models import make_folder, write_h3, write_model
+from tests.support.tiny_models import make_folder, write_echo, write_h3, write_model
 from tests.support.video_reward import make_video_reward
 
 # It computes as the CPU does, also where the product chooses by the kind of device.
@@ -91,6 +91,8 @@ def family_for(model: str, folder: Path) -> Family:
         return make_family("miniature", prompt_enhancer=str(save(network, tokenizer, folder / "llm")))
     if model == "minimax-h3":
         return make_family("it", weights=str(write_h3(folder / "model")), precision="float32")
+    if model == "joyai-echo":
+        return make_family("it", weights=str(write_echo(folder / "model")), precision="float32")
     if model == "ltx2-rewarded":
         (reward := folder / "reward").mkdir()
         make_video_reward(reward)

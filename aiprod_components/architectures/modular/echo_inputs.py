@@ -1,0 +1,33 @@
+"""The inputs of JoyAI-Echo's blocks."""
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import torch
+from diffusers.modular_pipelines.echo.denoise import DEFAULT_ECHO_SIGMAS
+from torch import Tensor
+
+from aiprod_components.architectures.hf.networks import load_tokenizer
+from aiprod_components.architectures.modular.inputs import Inputs, ReadPictures, Values
+from aiprod_components.calls import Sample
+
+
+class EchoInputs(Inputs):
+    def load_text_parts(self, part: Callable[[str], Path], encoder: Any, *, device: torch.device) -> Values:
+        return {"tokenizer": load_tokenizer(part("tokenizer"))}
+
+    def of_prompt(self, prompt: str) -> Values:
+        return {"prompt": prompt}
+
+    def of_pictures(self, pictures: ReadPictures) -> Values:
+        return {"image": pictures.first, "memory_images": list(pictures.references)}
+
+    def of_sampling(self, call: Sample, encoded: Values) -> Values:
+        return {"sigmas": DEFAULT_ECHO_SIGMAS, "frame_rate": call.video.frame_rate}
+
+    def scale_pixels(self, pixels: Tensor) -> Tensor:
+        return pixels * 2 - 1
+
+
+INPUTS: Inputs = EchoInputs()
