@@ -1,5 +1,6 @@
 """Build networks of diffusers and transformers without their weights."""
 
+import warnings
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -14,6 +15,9 @@ Sizes = Mapping[str, Any]
 NOTHING: Sizes = {}
 OF_SLA = {"attention_type", "sla_topk"}
 WIDENING = 2  # copies of a weight that exist while GGUF is unpacked, or int8 is rotated back
+
+# diffusers builds H3's VAE for sound with it, which no user can change.
+warnings.filterwarnings("ignore", r"`torch\.nn\.utils\.weight_norm` is deprecated", FutureWarning)
 
 
 def build_network(library: str, kind: str, *, folder: Path | None = None, sizes: Sizes = NOTHING, dtype: torch.dtype) -> nn.Module:
