@@ -8,7 +8,7 @@ import torch
 from jaxtyping import Float
 from torch import Tensor, nn
 
-from aiprod_components.architectures.modular.blocks import StageBlocks
+from aiprod_components.architectures.modular.inputs import Blocks
 from aiprod_components.calls import FLOAT
 from aiprod_components.values import VideoShape
 
@@ -20,7 +20,7 @@ class Decoding(Protocol):
         """Estimate the most bytes that `frames` takes on the device."""
         ...
 
-    def frames(self, blocks: StageBlocks, latents: Tensor, watch: Watch) -> Iterator[Float[Tensor, "1 3 t H W"]]:
+    def frames(self, blocks: Blocks, latents: Tensor, watch: Watch) -> Iterator[Float[Tensor, "1 3 t H W"]]:
         """Yield the frames of the decoder's block in pieces, with values from 0 to 1. `watch` is called while a piece takes long."""
         ...
 
@@ -35,7 +35,7 @@ class ByBlock:
         tile = video.num_frames * min(video.height, vae.tile_sample_min_height) * min(video.width, vae.tile_sample_min_width)
         return vae.dtype.itemsize * max(self.TILE_NUMBERS * tile + 3 * video.pixels, 3 * self.COPIES * video.pixels)
 
-    def frames(self, blocks: StageBlocks, latents: Tensor, watch: Watch) -> Iterator[Float[Tensor, "1 3 t H W"]]:
+    def frames(self, blocks: Blocks, latents: Tensor, watch: Watch) -> Iterator[Float[Tensor, "1 3 t H W"]]:
         with _watching(blocks.pipeline.vae.decoder, watch):
             made = blocks.run({"latents": latents, "output_type": "pt"})
         yield made["videos"].transpose(1, 2)
@@ -50,7 +50,7 @@ class ByClips:
         frames = vae.config.clip_length + vae.token_overlap * vae.temporal_compression_ratio + vae.frame_pre_padding
         return self.COPIES * 3 * FLOAT * frames * video.height * video.width
 
-    def frames(self, blocks: StageBlocks, latents: Tensor, watch: Watch) -> Iterator[Float[Tensor, "1 3 t H W"]]:
+    def frames(self, blocks: Blocks, latents: Tensor, watch: Watch) -> Iterator[Float[Tensor, "1 3 t H W"]]:
         pipeline = blocks.pipeline
         vae = pipeline.vae
         latents = latents * _by_channel(vae.config.latents_std, latents) + _by_channel(vae.config.latents_mean, latents)
