@@ -59,7 +59,7 @@ def watch_drafts(graph: Graph, ids: Sequence[str], *, patience: float) -> Losses
                     if current["done"] < told[video_id]:
                         losses.taken_again.append(told[video_id] + 1 - current["done"])
                     told[video_id] = current["done"]
-        for path, done in _kept_steps(graph).items():
+        for path, done in kept_steps(graph).items():
             if done > kept[path]:
                 losses.between_states.append(done - kept[path])
             kept[path] = done
@@ -75,7 +75,7 @@ def kill_in_draft(graph: Graph, *, number: int) -> dict[str, int]:
     body, before, deadline = request(number, **LONG), steps_of("denoiser"), time.monotonic() + PATIENCE
     with graph.client() as client:
         video_id = client.post("/v1/videos", json=body).json()["id"]
-    while not (kept := max(_kept_steps(graph).values(), default=0)) or (taken := steps_of("denoiser") - before) < kept + BEYOND:
+    while not (kept := max(kept_steps(graph).values(), default=0)) or (taken := steps_of("denoiser") - before) < kept + BEYOND:
         assert time.monotonic() < deadline, "no state of the draft was kept"
         time.sleep(0.05)
     assert strike(Blow("denoiser"))
@@ -85,7 +85,7 @@ def kill_in_draft(graph: Graph, *, number: int) -> dict[str, int]:
     return {"kept_after": kept, "killed_after": taken, "taken_again": again, "levels_from_the_request_alone": levels}
 
 
-def _kept_steps(graph: Graph) -> dict[Path, int]:
+def kept_steps(graph: Graph) -> dict[Path, int]:
     """Return after how many sampler steps each state in the store was kept."""
     steps = dict[Path, int]()
     for path in (graph.data / "artifacts/steps").glob("*/*.state"):

@@ -1,16 +1,25 @@
 """MiniMax-H3 and JoyAI-Echo on a Serve cluster, with a deployment for each stage."""
 
 import copy
+import os
+import signal
+import time
 
 import pytest
+import torch
 
 from aiprod_components.media.footage import probe_footage
+from aiprod_components.media.sounds import read_sound
 from aiprod_components.stages import stages_of
 from aiprod_components.values import Footage
+from deployments.stage import kept_state
 from tests.support.diffusers.asking import pattern, sent
-from tests.support.faults.chaos import await_all
+from tests.support.faults.chaos import await_all, pids_of
+from tests.support.faults.counting import steps_of, wait_for
+from tests.support.faults.drafts import kept_steps
 from tests.support.graph import PATIENCE
 from tests.support.modular import original, original_echo
+from tests.support.small_videos import run_steps
 
 pytestmark = [pytest.mark.timeout(3 * PATIENCE)]
 
@@ -57,3 +66,29 @@ def test_a_client_gets_a_video_with_sound_from_five_pools(pools, name, model):
     assert {each["stage"] for each in job["stages"]} == set(stages_of(model.family))
     assert job["frames_sha256"] == model.make(**body)
     assert file.sound_channels == 2 and file.sound_seconds == pytest.approx(seconds, abs=0.1)
+
+
+@pytest.mark.parametrize("name", ["h3"])
+def test_after_a_killed_denoiser_the_frames_and_the_sound_are_those_of_diffusers(pools, model, h3):
+    steps = 100
+    body = original.BODY | {"model": "h3", "size": "192x192", "num_inference_steps": steps}
+    (denoiser,) = pids_of("denoiser", application="h3")
+    with pools.client() as http:
+        video = http.post("/v1/videos", json=body).json()["id"]
+        wait_for(http, video, stage="denoiser")
+        os.kill(denoiser, signal.SIGSTOP)  # so that a state is due, however fast the machine is
+        time.sleep(kept_state.SECONDS)
+        os.kill(denoiser, signal.SIGCONT)
+        while not (kept := kept_steps(pools)):
+            wait_for(http, video, stage="denoiser")
+        os.kill(denoiser, signal.SIGKILL)
+        job = await_all(pools, [video], patience=PATIENCE)[video]
+        assert job["status"] == "completed", job
+        resumed = http.get(f"/v1/videos/{video}/content").content
+    assert 0 < steps_of("denoiser", application="h3") <= steps - max(kept.values())
+    expected = original.run_original(original.load_original(h3), width=192, height=192, num_inference_steps=steps + 1)
+    assert job["frames_sha256"] == original.frames_digest(expected)
+    alone = run_steps(model.read(**body | {"model": None}).plan, model.stages)
+    assert torch.equal(alone["sound"].samples, expected["audio"])
+    heard, meant = (read_sound(Footage(file), sample_rate=32_000, start=0.0, seconds=5.0) for file in (resumed, alone["video"].data))
+    assert heard.any() and (heard == meant).all()
