@@ -240,4 +240,5 @@ def check_interval(interval: tuple[float, float]) -> None:
 def check_steps(steps: int, *, family: Family, field: str = "num_inference_steps") -> None:
     """Raises InvalidRequestError for more steps than the family takes, or fewer."""
     if not (least := family.limits.min_steps) <= steps <= family.limits.max_steps:
-        raise InvalidRequestError(f"{field} must be {least} to {family.limits.max_steps} steps, got {steps}", field=field)
+        allowed = least if least == family.limits.max_steps else f"{least} to {family.limits.max_steps}"
+        raise InvalidRequestError(f"{field} must be {allowed} steps, got {steps}", field=field)

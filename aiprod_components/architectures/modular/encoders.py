@@ -57,8 +57,8 @@ class _Encoder:
         pixels = pictures.frame_count * pictures.video.height * pictures.video.width
         if (references := self._family.references_of(pictures)) is None:
             return 3 * (pixels + len(pictures.references) * pictures.video.height * pictures.video.width)
-        scaled = references.rules.picture_tokens * references.grid.space**2
-        pixels += sum(guess_pixels(each) + scaled for each in pictures.references)
+        scaled = references.picture_tokens * references.grid.space**2
+        pixels += scaled + sum(map(guess_pixels, pictures.references))
         return 3 * pixels + self._timed_bytes(references)
 
     def prepare(self, call: Encode, progress: Progress) -> PreparedPictures:

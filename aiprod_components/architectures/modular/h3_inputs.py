@@ -47,10 +47,10 @@ class H3Inputs(Inputs):
         return {name: frame for name, frame in frames.items() if frame is not None}
 
     def prepare_media(self, blocks: Blocks, given: Values) -> Values:
-        """Keep videos as they were read. The block would scale some again, since rounding has changed their shape."""
+        """Keep videos as they were read. The block would scale or refuse some, since rounding has changed their shape."""
         if (references := given.get("references")) is None:
             return blocks.run(given)
-        brief = [replace(each, frames=each.frames[:1]) if each.kind == "video" else each for each in references]
+        brief = [replace(each, frames=each.frames[:1, :1, :1]) if each.kind == "video" else each for each in references]
         made = blocks.run(given | {"references": brief})
         for read, normalized in zip(references, made["normalized_references"], strict=True):
             if read.kind == "video":

@@ -14,6 +14,7 @@ from aiprod_components.media.sounds import probe_sound
 from aiprod_components.values import Footage, LatentGrid, Sound, VideoShape
 
 IMAGES, VIDEOS, SOUNDS = "reference_images", "reference_videos", "reference_sounds"
+USUAL_ASPECT = 114 / 64  # 16:9 in whole tokens
 SEEN_TOGETHER = 2  # frames that the text encoder makes one set of tokens of
 
 
@@ -23,7 +24,7 @@ class ReferenceRules:
 
     most, most_in_all  how many a request may have, by field and together
     widest             the most that one side of a picture or a video may be of the other
-    picture_tokens     about how many tokens each encoder makes of a picture
+    picture_tokens     how many tokens each encoder makes of a picture of 16:9. Narrower ones count as many, and wider ones more
     canvas_short_edge  a video is scaled to this short side, or to `canvas_max_pixels` if that is smaller
     seen_every         the text encoder sees one of so many frames
     """
@@ -86,7 +87,7 @@ class References:
     def latent_tokens(self) -> int:
         """Estimate the tokens that the VAEs make."""
         of_videos = sum(self.grid.tokens_of(self._whole_clips(self.shape_of(each))) for each in self.videos)
-        return self._picture_tokens + of_videos + math.ceil(self.sound_seconds * self.grid.audio_rate)
+        return self.picture_tokens + of_videos + math.ceil(self.sound_seconds * self.grid.audio_rate)
 
     def _whole_clips(self, shape: VideoShape) -> VideoShape:
         """Cut a video down to a length of the grid, but not below one clip."""
@@ -99,11 +100,14 @@ class References:
         """Estimate the tokens that the text encoder makes. It hears no sound."""
         shapes = map(self.seen_shape_of, self.videos)
         pixels = sum(math.ceil(each.num_frames / SEEN_TOGETHER) * each.height * each.width for each in shapes)
-        return self._picture_tokens + pixels // self.grid.space**2
+        return self.picture_tokens + pixels // self.grid.space**2
 
     @property
-    def _picture_tokens(self) -> int:
-        return len(self.pictures.references) * self.rules.picture_tokens
+    def picture_tokens(self) -> int:
+        """Estimate the tokens that each encoder makes of the pictures. All get the same short side."""
+        aspects = (each.aspect or 1.0 for each in self.pictures.references)
+        widths = (max(aspect, 1 / aspect, USUAL_ASPECT) / USUAL_ASPECT for aspect in aspects)
+        return sum(round(width * self.rules.picture_tokens) for width in widths)
 
     def check(self, *, most_tokens: int) -> None:
         """Raise InvalidRequestError for references that the model cannot read, or that are too many."""

@@ -321,7 +321,13 @@ def translate_references(body: Body) -> Body:
 
 
 def list_references(family: Family, body: Body) -> Body:
-    """Read `reference_video` and `sound` as lists of one, for a model that takes several. An edit keeps its own meaning."""
+    """Read `reference_video` and `sound` as lists of one, for a model that takes several. An edit keeps its own meaning.
+
+    One picture in `input_references` is a reference too, if the model needs references.
+    """
+    is_listed = body.sent_as.get("input_reference") == "input_references" and "input_reference" in body.fields
+    if is_listed and "reference_images" in family.required_fields:
+        body = _rename(_without(body, "input_reference"), "reference_images", [body.fields["input_reference"]], source="input_references")
     for one, several in SEVERAL.items():
         if several not in family.most_references or body.is_edit:
             continue

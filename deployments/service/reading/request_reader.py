@@ -166,6 +166,9 @@ def body_model(family: Family, pipeline: str) -> type[VideoFields]:
     for name in MEDIA:
         if name in known:
             fields |= {field: kind for field, kind in MEDIA[name].items() if field not in PIPELINES[pipeline].absent_fields(family)}
+    for name, most in family.most_references.items():
+        if name in fields:
+            fields[name] = Annotated[fields[name], Field(max_length=most)]
     if "width" in known:
         size = Field(f"{defaults['width']}x{defaults['height']}", description=SIZE_HELP)
         fields = {"size": Annotated[Size, size], **fields}
@@ -390,9 +393,6 @@ def _schema(model: type[VideoFields], family: Family, *, pipeline: type[VideoReq
     needed = [next(iter(fields)) for name, fields in MEDIA.items() if name in required]
     for name in needed:
         del schema["properties"][name]["default"]
-    for name, most in family.most_references.items():
-        if name in schema["properties"]:
-            schema["properties"][name]["anyOf"][0]["maxItems"] = most
     return {**schema, "required": [*schema.get("required", ()), *needed]}
 
 

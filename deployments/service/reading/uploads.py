@@ -209,6 +209,15 @@ MEDIA_NAMES = frozenset(name for fields in MEDIA.values() for name in fields)
 ALSO_FILE_NAMES = ("last_frame", "mask", "mask_video", *MOST_REFERENCES)  # released programs may call a keyframe's file so
 
 
+def _way_to_send(name: str) -> str:
+    """Return the way out for a file that no field names."""
+    if name in MOST_REFERENCES:
+        return f'it is a list, which names its files; call the file "first", and send {name}=[{{"file": "first"}}]'
+    if near := near_fields(name, list(URL_KEYS)):
+        return f"did you mean {near}?"
+    return f"the files are {', '.join(URL_KEYS)} and those that {', '.join(LISTS)} name"
+
+
 class Uploads:
     """The media of one body. `given`: its validated fields; `files`: its files by name."""
 
@@ -229,9 +238,7 @@ class Uploads:
         sounds = self._find("sound") | lists["reference_sounds"]
         if self._unused:
             name = next(iter(self._unused))
-            files = f"the files are {', '.join(URL_KEYS)} and those that {', '.join(LISTS)} name"
-            way_out = f"did you mean {near}?" if (near := near_fields(name, list(URL_KEYS))) else files
-            raise InvalidRequestError(f"{name} is not a file of a request: {way_out}", field=name)
+            raise InvalidRequestError(f"{name} is not a file of a request: {_way_to_send(name)}", field=name)
         media = check_media(pictures=pictures, footage=videos, sounds=sounds)
         checked = {**media.pictures, **media.footage, **media.sounds}
         fields: dict[str, Any] = {name: checked[name] for name in ("last_frame", "mask", "mask_video") if name in checked}

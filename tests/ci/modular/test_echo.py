@@ -172,6 +172,13 @@ def test_a_field_that_it_cannot_follow_is_refused(field, value, served_echo):
     assert raised.value.field == field
 
 
+def test_a_refusal_names_the_limit_of_this_model(served_echo):
+    with pytest.raises(InvalidRequestError, match="at most 7 items, got 10"):
+        served_echo.read(reference_images=[sent(ONE)] * 10)
+    with pytest.raises(InvalidRequestError, match="must be 8 steps"):
+        served_echo.read(num_inference_steps=4)
+
+
 def test_a_folder_without_its_text_encoder_names_the_way_out(echo_apart):
     with pytest.raises(CheckpointError, match=r"text_model.*gemma-3-12b-it"):
         make_family("it", weights=str(echo_apart[0]))

@@ -30,8 +30,9 @@ from deployments.service.reading.body import Body
 from deployments.service.reading.media_downloads import download_media
 from testbed.servers.one_process import OneProcess, Replicas
 from tests.support.deployments.listening import saying, serving
-from tests.support.diffusers.asking import PROMPT, SEED, Served
+from tests.support.diffusers.asking import PROMPT, SEED, Served, pattern
 from tests.support.diffusers.drafts import distance
+from tests.support.media.clips import as_file
 from tests.support.media.sounds import tone
 from tests.support.modular.original import BODY, STEPS, frames_digest, load_original, run_original
 from tests.support.modular.references import RATE, as_fields, clip, moving, read_by_diffusers, still, voice
@@ -172,6 +173,13 @@ def test_a_video_stays_on_its_canvas_where_that_has_another(model):
     assert read.frames.shape == (13, height, width, 3)
 
 
+@pytest.mark.slow
+def test_a_video_of_4_to_1_is_read_where_its_canvas_is_wider(model):
+    call = call_of(planned(model, {VIDEOS: [clip(moving(13, height=24, width=96))]}).plan, "pictures")
+    (read,) = model.stages["vae_encoder"].prepare(call, NoProgress()).made["normalized_references"]
+    assert read.frames.shape[1:3] == resolve_canvas_size(96, 24, 32, 64, 64 * 128) == (32, 192)
+
+
 def test_prices_and_prepared_bytes_are_those_of_what_is_made(model):
     plan = planned(model, {field: mixed()[field] for field in (VIDEOS, SOUNDS)}, prompt="a").plan
     text, media = call_of(plan, "prompt"), call_of(plan, "pictures")
@@ -186,6 +194,12 @@ def test_prices_and_prepared_bytes_are_those_of_what_is_made(model):
     tags = model.stages["text_encoder"].run(text, NoProgress()).open(CPU)[1]["text_token_tags"]
     assert text.tokens == (tags == 0).sum() - 2 * 3  # less the two marks around each pair of frames
     assert call_of(plan, "draft").picture_tokens == media.tokens + text.tokens
+
+
+@pytest.mark.parametrize("size", [(256, 64), (117, 253)])
+def test_a_picture_wider_than_16_to_9_is_priced_by_its_shape(size, model):
+    plan = planned(model, {IMAGES: [as_file(pattern(256).crop((0, 0, *size)))]}).plan
+    assert call_of(plan, "pictures").tokens == pytest.approx(64 * 64 * max(size) / min(size), abs=1)  # 2048 pixels are 64 tokens
 
 
 def test_one_video_and_one_sound_may_have_the_usual_fields(model):
@@ -203,6 +217,20 @@ def test_other_servers_lists_are_read(model):
     expected = model.read(**BODY | lists).plan
     assert model.read(**BODY, input_references=typed).plan == expected
     assert model.read(**BODY, reference_images=lists[IMAGES], video_reference=lists[VIDEOS], audio_reference=lists[SOUNDS]).plan == expected
+
+
+def test_one_picture_in_another_servers_list_is_a_reference_where_no_first_frame_is_taken(model, served):
+    (picture,) = as_fields({IMAGES: [still()]})[IMAGES]
+    assert model.read(input_references=[picture]).plan == model.read(reference_images=[picture]).plan
+    assert served().read(input_references=[picture]).plan == served().read(input_reference=picture).plan
+
+
+def test_a_file_with_the_name_of_a_list_is_refused_with_a_form_that_works(model):
+    form = {name: str(value) for name, value in BODY.items()}
+    with pytest.raises(InvalidRequestError) as raised:
+        model.reader.read(Body(form, {IMAGES: still()}))
+    offered = raised.value.message.partition(f"{IMAGES}=")[2]
+    assert model.reader.read(Body(form | {IMAGES: offered}, {"first": still()})).plan == planned(model, {IMAGES: [still()]}).plan
 
 
 def test_listed_videos_and_sounds_are_fetched_as_files(model):
