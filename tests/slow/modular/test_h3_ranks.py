@@ -17,6 +17,9 @@ from tests.support.diffusers.asking import Served, pattern, sent
 from tests.support.diffusers.drafts import distance, draft_of
 from tests.support.diffusers.loras import write_lora
 from tests.support.diffusers.ranks import ROUNDING, WatchedTurn, dividing_thread, on_ranks, wait_until_idle
+from tests.support.modular import comfy_files as comfy
+from tests.support.modular.references import as_fields, clip, moving, still, voice
+from tests.support.single_files import write_int8
 
 SOON = 240  # seconds, on a busy machine
 
@@ -70,6 +73,15 @@ def test_loras_drafts_and_skipped_passes_move_with_their_videos(with_lora):
     for turn in turns:
         assert_as_alone(model, turn.call, turn.answer.result())
     assert set(first.sizes) == {1, 2}
+
+
+def test_ranks_share_a_pruned_transformer_in_int8_with_references_and_skipped_passes(h3, tmp_path):
+    file, _ = write_int8(tmp_path, comfy.pruned_weights(h3 / "transformer_ref"), comfy.is_in_int8)
+    model = Served(h3, workflow="ref2va", transformer=file)
+    references = as_fields({"reference_images": [still()], "reference_videos": [clip(moving(22))], "reference_sounds": [voice(1)]})
+    call = with_skips(draft_of(model, steps=5, **references), 1, 3)
+    with on_ranks(model.family) as shared:
+        assert_as_alone(model, call, shared.run(call, NoProgress()))
 
 
 def test_ranks_that_cannot_divide_the_heads_are_refused(served):

@@ -29,6 +29,9 @@ from aiprod_components.tensors import TensorTree, Waveform
 from aiprod_components.values import Footage, Picture, Video
 from testbed.models.tiny_ltx2 import make_lora
 from testbed.pretend_device import CPU, PRETEND, PretendTensor
+from tests.support.modular import comfy_files as comfy
+from tests.support.single_files import write_int8, write_nvfp4
+from tests.support.skipping import table_of, write_tables
 from tests.support.stages.language_model import GOOD, learn, make_tokenizer, question, save
 from tests.support.tiny_models import make_folder, write_echo, write_h3, write_model
 from tests.support.video_reward import make_video_reward
@@ -76,6 +79,8 @@ GIVEN: Mapping[str, Any] = {
     "image": lambda: {"picture": picture()},
     "keyframes": lambda: [{"picture": picture(), "frame": 4}],
     "reference_video": lambda: {"footage": footage()},
+    "reference_images": lambda: [picture()],
+    "reference_videos": lambda: [footage()],
 }
 
 
@@ -91,6 +96,8 @@ def family_for(model: str, folder: Path) -> Family:
         return make_family("miniature", prompt_enhancer=str(save(network, tokenizer, folder / "llm")))
     if model == "minimax-h3":
         return make_family("it", weights=str(write_h3(folder / "model")), precision="float32")
+    if model == "minimax-h3-references":
+        return _quantized_h3(folder)
     if model == "joyai-echo":
         return make_family("it", weights=str(write_echo(folder / "model")), precision="float32")
     if model == "ltx2-rewarded":
@@ -104,6 +111,20 @@ def family_for(model: str, folder: Path) -> Family:
         return make_family("ltx2", weights=str(made), loras=str(folder / "loras"), precision="float32", cache=0.01)
     weights = write_model(model.removesuffix("-split"), folder / "model")
     return make_family("it", weights=str(weights), precision="float32", split=model.endswith("-split"))
+
+
+def _quantized_h3(folder: Path) -> Family:
+    """Make H3's workflow for references from ComfyUI's files, with a skipped pass."""
+    h3 = write_h3(folder / "model")
+    return make_family(
+        "it",
+        weights=str(h3),
+        workflow="ref2va",
+        precision="float32",
+        transformer=write_int8(folder / "transformer", comfy.pruned_weights(h3 / "transformer_ref"), comfy.is_in_int8)[0],
+        text_encoder=write_nvfp4(folder / "text_encoder", comfy.encoder_weights(h3 / "text_encoder"))[0],
+        magnitudes=write_tables(folder / "tables.json", table_of("cc-c")),
+    )
 
 
 def differing_steps(model: str, requests: list[dict[str, Any]], folder: str) -> dict[str, list[str]]:
