@@ -14,7 +14,7 @@ from PIL import Image
 from torch import Tensor
 from torch.overrides import TorchFunctionMode
 
-from aiprod_components.calls import DecodeVideo, Denoise, EncodePrompt, EncodeSound, EstimateFlow, Refine
+from aiprod_components.calls import DecodeVideo, Denoise, EncodePrompt, EncodeSound, EstimateFlow, Refine, Sample
 from aiprod_components.devices import CPU
 from aiprod_components.families.base import EXACT, FLOW, REFINING, Family
 from aiprod_components.local import NoProgress
@@ -98,7 +98,8 @@ def _blank_result(family: Family, call: Call[Any]) -> Any:
         torch.set_float32_matmul_precision(precision)  # another stage's choice is not this process's
         with torch.inference_mode():
             # Steps change no size.
-            return stage.finish(stage.start(call)) if isinstance(call, Denoise | Refine) else stage.run(call, NoProgress())
+            needs_no_steps = isinstance(call, Denoise | Refine) or (isinstance(call, Sample) and stage.starts_with_latents)
+            return stage.finish(stage.start(call)) if needs_no_steps else stage.run(call, NoProgress())
 
 
 class _WithoutNumbers(TorchFunctionMode):

@@ -44,6 +44,7 @@ class _SteppingTransformers(Transformers):
 
 class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
     stage = Sample.stage
+    starts_with_latents = False  # a pipeline makes them in its first step
 
     def __init__(self, family: DiffusersFamily, *, device: torch.device, ranks: Ranks | None = None) -> None:
         """With `ranks`, other processes compute a share of every pass."""

@@ -52,6 +52,7 @@ class Begun:
 
 
 class ModularDenoiser(SamplerOnRanks, PreparesSampling):
+    starts_with_latents = True  # so a warm-up can finish a state without steps
     _family: ModularFamily
 
     def __init__(self, family: ModularFamily, *, device: torch.device, ranks: Ranks | None = None) -> None:
