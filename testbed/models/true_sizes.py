@@ -106,6 +106,7 @@ NAMED: Mapping[str, tuple[str, Sizes]] = {
     "flux.2-klein-4b": ("flux-2-klein", {}),
     "flux.2-dev": ("flux-2-dev", {}),
 }
+DISK_BLOCK = 4096  # bytes
 NAMED_H3 = "minimax-h3"
 NAMED_ECHO = "joyai-echo"
 NAMED_LTX2 = ("ltx2.0", "ltx2.3", "ltx2.3-distilled")  # the sizes of 2.5 are not known apart from those of 2.3
@@ -210,6 +211,7 @@ def write_header(path: Path, shapes: Mapping[str, Sequence[int]]) -> None:
     for key, shape in shapes.items():
         header[key] = {"dtype": "BF16", "shape": list(shape), "data_offsets": [end, end := end + 2 * math.prod(shape)]}
     text = json.dumps(header).encode()
+    text += b" " * (-(8 + len(text)) % DISK_BLOCK)  # so that the first tensor is a hole too, which takes no main memory when it is read
     with path.open("wb") as file:
         file.write(len(text).to_bytes(8, "little") + text)
         file.truncate(file.tell() + end)
