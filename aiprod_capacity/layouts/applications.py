@@ -138,15 +138,18 @@ def _exchanged_cards(layout: Layout) -> dict[str, Options]:
 
 
 def _scaling(deployment: Deployment, layout: Layout, *, is_held: bool) -> Options:
-    """Return the `autoscaling_config`. `is_held`: its pool keeps all cards, also without work."""
+    """Return the `autoscaling_config`. `is_held`: its pool keeps all cards, also without work.
+
+    Each deployment starts with one replica at most. KubeRay serves nobody until all first replicas run.
+    """
     count = deployment.count
     cards = sum(pool.cards for pool in layout.pools if pool.name in deployment.replicas)
     if is_held and deployment.takes_turns:
-        return {"min_replicas": 1, "initial_replicas": count, "max_replicas": cards, **NO_DELAYS}
+        return {"min_replicas": 1, "max_replicas": cards, **NO_DELAYS}
     most = count if deployment.takes_turns else max(cards, 1)
     if not deployment.busy:  # it starts with its first call
         return {"min_replicas": 0, "initial_replicas": 0, "max_replicas": most, **DELAYS}
-    return {"min_replicas": count if is_held else 1, "max_replicas": most, **DELAYS}
+    return {"min_replicas": 1, "max_replicas": most, **DELAYS}
 
 
 def _options(deployment: Deployment, layout: Layout, *, threads: int, is_single: bool) -> Options:

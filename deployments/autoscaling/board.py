@@ -51,6 +51,8 @@ class FixedCards:
         self._tries = Counter[str]()  # cards freed for a deployment since it last served
         self._proven = args.count
         self._doubted_until = -math.inf
+        self._began_at = math.inf
+        self._have_served: set[str] = set()
 
     def update(self, posts: Mapping[str, Post], *, now: float) -> None:
         posts = {name: posts[name] for name in self.args.deployments if name in posts}
@@ -59,13 +61,24 @@ class FixedCards:
         cards = self._usable(bids, now)
         if cards < self.args.count:  # replicas that wait for a node would compete for a freed card
             bids = {name: replace(bid, most=max(bid.ready, bid.least)) for name, bid in bids.items()}
-        if len(posts) < len(self.args.deployments):  # the others may be about to start on theirs
+        is_incomplete = len(posts) < len(self.args.deployments)  # the others may be about to start on theirs
+        if self._is_starting(posts, now) or is_incomplete:
             cards = min(cards, sum(bid.cards * before[name] for name, bid in bids.items()))
         self.shares = divide(cards, bids, before, start=self.args.start_seconds)
         for name, count in self.shares.items():
             if count != before[name]:
                 message = "deployment %s goes from %d to %d replicas: %.0f s of work are due"
                 log.info(message, name, before[name], count, bids[name].seconds)
+
+    def _is_starting(self, posts: Mapping[str, Post], now: float) -> bool:
+        """Return whether a deployment waits for its first replica, and is not overdue.
+
+        Replicas that are added meanwhile compete with that one, and Serve counts an application as running only when they run too.
+        """
+        self._began_at = min(self._began_at, now)
+        self._have_served.update(name for name, post in posts.items() if post.ready)
+        is_waiting = any(post.target and name not in self._have_served for name, post in posts.items())
+        return is_waiting and now - self._began_at <= OVERDUE_STARTS * self.args.start_seconds
 
     def _bid(self, name: str, post: Post, share: int, now: float) -> Bid:
         payback = PAYBACK_STARTS * self.args.start_seconds

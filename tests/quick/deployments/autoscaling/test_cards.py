@@ -197,3 +197,16 @@ def test_a_shared_pool_gets_no_more_replicas_than_the_models_can_feed(serve):
     fed = tuple(Group(100, {f"{name}.stages": 4000.0, "stages": 1000.0}) for name in "ab")
     serve.work = {"a": jobs(100), "b": jobs(100), "pool": fed}
     assert serve.run(15) == {"a": 4, "b": 4, "pool": 2}
+
+
+def test_a_first_start_grows_only_when_every_deployment_has_a_replica(serve):
+    serve.targets, serve.ready, serve.broken = {"a": 1, "b": 1}, {"a": 0, "b": 0}, {"b"}
+    assert serve.run(5 * START) == {"a": 1, "b": 1}
+    serve.broken = set()
+    assert sum(serve.run(15).values()) == 8
+
+
+def test_a_deployment_that_never_starts_does_not_keep_the_cards_empty(serve):
+    serve.targets, serve.ready, serve.broken = {"a": 1, "b": 1}, {"a": 0, "b": 0}, {"b"}
+    serve.work["a"] = jobs(100)
+    assert serve.run(11 * START)["a"] >= 7
