@@ -3,6 +3,7 @@
 #   docker build --target gpu -t aiprod:0.3.0-gpu --build-arg EXTRAS=gpu,diffusers,train,postgresql,c2pa,telemetry .
 # Built from `git archive`, the image also knows its commit: docs/versions.md#images
 # TORCH_INDEX is where PyTorch's project serves its builds for CPUs. Without it pip takes the build for CUDA, which is gigabytes larger.
+# Every image has the extra k8s, for the supervisor's pod.
 # The extra gpu needs the build for CUDA. It brings xFormers only on x86-64, where that has a wheel.
 ARG PYTHON=3.11.13-slim-bookworm
 
@@ -16,7 +17,7 @@ COPY LICENSE NOTICE constraints.txt pyproject.toml ./
 COPY deployments/version.py deployments/version.py
 RUN touch README.md \
     && python -m venv /opt/venv \
-    && PIP_EXTRA_INDEX_URL="${TORCH_INDEX}" pip install --no-cache-dir --editable ".[${EXTRAS}]"
+    && PIP_EXTRA_INDEX_URL="${TORCH_INDEX}" pip install --no-cache-dir --editable ".[k8s${EXTRAS:+,$EXTRAS}]"
 COPY serve_config.yaml ./
 COPY aiprod_components aiprod_components
 COPY deployments deployments

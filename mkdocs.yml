@@ -89,6 +89,7 @@ nav:
           - scaling.md
           - hosts.md
           - kubernetes.md
+          - kubernetes-changes.md
           - restoring.md
           - load-tests.md
       - Upgrade:

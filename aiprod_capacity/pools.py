@@ -142,7 +142,10 @@ class Cache(Strict):
 
 
 class Pools(Strict):
-    """The content of pools.yaml. `models` is the claim of the volume that all pods mount at /models."""
+    """The content of pools.yaml.
+
+    `models` is the claim of the volume that all pods mount at /models. `runtime_class` is the RuntimeClass of pods with GPUs.
+    """
 
     source: str = ""
     pools: tuple[Pool, ...] = Field(min_length=1)
@@ -150,6 +153,7 @@ class Pools(Strict):
     models: str | None = None
     cache: Cache | None = None
     start_cache: StartCache | None = None
+    runtime_class: str | None = Field(default=None, min_length=1)
 
     @model_validator(mode="after")
     def _have_each_stage_once(self) -> "Pools":

@@ -4,13 +4,14 @@ The commands import the modules beside this one when they run: these need the ex
 """
 
 import os
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from aiprod_cli.exits import AsJson, group, print_json
+from aiprod_cli.exits import FAILED, AsJson, err, group, print_json
 from aiprod_cli.k8s.overlay_commands import init, render, warn
 from aiprod_cli.terminal import printable
 from aiprod_components.errors import InvalidRequestError
@@ -18,8 +19,6 @@ from aiprod_components.errors import InvalidRequestError
 if TYPE_CHECKING:
     from aiprod_cli.k8s.api_server import ApiServer
     from aiprod_cli.k8s.service import Service
-
-DRAIN_SECONDS = 120  # for `aiprod drain` to start, and to tell the dispatchers
 
 k8s = group("k8s", help="Run the graph on Kubernetes, with KubeRay. Needs the extra k8s, and kubectl for overlays.")
 
@@ -76,32 +75,40 @@ def apply(
     from aiprod_cli.k8s.config_check import check_service
     from aiprod_cli.k8s.manifests import read_manifests
     from aiprod_cli.k8s.pools import resize_pools
+    from aiprod_cli.k8s.preconditions import ownership_warnings
     from aiprod_cli.k8s.rendering import refuse_stale
+    from aiprod_cli.k8s.retries import delete_failed_downloads, give_up_failed_start
     from aiprod_cli.k8s.rollout import Rollout
-    from aiprod_cli.k8s.service import read_service
+    from aiprod_cli.k8s.service import find_service, read_service
 
     manifests = read_manifests(source, namespace=namespace)
-    places = [{"namespace": each.namespace, "name": each.name} for each in manifests if each.kind == "RayService"]
+    rayservices = [each for each in manifests if each.kind == "RayService"]
+    places = [{"namespace": each.namespace, "name": each.name} for each in rayservices]
     if wait and not places:
         raise InvalidRequestError(f"{source} has no RayService to wait for; leave out --wait", field="wait")
     if not unchecked:
         refuse_stale(Path(source))
     server = ApiServer(context)
     change = Change(server, manifests, force=force)
-    for manifest in manifests:
-        if manifest.kind == "RayService" and not unchecked:
+    for manifest in rayservices:
+        if not unchecked:
             check_service(manifest.body, warn=warn)
+    for warning in ownership_warnings(server, manifests):
+        warn(warning)
     if dry_run:
         for manifest in manifests:
             typer.echo(f"{manifest} serverside-applied (server dry run)")
         return
-    rollouts = [Rollout(server, **place) for place in places if wait]
-    for manifest in change.apply():
-        typer.echo(f"{manifest} serverside-applied")
+    jobs = [each.name for each in manifests if each.kind == "Job"]
+    rollouts = [Rollout(server, jobs=jobs, **place) for place in places if wait]
+    before = [find_service(server, **place) for place in places]
+    _echo(delete_failed_downloads(server, manifests))
+    _echo(f"{manifest} serverside-applied" for manifest in change.apply())
+    for service in before:
+        _echo(give_up_failed_start(server, service))
     services = [read_service(server, **place) for place in places]
     for service in services:
-        for line in resize_pools(server, service):
-            typer.echo(line)
+        _echo(resize_pools(server, service))
     for rollout, applied in zip(rollouts, services, strict=False):
         service = rollout.wait(applied, seconds=timeout)
         typer.echo(f"rayservice.ray.io/{service.name} serves what was applied")
@@ -109,24 +116,36 @@ def apply(
 
 
 @k8s.command()
-def status(context: Context = None, namespace: Namespace = "aiprod", name: Name = "aiprod", as_json: AsJson = False) -> None:
-    """Show whether the graph is ready: conditions, the active and the pending cluster, pods and warnings."""
+def status(
+    context: Context = None,
+    namespace: Namespace = "aiprod",
+    name: Name = "aiprod",
+    as_json: AsJson = False,
+    check: Annotated[bool, typer.Option("--check", help="End with exit code 1 unless the verdict is `healthy`.")] = False,
+) -> None:
+    """Give a verdict on the graph, and show its problems, clusters and pods."""
     from aiprod_cli.k8s import report
     from aiprod_cli.k8s.api_server import ApiServer
+    from aiprod_cli.k8s.companions import read_companions
     from aiprod_cli.k8s.service import read_service, read_warnings
+    from aiprod_cli.k8s.verdict import judge
 
     server = ApiServer(context)
     service = read_service(server, namespace=namespace, name=name)
-    warnings = read_warnings(server, service)
+    companions = read_companions(server, namespace=namespace)
+    warnings = read_warnings(server, service, *companions.problems)
+    verdict = judge(service, warnings, stale=None, companions=companions)
     if as_json:
-        print_json(report.as_json(service, warnings))
+        print_json(report.as_json(service, verdict, warnings))
     else:
-        report.print_tables(service, warnings)
+        report.print_tables(service, verdict)
+    if check and report.word_for(service, verdict) != report.HEALTHY:
+        raise typer.Exit(FAILED)
 
 
 @k8s.command()
 def logs(
-    who: Annotated[str, typer.Argument(help="A stage or another deployment, a pool, `head`, or a pod.", show_default=False)],
+    who: Annotated[str, typer.Argument(help="A stage or another deployment, a job's id, a pool, `head`, or a pod.", show_default=False)],
     context: Context = None,
     namespace: Namespace = "aiprod",
     name: Name = "aiprod",
@@ -134,15 +153,14 @@ def logs(
     tail: Annotated[int, typer.Option(min=0, help="How many of the last lines of each pod.")] = 100,
     container: Annotated[str | None, typer.Option(help="Another container, such as `autoscaler` in the head. [default: Ray's]")] = None,
 ) -> None:
-    """Print the logs of the pods that a stage, a pool or the head runs on. Stages of one pool may share a pod."""
+    """Print the lines of a stage or of a job, or all output of the pods of a pool."""
     from aiprod_cli.k8s.api_server import ApiServer
-    from aiprod_cli.k8s.in_pods import choose_pods, log_lines
+    from aiprod_cli.k8s.log_lines import Logs, select
 
     server = ApiServer(context)
-    pods = choose_pods(server, who, namespace=namespace, name=name)
+    reader = Logs(server, select(server, who, namespace=namespace, name=name), namespace=namespace, container=container)
     with suppress(KeyboardInterrupt):
-        for line in log_lines(server, pods, namespace=namespace, container=container, tail=tail, follow=follow):
-            typer.echo(printable(line))
+        _echo(printable(str(line)) for line in reader.lines(tail=tail, follow=follow))
 
 
 @k8s.command()
@@ -157,7 +175,7 @@ def drain(
 ) -> None:
     """Tell the dispatchers of the active cluster to finish their jobs and to claim no more (`aiprod drain` in its head)."""
     from aiprod_cli.k8s.api_server import ApiServer, KubernetesError
-    from aiprod_cli.k8s.in_pods import drain_cluster
+    from aiprod_cli.k8s.in_pods import DRAIN_SECONDS, drain_cluster
     from aiprod_cli.k8s.service import read_service
 
     if undo and wait:
@@ -170,16 +188,40 @@ def drain(
     drain_cluster(server, service, cluster, *["--undo"] * undo, *["--wait"] * wait, seconds=timeout if wait else DRAIN_SECONDS)
 
 
+@k8s.command()
+def supervise(
+    context: Context = None,
+    namespace: Namespace = "aiprod",
+    name: Name = "aiprod",
+    ready_file: Annotated[Path | None, typer.Option(help="A file to create once the service can be read, for a probe.")] = None,
+) -> None:
+    """Remove replaced clusters, end an upgrade that was taken back, and replace a broken head. Every overlay runs this in a pod."""
+    from aiprod_cli.k8s.api_server import ApiServer
+    from aiprod_cli.k8s.supervisor import Supervisor
+
+    supervisor = Supervisor(ApiServer(context), namespace=namespace, name=name, say=err.say)
+    with suppress(KeyboardInterrupt):
+        supervisor.run(on_round=ready_file.touch if ready_file else lambda: None)
+
+
+def _echo(lines: Iterable[str]) -> None:
+    for line in lines:
+        typer.echo(line)
+
+
 def _drain_retiring(server: "ApiServer", service: "Service") -> None:
-    """Drain the clusters that an upgrade has replaced. A failure is a warning: the service serves, and no job is lost."""
+    """Drain the replaced clusters that the supervisor has not. A failure is a warning: the service serves, and no job is lost."""
     from aiprod_cli.k8s.api_server import KubernetesError
     from aiprod_cli.k8s.in_pods import drain_cluster
 
     for cluster in service.retiring:
+        has_dispatchers = any(pod.has_api and pod.is_ready for pod in service.pods_in(cluster))
+        if cluster.is_drained or cluster.is_deleted or not has_dispatchers:
+            continue
         try:
-            drain_cluster(server, service, cluster, seconds=DRAIN_SECONDS)
+            drain_cluster(server, service, cluster.name)
         except KubernetesError as error:
-            way_out = f"try `aiprod k8s drain --cluster {cluster}`; jobs that it holds when it is deleted get another attempt"
-            warn(f"the old cluster {cluster} still claims jobs: {error}; {way_out}")
+            way_out = f"try `aiprod k8s drain --cluster {cluster.name}`; jobs that it holds when it is deleted get another attempt"
+            warn(f"the old cluster {cluster.name} still claims jobs: {error}; {way_out}")
         else:
-            typer.echo(f"raycluster.ray.io/{cluster} finishes its jobs and claims no more")
+            typer.echo(f"raycluster.ray.io/{cluster.name} finishes its jobs and claims no more")

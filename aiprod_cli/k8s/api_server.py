@@ -73,6 +73,15 @@ class ApiServer:
         """Return the objects of a collection."""
         return (self.find(path, **query) or {}).get("items") or []
 
+    def visible_items(self, path: str, **query: str) -> list[Object] | None:
+        """Return the objects of a collection, or None to who may not list them."""
+        try:
+            return self.items(path, **query)
+        except KubernetesError as error:
+            if error.status == 403:
+                return None
+            raise
+
     def create(self, path: str, body: Object) -> Object:
         """Add an object to a collection, and return it."""
         query = {"fieldManager": "aiprod"}
@@ -81,6 +90,14 @@ class ApiServer:
     def patch(self, path: str, body: object, *, content_type: str, **query: str) -> Object:
         """Change an object, and return it."""
         return self._read("PATCH", path, query={"fieldManager": "aiprod", **query}, body=body, content_type=content_type)
+
+    def delete(self, path: str, **query: str) -> None:
+        """Delete an object with all that it owns, unless it is gone already."""
+        try:
+            self._read("DELETE", path, query={"propagationPolicy": "Background", **query})
+        except KubernetesError as error:
+            if error.status != 404:
+                raise
 
     def lines(self, path: str, *, follow: bool, **query: str) -> Iterator[str]:
         """Yield the lines of a log. One that is followed must open in time, and may then be silent for ever."""

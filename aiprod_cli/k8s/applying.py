@@ -1,4 +1,4 @@
-"""manifests -> checks of kinds, Secrets and a dry run -> server-side apply"""
+"""manifests -> checks of kinds, Secrets, preconditions and a dry run -> server-side apply"""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -7,6 +7,7 @@ from urllib.parse import quote
 
 from aiprod_cli.k8s.api_server import APPLY, ApiServer, KubernetesError, Object, UnavailableError
 from aiprod_cli.k8s.manifests import Manifest
+from aiprod_cli.k8s.preconditions import unmet_preconditions
 
 OPERATORS = {"ray.io": "KubeRay", "monitoring.coreos.com": "Prometheus' operator"}  # by the API group that each one installs
 KUBERAY = "kuberay-operator"  # its name as a manager of fields
@@ -19,7 +20,8 @@ class Change:
         self._server, self._manifests, self._force = server, manifests, force
         self._resources = _resources(server, {manifest.api_version for manifest in manifests})
         created = {manifest.name for manifest in manifests if manifest.kind == "Namespace"}
-        problems = [*self._missing_kinds(), *self._missing_secrets()] or list(self._refusals(created))
+        problems = [*self._missing_kinds(), *self._missing_secrets(), *unmet_preconditions(server, manifests)]
+        problems = problems or list(self._refusals(created))
         if problems:
             raise KubernetesError(f"nothing was applied: {'. '.join(problems)}")
 
@@ -60,14 +62,16 @@ class Change:
                 yield f"Secret {name} {problem}; pods in namespace {namespace} would wait: `aiprod k8s secret OVERLAY` creates it"
 
     def _refusals(self, created_namespaces: set[str]) -> Iterator[str]:
+        roles = {manifest.name for manifest in self._manifests if manifest.kind == "Role"}
         for manifest in self._manifests:
             try:
                 self._send(manifest, dryRun="All")
             except KubernetesError as error:
                 if isinstance(error, UnavailableError) and error.status != 500:  # 500 is also its answer to an unknown field
                     raise
-                # A dry run creates no namespace, and the API server admits nothing into one that is missing.
-                if error.status != 404 or manifest.namespace not in created_namespaces:
+                # A dry run creates neither a namespace, nor the Role that a binding names. The API server admits nothing without them.
+                lacks_own_part = manifest.namespace in created_namespaces or manifest.body.get("roleRef", {}).get("name") in roles
+                if error.status != 404 or not lacks_own_part:
                     yield f"{manifest}: {error}" + "; --force takes these fields over" * (error.status == 409)
 
     def _send(self, manifest: Manifest, **query: str) -> None:

@@ -45,6 +45,10 @@ class Manifest:
                 case _:
                     pass
 
+    def runtime_classes(self) -> set[str]:
+        """Return the RuntimeClasses that its pods name."""
+        return {str(each["runtimeClassName"]) for _, each in _maps(self.body) if each.get("runtimeClassName")}
+
 
 def read_manifests(source: str, *, namespace: str) -> list[Manifest]:
     """Return the manifests of a source: namespaces first, and last the RayServices, which start pods that need the rest."""

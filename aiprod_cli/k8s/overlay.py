@@ -37,6 +37,7 @@ API_POOL = Pool(name="cpu", min=2, max=4, cpus=4, memory="16Gi", api=True)
 API_REPLICAS = 2
 DRAIN_SECONDS = 300  # for light stages too, which wait for the card that they share
 MODELS_CLAIM = "aiprod-models"  # of components/models
+STORES_CLAIMS = ("postgresql", "redis", "s3")  # of components/stores
 ENVIRONMENT = "environment.yaml"
 EGRESS = "egress.yaml"
 SPARE_GB = 20  # of the cache, for what is added later: LoRAs, or a moderator's classifier
@@ -92,7 +93,7 @@ def overlay_files(choice: Choice, site: Site, given: Pools, *, claimed: int = 0)
     files = {
         CONFIG: f"{edit}#\n{plan}\n{_compact(_serve_config(choice.layout, site, api_pool))}",
         POOLS: edit + _compact(written),
-        ENVIRONMENT: "# Variables for all pods, and the address of Redis.\n" + dump(_patches(site)),
+        ENVIRONMENT: "# Variables for all pods, and the address of Redis or the class of the trial stores.\n" + dump(_patches(site)),
     }
     if policies := list(_egress(site)):
         files[EGRESS] = "# Pods may reach the ports of your stores.\n" + dump(policies)
@@ -132,7 +133,7 @@ def _pools(layout: Layout, site: Site, given: Pools, *, claimed: int) -> Pools:
         )
     pools = (*_cpu_pools(layout, given), *layout.pools)
     changes = {"pools": pools, "models": models, "cache": cache, "start_cache": converted}
-    return given.model_copy(update=changes)
+    return given.model_copy(update=changes | {"runtime_class": site.runtime_class or given.runtime_class})
 
 
 def _cpu_pools(layout: Layout, given: Pools) -> list[Pool]:
@@ -183,6 +184,9 @@ def _share_args(applications: Sequence[Object]) -> None:
 
 def _patches(site: Site) -> Iterator[Object]:
     yield manifest("v1", "ConfigMap", "aiprod", data=dict(site.env))
+    if site.stores_class:
+        for claim in STORES_CLAIMS:
+            yield manifest("v1", "PersistentVolumeClaim", claim, spec={"storageClassName": site.stores_class})
     if not site.trial_stores:
         cluster = {"gcsFaultToleranceOptions": {"redisAddress": site.address_of("redis")}}
         yield manifest("ray.io/v1", "RayService", "aiprod", spec={"rayClusterConfig": cluster})

@@ -77,6 +77,14 @@ def init(
         bool,
         typer.Option("--force", help="Replace the files of an overlay, with your edits."),
     ] = False,
+    stores_class: Annotated[
+        str | None,
+        typer.Option(help="The storage class of the trial stores. [default: the cluster's]"),
+    ] = None,
+    runtime_class: Annotated[
+        str | None,
+        typer.Option(help="The RuntimeClass of pods with GPUs, where NVIDIA's is not the default."),
+    ] = None,
 ) -> None:
     """Plan pools for one model or several, and write a complete overlay."""
     if output.is_file():
@@ -102,6 +110,8 @@ def init(
         storage_class=storage_class,
         one_node=one_node,
         monitoring=monitoring,
+        stores_class=stores_class,
+        runtime_class=runtime_class,
     )
     given = _read_pools(gpus, pools)
     goal = None if slo is None else parse_slo(slo)

@@ -14,9 +14,11 @@ from deployments.storage import admin
 
 PART_OF = {"app.kubernetes.io/part-of": "aiprod"}
 API_LABEL = {"aiprod-api": "yes"}
+WEIGHTS_LABEL = {"app.kubernetes.io/component": "weights"}
 GPU = "nvidia.com/gpu"
 MODELS = "/models"
 CACHE_CLAIM = "aiprod-cache"
+SUPERVISOR = "aiprod-supervisor"
 API_KEYS = ("PGPASSWORD", "AIPROD_PEPPER")
 OPTIONAL_KEYS = (
     "AWS_ACCESS_KEY_ID",
@@ -26,6 +28,8 @@ OPTIONAL_KEYS = (
     "AIPROD_WATERMARK_KEY",
     "HF_TOKEN",
 )
+# Where NVIDIA's runtime is the default, a pod that asks for no card would see all of its node's.
+NO_CARDS = {"name": "NVIDIA_VISIBLE_DEVICES", "value": "void"}
 FETCH_RESOURCES = {"cpu": "1", "memory": "8Gi"}
 
 Object = dict[str, Any]
@@ -71,9 +75,10 @@ class Pods:
         spec.pop("terminationGracePeriodSeconds", None)
         # A cluster may have no other nodes than those with GPUs.
         _tolerate(spec, key=GPU, operator="Exists")
-        _add_variables(spec, [_secret("HF_TOKEN", optional=True)])
+        _add_variables(spec, [_secret("HF_TOKEN", optional=True), NO_CARDS])
         self._mount_weights(spec)
         container = spec["containers"][0] | {"resources": _resources(FETCH_RESOURCES)}
+        container["terminationMessagePolicy"] = "FallbackToLogsOnError"  # `status` reads the cause there
         for of_ray in ("ports", "lifecycle", "startupProbe", "livenessProbe", "readinessProbe"):
             container.pop(of_ray, None)
         spec["containers"] = [
@@ -84,8 +89,7 @@ class Pods:
             }
             for number, command in enumerate(commands, 1)
         ]
-        labels = PART_OF | {"app.kubernetes.io/component": "weights"}
-        return {"metadata": {"labels": labels}, "spec": spec}
+        return {"metadata": {"labels": PART_OF | WEIGHTS_LABEL}, "spec": spec}
 
     def _worker(self, pool: Pool) -> Object:
         pod = deepcopy(self.template)
@@ -96,6 +100,10 @@ class Pods:
         if gpus := pool.cards // pool.max:
             amounts[GPU] = str(gpus)
             _tolerate(spec, key=GPU, operator="Exists")
+            if self.pools.runtime_class:
+                spec["runtimeClassName"] = self.pools.runtime_class
+        else:
+            _add_variables(spec, [NO_CARDS])
         container["resources"] = _resources(amounts)
         for name in filter(None, (pool.name, pool.part_of)):
             _tolerate(spec, key=LABEL, operator="Equal", value=name)

@@ -22,7 +22,7 @@ import yaml
 
 from aiprod_capacity.pools import LABEL, Pools
 from aiprod_cli.k8s.config_check import check_on_pools
-from aiprod_cli.k8s.pods import CACHE_CLAIM, PART_OF, Object, Pods
+from aiprod_cli.k8s.pods import CACHE_CLAIM, PART_OF, SUPERVISOR, Object, Pods
 from aiprod_components.errors import ConfigError, InvalidRequestError
 from aiprod_components.text_files import FAST_LOADER, read_text, read_yaml
 from aiprod_components.written_values import read_model
@@ -87,7 +87,7 @@ def rendered(overlay: Path) -> dict[str, str]:
     pods = _read_pods(overlay)
     parts = _parts(overlay)
     files = {
-        SERVICE: dump([_service(pods, read_text(overlay / CONFIG))]),
+        SERVICE: dump([_service(pods, read_text(overlay / CONFIG)), *_supervisor(pods)]),
         BUDGETS: dump(_budgets(pods.pools)),
     }
     if WEIGHTS in parts:
@@ -183,6 +183,12 @@ def _service(pods: Pods, config: str) -> Object:
         cluster["headGroupSpec"] = {"template": pods.head_patch(head["template"])}
     spec = {"serveConfigV2": config, "rayClusterConfig": cluster}
     return manifest("ray.io/v1", "RayService", "aiprod", spec=spec)
+
+
+def _supervisor(pods: Pods) -> Iterator[Object]:
+    """Let the supervisor pull the image as workers do."""
+    if secrets := pods.template["spec"].get("imagePullSecrets"):
+        yield manifest("apps/v1", "Deployment", SUPERVISOR, spec={"template": {"spec": {"imagePullSecrets": secrets}}})
 
 
 def _budgets(pools: Pools) -> Iterator[Object]:

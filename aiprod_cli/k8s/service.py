@@ -1,22 +1,33 @@
 """RayService, RayClusters, pods and Events, as KubeRay and Kubernetes write them -> Service"""
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from urllib.parse import quote
 
 import yaml
 
 from aiprod_capacity.pools import LABEL as POOL
 from aiprod_cli.k8s.api_server import ApiServer, KubernetesError, Object
+from aiprod_cli.k8s.causes import cause_in
+from aiprod_cli.k8s.pods import API_LABEL
 from deployments.head.unplaced import matches
 
 HEAD = "head"
 NO_MAXIMUM = 2**31 - 1  # KubeRay's default
+FAILING = ("DEPLOY_FAILED", "UNHEALTHY")
+DIGEST = "ray.io/hash-without-replicas-and-workers-to-delete"  # KubeRay's, of the spec that a cluster was made from
+DRAINED = "aiprod-drained"  # an annotation of a cluster that the supervisor has drained
+STARTING = ("ContainerCreating", "PodInitializing")
 
 
 @dataclass(frozen=True)
 class Pod:
-    """A pod of a Ray cluster. `container` is Ray's, which KubeRay takes to be the first."""
+    """A pod of a Ray cluster, or another one without `pool` and `cluster`.
+
+    container    Ray's, which KubeRay takes to be the first
+    ended        why each container that has ended with an error did so
+    has_started  whether Ray's container has passed its startup probe
+    """
 
     name: str
     pool: str
@@ -27,6 +38,23 @@ class Pod:
     node: str | None
     waits_for: str | None
     container: str
+    ended: Mapping[str, str] = field(default_factory=dict[str, str])
+    has_started: bool = True
+    has_api: bool = False
+    address: str | None = None
+
+    @property
+    def is_ending(self) -> bool:
+        return self.phase == "Terminating"
+
+    @property
+    def problem(self) -> str | None:
+        """What keeps it from running, beyond a normal start or end."""
+        if self.is_ending:
+            return None
+        if self.ended:
+            return "; ".join(f"container {name} has ended: {why}" for name, why in self.ended.items())
+        return None if self.waits_for in (None, *STARTING) else f"waits: {self.waits_for.partition(' preemption: ')[0]}"
 
 
 @dataclass(frozen=True)
@@ -50,16 +78,31 @@ class State:
     message: str
 
     def __str__(self) -> str:
-        return f"{self.application} {self.deployment}".strip() + f" is {self.status}" + f": {self.message}" * bool(self.message)
+        return f"{self.name} is {self.status}" + f": {cause_in(self.message)}" * bool(self.message)
+
+    @property
+    def name(self) -> str:
+        return f"{self.application} {self.deployment}".strip()
 
 
 @dataclass(frozen=True)
 class Cluster:
-    """The active or the pending RayCluster. KubeRay names it before it exists; until then it has no pools."""
+    """A RayCluster of the service. KubeRay names it before it exists; until then it has no pools and no `digest`."""
 
     name: str
     applications: Object  # as KubeRay writes them
     pools: Sequence[Pool]
+    digest: str | None = None
+    is_drained: bool = False
+    is_deleted: bool = False
+
+    @property
+    def has_failed(self) -> bool:
+        return any(state.status == "DEPLOY_FAILED" for state in self.states())
+
+    @property
+    def is_running(self) -> bool:
+        return {state.status for state in self.states() if not state.deployment} == {"RUNNING"}
 
     def states(self) -> Iterator[State]:
         """Yield the state of each application, followed by those of its deployments."""
@@ -90,7 +133,7 @@ class Event:
 
 @dataclass(frozen=True)
 class Service:
-    """A RayService. `retiring` names the clusters that an upgrade has replaced, and that KubeRay has yet to delete."""
+    """A RayService. `retiring` are the clusters that were replaced or given up, and are not gone yet."""
 
     name: str
     namespace: str
@@ -103,7 +146,7 @@ class Service:
     pools: Sequence[Pool]
     active: Cluster | None
     pending: Cluster | None
-    retiring: Sequence[str]
+    retiring: Sequence[Cluster]
     pods: Sequence[Pod]
 
     @property
@@ -115,19 +158,25 @@ class Service:
         """Those of the active and the pending cluster that there are, by their role."""
         return {role: cluster for role, cluster in {"active": self.active, "pending": self.pending}.items() if cluster}
 
-    def pools_of(self, stage: str) -> list[str]:
-        """Return the pools in which the Serve config puts a stage or another deployment, of any model."""
+    def pods_in(self, cluster: Cluster) -> list[Pod]:
+        return [pod for pod in self.pods if pod.cluster == cluster.name]
+
+    def deployments_of(self, stage: str) -> dict[tuple[str, str], str]:
+        """Return application and name of each deployment that is or has a stage, of any model, with its selector of pools."""
         try:
-            selectors = [
-                deployment["ray_actor_options"]["label_selector"][POOL]
+            return {
+                (application.get("name", "default"), deployment["name"]): deployment["ray_actor_options"]["label_selector"][POOL]
                 for application in yaml.safe_load(self.serve_config)["applications"]
                 for deployment in application.get("deployments") or []
                 if stage in (deployment["name"], *application.get("args", {}).get("stages", ()))
-            ]
-            names = [pool.name for pool in self.pools]
-            return [name for name in names if any(matches(name, each) for each in selectors)]
+            }
         except (yaml.YAMLError, AttributeError, KeyError, TypeError):  # a broken config is a reason to read logs
-            return []
+            return {}
+
+    def pools_of(self, stage: str) -> list[str]:
+        """Return the pools in which the Serve config puts a stage or another deployment."""
+        selectors = self.deployments_of(stage).values()
+        return [pool.name for pool in self.pools if any(matches(pool.name, str(each)) for each in selectors)]
 
 
 def ray_path(namespace: str, plural: str, name: str = "") -> str:
@@ -146,12 +195,12 @@ def find_service(server: ApiServer, *, namespace: str, name: str) -> Service | N
     """Return a RayService with its clusters and their pods, or None."""
     # The clusters first: one that KubeRay made after the service was read would pass for a retiring one.
     selector = f"ray.io/originated-from-crd=RayService,ray.io/originated-from-cr-name={name}"
-    specs = {each["metadata"]["name"]: each["spec"] for each in server.items(ray_path(namespace, "rayclusters"), labelSelector=selector)}
+    stored = {each["metadata"]["name"]: each for each in server.items(ray_path(namespace, "rayclusters"), labelSelector=selector)}
     found = server.find(ray_path(namespace, "rayservices", name))
     if found is None:
         return None
     spec, status = found.get("spec") or {}, found.get("status") or {}
-    active, pending = (_cluster(status.get(f"{role}ServiceStatus") or {}, specs) for role in ("active", "pending"))
+    active, pending = (_in_role(status.get(f"{role}ServiceStatus") or {}, stored) for role in ("active", "pending"))
     current = {cluster.name for cluster in (active, pending) if cluster}
     return Service(
         name=name,
@@ -165,33 +214,68 @@ def find_service(server: ApiServer, *, namespace: str, name: str) -> Service | N
         pools=_pools(spec.get("rayClusterConfig") or {}),
         active=active,
         pending=pending,
-        retiring=sorted(specs.keys() - current),
-        pods=[pod for pod in read_pods(server, namespace=namespace) if pod.cluster in current or pod.cluster in specs],
+        retiring=[_cluster(stored[name], {}) for name in sorted(stored.keys() - current)],
+        pods=[pod for pod in read_pods(server, namespace=namespace) if pod.cluster in current or pod.cluster in stored],
     )
 
 
 def read_pods(server: ApiServer, *, namespace: str) -> list[Pod]:
     """Return the pods of all of AIPROD's Ray clusters in a namespace, the head of each first."""
     found = server.items(f"/api/v1/namespaces/{quote(namespace)}/pods", labelSelector="app.kubernetes.io/part-of=aiprod,ray.io/cluster")
-    return sorted(map(_pod, found), key=lambda pod: (pod.cluster, pod.pool != HEAD, pod.pool, pod.name))
+    return sorted(map(parse_pod, found), key=lambda pod: (pod.cluster, pod.pool != HEAD, pod.pool, pod.name))
 
 
-def read_warnings(server: ApiServer, service: Service) -> list[Event]:
-    """Return the warnings that Kubernetes still keeps, the newest last; none to who may not read Events."""
-    try:
-        found = server.items(f"/api/v1/namespaces/{quote(service.namespace)}/events", fieldSelector="type=Warning")
-    except KubernetesError as error:
-        if error.status == 403:
-            return []
-        raise
-    subjects = {f"rayservice/{service.name}", *(f"raycluster/{each.name}" for each in service.clusters.values())}
+def read_warnings(server: ApiServer, service: Service, *others: str) -> list[Event]:
+    """Return the warnings that Kubernetes still keeps, also about `others`, the newest last; none to who may not read Events."""
+    found = server.visible_items(f"/api/v1/namespaces/{quote(service.namespace)}/events", fieldSelector="type=Warning") or []
+    subjects = {f"rayservice/{service.name}", *(f"raycluster/{each.name}" for each in service.clusters.values()), *others}
     subjects |= {f"pod/{pod.name}" for pod in service.pods}
     return [event for event in map(_event, sorted(found, key=_last_seen)) if event.subject in subjects]
 
 
-def _cluster(status: Object, specs: Mapping[str, Object]) -> Cluster | None:
+def parse_pod(pod: Object) -> Pod:
+    labels, spec, status = pod["metadata"].get("labels", {}), pod["spec"], pod["status"]
+    containers = status.get("containerStatuses") or []
+    conditions = {each["type"]: each for each in status.get("conditions") or []}
+    started = [*(status.get("initContainerStatuses") or []), *containers]
+    waiting = [each["state"]["waiting"].get("reason") for each in started if "waiting" in each.get("state", {})]
+    unscheduled = conditions.get("PodScheduled", {})
+    first = spec["containers"][0]["name"]
+    return Pod(
+        name=pod["metadata"]["name"],
+        pool=labels.get(POOL, HEAD) if labels.get("ray.io/node-type") == HEAD else labels.get("ray.io/group", ""),
+        cluster=labels.get("ray.io/cluster", ""),
+        phase="Terminating" if "deletionTimestamp" in pod["metadata"] else status.get("phase"),
+        is_ready=conditions.get("Ready", {}).get("status") == "True",
+        restarts=sum(each["restartCount"] for each in containers),
+        node=spec.get("nodeName"),
+        waits_for=waiting[0] if waiting else unscheduled.get("message") if unscheduled.get("status") == "False" else None,
+        container=first,
+        ended={each["name"]: why for each in started if (why := _why_ended(each))},
+        has_started=any(each["name"] == first and each.get("started") for each in containers),
+        has_api=API_LABEL.items() <= labels.items(),
+        address=status.get("podIP"),
+    )
+
+
+def _in_role(status: Object, stored: Mapping[str, Object]) -> Cluster | None:
     name = status.get("rayClusterName")  # KubeRay writes the rest of the status even without a cluster
-    return Cluster(name, status.get("applicationStatuses") or {}, _pools(specs.get(name, {}))) if name else None
+    if not name:
+        return None
+    return _cluster(stored.get(name) or {"metadata": {"name": name}, "spec": {}}, status.get("applicationStatuses") or {})
+
+
+def _cluster(cluster: Object, applications: Object) -> Cluster:
+    metadata = cluster["metadata"]
+    annotations = metadata.get("annotations", {})
+    return Cluster(
+        name=metadata["name"],
+        applications=applications,
+        pools=_pools(cluster["spec"]),
+        digest=annotations.get(DIGEST),
+        is_drained=DRAINED in annotations,
+        is_deleted="deletionTimestamp" in metadata,
+    )
 
 
 def _pools(spec: Object) -> list[Pool]:
@@ -203,23 +287,13 @@ def _pools(spec: Object) -> list[Pool]:
     return [pool(group) for group in spec.get("workerGroupSpecs") or []]
 
 
-def _pod(pod: Object) -> Pod:
-    labels, status = pod["metadata"]["labels"], pod["status"]
-    containers, conditions = status.get("containerStatuses") or [], {each["type"]: each for each in status.get("conditions") or []}
-    started = [*(status.get("initContainerStatuses") or []), *containers]
-    waiting = [each["state"]["waiting"].get("reason") for each in started if "waiting" in each.get("state", {})]
-    unscheduled = conditions.get("PodScheduled", {})
-    return Pod(
-        name=pod["metadata"]["name"],
-        pool=labels.get(POOL, HEAD) if labels.get("ray.io/node-type") == HEAD else labels.get("ray.io/group", ""),
-        cluster=labels["ray.io/cluster"],
-        phase="Terminating" if "deletionTimestamp" in pod["metadata"] else status.get("phase"),
-        is_ready=conditions.get("Ready", {}).get("status") == "True",
-        restarts=sum(each["restartCount"] for each in containers),
-        node=pod["spec"].get("nodeName"),
-        waits_for=waiting[0] if waiting else unscheduled.get("message") if unscheduled.get("status") == "False" else None,
-        container=pod["spec"]["containers"][0]["name"],
-    )
+def _why_ended(container: Object) -> str | None:
+    """Say why a container has failed, unless it runs again."""
+    state = container.get("state", {})
+    end = state.get("terminated") or ("waiting" in state and container.get("lastState", {}).get("terminated"))
+    if not end or not end.get("exitCode"):
+        return None
+    return f"{end.get('reason', 'Error')}, exit code {end['exitCode']}" + f": {cause_in(end.get('message', ''))}" * ("message" in end)
 
 
 def _event(event: Object) -> Event:

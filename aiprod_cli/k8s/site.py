@@ -14,6 +14,7 @@ IMAGE = (
     r"(?P<newName>([\w.-]+(:\d+)?/)?[a-z0-9][a-z0-9._/-]*)"
     r"(:(?P<newTag>\w[\w.-]*))?(@(?P<digest>sha256:[0-9a-f]{64}))?"
 )
+OBJECT_NAME = r"[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?"
 # An option -> its form, and an example.
 FORMS = {
     "image": (IMAGE, f"registry.example.com/{LOCAL_IMAGE}"),
@@ -24,7 +25,9 @@ FORMS = {
     ),
     "redis": (r"rediss?://[\w.-]+:\d{1,5}", "rediss://redis.invalid:6379"),
     "bucket": (r"(s3|gs|az)://[\w.-]+(/\S*)?", "s3://bucket.invalid/artifacts"),
-    "storage_class": (r"[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?", "standard-rwx"),
+    "storage_class": (OBJECT_NAME, "standard-rwx"),
+    "stores_class": (OBJECT_NAME, "gp3"),
+    "runtime_class": (OBJECT_NAME, "nvidia"),
 }
 STORES = ("database", "redis", "bucket")
 PASSWORD = re.compile(r"://[^/@:]*:.*@|password=")
@@ -53,6 +56,8 @@ class Site:
     storage_class: str | None = None
     one_node: bool = False
     monitoring: bool = False
+    stores_class: str | None = None
+    runtime_class: str | None = None
 
     def __post_init__(self) -> None:
         in_secret = "an overlay holds no secrets: give it to `aiprod k8s secret`"
@@ -74,6 +79,9 @@ class Site:
                     f"{problem}; leave out one of the two options",
                     field=option,
                 )
+        if self.stores_class and not self.trial_stores:
+            problem = f"--stores-class {self.stores_class} is for the volumes of the trial stores"
+            raise InvalidRequestError(f"{problem}; add --trial-stores, or leave it out", field="stores_class")
         for name, value in self.env.items():
             if name in SECRETS:
                 raise InvalidRequestError(f"--env has {name}; {in_secret}", field="env")

@@ -35,6 +35,9 @@ data:
   RAY_AUTH_SKIP_METRICS: "1"
   # Replicas log to the pod's output; files would be lost with the pod.
   RAY_LOG_TO_STDERR: "1"
+  # Of Ray's own lines only warnings and errors. The others are statistics and probes, ten a second.
+  RAY_BACKEND_LOG_LEVEL: warning
+  RAY_LOGGER_LEVEL: warning
   RAY_USAGE_STATS_ENABLED: "0"
   # Only /tmp can be written.
   HOME: /tmp

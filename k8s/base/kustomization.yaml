@@ -6,3 +6,4 @@ resources:
   - configmap.yaml
   - networkpolicies.yaml
   - rayservice.yaml
+  - supervisor.yaml

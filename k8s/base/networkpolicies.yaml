@@ -57,9 +57,13 @@ spec:
   policyTypes: [Ingress]
   ingress:
     - from:
-        - namespaceSelector:
+        - namespaceSelector: &operators
+            matchExpressions:
+              - {key: kubernetes.io/metadata.name, operator: In, values: [kuberay-system, ray-system, default]}
+          podSelector:
             matchLabels:
-              kubernetes.io/metadata.name: kuberay-system
+              app.kubernetes.io/component: kuberay-operator
+        - namespaceSelector: *operators
           podSelector:
             matchLabels:
               app.kubernetes.io/name: kuberay-operator
@@ -67,7 +71,8 @@ spec:
         - {protocol: TCP, port: 8265}
         - {protocol: TCP, port: 8000}
 ---
-# The autoscaler needs the API server, which is no pod and has another address in each cluster. The cloud's metadata address is excluded.
+# The autoscaler needs the API server, which has another address in each cluster. The rule names no peer: with Cilium, no block of
+# addresses matches an API server on the nodes. The clouds' metadata services use other ports.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -79,11 +84,7 @@ spec:
       aiprod-pool: head
   policyTypes: [Egress]
   egress:
-    - to:
-        - ipBlock:
-            cidr: 0.0.0.0/0
-            except: [169.254.0.0/16]
-      ports:
+    - ports:
         - {protocol: TCP, port: 443}
         - {protocol: TCP, port: 6443}
 ---

@@ -11,7 +11,7 @@ spec:
   # Start a new cluster, and remove the old one when the new one serves. The incremental strategy does not route gRPC.
   upgradeStrategy:
     type: NewCluster
-  # Time for the old cluster to finish its jobs.
+  # The most time for the old cluster to finish its jobs and calls. The supervisor deletes it as soon as it has.
   rayClusterDeletionDelaySeconds: 900
   # The head receives no requests from outside.
   excludeHeadPodFromServeSvc: true
@@ -42,6 +42,19 @@ spec:
       version: v2
       upscalingMode: Default
       idleTimeoutSeconds: 300
+      # Ray's autoscaler exits when it cannot reach the API server, and KubeRay lets no container of the head start again.
+      args:
+        - |
+          trap 'exit 0' TERM
+          while true; do
+            ray kuberay-autoscaler --cluster-name "$RAY_CLUSTER_NAME" --cluster-namespace "$RAY_CLUSTER_NAMESPACE" &
+            wait $!
+            echo "the autoscaler has ended with exit code $?, and starts again in 5 s"
+            sleep 5
+          done
+      env:
+        - {name: NVIDIA_VISIBLE_DEVICES, value: void}
+        - {name: RAY_LOGGER_LEVEL, valueFrom: {configMapKeyRef: {name: aiprod, key: RAY_LOGGER_LEVEL, optional: true}}}
       resources:
         requests: {cpu: 500m, memory: 1Gi}
         limits: {cpu: 500m, memory: 1Gi}
@@ -109,6 +122,8 @@ spec:
               # Serve may build an application here, which reads the model's configs.
               env:
                 - {name: HF_TOKEN, valueFrom: {secretKeyRef: {name: aiprod, key: HF_TOKEN, optional: true}}}
+                # Where NVIDIA's runtime is the default, the image would see all cards of its node.
+                - {name: NVIDIA_VISIBLE_DEVICES, value: void}
               resources:
                 requests: {cpu: "2", memory: 8Gi}
                 limits: {cpu: "2", memory: 8Gi}

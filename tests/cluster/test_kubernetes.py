@@ -37,6 +37,7 @@ FAILED = {"api": {"status": "DEPLOY_FAILED", "message": "Traceback (most recent 
 DEPLOYING = {"api": {"status": "DEPLOYING", "serveDeploymentStatuses": {"ingress": {"status": "UPDATING", "message": "1 replica more"}}}}
 SETTINGS = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "settings"}, "data": {"PGHOST": "there"}}
 IDLE = [lambda: None] * (rollout.AGREEING_POLLS + 1)  # pauses enough for a wrong outcome to count
+STORAGE_CLASSES = "/apis/storage.k8s.io/v1/storageclasses"
 NUMBERS = count()
 
 Steps = list[Callable[[], object]]
@@ -48,6 +49,9 @@ def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ControlPlane]:
         patch.setenv("KUBECONFIG", str(started.kubeconfig))
         patch.setenv("KUBECACHEDIR", str(started.folder / "cache"))
         started.install("ray.io", "RayService", "RayCluster", "RayJob")
+        for name, is_default in {"standard": "true", "standard-rwx": "false"}.items():
+            metadata = {"name": name, "annotations": {"storageclass.kubernetes.io/is-default-class": is_default}}
+            started.create(STORAGE_CLASSES, {"metadata": metadata, "provisioner": "example.com/disks"})
         for namespace in ("aiprod", "monitoring"):
             create_namespace(started, namespace)
         yield started
@@ -321,6 +325,20 @@ def test_one_object_that_would_be_refused_keeps_all_from_being_applied(kuberay: 
     assert f"nothing was applied: {kind.lower()}" in error and said in error and stored(kuberay) == []
 
 
+def test_what_only_an_administrator_can_mend_keeps_all_from_being_applied(kuberay: StandInKubeRay) -> None:
+    documents = overlay("kind")
+    of_kind(documents, "PersistentVolumeClaim")[0]["spec"]["storageClassName"] = "fast"
+    groups(documents)["denoise"]["template"]["spec"]["runtimeClassName"] = "nvidia"
+    operator = {"name": "operator", "labels": {"app.kubernetes.io/component": "kuberay-operator"}}
+    kuberay.plane.create(kuberay.pods, {"metadata": operator, "spec": {"containers": [{"name": "operator", "image": "operator"}]}})
+    try:
+        said = fails(apply(kuberay, documents))
+    finally:
+        kuberay.plane.delete(f"{kuberay.pods}/operator", gracePeriodSeconds="0")
+    assert "no storage class fast" in said and "no RuntimeClass nvidia" in said and f"runs in namespace {kuberay.namespace}" in said
+    assert stored(kuberay) == []
+
+
 def test_a_dry_run_changes_nothing(kuberay: StandInKubeRay) -> None:
     assert succeeds(apply(kuberay, [SETTINGS], "--dry-run")) == "configmap/settings serverside-applied (server dry run)\n"
     assert stored(kuberay) == []
@@ -379,15 +397,18 @@ def test_waiting_follows_a_first_start_until_it_serves(kuberay: StandInKubeRay, 
         lambda: kuberay.report(pending="aiprod-a"),
         lambda: kuberay.start_cluster("aiprod-a"),
         lambda: kuberay.warn("FailedToCreateWorkerPod", "exceeded quota", kind="RayCluster", name="aiprod-a"),
+        lambda: kuberay.warn("Unhealthy", "Startup probe failed", kind="Pod", name="aiprod-a-head"),
+        *[lambda: None] * rollout.LASTING_POLLS,
         lambda: kuberay.report(pending="aiprod-a", applications=DEPLOYING),
         lambda: kuberay.report(active="aiprod-a", applications=RUNNING),
     ]
     result = apply(kuberay, service(), "--wait")
     assert succeeds(result).endswith("rayservice.ray.io/aiprod serves what was applied\n") and steps == [] and kubelet.commands == []
     assert result.stderr.splitlines()[1:] == [
+        "waiting: in cluster aiprod-a, the head starts",
         "waiting: in cluster aiprod-a, Serve has no application yet",
         "warning: raycluster/aiprod-a: FailedToCreateWorkerPod: exceeded quota",
-        "waiting: in cluster aiprod-a, api is DEPLOYING; api ingress is UPDATING: 1 replica more",
+        "waiting: in cluster aiprod-a, the stages load",
     ]
 
 
@@ -428,7 +449,7 @@ def test_a_wait_that_times_out_names_the_pod_without_a_node_and_drains_nothing(s
     serving.start_pod("aiprod-b", "flow", node=None)
     serving.report(active="aiprod-a", pending="aiprod-b")
     said = fails(apply(serving, service(image="new"), "--wait", "--timeout", "0"))
-    assert "pod aiprod-b-flow waits: 0/2 nodes are available" in said and "--timeout" in said and kubelet.commands == []
+    assert "pod/aiprod-b-flow: waits: 0/2 nodes are available" in said and "--timeout" in said and kubelet.commands == []
 
 
 def test_a_wait_ends_when_somebody_else_changes_the_service(serving: StandInKubeRay, steps: Steps) -> None:
@@ -485,8 +506,8 @@ def test_status_shows_conditions_applications_pools_and_pods(serving: StandInKub
     serving.report(active="aiprod-a", applications=DEPLOYING)
     serving.start_pod("aiprod-a", "flow", node=None)
     rows = [" ".join(line.split()) for line in succeeds(ask(serving, "status")).splitlines()]
-    assert {"active cluster aiprod-a", "api ingress UPDATING 1 replica more", "denoise 1 1 1 3", "flow 0 0 0 2"} <= set(rows)
-    assert rows[1].startswith("Ready True")
+    assert {"active cluster aiprod-a", "api ingress UPDATING", "denoise 1 1 1 3", "flow 0 0 0 2"} <= set(rows)
+    assert rows[0].startswith("degraded: ") and any(row.startswith("Ready True") for row in rows)
     assert "aiprod-a-flow flow aiprod-a Pending False 0 0/2 nodes are available: 2 Insufficient cpu." in rows
 
 
@@ -503,7 +524,9 @@ def test_status_as_json_has_the_keys_of_the_release(serving: StandInKubeRay) -> 
 def test_status_says_why_a_pending_cluster_fails(serving: StandInKubeRay, active: str) -> None:
     serving.start_cluster("aiprod-b")
     serving.report(active=active, pending="aiprod-b", applications=FAILED)
-    assert "ConfigError: no such folder" in succeeds(ask(serving, "status")).partition("pending cluster aiprod-b")[2]
+    said = succeeds(ask(serving, "status"))
+    assert said.startswith("failed: in cluster aiprod-b, api is DEPLOY_FAILED: ConfigError: no such folder") and "Traceback" not in said
+    assert ask(serving, "status", "--check").exit_code == 1
     facts = json.loads(succeeds(ask(serving, "status", "--json")))
     assert facts["pending"]["applications"] == facts["applications"] == FAILED
     assert ((facts["active"] or {"name": ""})["name"], facts["is_upgrading"]) == (active, bool(active))
@@ -511,10 +534,10 @@ def test_status_says_why_a_pending_cluster_fails(serving: StandInKubeRay, active
 
 def test_status_shows_a_change_that_kuberay_has_not_taken_up_with_the_warnings_about_the_service(serving: StandInKubeRay) -> None:
     succeeds(apply(serving, service(config="# wrong\n")))
-    serving.warn("FailedToUpdateServeApplications", "no name")
+    serving.warn("FailedToCreateRayCluster", "no name")
     serving.warn("InvalidRayJobSpec", "not the service's", kind="RayJob", name="aiprod-training")
     said = succeeds(ask(serving, "status"))
-    assert "has not taken up the last change" in said and said.endswith("rayservice/aiprod: FailedToUpdateServeApplications: no name\n")
+    assert "has not taken up the change" in said and "warning: rayservice/aiprod: FailedToCreateRayCluster: no name\n" in said
     facts = json.loads(succeeds(ask(serving, "status", "--json")))
     assert facts["is_observed"] is False and [each["message"] for each in facts["warnings"]] == ["no name"]
 
@@ -530,7 +553,6 @@ def test_status_without_a_service_says_how_to_create_one(kuberay: StandInKubeRay
 @pytest.mark.parametrize(
     ("arguments", "pod", "container"),
     [
-        (["dispatcher"], "aiprod-a-cpu", "ray-worker"),
         (["denoise"], "aiprod-a-denoise", "ray-worker"),
         (["aiprod-a-cpu"], "aiprod-a-cpu", "ray-worker"),
         (["head"], "aiprod-a-head", "ray-head"),
@@ -542,6 +564,20 @@ def test_logs_are_those_of_the_pods_that_something_runs_on(serving: StandInKubeR
     start_training(serving)
     lines = succeeds(ask(serving, "logs", *arguments, "--tail", "2")).splitlines()
     assert lines == [f"[pod/{pod}/{container}] two of {pod}", f"[pod/{pod}/{container}] three of {pod}"]
+
+
+def test_the_lines_of_a_stage_or_a_job_are_found_behind_those_of_others(serving: StandInKubeRay, kubelet: StandInKubelet) -> None:
+    failure = ("ERROR 2026-01-01 00:00:01,000 api_dispatcher a1 -- job video_1 failed", "Traceback (most recent call last):")
+    as_json = '{"application": "api", "deployment": "dispatcher", "message": "waits", "job": "video_2"}'
+    others = ("WARNING 2026-01-01 00:00:02,000 api_ingress b2 -- the dispatcher", "[2026-01-01 00:00:03,000 W 1 1] (raylet) slow", " more")
+    kubelet.log = (*failure, as_json, *others)
+
+    def lines(*arguments: str) -> list[str]:
+        return [line.partition("] ")[2] for line in succeeds(ask(serving, "logs", *arguments)).splitlines()]
+
+    assert lines("dispatcher") == [*failure, as_json] and lines("dispatcher", "--tail", "1") == [as_json]
+    assert lines("video_1") == [line for line in failure for _ in ("head", "cpu", "denoise")]
+    assert lines("dispatcher", "--follow", "--tail", "1") == [as_json]
 
 
 @pytest.mark.usefixtures("kubelet")

@@ -196,6 +196,8 @@ spec:
             - configMapRef:
                 name: aiprod
             env:
+            - name: NVIDIA_VISIBLE_DEVICES
+              value: void
             - name: PGPASSWORD
               valueFrom:
                 secretKeyRef:

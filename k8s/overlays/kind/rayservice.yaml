@@ -143,6 +143,8 @@ spec:
             - configMapRef:
                 name: aiprod
             env:
+            - name: NVIDIA_VISIBLE_DEVICES
+              value: void
             - name: PGPASSWORD
               valueFrom:
                 secretKeyRef:
@@ -289,6 +291,8 @@ spec:
             - configMapRef:
                 name: aiprod
             env:
+            - name: NVIDIA_VISIBLE_DEVICES
+              value: void
             - name: AWS_ACCESS_KEY_ID
               valueFrom:
                 secretKeyRef:
@@ -423,6 +427,8 @@ spec:
             - configMapRef:
                 name: aiprod
             env:
+            - name: NVIDIA_VISIBLE_DEVICES
+              value: void
             - name: AWS_ACCESS_KEY_ID
               valueFrom:
                 secretKeyRef:

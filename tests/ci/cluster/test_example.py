@@ -8,7 +8,7 @@ from tests.support.cluster.network import ROOT
 from tests.support.cluster.nodes import example_environment
 
 # These rely on NetworkPolicies, or on Kubernetes to collect logs, or are for HAProxy, which is off.
-OF_PODS = re.compile("AUTH_SKIP_METRICS|LOG_TO_STDERR|HA_?PROXY|DIRECT_INGRESS")
+OF_PODS = re.compile("AUTH_SKIP_METRICS|LOG_TO_STDERR|LOG(GER)?_LEVEL|HA_?PROXY|DIRECT_INGRESS")
 
 
 def test_the_example_for_hosts_has_rays_settings_of_the_configmap():

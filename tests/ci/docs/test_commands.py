@@ -43,6 +43,7 @@ RUN = (*WITH_MINIATURE, "ltx2", "models", "training", "capacity", "judging")
 ONLY_PARSED = {
     "installing": "Docker",
     "kubernetes": "a cluster with KubeRay; tests/cluster runs these commands on an API server",
+    "kubernetes-changes": "a cluster with KubeRay; tests/kuberay makes these changes",
     "restoring": "a cluster and its stores; tests/ci/k8s runs the commands for PostgreSQL",
     "hosts": "several hosts; tests/cluster runs these commands in network namespaces",
     "batches": "a dispatcher; tests/quick/batches runs this page with one",

@@ -15,8 +15,8 @@ from typer.testing import CliRunner, Result
 from aiprod_cli.k8s import api_server
 from aiprod_cli.k8s.api_server import ApiServer, UnavailableError
 from aiprod_cli.k8s.manifests import read_manifests
-from aiprod_cli.k8s.rollout import judge
 from aiprod_cli.k8s.service import Cluster, Condition, Event, Pool, Service
+from aiprod_cli.k8s.verdict import judge
 from aiprod_cli.main import app
 
 RUNNING = {"api": {"status": "RUNNING", "serveDeploymentStatuses": {"ingress": {"status": "UPSCALING"}}}}
@@ -183,7 +183,7 @@ def test_a_drain_cannot_be_undone_and_waited_for() -> None:
         ({"generation": 3}, "waits", "has not taken up"),
         ({"active": None}, "waits", "has not started a cluster"),
         ({"pending": Cluster("aiprod-b", RUNNING, [])}, "waits", "in cluster aiprod-b"),
-        ({"active": Cluster("aiprod-a", {}, [])}, "waits", "no application yet"),
+        ({"active": Cluster("aiprod-a", {}, [])}, "waits", "the head starts"),
         ({"active": Cluster("aiprod-a", RUNNING | {"wan": {"status": "UNHEALTHY"}}, [])}, "waits", "wan is UNHEALTHY"),
         ({"conditions": {"Ready": Condition("False", "ZeroServeEndpoints", "")}}, "waits", "in cluster aiprod-a"),
         ({"conditions": {"Ready": Condition("False", "InitializingTimeout", "too slow")}}, "fails", "too slow; KubeRay has given up"),
@@ -192,7 +192,7 @@ def test_a_drain_cannot_be_undone_and_waited_for() -> None:
 )
 def test_a_service_serves_when_its_only_cluster_runs_every_application_of_the_present_spec(changes: dict, outcome: str, said: str) -> None:
     verdict = judge(replace(SERVING, **changes), [], stale=None)
-    assert verdict.outcome == outcome and said in verdict.reason
+    assert verdict.outcome == outcome and said in str(verdict)
 
 
 @pytest.mark.parametrize(

@@ -119,7 +119,7 @@ def test_every_pod_is_confined(documents: list[Document]) -> None:
         pod = template["spec"]
         assert pod["securityContext"]["runAsNonRoot"] and pod["securityContext"]["runAsUser"] > 0, name
         assert pod["securityContext"]["seccompProfile"] == {"type": "RuntimeDefault"}, name
-        assert pod["automountServiceAccountToken"] is (name == "head"), name
+        assert pod["automountServiceAccountToken"] is (name in ("head", "aiprod-supervisor")), name
         for guarded in (
             *(each["securityContext"] for each in pod["containers"]),
             cluster(documents)["autoscalerOptions"]["securityContext"],
@@ -158,11 +158,12 @@ def test_only_kuberay_reaches_the_dashboard_and_no_pod_the_clouds_metadata(docum
     policies = {policy["metadata"]["name"]: policy["spec"] for policy in of_kind(documents, "NetworkPolicy")}
     ways_out = [peer for policy in policies.values() for rule in policy.get("egress", ()) for peer in rule.get("to", ())]
     blocks = [peer["ipBlock"] for peer in ways_out if "ipBlock" in peer]
-    assert len(blocks) == 4 and all("169.254.0.0/16" in block["except"] for block in blocks)
+    assert len(blocks) == 3 and all("169.254.0.0/16" in block["except"] for block in blocks)
     anywhere = [rule for policy in policies.values() for rule in policy.get("egress", ()) if "to" not in rule]
-    assert anywhere == [{"ports": [{"protocol": "UDP", "port": 53}, {"protocol": "TCP", "port": 53}]}]  # whichever resolver it is
-    (operator,) = policies["operator-to-head"]["ingress"][0]["from"]
-    assert operator["namespaceSelector"] == {"matchLabels": {"kubernetes.io/metadata.name": "kuberay-system"}}
+    assert {port["port"] for rule in anywhere for port in rule["ports"]} == {53, 443, 6443}  # whichever resolver and API server it is
+    for operator in policies["operator-to-head"]["ingress"][0]["from"]:
+        assert list(operator["podSelector"]["matchLabels"].values()) == ["kuberay-operator"]
+        assert operator["namespaceSelector"]["matchExpressions"][0]["values"] == ["kuberay-system", "ray-system", "default"]
 
 
 @pytest.mark.parametrize("overlay", [name for name in NAMES if name != "kind"])

@@ -28,7 +28,7 @@ VARIABLES = {
     *("PGHOST", "PGUSER", "PGDATABASE", "PGSSLMODE", "PGDATA", "AWS_REGION", "AWS_ENDPOINT_URL", "AWS_ALLOW_HTTP"),
     *("HOME", "AIPROD_DATA", "TRITON_CACHE_DIR", "TORCHINDUCTOR_CACHE_DIR", "RAY_USAGE_STATS_ENABLED", "RAY_LOG_TO_STDERR"),
     *("XDG_CACHE_HOME", "HF_HOME", "TORCH_HOME", "AIPROD_START_CACHE", "AIPROD_START_CACHE_GB", "AIPROD_ADMIN_DATABASE"),
-    "RAY_AUTH_SKIP_METRICS",
+    *("RAY_AUTH_SKIP_METRICS", "NVIDIA_VISIBLE_DEVICES", "NAMESPACE", "RAY_BACKEND_LOG_LEVEL", "RAY_LOGGER_LEVEL"),
     *("RAY_health_check_period_ms", "RAY_health_check_timeout_ms", "RAY_health_check_failure_threshold"),
     *("RAY_grpc_client_keepalive_time_ms", "RAY_grpc_client_keepalive_timeout_ms"),
     *("POSTGRES_USER", "POSTGRES_DB", "POSTGRES_PASSWORD", "ROOT_ACCESS_KEY", "ROOT_SECRET_KEY"),
@@ -37,7 +37,7 @@ VARIABLES = {
 # Pods and namespaces that others bring.
 ELSEWHERE = (
     {"app.kubernetes.io/name": "kuberay-operator"},
-    {"kubernetes.io/metadata.name": "kuberay-system"},
+    {"app.kubernetes.io/component": "kuberay-operator"},
     {"kubernetes.io/metadata.name": "monitoring"},
 )
 LABELS = {
@@ -127,7 +127,7 @@ def _pod_faults(pod: Mapping[str, Any], documents: list[Document]) -> Iterator[s
         for variable in container.get("env", ()):
             if variable["name"] not in VARIABLES:
                 yield f"nothing reads ${variable['name']}"
-            if "valueFrom" in variable:
+            if "secretKeyRef" in variable.get("valueFrom", {}):
                 yield from _secret_faults(variable["valueFrom"]["secretKeyRef"], at=variable["name"])
     yield from (f"nothing reads ${name}" for data in maps.values() for name in data if not _is_read(name))
     yield from (f"no node has a label {label}" for label in pod.get("nodeSelector", {}) if label not in NODE_LABELS)

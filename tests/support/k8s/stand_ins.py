@@ -140,6 +140,8 @@ class StandInKubeRay:
         self.plane.create(self.pods, pod | {"spec": pod["spec"] | {"nodeName": node}})
         unschedulable = {"type": "PodScheduled", "status": "False", "message": "0/2 nodes are available: 2 Insufficient cpu."}
         running = {"phase": "Running", "conditions": [{"type": "Ready", "status": str(ready)}]}
+        started = {"imageID": "", "ready": ready, "restartCount": 0, "started": True, "state": {"running": {}}}
+        running["containerStatuses"] = [{"name": each["name"], "image": each["image"], **started} for each in pod["spec"]["containers"]]
         self.plane.patch(f"{self.pods}/{name}/status", {"status": running if node else {"conditions": [unschedulable]}})
         return name
 
@@ -194,22 +196,25 @@ class StandInKubeRay:
 class StandInKubelet:
     """Answers the API server's requests for logs and commands, and runs nothing.
 
-    Every log has three lines. A command says `output`, and ends with `exit_code`, or never if that is None.
+    Every pod has the same `log`. A command says `output`, and ends with `exit_code`, or never if that is None.
     """
 
     commands: list[tuple[str, str, list[str]]] = field(default_factory=list)  # pod, container, command
+    log: tuple[str, ...] = ("one of POD", "two of POD", "three of POD")
     output: str = "said in the pod\n"
     exit_code: int | None = 0
     followers: asyncio.Barrier = field(default_factory=lambda: asyncio.Barrier(1))  # followed logs end when so many are open
 
     async def logs(self, request: web.Request) -> web.StreamResponse:
-        lines = [f"{number} of {request.match_info['pod']}\n" for number in ("one", "two", "three")]
+        texts = [line.replace("POD", request.match_info["pod"]) for line in self.log]
+        stamp = "2026-01-01T00:00:{:02}.000000000Z " * (request.query.get("timestamps") == "true")
+        lines = [f"{stamp.format(second)}{text}\n" for second, text in enumerate(texts)]
         response = web.StreamResponse()
         await response.prepare(request)
-        await response.write("".join(lines[-int(request.query["tailLines"]) :]).encode())
+        await response.write("".join(lines[-int(request.query.get("tailLines", len(lines))) :]).encode())
         if request.query.get("follow") == "true":
             await asyncio.wait_for(self.followers.wait(), PATIENCE)
-            await response.write(b"later\n")
+            await response.write(f"{stamp.format(59)}later\n".encode())
         return response
 
     async def execute(self, request: web.Request) -> web.StreamResponse:

@@ -1,0 +1,73 @@
+"""a cluster's head -> Serve's replicas, and how many calls its proxies answer
+
+KubeRay's status has neither. Only the cluster's own pods reach its ports, so a program in the head asks. That needs nothing but Python, and
+so works in the image of any release.
+"""
+
+import json
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from aiprod_cli.k8s.api_server import ApiServer, KubernetesError
+from aiprod_cli.k8s.causes import cause_in
+from aiprod_cli.k8s.in_pods import run_in_head
+from aiprod_cli.k8s.service import Cluster, Service
+from deployments.config.defaults import DISPATCHER, INGRESS
+
+ANSWER_SECONDS = 60
+FETCH = """
+import os, sys, urllib.request
+opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+opener.addheaders = [("Authorization", "Bearer " + os.environ.get("RAY_AUTH_TOKEN", ""))]
+for url in sys.argv[1:]:
+    print(opener.open(url, timeout=20).read().decode())
+"""
+APPLICATIONS = "http://127.0.0.1:8265/api/serve/applications/"
+METRICS_PORT = 8080
+OPEN_CALLS = re.compile(r"^ray_serve_num_ongoing_(?:http|grpc)_requests\{.*\} (\S+)$", re.MULTILINE)
+
+
+@dataclass(frozen=True)
+class Replica:
+    """`state` is Serve's, such as STARTING, RUNNING or STOPPING."""
+
+    application: str
+    deployment: str
+    state: str
+
+    @property
+    def is_of_api(self) -> bool:
+        return self.deployment in (INGRESS, DISPATCHER)
+
+
+def read_replicas(server: ApiServer, service: Service, cluster: Cluster) -> list[Replica]:
+    """Raises KubernetesError if the head does not answer."""
+    try:
+        applications = json.loads(_fetch(server, service, cluster, [APPLICATIONS]))["applications"]
+    except json.JSONDecodeError as error:
+        raise KubernetesError(f"the head of cluster {cluster.name} describes its applications with {error.doc[:200]!r}") from error
+    return [
+        Replica(application, deployment, replica["state"])
+        for application, described in applications.items()
+        for deployment, details in described["deployments"].items()
+        for replica in details["replicas"]
+    ]
+
+
+def count_open_calls(server: ApiServer, service: Service, cluster: Cluster) -> int:
+    """Count the calls that the proxies were answering when they last exported their metrics, such as streams and downloads."""
+    hosts = [f"[{pod.address}]" if ":" in pod.address else pod.address for pod in service.pods_in(cluster) if pod.is_ready and pod.address]
+    metrics = _fetch(server, service, cluster, [f"http://{host}:{METRICS_PORT}/metrics" for host in hosts])
+    return round(sum(map(float, OPEN_CALLS.findall(metrics))))
+
+
+def _fetch(server: ApiServer, service: Service, cluster: Cluster, urls: Sequence[str]) -> str:
+    said: list[str] = []
+    try:
+        for output in run_in_head(server, service, cluster.name, ["python", "-Ic", FETCH, *urls], seconds=ANSWER_SECONDS):
+            said.append(output)  # noqa: PERF402 - needed after a failure too
+    except KubernetesError as error:
+        cause = cause_in("".join(said)) or str(error).replace(FETCH, "…")
+        raise KubernetesError(f"the head of cluster {cluster.name} cannot read {', '.join(urls)}: {cause}") from error
+    return "".join(said)
