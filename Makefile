@@ -10,7 +10,7 @@ INSTALL := PIP_CONSTRAINT=constraints.txt PIP_BUILD_CONSTRAINT=constraints.txt $
 WITH_CUDA := with torch's CUDA build, which is pip's default on Linux
 WITH_CPU := with its CPU build (docs/installing.md says how to choose it)
 
-.PHONY: venv help demo serve check check-source check-tiers docs test test-ci test-merge test-slow test-cluster test-central test-image test-cuda faults faults-cluster loadtest bench quality lock clean
+.PHONY: venv help demo serve check check-source check-tiers docs test test-ci test-merge test-slow test-cluster test-central test-image test-kuberay test-cuda faults faults-cluster loadtest bench quality lock clean
 
 venv: $(DEVELOPMENT)  ## install everything into .venv, developers' tools included
 	@echo "$(VENV) is ready; next: make serve (make help lists the rest), or: source $(BIN)/activate && aiprod --help"
@@ -76,6 +76,9 @@ test-central: $(DEVELOPMENT)  ## of the tests across hosts, those that CI runs
 test-image: $(DEVELOPMENT)  ## build the image, and run the manifests' pods in it up to a video and a LoRA; Debian, as root, with micromamba
 	tests/image/build
 	tests/cluster/run $(BIN)/pytest -m image tests/image
+
+test-kuberay: $(DEVELOPMENT)  ## real pods under KubeRay's operator; PROGRAMS=FOLDER has that, its chart, kube-router and versitygw; Debian, as root
+	tests/kuberay/run "$(PROGRAMS)" $(BIN)/pytest -m kuberay tests/kuberay
 
 test-cuda: $(DEVELOPMENT)  ## models of true size on torch's CUDA build, without a GPU: a null card counts memory, and computes nothing; Linux
 	tests/cuda/run $(BIN)/pytest -m cuda tests/cuda

@@ -24,8 +24,8 @@ class Hub(ThreadingHTTPServer):
     During an `outage` every request gets that status, or no answer if it is not a number.
     """
 
-    def __init__(self, address="127.0.0.1"):
-        super().__init__((address, 0), Handler)
+    def __init__(self, address="127.0.0.1", port=0):
+        super().__init__((address, port), Handler)
         self.url, self.commits, self.gated, self.broken, self.sent = f"http://{address}:{self.server_port}", {}, set(), set(), []
         self.outage = None
 

@@ -1,0 +1,139 @@
+"""An overlay on the node, and what its operator does with it by `aiprod k8s` and kubectl."""
+
+import json
+import os
+import subprocess
+import sys
+import time
+from contextlib import contextmanager
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+
+import yaml
+
+from deployments.version import RELEASE
+from tests.support.kuberay.clients import SMALL
+from tests.support.kuberay.images import ROOT
+from tests.support.kuberay.node import ADDRESS, PATIENCE, kubectl, state, until
+
+MODEL = "wan2.2-5b"
+IMAGE = "registry.example.com/aiprod"
+TAG = f"{RELEASE}-gpu"
+HUB_PORT = 8430
+HUB = f"http://{ADDRESS}:{HUB_PORT}"
+SMALL_PODS = {
+    "HF_ENDPOINT": HUB,
+    "AIPROD_DEVICE": "cpu",
+    "OMP_NUM_THREADS": "1",
+    "AWS_EC2_METADATA_DISABLED": "true",
+    "RAY_enable_worker_prestart": "0",
+    "RAY_prestart_worker_first_driver": "0",
+    "RAY_worker_niceness": "0",
+    "RAY_DEFAULT_OBJECT_STORE_MAX_MEMORY_BYTES": "200000000",
+}
+
+
+@dataclass
+class Site:
+    """The namespace `aiprod`."""
+
+    overlay: Path
+    source: Path = ROOT
+
+    def run(self, *words):
+        """Run `aiprod k8s`, and print what it says, for the report of a test."""
+        variables = {"HF_ENDPOINT": HUB, "HF_HOME": str(state() / "hub"), "HF_HUB_OFFLINE": "0", "PYTHONPATH": str(self.source)}
+        command = [Path(sys.executable).with_name("aiprod"), "k8s", *map(str, words)]
+        began = time.monotonic()
+        done = subprocess.run(command, env=os.environ | variables, capture_output=True, text=True, check=False, timeout=2 * PATIENCE)
+        said = "".join(line for line in (done.stderr + done.stdout).splitlines(keepends=True) if "serverside-applied" not in line)
+        sys.stdout.write(f"$ aiprod k8s {words[0]}: exit code {done.returncode} after {time.monotonic() - began:.0f} s\n{said}")
+        return done
+
+    def succeed(self, *words):
+        done = self.run(*words)
+        assert done.returncode == 0, done.stderr
+        return done
+
+    def init(self, *options):
+        variables = [f"--env={name}={value}" for name, value in SMALL_PODS.items()]
+        request = [f"--request={name}={value}" for name, value in SMALL.items()]
+        self.succeed("init", MODEL, "--image", IMAGE, "--trial-stores", *request, *variables, *options, "--force", "-o", self.overlay)
+        self.succeed("secret", self.overlay)
+
+    def apply(self):
+        """Render the overlay, apply it, and wait. Return the ended command."""
+        self.succeed("render", self.overlay)
+        return self.run("apply", self.overlay, "--wait", "--timeout", PATIENCE)
+
+    def serve(self):
+        done = self.apply()
+        assert done.returncode == 0, done.stderr
+        return done
+
+    @contextmanager
+    def editing(self, name):
+        """Yield the content of one of the overlay's files, and write it back."""
+        content = yaml.safe_load((self.overlay / name).read_text())
+        yield content
+        (self.overlay / name).write_text(yaml.safe_dump(content, sort_keys=False))
+
+    def set_tag(self, tag):
+        """Name another image, and return the previous tag."""
+        with self.editing("kustomization.yaml") as kustomization:
+            (image,) = kustomization["images"]
+            previous, image["newTag"] = image["newTag"], tag
+        return previous
+
+    def await_one_cluster(self):
+        """Wait until only one cluster has pods, and return its name."""
+        began = time.monotonic()
+
+        def clusters_with_pods():
+            return {pod["metadata"]["labels"]["ray.io/cluster"] for pod in self.pods("ray.io/node-type in (head,worker)")}
+
+        (cluster,) = until(lambda: len(found := clusters_with_pods()) == 1 and found, "the end of the other clusters")
+        sys.stdout.write(f"one cluster is left after {time.monotonic() - began:.0f} s\n")
+        return cluster
+
+    def uninstall(self):
+        """Follow the manual."""
+        self.kubectl("delete", "rayservice", "aiprod", "--ignore-not-found")
+        kubectl("delete", "namespace", "aiprod")
+
+    def kubectl(self, *words):
+        return kubectl("--namespace", "aiprod", *words)
+
+    def items(self, kind, *options):
+        return json.loads(self.kubectl("get", kind, *options, "-o", "json"))["items"]
+
+    def pods(self, selector="ray.io/is-ray-node=yes"):
+        return self.items("pods", "--selector", selector)
+
+    def names(self, selector="ray.io/is-ray-node=yes"):
+        return {pod["metadata"]["name"] for pod in self.pods(selector)}
+
+    def ready(self, selector):
+        """Return the names of the pods that are ready, and not ending."""
+        return {pod["metadata"]["name"] for pod in self.pods(selector) if _is_ready(pod)}
+
+    def clusters(self):
+        return {cluster["metadata"]["name"] for cluster in self.items("rayclusters")}
+
+    def in_pod(self, selector, *command):
+        pod = min(until(lambda: self.ready(selector), f"a pod with {selector}"))
+        return self.kubectl("exec", pod, "--", *command).strip()
+
+    @cached_property
+    def key(self):
+        return self.in_pod("aiprod-api=yes", "aiprod", "keys", "create", "me")
+
+    @property
+    def address(self):
+        return self.kubectl("get", "service", "aiprod", "-o", "jsonpath={.spec.clusterIP}")
+
+
+def _is_ready(pod):
+    conditions = {each["type"]: each["status"] for each in pod["status"].get("conditions", ())}
+    return conditions.get("Ready") == "True" and "deletionTimestamp" not in pod["metadata"]
