@@ -55,7 +55,7 @@ class Supervisor:
         """KubeRay lets no container of a head start again, and replaces the pod only when Ray's own has ended."""
         for cluster in service.clusters.values():
             for pod in service.pods_in(cluster):
-                if pod.pool == HEAD and pod.ended.keys() == {"autoscaler"} and not pod.is_ending:
+                if pod.pool == HEAD and set(pod.ended) == {"autoscaler"} and not pod.is_ending:
                     self._server.delete(pod_path(service, pod))
                     self._say(f"pod {pod.name} is replaced: {pod.problem}")
 

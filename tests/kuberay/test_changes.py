@@ -20,7 +20,7 @@ def test_going_back_from_an_image_that_cannot_start_takes_only_kubectl(serving):
         assert done.returncode == 1 and len(serving.clusters()) == 2
         serving.set_tag(previous)
         serving.succeed("render", serving.overlay)
-        serving.kubectl("apply", "--server-side", "--force-conflicts", "--kustomize", serving.overlay)
+        serving.kubectl("apply", "--server-side", "--field-manager=aiprod", "--kustomize", serving.overlay)
         assert serving.await_one_cluster() == cluster
         until(lambda: serving.run("status", "--check").returncode == 0, "a healthy service")
     assert serving.names("ray.io/node-type=worker") == workers

@@ -103,7 +103,8 @@ def test_an_overlay_is_whole_and_all_its_pods_fetch_into_one_volume(written):
     documents = kustomize(written)
     assert [fault for document in documents for fault in schema_faults(document)] == []
     assert list(reference_faults(documents)) == []
-    ours = [pod for pod in pod_templates(documents).values() if "app.kubernetes.io/part-of" in pod["metadata"]["labels"]]
+    pods = pod_templates(documents).values()
+    ours = [pod for pod in pods if pod["metadata"]["labels"].get("app.kubernetes.io/component") in ("ray", "weights")]
     assert len(ours) == 4
     for pod in ours:
         assert variables(pod)["HF_HOME"].startswith("/cache/") and "HF_TOKEN" in variables(pod)
