@@ -14,9 +14,9 @@ from aiprod_components.kernels.tokens import Norm, normalize_heads_and_rotate, s
 
 class H3Tuning:
     def fuse_blocks(self, transformer: Any) -> None:
-        transformer.transformer_blocks = nn.ModuleList(map(H3Block, transformer.transformer_blocks))
         for block in transformer.transformer_blocks:
             block.attn.set_processor(H3Attention())
+        transformer.transformer_blocks = nn.ModuleList(map(H3Block, transformer.transformer_blocks))
 
     def share_attention(self, block: Any, shares: Shares) -> None:
         block.attn.set_processor(H3Attention(shares, backend=block.attn.processor._attention_backend))
