@@ -44,6 +44,7 @@ def test_the_first_burst_of_failures_fires_its_alert_and_is_on_the_dashboard(tmp
 
         assert prometheus.wait(lambda p: p.query(FIRING))
         assert prometheus.wait(lambda p: p.query(f"sum(increase({FAILED}[15m])) >= 10"))
+        assert prometheus.wait(lambda p: p.query(f"sum({FAILED}) == 10"))  # `increase` extrapolates, and may reach 10 a scrape earlier
         by_reason = next(query for name, query in panels if name.endswith("Failures by reason"))
         (line,) = prometheus.query(by_reason)
         assert (line["metric"], line["value"][1]) == ({"reason": "moderation_unavailable"}, "10")
