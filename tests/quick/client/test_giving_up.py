@@ -1,5 +1,6 @@
 """The client's patient loops pause as long as the server asks, and do not wait for what lasts."""
 
+import threading
 import time
 
 import pytest
@@ -36,10 +37,17 @@ def client(request, api):
 
 @pytest.fixture
 def pauses(client, monkeypatch):
-    """Record pauses of a second or more instead of making them."""
+    """Record this thread's pauses of a second or more instead of making them. Other threads of the process have their own."""
     long = []
-    sleep = time.sleep
-    monkeypatch.setattr(time, "sleep", lambda seconds: long.append(seconds) if seconds >= 1 else sleep(seconds))
+    sleep, own = time.sleep, threading.current_thread()
+
+    def record_or_sleep(seconds):
+        if seconds >= 1 and threading.current_thread() is own:
+            long.append(seconds)
+        else:
+            sleep(seconds)
+
+    monkeypatch.setattr(time, "sleep", record_or_sleep)
     return long
 
 
