@@ -20,6 +20,7 @@ from deployments.api.http.routing import add_route
 from deployments.api.http.server_routes import ClusterStatus, ServerRoutes
 from deployments.api.http.usage_routes import UsageRoutes
 from deployments.api.http.video_routes import VideoRoutes
+from deployments.api.leaving import CloseWhenEnding, is_in_pod
 from deployments.api.proxies import SlashRedirects, UnderPrefix
 from deployments.api.tracing import TracedRequests
 from deployments.service.reading.request_reader import RequestReader
@@ -60,4 +61,6 @@ def make_app(service: VideoService, reader: RequestReader, cluster: ClusterStatu
     app.add_middleware(SlashRedirects)
     app.add_middleware(OtherSites, origins=cluster.allowed_origins)
     app.add_middleware(UnderPrefix, public_url=cluster.public_url)
+    if is_in_pod():
+        app.add_middleware(CloseWhenEnding)
     return app

@@ -1,0 +1,54 @@
+"""Move kept connections off a pod that is about to end, without cutting a call.
+
+A Service routes only new connections, and Serve kills its proxy with those that it has. So clients
+are told to connect again: by `Connection: close` in HTTP, and by GOAWAY in gRPC.
+k8s/drain.sh and the supervisor say when, by two files.
+"""
+
+import asyncio
+import os
+from pathlib import Path
+
+import grpc
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+ENDING = Path("/tmp/aiprod-ending")  # the pod will end, and may still get new connections
+UNLISTED = Path("/tmp/aiprod-unlisted")  # the Service sends it no new connection
+LOOK_SECONDS = 1.0
+LONGEST_CALL_SECONDS = 24 * 3600.0  # the pod's end comes first
+
+_watchers: set[asyncio.Task[None]] = set()  # the loop holds its tasks only weakly
+
+
+def is_in_pod() -> bool:
+    return "KUBERNETES_SERVICE_HOST" in os.environ
+
+
+class CloseWhenEnding:
+    """Middleware that closes each HTTP connection after its answer, once the pod is ending."""
+
+    def __init__(self, app: ASGIApp) -> None:
+        self._app = app
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        async def send_closing(message: Message) -> None:
+            if message["type"] == "http.response.start" and ENDING.exists():
+                message = {**message, "headers": [*message.get("headers", ()), (b"connection", b"close")]}
+            await send(message)
+
+        await self._app(scope, receive, send_closing)
+
+
+def stop_grpc_when_unlisted(servicer: object, server: grpc.aio.Server) -> None:
+    """Let a proxy's gRPC server finish its calls and take no more. For `grpc_servicer_functions`."""
+    is_behind_haproxy = os.environ.get("RAY_SERVE_ENABLE_HA_PROXY") == "1"  # the server is then a replica's
+    if is_in_pod() and not is_behind_haproxy:
+        watcher = asyncio.get_running_loop().create_task(_stop_when_unlisted(server))
+        _watchers.add(watcher)
+        watcher.add_done_callback(_watchers.discard)
+
+
+async def _stop_when_unlisted(server: grpc.aio.Server) -> None:
+    while not UNLISTED.exists():
+        await asyncio.sleep(LOOK_SECONDS)
+    await server.stop(LONGEST_CALL_SECONDS)
