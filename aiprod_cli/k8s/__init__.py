@@ -41,16 +41,21 @@ def secret(
     namespace: DefaultNamespace = "aiprod",
 ) -> None:
     """Create or complete an overlay's Secret. It generates the pepper and the trial stores' passwords, once."""
-    from aiprod_cli.k8s.api_server import ApiServer
+    from aiprod_cli.k8s.api_server import ApiServer, KubernetesError
     from aiprod_cli.k8s.manifests import read_manifests
     from aiprod_cli.k8s.secrets import write_secret
+    from aiprod_cli.k8s.variables import note_first_digests
 
     given = {name: os.environ.get(name, "") for name in variables or ()}
     if unset := ", ".join(name.partition("=")[0] for name in given if not given[name]):
         way_out = "export each variable, and give only its name"
         raise InvalidRequestError(f"the environment has no {unset}; {way_out}", field="variables")
     manifests = read_manifests(source, namespace=namespace)
-    for key, outcome in sorted(write_secret(ApiServer(context), manifests, given).items()):
+    server = ApiServer(context)
+    for service in (each for each in manifests if each.kind == "RayService"):
+        with suppress(KubernetesError):  # writing the Secret needs neither KubeRay nor rights to its kinds
+            note_first_digests(server, namespace=service.namespace, name=service.name)
+    for key, outcome in sorted(write_secret(server, manifests, given).items()):
         typer.echo(f"secret/aiprod {key} {outcome}")
 
 
@@ -75,7 +80,7 @@ def apply(
     from aiprod_cli.k8s.config_check import check_service
     from aiprod_cli.k8s.manifests import read_manifests
     from aiprod_cli.k8s.pools import resize_pools
-    from aiprod_cli.k8s.preconditions import ownership_warnings
+    from aiprod_cli.k8s.preconditions import ownership_warnings, quota_warnings
     from aiprod_cli.k8s.rendering import refuse_stale
     from aiprod_cli.k8s.retries import delete_failed_downloads, give_up_failed_start
     from aiprod_cli.k8s.rollout import Rollout
@@ -93,7 +98,7 @@ def apply(
     for manifest in rayservices:
         if not unchecked:
             check_service(manifest.body, warn=warn)
-    for warning in ownership_warnings(server, manifests):
+    for warning in (*ownership_warnings(server, manifests), *quota_warnings(server, manifests)):
         warn(warning)
     if dry_run:
         for manifest in manifests:
@@ -107,10 +112,13 @@ def apply(
     for service in before:
         _echo(give_up_failed_start(server, service))
     services = [read_service(server, **place) for place in places]
-    for service in services:
+    # Sizes that come with other pods are for a new cluster, which may never serve.
+    resized = {new.name: new for old, new in zip(before, services, strict=True) if old and old.template == new.template}
+    for service in resized.values():
         _echo(resize_pools(server, service))
     for rollout, applied in zip(rollouts, services, strict=False):
         service = rollout.wait(applied, seconds=timeout)
+        _echo(resize_pools(server, service) if service.name not in resized else ())
         typer.echo(f"rayservice.ray.io/{service.name} serves what was applied")
         _drain_retiring(server, service)
 
@@ -132,7 +140,7 @@ def status(
 
     server = ApiServer(context)
     service = read_service(server, namespace=namespace, name=name)
-    companions = read_companions(server, namespace=namespace)
+    companions = read_companions(server, namespace=namespace, download=service.download)
     warnings = read_warnings(server, service, *companions.problems)
     verdict = judge(service, warnings, stale=None, companions=companions)
     if as_json:
@@ -195,7 +203,7 @@ def supervise(
     name: Name = "aiprod",
     ready_file: Annotated[Path | None, typer.Option(help="A file to create once the service can be read, for a probe.")] = None,
 ) -> None:
-    """Remove replaced clusters, end an upgrade that was taken back, and replace a broken head. Every overlay runs this in a pod."""
+    """Hand cards over in upgrades, remove replaced clusters, and replace a broken head. Every overlay runs this in a pod."""
     from aiprod_cli.k8s.api_server import ApiServer
     from aiprod_cli.k8s.supervisor import Supervisor
 

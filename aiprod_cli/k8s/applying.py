@@ -8,6 +8,7 @@ from urllib.parse import quote
 from aiprod_cli.k8s.api_server import APPLY, ApiServer, KubernetesError, Object, UnavailableError
 from aiprod_cli.k8s.manifests import Manifest
 from aiprod_cli.k8s.preconditions import unmet_preconditions
+from aiprod_cli.k8s.variables import DIGESTS_MANAGER, add_digests, keep_digests, note_first_digests
 
 OPERATORS = {"ray.io": "KubeRay", "monitoring.coreos.com": "Prometheus' operator"}  # by the API group that each one installs
 KUBERAY = "kuberay-operator"  # its name as a manager of fields
@@ -27,9 +28,14 @@ class Change:
 
     def apply(self) -> Iterator[Manifest]:
         """Apply one manifest after the other, and yield each when it is done."""
+        for service in (each for each in self._manifests if each.kind == "RayService"):
+            note_first_digests(self._server, namespace=service.namespace, name=service.name)
         for number, manifest in enumerate(self._manifests):
             try:
-                self._send(manifest)
+                if manifest.kind == "RayService":
+                    self._send_service(manifest)
+                else:
+                    self._send(manifest)
             except KubernetesError as error:
                 done = f"{number} of {len(self._manifests)} objects are applied"
                 raise KubernetesError(f"{manifest}: {error}. {done}; applying again completes the rest") from error
@@ -74,6 +80,13 @@ class Change:
                 if error.status != 404 or not lacks_own_part:
                     yield f"{manifest}: {error}" + "; --force takes these fields over" * (error.status == 409)
 
+    def _send_service(self, service: Manifest) -> None:
+        """Apply a RayService for the variables that its pods would get now."""
+        add_digests(self._server, service)
+        self._send(service)
+        keep_digests(self._server, service)
+        note_first_digests(self._server, namespace=service.namespace, name=service.name)
+
     def _send(self, manifest: Manifest, **query: str) -> None:
         resource = self._resources[manifest.api_version, manifest.kind]
         namespace = f"/namespaces/{quote(manifest.namespace)}" if resource["namespaced"] else ""
@@ -83,9 +96,9 @@ class Change:
         try:
             send(fieldValidation="Strict", force=str(self._force).lower())
         except KubernetesError as error:
-            # KubeRay decides nothing in a spec. It owns fields where it had to add its finalizer.
+            # KubeRay decides nothing in a spec. It owns fields where it had to add its finalizer. The digests are ours.
             managers = set(re.findall(r'conflicts? with "([^"]+)"', str(error)))
-            if managers != {KUBERAY} or manifest.kind not in ("RayService", "RayJob"):
+            if not managers or managers - {KUBERAY, DIGESTS_MANAGER} or manifest.kind not in ("RayService", "RayJob"):
                 raise
             send(fieldValidation="Strict", force="true")
 

@@ -27,8 +27,8 @@ def jobs_path(namespace: str) -> str:
     return f"/apis/batch/v1/namespaces/{quote(namespace)}/jobs"
 
 
-def read_companions(server: ApiServer, *, namespace: str) -> Companions:
-    """Return what the user may list of them."""
+def read_companions(server: ApiServer, *, namespace: str, download: str | None = None) -> Companions:
+    """Return what the user may list of them. If the service names its `download`, other Jobs are those of earlier overlays."""
     core = f"/api/v1/namespaces/{quote(namespace)}"
     pods = sorted(server.items(f"{core}/pods"), key=_created)
     claims = server.visible_items(f"{core}/persistentvolumeclaims") or []
@@ -39,6 +39,8 @@ def read_companions(server: ApiServer, *, namespace: str) -> Companions:
     failed_jobs: dict[str, str] = {}
     for job in jobs:
         subject = f"job/{_name(job)}"
+        if download not in (None, subject):
+            continue
         ends = {each["type"]: each for each in job.get("status", {}).get("conditions", ()) if each["status"] == "True"}
         problem = _problem_of_pods(job, pods)
         if "Failed" in ends:

@@ -1,14 +1,15 @@
-"""Run commands in a cluster's head, such as `aiprod drain`."""
+"""Run commands in a cluster's pods, such as `aiprod drain`."""
 
 from collections.abc import Iterator, Sequence
 
 import typer
 
 from aiprod_cli.k8s.api_server import ApiServer, KubernetesError
-from aiprod_cli.k8s.service import HEAD, Service
+from aiprod_cli.k8s.service import HEAD, Pod, Service
 from aiprod_cli.terminal import printable
 
 DRAIN_SECONDS = 120  # for `aiprod drain` to start, and to tell the dispatchers
+COMMAND_SECONDS = 60
 
 
 def run_in_head(server: ApiServer, service: Service, cluster: str, command: Sequence[str], *, seconds: float) -> Iterator[str]:
@@ -17,6 +18,12 @@ def run_in_head(server: ApiServer, service: Service, cluster: str, command: Sequ
     if not heads:
         raise KubernetesError(f"RayService {service.name} has no running head of cluster {cluster}; `aiprod k8s status` shows its pods")
     return server.execute(command, seconds=seconds, namespace=service.namespace, pod=heads[0].name, container=heads[0].container)
+
+
+def run_in_pod(server: ApiServer, service: Service, pod: Pod, command: Sequence[str]) -> None:
+    """Run a short command in Ray's container. Raises KubernetesError."""
+    for _ in server.execute(command, seconds=COMMAND_SECONDS, namespace=service.namespace, pod=pod.name, container=pod.container):
+        pass
 
 
 def drain_cluster(server: ApiServer, service: Service, cluster: str, *options: str, seconds: float = DRAIN_SECONDS) -> None:

@@ -52,7 +52,7 @@ def select(server: ApiServer, who: str, *, namespace: str, name: str) -> Selecti
     pools = hosts or [who]
     is_own_pool = service is not None and pools[0] in (HEAD, *(each.name for each in service.pools))
     pods = service.pods if service and is_own_pool else everyone
-    if chosen := [pod for pod in pods if who == pod.name or pod.pool in pools]:
+    if chosen := [pod for pod in pods if (who == pod.name or pod.pool in pools) and not pod.is_gated]:
         return Selection(chosen, _of_deployment(service, who) if service and hosts else None)
     if is_own_pool:
         problem = f"pool {' or '.join(pools)} of RayService {name} has no pod now"

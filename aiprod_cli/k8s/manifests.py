@@ -50,6 +50,16 @@ class Manifest:
         return {str(each["runtimeClassName"]) for _, each in _maps(self.body) if each.get("runtimeClassName")}
 
 
+def references(node: Any, kind: str, place: str = "") -> Iterator[tuple[str, Object]]:
+    """Yield each reference by which variables come from a ConfigMap or a Secret, with its JSON pointer."""
+    prefix = kind[0].lower() + kind[1:]
+    if isinstance(node, dict) and place.endswith((f"/{prefix}Ref", f"/{prefix}KeyRef")) and "name" in node:
+        yield place, node
+    elif isinstance(node, dict | list):
+        for key, value in node.items() if isinstance(node, dict) else enumerate(node):
+            yield from references(value, kind, f"{place}/{key}")
+
+
 def read_manifests(source: str, *, namespace: str) -> list[Manifest]:
     """Return the manifests of a source: namespaces first, and last the RayServices, which start pods that need the rest."""
     if source != "-" and not Path(source).exists():

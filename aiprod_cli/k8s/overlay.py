@@ -41,6 +41,7 @@ STORES_CLAIMS = ("postgresql", "redis", "s3")  # of components/stores
 ENVIRONMENT = "environment.yaml"
 EGRESS = "egress.yaml"
 SPARE_GB = 20  # of the cache, for what is added later: LoRAs, or a moderator's classifier
+LEAVING = "deployments.api.leaving.stop_grpc_when_unlisted"
 PROXIES = {
     "proxy_location": "EveryNode",
     # Longer than a cloud's load balancer keeps idle connections, or it answers 502 now and then.
@@ -172,6 +173,7 @@ def _serve_config(layout: Layout, site: Site, api_pool: Pool) -> Object:
     applications = [*models, api]
     _share_args(applications)
     grpc = read_yaml(server_setup.CONFIG).content["grpc_options"]
+    grpc["grpc_servicer_functions"].append(LEAVING)
     return {**PROXIES, "grpc_options": grpc, "applications": applications}
 
 

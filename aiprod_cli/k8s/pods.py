@@ -18,6 +18,7 @@ WEIGHTS_LABEL = {"app.kubernetes.io/component": "weights"}
 GPU = "nvidia.com/gpu"
 MODELS = "/models"
 CACHE_CLAIM = "aiprod-cache"
+DOWNLOAD = "aiprod-download"  # an annotation of the RayService: the Job that fetches its weights
 SUPERVISOR = "aiprod-supervisor"
 API_KEYS = ("PGPASSWORD", "AIPROD_PEPPER")
 OPTIONAL_KEYS = (

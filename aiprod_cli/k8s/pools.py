@@ -1,4 +1,4 @@
-"""Carry `min` and `max` of the pools from a RayService to its running RayClusters
+"""Carry `min` and `max` of the pools from a RayService to its running RayCluster
 
 KubeRay leaves them and the tolerations out when it compares the two, so a change of these alone would reach no pod.
 """
@@ -10,9 +10,9 @@ from aiprod_cli.k8s.service import Cluster, Service, ray_path
 
 
 def resize_pools(server: ApiServer, service: Service) -> Iterator[str]:
-    """Patch the active and the pending cluster, and yield a line for each pool that differed from the service's."""
+    """Patch the cluster that is to serve the spec, and yield a line for each pool that differed from the service's."""
     wanted = {pool.name: pool for pool in service.pools}
-    for cluster in service.clusters.values():
+    for cluster in filter(None, [service.pending or service.active]):
         for place, pool in enumerate(cluster.pools):
             goal, subject = wanted.get(pool.name, pool), f"raycluster.ray.io/{cluster.name} pool {pool.name}"
             if (goal.minimum, goal.maximum) != (pool.minimum, pool.maximum):

@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 from aiprod_cli.k8s.api_server import ApiServer, Object
 from aiprod_cli.k8s.manifests import Manifest
-from aiprod_cli.k8s.pods import CACHE_CLAIM
+from aiprod_cli.k8s.pods import CACHE_CLAIM, GPU
 
 STORAGE = "/apis/storage.k8s.io/v1"
 IS_DEFAULT = ("storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class")
@@ -35,6 +35,17 @@ def ownership_warnings(server: ApiServer, manifests: Sequence[Manifest]) -> Iter
             if driver["metadata"]["name"] == provisioner and (policy := driver["spec"].get("fsGroupPolicy")) != "File":
                 problem = f"the volume of claim {claim.name} may belong to root, since its driver {provisioner} has fsGroupPolicy {policy}"
                 yield f"{problem}; if pods cannot write there, see docs/kubernetes.md#a-volume-that-belongs-to-root"
+
+
+def quota_warnings(server: ApiServer, manifests: Sequence[Manifest]) -> Iterator[str]:
+    """Name a quota of GPUs that is used up. It refuses a new cluster's pods, which so never wait for the old one's cards."""
+    for namespace in {each.namespace for each in manifests if each.kind == "RayService"}:
+        for quota in server.visible_items(f"/api/v1/namespaces/{quote(namespace)}/resourcequotas") or ():
+            status = quota.get("status", {})
+            most, used = (status.get(part, {}).get(f"requests.{GPU}") for part in ("hard", "used"))
+            if most is not None and most == used:
+                problem = f"all {most} GPUs of ResourceQuota {quota['metadata']['name']} are in use, so a new cluster cannot start"
+                yield f"{problem}; have it doubled while a change lasts, since it also counts pods that wait"
 
 
 def _new_claims(server: ApiServer, manifests: Sequence[Manifest]) -> list[Manifest]:

@@ -22,7 +22,7 @@ import yaml
 
 from aiprod_capacity.pools import LABEL, Pools
 from aiprod_cli.k8s.config_check import check_on_pools
-from aiprod_cli.k8s.pods import CACHE_CLAIM, PART_OF, SUPERVISOR, Object, Pods
+from aiprod_cli.k8s.pods import CACHE_CLAIM, DOWNLOAD, PART_OF, SUPERVISOR, Object, Pods
 from aiprod_components.errors import ConfigError, InvalidRequestError
 from aiprod_components.text_files import FAST_LOADER, read_text, read_yaml
 from aiprod_components.written_values import read_model
@@ -40,6 +40,12 @@ POOL_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 # Kubernetes reads more texts as numbers, dates or booleans than PyYAML does: 12e4567, 0X1f, 0o17, 1_0e3, 2027-1-2, y.
 # So this takes whatever has only the signs of those.
 LIKE_NO_TEXT = re.compile(r"[-+.\d][-+.,:_ \da-fotxz]*|[-+]?\.(inf|nan)|[yn]", re.IGNORECASE)
+CONFIG_DIGEST = "aiprod-config"
+# Options of a deployment that Serve changes without replacing its replicas.
+IN_PLACE = (
+    *("num_replicas", "autoscaling_config", "user_config", "max_ongoing_requests", "max_queued_requests"),
+    *("graceful_shutdown_timeout_s", "graceful_shutdown_wait_loop_s", "health_check_period_s", "health_check_timeout_s"),
+)
 JOB_KEPT_SECONDS = 3600  # for its log; a later apply runs it again, and it fetches what is missing
 
 
@@ -86,15 +92,17 @@ def rendered(overlay: Path) -> dict[str, str]:
     """Return the texts of the written files by name."""
     pods = _read_pods(overlay)
     parts = _parts(overlay)
-    files = {
-        SERVICE: dump([_service(pods, read_text(overlay / CONFIG)), *_supervisor(pods)]),
-        BUDGETS: dump(_budgets(pods.pools)),
-    }
+    service = _service(pods, read_text(overlay / CONFIG))
+    files = {BUDGETS: dump(_budgets(pods.pools))}
     if WEIGHTS in parts:
-        files[WEIGHTS] = dump(_weights(pods, images=_read(overlay / KUSTOMIZATION).get("images")))
+        weights = list(_weights(pods, images=_read(overlay / KUSTOMIZATION).get("images")))
+        files[WEIGHTS] = dump(weights)
+        jobs = (f"job/{each['metadata']['name']}" for each in weights if each["kind"] == "Job")
+        service["metadata"]["annotations"] = {DOWNLOAD: next(jobs, "none")}
     elif pods.pools.cache:
         way_out = f"add {WEIGHTS} to the resources of {KUSTOMIZATION}"
         raise ConfigError(f"{overlay / POOLS} has a cache; {way_out}", field="cache")
+    files[SERVICE] = dump([service, *_supervisor(pods)])
     for folder in (SHIPPED / "base", *(SHIPPED / "components").iterdir()):
         if (part := folder.relative_to(SHIPPED.parent).as_posix()) in parts:
             files |= {f"{part}/{file.name}": read_text(file) for file in folder.glob("*.yaml")}
@@ -178,11 +186,27 @@ def _says(path: Path, text: str) -> bool:
 
 def _service(pods: Pods, config: str) -> Object:
     cluster: Object = {"workerGroupSpecs": [pods.worker_group(pool) for pool in pods.pools.pools]}
+    head: Object = {"metadata": {"annotations": {CONFIG_DIGEST: _digest_of_replicas(pods.config.content)}}}
     if pods.pools.cache:
-        head = _read(SHIPPED / "base" / SERVICE)["spec"]["rayClusterConfig"]["headGroupSpec"]
-        cluster["headGroupSpec"] = {"template": pods.head_patch(head["template"])}
+        base = _read(SHIPPED / "base" / SERVICE)["spec"]["rayClusterConfig"]["headGroupSpec"]
+        head |= pods.head_patch(base["template"])
+    cluster["headGroupSpec"] = {"template": head}
     spec = {"serveConfigV2": config, "rayClusterConfig": cluster}
     return manifest("ray.io/v1", "RayService", "aiprod", spec=spec)
+
+
+def _digest_of_replicas(config: Mapping[str, Any]) -> str:
+    """Digest all of a Serve config that running replicas and proxies cannot take up.
+
+    As an annotation of the head, it makes KubeRay try such a change in a new cluster, while the old one serves.
+    """
+    applications = []
+    for application in config["applications"]:
+        deployments = application.get("deployments") or ()
+        fixed = [{key: value for key, value in each.items() if key not in IN_PLACE} for each in deployments]
+        applications.append({**application, "deployments": fixed})
+    text = json.dumps({**config, "applications": applications}, sort_keys=True, default=str)
+    return hashlib.sha256(text.encode()).hexdigest()[:16]
 
 
 def _supervisor(pods: Pods) -> Iterator[Object]:

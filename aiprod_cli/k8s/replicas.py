@@ -1,4 +1,4 @@
-"""a cluster's head -> Serve's replicas, and how many calls its proxies answer
+"""a cluster's head -> where Serve's replicas run, and how many calls its proxies answer
 
 KubeRay's status has neither. Only the cluster's own pods reach its ports, so a program in the head asks. That needs nothing but Python, and
 so works in the image of any release.
@@ -30,11 +30,16 @@ OPEN_CALLS = re.compile(r"^ray_serve_num_ongoing_(?:http|grpc)_requests\{.*\} (\
 
 @dataclass(frozen=True)
 class Replica:
-    """`state` is Serve's, such as STARTING, RUNNING or STOPPING."""
+    """`address` is that of its pod, once it has one. `state` is Serve's, such as STARTING, RUNNING or STOPPING."""
 
     application: str
     deployment: str
     state: str
+    address: str | None
+
+    @property
+    def place(self) -> tuple[str, str]:
+        return self.application, self.deployment
 
     @property
     def is_of_api(self) -> bool:
@@ -48,7 +53,7 @@ def read_replicas(server: ApiServer, service: Service, cluster: Cluster) -> list
     except json.JSONDecodeError as error:
         raise KubernetesError(f"the head of cluster {cluster.name} describes its applications with {error.doc[:200]!r}") from error
     return [
-        Replica(application, deployment, replica["state"])
+        Replica(application, deployment, replica["state"], replica.get("node_ip"))
         for application, described in applications.items()
         for deployment, details in described["deployments"].items()
         for replica in details["replicas"]

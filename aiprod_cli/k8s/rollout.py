@@ -55,7 +55,7 @@ class Rollout:
     def _poll(self, applied: Service) -> tuple[Service, Verdict]:
         try:
             service = read_service(self._server, namespace=self._namespace, name=self._name)
-            companions = read_companions(self._server, namespace=self._namespace)
+            companions = read_companions(self._server, namespace=self._namespace, download=service.download)
             warnings = read_warnings(self._server, service, *companions.problems)
         except UnavailableError as error:
             return applied, Verdict("waits", str(error))

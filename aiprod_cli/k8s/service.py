@@ -1,7 +1,10 @@
 """RayService, RayClusters, pods and Events, as KubeRay and Kubernetes write them -> Service"""
 
+import json
+import re
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime, timedelta
 from urllib.parse import quote
 
 import yaml
@@ -9,7 +12,7 @@ import yaml
 from aiprod_capacity.pools import LABEL as POOL
 from aiprod_cli.k8s.api_server import ApiServer, KubernetesError, Object
 from aiprod_cli.k8s.causes import cause_in
-from aiprod_cli.k8s.pods import API_LABEL
+from aiprod_cli.k8s.pods import API_LABEL, DOWNLOAD, GPU
 from deployments.head.unplaced import matches
 
 HEAD = "head"
@@ -17,7 +20,14 @@ NO_MAXIMUM = 2**31 - 1  # KubeRay's default
 FAILING = ("DEPLOY_FAILED", "UNHEALTHY")
 DIGEST = "ray.io/hash-without-replicas-and-workers-to-delete"  # KubeRay's, of the spec that a cluster was made from
 DRAINED = "aiprod-drained"  # an annotation of a cluster that the supervisor has drained
+RECOVERING = "undone"  # its value while that cluster's stages load again
+HOPELESS = "aiprod-hopeless"  # of a cluster that got no room or no weights: the service's generation at that time
+TAKES_CALLS = "ray.io/serve"  # KubeRay gives every worker this label, by which the Service selects
+GATE = {"name": "aiprod-handover"}  # a scheduling gate, which keeps a cluster's new pods from taking cards
 STARTING = ("ContainerCreating", "PodInitializing")
+AFTERWORD = re.compile(r"\.? (no new claims to deallocate|preemption: ).*", re.DOTALL)  # of the scheduler
+LATE = timedelta(minutes=1)
+SIZES = ("replicas", "minReplicas", "maxReplicas", "tolerations")  # KubeRay starts no cluster for these
 
 
 @dataclass(frozen=True)
@@ -27,6 +37,9 @@ class Pod:
     container    Ray's, which KubeRay takes to be the first
     ended        why each container that has ended with an error did so
     has_started  whether Ray's container has passed its startup probe
+    is_overdue   whether it outlives its grace period, as on a lost node
+    takes_calls  whether the Service may send it any
+    placement    equal for pods that select the same nodes
     """
 
     name: str
@@ -42,30 +55,53 @@ class Pod:
     has_started: bool = True
     has_api: bool = False
     address: str | None = None
+    cards: int = 0
+    placement: str = ""
+    is_gated: bool = False
+    takes_calls: bool = True
+    is_overdue: bool = False
 
     @property
     def is_ending(self) -> bool:
         return self.phase == "Terminating"
 
     @property
+    def holds_cards(self) -> bool:
+        return bool(self.cards and self.node) and self.phase not in ("Succeeded", "Failed") and not self.is_overdue
+
+    @property
+    def lacks_cards(self) -> bool:
+        return self.node is None and not self.is_ending and f"Insufficient {GPU}" in (self.waits_for or "")
+
+    @property
     def problem(self) -> str | None:
         """What keeps it from running, beyond a normal start or end."""
-        if self.is_ending:
+        if self.is_ending or self.is_gated:
             return None
         if self.ended:
             return "; ".join(f"container {name} has ended: {why}" for name, why in self.ended.items())
-        return None if self.waits_for in (None, *STARTING) else f"waits: {self.waits_for.partition(' preemption: ')[0]}"
+        return None if self.waits_for in (None, *STARTING) else f"waits: {AFTERWORD.sub('', self.waits_for)}"
+
+    def shares_nodes_with(self, other: "Pod") -> bool:
+        return self.pool == other.pool or self.placement == other.placement
 
 
 @dataclass(frozen=True)
 class Pool:
-    """A worker group, of a RayService or of a RayCluster."""
+    """A worker group, of a RayService or of a RayCluster. `gates` are the scheduling gates of its new pods."""
 
     name: str
     desired: int
     minimum: int
     maximum: int
     tolerations: Sequence[Object]
+    cards: int = 0
+    gates: Sequence[Object] = ()
+    placement: str = ""
+
+    def suits(self, pod: Pod) -> bool:
+        """Return whether a pod of another cluster can use this pool's cards."""
+        return bool(self.cards) and (self.name == pod.pool or self.placement == pod.placement)
 
 
 @dataclass(frozen=True)
@@ -94,15 +130,21 @@ class Cluster:
     pools: Sequence[Pool]
     digest: str | None = None
     is_drained: bool = False
+    is_recovering: bool = False
+    is_hopeless: bool = False
     is_deleted: bool = False
 
     @property
     def has_failed(self) -> bool:
-        return any(state.status == "DEPLOY_FAILED" for state in self.states())
+        return self.is_hopeless or any(state.status == "DEPLOY_FAILED" for state in self.states())
 
     @property
     def is_running(self) -> bool:
         return {state.status for state in self.states() if not state.deployment} == {"RUNNING"}
+
+    @property
+    def is_gated(self) -> bool:
+        return any(GATE in pool.gates for pool in self.pools)
 
     def states(self) -> Iterator[State]:
         """Yield the state of each application, followed by those of its deployments."""
@@ -133,7 +175,12 @@ class Event:
 
 @dataclass(frozen=True)
 class Service:
-    """A RayService. `retiring` are the clusters that were replaced or given up, and are not gone yet."""
+    """A RayService.
+
+    retiring  the clusters that were replaced or given up, and are not gone yet
+    download  the Job that fetches its weights, named as in Events
+    template  all of its spec whose change starts a new cluster
+    """
 
     name: str
     namespace: str
@@ -148,6 +195,8 @@ class Service:
     pending: Cluster | None
     retiring: Sequence[Cluster]
     pods: Sequence[Pod]
+    download: str | None = None
+    template: object = None
 
     @property
     def ready(self) -> Condition:
@@ -201,6 +250,8 @@ def find_service(server: ApiServer, *, namespace: str, name: str) -> Service | N
         return None
     spec, status = found.get("spec") or {}, found.get("status") or {}
     active, pending = (_in_role(status.get(f"{role}ServiceStatus") or {}, stored) for role in ("active", "pending"))
+    if pending and _annotations(stored.get(pending.name, {})).get(HOPELESS) == str(found["metadata"]["generation"]):
+        pending = replace(pending, is_hopeless=True)
     current = {cluster.name for cluster in (active, pending) if cluster}
     return Service(
         name=name,
@@ -216,6 +267,8 @@ def find_service(server: ApiServer, *, namespace: str, name: str) -> Service | N
         pending=pending,
         retiring=[_cluster(stored[name], {}) for name in sorted(stored.keys() - current)],
         pods=[pod for pod in read_pods(server, namespace=namespace) if pod.cluster in current or pod.cluster in stored],
+        download=_annotations(found).get(DOWNLOAD),
+        template=_without_sizes(spec.get("rayClusterConfig")),
     )
 
 
@@ -241,11 +294,12 @@ def parse_pod(pod: Object) -> Pod:
     waiting = [each["state"]["waiting"].get("reason") for each in started if "waiting" in each.get("state", {})]
     unscheduled = conditions.get("PodScheduled", {})
     first = spec["containers"][0]["name"]
+    due = pod["metadata"].get("deletionTimestamp")
     return Pod(
         name=pod["metadata"]["name"],
         pool=labels.get(POOL, HEAD) if labels.get("ray.io/node-type") == HEAD else labels.get("ray.io/group", ""),
         cluster=labels.get("ray.io/cluster", ""),
-        phase="Terminating" if "deletionTimestamp" in pod["metadata"] else status.get("phase"),
+        phase="Terminating" if due else status.get("phase"),
         is_ready=conditions.get("Ready", {}).get("status") == "True",
         restarts=sum(each["restartCount"] for each in containers),
         node=spec.get("nodeName"),
@@ -255,6 +309,11 @@ def parse_pod(pod: Object) -> Pod:
         has_started=any(each["name"] == first and each.get("started") for each in containers),
         has_api=API_LABEL.items() <= labels.items(),
         address=status.get("podIP"),
+        cards=_cards(spec),
+        placement=_placement(spec),
+        is_overdue=due is not None and datetime.fromisoformat(due) + LATE < datetime.now(UTC),
+        takes_calls=labels.get(TAKES_CALLS) == "true",
+        is_gated=GATE in spec.get("schedulingGates", ()),
     )
 
 
@@ -267,13 +326,14 @@ def _in_role(status: Object, stored: Mapping[str, Object]) -> Cluster | None:
 
 def _cluster(cluster: Object, applications: Object) -> Cluster:
     metadata = cluster["metadata"]
-    annotations = metadata.get("annotations", {})
+    annotations = _annotations(cluster)
     return Cluster(
         name=metadata["name"],
         applications=applications,
         pools=_pools(cluster["spec"]),
         digest=annotations.get(DIGEST),
-        is_drained=DRAINED in annotations,
+        is_drained=annotations.get(DRAINED) == "true",
+        is_recovering=annotations.get(DRAINED) == RECOVERING,
         is_deleted="deletionTimestamp" in metadata,
     )
 
@@ -282,9 +342,29 @@ def _pools(spec: Object) -> list[Pool]:
     def pool(group: Object) -> Pool:
         minimum, maximum = group.get("minReplicas", 0), group.get("maxReplicas", NO_MAXIMUM)
         desired = min(max(group.get("replicas", 0), minimum), maximum)  # as KubeRay counts
-        return Pool(group["groupName"], desired, minimum, maximum, group["template"].get("spec", {}).get("tolerations") or [])
+        pod = group["template"].get("spec", {})
+        tolerations, gates = pod.get("tolerations") or [], pod.get("schedulingGates") or []
+        return Pool(group["groupName"], desired, minimum, maximum, tolerations, _cards(pod), gates, _placement(pod))
 
     return [pool(group) for group in spec.get("workerGroupSpecs") or []]
+
+
+def _annotations(annotated: Object) -> Mapping[str, str]:
+    return annotated.get("metadata", {}).get("annotations", {})
+
+
+def _without_sizes(spec: object) -> object:
+    if isinstance(spec, dict):
+        return {key: _without_sizes(value) for key, value in spec.items() if key not in SIZES}
+    return [_without_sizes(each) for each in spec] if isinstance(spec, list) else spec
+
+
+def _placement(pod: Object) -> str:
+    return json.dumps([pod.get("nodeSelector"), pod.get("affinity", {}).get("nodeAffinity")], sort_keys=True)
+
+
+def _cards(pod: Object) -> int:
+    return sum(int(each.get("resources", {}).get("limits", {}).get(GPU, 0)) for each in pod.get("containers", ()))
 
 
 def _why_ended(container: Object) -> str | None:

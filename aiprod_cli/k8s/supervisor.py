@@ -1,8 +1,10 @@
 """a RayService, every few seconds -> what KubeRay leaves undone
 
-1. A head whose autoscaler has ended is replaced.
-2. An upgrade to what the active cluster runs already is ended. That is how going back looks to KubeRay.
-3. A cluster that was replaced or given up is drained, and then deleted.
+1. A head whose autoscaler has ended is replaced, pods with cards get no calls, and a deleted pod that has not started ends at once.
+2. Changed variables start a new cluster, and reach no other.
+3. An upgrade to what the active cluster runs already is ended. That is how going back looks to KubeRay.
+4. One cluster is favoured: the pending one from when it has proven itself until it fails, else the active one.
+   The others hand it the cards that it waits for, and those that were replaced or given up are removed.
 
 All that matters is kept in the cluster's objects, so another supervisor can go on at any point.
 """
@@ -12,12 +14,17 @@ from contextlib import contextmanager
 from time import sleep
 from typing import NoReturn
 
+from aiprod_cli.k8s import clusters
 from aiprod_cli.k8s.api_server import ApiServer, KubernetesError
-from aiprod_cli.k8s.clusters import drain, give_up_pending, pod_path
-from aiprod_cli.k8s.replicas import count_open_calls, read_replicas
-from aiprod_cli.k8s.service import HEAD, Cluster, Service, find_service, ray_path
+from aiprod_cli.k8s.companions import read_companions
+from aiprod_cli.k8s.handover import has_proven_itself
+from aiprod_cli.k8s.replicas import read_replicas
+from aiprod_cli.k8s.service import HEAD, Cluster, Pod, Service, find_service
+from aiprod_cli.k8s.variables import Variables, note_first_digests
+from aiprod_cli.k8s.yielding import Spell, Yielding
 
 POLL_SECONDS = 3.0
+APPLY_SECONDS = 10.0  # by which a ConfigMap may be ahead of the RayService that is applied with it
 
 
 class Supervisor:
@@ -27,7 +34,9 @@ class Supervisor:
         self._server, self._namespace, self._name = server, namespace, name
         self._say = say
         self._faults: dict[str, str] = {}
-        self._emptied: set[str] = set()  # drained clusters that were seen without a job
+        self._changed_variables = Spell()
+        self._promising: str | None = None  # the pending cluster, if it is favoured
+        self._yielding: dict[tuple[str, str, bool], Yielding] = {}
 
     def run(self, *, on_round: Callable[[], None]) -> NoReturn:
         while True:
@@ -41,49 +50,74 @@ class Supervisor:
         service = find_service(self._server, namespace=self._namespace, name=self._name)
         if service is None or service.is_suspended:
             return
-        self._replace_broken_heads(service)
+        for pod in service.pods:
+            with self._trying(f"pod {pod.name}"):
+                self._tend(service, pod)
+        with self._trying("variables"):
+            self._follow_variables(service)
         active, pending = service.active, service.pending
         if active and pending and pending.digest and pending.digest == active.digest:
-            if give_up_pending(self._server, service, pending):
+            if clusters.give_up_pending(self._server, service, pending):
                 self._say(f"the upgrade is ended: cluster {active.name} runs what was applied")
             return
-        for cluster in (each for each in service.retiring if not each.is_deleted):
-            with self._trying(f"cluster {cluster.name}"):
-                self._retire(service, cluster)
-
-    def _replace_broken_heads(self, service: Service) -> None:
-        """KubeRay lets no container of a head start again, and replaces the pod only when Ray's own has ended."""
-        for cluster in service.clusters.values():
-            for pod in service.pods_in(cluster):
-                if pod.pool == HEAD and set(pod.ended) == {"autoscaler"} and not pod.is_ending:
-                    self._server.delete(pod_path(service, pod))
-                    self._say(f"pod {pod.name} is replaced: {pod.problem}")
-
-    def _retire(self, service: Service, cluster: Cluster) -> None:
-        """Delete a cluster when its jobs and its calls have ended."""
-        has_replicas = any(pod.is_ready and pod.pool != HEAD for pod in service.pods_in(cluster))
-        if has_replicas and (not self._is_empty(service, cluster) or count_open_calls(self._server, service, cluster)):
+        favoured = pending if pending and (active is None or self._is_promising(service, pending)) else active
+        if favoured is None:
             return
-        self._server.delete(ray_path(service.namespace, "rayclusters", cluster.name))
-        # KubeRay's container that waits for the head ignores SIGTERM, and its pod would hold a card for the whole grace period.
-        for pod in service.pods_in(cluster):
-            if pod.phase == "Pending":
-                self._server.delete(pod_path(service, pod), gracePeriodSeconds="1")
-        self._emptied.discard(cluster.name)
-        self._say(f"cluster {cluster.name} is deleted: it holds no job, and answers no call")
+        with self._trying(f"cluster {favoured.name}"):
+            self._favour(service, favoured)
+        others = [each for each in (*service.retiring, *service.clusters.values()) if each is not favoured and not each.is_deleted]
+        earlier, self._yielding = self._yielding, {}
+        for cluster in others:
+            situation = (cluster.name, favoured.name, cluster in service.retiring)
+            self._yielding[situation] = earlier.get(situation) or Yielding(self._server, say=self._say)
+            with self._trying(f"cluster {cluster.name}"):
+                self._yielding[situation].step(service, cluster, favoured)
 
-    def _is_empty(self, service: Service, cluster: Cluster) -> bool:
-        """Drain a cluster, and return whether it holds no job."""
-        if cluster.name in self._emptied:
-            return True
-        if not any(each.is_of_api and each.state == "RUNNING" for each in read_replicas(self._server, service, cluster)):
-            return True
-        jobs = drain(self._server, service, cluster)
-        if not cluster.is_drained:
-            self._say(f"cluster {cluster.name} claims no more jobs, and holds {jobs}")
-        if not jobs:
-            self._emptied.add(cluster.name)
-        return not jobs
+    def _tend(self, service: Service, pod: Pod) -> None:
+        if pod.is_ending:
+            if not (pod.has_started or pod.is_overdue):
+                clusters.end_pod(self._server, service, pod, has_jobs=False)
+        elif pod.pool == HEAD:
+            # KubeRay lets no container of a head start again, and replaces the pod only when Ray's own has ended.
+            if set(pod.ended) == {"autoscaler"}:
+                self._server.delete(clusters.pod_path(service, pod))
+                self._say(f"pod {pod.name} is replaced: {pod.problem}")
+        elif pod.cards and pod.takes_calls and not (pod.has_api or pod.is_ready):  # a ready one may have kept connections
+            clusters.keep_from_calls(self._server, service, pod)
+
+    def _follow_variables(self, service: Service) -> None:
+        note_first_digests(self._server, namespace=service.namespace, name=service.name)
+        variables = Variables(self._server, service)
+        if self._changed_variables.seconds(variables.is_changed) >= APPLY_SECONDS:
+            variables.take_up()
+            self._say("the changed variables are taken up")
+        for cluster in service.clusters.values():
+            for line in variables.copy_for(cluster):
+                self._say(line)
+
+    def _is_promising(self, service: Service, pending: Cluster) -> bool:
+        """Return whether a pending cluster deserves cards. It keeps them while its head is away, and KubeRay tells nothing of it."""
+        if pending.has_failed:
+            self._promising = None
+        elif self._promising != pending.name and has_proven_itself(pending, service.pods_in(pending)):
+            companions = read_companions(self._server, namespace=service.namespace, download=service.download or "")
+            if companions.failed_jobs:  # Kubernetes deletes the Job after an hour
+                clusters.note_hopeless(self._server, service, pending)
+            self._promising = None if companions.downloads or companions.failed_jobs else pending.name
+        return self._promising == pending.name
+
+    def _favour(self, service: Service, cluster: Cluster) -> None:
+        """Let a cluster take cards and jobs again."""
+        clusters.open_gates(self._server, service, cluster)
+        if cluster.is_drained:
+            clusters.undo_drain(self._server, service, cluster)
+            self._say(f"cluster {cluster.name} claims jobs again")
+        elif cluster.is_recovering:
+            replicas = read_replicas(self._server, service, cluster)
+            running = {replica.place for replica in replicas if replica.state == "RUNNING"}
+            if running >= {replica.place for replica in replicas}:
+                clusters.note_recovery(self._server, service, cluster)
+                self._say(f"cluster {cluster.name} has its stages again")
 
     @contextmanager
     def _trying(self, subject: str) -> Iterator[None]:

@@ -14,6 +14,7 @@ ROUTINE = (
     *("Unhealthy", "FailedScheduling", "BackOff", "FailedPreStopHook"),
     *("FailedToUpdateServeApplications", "FailedToGetServeApplicationStatus", "FailedToUpdateHeadPodServeLabel"),
 )
+DRAINED = "; it claims no more jobs, so videos wait for stages that have not loaded"
 NO_COMPANIONS = Companions()
 
 
@@ -32,7 +33,10 @@ def judge(service: Service, warnings: Sequence[Event], *, stale: Service | None,
     if refusal := _refusal(service, warnings, stale=stale):
         return Verdict("fails", refusal)
     is_observed = service.observed_generation >= service.generation
-    is_done = is_observed and cluster and cluster.is_running and not service.pending and service.ready.status == "True"
+    # Serve calls an application running also while it has lost all replicas of a stage.
+    is_paused = bool(service.active and (service.active.is_drained or service.active.is_recovering))
+    is_running = cluster and cluster.is_running and not is_paused
+    is_done = is_observed and is_running and not service.pending and service.ready.status == "True"
     problems = list(_problems(service, companions, warnings, is_done=bool(is_done)))
     if not is_observed:
         return Verdict("waits", "KubeRay has not taken up the change (if this lasts, its operator's log says why)", problems)
@@ -42,11 +46,15 @@ def judge(service: Service, warnings: Sequence[Event], *, stale: Service | None,
         return Verdict("serves", f"cluster {cluster.name} serves", problems)
     way_out = "mend that and apply again"
     if service.pending and service.active:
-        way_out += f"; cluster {service.active.name} goes on serving"
-    if cluster.has_failed:
+        way_out += f"; cluster {service.active.name} {'gets its cards back' if is_paused else 'goes on serving'}"
+    if cluster.has_failed and not cluster.is_hopeless:
         return Verdict("fails", f"in cluster {cluster.name}, {'; '.join(_failures(cluster))}; {way_out}", problems)
     for job, cause in companions.failed_jobs.items():
         return Verdict("fails", f"{job} cannot fetch the weights: {cause}; {way_out}", problems)
+    if cluster.is_hopeless:
+        waiting = "; ".join(dict.fromkeys(f"a pod of {pod.pool} {pod.problem}" for pod in service.pods_in(cluster) if pod.problem))
+        problem = f"cluster {cluster.name} has not got the room or the weights for its first replicas"
+        return Verdict("fails", f"{problem}{f' ({waiting})' * bool(waiting)}; {way_out}", problems)
     return Verdict("waits", f"in cluster {cluster.name}, {_phase(service, cluster, companions)}", problems)
 
 
@@ -73,11 +81,13 @@ def _phase(service: Service, cluster: Cluster, companions: Companions) -> str:
     pods = service.pods_in(cluster)
     if not cluster.applications:
         return "Serve has no application yet" if any(pod.pool == HEAD and pod.is_ready for pod in pods) else "the head starts"
+    if cluster.is_drained or cluster.is_recovering:
+        return "the stages load again on the cards that it gets back"
     if cluster.is_running:
         return "the applications run, and the Service has no pod of it yet"
-    if companions.downloads:
-        return "the weights are fetched"
-    return "the stages load"
+    if service.pending and service.active and service.active.is_gated:
+        return f"the stages load on cards that cluster {service.active.name} hands over" + DRAINED * service.active.is_drained
+    return "the weights are fetched" if companions.downloads else "the stages load"
 
 
 def _failures(cluster: Cluster) -> Iterator[str]:

@@ -1,5 +1,5 @@
-# One small pod that does what KubeRay leaves undone: it drains and deletes replaced clusters, ends an upgrade that was taken back,
-# and replaces a head whose autoscaler has ended. No call passes through it.
+# One small pod that does what KubeRay leaves undone: it hands cards to a new cluster, deletes replaced ones, ends an upgrade that was
+# taken back, takes up changed variables, and replaces a head whose autoscaler has ended. No call passes through it.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -10,11 +10,13 @@ kind: Role
 metadata:
   name: aiprod-supervisor
 rules:
-  - {apiGroups: [ray.io], resources: [rayservices], verbs: [get]}
+  - {apiGroups: [ray.io], resources: [rayservices], verbs: [get, patch]}
   - {apiGroups: [ray.io], resources: [rayservices/status], verbs: [patch]}
-  - {apiGroups: [ray.io], resources: [rayclusters], verbs: [list, patch, delete]}
-  - {apiGroups: [""], resources: [pods], verbs: [list, delete]}
+  - {apiGroups: [ray.io], resources: [rayclusters], verbs: [get, list, patch, delete]}
+  - {apiGroups: [""], resources: [pods], verbs: [list, patch, delete]}
   - {apiGroups: [""], resources: [pods/exec], verbs: [get, create]}
+  - {apiGroups: [""], resources: [configmaps], verbs: [get, create, patch]}
+  - {apiGroups: [batch], resources: [jobs], verbs: [list]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -45,7 +45,7 @@ spec:
         periodSeconds: 10
         timeoutSeconds: 5
         failureThreshold: 12
-      # Serve runs a proxy wherever it has a replica. A pod without one is not ready, and gets no traffic.
+      # Serve runs a proxy wherever it has a replica. A pod without one is not ready.
       readinessProbe:
         httpGet: {path: /-/healthz, port: 8000}
         periodSeconds: 5

@@ -16,7 +16,7 @@ import pytest
 import yaml
 from typer.testing import CliRunner, Result
 
-from aiprod_cli.k8s import api_server, rollout
+from aiprod_cli.k8s import api_server, rollout, supervisor
 from aiprod_cli.main import app
 from aiprod_components.catalogue import CATALOGUE
 from testbed.models.true_sizes import write_true_model
@@ -151,6 +151,10 @@ def stored(kuberay: StandInKubeRay) -> list[str]:
     """Name the objects of the namespace, of the kinds that come first and last in an overlay."""
     paths = [f"/api/v1/namespaces/{kuberay.namespace}/configmaps", kuberay.service.removesuffix("/aiprod")]
     return [each["metadata"]["name"] for path in paths for each in kuberay.plane.get(path)["items"]]
+
+
+def heads_template(kuberay: StandInKubeRay) -> Document:
+    return cluster([kuberay.plane.get(kuberay.service)])["headGroupSpec"]["template"]
 
 
 def allow(kuberay: StandInKubeRay, *rights: str) -> None:
@@ -339,6 +343,47 @@ def test_what_only_an_administrator_can_mend_keeps_all_from_being_applied(kubera
     assert stored(kuberay) == []
 
 
+def test_only_a_secret_that_pods_get_changes_their_template_and_its_first_value_brings_that_back(kuberay: StandInKubeRay) -> None:
+    def template_after(**change: str) -> Document:
+        kuberay.plane.patch(f"/api/v1/namespaces/{kuberay.namespace}/secrets/aiprod", {"stringData": change})
+        succeeds(apply(kuberay, service()))
+        return heads_template(kuberay)
+
+    first = template_after()
+    assert template_after(UNUSED="new") == first != template_after(PGPASSWORD="new") != template_after(PGPASSWORD="newer")
+    assert template_after(PGPASSWORD="test") == first
+
+
+def test_a_variable_that_kubectl_changes_starts_a_cluster_and_spares_the_active_one(kuberay: StandInKubeRay, monkeypatch) -> None:
+    def template_after(value: str) -> Document:
+        kuberay.plane.patch(f"{maps}/aiprod", {"data": {"GREETING": value}})
+        supervising.look()
+        return heads_template(kuberay)
+
+    maps = f"/api/v1/namespaces/{kuberay.namespace}/configmaps"
+    variables = SETTINGS | {"metadata": {"name": "aiprod"}, "data": {"GREETING": "hello"}}
+    succeeds(apply(kuberay, [variables, *service()]))
+    kuberay.start_cluster("aiprod-a")
+    kuberay.report(active="aiprod-a", applications=RUNNING)
+    monkeypatch.setattr(supervisor, "APPLY_SECONDS", 1e-9)
+    supervising = supervisor.Supervisor(api_server.ApiServer(None), namespace=kuberay.namespace, name="aiprod", say=lambda _: None)
+    first = template_after("hello")
+    assert template_after("wrong") != first
+    worker = kuberay.plane.get(f"{kuberay.clusters}/aiprod-a")["spec"]["workerGroupSpecs"][0]["template"]["spec"]["containers"][0]
+    assert kuberay.plane.get(f"{maps}/{worker['envFrom'][0]['configMapRef']['name']}")["data"] == {"GREETING": "hello"}
+    assert template_after("hello") == first
+    succeeds(apply(kuberay, [variables | {"data": {"GREETING": "other"}}, *service()], "--force"))
+    assert first != heads_template(kuberay) == template_after("other")
+    assert template_after("hello") == first
+
+
+def test_a_quota_of_gpus_that_is_used_up_is_named(kuberay: StandInKubeRay) -> None:
+    quotas, cards = f"/api/v1/namespaces/{kuberay.namespace}/resourcequotas", {"requests.nvidia.com/gpu": "3"}
+    kuberay.plane.create(quotas, {"metadata": {"name": "team"}, "spec": {"hard": cards}})
+    kuberay.plane.patch(f"{quotas}/team/status", {"status": {"hard": cards, "used": cards}})
+    assert "all 3 GPUs of ResourceQuota team" in apply(kuberay, service(), "--dry-run").stderr
+
+
 def test_a_dry_run_changes_nothing(kuberay: StandInKubeRay) -> None:
     assert succeeds(apply(kuberay, [SETTINGS], "--dry-run")) == "configmap/settings serverside-applied (server dry run)\n"
     assert stored(kuberay) == []
@@ -368,7 +413,7 @@ def test_the_rights_that_the_page_lists_suffice_without_those_to_secrets_and_eve
         succeeds(ask(serving, *command, "--context", "limited"))
 
 
-def test_a_changed_min_and_max_reach_the_running_clusters_and_nothing_else_of_them_changes(serving: StandInKubeRay) -> None:
+def test_a_changed_min_and_max_reach_the_newest_cluster_and_nothing_else_changes(serving: StandInKubeRay) -> None:
     serving.start_cluster("aiprod-b")
     serving.report(active="aiprod-a", pending="aiprod-b")
     serving.plane.patch(f"{serving.clusters}/aiprod-a", [{"op": "replace", "path": "/spec/workerGroupSpecs/1/replicas", "value": 3}])
@@ -376,10 +421,16 @@ def test_a_changed_min_and_max_reach_the_running_clusters_and_nothing_else_of_th
     documents = service()
     groups(documents)["denoise"] |= {"replicas": 2, "minReplicas": 2, "maxReplicas": 5}
     succeeds(apply(serving, documents, "--dry-run"))
-    assert "raycluster.ray.io/aiprod-a pool denoise: min 1 -> 2, max 3 -> 5" in succeeds(apply(serving, documents))
+    assert "raycluster.ray.io/aiprod-b pool denoise: min 1 -> 2, max 3 -> 5" in succeeds(apply(serving, documents))
+    expected["aiprod-b"]["workerGroupSpecs"][1] |= {"minReplicas": 2, "maxReplicas": 5}
     for name, spec in expected.items():
-        spec["workerGroupSpecs"][1] |= {"minReplicas": 2, "maxReplicas": 5}
         assert serving.plane.get(f"{serving.clusters}/{name}")["spec"] == spec
+    assert "raycluster" not in succeeds(apply(serving, documents))
+
+
+def test_sizes_that_come_with_another_image_leave_the_active_cluster_alone(serving: StandInKubeRay) -> None:
+    documents = service(image="aiprod:broken")
+    groups(documents)["denoise"]["maxReplicas"] = 2
     assert "raycluster" not in succeeds(apply(serving, documents))
 
 

@@ -20,6 +20,7 @@ spec:
       grpc_servicer_functions:
         - deployments.api.proto.aiprod.v1.video_pb2_grpc.add_VideoServiceServicer_to_server
         - grpc_health.v1.health_pb2_grpc.add_HealthServicer_to_server
+        - deployments.api.leaving.stop_grpc_when_unlisted
 
     applications:
       - name: miniature
@@ -518,3 +519,8 @@ spec:
             operator: Equal
             value: flow
             effect: NoSchedule
+    headGroupSpec:
+      template:
+        metadata:
+          annotations:
+            aiprod-config: '226e788790a36009'

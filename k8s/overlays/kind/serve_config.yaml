@@ -11,6 +11,7 @@ grpc_options:
   grpc_servicer_functions:
     - deployments.api.proto.aiprod.v1.video_pb2_grpc.add_VideoServiceServicer_to_server
     - grpc_health.v1.health_pb2_grpc.add_HealthServicer_to_server
+    - deployments.api.leaving.stop_grpc_when_unlisted
 
 applications:
   - name: miniature

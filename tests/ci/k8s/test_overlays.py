@@ -208,7 +208,7 @@ def test_pools_that_cannot_be_pods_are_refused(overlay, named, change):
             "rayservice.yaml",
         ),
         ("pools.yaml", lambda pools: pools["pools"][1].update(max=9), "rayservice.yaml"),
-        ("kustomization.yaml", lambda it: it["images"][0].update(newTag="next"), "weights.yaml"),
+        ("kustomization.yaml", lambda it: it["images"][0].update(newTag="next"), "rayservice.yaml, weights.yaml"),
         (
             "shipped/base/configmap.yaml",
             lambda older: older["data"].clear(),
@@ -225,7 +225,7 @@ def test_an_edit_is_refused_until_it_is_rendered_also_below_another_overlay(
     edit(overlay / "rayservice.yaml", lambda _: None)  # a formatter's work does not count
     edit(overlay / file, change)
     (overlay.parent / "kustomization.yaml").write_text("resources: [overlay]")
-    assert list(stale_files(overlay)) == [stale]
+    assert ", ".join(stale_files(overlay)) == stale
     with pytest.raises(ConfigError, match=stale):
         refuse_stale(overlay.parent)
     assert k8s("render", overlay).exit_code == 0

@@ -1,0 +1,61 @@
+"""Which pods give up their cards in an upgrade, and when. tests/kuberay has whole upgrades."""
+
+from dataclasses import replace
+
+import pytest
+
+from aiprod_cli.k8s.handover import choose_givers, has_proven_itself, is_stuck
+from aiprod_cli.k8s.replicas import Replica
+from aiprod_cli.k8s.service import Cluster, Pod
+
+TAKER = Pod("new", "h100", "b", "Pending", False, 0, None, "1 Insufficient nvidia.com/gpu", "ray", has_started=False, cards=1)
+HELD = {"a": "denoiser text_encoder", "b": "denoiser", "c": "denoiser"}
+
+
+def givers(takers, *, held=HELD, may_stop=False, **changes):
+    pod = Pod("", "h100", "a", "Running", True, 0, "node", None, "ray", cards=1)
+    pods = [replace(pod, name=name, address=name, **changes.get(name, {})) for name in held]
+    replicas = [Replica("wan", stage, "RUNNING", name) for name, stages in held.items() for stage in stages.split()]
+    return "".join(pod.name for pod in choose_givers(takers, pods, replicas, may_stop=may_stop))
+
+
+CASES = {
+    "one pod for each that waits": ("b", [TAKER], {}),
+    "every stage keeps a replica": ("bc", [TAKER] * 3, {}),
+    "unless the cluster may stop": ("bca", [TAKER] * 3, {"may_stop": True}),
+    "the API stays up even then": ("", [TAKER], {"may_stop": True, "held": {"a": "denoiser ingress"}}),
+    "an idle pod goes first": ("d", [TAKER], {"held": HELD | {"d": ""}}),
+    "a replica that ends is no reserve": ("", [TAKER], {"held": {"a": "denoiser", "b": "denoiser"}, "b": {"phase": "Terminating"}}),
+    "cards of another kind do not help": ("c", [TAKER], {"b": {"pool": "l4", "placement": "l4"}}),
+    "ranks get cards of one node": ("bc", [replace(TAKER, cards=2)], {}),
+    "that node may have the others free": ("b", [replace(TAKER, cards=2)], {"b": {"node": "other"}}),
+    "a pod that can never fit stops nothing": ("", [replace(TAKER, cards=4)], {"may_stop": True}),
+}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_the_old_cluster_gives_up(case):
+    expected, takers, options = CASES[case]
+    assert givers(takers, **options) == expected
+
+
+def cluster(**applications):
+    def application(statuses):
+        return {"status": "DEPLOYING", "serveDeploymentStatuses": {name: {"status": status} for name, status in statuses.items()}}
+
+    return Cluster("b", {name: application(statuses) for name, statuses in applications.items()}, [])
+
+
+def test_a_cluster_gets_no_card_before_its_applications_are_built_and_its_api_runs():
+    model, api = {"denoiser": "UPDATING"}, {"ingress": "HEALTHY"}
+    assert has_proven_itself(cluster(wan=model, api=api), [TAKER])
+    for unproven in (cluster(), cluster(wan={}, api=api), cluster(wan=model, api={"ingress": "DEPLOY_FAILED"})):
+        assert not has_proven_itself(unproven, [TAKER])
+    assert has_proven_itself(cluster(wan=model, api={"ingress": "UPDATING"}), [replace(TAKER, has_api=True)])
+
+
+def test_a_cluster_is_stuck_only_when_nothing_of_it_starts():
+    new, waiting = cluster(wan={"denoiser": "UPDATING"}), Replica("wan", "denoiser", "STARTING", None)
+    assert is_stuck(new, [TAKER], [waiting])
+    assert not is_stuck(new, [replace(TAKER, node="node")], [waiting])
+    assert not is_stuck(new, [TAKER], [replace(waiting, address="a")])
