@@ -1,5 +1,7 @@
 """Each file installs a service of its own, and uninstalls it. The hub is a stand-in with a tiny Wan."""
 
+import sys
+import time
 from threading import Thread
 
 import pytest
@@ -43,3 +45,12 @@ def serving(site, storage):
     site.init("--gpus", "H100:3", "--storage-class", "standard-rwx")
     site.serve()
     return site
+
+
+@pytest.fixture(autouse=True)
+def supervisors_log(site):
+    """Add what the supervisor has done to the report of a test."""
+    began = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+    yield
+    for pod in site.ready("app.kubernetes.io/component=supervisor"):
+        sys.stdout.write(site.kubectl("logs", pod, "--timestamps", "--since-time", began))

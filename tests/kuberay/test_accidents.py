@@ -1,14 +1,21 @@
 """A service that was installed by the manual's three commands outlives accidents, and its commands say how it is."""
 
+import json
+import time
+
 import pytest
 
-from tests.support.kuberay.clients import Clients, make_video
-from tests.support.kuberay.node import kill, until
+from tests.support.kuberay.clients import SMALL, Clients, make_video
+from tests.support.kuberay.node import kill, set_cards, until
+from tests.support.kuberay.site import deployment
 
 pytestmark = [pytest.mark.kuberay, pytest.mark.timeout(3600)]
 
 HEAD = "ray.io/node-type=head"
 WORKERS = "ray.io/node-type=worker"
+API = "aiprod-api=yes"
+GPU_PODS = f"{WORKERS},!aiprod-api"
+QUIET_SECONDS = 120
 
 
 def is_healthy(site):
@@ -26,6 +33,24 @@ def test_logs_have_the_lines_of_one_stage_or_one_job(serving):
     assert any("/denoiser is ready" in line for line in of_stage) and not any("text_encoder" in line for line in of_stage)
     of_job = serving.succeed("logs", job).stdout.splitlines()
     assert any("completed" in line for line in of_job) and all(job in line for line in of_job)
+
+
+def test_an_idle_pod_writes_fewer_than_ten_lines_a_minute(serving):
+    time.sleep(QUIET_SECONDS)
+    pods = serving.names() | serving.names("app.kubernetes.io/component=supervisor")
+    written = {pod: serving.kubectl("logs", pod, "--all-containers", f"--since={QUIET_SECONDS}s").splitlines() for pod in pods}
+    print({pod: len(lines) for pod, lines in written.items()})  # noqa: T201
+    assert {pod: lines for pod, lines in written.items() if len(lines) >= 10 * QUIET_SECONDS / 60} == {}
+
+
+def test_applying_again_or_a_changed_user_config_replaces_no_pod(serving):
+    before = serving.names()
+    with Clients(serving):
+        serving.serve()
+        with serving.editing("serve_config.yaml") as config:
+            deployment(config, "dispatcher")["user_config"]["slots"] += 1
+        serving.serve()
+    assert before <= serving.names() and len(serving.clusters()) == 1
 
 
 def test_an_autoscaler_that_crashes_starts_again_in_its_container(serving):
@@ -49,5 +74,68 @@ def test_a_head_is_replaced_while_the_workers_serve(serving, accident):
         else:
             kill(head, "autoscaler")
         until(lambda: serving.ready(HEAD) - {head["metadata"]["name"]}, "another head")
-        until(lambda: is_healthy(serving), "a healthy service")
+        serving.await_health()
     assert workers <= serving.names(WORKERS)
+
+
+@pytest.mark.parametrize("pods", [API, GPU_PODS], ids=["api", "gpu"])
+def test_a_deleted_worker_costs_no_call(serving, pods):
+    before = serving.ready(pods)
+    with Clients(serving):
+        serving.kubectl("delete", "pod", min(before))
+        until(lambda: len(serving.ready(pods)) >= len(before), "its successor")
+    assert serving.ready(pods) != before
+
+
+def test_a_burst_starts_a_further_pod_also_under_a_new_head(serving):
+    serving.kubectl("delete", "pod", "--selector", HEAD)
+    serving.await_health()
+    with serving.editing("serve_config.yaml") as config:
+        deployment(config, "denoiser")["autoscaling_config"]["upscale_delay_s"] = 0
+    serving.serve()
+    before = serving.names(GPU_PODS)
+    clients = Clients(serving)
+    clients.close()
+
+    def has_grown():
+        clients.create(SMALL | {"size": "256x256", "num_frames": 49, "num_inference_steps": 50})
+        return serving.names(GPU_PODS) - before
+
+    assert until(has_grown, "a further pod")
+    clients.cancel_videos()
+
+
+def test_an_upgrade_on_spare_cards_takes_none_and_leaves_nothing_in_redis(serving):
+    old = serving.await_one_cluster()
+    set_cards(6)
+    serving.set_tag("next")
+    with Clients(serving):
+        assert "hands over" not in serving.serve().stderr
+        until(lambda: old not in serving.clusters(), "the end of the old cluster")
+    keys = serving.kubectl("exec", "deployment/redis", "--", "sh", "-c", 'REDISCLI_AUTH=$REDIS_PASSWORD redis-cli keys "*"').split()
+    assert len({key.partition("@")[0] for key in keys}) == 1  # Ray begins each with its cluster's id
+
+
+def test_accepted_jobs_outlive_the_end_of_all_containers(serving):
+    clients = Clients(serving)
+    clients.close()
+    for _ in range(3):
+        clients.create(SMALL | {"num_inference_steps": 50, "num_frames": 33})
+    before = serving.names()
+    for pod in serving.items("pods"):
+        kill(pod)
+    until(lambda: serving.ready(API) - before, "new pods")
+    clients.await_videos()
+    serving.await_health()
+    assert make_video(serving)
+
+
+def test_status_names_a_store_that_is_away(serving):
+    serving.kubectl("scale", "deployment", "s3", "--replicas", "0")
+    try:
+        until(lambda: not is_healthy(serving), "another verdict")
+        status = json.loads(serving.succeed("status", "--json").stdout)
+    finally:
+        serving.kubectl("scale", "deployment", "s3", "--replicas", "1")
+    serving.await_health()
+    assert (status["verdict"], status["problems"]) == ("degraded", ["deployment/s3: has no ready pod"])

@@ -9,10 +9,12 @@ import grpc
 import httpx2
 
 from deployments.api.proto.aiprod.v1 import video_pb2, video_pb2_grpc
+from tests.support.bodies import NUM_FRAMES, needed_by
 from tests.support.kuberay.node import until
 
 SMALL = {"size": "64x64", "num_frames": 5, "num_inference_steps": 2}
-READ_SECONDS, VIDEO_SECONDS = 1.0, 5.0
+PIPELINES = ("ti2vid_two_stages", "ti2vid_one_stage", "distilled", "ic_lora", "keyframe_interpolation")
+READ_SECONDS, VIDEO_SECONDS = 1.0, 3.0
 SILENT_SECONDS = 60.0  # after which a call counts as failed
 SEEDS = count(time.time_ns() % 10**9)  # no two jobs share a result
 
@@ -57,6 +59,11 @@ class Clients:
             answer = client.post("/v1/videos", json={"prompt": f"a red ball {seed}", "seed": seed, **settings})
         self.ids.append(answer.raise_for_status().json()["id"])
         return answer.json()["id"]
+
+    def cancel_videos(self):
+        with self._connect() as client:
+            for job in self.ids:
+                client.delete(f"/v1/videos/{job}").raise_for_status()
 
     def await_videos(self):
         """Wait until all accepted jobs have ended, and check that each has its video."""
@@ -104,3 +111,12 @@ def make_video(site):
     job = clients.create()
     clients.await_videos()
     return job
+
+
+def make_videos_of(site, pipelines):
+    """Ask a model of our own family for a video of each pipeline, and check that all are completed."""
+    clients = Clients(site)
+    clients.close()
+    for pipeline in pipelines:
+        clients.create({"pipeline": pipeline, "size": "64x64", "num_frames": NUM_FRAMES, **needed_by(pipeline)})
+    clients.await_videos()

@@ -12,12 +12,12 @@ PATIENCE = 1200  # seconds for anything to happen, on two busy cores
 GPU = "nvidia.com/gpu"
 
 
-def until(happened, what):
+def until(happened, what, *, pause=2):
     """Return the first true answer."""
     deadline = time.monotonic() + PATIENCE
     while not (found := happened()):
         assert time.monotonic() < deadline, f"waited {PATIENCE} s in vain for {what}"
-        time.sleep(2)
+        time.sleep(pause)
     return found
 
 

@@ -15,7 +15,7 @@ import yaml
 from deployments.version import RELEASE
 from tests.support.kuberay.clients import SMALL
 from tests.support.kuberay.images import ROOT
-from tests.support.kuberay.node import ADDRESS, PATIENCE, kubectl, state, until
+from tests.support.kuberay.node import ADDRESS, GPU, PATIENCE, kubectl, state, until
 
 MODEL = "wan2.2-5b"
 IMAGE = "registry.example.com/aiprod"
@@ -36,7 +36,7 @@ SMALL_PODS = {
 
 @dataclass
 class Site:
-    """The namespace `aiprod`."""
+    """The namespace `aiprod`. `source` is the checkout whose commands are run."""
 
     overlay: Path
     source: Path = ROOT
@@ -48,7 +48,11 @@ class Site:
         began = time.monotonic()
         done = subprocess.run(command, env=os.environ | variables, capture_output=True, text=True, check=False, timeout=2 * PATIENCE)
         said = "".join(line for line in (done.stderr + done.stdout).splitlines(keepends=True) if "serverside-applied" not in line)
-        sys.stdout.write(f"$ aiprod k8s {words[0]}: exit code {done.returncode} after {time.monotonic() - began:.0f} s\n{said}")
+        if words[0] == "status":
+            said = "" if "--json" in words else said.partition("\n\n")[0] + "\n"
+        sys.stdout.write(
+            f"{time.strftime('%X')} $ aiprod k8s {words[0]}: exit code {done.returncode} after {time.monotonic() - began:.0f} s\n{said}"
+        )
         return done
 
     def succeed(self, *words):
@@ -61,6 +65,13 @@ class Site:
         request = [f"--request={name}={value}" for name, value in SMALL.items()]
         self.succeed("init", MODEL, "--image", IMAGE, "--trial-stores", *request, *variables, *options, "--force", "-o", self.overlay)
         self.succeed("secret", self.overlay)
+
+    def build_on(self, folder, patch):
+        """Write an overlay that is a folder of the repository with one patch."""
+        self.overlay.mkdir(exist_ok=True)
+        kustomization = {"resources": [os.path.relpath(folder, self.overlay)], "patches": [{"patch": json.dumps(patch)}]}
+        kustomization["patches"][0]["target"] = {"kind": patch["kind"]}
+        (self.overlay / "kustomization.yaml").write_text(yaml.safe_dump(kustomization))
 
     def apply(self):
         """Render the overlay, apply it, and wait. Return the ended command."""
@@ -80,13 +91,38 @@ class Site:
         (self.overlay / name).write_text(yaml.safe_dump(content, sort_keys=False))
 
     def set_tag(self, tag):
-        """Name another image, and return the previous tag."""
         with self.editing("kustomization.yaml") as kustomization:
-            (image,) = kustomization["images"]
-            previous, image["newTag"] = image["newTag"], tag
-        return previous
+            kustomization["images"][0]["newTag"] = tag
 
-    def await_one_cluster(self):
+    def set_denoisers(self, least):
+        """Set the fewest replicas of the denoiser; None: as many as it may have."""
+        with self.editing("serve_config.yaml") as config:
+            scaling = deployment(config, "denoiser")["autoscaling_config"]
+            scaling["min_replicas"] = least or scaling["max_replicas"]
+
+    def keep_one_api_pod(self):
+        """Two clusters with two each are more than two cores bear."""
+        with self.editing("pools.yaml") as pools:
+            next(pool for pool in pools["pools"] if pool.get("api")).update(min=1, max=1)
+        with self.editing("serve_config.yaml") as config:
+            for name in ("ingress", "dispatcher"):
+                deployment(config, name)["num_replicas"] = 1
+
+    def set_variable(self, name, value):
+        documents = list(yaml.safe_load_all((self.overlay / "environment.yaml").read_text()))
+        documents[0]["data"][name] = value
+        (self.overlay / "environment.yaml").write_text(yaml.safe_dump_all(documents))
+
+    def await_health(self):
+        until(lambda: self.run("status", "--check").returncode == 0, "a healthy service", pause=10)
+
+    def fill_cards(self):
+        """Let one cluster use all three cards, and return its name."""
+        self.set_denoisers(None)
+        self.serve()
+        return self.await_one_cluster(holding=3)
+
+    def await_one_cluster(self, holding=None):
         """Wait until only one cluster has pods, and return its name."""
         began = time.monotonic()
 
@@ -95,12 +131,16 @@ class Site:
 
         (cluster,) = until(lambda: len(found := clusters_with_pods()) == 1 and found, "the end of the other clusters")
         sys.stdout.write(f"one cluster is left after {time.monotonic() - began:.0f} s\n")
+        if holding:
+            until(lambda: self.cards(cluster) == holding, f"{holding} cards")
         return cluster
 
     def uninstall(self):
         """Follow the manual."""
-        self.kubectl("delete", "rayservice", "aiprod", "--ignore-not-found")
+        began = time.monotonic()
+        self.kubectl("delete", "rayservices,rayjobs", "--all")
         kubectl("delete", "namespace", "aiprod")
+        sys.stdout.write(f"uninstalled after {time.monotonic() - began:.0f} s\n")
 
     def kubectl(self, *words):
         return kubectl("--namespace", "aiprod", *words)
@@ -121,6 +161,11 @@ class Site:
     def clusters(self):
         return {cluster["metadata"]["name"] for cluster in self.items("rayclusters")}
 
+    def cards(self, cluster):
+        """Count the cards that a cluster's pods hold."""
+        held = [pod["spec"]["containers"][0] for pod in self.pods(f"ray.io/cluster={cluster}") if pod["spec"].get("nodeName")]
+        return sum(int(container["resources"]["limits"].get(GPU, 0)) for container in held)
+
     def in_pod(self, selector, *command):
         pod = min(until(lambda: self.ready(selector), f"a pod with {selector}"))
         return self.kubectl("exec", pod, "--", *command).strip()
@@ -132,6 +177,10 @@ class Site:
     @property
     def address(self):
         return self.kubectl("get", "service", "aiprod", "-o", "jsonpath={.spec.clusterIP}")
+
+
+def deployment(config, name):
+    return next(each for application in config["applications"] for each in application["deployments"] if each["name"] == name)
 
 
 def _is_ready(pod):
