@@ -28,6 +28,6 @@ def test_its_overlay_takes_the_new_tag_while_jobs_run(site, tmp_path):
 
     site.set_denoisers(1)
     site.set_tag(TAG)
-    with Clients(site):
+    with Clients(site, may_cut=True):  # its pods cannot tell connections to move
         site.serve()
         assert site.await_one_cluster() != old

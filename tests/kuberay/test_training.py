@@ -10,7 +10,7 @@ from safetensors.torch import load_file
 from tests.support.diffusers.wan_runs import write_clips
 from tests.support.kuberay.images import ROOT
 from tests.support.kuberay.node import add_storage_class, kubectl, until
-from tests.support.kuberay.site import HUB_PORT, SMALL_PODS
+from tests.support.kuberay.site import HUB_PORT, IMAGE, SMALL_PODS, TAG
 
 pytestmark = [pytest.mark.kuberay, pytest.mark.timeout(3600)]
 
@@ -21,7 +21,7 @@ def test_the_training_job_makes_a_lora(site):
     add_storage_class("standard-rwx", volumes=1, mode="ReadWriteMany", is_default=True)
     data = Path(kubectl("get", "persistentvolumes", "-o", "jsonpath={.items[0].spec.local.path}"))
     write_clips(data / "clips", [0, 40])
-    job = yaml.safe_load((ROOT / "k8s/training/rayjob.yaml").read_text())
+    job = yaml.safe_load((ROOT / "k8s/training/rayjob.yaml").read_text().replace("image: aiprod", f"image: {IMAGE}:{TAG}"))
     job["spec"]["entrypoint"] = job["spec"]["entrypoint"].replace("device=cuda", SHORT_RUN)
     head = job["spec"]["rayClusterSpec"]["headGroupSpec"]["template"]["spec"]["containers"][0]
     head["env"] += [{"name": name, "value": value} for name, value in SMALL_PODS.items()]  # the workers' is the same list

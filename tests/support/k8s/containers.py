@@ -1,7 +1,8 @@
 """A stand-in for the kubelet and its container runtime, which runs pods in the image of tests/image/build.
 
 A pod is a host of the network. Its container has the manifest's command, user, variables and
-mounts, and no capabilities. Seccomp, limits and NetworkPolicies do not apply.
+mounts, and no capabilities. Seccomp, limits and NetworkPolicies do not apply. Every volume gets the
+pod's fsGroup; tests/kuberay has one that stays root's.
 """
 
 import json

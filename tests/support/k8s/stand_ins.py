@@ -51,6 +51,7 @@ def pods_of(spec: Document, cluster: str) -> dict[str, Document]:
             pod["spec"]["containers"].append({"name": "autoscaler", "image": ray["image"], **copied})
         kind = {"ray.io/node-type": "head" if name == "head" else "worker", "ray.io/group": group.get("groupName", "headgroup")}
         pod["metadata"]["labels"] |= {"ray.io/cluster": cluster, "ray.io/is-ray-node": "yes", **kind}
+        pod["metadata"]["labels"]["ray.io/serve"] = str(name != "head").lower()
         pod["metadata"]["name"] = f"{cluster}-{name}"
         pods[name] = pod
     return pods

@@ -3,6 +3,7 @@
 import sys
 import threading
 import time
+from collections import Counter
 from itertools import count
 
 import grpc
@@ -20,9 +21,13 @@ SEEDS = count(time.time_ns() % 10**9)  # no two jobs share a result
 
 
 class Clients:
-    """They call while this is entered. Leaving waits for all videos, and fails if a call or a job has."""
+    """They call while this is entered. Leaving waits for all videos, and fails if a call or a job has.
 
-    def __init__(self, site):
+    With `may_cut`, each of the two kept connections may lose one call.
+    """
+
+    def __init__(self, site, *, may_cut=False):
+        self._excused = ("_read_on_kept_connection", "_read_over_grpc") if may_cut else ()
         self._url, self._headers = f"http://{site.address}:8000", {"authorization": f"Bearer {site.key}"}
         self._kept = self._connect()
         self._channel = grpc.insecure_channel(f"{site.address}:9000", options=[("grpc.enable_retries", 0)])
@@ -47,7 +52,8 @@ class Clients:
             seconds = time.monotonic() - self._began
             sys.stdout.write(f"in {seconds:.0f} s, {len(self.failures)} of {len(self.calls)} calls failed; ")
             sys.stdout.write(f"the slowest of {len(self.ids)} videos took {self.longest_wait} s\n")
-            assert self.calls and self.failures == [], self.failures
+            unexcused = Counter(name for name, _ in self.failures) - Counter(self._excused)
+            assert self.calls and not unexcused, self.failures
 
     def close(self):
         self._kept.close()
@@ -99,7 +105,7 @@ class Clients:
             try:
                 act()
             except (httpx2.HTTPError, grpc.RpcError) as error:
-                self.failures.append(f"{time.strftime('%X')} {act.__name__}: {error!r}")
+                self.failures.append((act.__name__, f"{time.strftime('%X')} {error!r}"))
             if self._over.wait(pause):
                 return
 
