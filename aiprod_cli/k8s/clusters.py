@@ -94,9 +94,15 @@ def close_connections(server: ApiServer, service: Service, cluster: Cluster) -> 
 
 
 def delete(server: ApiServer, service: Service, cluster: Cluster) -> None:
-    """Delete a cluster that holds no job, and answers no call. Its pods would otherwise wait 90 s for replacements."""
+    """Delete a cluster that holds no job, and answers no call. Its gates must be closed.
+
+    A kubelet keeps the first grace period that it hears of, which may be KubeRay's long one. So the pods with cards go before the cluster.
+    """
+    pods = service.pods_in(cluster)
+    for pod in (each for each in pods if each.holds_cards):
+        server.delete(pod_path(service, pod), gracePeriodSeconds="1")
     server.delete(ray_path(service.namespace, "rayclusters", cluster.name))
-    for pod in service.pods_in(cluster):
+    for pod in (each for each in pods if not each.holds_cards):
         server.delete(pod_path(service, pod), gracePeriodSeconds="1")
 
 
