@@ -233,6 +233,10 @@ def ray_path(namespace: str, plural: str, name: str = "") -> str:
     return f"/apis/ray.io/v1/namespaces/{quote(namespace)}/{plural}/{quote(name)}".rstrip("/")
 
 
+def annotations_of(annotated: Object) -> Mapping[str, str]:
+    return annotated.get("metadata", {}).get("annotations") or {}
+
+
 def read_service(server: ApiServer, *, namespace: str, name: str) -> Service:
     """Return a RayService with its clusters and their pods. Raises KubernetesError if there is none."""
     if service := find_service(server, namespace=namespace, name=name):
@@ -250,7 +254,7 @@ def find_service(server: ApiServer, *, namespace: str, name: str) -> Service | N
         return None
     spec, status = found.get("spec") or {}, found.get("status") or {}
     active, pending = (_in_role(status.get(f"{role}ServiceStatus") or {}, stored) for role in ("active", "pending"))
-    if pending and _annotations(stored.get(pending.name, {})).get(HOPELESS) == str(found["metadata"]["generation"]):
+    if pending and annotations_of(stored.get(pending.name, {})).get(HOPELESS) == str(found["metadata"]["generation"]):
         pending = replace(pending, is_hopeless=True)
     current = {cluster.name for cluster in (active, pending) if cluster}
     return Service(
@@ -267,7 +271,7 @@ def find_service(server: ApiServer, *, namespace: str, name: str) -> Service | N
         pending=pending,
         retiring=[_cluster(stored[name], {}) for name in sorted(stored.keys() - current)],
         pods=[pod for pod in read_pods(server, namespace=namespace) if pod.cluster in current or pod.cluster in stored],
-        download=_annotations(found).get(DOWNLOAD),
+        download=annotations_of(found).get(DOWNLOAD),
         template=_without_sizes(spec.get("rayClusterConfig")),
     )
 
@@ -326,7 +330,7 @@ def _in_role(status: Object, stored: Mapping[str, Object]) -> Cluster | None:
 
 def _cluster(cluster: Object, applications: Object) -> Cluster:
     metadata = cluster["metadata"]
-    annotations = _annotations(cluster)
+    annotations = annotations_of(cluster)
     return Cluster(
         name=metadata["name"],
         applications=applications,
@@ -347,10 +351,6 @@ def _pools(spec: Object) -> list[Pool]:
         return Pool(group["groupName"], desired, minimum, maximum, tolerations, _cards(pod), gates, _placement(pod))
 
     return [pool(group) for group in spec.get("workerGroupSpecs") or []]
-
-
-def _annotations(annotated: Object) -> Mapping[str, str]:
-    return annotated.get("metadata", {}).get("annotations", {})
 
 
 def _without_sizes(spec: object) -> object:

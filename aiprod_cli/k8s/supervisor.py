@@ -20,7 +20,7 @@ from aiprod_cli.k8s.companions import read_companions
 from aiprod_cli.k8s.handover import has_proven_itself
 from aiprod_cli.k8s.replicas import read_replicas
 from aiprod_cli.k8s.service import HEAD, Cluster, Pod, Service, find_service
-from aiprod_cli.k8s.variables import Variables, note_first_digests
+from aiprod_cli.k8s.variables import CONFIG_MAP, Variables, note_first_digests
 from aiprod_cli.k8s.yielding import Spell, Yielding
 
 POLL_SECONDS = 3.0
@@ -86,7 +86,7 @@ class Supervisor:
             clusters.keep_from_calls(self._server, service, pod)
 
     def _follow_variables(self, service: Service) -> None:
-        note_first_digests(self._server, namespace=service.namespace, name=service.name)
+        note_first_digests(self._server, namespace=service.namespace, name=service.name, kinds=[CONFIG_MAP])  # it may not read Secrets
         variables = Variables(self._server, service)
         if self._changed_variables.seconds(variables.is_changed) >= APPLY_SECONDS:
             variables.take_up()

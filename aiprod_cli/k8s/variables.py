@@ -7,12 +7,12 @@ template, also that of a release which knew no digests.
 
 import hashlib
 import json
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from urllib.parse import quote
 
 from aiprod_cli.k8s.api_server import APPLY, JSON_PATCH, MERGE_PATCH, ApiServer, KubernetesError, Object
 from aiprod_cli.k8s.manifests import Manifest, references
-from aiprod_cli.k8s.service import Cluster, Service, ray_path
+from aiprod_cli.k8s.service import Cluster, Service, annotations_of, ray_path
 
 CONFIG_MAP = "ConfigMap"
 ANNOTATIONS = {CONFIG_MAP: "aiprod-variables", "Secret": "aiprod-secrets"}  # by the kind that each is about
@@ -20,12 +20,12 @@ FIRST = "-first"  # the end of the RayService's own annotations, which have the 
 DIGESTS_MANAGER = "aiprod-variables"
 
 
-def note_first_digests(server: ApiServer, *, namespace: str, name: str) -> None:
+def note_first_digests(server: ApiServer, *, namespace: str, name: str, kinds: Iterable[str] = ANNOTATIONS) -> None:
     """Note the present values as the first ones, in a RayService that has no such note. Call this before changing them."""
     path = ray_path(namespace, "rayservices", name)
     if stored := server.find(path):
-        noted = _annotations(stored)
-        lacked = [kind for kind, annotation in ANNOTATIONS.items() if annotation + FIRST not in noted]
+        noted = annotations_of(stored)
+        lacked = [kind for kind in kinds if ANNOTATIONS[kind] + FIRST not in noted]
         if digests := {ANNOTATIONS[kind] + FIRST: digest for kind in lacked if (digest := _digest(server, stored, namespace, kind))}:
             server.patch(path, {"metadata": {"annotations": digests}}, content_type=MERGE_PATCH, fieldManager=DIGESTS_MANAGER)
 
@@ -43,13 +43,13 @@ def add_digests(server: ApiServer, service: Manifest) -> None:
 
 def keep_digests(server: ApiServer, service: Manifest) -> None:
     """Give the applied digests a second owner, so that applying the same manifests with kubectl leaves them. Remove the others."""
-    applied = _annotations(_head_of(service.body))
+    applied = annotations_of(_head_of(service.body))
     digests = {annotation: applied.get(annotation) for annotation in ANNOTATIONS.values()}
     path = ray_path(service.namespace, "rayservices", service.name)
     if kept := {annotation: digest for annotation, digest in digests.items() if digest}:
         body = {"apiVersion": service.api_version, "kind": service.kind, "metadata": {"name": service.name}, **_in_head(kept)}
         server.patch(path, body, content_type=APPLY, fieldManager=DIGESTS_MANAGER, force="true")
-    if (digests.keys() - kept.keys()) & _annotations(_head_of(server.find(path) or {})).keys():
+    if (digests.keys() - kept.keys()) & annotations_of(_head_of(server.find(path) or {})).keys():
         server.patch(path, _in_head(digests), content_type=MERGE_PATCH, fieldManager=DIGESTS_MANAGER)
 
 
@@ -61,7 +61,7 @@ class Variables:
         self._path = ray_path(service.namespace, "rayservices", service.name)
         stored = server.find(self._path) or {}
         self.due = _due_digest(stored, CONFIG_MAP, _digest(server, stored, service.namespace, CONFIG_MAP))
-        self.is_changed = self.due != _annotations(_head_of(stored)).get(ANNOTATIONS[CONFIG_MAP])
+        self.is_changed = self.due != annotations_of(_head_of(stored)).get(ANNOTATIONS[CONFIG_MAP])
         self._names = {reference["name"] for _, reference in references(stored, CONFIG_MAP)}
 
     def take_up(self) -> None:
@@ -77,7 +77,7 @@ class Variables:
         namespace = self._service.namespace
         path = ray_path(namespace, "rayclusters", cluster.name)
         stored = self._server.find(path)
-        if stored is None or _annotations(stored["spec"]["headGroupSpec"]["template"]).get(ANNOTATIONS[CONFIG_MAP]) != self.due:
+        if stored is None or annotations_of(stored["spec"]["headGroupSpec"]["template"]).get(ANNOTATIONS[CONFIG_MAP]) != self.due:
             return
         owner = {"apiVersion": stored["apiVersion"], "kind": stored["kind"], "name": cluster.name, "uid": stored["metadata"]["uid"]}
         for name in sorted(self._names):
@@ -97,9 +97,9 @@ class Variables:
 def _due_digest(stored: Object, kind: str, digest: str | None) -> str | None:
     """Return what the head of a stored RayService gets for values with this digest."""
     annotation = ANNOTATIONS[kind]
-    first = _annotations(stored).get(annotation + FIRST)
+    first = annotations_of(stored).get(annotation + FIRST)
     if first is None or digest is None:
-        return _annotations(_head_of(stored)).get(annotation)
+        return annotations_of(_head_of(stored)).get(annotation)
     return None if digest == first else digest
 
 
@@ -133,7 +133,3 @@ def _head_of(service: Object) -> Object:
 
 def _in_head(annotations: Object) -> Object:
     return {"spec": {"rayClusterConfig": {"headGroupSpec": {"template": {"metadata": {"annotations": annotations}}}}}}
-
-
-def _annotations(annotated: Object) -> dict[str, str]:
-    return annotated.get("metadata", {}).get("annotations") or {}
