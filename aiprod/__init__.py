@@ -9,6 +9,7 @@
 The names in `__all__` are public; the modules of this package are not.
 """
 
+import aiprod_components  # noqa: F401 (sets OpenMP's defaults before torch is loaded)
 from aiprod.generator import VideoGenerator
 from aiprod_client.settings import Keyframe, VideoSettings
 from aiprod_client.video import GeneratedVideo, JobProgress, StageTime

@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import aiprod_components  # noqa: F401 (sets OpenMP's defaults before torch is loaded)
+
 _SUBJECTS = ("diagnosis", "models", "serving", "sizing", "training", "videos")
 
 # Programs written for 0.1.0 import these modules without their subject, such as `aiprod_cli.local_server`.

@@ -152,7 +152,9 @@ def refine_poses(shape: str, poses: Float[Tensor, "N 4"], view: "View", *, round
         normal = jacobian.mT @ jacobian
         pull = hold @ ((first - poses) / nudges)[..., None]
         damping = 0.05 * torch.diag_embed(normal.diagonal(dim1=1, dim2=2))
-        step = torch.linalg.solve(normal + damping + hold, jacobian.mT @ error + pull)
+        # Not `solve`: MKL's batched LU can hang after `set_num_threads` (pytorch/pytorch#141358).
+        factor, _ = torch.linalg.cholesky_ex(normal + damping + hold)
+        step = torch.cholesky_solve(jacobian.mT @ error + pull, factor)
         poses = poses + (step[..., 0] * nudges).clamp(-limits, limits)
         poses = torch.cat([poses[:, :2], poses[:, 2:3].clamp(min=1.0 / height), poses[:, 3:]], dim=1)
     return poses

@@ -62,7 +62,10 @@ class PreviewObjective:
                 products += given.mT @ wanted
             watch(number + 1)
         ridge = self.recipe.ridge * squares.diagonal(dim1=1, dim2=2).mean()
-        self.model.load_state_dict(self._weights(torch.linalg.solve(squares + ridge * torch.eye(inputs).double(), products)))
+        squares += ridge * torch.eye(inputs).double()
+        # One by one: MKL's batched LU hangs after `set_num_threads` (pytorch/pytorch#141358).
+        solved = [torch.linalg.solve(*quarter) for quarter in zip(squares, products, strict=True)]
+        self.model.load_state_dict(self._weights(torch.stack(solved)))
         save_model(self.model, self.place.output / "preview", dtype=torch.float16)
         seen = (self._seen(clip) for batch in self.source.held_out() for clip in batch)
         errors = [F.mse_loss(self.model(latents), shown).item() for latents, shown in seen]
