@@ -32,6 +32,7 @@ markdown_extensions:
 nav:
   - Start:
       - Quick start: index.md
+      - All pages: manual.md
       - installing.md
       - moving.md
       - Status: status.md

@@ -38,3 +38,8 @@ def test_the_reference_has_exactly_the_variables_of_the_source():
 def test_the_page_of_the_python_api_lists_its_public_names():
     (row,) = re.findall(r"^\| `aiprod` \|(.*)", PAGES["python-api"], re.MULTILINE)
     assert sorted(re.findall(r"`(\w+)`", row)) == sorted(aiprod.__all__)
+
+
+def test_the_index_links_every_page():
+    linked = set(re.findall(r"\]\(([\w-]+\.md)", PAGES["manual"]))
+    assert linked == {page.name for page in (ROOT / "docs").glob("*.md")} - {"manual.md"}
