@@ -9,10 +9,10 @@
 The names in `__all__` are public; the modules of this package are not.
 """
 
-import aiprod_components  # noqa: F401 (sets OpenMP's defaults before torch is loaded)
 from aiprod.generator import VideoGenerator
 from aiprod_client.settings import Keyframe, VideoSettings
 from aiprod_client.video import GeneratedVideo, JobProgress, StageTime
+from aiprod_components.cores import limit_default_threads
 from aiprod_components.errors import (
     AiprodError,
     CheckpointError,
@@ -21,6 +21,8 @@ from aiprod_components.errors import (
     InvalidRequestError,
     UnknownModelError,
 )
+
+limit_default_threads()  # none of the imports above loads torch
 
 __all__ = [
     "AiprodError",

@@ -1,3 +1,3 @@
 """Plan how many replicas a traffic needs, what they cost, and what breaks first, by simulating it."""
 
-import aiprod_components  # noqa: F401 (sets OpenMP's defaults before torch is loaded)
+import aiprod_components as aiprod_components  # sets OpenMP's defaults before torch is loaded

@@ -2,7 +2,9 @@
 
 from pathlib import Path
 
-import aiprod_components  # noqa: F401 (sets OpenMP's defaults before torch is loaded)
+from aiprod_components.cores import limit_default_threads
+
+limit_default_threads()
 
 _SUBJECTS = ("diagnosis", "models", "serving", "sizing", "training", "videos")
 

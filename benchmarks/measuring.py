@@ -15,6 +15,8 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import Any
 
+from aiprod_components.cores import usable_cores
+
 ROOT = Path(__file__).parents[1]
 RESULTS = Path(__file__).parent / "results"
 PAGE = ROOT / "docs/benchmarks.md"
@@ -65,7 +67,7 @@ def circumstances(*packages: str) -> dict[str, Any]:
         "date": datetime.now(UTC).isoformat(timespec="seconds"),
         "commit": _git("rev-parse", "HEAD"),
         "uncommitted_changes": bool(_git("status", "--porcelain")),
-        "hardware": {"cpu": _cpu_model(), "cores": os.cpu_count(), "usable_cores": len(os.sched_getaffinity(0))},
+        "hardware": {"cpu": _cpu_model(), "cores": os.cpu_count(), "usable_cores": usable_cores()},  # noqa: TID251
         "versions": {"python": platform.python_version(), **{name: version(name) for name in packages}},
     }
 

@@ -1,3 +1,3 @@
 """requests over HTTP -> plans walked over Ray Serve deployments: the only package that knows Ray and FastAPI"""
 
-import aiprod_components  # noqa: F401 (sets OpenMP's defaults before torch is loaded)
+import aiprod_components as aiprod_components  # sets OpenMP's defaults before torch is loaded

@@ -15,6 +15,7 @@ from threading import Thread
 from typing import TYPE_CHECKING, Any
 
 from aiprod_components import errors
+from aiprod_components.cores import usable_cores
 from aiprod_components.errors import AiprodError, ConfigError, UnavailableError
 from aiprod_components.extras import install_command
 from aiprod_components.training.tuning.loop import CHECKPOINT
@@ -117,7 +118,7 @@ def _cluster(workers: int, *, uses_gpu: bool) -> Iterator[None]:
             yield  # its autoscaler may add what it lacks
             return
         folder = Path(stack.enter_context(TemporaryDirectory(prefix="aiprod-", ignore_cleanup_errors=True)))
-        cpus = max(os.cpu_count() or 1, workers)
+        cpus = max(usable_cores(), workers)
         logs = start_ray(folder, num_cpus=cpus, object_store_memory=SMALL_STORE, log_to_driver=False)
         stack.callback(ray.shutdown)
         if uses_gpu and (there := ray.cluster_resources().get("GPU", 0)) < workers:

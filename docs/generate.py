@@ -54,6 +54,8 @@ VARIABLES = {
         "AWS_*, GOOGLE_*, AZURE_*": "Credentials and options of the bucket.",
         "OTEL_*": "Where and how [traces](telemetry.md#traces) are sent.",
         "GOMP_SPINCOUNT": "How long a waiting thread spins; `aiprod serve` sets it [for `threads: auto`](performance.md#on-cpus).",
+        "OMP_NUM_THREADS": "The threads of commands and of the Python API; by default at most the cores that affinity and CPU quota allow. "
+        "Training and replicas have their own setting `threads`.",
         "OMP_WAIT_POLICY": "`PASSIVE` unless you set it, so that [waiting threads sleep](performance.md#on-cpus).",
     },
     "Ray": {

@@ -14,10 +14,10 @@ import torch
 from aiprod_capacity.graph import graphs_of, plans_of
 from aiprod_capacity.serve_config import read_served
 from aiprod_capacity.traffic import Traffic
+from aiprod_components.cores import usable_cores
 from aiprod_components.devices import CPU
 from aiprod_components.kernels.freed_memory import keep_freed_memory
 from aiprod_components.local import LocalStages, run_plan
-from deployments.stage.core_share import usable_cores
 
 ROUNDS = 3  # the median drops the first, which also loads the weights
 

@@ -59,7 +59,7 @@ def _fetch_model(model: str, args: list[str], fields: list[str]) -> "NamedModel"
 
 def _check_gpus(file: Path, *, only: str, model: "NamedModel | None", as_json: bool) -> None:
     from aiprod_cli.gpu_check import check_gpus
-    from aiprod_cli.serving.local_server import interruptible
+    from aiprod_cli.interrupts import interruptible
 
     with interruptible():  # so that the process on the card ends too
         report = check_gpus(file, only=only, model=model, show=err.say if as_json else typer.echo)

@@ -8,7 +8,7 @@ import typer
 from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TimeElapsedColumn
 
 from aiprod_cli.exits import err
-from aiprod_cli.serving.local_server import interruptible
+from aiprod_cli.interrupts import killed_if_stuck
 from aiprod_components.errors import InvalidRequestError
 
 COLUMNS = (TextColumn("{task.description}"), BarColumn(), DownloadColumn(), TimeElapsedColumn())
@@ -39,7 +39,7 @@ def convert(source: Source, folder: Folder, base: Base = None, variant: Variant 
     from aiprod_components.architectures import ARCHITECTURES
 
     converter = next(each.convert for each in ARCHITECTURES.values() if each.convert is not None)
-    with interruptible(), Progress(*COLUMNS, console=err) as bars:
+    with killed_if_stuck(), Progress(*COLUMNS, console=err) as bars:
         bar = bars.add_task("reading", total=None)
 
         def show(part: str, done: int, total: int) -> None:

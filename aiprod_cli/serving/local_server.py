@@ -16,11 +16,12 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, nullco
 from dataclasses import dataclass
 from importlib.util import find_spec
 from pathlib import Path
-from types import FrameType, MappingProxyType
-from typing import IO, TYPE_CHECKING, Any, NoReturn
+from types import MappingProxyType
+from typing import IO, TYPE_CHECKING, Any
 
 import yaml
 
+from aiprod_cli.interrupts import interruptible
 from aiprod_cli.serving.server_setup import CONFIG as CONFIG
 from aiprod_cli.serving.server_setup import ServerError as ServerError
 from aiprod_cli.serving.server_setup import child_environment
@@ -347,18 +348,3 @@ def _stop(process: subprocess.Popen[bytes]) -> None:
     with suppress(ProcessLookupError):
         os.killpg(process.pid, signal.SIGKILL)
     process.wait()
-
-
-@contextmanager
-def interruptible() -> Iterator[None]:
-    """SIGINT and SIGTERM end the block with KeyboardInterrupt, even where a shell started this process to ignore them."""
-
-    def interrupt(number: int, frame: FrameType | None) -> NoReturn:
-        raise KeyboardInterrupt
-
-    before = {number: signal.signal(number, interrupt) for number in (signal.SIGINT, signal.SIGTERM)}
-    try:
-        yield
-    finally:
-        for number, handler in before.items():
-            signal.signal(number, handler)

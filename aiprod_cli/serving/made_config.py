@@ -2,7 +2,6 @@
 
 import json
 import math
-import os
 import subprocess
 import sys
 from collections import Counter
@@ -24,12 +23,13 @@ from aiprod_capacity.pools import pools_of
 from aiprod_capacity.serve_config import with_models
 from aiprod_capacity.slo import Slo
 from aiprod_cli.serving.server_setup import CONFIG, ServerError, child_environment
+from aiprod_components.cores import usable_cores
 from aiprod_components.errors import ConfigError, UnsupportedOptionError
 from aiprod_components.families.base import Family
 from aiprod_components.stages import stages_of
 from deployments.config.serve_config import with_api_args
 
-CORES = os.cpu_count() or 1
+CORES = usable_cores()
 CPU_SLOTS = 2
 APPLE = "Apple"  # how the names of GPUs begin that have no memory of their own, no float8 and no offloading
 

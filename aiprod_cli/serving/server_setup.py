@@ -3,6 +3,8 @@
 import os
 from pathlib import Path
 
+from aiprod_components.cores import environment_without_limit
+
 CONFIG = Path(__file__).parents[1] / "serve_config.yaml"  # in a checkout a link to the one at its root
 
 
@@ -12,4 +14,5 @@ class ServerError(Exception):
 
 def child_environment() -> dict[str, str]:
     """Return the environment of a Python that imports the same AIPROD as this one."""
-    return {**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, (str(Path(__file__).parents[2]), os.environ.get("PYTHONPATH"))))}
+    paths = filter(None, (str(Path(__file__).parents[2]), os.environ.get("PYTHONPATH")))
+    return environment_without_limit() | {"PYTHONPATH": os.pathsep.join(paths)}

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from aiprod_cli.exits import err
-from aiprod_cli.serving.local_server import interruptible
+from aiprod_cli.interrupts import killed_if_stuck
 from aiprod_cli.terminal import print_facts, print_rows
 from aiprod_cli.training.data import OnTerminal, together
 from aiprod_components.errors import InvalidRequestError
@@ -31,7 +31,7 @@ def train_new_model(source: Path, wishes: dict[str, Any], *, parts: Sequence[str
     if only_plan and "hours" in wishes and _is_empty(source):
         _plan_without_clips(source, wishes, parts=parts)
         return
-    with interruptible():
+    with killed_if_stuck():
         run = plan_model(source, wishes, parts=parts, folder=folder, watcher=OnTerminal(), fit=fit_recipe)
         _show(run, is_here=not only_plan or run.recipe.card is None)
         if not only_plan:

@@ -14,8 +14,9 @@ import typer
 import yaml
 
 from aiprod_cli.exits import err
+from aiprod_cli.interrupts import interruptible, killed_if_stuck
 from aiprod_cli.models.named_models import family_args, names_weights
-from aiprod_cli.serving.local_server import interruptible, own_cluster
+from aiprod_cli.serving.local_server import own_cluster
 from aiprod_cli.terminal import print_facts
 from aiprod_cli.training.data import OnTerminal, together
 from aiprod_cli.training.new_model import train_new_model
@@ -103,7 +104,8 @@ def train(
             raise InvalidRequestError(f"--steps is for clips, and {source} is a recipe; write schedule.steps={steps}", field="steps")
         places = [part for name, place in (("--folder", folder), ("--output", output)) if place for part in (name, str(place))]
         command = [sys.executable, "-m", "aiprod_components.training", str(source), *places, *(settings or [])]
-        raise typer.Exit(subprocess.run(command, check=False).returncode)
+        with interruptible():  # or SIGTERM would leave the child training
+            raise typer.Exit(subprocess.run(command, check=False).returncode)
     if full and control:
         raise InvalidRequestError("--full trains no LoRA, and --control needs one; leave one of them out", field="control")
     options = {"model": model, "weights": weights, "trigger": trigger, "caption": caption, "from_lora": from_lora, "steps": steps}
@@ -153,7 +155,7 @@ def _carry_out(source: Path, wishes: dict[str, Any], *, has_phases: bool, folder
 
         carry_out = partial(carry_out_together, workers=workers)
     place: dict[str, Any] = {"folder": folder, "watcher": OnTerminal(), "workers": workers}
-    with interruptible():
+    with killed_if_stuck():
         for run in plan_phases(source, wishes, **place) if has_phases else [plan_run(source, wishes, **place)]:
             _show(run)
             if not only_plan:

@@ -3,7 +3,6 @@
 Pictures are films of one frame.
 """
 
-import os
 import resource
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -19,6 +18,7 @@ from typing import Generic, TypeVar
 import numpy as np
 from jaxtyping import Float, UInt8
 
+from aiprod_components.cores import usable_cores
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.media.footage import receive_frames
 from aiprod_components.media.masks import Mask, mask_arguments, read_mask, receive_mask
@@ -194,7 +194,7 @@ class _Order(Generic[T]):
 
 def _read_many(orders: Sequence[_Order[T]], *, watch: Callable[[], None]) -> list[T | InvalidMediaError]:
     """Share the files among as many threads as there are processors. A confined process opens nothing, so all its files are open."""
-    threads, is_over = os.cpu_count() or 1, Event()
+    threads, is_over = usable_cores(), Event()
     open_files = resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2 // threads
     size = max(min(ceil(len(orders) / threads), open_files, MOST_TOGETHER), 1)
 

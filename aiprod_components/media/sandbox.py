@@ -7,7 +7,6 @@ its pipes; `confine` limits what it can do. The parent also limits its wall-cloc
 
 import io
 import json
-import os
 import re
 import signal
 import subprocess
@@ -19,6 +18,7 @@ from pathlib import Path
 from threading import BoundedSemaphore, Event, Timer
 from typing import Any, cast
 
+from aiprod_components.cores import usable_cores
 from aiprod_components.errors import InvalidMediaError, UnavailableError
 from aiprod_components.media.sandbox_messages import MAX_ERROR, receive, send
 
@@ -26,7 +26,7 @@ MEMORY_BYTES = 2 << 30  # of address space; an 8K video takes more than half of 
 START_SECONDS = 60.0  # starting takes a tenth of a second, but the machine may be busy
 END_SECONDS = 5.0  # for the child to exit after it closed its pipe
 # At most this many children at a time, since each may use a whole processor. Further requests wait.
-CHILD_SLOTS = BoundedSemaphore(os.cpu_count() or 1)
+CHILD_SLOTS = BoundedSemaphore(usable_cores())
 PICTURE_TASKS = ("check_picture", "read_picture", "read_whole_picture", "read_mask", "watch_picture")
 # The first box of a HEIC file. Its brand may also be the general one, mif1.
 HEIC_START = re.compile(rb".{4}ftyp(?:he[iv][cxms]|mif1|msf1)", re.DOTALL)

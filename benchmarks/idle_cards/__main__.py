@@ -11,12 +11,12 @@ docs/capacity-benchmarks.md has the method. Linux only.
 """
 
 import json
-import os
 import sys
 from itertools import groupby
 from pathlib import Path
 from typing import Any
 
+from aiprod_components.cores import usable_cores
 from benchmarks.idle_cards.page import RESULT, read_cases
 from benchmarks.idle_cards.server import simulated_server
 from benchmarks.idle_cards.window import measure
@@ -28,7 +28,7 @@ def main() -> None:
     options = read_options(__doc__, only=",".join(WORKLOADS), forms=",".join(FORMS), seconds=180.0, jobs=6, cores=8, out=RESULT)
     names = _choose("--only", options.only, tuple(WORKLOADS))
     forms = _choose("--forms", options.forms, FORMS)
-    cores = len(os.sched_getaffinity(0))
+    cores = usable_cores()
     stretch = options.cores / cores
     for name in names:
         write_footage(WORKLOADS[name].height, WORKLOADS[name].width)  # or a replica would write it

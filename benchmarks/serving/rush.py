@@ -9,7 +9,6 @@ python -m benchmarks.rush [--each 8 --seconds 25 --rounds 5 --forms pools,shared
 
 import asyncio
 import json
-import os
 import random
 import statistics
 import sys
@@ -25,6 +24,7 @@ import numpy as np
 from ray import serve
 
 from aiprod_cli.serving.local_server import Server, free_port
+from aiprod_components.cores import usable_cores
 from benchmarks.measuring import read_options, save, serve_running
 from benchmarks.serving.forms import BOTH, compare, distilled, post
 from benchmarks.serving.whole_pipeline import WholePipeline, behind_fastapi
@@ -32,7 +32,7 @@ from testbed.servers.programs import Running
 
 PIPELINES = {33: "ti2vid_two_stages", 17: "distilled", 9: "distilled"}  # by frames
 FRAMES = tuple(PIPELINES)  # long ones first, as it is worst for the short ones
-CORES = len(os.sched_getaffinity(0))
+CORES = usable_cores()
 ONE_PROCESS, WHOLE = "one process behind FastAPI", "whole pipelines on Ray Serve"
 
 Ask = Callable[[dict[str, Any]], Awaitable[object]]

@@ -15,6 +15,7 @@ import torch
 from fastapi import FastAPI, Response
 
 from aiprod_components.architectures import make_family
+from aiprod_components.cores import usable_cores
 from aiprod_components.kernels.freed_memory import keep_freed_memory
 from aiprod_components.local import LocalStages, best_device, run_plan
 from aiprod_components.pipelines import parse_request
@@ -38,7 +39,7 @@ class WholePipeline:
 
 def app() -> FastAPI:
     """Build an application that makes one video at a time, in their order, with all cores."""
-    make, one_at_a_time, api = WholePipeline(len(os.sched_getaffinity(0))), ThreadPoolExecutor(1), FastAPI()
+    make, one_at_a_time, api = WholePipeline(usable_cores()), ThreadPoolExecutor(1), FastAPI()
 
     async def answer(fields: dict[str, Any]) -> Response:
         return Response(await asyncio.wrap_future(one_at_a_time.submit(make, fields)), media_type="video/mp4")

@@ -4,22 +4,19 @@ A file has one byte for each core. A stage locks one of them while it has work, 
 takes microseconds, and the system frees the byte of a process that dies.
 """
 
-import math
 import os
 import sys
 import tempfile
 from collections.abc import Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import Literal
 
 import torch
 
+from aiprod_components.cores import usable_cores
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
-
-QUOTA = Path("/sys/fs/cgroup/cpu.max")  # of a container: microseconds or "max", and their period
 
 # Three steps of niceness halve a thread's weight. The small stages between these keep theirs, since they cost little.
 NICENESS = {"denoiser": 6, "denoiser_2": 3, "refiner": 3}
@@ -93,15 +90,6 @@ def lower_priority(niceness: int) -> None:
     """Add to the niceness of this thread, and of the threads and processes that it starts."""
     if sys.platform == "linux":  # elsewhere niceness is the whole process's
         os.nice(niceness)
-
-
-def usable_cores() -> int:
-    """Return how many cores this process may run on, or fewer where its container's quota is lower."""
-    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-    with suppress(OSError, ValueError):
-        quota, period = map(int, QUOTA.read_text().split())
-        return min(cores, math.ceil(quota / period))
-    return cores
 
 
 def _open() -> int:

@@ -5,10 +5,10 @@ from functools import partial
 
 import torch
 
+from aiprod_components.cores import usable_cores
 from aiprod_components.full_memory import is_out_of_memory
 from deployments.config.settings import StageConfig
 from deployments.stage.card import Card
-from deployments.stage.core_share import usable_cores
 from deployments.stage.out_of_memory import load_error
 from deployments.stage.stage_thread import StageThread
 from deployments.stage.weight_swap import SwappableStage

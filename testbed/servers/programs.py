@@ -16,9 +16,10 @@ import httpx2
 import psutil
 
 from aiprod_cli.serving.local_server import LOOPBACK, START_SECONDS, free_port
+from aiprod_components.cores import usable_cores
 from testbed.models.wide_wans import Fields
 
-CORES = len(os.sched_getaffinity(0))
+CORES = usable_cores()
 # Threads that spin are PyTorch's default and the fastest for one process; AIPROD's package changes that for its children.
 NOT_INHERITED = ("OMP_WAIT_POLICY", "PYTHONPATH")
 SGLANG_OPTIONS = (

@@ -4,7 +4,6 @@ tests/cluster/run .venv/bin/python -m tests.cluster.measure [FAULT ...]
 """
 
 import json
-import os
 import sys
 import tempfile
 import time
@@ -12,6 +11,7 @@ from collections import defaultdict
 from functools import partial
 from pathlib import Path
 
+from aiprod_components.cores import usable_cores
 from tests.support.cluster import faults
 from tests.support.cluster.network import ROOT, Network
 from tests.support.cluster.nodes import POOLS, Cluster
@@ -76,7 +76,7 @@ def main():
         key = cluster.create_key()
         for name in sys.argv[1:] or FAULTS:
             rounds = [measure(cluster, key, FAULTS[name]) for _ in range(1 if name == "random_kills" else ROUNDS)]
-            found[name] = {"date": time.strftime("%F"), "cores": os.cpu_count(), "rounds": rounds}
+            found[name] = {"date": time.strftime("%F"), "cores": usable_cores(), "rounds": rounds}
             sys.stdout.write(f"{name}: {json.dumps(rounds)}\n")
             sys.stdout.flush()
             RESULT.write_text(json.dumps(found, indent=1) + "\n")

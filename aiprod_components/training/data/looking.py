@@ -1,7 +1,6 @@
 """files -> each content decoded once, or recalled from an earlier check -> its facts, its cuts and a few pictures"""
 
 import json
-import os
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, dataclass
@@ -11,6 +10,7 @@ from pathlib import Path
 import numpy as np
 from jaxtyping import UInt8
 
+from aiprod_components.cores import usable_cores
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.families.fingerprint import digest_of_file
 from aiprod_components.media.films import Film, See, watch_films
@@ -43,7 +43,7 @@ def look_at(
     """
     longest = max(map(_seconds, buckets))
     files = list(dict.fromkeys((*videos, *beside)))
-    with ThreadPoolExecutor(os.cpu_count()) as threads:
+    with ThreadPoolExecutor(usable_cores()) as threads:
         digests = dict(zip(files, threads.map(_digest_of, files), strict=True))
     # The first file of each content, which is a video where one has it.
     first = {digest: file for file, digest in reversed(digests.items()) if isinstance(digest, str)}

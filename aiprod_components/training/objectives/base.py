@@ -13,6 +13,7 @@ import torch
 from pydantic import Field, PositiveInt
 from torch import Tensor, nn
 
+from aiprod_components.cores import cap_threads
 from aiprod_components.errors import DeviceMemoryError
 from aiprod_components.full_memory import is_out_of_memory
 from aiprod_components.models.checkpoint import load_model, save_model
@@ -81,7 +82,7 @@ class Objective(Generic[R, M]):
         self.recipe = recipe
         self.place = place
         self.device = torch.device(recipe.device)
-        torch.set_num_threads(recipe.threads)
+        torch.set_num_threads(cap_threads(recipe.threads))
         torch.manual_seed(recipe.seed)
 
     def prepare(self) -> None:

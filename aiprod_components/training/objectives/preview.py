@@ -13,6 +13,7 @@ from jaxtyping import Float, Float64, UInt8
 from pydantic import PositiveFloat, PositiveInt
 from torch import Tensor
 
+from aiprod_components.cores import cap_threads
 from aiprod_components.media.frames import to_unit
 from aiprod_components.models.checkpoint import load_model, save_model
 from aiprod_components.models.preview import LatentPreview, PreviewConfig, with_border
@@ -46,7 +47,7 @@ class PreviewObjective:
         self.source = source
         self.batches = batches
         self.device = torch.device(recipe.device)
-        torch.set_num_threads(recipe.threads)
+        torch.set_num_threads(cap_threads(recipe.threads))
         self.vae = load_model(VideoVAE, VideoVAEConfig, place.weights / "vae").to(self.device)
         self.model = LatentPreview(recipe.model)
 

@@ -1,6 +1,5 @@
 """clips and wishes -> a complete recipe, checked clips, and what the run needs"""
 
-import os
 import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -14,6 +13,7 @@ import torch
 
 from aiprod_components.architectures import check_packages, make_family, pin_names
 from aiprod_components.catalogue import CATALOGUE
+from aiprod_components.cores import usable_cores
 from aiprod_components.errors import InvalidRequestError, UnknownModelError
 from aiprod_components.families.base import Family
 from aiprod_components.families.training import Expert
@@ -168,7 +168,7 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
         "checkpointing": suited.checkpointing,
         "optimizer": "muon" if suited.uses_muon and kind != "full" else "adamw8bit" if has_small_optimizer else "adamw",
         "precision": str(fastest_dtype(device)).removeprefix("torch."),
-        "threads": os.cpu_count() or 1,
+        "threads": usable_cores(),
         "device": device,
         "directory": str(Path.cwd()),
         **wishes,

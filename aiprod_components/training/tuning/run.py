@@ -15,6 +15,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from aiprod_components.cores import cap_threads
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.trained_loras import publish
@@ -67,7 +68,8 @@ def carry_out(run: Run, *, watcher: Watcher) -> Path:
     """
     recipe, family, folder = run.recipe, run.family, run.folder
     check_device(recipe.device)  # the plan may be one for another machine
-    torch.set_num_threads(max(recipe.threads // int(os.environ.get("LOCAL_WORLD_SIZE", "1")), 1))
+    ranks_here = int(os.environ.get("LOCAL_WORLD_SIZE", "1"))
+    torch.set_num_threads(max(cap_threads(recipe.threads) // ranks_here, 1))
     left = [expert for expert, file in zip(run.experts, run.results, strict=True) if not _has_ended(run, expert, file)]
     if is_first():
         write_recipe(recipe, folder)

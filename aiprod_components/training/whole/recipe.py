@@ -1,6 +1,5 @@
 """The settings of a new model: written into the folder of its run, and what counts from then on."""
 
-import os
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -10,6 +9,7 @@ import torch
 from pydantic import Field, PositiveFloat, PositiveInt, model_validator
 
 from aiprod_components.catalogue import DEFAULT_PARTS
+from aiprod_components.cores import usable_cores
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.model_file import VideoSize
 from aiprod_components.training.devices import check_device
@@ -117,7 +117,7 @@ def default_fields(name: object, wishes: Mapping[str, Any]) -> dict[str, Any]:
     device = wishes.get("device", "cuda" if torch.cuda.is_available() else "cpu")
     check_device(device, gpu_is_elsewhere=True)
     precision = str(fastest_dtype(device)).removeprefix("torch.")
-    return {"size": size.model.video.model_dump(), "parts": parts, "device": device, "threads": os.cpu_count() or 1, "precision": precision}
+    return {"size": size.model.video.model_dump(), "parts": parts, "device": device, "threads": usable_cores(), "precision": precision}
 
 
 def _default_settings(name: str, size: Size) -> dict[str, Any]:

@@ -21,7 +21,7 @@ BUCKETS = [VideoShape(9, 32, 32, 16.0)]
 def children(monkeypatch):
     """The sandbox's processes, on a machine with two processors."""
     started = []
-    monkeypatch.setattr(os, "cpu_count", lambda: 2)
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _: {0, 1}, raising=False)
     monkeypatch.setattr(sandbox, "await_ready", lambda process, ready=sandbox.await_ready: (started.append(process), ready(process)))
     return started
 
@@ -52,7 +52,7 @@ def test_clips_masks_sounds_and_bad_files_share_a_few_processes(tmp_path, childr
 
 
 def test_a_process_that_is_lost_costs_only_the_file_that_ends_it(clips, children, monkeypatch):
-    monkeypatch.setattr(os, "cpu_count", lambda: 1)
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _: {0}, raising=False)
 
     def look(path, decode):
         if path.name == "1.mp4":  # as if its decoder crashed

@@ -9,10 +9,12 @@ import torch
 import yaml
 
 from aiprod_components.architectures import make_family
+from aiprod_components.cores import usable_cores
 from aiprod_components.lab.objectives.pixels import RenderedPreviewRecipe, preview_objective
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.preview import LatentPreview
 from aiprod_components.training.objectives.preview import PreviewObjective
+from tests.support.fresh import run_fresh
 
 RECIPE = Path(__file__).parents[3] / "aiprod_components" / "training" / "recipes" / "preview.yaml"
 
@@ -48,3 +50,12 @@ def test_the_recipe_writes_a_preview_that_the_family_loads(tmp_path: Path):
     assert family.has("preview")
     assert family.load("preview")(torch.zeros(1, 64, 3, 2, 2)).shape == (1, 3, 3, 16, 16)
     assert (tmp_path / "preview.safetensors").stat().st_size < 200_000
+
+
+def test_the_fit_ends_with_all_cores(tmp_path: Path) -> None:
+    """MKL can hang with several threads, which the tests' own process never has."""
+    objective_of(tmp_path)  # puts the VAE there
+    script = "import aiprod_components.training.__main__"
+    places = ("--output", tmp_path, "--folder", tmp_path / "run")
+    run_fresh(script, RECIPE, *places, f"threads={usable_cores()}", "clips=[{size: 32, num_frames: 9, count: 2}]")
+    assert (tmp_path / "preview.safetensors").is_file()

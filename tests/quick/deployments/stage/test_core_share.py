@@ -12,8 +12,7 @@ from pydantic import ValidationError
 from deployments.config.settings import StageConfig
 from deployments.config.view import ServeConfig
 from deployments.config.waiting_threads import spinning
-from deployments.stage import core_share
-from deployments.stage.core_share import CoreShare, usable_cores, yield_to_later_stages
+from deployments.stage.core_share import CoreShare, yield_to_later_stages
 from deployments.stage.progress import CallProgress
 from deployments.stage.stage_thread import StageThread
 from deployments.stage.turn import Turn
@@ -27,7 +26,7 @@ FORK = multiprocessing.get_context("fork")
 def _machine_of_four_cores(tmp_path, monkeypatch):
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     monkeypatch.setattr(os, "sched_getaffinity", lambda _: {0, 1, 2, 3}, raising=False)
-    monkeypatch.setattr(core_share, "QUOTA", tmp_path / "cpu.max")
+    monkeypatch.setattr("aiprod_components.cores.CGROUPS", tmp_path)
     with torch_threads(torch.get_num_threads()):
         yield
 
@@ -108,12 +107,6 @@ def test_a_number_of_threads_stays(start_other):
 def test_without_a_temporary_folder_a_stage_takes_all_cores(tmp_path, monkeypatch):
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "missing"))
     assert threads_during() == [4]
-
-
-@pytest.mark.parametrize(("quota", "cores"), [("max 100000", 4), ("150000 100000", 2), ("800000 100000", 4)])
-def test_a_containers_quota_limits_the_cores(quota, cores):
-    core_share.QUOTA.write_text(quota + "\n")
-    assert usable_cores() == cores
 
 
 @pytest.mark.parametrize("given", [0, "all"])

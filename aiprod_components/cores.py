@@ -1,0 +1,68 @@
+"""Count the CPU cores that this process may use. In a container, `os.cpu_count` counts the host's."""
+
+import math
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+CGROUPS = Path("/sys/fs/cgroup")
+OWN_CGROUPS = Path("/proc/self/cgroup")
+# The files with a quota and its period, in cgroup v2 and v1. No limit is "max" or -1.
+QUOTA_FILES = (("cpu.max",), ("cpu.cfs_quota_us", "cpu.cfs_period_us"))
+THREADS = "OMP_NUM_THREADS"
+
+_defaults: dict[str, str] = {}  # the variables that `limit_default_threads` has set
+
+
+def usable_cores() -> int:
+    """Return how many cores this process may run on, or fewer where its CPU quota is lower."""
+    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else _host_cores()
+    return min([cores, *_quotas()])
+
+
+def cap_threads(wanted: int) -> int:
+    """Limit a thread count to the usable cores. It may have been chosen on a larger machine."""
+    return min(wanted, usable_cores())
+
+
+def limit_default_threads() -> None:
+    """Make torch and NumPy start with the usable cores. Call it before they are imported.
+
+    On a whole machine they keep their own default, which leaves out hyperthreads.
+    """
+    cores = usable_cores()
+    if THREADS not in os.environ and cores < _host_cores():
+        _defaults[THREADS] = str(cores)
+        os.environ.update(_defaults)
+
+
+def environment_without_limit() -> dict[str, str]:
+    """Return the environment without that default, which would override Ray's for each worker."""
+    return {name: value for name, value in os.environ.items() if _defaults.get(name) != value}
+
+
+def _host_cores() -> int:
+    return os.cpu_count() or 1  # noqa: TID251
+
+
+def _quotas() -> Iterator[int]:
+    """Yield each CPU quota that applies to this process, rounded up to whole cores."""
+    for folder in _cgroup_folders():
+        for files in QUOTA_FILES:
+            with suppress(OSError, ValueError):
+                text = " ".join((folder / file).read_text() for file in files)
+                quota, period = map(int, text.split())
+                if quota > 0:
+                    yield math.ceil(quota / period)
+
+
+def _cgroup_folders() -> Iterator[Path]:
+    """Yield this process's cgroups and their parents. A container may see its own as the root."""
+    yield CGROUPS
+    with suppress(OSError):
+        for line in OWN_CGROUPS.read_text().splitlines():
+            _, controllers, path = line.split(":", 2)
+            if not controllers or "cpu" in controllers.split(","):
+                own = Path(path.lstrip("/"))
+                yield from (CGROUPS / controllers / each for each in (own, *own.parents))
