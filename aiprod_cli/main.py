@@ -205,11 +205,11 @@ def models(server: OnlyServer = None, as_json: AsJson = False) -> None:
 
 @app.command()
 def serve(
-    name: Annotated[str | None, typer.Argument(metavar="[MODEL]", help=named_models.MODEL, show_default=False)] = None,
+    names: Annotated[list[str] | None, typer.Argument(metavar="[MODEL]...", help=named_models.MODEL, show_default=False)] = None,
     config: Annotated[Path | None, typer.Option(help="The serve config: families, replicas, GPUs. [default: the miniature's]")] = None,
     model: Annotated[str | None, typer.Option(help="Serve this family with a config made for this machine's GPUs, such as ltx2.")] = None,
     weights: Annotated[str | None, typer.Option(help="The folder of weights for --model, or ORG/NAME on the hub.")] = None,
-    arg: named_models.FamilyArg = None,
+    arg: named_models.ModelsArg = None,
     pools: AsPools = False,
     request: TypicalField = None,
     slo: LatencyGoal = None,
@@ -232,17 +232,17 @@ def serve(
     ] = False,
 ) -> None:
     """Run the server on this machine until Ctrl-C. Prints a line for each video that is made."""
-    family = _family_to_serve(name, model=model, weights=weights, more=arg or (), config=config, save=save)
-    if family is None and (pools or request or slo is not None):
+    families = _families_to_serve(names or (), model=model, weights=weights, more=arg or (), config=config, save=save)
+    if not families and (pools or request or slo is not None):
         option = "--pools" if pools else "--request" if request else "--slo"
         raise InvalidRequestError(f"{option} needs --model, such as --model ltx2", field="model")
     args = _api_args(keys=keys, origins=allow_origin, data=data, moderation=moderation)
     create_key = _key_command(config, data)
     keeps_videos = config is None  # an operator's config means the same here as on a cluster
     with ExitStack() as stack:
-        if family is not None:
+        if families:
             config = save or Path(stack.enter_context(TemporaryDirectory())) / "serve_config.yaml"
-            _plan_config(family, config, stack, request=typical_request(request), pools=pools, slo=slo, api_args=args)
+            _plan_config(families, config, stack, request=typical_request(request), pools=pools, slo=slo, api_args=args)
         log = None if verbose else stack.enter_context(NamedTemporaryFile(prefix="aiprod-serve-", suffix=".log", delete=False))
         if log is not None:
             err.say(f"the server's log is {log.name}")
@@ -286,23 +286,29 @@ def _key_command(config: Path | None, data: Path | None) -> str:
     return command if data is None else f"AIPROD_DATA={shlex.quote(str(data.absolute()))} {command}"
 
 
-def _family_to_serve(
-    name: str | None, *, model: str | None, weights: str | None, more: Sequence[str], config: Path | None, save: Path | None
-) -> dict[str, Any] | None:
-    """Return the args of the family for which a config is made, or None where there is one already."""
+def _families_to_serve(
+    names: Sequence[str], *, model: str | None, weights: str | None, more: Sequence[str], config: Path | None, save: Path | None
+) -> list[dict[str, Any]]:
+    """Return the args of the families for which a config is made; none where there is one already."""
+    if model is not None and len(names) > 1:
+        way_out = f"name each as in {model}={names[0]}"
+        raise InvalidRequestError(f"--model {model} is for one model, not {len(names)}; {way_out}", field="model")
+    name = names[0] if names else None
     if name is not None and weights is not None:
         raise InvalidRequestError(f"{name} and --weights both name the weights; leave one out, or write --model {name}", field="weights")
-    if (chosen := model or name) is None:
+    if model is None and name is None:
         if needing := "--weights" if weights else "--save" if save else "--arg" if more else None:
             raise InvalidRequestError(f"{needing} needs --model, such as --model ltx2", field="model")
-        return None
+        return []
     if config is not None:
         raise InvalidRequestError(f"{'--model' if model else name} makes a config of its own; leave out --config", field="config")
-    return named_models.family_args(chosen, name if model and name else weights, more)
+    if model is None:
+        return named_models.args_of_models(names, more)
+    return [named_models.family_args(model, name or weights, more)]
 
 
 def _plan_config(
-    args: dict[str, Any],
+    models: Sequence[dict[str, Any]],
     path: Path,
     stack: ExitStack,
     *,
@@ -311,11 +317,12 @@ def _plan_config(
     slo: str | None,
     api_args: dict[str, Any],
 ) -> None:
-    named_models.checked(args)
+    for args in models:
+        named_models.checked(args)
     with err.status("looking at the GPUs and the weights"):
         from aiprod_cli.serving.planned_start import planned_config
 
-        stack.enter_context(planned_config(args, path, request=request, pools=pools, slo=slo, api_args=api_args, say=err.say_lines))
+        stack.enter_context(planned_config(models, path, request=request, pools=pools, slo=slo, api_args=api_args, say=err.say_lines))
 
 
 app.command()(doctor)

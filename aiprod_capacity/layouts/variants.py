@@ -79,6 +79,15 @@ def estimate_costs(
     sizes: Mapping[str, float] | None = None,
 ) -> Costs:
     """Return a model's costs from its headers or these `sizes`. All stages count as equally slow."""
+    return costs_of([estimate_work(args, card, sizes)], source=None)
+
+
+def estimate_work(
+    args: Mapping[str, Any],
+    card: CardKind,
+    sizes: Mapping[str, float] | None = None,
+) -> ModelWork:
+    """Return a model's work without a rehearsal: its weights, and a second for each stage."""
     family = make_family_for_layout(args)
     stages: dict[str, StageWork] = {}
     for stage in stages_of(family):
@@ -87,7 +96,7 @@ def estimate_costs(
             way = Way(working=working, seconds={each.sheet: 1.0 for each in (*CARDS, card)})
             weights = (sizes or {}).get(stage) or weight_bytes(family, stage)
             stages[stage] = StageWork(weights, (way,))
-    return costs_of([ModelWork(args, family, stages)], source=None)
+    return ModelWork(args, family, stages)
 
 
 def costs_of(models: Sequence[ModelWork], *, source: str | None, is_measured: bool = False) -> Costs:

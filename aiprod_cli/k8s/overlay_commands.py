@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from aiprod_cli.exits import err
-from aiprod_cli.models.named_models import MODEL, FamilyArg, checked, family_args
+from aiprod_cli.models.named_models import MODEL, ModelsArg, args_of_models, checked
 from aiprod_cli.sizing.options import LatencyGoal, TypicalField, typical_request
 from aiprod_cli.videos.options import once
 from aiprod_components.errors import InvalidRequestError
@@ -62,7 +62,7 @@ def init(
         str,
         typer.Option("--namespace", "-n", help="A namespace for AIPROD alone."),
     ] = "aiprod",
-    arg: FamilyArg = None,
+    arg: ModelsArg = None,
     request: TypicalField = None,
     slo: LatencyGoal = None,
     traffic: Annotated[
@@ -179,9 +179,8 @@ def _read_pools(gpus: str | None, file: Path | None) -> "Pools":
 
 def _read_models(models: Sequence[str], more: Sequence[str]) -> list[dict[str, Any]]:
     """Return the args of each model, with the types that a config has."""
-    families = [checked(family_args(model, None, more)) for model in models]
-    named = ((each.name, each.model_dump(mode="json", exclude_unset=True)) for each in families)
-    return list(once(named, option="MODEL").values())
+    families = map(checked, args_of_models(models, more))
+    return [each.model_dump(mode="json", exclude_unset=True) for each in families]
 
 
 def _split_variable(text: str) -> tuple[str, str]:

@@ -1,5 +1,6 @@
 """`aiprod pull`, and what a person types for a model -> the args of its family"""
 
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import asdict
 from pathlib import Path
@@ -7,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from aiprod.model_names import check_args, holds_model, resolve_args
+from aiprod.model_names import check_args, holds_model, resolve_args, split_name
 from aiprod.model_names import split_model as split_model
 from aiprod_cli.exits import AsJson, err, print_json
 from aiprod_cli.videos.options import once
@@ -19,11 +20,13 @@ if TYPE_CHECKING:
     from aiprod_components.families.base import Family
     from deployments.config.settings import FamilyArgs
 
-MODEL = "A short name of `aiprod models`, ORG/NAME[@REVISION] on the Hugging Face Hub, or a folder."
+MODEL = "A short name of `aiprod models`, ORG/NAME[@REVISION] on the Hugging Face Hub, or a folder. NAME=MODEL names it."
 FamilyArg = Annotated[
     list[str] | None,
     typer.Option("--arg", metavar="NAME=VALUE", help="An arg of the family, such as loras=FOLDER or transformer=FILE. Can be repeated."),
 ]
+ARG_OF_MODELS = "An arg of every model, such as loras=FOLDER, or of one, as in street:loras=FOLDER. Can be repeated."
+ModelsArg = Annotated[list[str] | None, typer.Option("--arg", metavar="[MODEL:]NAME=VALUE", help=ARG_OF_MODELS)]
 
 
 def pull(model: Annotated[str, typer.Argument(help=MODEL, show_default=False)], arg: FamilyArg = None, as_json: AsJson = False) -> None:
@@ -40,18 +43,61 @@ def pull(model: Annotated[str, typer.Argument(help=MODEL, show_default=False)], 
 
 
 def names_weights(model: str) -> bool:
-    """Return whether a model is given as a folder or as a name on the hub."""
-    return "/" in model or holds_model(model)
+    """Return whether a model is given as a folder, as a name on the hub, or as NAME=MODEL."""
+    return "/" in model or "=" in model or holds_model(model)
 
 
 def is_path(model: str) -> bool:
-    """Return whether MODEL[/PIPELINE] can only mean a folder here. A MODEL without a slash may be a server's name for it, too."""
+    """Return whether MODEL[/PIPELINE] can only mean weights to load here. A MODEL without a slash may be a server's name for it, too."""
+    if split_name(model)[0] is not None:
+        return True
     return any("/" in name and holds_model(name) for name in (model, model.rpartition("/")[0]))
 
 
 def family_args(model: str, weights: str | None, more: Sequence[str] = ()) -> dict[str, Any]:
     """Return the args of a family from a command's model, `--weights` and `--arg`. Raises AiprodError."""
     return resolve_args(model, weights, once(map(_split, more), option="--arg"), spell=_as_option)
+
+
+def args_of_models(models: Sequence[str], more: Sequence[str] = ()) -> list[dict[str, Any]]:
+    """Return the args of models that share a server. Raises AiprodError.
+
+    An `--arg` is for all of them, or as MODEL:NAME=VALUE for the model of that name.
+    """
+    pairs = once(map(_split, more), option="--arg")
+    common = {key: value for key, value in pairs.items() if ":" not in key}
+    found = [resolve_args(model, None, common, spell=_as_option) for model in models]
+    names = _distinct_names(models, found)
+    own: dict[str, dict[str, str]] = {name: {} for name in names}
+    for key in (key for key in pairs if key not in common):
+        name, _, arg = key.partition(":")
+        if name not in own:
+            way_out = f"the models are {', '.join(names)}"
+            raise InvalidRequestError(f"--arg {key} is for an unknown model; {way_out}", field="arg")
+        own[name][arg] = pairs[key]
+    for number, (model, name) in enumerate(zip(models, names, strict=True)):
+        if own[name]:
+            found[number] = resolve_args(model, None, common | own[name], spell=_as_option)
+        found[number]["name"] = name
+    return found
+
+
+def _distinct_names(models: Sequence[str], found: Sequence[dict[str, Any]]) -> list[str]:
+    """Return the models' names. Those whose default names are equal are called as their folders."""
+    from aiprod_components.architectures import name_after_folder
+
+    counts = Counter(args["name"] for args in found)
+    names: list[str] = []
+    for model, args in zip(models, found, strict=True):
+        name = args["name"]
+        is_typed = name in (model, split_name(model)[0])
+        if counts[name] > 1 and not is_typed and "weights" in args:
+            name = name_after_folder(args["weights"])
+        if name in names:
+            way_out = f"give it once, or name one as in other={split_name(model)[1]}"
+            raise InvalidRequestError(f"model {name} is named twice; {way_out}", field="model")
+        names.append(name)
+    return names
 
 
 def make_with(args: dict[str, Any]) -> "Family":

@@ -101,12 +101,14 @@ def precision_for(cards: Sequence[CardKind], family: Family, args: Mapping[str, 
     return {"precision": "float32"} if is_narrow and not has_bfloat16 else {}
 
 
-def make_cpu_config(args: Mapping[str, Any], *, cpus: int = CORES) -> MadeConfig:
-    """Make a config without GPUs for a family. Raises AiprodError for weights that cannot be served."""
-    family = make_family_for_layout(args)
-    application = cpu_application(args, stages_of(family), threads=cpus)
-    config = with_models(_shipped(), [application], [args], slots=CPU_SLOTS)
-    reason = "no GPU found" if family.architecture.outline else "the model is on another server"
+def make_cpu_config(*models: Mapping[str, Any], cpus: int = CORES) -> MadeConfig:
+    """Make a config without GPUs for families. Raises AiprodError for weights that cannot be served."""
+    families = [make_family_for_layout(args) for args in models]
+    stages = {family.name: stages_of(family) for family in families}
+    applications = [cpu_application(args, stages[args["name"]], threads=cpus) for args in models]
+    config = with_models(_shipped(), applications, models, slots=CPU_SLOTS)
+    computes_here = any(family.architecture.outline for family in families)
+    reason = "no GPU found" if computes_here else "the model is on another server"
     return MadeConfig(config, f"{reason}, every stage runs on the CPU")
 
 

@@ -1,4 +1,4 @@
-"""`aiprod serve MODEL`: plan the layout for this machine, and wait for a rehearsal only if it matters"""
+"""`aiprod serve MODEL...`: plan the layout for this machine, and wait for a rehearsal only if it matters"""
 
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -11,11 +11,11 @@ from typing import Any
 from aiprod_capacity.cards import CardKind
 from aiprod_capacity.layouts.costs import Costs
 from aiprod_capacity.layouts.report import figures_of, lines_of
-from aiprod_capacity.layouts.variants import estimate_costs, make_family_for_layout
+from aiprod_capacity.layouts.variants import costs_of, estimate_work, make_family_for_layout
 from aiprod_capacity.main_memory import room_for_weights
 from aiprod_capacity.slo import parse_slo
 from aiprod_cli.serving import made_config
-from aiprod_cli.serving.rehearsing import COSTS, FAILURE, asking
+from aiprod_cli.serving.rehearsing import COSTS, FAILURE, asking, typical_requests
 from aiprod_cli.serving.server_setup import ServerError
 from aiprod_components.errors import InvalidRequestError
 
@@ -24,7 +24,7 @@ AMPLE = 20e9  # bytes beside the weights that are enough for a stage's part of a
 
 @contextmanager
 def planned_config(
-    args: Mapping[str, Any],
+    models: Sequence[Mapping[str, Any]],
     path: Path,
     *,
     request: Mapping[str, Any],
@@ -39,32 +39,40 @@ def planned_config(
     config does not lose its keys or moderation. Raises AiprodError and ServerError.
     """
     goal = None if slo is None else parse_slo(slo)
-    family = make_family_for_layout(args)
+    families = [make_family_for_layout(args) for args in models]
+    names = ", ".join(family.name for family in families)
     if request:
         from aiprod_capacity.layouts.workload import plan_requests
 
-        plan_requests([(request, 1)], [family])  # a mistake in it is reported here, not by the child
-    is_remote = family.architecture.outline is None
+        plan_requests(typical_requests(models, request), families)  # a mistake in it is reported here, not by the child
+    remote = [family.name for family in families if family.architecture.outline is None]
+    is_remote = len(remote) == len(families)
     cards = [] if is_remote else made_config.find_cards()
     if not cards and goal is not None:
         reason = "runs on another server" if is_remote else "finds no GPU here"
-        raise InvalidRequestError(f"--slo {slo} plans GPUs, and {family.name} {reason}; leave it out", field="slo")
+        raise InvalidRequestError(f"--slo {slo} plans GPUs, and {names} {reason}; leave it out", field="slo")
     if not cards:
-        made = made_config.make_cpu_config(args)
+        made = made_config.make_cpu_config(*models)
         made.with_api_args(api_args).write(path)
         say(made.summary)
         yield
         return
 
+    if remote:
+        problem = f"{remote[0]} runs on another server, and has no place in a layout of GPUs"
+        raise InvalidRequestError(f"{problem}; --save a config for the others, and add it there", field="model")
     used = made_config.cards_to_use(cards)
-    if precision := made_config.precision_for(used, family, args):
-        say(f"the {used[0].name} has no bfloat16, so {family.name} gets precision: float32")
-        args = {**args, **precision}
-    estimate = estimate_costs(args, min(used, key=lambda card: card.memory_gb))
-    is_wide = args.get("precision") == "float32"  # the estimate counts two bytes for a weight
+    models = list(models)
+    for number, family in enumerate(families):
+        if precision := made_config.precision_for(used, family, models[number]):
+            say(f"the {used[0].name} has no bfloat16, so {family.name} gets precision: float32")
+            models[number] = {**models[number], **precision}
+    smallest = min(used, key=lambda card: card.memory_gb)
+    estimate = costs_of([estimate_work(args, smallest) for args in models], source=None)
+    is_wide = any(args.get("precision") == "float32" for args in models)  # the estimate counts two bytes for a weight
     waits = pools or bool(request) or goal is not None or is_wide or needs_rehearsal(estimate, used)
     make = partial(made_config.make_config, cards=cards, main_memory=room_for_weights(), pools=pools, goal=goal)
-    question = {"families": [args], "cards": [asdict(card) for card in used], "request": request, "with_ranks": goal is not None}
+    question = {"families": models, "cards": [asdict(card) for card in used], "request": request, "with_ranks": goal is not None}
     ended = threading.Event()
     with asking(COSTS, question, is_urgent=waits) as answers:
 
@@ -73,7 +81,7 @@ def planned_config(
             if found and FAILURE not in found:
                 return Costs.model_validate(found)
             reason = found.get(FAILURE, "its process gave no answer; `aiprod fit` repeats it")
-            problem = f"the rehearsal of {family.name} failed ({reason})"
+            problem = f"the rehearsal of {names} failed ({reason})"
             if request or goal is not None:
                 raise ServerError(f"{problem}; leave {'--request' if request else '--slo'} out to plan by the weights alone")
             if not ended.is_set():  # the end of the block kills the child
@@ -106,7 +114,7 @@ def needs_rehearsal(estimate: Costs, cards: Sequence[CardKind]) -> bool:
     Equal cards that each hold the whole model get shared processes anyway. So does a single card
     that holds each stage.
     """
-    if len(set(cards)) > 1:
+    if len(set(cards)) > 1 or len(estimate.models) > 1:
         return True
     plain, *savings = estimate.models[0].variants
     weights = [cost.weights for cost in plain.stages.values()]

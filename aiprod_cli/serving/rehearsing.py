@@ -4,7 +4,7 @@ import json
 import os
 import subprocess
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from tempfile import TemporaryFile
 from typing import Any
@@ -49,6 +49,11 @@ def asking(
         child.wait()
 
 
+def typical_requests(models: Sequence[Mapping[str, Any]], request: Mapping[str, Any]) -> list[tuple[dict[str, Any], float]]:
+    """Return the typical request for each model, with equal shares of the traffic."""
+    return [({"model": args["name"], **request}, 1) for args in models]
+
+
 def answer(question: Mapping[str, Any]) -> dict[str, Any]:
     """Rehearse in this process, and return the findings."""
     return _find_costs(question) if question["subject"] == COSTS else _find_faults(question)
@@ -60,7 +65,7 @@ def _find_costs(question: Mapping[str, Any]) -> dict[str, Any]:
 
     pools = pools_of([CardKind(**each) for each in question["cards"]])
     try:
-        requests = [(question["request"], 1)]
+        requests = typical_requests(question["families"], question["request"])
         return rehearse_models(question["families"], pools, requests, with_ranks=question.get("with_ranks", False)).model_dump()
     except AiprodError as error:
         return {FAILURE: error.message}

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from aiprod_cli.exits import AsJson, ServerUrl, err, group, print_json
-from aiprod_cli.models.named_models import FamilyArg, checked, family_args
+from aiprod_cli.models.named_models import ModelsArg, args_of_models, checked
 from aiprod_cli.serving.local_server import CONFIG
 from aiprod_cli.sizing.options import MOST_JOBS, TypicalField, typical_request
 from aiprod_cli.terminal import Terminal, make_table
@@ -41,7 +41,7 @@ def plan(
     context: typer.Context,
     model: Annotated[list[str] | None, typer.Option(help="A model to lay out. Can be repeated. [default: the config's]")] = None,
     gpus: Annotated[str | None, typer.Option(help=GPUS_HELP)] = None,
-    arg: FamilyArg = None,
+    arg: ModelsArg = None,
     request: TypicalField = None,
     server: Annotated[str | None, typer.Option(metavar="URL", help="Size the layout by the receipts of this server's videos.")] = None,
     traffic: TrafficFile = None,
@@ -79,7 +79,7 @@ def plan(
         from aiprod_cli.sizing.layouts import find_costs, plan_cluster
 
         served = read_served(config)
-        named = [family_args(each, None, arg or ()) for each in model or ()]
+        named = args_of_models(model or (), arg or ())
         costs = find_costs(
             named or list(served.config.served_args.values()),
             where.pools,

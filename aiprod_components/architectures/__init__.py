@@ -16,12 +16,13 @@ from typing import Any
 
 from aiprod_components.architectures.hf.family import check_packages as check_packages
 from aiprod_components.architectures.hf.folder import read_json
-from aiprod_components.architectures.hf.hub_folder import INDEX, open_folder, title_of
+from aiprod_components.architectures.hf.hub_folder import INDEX, fetch_index, title_of
 from aiprod_components.catalogue import CATALOGUE, Published, or_default, short_name
 from aiprod_components.errors import CheckpointError, ConfigError, UnknownModelError
 from aiprod_components.families.architecture import ACCELERATION_ARGS, EXTRAS, LORA_BUDGETS, Architecture, Lazy
 from aiprod_components.families.base import ACCELERATIONS, EXACT, FLOW, HELPERS, REFINING, Family
 from aiprod_components.families.magnitudes import read_tables
+from aiprod_components.families.model_file import MODEL_FILE
 from aiprod_components.hub import fetch_headers, fetch_model, find_name, is_named, pinned
 from aiprod_components.media.encoding import ENCODING_ARGS, Encoding
 from aiprod_components.miniature import SHIPPED_WEIGHTS
@@ -32,7 +33,7 @@ from aiprod_components.stages import stages_of
 
 FOLDERS = ("remote", "aiprod", "ltx2", "modular", "diffusers")  # the first that claims a family serves it
 ARCHITECTURES: dict[str, Architecture[Family]] = {name: import_module(f"{__name__}.{name}").ARCHITECTURE for name in FOLDERS}
-FAMILIES = {name: architecture for architecture in ARCHITECTURES.values() for name in architecture.names}  # those with fixed names
+FAMILIES = {name: architecture for architecture in ARCHITECTURES.values() for name in architecture.names}  # the built-in names
 ADDED = "AIPROD_ARCHITECTURE"  # names the record of one more, which has no options of its own
 
 NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}")
@@ -151,13 +152,21 @@ def _published(given: Mapping[str, Any]) -> Published | None:
 
 
 def name_family(weights: str) -> str:
-    """Return a name for the family of a folder, or of a model on the hub. Raises CheckpointError."""
-    folder, named = open_folder(weights, takes_modular=True)
-    kind = str(read_json(folder / INDEX).get("_class_name")) if (folder / INDEX).is_file() else ""
-    fixed = [each.names[0] for each in ARCHITECTURES.values() if each.index_classes and kind.startswith(each.index_classes)]
-    short = named and short_name(named.repository)
-    own = re.sub(r"[^a-z0-9._]+", "-", title_of(folder).lower()).removesuffix("-diffusers").strip("-._")[:63]
-    return short or next(iter(fixed), own or "model")
+    """Return the default name of a folder's model, or of one on the hub. Raises CheckpointError."""
+    named = find_name(weights)
+    if short := named and short_name(named.repository):
+        return short
+    claiming = (each for each in ARCHITECTURES.values() if each.claims({"weights": weights}))
+    architecture = next(claiming, None)
+    return (architecture and architecture.default_name(weights)) or name_after_folder(weights)
+
+
+def name_after_folder(weights: str) -> str:
+    """Make a model's name from that of its folder or repository. Raises CheckpointError."""
+    named = find_name(weights)
+    title = title_of(Path(weights) if named is None else named.place)
+    name = re.sub(r"[^a-z0-9._]+", "-", title.lower()).removesuffix("-diffusers").strip("-._")[:63]
+    return name or "model"
 
 
 def family_without_weights(name: str, *, hint: str = "", options: Mapping[str, Any] | None = None) -> Family | None:
@@ -173,19 +182,27 @@ def family_without_weights(name: str, *, hint: str = "", options: Mapping[str, A
 
 
 def _architecture_for(name: str, given: Mapping[str, Any]) -> Architecture[Family]:
-    """Return the architecture that serves a family. Raises UnknownModelError, and ConfigError for args that it does not take."""
-    published = _published(given) or CATALOGUE.get(name)
+    """Return the architecture that serves a family.
+
+    Raises UnknownModelError, CheckpointError, and ConfigError for args that it does not take.
+    """
+    published = _published(given)
     listed = published and published.architecture
     added = [Lazy[Architecture[Family]](path).load()] if (path := os.environ.get(ADDED)) else []
     known = (*added, *ARCHITECTURES.values())
-    found = next((each for each in known if name in each.names or each.claims(given) or each.name == listed), None)
+    found = next((each for each in known if name in each.names or each.name == listed or each.claims(given)), None)
     if found is None:
         near = [each for each in CATALOGUE if each.startswith(name.lower())] or get_close_matches(name, CATALOGUE, n=1, cutoff=0.7)
         others = f"`aiprod models` lists published ones{f', such as {near[0]}' if near else ''}"
         raise UnknownModelError(f"model family {name!r} is unknown; the families are {', '.join(FAMILIES)}; {others}", field="model")
     own = found.options.names()
     claimed = next((option for option in own if option in given), "weights")
+    if FAMILIES.get(name, found) is not found and found.names:
+        problem = f"name {name} is kept for another architecture than that of {given['weights']}"
+        raise CheckpointError(f"{problem}; give the model a name of its own")
     if unknown := [option for option in given if option not in (*own, *found.extras)]:
+        if not found.names and "weights" in found.extras and "weights" in given:
+            _check_readable(given["weights"])
         raise ConfigError(
             "; ".join(found.refusal.format(option=each, name=name, options=", ".join(own), claimed=claimed) for each in unknown)
         )
@@ -194,6 +211,14 @@ def _architecture_for(name: str, given: Mapping[str, Any]) -> Architecture[Famil
     if not NAME.fullmatch(name) or name in RESERVED:
         raise ConfigError(f"name {name!r} cannot be a model's; take small letters, digits, dots and dashes, such as wan-2.2")
     return found
+
+
+def _check_readable(weights: str) -> None:
+    """Raise CheckpointError for weights that tell no architecture, so that their options are not blamed."""
+    if (index := fetch_index(weights)) is None:
+        problem = f"{weights} has no {INDEX} and no {MODEL_FILE}"
+        raise CheckpointError(f"{problem}; name the folder that holds one of them")
+    read_json(index)
 
 
 def _replaced_loras(family: Family) -> str | None:

@@ -72,9 +72,9 @@ class StageCode:
 class Architecture(Generic[F]):
     """A kind of model, with the code that serves it. `F` is the class of its families.
 
-    names             its families, where it has a fixed set
-    index_classes     how `_class_name` in the model_index.json of its folders begins, where it has one fixed name
-    claims            whether it serves the family with these args; by default those of `names`
+    names             the names that only its families may have
+    claims            whether it serves the family with these args, judged by the content of its weights
+    default_name      weights that it claims -> their name, if the user gives none (None: that of their folder)
     options           what a family's args can say beside `EXTRAS`
     extras            those of `EXTRAS` that it takes
     refusal           the message for an argument that it does not take
@@ -97,8 +97,8 @@ class Architecture(Generic[F]):
     stages: Mapping[str, StageCode]
     pipelines: tuple[str, ...]
     names: tuple[str, ...] = ()
-    index_classes: str | None = None
     claims: Callable[[Mapping[str, Any]], bool] = lambda args: False
+    default_name: Callable[[str], str | None] = lambda weights: None
     extras: tuple[str, ...] = EXTRAS
     refusal: str = "{option} is no option of {name}; its options are {options}"
     without_weights: Lazy[Callable[[str, Mapping[str, Any]], F]] | None = None

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.architecture import Architecture
 from aiprod_components.families.loras import COMPONENTS, LoraFile, Shapes, by_control, describe_lora, stamp_of, with_noise
-from aiprod_components.families.trained_loras import published, version_named
-from aiprod_components.hub import HubName
+from aiprod_components.families.trained_loras import key_of_weights, published, version_named
+from aiprod_components.hub import HubName, repository_of
 from aiprod_components.models.lora_headers import Layout, read_layout
 from aiprod_components.models.lora_layers import LayerNames
 
@@ -37,6 +37,7 @@ class LoraLookup:
 
     architecture: ClassVar[Architecture[Any]]
     name: str
+    weights: Path | None
     named: Mapping[Path, HubName]
 
     @property
@@ -48,6 +49,19 @@ class LoraLookup:
         """The family that the header of a LoRA names when it was trained on this model."""
         return self.name
 
+    @cached_property
+    def lora_keys(self) -> tuple[str, ...]:
+        """The keys under which training publishes its LoRAs: for its name, and for its weights by any name."""
+        if self.weights is None:
+            return (self.name,)
+        source = repository_of(self.weights) or str(self.weights.resolve())
+        return self.name, key_of_weights(source)
+
+    @property
+    def trained_lora_files(self) -> dict[str, Path]:
+        """The newest version of each LoRA that was trained for it on this machine."""
+        return published(self.name, *self.lora_keys)
+
     @property
     def loras(self) -> dict[str, LoraFile]:
         """All LoRAs by name, also those that do not fit. Files may come, change and go while the family is served.
@@ -56,7 +70,7 @@ class LoraLookup:
         """
         listed = _listed.get({})
         if id(self) not in listed:
-            given, trained = self._describe_loras(self.lora_files), self._describe_loras(published(self.name))
+            given, trained = self._describe_loras(self.lora_files), self._describe_loras(self.trained_lora_files)
             listed[id(self)] = self, trained | given | {lora.name: lora for name, lora in trained.items() if name in given}
         return listed[id(self)][1]
 
@@ -113,7 +127,7 @@ class LoraLookup:
     def lora(self, name: str) -> LoraFile:
         """Return a LoRA that fits. Raises InvalidRequestError when there is none of that name, or it does not belong to this family."""
         loras = self.loras
-        if name not in loras and (version := version_named(name, family=self.name)) is not None:
+        if name not in loras and (version := version_named(name, self.name, *self.lora_keys)) is not None:
             loras = {name: self._describe_lora(version)}
         if name not in loras:
             message = f"lora {name!r} is unknown to {self.name}; there is {', '.join(loras) or 'none'}"

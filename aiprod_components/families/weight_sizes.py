@@ -5,7 +5,6 @@ from dataclasses import dataclass
 
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import FLOAT8, GROUP, PRODUCTS
-from aiprod_components.families.trained_loras import published
 from aiprod_components.stage_table import SAMPLING
 
 BYTES = 2  # of a weight in bfloat16
@@ -95,7 +94,7 @@ def loras_on_host(family: Family) -> int:
 
 def _lora_file_bytes(family: Family) -> int:
     """Add up the files of the family's LoRAs, as they are now."""
-    files = [*family.lora_files.values(), *published(family.name).values()]
+    files = [*family.lora_files.values(), *family.trained_lora_files.values()]
     return sum(file.stat().st_size for file in files if file.is_file())
 
 

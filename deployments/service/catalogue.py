@@ -55,6 +55,7 @@ def describe_family(family: Family, reader: RequestReader) -> Model:
         "aliases": reader.names.aliases_of(family.name),
         "title": family.title,
         "licence": family.licence,
+        "demo": family.has_flat_world,
         "default_pipeline": default_pipeline(family),
         "pipelines": {
             name: {"description": request.__doc__, "fields": reader.schemas[family.name, name]}

@@ -73,6 +73,7 @@ class Model(TypedDict):
     aliases: Annotated[list[str], Field(description="Its other names, such as that on the hub.")]
     title: str
     licence: str
+    demo: Annotated[bool, Field(description="Whether it is the miniature, which draws only coloured shapes.")]
     default_pipeline: str
     pipelines: dict[str, ModelPipeline]
     defaults: Annotated[dict[str, Any], Field(description="Those of its default pipeline.")]

@@ -77,13 +77,13 @@ CONFIGS: dict[str, Any] = {
 }
 
 
-def write_model(folder: Path, *, networks: Collection[str] = tuple(CONFIGS), model: ModelFile = MODEL) -> Path:
+def write_model(folder: Path, *, networks: Collection[str] = tuple(CONFIGS), model: ModelFile = MODEL, seed: int = 0) -> Path:
     """Write a model with these networks. The tokenizer comes with the text encoder, and the LoRAs with the denoiser."""
     folder.mkdir(parents=True, exist_ok=True)
     model.write(folder)
-    for seed, name in enumerate(CONFIGS):
+    for number, name in enumerate(CONFIGS):
         if name in networks:
-            save_model(drawn_network(CONFIGS[name], seed=seed), folder / name)
+            save_model(drawn_network(CONFIGS[name], seed=seed + number), folder / name)
     if "text_encoder" in networks:
         _write_tokenizer(folder / "tokenizer")
     if "denoiser" in networks:

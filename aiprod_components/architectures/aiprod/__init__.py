@@ -1,6 +1,7 @@
-"""AIPROD v2: the families `aiprod` and `miniature`. Their networks are in `models/`."""
+"""AIPROD v2: the models that users train, and the miniature. Their networks are in `models/`."""
 
 from aiprod_components.architectures.aiprod.options import BackboneOptions
+from aiprod_components.architectures.aiprod.recognition import default_name, holds_aiprod
 from aiprod_components.families.architecture import SAMPLED, Architecture, Lazy, StageCode
 from aiprod_components.families.base import Family
 from aiprod_components.stages import OPTICAL_FLOW, PROMPT_ENHANCER, REWARD
@@ -10,6 +11,8 @@ UPSAMPLERS = ("upsampler", "temporal_upsampler", "upsampler_3_2", "upsampler_3_4
 ARCHITECTURE = Architecture[Family](
     name="aiprod",
     names=("miniature", "aiprod"),
+    claims=lambda args: "weights" in args and holds_aiprod(args["weights"]),
+    default_name=default_name,
     options=BackboneOptions,
     make=Lazy(f"{__name__}.sizes:make"),
     stages={

@@ -12,10 +12,12 @@ from aiprod_components.calls import Denoise, Sample
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.base import Family
 from aiprod_components.families.components import Component, Description
-from aiprod_components.families.fingerprint import files_below, files_in, fingerprint_of
+from aiprod_components.families.fingerprint import files_below, files_in, fingerprint_of, sample_of_file
 from aiprod_components.families.loras import Shapes, layers_in
 from aiprod_components.families.magnitudes import Magnitudes, shipped_tables
+from aiprod_components.families.model_file import FAMILY
 from aiprod_components.families.outlined import OutlinedLoras
+from aiprod_components.families.trained_loras import key_of_weights
 from aiprod_components.hub import fetch_folder
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.configs import shapes_in
@@ -27,6 +29,7 @@ if TYPE_CHECKING:
 
     from aiprod_components.models.checkpoint import Layers
 
+MINIATURE = "miniature"
 BACKBONE_IN_FLOAT8 = 0.52  # of its bytes in bfloat16 at full size; the layers around the blocks stay float32
 TOKENIZER_ENDINGS = (".json", ".model", ".txt")  # its folder may have weights too, such as those of mT5
 
@@ -49,6 +52,18 @@ class AiprodFamily(Family):
     @property
     def tiny_latents(self) -> TinyLatents:
         return TinyLatents(self.grid)
+
+    @property
+    def lora_family(self) -> str:
+        return MINIATURE if self.has_flat_world else FAMILY
+
+    @cached_property
+    def lora_keys(self) -> tuple[str, ...]:
+        """Know a trained model by its denoiser alone: another one of the same name has other latents."""
+        denoiser = self.weights and self.weights / "denoiser.safetensors"
+        if self.has_flat_world or denoiser is None or not denoiser.is_file():
+            return super().lora_keys
+        return (key_of_weights(sample_of_file(denoiser)),)
 
     def shipped_magnitudes(self, call: Denoise | Sample) -> tuple[Magnitudes, ...]:
         return shipped_tables(SHIPPED_WEIGHTS.with_name("magnitudes.json")) if self.weights == SHIPPED_WEIGHTS else ()

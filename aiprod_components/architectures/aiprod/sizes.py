@@ -1,15 +1,19 @@
-"""The two sizes of AIPROD v2: `aiprod`, for weights that users train themselves, and `miniature`, whose weights are part of the package."""
+"""The two sizes of AIPROD v2: the one that users train, and the miniature, whose weights are part of the package."""
 
 from dataclasses import replace
+from pathlib import Path
 
-from aiprod_components.architectures.aiprod.family import AiprodFamily
+from aiprod_components.architectures.aiprod import ARCHITECTURE
+from aiprod_components.architectures.aiprod.family import MINIATURE, AiprodFamily
 from aiprod_components.architectures.aiprod.folder import fetch_weights, with_folder
 from aiprod_components.architectures.aiprod.options import BackboneOptions
+from aiprod_components.architectures.aiprod.recognition import DENOISER_CONFIG, check_layout
 from aiprod_components.calls import Guidance
 from aiprod_components.diffusion.schedulers import TokenShift, shifted_flow
-from aiprod_components.errors import CheckpointError
+from aiprod_components.errors import CheckpointError, checkpoint_errors
 from aiprod_components.families.base import RANDOM, Chaining, Family, Limits, SamplingDefaults
 from aiprod_components.families.components import Component
+from aiprod_components.families.model_file import FAMILY, MODEL_FILE
 from aiprod_components.families.options import AUTO
 from aiprod_components.hub import fetch_folder
 from aiprod_components.miniature import SHIPPED_WEIGHTS
@@ -25,6 +29,7 @@ from aiprod_components.models.configs import (
     UpsamplerConfig,
     VideoVAEConfig,
     VocoderConfig,
+    read_config,
 )
 from aiprod_components.models.specified import AUDIO_VAE, BACKBONE, SOUND_STREAM, TEXT_ENCODER, UPSAMPLER, VAE, VOCODER
 from aiprod_components.values import LatentGrid, VideoShape
@@ -52,10 +57,31 @@ COMPONENTS = {
 
 
 def make(name: str, weights: str | None, options: BackboneOptions) -> Family:
+    if weights is not None:
+        check_layout(name, weights)
+    is_miniature = _is_miniature(name, weights)
     # The miniature's kernels are too small to gain from bfloat16.
-    if options.precision == AUTO and (name == "miniature" or options.reference):
+    if options.precision == AUTO and (is_miniature or options.reference):
         options = options.changed(precision="float32")
-    return _with_sound((_miniature if name == "miniature" else _full_size)(weights, options))
+    describe = _miniature if is_miniature else _full_size
+    return _with_sound(replace(describe(weights, options), name=name))
+
+
+def _is_miniature(name: str, weights: str | None) -> bool:
+    """Tell the size by the folder. Only where that has no `model.json` does a built-in name decide."""
+    if weights is None or weights == RANDOM:
+        return name == MINIATURE
+    folder = fetch_weights(weights)
+    if (folder / MODEL_FILE).exists():
+        return False
+    if name in ARCHITECTURE.names:
+        return name == MINIATURE
+    return _denoiser_config(folder) == _denoiser_config(SHIPPED_WEIGHTS)
+
+
+def _denoiser_config(folder: Path) -> BackboneConfig:
+    with checkpoint_errors(folder):
+        return read_config(BackboneConfig, folder / DENOISER_CONFIG)
 
 
 def _with_sound(family: Family) -> Family:
@@ -71,7 +97,7 @@ def _full_size(weights: str | None, options: BackboneOptions) -> Family:
     if weights is None:
         raise CheckpointError(f"family aiprod ships no weights: name a folder of trained ones, or {RANDOM!r} for random ones")
     specified = AiprodFamily(
-        name="aiprod",
+        name=FAMILY,
         title="AIPROD v2: 30 attention + 18 convolution blocks, width 768",
         licence="© Averroes, all rights reserved",
         grid=LatentGrid(time=4, space=16, channels=256),
@@ -96,7 +122,7 @@ def _full_size(weights: str | None, options: BackboneOptions) -> Family:
 
 def _miniature(weights: str | None, options: BackboneOptions) -> Family:
     return AiprodFamily(
-        name="miniature",
+        name=MINIATURE,
         title="AIPROD v2 miniature: a procedural world, 128x128, two seconds",
         licence="© Averroes, all rights reserved",
         grid=LatentGrid(time=4, space=16, channels=64),

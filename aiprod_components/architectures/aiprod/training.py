@@ -80,7 +80,7 @@ def _save(network: HybridBackbone, weights: Mapping[str, Tensor], path: Path) ->
 
 
 def _defaults(family: AiprodFamily, teaches_word: bool) -> Defaults:
-    if family.name != "miniature":
+    if not family.has_flat_world:
         return Defaults()
     return replace(NEW_WORD, ordinary_prompts=tuple(ORDINARY_PROMPTS.read_text("utf-8").splitlines())) if teaches_word else MINIATURE
 

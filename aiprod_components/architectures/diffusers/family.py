@@ -362,8 +362,6 @@ def _kind_of(index: Config, folder: Path) -> Kind:
     if (kind := find_kind(folder, index)) is not None:
         return kind
     name = index.get("_class_name")
-    if str(name).startswith("LTX2"):
-        raise CheckpointError(f"{folder / INDEX} is of LTX-2, which has a family of its own; set name: ltx2")
     if not isinstance(name, str):
         raise CheckpointError(f"{folder / INDEX} names code of its own ({name}), which is never run; name a folder of a known pipeline")
     if forms := [kind.where for kind in KINDS if (kind.class_name or kind.pipeline.name) == name]:

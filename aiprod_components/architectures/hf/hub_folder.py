@@ -37,6 +37,16 @@ def is_modular(weights: str) -> bool:
         return False
 
 
+def pipeline_class(weights: str) -> str:
+    """Return the class in a model's standard index; nothing if that cannot be read, since opening it says why."""
+    try:
+        index = fetch_index(weights)
+        is_standard = index is not None and index.name == INDEX and index.is_file()
+        return str(read_json(index).get("_class_name")) if index and is_standard else ""
+    except (CheckpointError, OSError):
+        return ""
+
+
 def open_folder(weights: str, *, takes_modular: bool = False) -> tuple[Path, HubName | None]:
     """Return the folder of a model, with its name if it comes from the hub. Raises CheckpointError."""
     index = fetch_index(weights)

@@ -1,10 +1,11 @@
-"""LTX-2 2.0, 2.3 and 2.5, from a diffusers folder: the family `ltx2`.
+"""LTX-2 2.0, 2.3 and 2.5, from a diffusers folder.
 
 Its stages answer the same calls as those of AIPROD v2. Its networks predict video and audio together, in diffusers' order of operations.
 """
 
 from typing import Any
 
+from aiprod_components.architectures.hf.hub_folder import pipeline_class
 from aiprod_components.architectures.ltx2.options import LTX2Options
 from aiprod_components.families.architecture import SAMPLED, Architecture, Lazy, StageCode
 from aiprod_components.families.base import Family
@@ -18,7 +19,8 @@ def _fused_lora(family: Any) -> object:
 ARCHITECTURE = Architecture[Family](
     name="ltx2",
     names=("ltx2",),
-    index_classes="LTX2",
+    claims=lambda args: "weights" in args and pipeline_class(args["weights"]).startswith("LTX2"),
+    default_name=lambda weights: "ltx2",
     options=LTX2Options,
     make=Lazy(f"{__name__}.family:make"),
     stages={

@@ -1,4 +1,4 @@
-"""The family `ltx2`: what its folder holds, and the defaults of each version."""
+"""A family of LTX-2: what its folder holds, and the defaults of each version."""
 
 import re
 from collections.abc import Mapping
@@ -222,9 +222,9 @@ def make(name: str, weights: str | None, options: LTX2Options) -> Family:
     """Make the family of a folder. Raises CheckpointError when it cannot be served, naming the file at fault and the way out."""
     if weights is None:
         raise CheckpointError("family ltx2 ships no weights: name a diffusers folder of LTX-2 2.0, 2.3 or 2.5 as weights, or ltx2.3")
-    check_packages("family ltx2")
+    check_packages(f"family {name}")
     if options.variant not in (None, *VARIANTS):
-        raise CheckpointError(f"variant {options.variant!r} of ltx2 is unknown; the variants are {', '.join(VARIANTS)}")
+        raise CheckpointError(f"variant {options.variant!r} of {name} is unknown; the variants are {', '.join(VARIANTS)}")
     folder, hub = open_folder(weights)
     with checkpoint_errors(folder):
         check_folder(folder, is_deferred=lambda part: hub is not None or part in options.files)

@@ -96,7 +96,7 @@ def _metadata(expert: Expert[Family], reference: Reference | None) -> Mapping[st
 def _check_file(file: Path, lora: Lora, *, family: Family) -> None:
     """Read the file as a server does, and as the other programs do that know the model."""
     described = describe_lora(
-        file, family=family.name, weights={COMPONENT: family.changeable_shapes(COMPONENT)}, read_layout=family.read_lora
+        file, family=family.lora_family, weights={COMPONENT: family.changeable_shapes(COMPONENT)}, read_layout=family.read_lora
     )
     if described.fault is not None:
         raise CheckpointError(f"{file} was written and does not fit: {described.fault}; this is a bug of the trainer")

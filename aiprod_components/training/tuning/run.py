@@ -89,7 +89,8 @@ def carry_out(run: Run, *, watcher: Watcher) -> Path:
     if is_first():
         _report(run, sampler)
         for file in run.results if recipe.kind != "full" else ():
-            publish(file, family=family.name)
+            for key in family.lora_keys:
+                publish(file, family=key)
     return folder if recipe.kind == "full" else run.results[-1]
 
 

@@ -64,7 +64,7 @@ def test_serve_plans_pools_for_the_gpus_of_the_machine(waited, tmp_path):
 
 def test_serve_tells_the_figures_later_where_the_layout_is_certain(waited, tmp_path):
     lines = queue.Queue()
-    with planned_start.planned_config({"name": "miniature"}, tmp_path / "made.yaml", request={}, pools=False, api_args={}, say=lines.put):
+    with planned_start.planned_config([{"name": "miniature"}], tmp_path / "made.yaml", request={}, pools=False, api_args={}, say=lines.put):
         assert waited == [False] and "shared processes" in lines.get_nowait()
         assert "videos an hour" in lines.get(timeout=60)
 

@@ -52,7 +52,6 @@ def half_there(folder: Path) -> None:
 
 DAMAGES: dict[str, tuple[Callable[[Path], None], str]] = {
     "of an unknown pipeline": (with_json(model_index={"_class_name": "SanaPipeline"}), "SanaPipeline.*not served"),
-    "of LTX-2": (with_json(model_index={"_class_name": "LTX2Pipeline"}), "set name: ltx2"),
     "with a pipeline of its own": (
         with_json(model_index={"_class_name": ["my.py", "Mine"]}),
         "names code of its own .*, which is never",

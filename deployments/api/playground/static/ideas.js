@@ -29,7 +29,7 @@ function written(tag) {
 
 // Each text has its `lang` and `dir`, for the element that shows it.
 const inLanguage = ({ lang, dir }, text) => ({ text, lang, dir });
-export const isDemo = ({ id }) => id === "miniature"; // its world is one of coloured shapes
+export const isDemo = ({ demo }) => demo; // the miniature, by any name: its world is one of coloured shapes
 export const GREETING = inLanguage(greeter, greeter.greeting);
 export const introOf = family => (isDemo(family) ? inLanguage(greeter, greeter.intro) : inLanguage(ENGLISH, family.title));
 // A language has null in the place of an idea that the model misreads in it.

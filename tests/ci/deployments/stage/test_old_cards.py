@@ -94,7 +94,7 @@ def test_serve_chooses_float32_where_no_card_has_bfloat16(cards, precision, tmp_
     monkeypatch.setattr(made_config, "find_cards", lambda: cards)
     monkeypatch.setattr("sys.executable", "false")  # a rehearsal takes seconds, and the weights alone decide then
     file = tmp_path / "made.yaml"
-    with planned_start.planned_config({"name": "aiprod", "weights": "random"}, file, request={}, pools=False, api_args={}, say=print):
+    with planned_start.planned_config([{"name": "aiprod", "weights": "random"}], file, request={}, pools=False, api_args={}, say=print):
         (args,) = ServeConfig(yaml.safe_load(file.read_text())).served_args.values()
     assert args.get("precision") == precision
 

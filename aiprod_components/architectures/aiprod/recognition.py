@@ -1,0 +1,47 @@
+"""Recognize a folder of AIPROD v2, here or on the hub, by the names of its files."""
+
+import os
+from pathlib import Path
+
+from aiprod_components.architectures.hf.hub_folder import INDEX
+from aiprod_components.architectures.hf.unserved import MODULAR_INDEX
+from aiprod_components.catalogue import CATALOGUE, short_name
+from aiprod_components.errors import CheckpointError
+from aiprod_components.families.base import RANDOM
+from aiprod_components.families.model_file import FAMILY, MODEL_FILE
+from aiprod_components.hub import find_name, is_named
+
+DENOISER_CONFIG = "denoiser.json"
+OF_DIFFUSERS = {INDEX, MODULAR_INDEX}
+
+
+def holds_aiprod(weights: str) -> bool:
+    """Return whether the weights are AIPROD v2's. Fetches no file. Raises CheckpointError."""
+    marks = _find_marks(weights)
+    return bool(marks) and marks.isdisjoint(OF_DIFFUSERS)
+
+
+def default_name(weights: str) -> str | None:
+    """Return the name of a model that `aiprod train --new-model` made, else None."""
+    return FAMILY if MODEL_FILE in _find_marks(weights) else None
+
+
+def check_layout(name: str, weights: str) -> None:
+    """Raise CheckpointError if a built-in name of AIPROD v2 is given to a model of diffusers."""
+    marks = _find_marks(weights)
+    if marks and marks <= OF_DIFFUSERS:
+        problem = f"name {name} is kept for AIPROD v2, and {weights} holds another architecture"
+        raise CheckpointError(f"{problem}; give the model a name of its own")
+
+
+def _find_marks(weights: str) -> set[str]:
+    """Return the files of a model that tell its layout."""
+    if weights == RANDOM:
+        return set()
+    is_listed = weights.partition("@")[0] in CATALOGUE or short_name(weights)
+    if is_listed and is_named(weights):
+        return {INDEX}  # known without asking the hub
+    marks = {MODEL_FILE, DENOISER_CONFIG, *OF_DIFFUSERS}
+    if (name := find_name(weights)) is not None:
+        return marks.intersection(name.sizes)
+    return {file for file in marks if os.path.lexists(Path(weights, file))}
