@@ -10,23 +10,27 @@ import logging
 import os
 import re
 import shutil
-from collections.abc import Collection, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from difflib import get_close_matches
 from fnmatch import fnmatch
 from functools import cache, cached_property
 from pathlib import Path, PurePosixPath
+from typing import Protocol
 from uuid import uuid4
 
 from aiprod_components.catalogue import CATALOGUE, short_name
 from aiprod_components.errors import CheckpointError, HubAwayError
 from aiprod_components.hub_parts import clear_parts
+from aiprod_components.hub_timeouts import is_silent, limit_requests
 
 log = logging.getLogger(__name__)
 
 NAME = re.compile(r"(?P<repository>\w[\w.-]*/\w[\w.-]*)(/(?P<path>[^@]*))?(@(?P<revision>[\w./-]+))?", re.ASCII)
 COMMIT = re.compile(r"[0-9a-f]{40}")
+LARGE_BYTES = 1e9  # from which on a download is announced
 ROOM = "free some with `hf cache rm`, or set HF_HOME to a folder on a larger disk"
 WEIGHTS, PICKLES = ".safetensors", ".bin"  # older models, such as mT5, have only the second; their tensors alone are read
 # What `transformers` reads of a model: weights without the same in other formats, and the configs of its parts.
@@ -56,29 +60,39 @@ class HubName:
     @cached_property
     def sizes(self) -> Mapping[str, int]:
         """The bytes of each file below `path`, by its path from there; for a file, by an empty one."""
-        from httpx2 import TransportError
-        from huggingface_hub import RepoFile, get_cached_repo_tree, list_repo_tree
-        from huggingface_hub.errors import CachedRepoTreeNotFoundError, OfflineModeIsEnabled
-
-        with _errors(self.repository):
-            try:
-                try:
-                    tree = get_cached_repo_tree(self.repository, revision=self.commit)
-                except CachedRepoTreeNotFoundError:
-                    tree = list(list_repo_tree(self.repository, revision=self.commit, recursive=True))
-                found = {file.path: file.size for file in tree if isinstance(file, RepoFile)}
-            except (OfflineModeIsEnabled, TransportError):
-                if not self.root.is_dir():  # an older library fills the cache without a list of files
-                    raise
-                found = {file.relative_to(self.root).as_posix(): file.stat().st_size for file in self.root.rglob("*") if file.is_file()}
         own = {
             f"{path}/".removeprefix(f"{self.path}/")[:-1]: size
-            for path, size in found.items()
+            for path, size in self.list_sizes().items()
             if PurePosixPath(path).is_relative_to(self.path)
         }
         if not own:
             raise CheckpointError(f"{self.repository} has no {self.path or 'files'}; see its page on the hub for those that it has")
         return own
+
+    def list_sizes(self) -> dict[str, int]:
+        """Return the bytes of each file of the whole repository."""
+        from httpx2 import TransportError
+        from huggingface_hub import RepoFile, get_cached_repo_tree, list_repo_tree
+        from huggingface_hub.errors import CachedRepoTreeNotFoundError, OfflineModeIsEnabled
+
+        is_cached = self.root.is_dir()  # an older library fills the cache without a list of files
+        with _errors(self.repository):
+            try:
+                tree = get_cached_repo_tree(self.repository, revision=self.commit)
+            except CachedRepoTreeNotFoundError:
+                if is_cached and is_silent():
+                    return self.sizes_here()
+                try:
+                    tree = list(list_repo_tree(self.repository, revision=self.commit, recursive=True))
+                except (OfflineModeIsEnabled, TransportError):
+                    if not is_cached:
+                        raise
+                    return self.sizes_here()
+        return {file.path: file.size for file in tree if isinstance(file, RepoFile)}
+
+    def sizes_here(self) -> dict[str, int]:
+        files = (file for file in self.root.rglob("*") if file.is_file())
+        return {file.relative_to(self.root).as_posix(): file.stat().st_size for file in files}
 
     def weight_hashes(self, folder: str) -> dict[str, str]:
         """Return the hub's hash of each file of weights in a folder; nothing where the cache has no list."""
@@ -100,10 +114,27 @@ class HubName:
             _warn_of_licence(self.root)
             with _errors(self.repository):
                 under_way = clear_parts(cache_of(self.repository))  # which another process fetches for all
-                _check_room(self, sum(self.sizes.get(file, 0) for file in missing) - under_way)
+                size = sum(self.sizes.get(file, 0) for file in missing)
+                _check_room(self, size - under_way)
+                if size >= LARGE_BYTES:
+                    CHECK_DOWNLOAD.get()(self.repository, size)
+                    log.warning("downloading %.1f GB of %s to %s", size / 1e9, self.repository, self.root.parents[1])
                 patterns = [glob.escape(str(PurePosixPath(self.path, file))) for file in missing]
                 snapshot_download(self.repository, revision=self.commit, allow_patterns=patterns)
         return self.place
+
+
+class Fallback(Protocol):
+    """Describes models that neither the hub nor its cache can give, for commands that only plan."""
+
+    is_used: bool
+
+    def find(self, repository: str, path: str) -> HubName | None: ...
+
+
+FALLBACK = ContextVar[Fallback | None]("fallback", default=None)
+# Gets the repository and the bytes of a large download, and may refuse it by raising.
+CHECK_DOWNLOAD = ContextVar[Callable[[str, int], None]]("check_download", default=lambda *_: None)
 
 
 def cache_of(repository: str) -> Path:
@@ -126,12 +157,32 @@ def find_name(text: str) -> HubName | None:
     named = NAME.fullmatch(f"{CATALOGUE[short].repository}{at}{revision}" if short in CATALOGUE else text)
     if named is None or ".." in (named["path"] or "").split("/"):
         raise CheckpointError(f"{text} is no name on the Hugging Face Hub; write ORG/NAME, ORG/NAME/PATH or ORG/NAME@REVISION")
-    if not COMMIT.fullmatch(revision):
-        from huggingface_hub import resolve_revision
+    repository = named["repository"]
+    path = (named["path"] or "").strip("/")
+    if COMMIT.fullmatch(revision):
+        return HubName(repository, revision, path)
+    return _resolve(repository, named["revision"], path)
 
-        with _errors(named["repository"]):
-            revision = resolve_revision(named["repository"], revision=named["revision"]).resolved
-    return HubName(named["repository"], revision, (named["path"] or "").strip("/"))
+
+def _resolve(repository: str, revision: str | None, path: str) -> HubName:
+    """Ask the hub for the commit of a branch or tag. Without the hub, ask its cache and the fallback."""
+    from huggingface_hub import constants, errors, resolve_revision
+
+    fallback = FALLBACK.get() if revision is None else None
+    if is_silent() or (fallback and fallback.is_used):
+        with suppress(errors.RevisionResolutionError, errors.HFValidationError):
+            cached = resolve_revision(repository, revision=revision, local_files_only=True)
+            return HubName(repository, cached.resolved, path)
+        if fallback and (found := fallback.find(repository, path)):
+            return found
+    try:
+        with _errors(repository):
+            return HubName(repository, resolve_revision(repository, revision=revision).resolved, path)
+    except CheckpointError as error:
+        is_away = isinstance(error, HubAwayError) or constants.HF_HUB_OFFLINE
+        if is_away and fallback and (found := fallback.find(repository, path)):
+            return found
+        raise
 
 
 def repository_of(folder: Path) -> str | None:
@@ -247,11 +298,12 @@ def _check_room(name: HubName, needed: int) -> None:
 
 @contextmanager
 def _errors(repository: str) -> Iterator[None]:
-    """Raise CheckpointError for whatever goes wrong with the hub."""
+    """Limit the time of requests, and raise CheckpointError for whatever goes wrong with the hub."""
     from httpx2 import HTTPError
     from huggingface_hub import constants, errors
 
     try:
+        limit_requests()
         yield
     except errors.GatedRepoError as error:
         way_out = f"accept its terms at {constants.ENDPOINT}/{repository}, then run `hf auth login` or set HF_TOKEN"
@@ -272,11 +324,24 @@ def _errors(repository: str) -> Iterator[None]:
             raise CheckpointError(f"{repository} cannot be kept in the cache ({error.strerror}: {error.filename}); {way_out}") from error
         if constants.HF_HUB_OFFLINE:
             raise CheckpointError(f"{repository} is not wholly here, and HF_HUB_OFFLINE is set; run this once without it") from error
-        reason = " ".join(str(error).split())[:200]
+        reason = _reason_of(error)
         raise (HubAwayError if _is_away(error) else CheckpointError)(
             f"{repository} is not a folder here, and could not be fetched ({reason}); try again, which keeps the files that are "
             "whole, or set HF_ENDPOINT to a mirror"
         ) from error
+
+
+def _reason_of(error: BaseException) -> str:
+    """Return the cause of an error in one line, without the library's advice around it."""
+    from httpx2 import HTTPError, TimeoutException
+    from huggingface_hub import constants
+
+    while not isinstance(error, HTTPError) and error.__cause__ is not None:
+        error = error.__cause__
+    if isinstance(error, TimeoutException):
+        limits = "HF_HUB_ETAG_TIMEOUT and HF_HUB_DOWNLOAD_TIMEOUT"
+        return f"{constants.ENDPOINT} did not answer in time; {limits} set the seconds"
+    return str(error).strip().partition("\n")[0] or type(error).__name__
 
 
 def _is_away(error: BaseException | None) -> bool:

@@ -8,6 +8,7 @@ import typer
 
 from aiprod_cli.exits import err
 from aiprod_components.errors import ConfigError, InvalidRequestError, UnavailableError
+from aiprod_components.hub_timeouts import limit_requests
 
 REPOSITORY = re.compile(r"[\w.-]+/[\w.-]+", re.ASCII)
 REFUSED = (401, 403)
@@ -31,6 +32,7 @@ def publish(
         from huggingface_hub.errors import HfHubHTTPError
 
         files = _files_of(run, repository=to)
+    limit_requests()
     api = HfApi(endpoint=hub)
     try:
         api.create_repo(to, private=not public, exist_ok=True)

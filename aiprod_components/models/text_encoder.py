@@ -76,7 +76,7 @@ class FolderTokenizer:
     def __init__(self, folder: str, max_tokens: int) -> None:
         from transformers import AutoTokenizer  # slow to import, and needed only here
 
-        self._tokenizer = AutoTokenizer.from_pretrained(folder, use_fast=True, trust_remote_code=False)
+        self._tokenizer = AutoTokenizer.from_pretrained(folder, use_fast=True, local_files_only=True, trust_remote_code=False)
         self.max_tokens = max_tokens
 
     def __call__(self, prompts: list[str]) -> Tokens:

@@ -53,7 +53,7 @@ def load_network(
         if given is None:
             options |= {"variant": weight_variant(path), "use_safetensors": True, "disable_mmap": True}
         else:
-            options |= {"config": made.config_class.from_pretrained(given[0]), "state_dict": given[1]}
+            options |= {"config": made.config_class.from_pretrained(given[0], local_files_only=True), "state_dict": given[1]}
         network, report = made.from_pretrained(
             None if given else path, dtype=dtype, local_files_only=True, output_loading_info=True, **options
         )

@@ -28,7 +28,10 @@ def build_network(library: str, kind: str, *, folder: Path | None = None, sizes:
     try:
         if library == "transformers":
             kind_of_config, attention = network.config_class, {"attn_implementation": ATTENTION}
-            made = network(kind_of_config(**sizes, **attention) if folder is None else kind_of_config.from_pretrained(folder, **attention))
+            if folder is None:
+                made = network(kind_of_config(**sizes, **attention))
+            else:
+                made = network(kind_of_config.from_pretrained(folder, local_files_only=True, **attention))
         else:
             made = network(**sizes) if folder is None else build_from_config(network, folder)
     finally:

@@ -46,7 +46,7 @@ def write_untrained(name: str, folder: Path, *, seed: int) -> None:
     encoder = TextEncoder(replace(config_of(name), tokenizer=f"./{TOKENIZER}"))
     encoder.load_published(published := fetch_folder(name))
     nn.init.zeros_(encoder.terms.weight)
-    tokenizer: Any = AutoTokenizer.from_pretrained(published, use_fast=True, trust_remote_code=False)
+    tokenizer: Any = AutoTokenizer.from_pretrained(published, use_fast=True, local_files_only=True, trust_remote_code=False)
     tokenizer.save_pretrained(folder / TOKENIZER)
     save_model(encoder, folder / NAME, dtype=torch.float16)
 

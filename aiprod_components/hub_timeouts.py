@@ -1,0 +1,60 @@
+"""Give every request of huggingface_hub a time limit. By itself it limits only those for files."""
+
+import copy
+import math
+import time
+from collections.abc import Mapping
+from threading import Lock
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from httpx2 import Request
+
+WRITE_SECONDS = 120.0  # the hub checks all files of a commit before it answers
+SILENT_SECONDS = 60.0  # after a timeout, for which the cache answers in the hub's place
+
+_installing = Lock()
+_timed_out_at: dict[str, float] = {}  # by the hub's URL
+
+
+def limit_requests() -> None:
+    """Add the limits to the library's HTTP client, which may be the user's own."""
+    from huggingface_hub import get_session, set_client_factory
+
+    with _installing:
+        client = get_session()
+        if _add_timeouts not in client.event_hooks["request"]:
+            client.event_hooks["request"].append(_add_timeouts)
+            # The library replaces its client after a refused connection and after a fork.
+            template = copy.copy(client)
+            set_client_factory(lambda: copy.copy(template))
+
+
+def _add_timeouts(request: "Request") -> None:
+    """Fill in the limits that a request lacks. They limit each silence, not a whole transfer."""
+    from huggingface_hub import constants
+
+    if request.method in ("GET", "HEAD"):
+        seconds = constants.HF_HUB_ETAG_TIMEOUT
+    else:
+        seconds = max(constants.HF_HUB_DOWNLOAD_TIMEOUT, WRITE_SECONDS)
+    given = request.extensions.get("timeout", {})
+    limits = {phase: given.get(phase) or seconds for phase in ("connect", "read", "write")}
+    request.extensions = {"trace": _note_silence, **request.extensions, "timeout": given | limits}
+
+
+def _note_silence(event: str, info: Mapping[str, Any]) -> None:
+    """Remember a timeout until the next answer. The library hides one where it has a cache."""
+    from huggingface_hub import constants
+
+    if type(info.get("exception")).__name__.endswith("Timeout"):
+        _timed_out_at[constants.ENDPOINT] = time.monotonic()
+    elif event.endswith("receive_response_headers.complete"):
+        _timed_out_at.pop(constants.ENDPOINT, None)
+
+
+def is_silent() -> bool:
+    """Return whether the hub has just timed out. A start would else wait again for each name."""
+    from huggingface_hub import constants
+
+    return time.monotonic() - _timed_out_at.get(constants.ENDPOINT, -math.inf) < SILENT_SECONDS
