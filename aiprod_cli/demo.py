@@ -7,9 +7,10 @@ from contextlib import ExitStack
 from pathlib import Path
 from tempfile import NamedTemporaryFile, TemporaryDirectory
 
-from aiprod_cli.exits import group
+from aiprod_cli.exits import AsJson, err, print_result
+from aiprod_cli.groups import group
 from aiprod_cli.serving.local_server import CONFIG, free_port, running_server
-from aiprod_cli.terminal import Terminal, job_progress, startup_progress, summary
+from aiprod_cli.terminal import job_progress, startup_progress, summary
 from aiprod_client.client import Client
 from aiprod_client.settings import VideoSettings
 
@@ -19,22 +20,23 @@ OUTPUT = Path("demo.mp4")
 PATIENCE_SECONDS = 600.0
 
 
-def make_demo() -> None:
-    console = Terminal()
+def make_demo(as_json: AsJson = False) -> None:
+    """Start the server, make demo.mp4, stop the server."""
     with ExitStack() as stack:
         log = stack.enter_context(NamedTemporaryFile(prefix="aiprod-demo-", suffix=".log", delete=False))
-        console.say(f"starting a server; its log is {log.name}")
+        err.say(f"starting a server; its log is {log.name}")
         # Jobs of its own: a server that runs beside it shall neither take them nor lend its.
         data = Path(stack.enter_context(TemporaryDirectory()))
-        with startup_progress(log, console=console):
+        with startup_progress(log, console=err):
             server = stack.enter_context(running_server(CONFIG, port=free_port(), log=log, data=data))
-        console.say(f"ready in {server.seconds_to_ready:.0f} s: {server.url}")
-        console.say(f"“{PROMPT}”")
-        with Client(server.url) as client, job_progress(console=console) as show:
+        err.say(f"ready in {server.seconds_to_ready:.0f} s: {server.url}")
+        err.say(f"“{PROMPT}”")
+        with Client(server.url) as client, job_progress(console=err) as show:
             video = client.generate(PROMPT, SETTINGS, timeout=PATIENCE_SECONDS, on_change=show)
         OUTPUT.write_bytes(video.data)
-        console.say(summary(video, path=str(OUTPUT), size=len(video.data)))
-        console.say("stopping the server")
+        err.say(summary(video, path=str(OUTPUT), size=len(video.data)))
+        err.say("stopping the server")
+    print_result(OUTPUT, {"output": str(OUTPUT), "prompt": PROMPT, "seed": video.seed}, as_json=as_json)
 
 
 if __name__ == "__main__":

@@ -1,15 +1,17 @@
 """How commands end: data on stdout, an error as one line on stderr, an exit code"""
 
+import io
 import json
+import os
 import re
+import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager, redirect_stdout
 from typing import Annotated, Any, NoReturn
 
 import typer
-from typer.core import TyperGroup
 
-from aiprod_cli.serving.local_server import ServerError
+from aiprod_cli.serving.server_setup import ServerError
 from aiprod_cli.terminal import Terminal, printable
 from aiprod_client.connection import DEFAULT_SERVER
 from aiprod_client.errors import AiprodClientError, NoAnswerError
@@ -17,7 +19,7 @@ from aiprod_components.errors import AiprodError, ConfigError, ConflictError, In
 from aiprod_components.extras import explain_import
 
 BAD_INPUT, FAILED = 2, 1
-FIRST = ("serve", "generate", "demo", "models", "doctor", "jobs", "train", "data", "pull", "fit", "plan", "evaluate")
+NO_BARS = "HF_HUB_DISABLE_PROGRESS_BARS"
 RETURN_SECONDS = 600.0  # that a server which stops while it makes a video has to return
 
 # How the API's way out begins -> that of the command line.
@@ -37,30 +39,41 @@ AsJson = Annotated[bool, typer.Option("--json", help="Print JSON.")]
 ServerUrl = Annotated[str | None, typer.Option("--server", help=f"The server's URL. [default: $AIPROD_SERVER, or {DEFAULT_SERVER}]")]
 
 
-class Commands(TyperGroup):
-    """Print an expected error as one line on stderr and end with exit code 2 for bad input, 1 for anything else."""
+def warn(text: str) -> None:
+    """Print a line on stderr, also with --quiet."""
+    (Terminal(stderr=True) if err.quiet else err).say(text)
 
-    def list_commands(self, ctx: Any) -> list[str]:
-        """Help begins with what a new user needs."""
-        names = super().list_commands(ctx)
-        return names if ctx.parent else list(dict.fromkeys([*(name for name in FIRST if name in names), *names]))
 
-    def invoke(self, ctx: Any) -> Any:
-        try:
-            return super().invoke(ctx)
-        except (typer.Exit, typer.Abort):  # both are RuntimeErrors
-            raise
-        except (InvalidRequestError, ConfigError) as error:
-            _fail(_for_the_shell(error), code=BAD_INPUT)
-        except AiprodClientError as error:
-            traced = f" (request {error.request_id})" if error.request_id and (error.status or 0) >= 500 else ""
-            _fail(_for_the_shell(error) + traced, code=BAD_INPUT if error.is_bad_input else FAILED)
-        except AiprodError as error:
-            _fail(error.message, code=FAILED)
-        except ImportError as error:
-            _fail(explain_import(error), code=FAILED)
-        except (ServerError, OSError, RuntimeError) as error:
-            _fail(str(error), code=FAILED)
+@contextmanager
+def quietly() -> Iterator[None]:
+    """Hide the block's progress and hints, and the bars of downloads."""
+    with ExitStack() as stack:
+        stack.callback(setattr, err, "quiet", err.quiet)
+        err.quiet = True
+        if NO_BARS not in os.environ:
+            os.environ[NO_BARS] = "1"
+            stack.callback(os.environ.pop, NO_BARS)
+        yield
+
+
+@contextmanager
+def exit_codes() -> Iterator[None]:
+    """Print an expected error as one line, and exit with 2 for bad input, 1 for anything else."""
+    try:
+        yield
+    except (typer.Exit, typer.Abort):  # both are RuntimeErrors
+        raise
+    except (InvalidRequestError, ConfigError) as error:
+        _fail(_for_the_shell(error), code=BAD_INPUT)
+    except AiprodClientError as error:
+        traced = f" (request {error.request_id})" if error.request_id and (error.status or 0) >= 500 else ""
+        _fail(_for_the_shell(error) + traced, code=BAD_INPUT if error.is_bad_input else FAILED)
+    except AiprodError as error:
+        _fail(error.message, code=FAILED)
+    except ImportError as error:
+        _fail(explain_import(error), code=FAILED)
+    except (ServerError, OSError, RuntimeError) as error:
+        _fail(str(error), code=FAILED)
 
 
 def _for_the_shell(error: AiprodClientError | AiprodError) -> str:
@@ -115,14 +128,21 @@ def print_json(record: Any) -> None:
     typer.echo(UNESCAPED.sub(lambda found: f"\\u{ord(found[0]):04x}", text))
 
 
-def group(name: str, *, help: str, add_completion: bool = False) -> typer.Typer:
-    """Return a group of commands."""
-    return typer.Typer(
-        name=name,
-        cls=Commands,
-        help=help,
-        no_args_is_help=True,
-        add_completion=add_completion,
-        rich_markup_mode=None,
-        pretty_exceptions_enable=False,
-    )
+def print_result(text: object, record: Any, *, as_json: bool) -> None:
+    """Print a command's result on stdout: a line, or with --json the record."""
+    if as_json:
+        print_json(record)
+    else:
+        Terminal().say(str(text))
+
+
+@contextmanager
+def json_result(as_json: bool) -> Iterator[dict[str, Any]]:
+    """Yield a record to fill in. With --json print it last, and the block's output as progress."""
+    record: dict[str, Any] = {}
+    if not as_json:
+        yield record
+        return
+    with redirect_stdout(io.StringIO() if err.quiet else sys.stderr):
+        yield record
+    print_json(record)

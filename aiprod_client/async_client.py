@@ -342,15 +342,22 @@ class Calls(OperatorCalls, BatchCalls):
         return read_record(await self._connection.send(routes.MODELS), required="data")["data"]
 
     async def ready(self, *, timeout: float = 5.0) -> bool:
-        """Whether the server answers within `timeout` seconds and all its applications run."""
-        return set((await self.applications(timeout=timeout)).values()) == {RUNNING}
+        """Whether `/readyz` answers within `timeout` seconds that the server is ready. It may be so while it replaces a replica."""
+        status, _ = await self._readiness(timeout)
+        return status == "ready"
 
     async def applications(self, *, timeout: float = 5.0) -> dict[str, str]:
         """Get the state of each application, in Ray Serve's words. Empty if no AIPROD server answers within `timeout` seconds."""
+        _, applications = await self._readiness(timeout)
+        return applications
+
+    async def _readiness(self, timeout: float) -> tuple[str | None, dict[str, str]]:
         try:
-            return dict((await self._connection.try_once(routes.ready(timeout=timeout))).json()["applications"])
+            record = (await self._connection.try_once(routes.ready(timeout=timeout))).json()
+            applications = dict(record["applications"])
         except (NoAnswerError, ValueError, KeyError, TypeError):
-            return {}
+            return None, {}
+        return record.get("status"), applications
 
     async def _video(self, request: Request) -> VideoJob:
         return read_video(await self._connection.send(request))

@@ -1,7 +1,6 @@
 """Report what this machine has for AIPROD: device, memory, disk, a running server, extras, versions and weights."""
 
 import math
-import os
 import platform
 import shutil
 from dataclasses import dataclass
@@ -14,7 +13,6 @@ import torch
 
 from aiprod_cli.diagnosis.xformers_check import describe_mismatch
 from aiprod_client.client import Client
-from aiprod_client.connection import DEFAULT_SERVER
 from aiprod_components.architectures import FAMILIES, make_family
 from aiprod_components.errors import CheckpointError
 from aiprod_components.extras import EXTRAS, install_command
@@ -45,6 +43,7 @@ class Report:
     free: dict[str, int]
     server: str
     is_server_ready: bool
+    server_answers: bool
     extras: dict[str, list[str]]
     versions: dict[str, str | None]
     attention: str
@@ -55,10 +54,12 @@ class Report:
 
 
 def examine() -> Report:
-    device, memory, server = best_device(), total_bytes(), os.environ.get("AIPROD_SERVER") or DEFAULT_SERVER
+    device, memory = best_device(), total_bytes()
     folders = {"videos": ApiArgs.model_validate({"families": [{"name": "miniature"}]}).folder, "models": cache_of("").parent}
-    with Client(server) as client:
+    with Client() as client:
+        server = client.base_url
         is_ready = client.ready()
+        answers = is_ready or bool(client.applications())
     mismatches = {"xformers": describe_mismatch(), "aiprod-client": _check_client()}
     return Report(
         device=torch.cuda.get_device_name(device) if device.type == "cuda" else device.type,
@@ -68,6 +69,7 @@ def examine() -> Report:
         free={name: _free_bytes(folder) for name, folder in folders.items()},
         server=server,
         is_server_ready=is_ready,
+        server_answers=answers,
         extras={extra: [name for name, own in EXTRAS.items() if own == extra and not find_spec(name)] for extra in EXTRAS.values()},
         versions={
             "aiprod": find_version(),
@@ -91,7 +93,7 @@ def facts_of(report: Report) -> list[tuple[str, str]]:
         ("device", report.device + (f", {report.device_memory / GIGABYTE:.0f} GB" if report.device_memory else "")),
         ("memory", f"{report.memory / GIGABYTE:.0f} GB" if report.memory else "unknown"),
         *(("disk", f"{report.free[name] / GIGABYTE:.0f} GB free for {name}, in {folder}") for name, folder in report.folders.items()),
-        ("server", f"ready at {report.server}" if report.is_server_ready else f"none at {report.server}; start one with: aiprod serve"),
+        ("server", _describe_server(report)),
         ("extras", "; ".join(f"{state}: {', '.join(names)}" for state, names in extras.items() if names)),
         ("real models", _way_to_real_models(report)),
         *((family, _describe(sizes)) for family, sizes in report.weights.items() if sizes),
@@ -101,6 +103,14 @@ def facts_of(report: Report) -> list[tuple[str, str]]:
         *((name, found or "not installed") for name, found in report.versions.items()),
         *(("mismatch", f"{name} {why}") for name, why in report.mismatches.items()),
     ]
+
+
+def _describe_server(report: Report) -> str:
+    if report.is_server_ready:
+        return f"ready at {report.server}"
+    if report.server_answers:
+        return f"starting or recovering at {report.server}"
+    return f"none at {report.server}; start one with: aiprod serve"
 
 
 def _check_client() -> str | None:

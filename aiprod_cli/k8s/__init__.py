@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from aiprod_cli.exits import FAILED, AsJson, err, group, print_json
+from aiprod_cli.exits import FAILED, AsJson, err, json_result, print_json
+from aiprod_cli.groups import group
 from aiprod_cli.k8s.overlay_commands import init, render, warn
 from aiprod_cli.terminal import printable
 from aiprod_components.errors import InvalidRequestError
@@ -39,6 +40,7 @@ def secret(
     variables: Annotated[list[str] | None, typer.Argument(metavar="VARIABLE", help=VARIABLES, show_default=False)] = None,
     context: Context = None,
     namespace: DefaultNamespace = "aiprod",
+    as_json: AsJson = False,
 ) -> None:
     """Create or complete an overlay's Secret. It generates the pepper and the trial stores' passwords, once."""
     from aiprod_cli.k8s.api_server import ApiServer, KubernetesError
@@ -55,8 +57,11 @@ def secret(
     for service in (each for each in manifests if each.kind == "RayService"):
         with suppress(KubernetesError):  # writing the Secret needs neither KubeRay nor rights to its kinds
             note_first_digests(server, namespace=service.namespace, name=service.name)
-    for key, outcome in sorted(write_secret(server, manifests, given).items()):
-        typer.echo(f"secret/aiprod {key} {outcome}")
+    outcomes = write_secret(server, manifests, given)
+    if as_json:
+        print_json({"keys": outcomes})
+    else:
+        _echo(f"secret/aiprod {key} {outcome}" for key, outcome in sorted(outcomes.items()))
 
 
 @k8s.command()
@@ -73,6 +78,7 @@ def apply(
     unchecked: Annotated[
         bool, typer.Option("--unchecked", help="Accept stale files and any Serve config, as for an image of another release.")
     ] = False,
+    as_json: AsJson = False,
 ) -> None:
     """Check the manifests, then create or update what they describe (server-side apply)."""
     from aiprod_cli.k8s.api_server import ApiServer
@@ -100,27 +106,29 @@ def apply(
             check_service(manifest.body, warn=warn)
     for warning in (*ownership_warnings(server, manifests), *quota_warnings(server, manifests)):
         warn(warning)
-    if dry_run:
-        for manifest in manifests:
-            typer.echo(f"{manifest} serverside-applied (server dry run)")
-        return
-    jobs = [each.name for each in manifests if each.kind == "Job"]
-    rollouts = [Rollout(server, jobs=jobs, **place) for place in places if wait]
-    before = [find_service(server, **place) for place in places]
-    _echo(delete_failed_downloads(server, manifests))
-    _echo(f"{manifest} serverside-applied" for manifest in change.apply())
-    for service in before:
-        _echo(give_up_failed_start(server, service))
-    services = [read_service(server, **place) for place in places]
-    # Sizes that come with other pods are for a new cluster, which may never serve.
-    resized = {new.name: new for old, new in zip(before, services, strict=True) if old and old.template == new.template}
-    for service in resized.values():
-        _echo(resize_pools(server, service))
-    for rollout, applied in zip(rollouts, services, strict=False):
-        service = rollout.wait(applied, seconds=timeout)
-        _echo(resize_pools(server, service) if service.name not in resized else ())
-        typer.echo(f"rayservice.ray.io/{service.name} serves what was applied")
-        _drain_retiring(server, service)
+    with json_result(as_json) as record:
+        record.update(applied=list(map(str, manifests)), dry_run=dry_run)
+        if dry_run:
+            for manifest in manifests:
+                typer.echo(f"{manifest} serverside-applied (server dry run)")
+            return
+        jobs = [each.name for each in manifests if each.kind == "Job"]
+        rollouts = [Rollout(server, jobs=jobs, **place) for place in places if wait]
+        before = [find_service(server, **place) for place in places]
+        _echo(delete_failed_downloads(server, manifests))
+        _echo(f"{manifest} serverside-applied" for manifest in change.apply())
+        for service in before:
+            _echo(give_up_failed_start(server, service))
+        services = [read_service(server, **place) for place in places]
+        # Sizes that come with other pods are for a new cluster, which may never serve.
+        resized = {new.name: new for old, new in zip(before, services, strict=True) if old and old.template == new.template}
+        for service in resized.values():
+            _echo(resize_pools(server, service))
+        for rollout, applied in zip(rollouts, services, strict=False):
+            service = rollout.wait(applied, seconds=timeout)
+            _echo(resize_pools(server, service) if service.name not in resized else ())
+            typer.echo(f"rayservice.ray.io/{service.name} serves what was applied")
+            _drain_retiring(server, service)
 
 
 @k8s.command()
@@ -180,6 +188,7 @@ def drain(
     undo: Annotated[bool, typer.Option("--undo", help="Let the dispatchers claim jobs again.")] = False,
     wait: Annotated[bool, typer.Option("--wait", help="Return when the dispatchers hold no job.")] = False,
     timeout: Annotated[int, typer.Option(min=1, metavar="SECONDS", help="How long --wait waits.")] = 1800,
+    as_json: AsJson = False,
 ) -> None:
     """Tell the dispatchers of the active cluster to finish their jobs and to claim no more (`aiprod drain` in its head)."""
     from aiprod_cli.k8s.api_server import ApiServer, KubernetesError
@@ -193,7 +202,9 @@ def drain(
     cluster = cluster or (service.active.name if service.active else None)
     if cluster is None:
         raise KubernetesError(f"RayService {name} has no active cluster yet; `aiprod k8s status` shows why, and --cluster names another")
-    drain_cluster(server, service, cluster, *["--undo"] * undo, *["--wait"] * wait, seconds=timeout if wait else DRAIN_SECONDS)
+    with json_result(as_json) as record:
+        record.update(cluster=cluster, draining=not undo)
+        drain_cluster(server, service, cluster, *["--undo"] * undo, *["--wait"] * wait, seconds=timeout if wait else DRAIN_SECONDS)
 
 
 @k8s.command()

@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 import yaml
 
-from aiprod_cli.exits import err
+from aiprod_cli.exits import warn
 from aiprod_components.extras import install_command
 
 try:
@@ -159,7 +159,7 @@ class ApiServer:
         for warning in response.headers.getlist("Warning"):
             if warning not in self._warned:
                 self._warned.add(warning)
-                err.say(f"warning: {warning.removeprefix('299 - ')}")
+                warn(f"warning: {warning.removeprefix('299 - ')}")
         return response
 
     def _in_time(self, request: Callable[[], Result]) -> Result:

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from queue import SimpleQueue
 from urllib.parse import quote
 
-from aiprod_cli.exits import err
+from aiprod_cli.exits import warn
 from aiprod_cli.k8s.api_server import ApiServer, KubernetesError
 from aiprod_cli.k8s.causes import COLOUR
 from aiprod_cli.k8s.service import HEAD, Pod, Service, find_service, read_pods
@@ -97,7 +97,7 @@ class Logs:
         if follow:
             if len(pods) > 1:  # the others may never end
                 for failure in self._failures.values():
-                    err.say(f"warning: {failure}")
+                    warn(f"warning: {failure}")
             yield from self._follow([pod for pod in pods if pod.name not in self._failures])
         if self._failures:
             raise KubernetesError(". ".join(self._failures.values()))
@@ -112,7 +112,7 @@ class Logs:
                     if line.time > since:  # the API server counts whole seconds
                         lines.put(line)
                 if pod.name in self._failures and len(pods) > 1:
-                    err.say(f"warning: {self._failures[pod.name]}")
+                    warn(f"warning: {self._failures[pod.name]}")
             finally:
                 lines.put(None)
 

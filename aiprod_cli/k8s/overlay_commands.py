@@ -8,10 +8,12 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from aiprod_cli.exits import err
+from aiprod_cli import exits
+from aiprod_cli.exits import AsJson, err, json_result, print_json
 from aiprod_cli.models.named_models import MODEL, ModelsArg, args_of_models, checked
 from aiprod_cli.sizing.options import LatencyGoal, TypicalField, typical_request
 from aiprod_cli.videos.options import once
+from aiprod_cli.videos.outputs import refuse_dash
 from aiprod_components.errors import InvalidRequestError
 
 if TYPE_CHECKING:
@@ -85,15 +87,17 @@ def init(
         str | None,
         typer.Option(help="The RuntimeClass of pods with GPUs, where NVIDIA's is not the default."),
     ] = None,
+    as_json: AsJson = False,
 ) -> None:
     """Plan pools for one model or several, and write a complete overlay."""
+    refuse_dash(output)
     if output.is_file():
         raise InvalidRequestError(f"{output} is a file; name a folder as --output", field="output")
     if not force and output.exists() and any(output.iterdir()):
         way_out = "name another --output, or replace its files with --force"
         raise InvalidRequestError(f"{output} is not empty; {way_out}", field="output")
     from aiprod_capacity.layouts.planner import plan_layout
-    from aiprod_capacity.layouts.report import check_goal, lines_of
+    from aiprod_capacity.layouts.report import check_goal, describe_choice, lines_of
     from aiprod_capacity.slo import parse_slo
     from aiprod_cli.k8s import rendering
     from aiprod_cli.k8s.overlay import check_paths, claimed_gigabytes, memory_warnings, overlay_files
@@ -131,7 +135,10 @@ def init(
     rendering.check_files(files)
     rendering.write_files(output, files)
     rendering.render(output, warn=warn)
-    typer.echo("\n".join(lines_of(choice)))
+    if as_json:
+        print_json({**describe_choice(choice), "output": str(output)})
+    else:
+        typer.echo("\n".join(lines_of(choice)))
     for gap in (*memory_warnings(choice.layout, given), *site.gaps()):
         warn(gap)
     folder = shlex.quote(str(output))
@@ -146,17 +153,21 @@ def render(
         list[Path],
         typer.Argument(metavar="OVERLAY", help="A folder with pools.yaml.", show_default=False),
     ],
+    as_json: AsJson = False,
 ) -> None:
     """Check an overlay's Serve config against its pools, and write the files that follow from both."""
     from aiprod_cli.k8s import rendering
 
-    for overlay in overlays:
-        for name in rendering.render(overlay, warn=warn):
-            typer.echo(overlay / name)
+    with json_result(as_json) as record:
+        record["written"] = []
+        for overlay in overlays:
+            for name in rendering.render(overlay, warn=warn):
+                record["written"].append(str(overlay / name))
+                typer.echo(overlay / name)
 
 
 def warn(text: str) -> None:
-    err.say(f"warning: {text}")
+    exits.warn(f"warning: {text}")
 
 
 def _read_pools(gpus: str | None, file: Path | None) -> "Pools":

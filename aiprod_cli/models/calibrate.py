@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, cast
 
 import typer
 
-from aiprod_cli.exits import err
+from aiprod_cli.exits import AsJson, err, print_result
 from aiprod_cli.models.named_models import FamilyArg, family_args, make_with
 from aiprod_cli.terminal import step_progress
 from aiprod_cli.videos.options import with_settings
@@ -31,6 +31,7 @@ def calibrate(
     threshold: Annotated[float, typer.Option(min=0, help="The estimated error up to which passes are skipped.")] = 0.06,
     most_in_a_row: Annotated[int, typer.Option(min=1, help="The most steps in a row that are skipped.")] = 2,
     retention: Annotated[float, typer.Option(min=0, max=1, help="The share of a transformer's first steps that is never skipped.")] = 0.2,
+    as_json: AsJson = False,
     *,
     settings: VideoSettings,
 ) -> None:
@@ -72,3 +73,4 @@ def calibrate(
     left_out = set_skips(call, choose_skips(call, family, table)).left_out
     err.say(f"{output}: the table for {table.steps} steps skips {left_out or 'no pass; raise its threshold'}")
     err.say(f"use it with: --arg magnitudes={output.absolute()}")
+    print_result(output, {"output": str(output), "table": table.model_dump(mode="json")}, as_json=as_json)

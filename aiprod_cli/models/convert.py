@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TimeElapsedColumn
 
-from aiprod_cli.exits import err
+from aiprod_cli.exits import AsJson, err, print_result
 from aiprod_cli.interrupts import killed_if_stuck
 from aiprod_components.errors import InvalidRequestError
 
@@ -22,7 +22,9 @@ Variant = Annotated[str | None, typer.Option(help="dev or distilled. [default: f
 OfVersion = Annotated[str | None, typer.Option("--version", help="The version that you expect: 2.0, 2.3 or 2.5. Another one is an error.")]
 
 
-def convert(source: Source, folder: Folder, base: Base = None, variant: Variant = None, version: OfVersion = None) -> None:
+def convert(
+    source: Source, folder: Folder, base: Base = None, variant: Variant = None, version: OfVersion = None, as_json: AsJson = False
+) -> None:
     """Turn a single-file LTX-2 checkpoint into a diffusers folder; it must be of version 2.0.
 
     Or add torchvision's RAFT (raft_large or raft_small) to the folder of a family's weights, which then estimates optical flow with it.
@@ -33,6 +35,7 @@ def convert(source: Source, folder: Folder, base: Base = None, variant: Variant 
         raise InvalidRequestError(f"{source} does not exist; name a .safetensors file", field="source")
     if source.suffix == ".pth":
         _convert_raft(source, folder, {"from": base, "variant": variant, "version": version})
+        print_result(folder, {"output": str(folder)}, as_json=as_json)
         return
     if source.suffix != ".safetensors":
         raise InvalidRequestError(f"{source} is not a .safetensors file; download the checkpoint in that format", field="source")
@@ -48,6 +51,7 @@ def convert(source: Source, folder: Folder, base: Base = None, variant: Variant 
         lines = converter.load()(source, folder, base=base, variant=variant, version=version, watch=show)
     for line in lines:
         err.say(line)
+    print_result(folder, {"output": str(folder)}, as_json=as_json)
 
 
 def _convert_raft(source: Path, folder: Path, options: Mapping[str, object]) -> None:

@@ -40,6 +40,7 @@ def pull(model: Annotated[str, typer.Argument(help=MODEL, show_default=False)], 
         err.say(
             f"{family.name} is in {family.weights}; serve it with: aiprod serve {model}{''.join(f' --arg {each}' for each in arg or ())}"
         )
+        typer.echo(family.weights)
 
 
 def names_weights(model: str) -> bool:

@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 
 import typer
 
-from aiprod_cli.exits import ServerUrl
+from aiprod_cli.exits import AsJson, ServerUrl, json_result
 from aiprod_client import AiprodClientError, Client, Retries
 from aiprod_components.errors import UnavailableError
 
@@ -36,13 +36,14 @@ def drain(
     undo: Annotated[bool, typer.Option("--undo", help="Claim jobs again.")] = False,
     wait: Annotated[bool, typer.Option("--wait", help="Return when the dispatchers hold no job.")] = False,
     server: ServerUrl = None,
+    as_json: AsJson = False,
 ) -> None:
     """Let a server finish its jobs, and leave new ones to its next start or to another cluster.
 
     Its API goes on answering. If that asks for keys, this needs one with the scope operator.
     On a node of a Ray cluster, the cluster's RAY_AUTH_TOKEN is enough.
     """
-    with _order(server, is_draining=not undo) as count_jobs:
+    with json_result(as_json) as record, _order(server, is_draining=not undo) as count_jobs:
         jobs = _confirmed(count_jobs)
         typer.echo("the cluster claims jobs" if undo else f"the cluster claims no more jobs, and holds {jobs}")
         if wait and not undo:
@@ -50,6 +51,7 @@ def drain(
                 time.sleep(POLL_SECONDS)
                 jobs = _confirmed(count_jobs)
             typer.echo("the cluster holds no job")
+        record.update(draining=not undo, jobs=jobs)
 
 
 @contextmanager

@@ -5,8 +5,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from aiprod_cli.exits import FAILED, AsJson, err, print_json
-from aiprod_cli.serving.keys import Config, TenantName, open_storage, require_tenant
+from aiprod_cli.exits import FAILED, AsJson, err, print_json, warn
+from aiprod_cli.serving.keys import Config, TenantName, open_storage, require_tenant, tenants
 from aiprod_cli.serving.local_server import CONFIG
 from aiprod_cli.terminal import print_facts
 from aiprod_components.errors import InvalidRequestError
@@ -22,6 +22,7 @@ Users = Annotated[
 ]
 
 
+@tenants.command()
 def erase(
     tenant: TenantName,
     users: Users = None,
@@ -48,9 +49,9 @@ def erase(
     else:
         print_facts((name, str(count)) for name, count in counts.items())
     for user in erasure.find_similar_users():
-        err.say(f"warning: the end user {show_name(user)} stays; if that is the same person, add it as another --user")
+        warn(f"warning: the end user {show_name(user)} stays; if that is the same person, add it as another --user")
     for file in found.shared_files:
-        err.say(f"warning: {file} stays, since other requests use it too; its tenant can delete it")
+        warn(f"warning: {file} stays, since other requests use it too; its tenant can delete it")
     whom = f"tenant {show_name(tenant)}"
     whom = f"end user {', '.join(map(show_name, users))} of {whom}" if users else f"all of {whom}"
     if dry_run:
@@ -74,6 +75,6 @@ def _count(found: "Found", *, keys: int | None) -> dict[str, int]:
 
 def _clear_database_files(storage: "Storage") -> None:
     if storage.database.space is None:
-        err.say("PostgreSQL keeps deleted rows in its files until VACUUM FULL, and in its WAL until that is recycled")
+        warn("PostgreSQL keeps deleted rows in its files until VACUUM FULL, and in its WAL until that is recycled")
     else:
         storage.database.space.rewrite()

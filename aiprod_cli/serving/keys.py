@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from aiprod_cli.durations import read_expires_in
-from aiprod_cli.exits import AsJson, err, group, print_json
+from aiprod_cli.exits import AsJson, err, print_json, print_result, warn
+from aiprod_cli.groups import group
 from aiprod_cli.serving.local_server import CONFIG
 from aiprod_cli.terminal import moment, print_rows
 from aiprod_cli.videos.ids import HINT, whole_id
@@ -62,7 +63,7 @@ def create_key(
     news = _admit_tenant(storage, tenant)
     secret, record = storage.keys.create(tenant, name, [one.value for one in scope or (Scope.READ, Scope.WRITE)], seconds)
     if news is not None:
-        err.say(news)
+        warn(news)
     if as_json:
         print_json({"key": secret, **_key_facts(record)})
         return
@@ -88,6 +89,7 @@ def list_keys(
 def revoke_key(
     key: Annotated[str, typer.Argument(metavar="ID", help=f"The key's id, {HINT}.", show_default=False)],
     config: Config = CONFIG,
+    as_json: AsJson = False,
 ) -> None:
     """Revoke an API key."""
     store = open_storage(config).keys
@@ -96,16 +98,17 @@ def revoke_key(
     if not store.revoke(key):
         fault = f"{key} is revoked already" if key in ids else f"there is no key {shown(key)}"
         raise InvalidRequestError(f"{fault}; `aiprod keys list` shows the keys", field="key")
-    err.say(f"{key} is revoked")
+    print_result(f"{key} is revoked", {"id": key, "revoked": True}, as_json=as_json)
     err.say(f"its jobs and batches go on; this ends them: aiprod operator cancel --key {key}")
 
 
 @keys.command("webhook-secret")
-def webhook_secret(tenant: TenantName, config: Config = CONFIG) -> None:
+def webhook_secret(tenant: TenantName, config: Config = CONFIG, as_json: AsJson = False) -> None:
     """Print the secret that a tenant's webhooks are signed with."""
     storage = open_storage(config)
     require_tenant(storage, tenant)
-    typer.echo(storage.webhook_secret(tenant))
+    secret = storage.webhook_secret(tenant)
+    print_result(secret, {"tenant": tenant, "secret": secret}, as_json=as_json)
 
 
 @tenants.command("set")
@@ -117,6 +120,7 @@ def set_tenant(
     max_cost_per_day: Annotated[float | None, typer.Option(help="What a day's videos may cost, in the units of `aiprod plan`.")] = None,
     reset: Annotated[bool, typer.Option("--reset", help="Set all other values back to the config's.")] = False,
     config: Config = CONFIG,
+    as_json: AsJson = False,
 ) -> None:
     """Set a tenant's share and limits. Options that are left out keep their values."""
     storage = open_storage(config)
@@ -129,9 +133,12 @@ def set_tenant(
     news = _admit_tenant(storage, tenant)
     listed = {one.tenant: one for one in storage.tenants.list()}
     known = Tenant(tenant) if reset else listed.get(tenant, Tenant(tenant))
-    storage.tenants.put(replace(known, **given))
+    changed = replace(known, **given)
+    storage.tenants.put(changed)
+    if as_json:
+        print_json(asdict(changed))
     if news is not None:
-        err.say(f"warning: {news}")
+        warn(f"warning: {news}")
 
 
 @tenants.command("list")

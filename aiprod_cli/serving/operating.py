@@ -5,11 +5,12 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
-from aiprod_cli.exits import FAILED, AsJson, Refusals, ServerUrl, err, group, print_json
+from aiprod_cli.exits import FAILED, AsJson, Refusals, ServerUrl, err, json_result, print_json
+from aiprod_cli.groups import group
 from aiprod_cli.serving import filters
 from aiprod_cli.serving.drain import POLL_SECONDS
 from aiprod_cli.terminal import job_facts, moment, print_facts, print_rows
@@ -151,20 +152,23 @@ def retry(
 def pause(
     wait: Annotated[bool, typer.Option("--wait", help="Return when no job runs.")] = False,
     server: ServerUrl = None,
+    as_json: AsJson = False,
 ) -> None:
     """Start no more jobs, also after a restart. Running ones finish, and new ones wait."""
-    with _client(server) as client:
-        typer.echo(_describe_state(client.set_paused(True)))
+    with _client(server) as client, json_result(as_json) as status:
+        status.update(client.set_paused(True))
+        typer.echo(_describe_state(status))
         if wait:
-            _wait_until_idle(client)
+            status.update(_wait_until_idle(client))
             typer.echo("no job runs")
 
 
 @operator.command()
-def resume(server: ServerUrl = None) -> None:
+def resume(server: ServerUrl = None, as_json: AsJson = False) -> None:
     """End a pause."""
-    with _client(server) as client:
-        typer.echo(_describe_state(client.set_paused(False)))
+    with _client(server) as client, json_result(as_json) as status:
+        status.update(client.set_paused(False))
+        typer.echo(_describe_state(status))
 
 
 @operator.command("log")
@@ -185,14 +189,14 @@ def _client(server: str | None) -> Client:
     return Client(server, retries=Retries(most=1))
 
 
-def _wait_until_idle(client: Client) -> None:
+def _wait_until_idle(client: Client) -> dict[str, Any]:
     while True:
         time.sleep(POLL_SECONDS)  # first: a claim may have been under way
         status = client.operator_status()
         if not status["paused"]:
             raise ConflictError("the queue was resumed; `aiprod operator log` says by whom")
         if not status["claimed_jobs"]:
-            return
+            return status
 
 
 def _run(

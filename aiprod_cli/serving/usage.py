@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from aiprod_cli.exits import AsJson, ServerUrl, err, print_json
+from aiprod_cli.exits import AsJson, ServerUrl, err, print_json, warn
 from aiprod_cli.serving import filters
 from aiprod_cli.terminal import one_line, print_rows
 from aiprod_client import Client, JobFilter, Retries
@@ -57,7 +57,7 @@ def usage(
     else:
         err.say(NOTHING)
     for warning in report["warnings"]:
-        err.say(warning)
+        warn(warning)
 
 
 def _for_a_terminal(text: str) -> str:

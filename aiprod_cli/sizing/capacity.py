@@ -8,7 +8,9 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from aiprod_cli.exits import AsJson, ServerUrl, err, group, print_json
+from aiprod_capacity.shipped_configs import shipped_configs
+from aiprod_cli.exits import AsJson, ServerUrl, err, print_json, warn
+from aiprod_cli.groups import group
 from aiprod_cli.models.named_models import ModelsArg, args_of_models, checked
 from aiprod_cli.serving.local_server import CONFIG
 from aiprod_cli.sizing.options import MOST_JOBS, TypicalField, typical_request
@@ -37,6 +39,7 @@ Config = Annotated[Path, typer.Option("--config", help="The serve config to star
 
 
 @capacity.callback(invoke_without_command=True, no_args_is_help=False)
+@shipped_configs(warn)
 def plan(
     context: typer.Context,
     model: Annotated[list[str] | None, typer.Option(help="A model to lay out. Can be repeated. [default: the config's]")] = None,
@@ -91,7 +94,7 @@ def plan(
             with_ranks=goal is not None,
         )
     for note in () if named else served.absent.values():
-        err.say(note)
+        warn(note)
     with err.status("simulating"):
         choice = plan_cluster(costs, where.pools, goal=goal, traffic=traffic, knows_nodes=gpus is None)
     if output is not None:
@@ -186,6 +189,7 @@ def _simulate(
 
 
 @capacity.command()
+@shipped_configs(warn)
 def calibrate(
     output: Annotated[Path, typer.Option("--output", "-o", help="The times file to write.")],
     result: Annotated[Path | None, typer.Option("--result", help="The JSON of a load test; its rows need the jobs' stages or ids.")] = None,
@@ -225,6 +229,7 @@ def calibrate(
         print_json({"output": str(output), "used": found.used, "passed_over": found.skipped, "times": found.times.model_dump()})
     else:
         err.say(f"{output}: from {found.used} videos, {found.skipped} skipped")
+        typer.echo(output)
 
 
 def _print(report: dict[str, Any]) -> None:

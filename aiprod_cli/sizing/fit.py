@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from aiprod_capacity.cards import OLDER_CARDS, CardKind, find_card, format_bytes
-from aiprod_cli.exits import AsJson, err, print_json
+from aiprod_capacity.shipped_configs import shipped_configs
+from aiprod_cli.exits import AsJson, err, print_json, warn
 from aiprod_cli.models.named_models import FamilyArg, checked, family_args, make_with, split_model
 from aiprod_cli.sizing.options import AsPools
 from aiprod_cli.terminal import Terminal, make_table
@@ -24,6 +25,7 @@ if TYPE_CHECKING:  # torch takes seconds to import
 NOTICED_SECONDS = 0.5  # for which a card idles in a stage
 
 
+@shipped_configs(warn)
 def fit(
     model: Annotated[str, typer.Argument(help="A family, FAMILY/PIPELINE, a short name, ORG/NAME, or a folder.", show_default=False)],
     card: Annotated[str, typer.Option(help="A GPU, such as H100, its memory, such as 80GB, or a report of `doctor --gpu`.")] = "80GB",
@@ -39,7 +41,7 @@ def fit(
     pools: AsPools = False,
     as_json: AsJson = False,
 ) -> None:
-    """Show what each stage of a video needs of a GPU. Exit code 1: one does not fit on the card."""
+    """Show what each stage of a video needs of a GPU. Exit code 1: one does not fit on the card, and no layout was planned."""
     from aiprod_components.pipelines import WITH_MEDIA
 
     name, pipeline = split_model(model, weights)
@@ -80,7 +82,7 @@ def fit(
         lone = None if lacking or kind.speeds is None else time_lone_video(rehearsal, family, kind)
     if acceleration is not None or "acceleration" in args:
         for warning in asked.warnings:
-            err.say(warning)
+            warn(warning)
     report: dict[str, Any] = {
         "family": family.title,
         "pipeline": asked.request.pipeline,
@@ -108,7 +110,7 @@ def fit(
             print_json(report)
         else:
             _print(report, lines)
-    if lacking:
+    if lacking and "layout" not in report:  # a layout has chosen options with which all stages fit
         raise AiprodError(f"{kind.name} is too small for {', '.join(lacking)}")
 
 

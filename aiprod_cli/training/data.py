@@ -12,8 +12,10 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
-from aiprod_cli.exits import FAILED, AsJson, err, group, print_json
+from aiprod_cli.exits import FAILED, AsJson, err, print_json, print_result, warn
+from aiprod_cli.groups import group
 from aiprod_cli.terminal import Terminal, print_rows
+from aiprod_cli.videos.outputs import refuse_dash
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.hub import fetch_folder, is_named
 
@@ -79,7 +81,7 @@ def check(
         show_clips(checked)
     err.say(f"{len(rows)} given: {used} used, {len(checked) - used} left out")
     if any(clip.film is not None and not clip.row.caption for clip in checked):
-        err.say(f"training needs a caption for each clip: run `aiprod data caption {shlex.quote(str(clips))}`, or train with --caption")
+        warn(f"training needs a caption for each clip: run `aiprod data caption {shlex.quote(str(clips))}`, or train with --caption")
     if (picture := make_sheet(checked)) is not None:
         source = Path(os.path.normpath(clips.absolute()))
         save_sheet(picture, place := sheet or source.parent / f"{source.stem}{SHEET_ENDING}")
@@ -98,6 +100,7 @@ def cache(
     decode: Annotated[
         Path | None, typer.Option(help="Write the cached clips to this folder as videos, to see what the model sees.")
     ] = None,
+    as_json: AsJson = False,
 ) -> None:
     """Encode the clips as training does, which then starts at once."""
     with err.status("loading"):
@@ -122,6 +125,7 @@ def cache(
         with counted("decoding", len(examples)) as watch:
             kept.decode(examples, decode, watch=watch)
         mark_as_output(set(decode.glob("*.mp4")) - before, decode)
+    print_result(folder, {"folder": str(folder), "given": len(rows), "cached": len(examples)}, as_json=as_json)
 
 
 @data.command()
@@ -130,8 +134,10 @@ def split(
     output: Annotated[Path, typer.Option("--output", "-o", help="The folder for the clips.")] = Path("clips"),
     longest: Annotated[float, typer.Option(min=0.5, help="Seconds of a clip at most; longer scenes are divided.")] = 5.0,
     side: Annotated[int, typer.Option(min=16, help="Pixels of the shorter side at most.")] = 720,
+    as_json: AsJson = False,
 ) -> None:
     """Divide a film at its cuts into clips, each with its sound."""
+    refuse_dash(output)
     if film.is_dir():
         raise InvalidRequestError(f"{film} is a folder; name one film at a time, and give all the same --output", field="film")
     with err.status("loading"):
@@ -142,11 +148,13 @@ def split(
     if not parts:
         raise InvalidRequestError(f"{film} has no part of {SHORTEST:g} s or more; name a longer film, or raise --longest", field="film")
     with counted("writing", len(parts)) as watch:
-        files = write_clips(film, facts, parts, output, side=side, watch=watch, warn=err.say)
+        files = write_clips(film, facts, parts, output, side=side, watch=watch, warn=warn)
     if short := [f"{begin:.2f} s" for begin, end in scenes if not divide([(begin, end)], longest=longest)]:
-        err.say(f"left out, as shorter than {SHORTEST:g} s: the scene{'s' * (len(short) > 1)} at {', '.join(short)}")
+        warn(f"left out, as shorter than {SHORTEST:g} s: the scene{'s' * (len(short) > 1)} at {', '.join(short)}")
     made = f"{len(files)} clip{'s' * (len(files) > 1)} of {len(scenes)} scene{'s' * (len(scenes) > 1)}"
     err.say(f"{output}: {made}; next: aiprod data caption {shlex.quote(str(output))}")
+    record = {"output": str(output), "scenes": len(scenes), "clips": list(map(str, files))}
+    print_result(output, record, as_json=as_json)
 
 
 @data.command()
@@ -161,6 +169,7 @@ def caption(
     ] = None,
     url: Annotated[str | None, typer.Option(help="A server with OpenAI's chat API, such as http://127.0.0.1:11434/v1.")] = None,
     hint: Annotated[str, typer.Option(help="What the model cannot see, such as: The pink cross is called zorb.")] = "",
+    as_json: AsJson = False,
 ) -> None:
     """Let a vision-language model describe the clips that have no caption. It is written beside the clip, as NAME.txt."""
     with err.status("reading the clips"):
@@ -175,9 +184,11 @@ def caption(
             remarks = write_captions(wordless, captioner, hint=hint, watch=watch)
     faults = {row.name: row.fault for row in rows if row.fault} | remarks.faults
     for line in together(faults | remarks.unheeded):
-        err.say(line)
+        warn(line)
     had, written = sum(bool(row.caption) for row in rows), len(wordless) - len(remarks.faults)
-    err.say(f"{had} had captions, {written} were written, {len(rows) - had - written} are missing")
+    missing = len(rows) - had - written
+    record = {"had": had, "written": written, "missing": missing, "faults": faults}
+    print_result(f"{had} had captions, {written} were written, {missing} are missing", record, as_json=as_json)
     if set(faults.values()) - ON_PURPOSE:
         raise typer.Exit(FAILED)
 

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from aiprod_cli.exits import err
+from aiprod_cli.exits import err, warn
 from aiprod_cli.interrupts import killed_if_stuck
 from aiprod_cli.terminal import print_facts, print_rows
 from aiprod_cli.training.data import OnTerminal, together
@@ -17,7 +17,8 @@ if TYPE_CHECKING:
     from aiprod_components.training.whole.recipe import ModelRecipe
 
 
-def train_new_model(source: Path, wishes: dict[str, Any], *, parts: Sequence[str], folder: Path | None, only_plan: bool) -> None:
+def train_new_model(source: Path, wishes: dict[str, Any], *, parts: Sequence[str], folder: Path | None, only_plan: bool) -> dict[str, Any]:
+    """Plan and train the parts that are left, and return the record of the run."""
     with err.status("loading"):
         import torch
 
@@ -29,21 +30,27 @@ def train_new_model(source: Path, wishes: dict[str, Any], *, parts: Sequence[str
     if torch.cuda.is_available():
         expand_segments()
     if only_plan and "hours" in wishes and _is_empty(source):
-        _plan_without_clips(source, wishes, parts=parts)
-        return
+        return {"folder": None, "results": [], **_plan_without_clips(source, wishes, parts=parts)}
     with killed_if_stuck():
         run = plan_model(source, wishes, parts=parts, folder=folder, watcher=OnTerminal(), fit=fit_recipe)
-        _show(run, is_here=not only_plan or run.recipe.card is None)
+        plan = _show(run, is_here=not only_plan or run.recipe.card is None)
         if not only_plan:
             with claim_run(run.folder):
                 _tell_end(run, is_whole=train_model(run, watcher=OnTerminal()))
+            print_facts([("result", str(run.output))])
+    return {
+        "folder": str(run.folder),
+        "results": [] if only_plan else [str(run.output)],
+        "missing_parts": [part for part in run.recipe.trained_parts if not run.progress.has_ended(part)],
+        **plan,
+    }
 
 
 def _is_empty(source: Path) -> bool:
     return not source.exists() or (source.is_dir() and not any(source.iterdir()))
 
 
-def _plan_without_clips(source: Path, wishes: dict[str, Any], *, parts: Sequence[str]) -> None:
+def _plan_without_clips(source: Path, wishes: dict[str, Any], *, parts: Sequence[str]) -> dict[str, Any]:
     """Print the plan for the wished hours of footage, which are not here yet."""
     from aiprod_capacity.training_plan import fit_recipe
     from aiprod_components.training.whole.planning import named_parts
@@ -56,7 +63,7 @@ def _plan_without_clips(source: Path, wishes: dict[str, Any], *, parts: Sequence
         raise InvalidRequestError(f"{source} has no clips; say how many hours will come, such as hours=150", field="hours")
     recipe = fit_recipe(recipe, None, wishes)
     facts = [("model", _title(recipe)), ("clips", f"none in {source} yet; planned for {recipe.hours:g} hours")]
-    _print_plan(facts, recipe, None, parts=[part for part in recipe.trained_parts if part in chosen or not chosen], folder=None)
+    return _print_plan(facts, recipe, None, parts=[part for part in recipe.trained_parts if part in chosen or not chosen], folder=None)
 
 
 def _title(recipe: "ModelRecipe") -> str:
@@ -65,7 +72,7 @@ def _title(recipe: "ModelRecipe") -> str:
 
 def _print_plan(
     facts: Sequence[tuple[str, str]], recipe: "ModelRecipe", footage: "Footage | None", *, parts: Sequence[str], folder: Path | None
-) -> None:
+) -> dict[str, Any]:
     """Print some facts, then what the run and each of these parts need. With a `folder`, warn of what this machine lacks."""
     from aiprod_capacity.training_cards import target_of
     from aiprod_capacity.training_plan import needs_of
@@ -74,13 +81,16 @@ def _print_plan(
     target = target_of(recipe)
     needs = needs_of(recipe, footage, target)
     print_facts([*facts, *facts_of(needs, target, parts)])
-    if parts:
-        print_rows(HEADER, rows_of(needs, parts))
+    rows = list(rows_of(needs, parts)) if parts else []
+    if rows:
+        print_rows(HEADER, rows)
     for warning in (*little_time(needs), *(lacks_of_machine(needs, folder=folder) if folder and parts else ())):
-        err.say(f"warning: {warning}")
+        warn(f"warning: {warning}")
+    table = [dict(zip(HEADER, row, strict=True)) for row in rows]
+    return {"plan": table, "recipe": recipe.model_dump(mode="json")}
 
 
-def _show(run: "ModelRun", *, is_here: bool) -> None:
+def _show(run: "ModelRun", *, is_here: bool) -> dict[str, Any]:
     """Print the plan: what is trained, on which clips, and what that takes. It `is_here` unless it is one for another machine."""
     from aiprod_components.models.video_vocabulary import NUM_TERMS
     from aiprod_components.training.tuning.estimate import duration
@@ -104,7 +114,7 @@ def _show(run: "ModelRun", *, is_here: bool) -> None:
         *([] if run.left else [("steps", "none are left")]),
         ("folder", str(run.folder)),
     ]
-    _print_plan(facts, recipe, footage, parts=run.left, folder=run.folder if is_here else None)
+    return _print_plan(facts, recipe, footage, parts=run.left, folder=run.folder if is_here else None)
 
 
 def _tell_end(run: "ModelRun", *, is_whole: bool) -> None:
@@ -115,4 +125,4 @@ def _tell_end(run: "ModelRun", *, is_whole: bool) -> None:
         err.say(f"serve it with: aiprod serve {shlex.quote(str(run.output))}")
     else:
         left = [part for part in run.recipe.trained_parts if not run.progress.has_ended(part)]
-        err.say(f"{run.output} lacks {', '.join(left)}; train them with: aiprod train {shlex.quote(str(run.folder))}")
+        warn(f"{run.output} lacks {', '.join(left)}; train them with: aiprod train {shlex.quote(str(run.folder))}")

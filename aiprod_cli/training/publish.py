@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from aiprod_cli.exits import err
+from aiprod_cli.exits import AsJson, err, print_result
 from aiprod_components.errors import ConfigError, InvalidRequestError, UnavailableError
 from aiprod_components.hub_timeouts import limit_requests
 
@@ -22,6 +22,7 @@ def publish(
     to: Annotated[str, typer.Option(metavar="USER/NAME", help="The repository, which is made where there is none.")],
     public: Annotated[bool, typer.Option("--public", help="Let everybody see it. Otherwise a new repository is private.")] = False,
     hub: Annotated[str, typer.Option(envvar="HF_ENDPOINT", help="The URL of the hub.")] = "https://huggingface.co",
+    as_json: AsJson = False,
 ) -> None:
     """Publish a LoRA or a model, with its samples and a model card. Log in with `hf auth login` before, or set HF_TOKEN."""
     if not REPOSITORY.fullmatch(to):
@@ -45,7 +46,8 @@ def publish(
     except HTTPError as error:
         raise UnavailableError(f"{hub} does not answer ({error}); try again, or name another one with --hub") from error
     err.say(f"{', '.join(files)} are at {hub}/{to}")
-    typer.echo(commit.commit_url)
+    record = {"url": f"{hub}/{to}", "commit_url": commit.commit_url, "files": list(files)}
+    print_result(commit.commit_url, record, as_json=as_json)
 
 
 def _files_of(folder: Path, *, repository: str) -> dict[str, Path | bytes]:

@@ -13,13 +13,14 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 import yaml
 
-from aiprod_cli.exits import err
+from aiprod_cli.exits import AsJson, err, json_result, print_result, warn
 from aiprod_cli.interrupts import interruptible, killed_if_stuck
 from aiprod_cli.models.named_models import family_args, names_weights
 from aiprod_cli.serving.local_server import own_cluster
 from aiprod_cli.terminal import print_facts
 from aiprod_cli.training.data import OnTerminal, together
 from aiprod_cli.training.new_model import train_new_model
+from aiprod_cli.videos.outputs import refuse_dash
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.text_files import read_yaml
 
@@ -84,10 +85,12 @@ def train(
     part: Annotated[
         list[str] | None, typer.Option(help="Train only this part of a new model, such as vae, denoiser or refiner. Can be repeated.")
     ] = None,
+    as_json: AsJson = False,
 ) -> None:
     """Train a LoRA or a whole model on clips of your own. A run that was stopped goes on with the same command."""
     if source is None:
         raise InvalidRequestError("name a folder of clips, such as: aiprod train clips/ --trigger zorb", field="clips")
+    refuse_dash(output)
     if new_model is not None or part or _is_model_run(source):
         for_loras = {"model": model, "weights": weights, "trigger": trigger, "control": control, "full": full, "from-lora": from_lora}
         if other := next((name for name, value in (for_loras | {"workers": workers > 1}).items() if value), None):
@@ -96,7 +99,8 @@ def train(
         wishes = {name: value for name, value in options.items() if value is not None}
         for setting in settings or []:
             _add(wishes, setting)
-        train_new_model(source, wishes, parts=part or [], folder=folder, only_plan=only_plan)
+        with json_result(as_json) as record:
+            record["runs"] = [train_new_model(source, wishes, parts=part or [], folder=folder, only_plan=only_plan)]
         return
     has_phases = source.suffix in RECIPES and isinstance(content := read_yaml(source).content, dict) and "phases" in content
     if source.suffix in RECIPES and not has_phases:
@@ -105,7 +109,10 @@ def train(
         places = [part for name, place in (("--folder", folder), ("--output", output)) if place for part in (name, str(place))]
         command = [sys.executable, "-m", "aiprod_components.training", str(source), *places, *(settings or [])]
         with interruptible():  # or SIGTERM would leave the child training
-            raise typer.Exit(subprocess.run(command, check=False).returncode)
+            if code := subprocess.run(command, check=False).returncode:
+                raise typer.Exit(code)
+        _tell_recipes_end(folder or Path("runs", source.stem), output, as_json=as_json)
+        return
     if full and control:
         raise InvalidRequestError("--full trains no LoRA, and --control needs one; leave one of them out", field="control")
     options = {"model": model, "weights": weights, "trigger": trigger, "caption": caption, "from_lora": from_lora, "steps": steps}
@@ -118,7 +125,8 @@ def train(
         wishes["samples"] = {"prompts": prompt}
     for setting in settings or []:
         _add(wishes, setting)
-    _carry_out(source, wishes, has_phases=has_phases, folder=folder, workers=workers, only_plan=only_plan)
+    with json_result(as_json) as record:
+        record["runs"] = _carry_out(source, wishes, has_phases=has_phases, folder=folder, workers=workers, only_plan=only_plan)
 
 
 def _is_model_run(source: Path) -> bool:
@@ -138,7 +146,10 @@ def _given(options: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in options.items() if value is not None}
 
 
-def _carry_out(source: Path, wishes: dict[str, Any], *, has_phases: bool, folder: Path | None, workers: int, only_plan: bool) -> None:
+def _carry_out(
+    source: Path, wishes: dict[str, Any], *, has_phases: bool, folder: Path | None, workers: int, only_plan: bool
+) -> list[dict[str, Any]]:
+    """Plan and train each phase, and return their records."""
     with err.status("loading"):
         import torch
 
@@ -155,12 +166,36 @@ def _carry_out(source: Path, wishes: dict[str, Any], *, has_phases: bool, folder
 
         carry_out = partial(carry_out_together, workers=workers)
     place: dict[str, Any] = {"folder": folder, "watcher": OnTerminal(), "workers": workers}
+    records: list[dict[str, Any]] = []
     with killed_if_stuck():
         for run in plan_phases(source, wishes, **place) if has_phases else [plan_run(source, wishes, **place)]:
             _show(run)
+            results: list[Path] = []
             if not only_plan:
                 with claim_run(run.folder):
-                    _tell_end(run, carry_out(run, watcher=OnTerminal()))
+                    result = carry_out(run, watcher=OnTerminal())
+                    _tell_end(run, result)
+                results = [result] if run.recipe.kind == "full" else list(run.results)
+                print_facts(("result", str(each)) for each in results)
+            records.append(_describe(run, results))
+    return records
+
+
+def _describe(run: "Run", results: list[Path]) -> dict[str, Any]:
+    return {
+        "folder": str(run.folder),
+        "results": list(map(str, results)),
+        "clips": {"given": len(run.clips), "used": len(run.used)},
+        "needs": {"memory_gb": run.needs.memory / 1e9, "seconds": run.needs.seconds},
+        "recipe": run.recipe.model_dump(mode="json"),
+    }
+
+
+def _tell_recipes_end(folder: Path, output: Path | None, *, as_json: bool) -> None:
+    from aiprod_components.miniature import SHIPPED_WEIGHTS
+
+    weights = str(output or SHIPPED_WEIGHTS)
+    print_result(f"result {weights}", {"runs": [{"folder": str(folder), "results": [weights]}]}, as_json=as_json)
 
 
 def _tell_end(run: "Run", result: Path) -> None:
@@ -221,7 +256,7 @@ def _show(run: "Run") -> None:
         words = {"--trigger": recipe.trigger, "--caption": recipe.caption, "--model": REAL_MODEL}
         command = ["aiprod", "train", recipe.data, *(part for option, value in words.items() if value for part in (option, value))]
         apart = ["--folder", f"{run.folder}-{REAL_MODEL}"]  # this run's folder may be taken by then
-        err.say(f"warning: {warning}. Train a real model, on a GPU: {shlex.join(command + apart)}")
+        warn(f"warning: {warning}. Train a real model, on a GPU: {shlex.join(command + apart)}")
 
 
 def _count(number: int, thing: str) -> str:

@@ -3,18 +3,20 @@
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import asdict
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
-from aiprod_cli.exits import FAILED, RETURN_SECONDS, AsJson, ServerUrl, err, group, print_json
+from aiprod_cli.exits import FAILED, RETURN_SECONDS, AsJson, ServerUrl, err, print_json, print_result, warn
+from aiprod_cli.groups import group
 from aiprod_cli.terminal import moment, print_rows, progress_lines
 from aiprod_cli.videos.batch_folder import TABLE, BatchFolder, Outcome, Pending, name_of
 from aiprod_cli.videos.batch_requests import Medium, Row
 from aiprod_cli.videos.ids import HINT, whole_batch_id
 from aiprod_cli.videos.options import with_settings
-from aiprod_cli.videos.outputs import ENDINGS
+from aiprod_cli.videos.outputs import ENDINGS, refuse_dash
 from aiprod_client.batches import MOST_LINES, Batch, BatchResult
 from aiprod_client.client import Client
 from aiprod_client.errors import AiprodClientError
@@ -44,6 +46,7 @@ def batch(
     plain_prompts: Annotated[
         bool, typer.Option("--plain-prompts", help="Send prompts as they are written, also where they seem to have settings in them.")
     ] = False,
+    as_json: AsJson = False,
     *,
     settings: VideoSettings,
 ) -> None:
@@ -54,6 +57,7 @@ def batch(
     """
     from aiprod_cli.videos.batch_rows import read_rows  # loads the pipelines, which other commands do without
 
+    refuse_dash(output)
     rows = read_rows(
         file,
         settings,
@@ -61,10 +65,10 @@ def batch(
         prompt_column=prompt_column,
         image_column=image_column,
         plain_prompts=plain_prompts,
-        say=err.say,
+        say=warn,
     )
     if refused := [row for row in rows if row.error]:  # now, and not only after the other rows' hours
-        err.say(f"{len(refused)} of {len(rows)} rows are not sent; the first: {refused[0].error}")
+        warn(f"{len(refused)} of {len(rows)} rows are not sent; the first: {refused[0].error}")
     with Client(server, retries=QUICK) as client:
         client.list_batches(limit=1)  # only a server that has answered is given time to return
     folder = BatchFolder(output)
@@ -78,8 +82,16 @@ def batch(
     _show_warnings(outcomes)
     failed = [outcome for outcome in outcomes if outcome.error]
     for outcome in failed[:SHOWN_MESSAGES]:
-        err.say(f"{outcome.id}: {outcome.error}")
+        warn(f"{outcome.id}: {outcome.error}")
     err.say(f"{len(rows) - len(failed)} of {len(rows)} videos are in {output}; {output / TABLE} lists all rows")
+    record = {
+        "output": str(output),
+        "table": str(output / TABLE),
+        "completed": len(rows) - len(failed),
+        "failed": len(failed),
+        "rows": [asdict(outcome) for outcome in outcomes],
+    }
+    print_result(output / TABLE, record, as_json=as_json)
     if failed:
         raise typer.Exit(FAILED)
 
@@ -92,9 +104,9 @@ def _show_warnings(outcomes: Iterable[Outcome]) -> None:
             ids[warning].append(outcome.id)
     for warning, (first, *others) in list(ids.items())[:SHOWN_MESSAGES]:
         rows = f"{first} and {len(others)} more" if others else first
-        err.say(f"warning for {rows}: {warning}")
+        warn(f"warning for {rows}: {warning}")
     if len(ids) > SHOWN_MESSAGES:
-        err.say(f"{TABLE} has all {len(ids)} warnings")
+        warn(f"{TABLE} has all {len(ids)} warnings")
 
 
 def _make(client: Client, rows: Sequence[Row], folder: BatchFolder, *, hours: int) -> None:
@@ -170,7 +182,7 @@ def _collect(client: Client, pending: Pending, folder: BatchFolder) -> bool:
                 if custom_id in pending.digests and not folder.has_video(custom_id, pending.digests[custom_id]):
                     folder.note(_download(client, result, id=custom_id, digest=pending.digests[custom_id], folder=folder.path))
     except KeyboardInterrupt:
-        err.say(f"stopped waiting; the batch goes on, the same command collects it, and this ends it: aiprod batches cancel {sent.id}")
+        warn(f"stopped waiting; the batch goes on, the same command collects it, and this ends it: aiprod batches cancel {sent.id}")
         raise
     folder.forget_pending()
     _delete_files(client, pending.media_ids)
@@ -219,9 +231,11 @@ def list_batches(
 
 @batches.command()
 def cancel(
-    id: Annotated[str, typer.Argument(metavar="ID", help=f"The batch's id, {HINT}.", show_default=False)], server: ServerUrl = None
+    id: Annotated[str, typer.Argument(metavar="ID", help=f"The batch's id, {HINT}.", show_default=False)],
+    server: ServerUrl = None,
+    as_json: AsJson = False,
 ) -> None:
     """Cancel a batch. Its finished videos stay."""
     with Client(server, retries=QUICK) as client:
         cancelled = client.cancel_batch(whole_batch_id(client, id))
-    err.say(f"{cancelled.id} is {cancelled.status}")
+    print_result(f"{cancelled.id} is {cancelled.status}", dict(cancelled.record), as_json=as_json)

@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from aiprod_cli.exits import AsJson, err, print_json
+from aiprod_cli.exits import AsJson, print_json, warn
 from aiprod_cli.terminal import print_facts
 from aiprod_cli.training.data import counted
 from aiprod_components.catalogue import DEFAULT_PARTS, or_default
@@ -52,7 +52,7 @@ def evaluate(one: Folder, other: Folder, dinov2: Dino = None, fvd: I3D = None, l
         found = compare_videos(pairs, i3d=fvd, alexnet=lpips, dinov2=folder, watch=watch)
     if not found.shows_world:
         way_out = "" if dinov2 else "; add --dinov2 default"
-        err.say(f"the miniature's networks know only coloured shapes, so their distances say little of these videos{way_out}")
+        warn(f"the miniature's networks know only coloured shapes, so their distances say little of these videos{way_out}")
     if as_json:
         print_json(asdict(found))
         return

@@ -1,9 +1,7 @@
 """`aiprod jobs …`: the videos of a server"""
 
-import os
-import sys
 from collections.abc import Callable
-from contextlib import nullcontext
+from contextlib import suppress
 from dataclasses import asdict
 from enum import StrEnum
 from itertools import chain
@@ -13,11 +11,23 @@ from typing import Annotated, Any
 import typer
 
 from aiprod_cli.durations import read_expires_in
-from aiprod_cli.exits import RETURN_SECONDS, AsJson, Refusals, ServerUrl, err, group, print_json
-from aiprod_cli.terminal import job_facts, job_progress, moment, print_facts, print_jobs, times_table, word_left_out
+from aiprod_cli.exits import RETURN_SECONDS, AsJson, Refusals, ServerUrl, err, json_result, print_json, print_result, warn
+from aiprod_cli.groups import group
+from aiprod_cli.terminal import Terminal, job_facts, job_progress, moment, print_facts, print_jobs, times_table, word_left_out
 from aiprod_cli.videos.ids import HINT, whole_video_id
 from aiprod_cli.videos.options import once, with_settings
-from aiprod_cli.videos.outputs import ENDINGS, GIF, as_named, check_output, for_a_picture, new_file, write_output
+from aiprod_cli.videos.outputs import (
+    ENDINGS,
+    GIF,
+    STDOUT,
+    as_named,
+    check_media_output,
+    for_a_picture,
+    is_stdout,
+    new_file,
+    write_output,
+    write_stdout,
+)
 from aiprod_client.client import Client
 from aiprod_client.retries import Retries
 from aiprod_client.settings import VideoSettings
@@ -113,20 +123,22 @@ def watch(
 
     Exit code 1: it failed or was cancelled. Ctrl-C stops the waiting, not the video.
     """
+    if output is not None:
+        check_media_output(output, as_json=as_json)
     job = _wait(server, video, output, timeout=timeout)
-    if as_json:
-        print_json(dict(job.record))
+    if not is_stdout(output):
+        print_result(output or f"{job.id} is {job.status}", dict(job.record), as_json=as_json)
 
 
 @app.command()
-def cancel(videos: VideoIds, server: ServerUrl = None) -> None:
+def cancel(videos: VideoIds, server: ServerUrl = None, as_json: AsJson = False) -> None:
     """Cancel videos that are waiting or being made."""
     with _client(server) as client:
-        _change_each(client, videos, lambda video: client.cancel(video).status, of_any_tenant=True)
+        _change_each(client, videos, lambda video: client.cancel(video).status, as_json=as_json, of_any_tenant=True)
 
 
 @app.command()
-def delete(videos: VideoIds, server: ServerUrl = None) -> None:
+def delete(videos: VideoIds, server: ServerUrl = None, as_json: AsJson = False) -> None:
     """Delete videos and their files. Unfinished ones are cancelled first."""
 
     def delete_one(video: str) -> str:
@@ -134,21 +146,27 @@ def delete(videos: VideoIds, server: ServerUrl = None) -> None:
         return "deleted"
 
     with _client(server) as client:
-        _change_each(client, videos, delete_one)
+        _change_each(client, videos, delete_one, as_json=as_json)
 
 
 @app.command()
 def download(
     video: VideoId,
-    output: Annotated[Path | None, typer.Option("--output", "-o", help="The file to write. [default: named by the prompt]")] = None,
+    output: Annotated[
+        Path | None, typer.Option("--output", "-o", help="The file to write, or - for stdout. [default: named by the prompt]")
+    ] = None,
     variant: Annotated[Variant, typer.Option(help="Which file of the video.")] = Variant.VIDEO,
     server: ServerUrl = None,
+    as_json: AsJson = False,
 ) -> None:
     """Download a finished video. Interrupted downloads resume."""
     if output is not None:
-        check_output(output)
+        check_media_output(output, as_json=as_json)
     with Client(server) as client:
-        _download(client, whole_video_id(client, video), output, variant=variant.value)
+        whole = whole_video_id(client, video)
+        path = _download(client, whole, output, variant=variant.value)
+    if not is_stdout(path):
+        print_result(path, {"id": whole, "output": str(path)}, as_json=as_json)
 
 
 @app.command()
@@ -168,7 +186,7 @@ def link(
         return
     err.say(f"the link expires at {moment(links['expires_at'])}, or when the video is deleted")
     if links["ends_with_key"]:
-        err.say(f"your API key expires then; a link for {expires_in} needs a key that lasts as long")
+        warn(f"your API key expires then; a link for {expires_in} needs a key that lasts as long")
     typer.echo(links[to])
 
 
@@ -179,20 +197,18 @@ def play(
     server: ServerUrl = None,
 ) -> None:
     """Pass a video on while it is made, as in `aiprod jobs play last | ffplay -`. Create it with --stream."""
-    if output is not None:
-        check_output(output)
-    elif sys.stdout.isatty():
-        raise InvalidRequestError("a terminal cannot show a video; add `| ffplay -`, or name a file with -o", field="output")
+    output = output or Path(STDOUT)
+    check_media_output(output)
     with Client(server) as client:
         pieces = client.play(whole_video_id(client, video), patience=RETURN_SECONDS)
         first = next(pieces, b"")  # before a file is emptied for a video that has failed
-        with nullcontext(sys.stdout.buffer) if output is None else output.open("wb") as file:
-            try:
-                for data in chain([first], pieces):
-                    file.write(data)
-                    file.flush()
-            except BrokenPipeError:  # the player was closed; what is still buffered must not fail again at the exit
-                os.dup2(os.open(os.devnull, os.O_WRONLY), file.fileno())
+        if is_stdout(output):
+            write_stdout(chain([first], pieces))
+            return
+        with suppress(BrokenPipeError), output.open("wb") as file:  # it may be a named pipe
+            for data in chain([first], pieces):
+                file.write(data)
+                file.flush()
 
 
 @app.command()
@@ -278,44 +294,44 @@ def _client(server: str | None) -> Client:
     return Client(server, retries=Retries(most=1))
 
 
-def _change_each(client: Client, typed: list[str], change: Callable[[str], str], *, of_any_tenant: bool = False) -> None:
+def _change_each(client: Client, typed: list[str], change: Callable[[str], str], *, as_json: bool, of_any_tenant: bool = False) -> None:
     """Change videos, and print the state that `change` returns for each, or why it is refused."""
     refusals = Refusals()
     videos: list[str] = []
     for each in typed:  # all first: a deletion changes what `last` means
         with refusals.noting():
             videos.append(whole_video_id(client, each, of_any_tenant=of_any_tenant))
-    for video in dict.fromkeys(videos):
-        with refusals.noting():
-            err.say(f"{video} is {change(video)}")
+    with json_result(as_json) as record:
+        record["data"] = []
+        for video in dict.fromkeys(videos):
+            with refusals.noting():
+                status = change(video)
+                record["data"].append({"id": video, "status": status})
+                Terminal().say(f"{video} is {status}")
     refusals.exit_if_any()
 
 
 def _create(server: str | None, create: Callable[[Client], VideoJob], output: Path | None, *, as_json: bool) -> None:
     if output is not None:
-        check_output(output)
+        check_media_output(output, as_json=as_json)
     with _client(server) as client:
         job = create(client)
     err.say(f"{job.status}; follow it with: aiprod jobs watch {job.id}")
     if output is not None:
         job = _wait(server, job.id, output)
-    if as_json:
-        print_json(dict(job.record))
-    else:
-        typer.echo(job.id)
+    if not is_stdout(output):
+        print_result(job.id, dict(job.record), as_json=as_json)
 
 
 def _wait(server: str | None, video: str, output: Path | None, *, timeout: float | None = None) -> VideoJob:
     """Show a video's progress until it is finished, and download it if there is an output."""
-    if output is not None:
-        check_output(output)
     with Client(server) as client:
         whole = whole_video_id(client, video)
         try:
             with job_progress(console=err) as shown:
                 job = client.wait(whole, timeout=timeout, on_change=shown, patience=RETURN_SECONDS)
         except KeyboardInterrupt:
-            err.say(f"stopped waiting; the video goes on, and this ends it: aiprod jobs cancel {whole}")
+            warn(f"stopped waiting; the video goes on, and this ends it: aiprod jobs cancel {whole}")
             raise
         err.print(times_table(map(time_of, job.stages)))
         if left_out := word_left_out(job.stages):
@@ -326,14 +342,14 @@ def _wait(server: str | None, video: str, output: Path | None, *, timeout: float
         err.say(f"this is a draft; finish it with: aiprod jobs finish {job.id}")
     elif job.finished_from_video_id is not None:  # only now is it known whether the draft was still of use
         for warning in job.warnings:
-            err.say(warning)
+            warn(warning)
     return job
 
 
-def _download(client: Client, video: str, path: Path | None, *, variant: str = "video") -> None:
-    if path is None:
+def _download(client: Client, video: str, path: Path | None, *, variant: str = "video") -> Path:
+    if path is None or is_stdout(path):
         content = client.download(video, variant=variant)
-        path = new_file(client.retrieve(video).prompt or "", content.media_type)
+        path = path or new_file(client.retrieve(video).prompt or "", content.media_type)
         write_output(content.data, path)
         err.say(f"{path}: {content.size:,} bytes, {content.media_type}")
     elif path.suffix.lower() == GIF:
@@ -343,6 +359,7 @@ def _download(client: Client, video: str, path: Path | None, *, variant: str = "
     else:
         content = client.download(video, path, variant=variant)
         err.say(f"{path}: {content.size:,} bytes, {content.media_type}{_other_name(path, content.media_type)}")
+    return path
 
 
 def _other_name(path: Path, media_type: str) -> str:

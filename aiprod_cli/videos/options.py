@@ -42,14 +42,24 @@ REPEATED = {
     "loras": ("NAME[=SCALE]", "A LoRA of the family and its scale."),
     "more": ("FIELD=VALUE", "Any other field of the API; the value is JSON or text."),
 }
+# Headings of the help -> their settings. All others are inputs.
+SECTIONS = {
+    "Model": "model pipeline loras more",
+    "Video": "size num_frames seconds fps output_format stream",
+    "Sampling": "num_inference_steps guidance_scale guidance_scale_2 boundary_ratio flow_shift negative_prompt seed",
+    "Speed and quality": "acceleration guidance_interval guidance_reuse_after draft best_of quality_threshold",
+}
+INPUTS = "Inputs and controls"
 
 
 def _option(name: str) -> Any:
+    section = next((title for title, names in SECTIONS.items() if name in names.split()), INPUTS)
+    option = functools.partial(typer.Option, FLAGS[name], rich_help_panel=section)
     if name in REPEATED:
         written, text = REPEATED[name]
-        return Annotated[list[str] | None, typer.Option(FLAGS[name], metavar=written, help=f"{text} Can be repeated.")]
+        return Annotated[list[str] | None, option(metavar=written, help=f"{text} Can be repeated.")]
     text = re.sub(r"`(.*?)`", lambda quoted: FLAGS.get(quoted[1], quoted[1]), HELP.get(name, ""))
-    return Annotated[Path | None if name in FILES else SETTINGS[name], typer.Option(FLAGS[name], help=text)]
+    return Annotated[Path | None if name in FILES else SETTINGS[name], option(help=text)]
 
 
 OPTIONS = {name: _option(name) for name in SETTINGS if name != "reference_video"}  # which is its option, given once

@@ -1,6 +1,9 @@
 """the file that is asked for -> the settings that make it; a finished video -> that file, or one named by the prompt"""
 
 import io
+import os
+import sys
+from collections.abc import Iterable
 from dataclasses import replace
 from itertools import count, pairwise
 from pathlib import Path
@@ -19,14 +22,36 @@ ENDINGS = {
     "audio/wav": ".wav",
 }
 GIF = ".gif"
+STDOUT = "-"
 # The end of a file's name -> the output format that it is made from.
 FORMATS = {GIF: "mp4", ".jpg": "jpeg"} | {f".{name}": name for name in ("mp4", "png", "jpeg", "webp", "m4a", "wav")}
 PICTURES = ("png", "jpeg", "webp")
 MOST_WORDS, LONGEST_NAME = 8, 60  # of a file's name
 
 
+def is_stdout(path: Path | None) -> bool:
+    return str(path) in (STDOUT, "/dev/stdout")
+
+
+def check_media_output(path: Path, *, as_json: bool = False) -> None:
+    """Raise InvalidRequestError if no video can be written there. It may be stdout."""
+    if not is_stdout(path):
+        check_output(path)
+    elif as_json:
+        raise InvalidRequestError(f"--json and -o {path} both write to stdout; name a file", field="output")
+    elif sys.stdout.isatty():
+        raise InvalidRequestError("a terminal cannot show a video; add `| ffplay -`, or name a file with -o", field="output")
+
+
+def refuse_dash(path: Path | None) -> None:
+    """Raise InvalidRequestError for `-` as the name of what cannot go to stdout."""
+    if str(path) == STDOUT:
+        raise InvalidRequestError("this command cannot write to stdout (-); name a path", field="output")
+
+
 def check_output(path: Path) -> None:
     """Raise InvalidRequestError if no file can be written there."""
+    refuse_dash(path)
     if not path.parent.is_dir():
         raise InvalidRequestError(f"folder {path.parent} does not exist; make it first", field="output")
     if path.is_dir():
@@ -43,9 +68,22 @@ def new_file(prompt: str, media_type: str) -> Path:
 
 def write_output(data: bytes, path: Path) -> int:
     """Write a file as it is, or an mp4 as a GIF if the path ends so. Return its size."""
+    if is_stdout(path):
+        write_stdout([data])
+        return len(data)
     size = path.write_bytes(_as_gif(data) if path.suffix.lower() == GIF and not data.startswith(b"GIF") else data)
     mark_as_generated(path)
     return size
+
+
+def write_stdout(pieces: Iterable[bytes]) -> None:
+    """Pass each piece on at once, until the reader closes the pipe."""
+    try:
+        for data in pieces:
+            sys.stdout.buffer.write(data)
+            sys.stdout.buffer.flush()
+    except BrokenPipeError:  # what is still buffered must not fail again at the exit
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 
 def _as_gif(video: bytes) -> bytes:

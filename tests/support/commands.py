@@ -1,14 +1,20 @@
 """Run the `aiprod` command in this process."""
 
+import os
+from unittest.mock import patch
+
+import aiprod_cli.videos.generating  # noqa: F401 (its help must not name the replaced address)
 from typer.testing import CliRunner, Result
 
-from aiprod_cli import main
 from aiprod_cli.main import app
 from tests.support.nobody import NOBODY
 
 
-def run(*arguments: str, server: str = NOBODY) -> Result:
-    return CliRunner().invoke(app, arguments, env={"AIPROD_SERVER": server, "AIPROD_API_KEY": "", "COLUMNS": "200"})
+def run(*arguments: str, server: str = "", default: str = NOBODY) -> Result:
+    """Run it with `server` as AIPROD_SERVER, and with `default` in the place of port 8000."""
+    variables = {"AIPROD_SERVER": server, "AIPROD_API_KEY": "", "COLUMNS": "200"}
+    with patch("aiprod_client.connection.DEFAULT_SERVER", default):
+        return CliRunner().invoke(app, arguments, env=variables)
 
 
 def refused(result: Result, *, code: int) -> str:
@@ -22,7 +28,10 @@ def refused(result: Result, *, code: int) -> str:
 
 
 def aiprod(*words):
-    return CliRunner().invoke(main.app, list(map(str, words)))
+    """Run it with the server and the key that the test has put into the environment, if any."""
+    variables = {"AIPROD_SERVER": None} if os.environ.get("AIPROD_SERVER") == NOBODY else {}
+    with patch("aiprod_client.connection.DEFAULT_SERVER", NOBODY):
+        return CliRunner().invoke(app, list(map(str, words)), env=variables)
 
 
 def weights_in(files):

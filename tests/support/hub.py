@@ -22,12 +22,14 @@ class Hub(ThreadingHTTPServer):
 
     Files of `gated` repositories need the token. The connection breaks at the begin of each file whose name is in `broken`.
     During an `outage` every request gets that status, or no answer if it is not a number.
+    A "silent" one keeps the connection open, as a stalled proxy does. `requests` counts them all.
     """
 
     def __init__(self, address="127.0.0.1", port=0):
         super().__init__((address, port), Handler)
         self.url, self.commits, self.gated, self.broken, self.sent = f"http://{address}:{self.server_port}", {}, set(), set(), []
         self.outage = None
+        self.requests = 0
 
     def publish(self, repository, folder):
         commits = self.commits.setdefault(repository, {})
@@ -38,6 +40,9 @@ class Hub(ThreadingHTTPServer):
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
         hub, route = self.server, ROUTE.fullmatch(unquote(urlparse(self.path).path))
+        hub.requests += 1
+        if hub.outage == "silent":
+            return self.rfile.read()  # until the client gives up
         if hub.outage is not None:
             return self._answer(hub.outage, b"", {}) if isinstance(hub.outage, int) else None
         if route is None or (commits := hub.commits.get(route["repository"])) is None:
@@ -62,7 +67,7 @@ class Handler(BaseHTTPRequestHandler):
             200, file.read_bytes(), {"X-Repo-Commit": commit, "ETag": f'"{_oid(file)}"'}, is_cut=route["file"] in hub.broken
         )
 
-    do_HEAD = do_GET  # noqa: N815
+    do_HEAD = do_POST = do_GET  # noqa: N815
 
     def _answer(self, status, body, headers, *, is_cut=False):
         self.send_response(status)
@@ -95,6 +100,7 @@ def running_hub(cache, monkeypatch, *, address="127.0.0.1"):
         monkeypatch.setattr(constants, "HF_HUB_CACHE", str(cache))
         monkeypatch.setattr(constants, "HF_ASSETS_CACHE", str(cache / "assets"))
         monkeypatch.setattr(constants, "HF_HUB_OFFLINE", False)
+        monkeypatch.setattr("aiprod_components.hub_timeouts._timed_out_at", {})  # ports are reused
         monkeypatch.setenv("HF_TOKEN", "hf_other")
         Thread(target=hub.serve_forever, kwargs={"poll_interval": 0.01}, daemon=True).start()
         yield hub

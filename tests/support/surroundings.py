@@ -12,6 +12,8 @@ import time
 from contextlib import suppress
 from typing import Any
 
+from tests.support.nobody import NOBODY
+
 PROGRAMS = ("AIPROD_TEST_CLIENTS", "AIPROD_TEST_COMFYUI", "AIPROD_TEST_FASTVIDEO", "AIPROD_TEST_SGLANG", "AIPROD_TEST_VLLM_OMNI")
 KEPT = ("AIPROD_TEST_PATIENCE", "AIPROD_CHROMIUM", "AIPROD_PLAYGROUND_URL", *PROGRAMS)  # which are for the tests
 RUN_FOLDER = "TEST_RUN_FOLDER"  # the variable that names a folder which all processes of a run share
@@ -21,6 +23,7 @@ READ = re.compile(
     re.IGNORECASE,
 )
 SET = {
+    "AIPROD_SERVER": NOBODY,  # or commands would ask a developer's own server on port 8000
     "LANG": "C.UTF-8",
     "TZ": "UTC",
     "TERM": "xterm",

@@ -50,7 +50,7 @@ def waited(monkeypatch):
 
     monkeypatch.setattr(made_config, "find_cards", lambda: [H100] * 2)
     monkeypatch.setattr(planned_start, "asking", asking)
-    monkeypatch.setattr(main, "running_server", refuse)
+    monkeypatch.setattr("aiprod_cli.serving.serve.running_server", refuse)
     return waits
 
 

@@ -25,14 +25,13 @@ from tests.support.served import Server
 from tests.support.wording import mentions
 
 CREATE = "POST /v1/videos"
-ABSENT = f"no server is ready at {NOBODY}, which AIPROD_SERVER names\n"
 TINY = ["--frames", "5", "--size", "64x64", "--steps", "2", "--seed", "7"]
 
 
 def test_a_plan_is_a_table() -> None:
     result = run("plan", "a red ball")
     assert result.exit_code == 0
-    title, header, *rows = result.stdout.splitlines()
+    title, header, *rows, cost = result.stdout.splitlines()
     assert title.strip() == "miniature/ti2vid_two_stages"
     assert header.split() == ["step", "stage", "inputs", "network", "calls", "tokens", "bytes"]
     assert [row.split()[:2] for row in rows] == [
@@ -43,7 +42,7 @@ def test_a_plan_is_a_table() -> None:
         ["sound", "audio_decoder"],
         ["video", "vae_decoder"],
     ]
-    assert re.fullmatch(r"cost: \d+\.\d{3}, as quotas count it\n", result.stderr)
+    assert re.fullmatch(r"cost: \d+\.\d{3}, as quotas count it", cost)
 
 
 def test_a_plan_is_data() -> None:
@@ -147,13 +146,8 @@ def test_doctor_finds_a_running_server(server: Server) -> None:
     assert f"ready at {server.url}" in run("doctor", server=server.url).stdout
 
 
-def test_help_begins_with_what_a_new_user_needs() -> None:
-    commands = [line.split()[0] for line in run("--help").stdout.partition("Commands:\n")[2].splitlines()]
-    assert commands[:2] == ["serve", "generate"] and commands.index("convert") > commands.index("jobs")
-
-
 def test_a_server_that_is_slow_to_say_that_it_is_ready_makes_the_video(server: Server, tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr("aiprod_cli.main.READY_SECONDS", 0.1)
+    monkeypatch.setattr("aiprod_cli.videos.choosing.PROBE_SECONDS", 0.1)
     done = threading.Event()
     server.answers["GET /readyz"] = lambda received: done.wait(60) and json_answer({})
     result = run("generate", "a red ball", "-o", str(tmp_path / "out.mp4"), server=server.url)
@@ -164,9 +158,9 @@ def test_a_server_that_is_slow_to_say_that_it_is_ready_makes_the_video(server: S
 def test_without_a_server_the_video_is_made_here_and_the_same_seed_gives_the_same_frames(tmp_path: Path) -> None:
     path = tmp_path / "out.mp4"
     results = [run("generate", "a red ball", "-o", str(path), "--json", *more, *TINY) for more in ([], ["--local"])]
-    for result, said_before in zip(results, (ABSENT, ""), strict=True):
+    for result in results:
         assert result.exit_code == 0, result.output
-        assert result.stderr.startswith(f"{said_before}running in this process\n")
+        assert result.stderr.startswith("running in this process\n")
         assert "video: step 2 of 6, draft (denoiser)\n" in result.stderr and "seed 7" in result.stderr
     first, second = (json.loads(result.stdout) for result in results)
     assert (first["frames_sha256"], first["server"]) == (second["frames_sha256"], None)
@@ -233,11 +227,6 @@ FAILURES: dict[str, tuple[dict[str, Any], int, str]] = {
         1,
         "the server failed (request it)",
     ),
-    "not ready": (
-        {"GET /readyz": json_answer({"status": "starting", "applications": {"miniature": "DEPLOYING"}}, status=503)},
-        1,
-        "no AIPROD server is ready at {}; start one with `aiprod serve`, or use --local",
-    ),
     "failed": (failed("worker_lost", "the worker was lost"), 1, "the worker was lost"),
     "failed for what was asked": (failed("not_finite", "less guidance"), 2, "less guidance"),
 }
@@ -302,10 +291,10 @@ HEAVY = {"torch", "ray", "transformers"}
 @pytest.mark.parametrize(
     ("modules", "heavy"),
     [
-        ("aiprod, aiprod_cli.main", HEAVY | {"sqlalchemy", "grpc", "openai"}),
+        ("aiprod, aiprod_cli.videos.generating, aiprod_cli.serving.serve", HEAVY | {"sqlalchemy", "grpc", "openai"}),
         ("aiprod_cli.videos.inprocess, deployments.storage.admin", HEAVY),
     ],
-    ids=["help", "planning and writing a row"],
+    ids=["asking a server", "planning and writing a row"],
 )
 def test_what_needs_no_heavy_package_loads_none(modules: str, heavy: set[str]) -> None:
     """They take seconds to import."""
@@ -345,11 +334,11 @@ def test_models_are_the_server_s_if_one_answers(server: Server) -> None:
 
 def test_models_are_those_of_this_process_otherwise() -> None:
     result = run("models")
-    assert result.stderr.startswith(f"{ABSENT}in this process\npublished models") and "Wan-AI/Wan2.2-TI2V-5B-Diffusers" in result.stderr
-    (_, row) = result.stdout.splitlines()
+    assert result.stderr == "in this process\n" and "Wan-AI/Wan2.2-TI2V-5B-Diffusers" in result.stdout
+    _, row, *_ = result.stdout.splitlines()
     assert row.split()[0] == "miniature"
     assert "ti2vid_two_stages" in row and "128x128" in row
-    assert ["miniature", "patterns_refiner", "refiner"] in [line.split() for line in result.stderr.splitlines()]
+    assert ["miniature", "patterns_refiner", "refiner"] in [line.split() for line in result.stdout.splitlines()]
 
 
 @pytest.mark.parametrize("code", [0, 2])

@@ -120,7 +120,7 @@ def serve(monkeypatch: pytest.MonkeyPatch, *options: str, **ready: Any) -> tuple
         process = SimpleNamespace(wait=lambda: ready.get("wait", lambda log: None)(named["log"]) or 3)
         return nullcontext(Server("http://127.0.0.1:8000", None, 1.0, cast(Any, process), ready.get("families", ())))
 
-    monkeypatch.setattr(cli, "running_server", start)
+    monkeypatch.setattr("aiprod_cli.serving.serve.running_server", start)
     return CliRunner().invoke(cli.app, ["serve", *options]).stderr.splitlines(), started
 
 

@@ -13,7 +13,6 @@ from safetensors.torch import load_file
 from transformers import Qwen3Config, Qwen3ForCausalLM
 
 from aiprod_capacity.cards import CardKind
-from aiprod_cli import main
 from aiprod_cli.serving import made_config
 from aiprod_cli.serving.local_server import ServerError
 from aiprod_components.architectures import make_family
@@ -86,7 +85,7 @@ def test_serve_writes_a_config_for_a_name(hub, tmp_path, monkeypatch):
         raise ServerError("not started")
 
     monkeypatch.setattr(made_config, "find_cards", list)
-    monkeypatch.setattr(main, "running_server", refuse)
+    monkeypatch.setattr("aiprod_cli.serving.serve.running_server", refuse)
     assert aiprod("serve", WAN, "--arg", "precision=float32", "--save", tmp_path / "made.yaml").stderr.endswith("not started\n")
     family, api = yaml.safe_load((tmp_path / "made.yaml").read_text())["applications"]
     assert [family["args"]] == api["args"]["families"] == [{"name": SHORT, "weights": f"{WAN}@{hub.commit}", "precision": "float32"}]
@@ -95,6 +94,17 @@ def test_serve_writes_a_config_for_a_name(hub, tmp_path, monkeypatch):
 def test_serve_fetches_no_weights_for_a_server_that_cannot_start(hub, tmp_path, monkeypatch):
     monkeypatch.setattr(made_config, "find_cards", list)
     assert "is taken" in aiprod("serve", WAN, "--port", hub.server_port, "--data", tmp_path).stderr and weights_in(hub.sent) == []
+
+
+def test_without_a_server_and_a_gpu_a_large_download_must_be_asked_for(hub, tmp_path, monkeypatch, caplog):
+    make_family(SHORT)  # fetches the configs
+    monkeypatch.setattr("aiprod_components.hub.LARGE_BYTES", 1000)
+    monkeypatch.setenv("AIPROD_DEVICE", "cpu")
+    words = ("generate", "a fox", "--model", SHORT, "--size", "32x32", "--steps", 1, "-o", tmp_path / "fox.png")
+    unasked = aiprod(*words)
+    assert unasked.exit_code == 2 and "--local" in unasked.stderr and weights_in(hub.sent) == []
+    assert aiprod(*words, "--local").exit_code == 0
+    assert f"GB of {WAN}" in caplog.text
 
 
 def test_fit_and_plan_fetch_configs_alone(hub):

@@ -128,7 +128,7 @@ def test_serve_makes_one_config_for_all_models(cards, options, tmp_path, monkeyp
     def rehearse_here(subject, question, is_urgent):
         return nullcontext(lambda: rehearsing.answer({"subject": subject, **question}))
 
-    monkeypatch.setattr("aiprod_cli.main.running_server", stop)
+    monkeypatch.setattr("aiprod_cli.serving.serve.running_server", stop)
     monkeypatch.setattr(planned_start, "asking", rehearse_here)
     monkeypatch.setattr(made_config, "find_cards", lambda: [find_card("L4")] * cards)
     said = run("serve", "street", "forest", *options, "--save", str(tmp_path / "made.yaml")).stderr

@@ -162,7 +162,7 @@ def test_clips_that_have_captions_need_no_model(tmp_path: Path, monkeypatch: pyt
     monkeypatch.setattr(huggingface_hub, "snapshot_download", lambda *_, **__: pytest.fail("a model is fetched"))
     write(tmp_path / "old.mp4", moving(9), caption="a square")
     result = caption(tmp_path, "org/seer")
-    assert result.exit_code == 0 and "1 had captions, 0 were written, 0 are missing" in result.stderr
+    assert result.exit_code == 0 and "1 had captions, 0 were written, 0 are missing" in result.stdout
 
 
 def test_a_model_that_cannot_be_asked_is_refused_before_it_sees_a_clip(folder: Path, tmp_path: Path) -> None:

@@ -136,7 +136,7 @@ def test_a_server_describes_the_clips_that_have_no_caption(chat: tuple[str, list
     assert mute.exit_code == 1 and "the model said nothing" in mute.stderr and not (tmp_path / "new.txt").exists()
     result = CliRunner().invoke(app, [*command, "seer"])
     assert result.exit_code == 0, result.output
-    assert "1 had captions, 1 were written, 0 are missing" in result.stderr
+    assert "1 had captions, 1 were written, 0 are missing" in result.stdout
     assert ((tmp_path / "new.txt").read_text(), (tmp_path / "mine.txt").read_text()) == ("8 squares.\n", "my own words")
     assert "zorb" in asked[-1]["messages"][0]["content"][-1]["text"]
     assert "new.mp4: the model did not use the name zorb; write it into the caption" in result.stderr

@@ -75,6 +75,7 @@ def test_photos_are_uploaded_once_keep_their_shape_and_warnings_are_shown(world,
     world.start_dispatcher()
     result = run("batch", str(tmp_path / "rows.csv"), "-o", str(tmp_path), "--frames", "6", server=world.server.url)
     assert [job.shown["size"] for job in world.videos()] == ["96x160", "96x160", "160x96", "128x128"], result.output
+    assert result.stdout == f"{tmp_path / command.TABLE}\n"
     assert sorted(uploads) == ["square", "tall", "wide"]
     assert (len(list(world.openai.batches.list())), list(world.openai.files.list())) == (2, [])
     assert result.stderr.count("6 became 5") == 1
@@ -93,7 +94,9 @@ def test_bad_rows_fail_alone_and_texts_stay_texts_in_the_table(world, tmp_path):
     ]
     (tmp_path / "rows.csv").write_text("\n".join(["id,prompt,image,size", *rows]))
     world.start_dispatcher()
-    result = run("batch", str(tmp_path / "rows.csv"), "-o", str(folder := tmp_path / "videos"), *SMALL, server=world.server.url)
+    result = run("batch", str(tmp_path / "rows.csv"), "-o", str(folder := tmp_path / "videos"), *SMALL, "--json", server=world.server.url)
+    record = json.loads(result.stdout)
+    assert (record["completed"], record["failed"], record["rows"][0]["file"]) == (2, 4, "=1+1.mp4")
     assert result.exit_code == 1 and "2 of 6 videos are in" in result.stderr, result.output
     assert "3 of 6 rows are not sent; the first: line 5 names a file" in result.stderr
     formula, outside, *failed = table_of(folder)
@@ -142,7 +145,7 @@ def test_options_name_the_columns_and_keep_prompts_as_they_are(world, tmp_path):
 
 def test_batches_are_listed_and_cancelled(world):
     batch = world.send(["{}"]).id
-    assert f"{batch} is cancelling" in run("batches", "cancel", batch, server=world.server.url).stderr
+    assert f"{batch} is cancelling" in run("batches", "cancel", batch, server=world.server.url).stdout
     world.start_dispatcher()
     until(lambda: re.search(f"{batch} .* cancelled, 0 of 1 made, 1 not", run("batches", "list", server=world.server.url).stdout))
 

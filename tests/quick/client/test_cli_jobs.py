@@ -114,9 +114,9 @@ def test_watching_has_an_end(server: Server, ids: list[str]) -> None:
 
 
 def test_jobs_are_cancelled_and_deleted(server: Server, ids: list[str]) -> None:
-    assert run("jobs", "cancel", ids[1], server=server.url).stderr == f"{ids[1]} is cancelled\n"
+    assert run("jobs", "cancel", ids[1], server=server.url).stdout == f"{ids[1]} is cancelled\n"
     result = run("jobs", "delete", *ids, server=server.url)
-    assert result.stderr.splitlines() == [f"{name} is deleted" for name in ids]
+    assert result.stdout.splitlines() == [f"{name} is deleted" for name in ids]
     with Client(server.url) as client:
         assert client.list().data == ()
 

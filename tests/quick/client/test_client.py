@@ -209,6 +209,11 @@ def test_a_server_is_ready_when_all_its_applications_run(server: Server, client:
     assert client.applications() == {"miniature": "DEPLOYING", "api": "RUNNING"}
 
 
+def test_a_server_that_replaces_one_of_several_replicas_is_ready(server, client):
+    server.answers["GET /readyz"] = json_answer({"status": "ready", "applications": {"miniature": "UNHEALTHY"}})
+    assert client.ready()
+
+
 def test_where_nobody_listens_nobody_is_ready(connect: Connect) -> None:
     with connect(NOBODY) as client:
         assert not client.ready()

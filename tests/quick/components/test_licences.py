@@ -17,7 +17,7 @@ def test_every_licence_that_is_not_open_source_has_limits():
 
 
 def test_the_list_of_models_has_each_limit_and_link():
-    said = run("models").stderr
+    said = run("models").stdout
     listed = {each["name"]: each for each in json.loads(run("models", "--json").stdout)["catalogue"]}
     assert all(text in said for each in listed.values() for text in (each["licence_url"], *each["licence_limits"]))
     assert listed["hunyuan1.5-480p"]["licence"] == "Tencent Hunyuan Community" and "South Korea" in said

@@ -108,7 +108,7 @@ def test_a_tenant_s_command_goes_on_after_an_id_that_is_refused(site, run, monke
     failed, queued = site.failed(), site.queued()
     result = run(f"jobs cancel video_x {failed} last")
     assert result.exit_code == 2
-    assert mentions(result.stderr.replace("\n", " "), f"no video 'video_x' ... {failed} is failed ... {queued} is cancelled")
+    assert mentions(result.output.replace("\n", " "), f"no video 'video_x' ... {failed} is failed ... {queued} is cancelled")
 
 
 def test_a_batch_is_cancelled_by_a_short_id(site, run, server, monkeypatch):
@@ -117,7 +117,7 @@ def test_a_batch_is_cancelled_by_a_short_id(site, run, server, monkeypatch):
         file = client.upload_requests([("1", {"prompt": "a ball"})])
         older, newer = (client.create_batch(file).id for _ in range(2))
     for typed, batch in ((older[:16], older), ("last", newer)):
-        assert run(f"batches cancel {typed}").stderr == f"{batch} is cancelling\n"
+        assert run(f"batches cancel {typed}").stdout == f"{batch} is cancelling\n"
 
 
 def test_a_pause_and_a_held_tenant_are_said(site, run, monkeypatch):

@@ -32,7 +32,6 @@ def server(real_server: Server) -> Iterator[Server]:
 def connect(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Connect:
     """Makes a client that retries at once, of the kind that the test runs with."""
     monkeypatch.delenv("AIPROD_API_KEY", raising=False)
-    monkeypatch.delenv("AIPROD_SERVER", raising=False)
     return request.param
 
 
