@@ -189,7 +189,10 @@ class GrpcService:
         caller = await self._caller(context, scope=WRITE)
         if len(content := request.content) > MOST_BYTES:
             raise errors.InvalidRequestError(f"content must be at most {MOST_BYTES} bytes; split it into several batches", field="content")
-        file = await self._service.batches.create_file(io.BytesIO(content), {"purpose": "batch"}, filename=request.filename, caller=caller)
+        batches = self._service.batches
+        with batches.reserve_upload(caller) as count:
+            count(len(content))
+            file = await batches.create_file(io.BytesIO(content), {"purpose": "batch"}, filename=request.filename, caller=caller)
         return ParseDict(dict(file), pb.File(), ignore_unknown_fields=True)
 
     async def download_file(self, request: pb.DownloadFileRequest, context: RayServegRPCContext) -> AsyncGenerator[pb.VideoChunk, None]:
