@@ -29,6 +29,9 @@ CASES = {
     "cards of another kind do not help": ("c", [TAKER], {"b": {"pool": "l4", "placement": "l4"}}),
     "ranks get cards of one node": ("bc", [replace(TAKER, cards=2)], {}),
     "that node may have the others free": ("b", [replace(TAKER, cards=2)], {"b": {"node": "other"}}),
+    "the smallest pod that suffices": ("c", [TAKER], {"b": {"node": "other", "cards": 2}}),
+    "the largest taker chooses first": ("bc", [TAKER, replace(TAKER, cards=2)], {"b": {"cards": 2}, "may_stop": True}),
+    "a renamed pool on the same nodes helps": ("b", [TAKER], {"b": {"pool": "renamed"}}),
     "a pod that can never fit stops nothing": ("", [replace(TAKER, cards=4)], {"may_stop": True}),
 }
 
