@@ -13,6 +13,7 @@ from deployments.messages.weights import Weights
 from testbed.servers.api import READER, Api
 from tests.support.api.asking import NOBODY, SMALL
 from tests.support.api.fixtures import MakeApi
+from tests.support.bodies import image_url, picture
 
 
 def test_a_key_is_no_other_tenant_s(make_api: MakeApi) -> None:
@@ -123,3 +124,11 @@ def test_the_result_of_one_tenant_answers_no_other_s_request(make_api: MakeApi) 
     planned = [plan_job(api.claim(), Weights("f"), args=api.args, families=READER.families, storage=api.storage) for _ in range(2)]
     for one, other in zip(*(results.keys.values() for results in planned), strict=True):
         assert one.identity == other.identity and one.scope != other.scope
+
+
+def test_tenants_that_share_prompts_share_nothing_that_was_made_from_an_upload(make_api: MakeApi) -> None:
+    api = make_api(keys=True, cache={"share_prompts": True})
+    for tenant in ("alice", "bob"):
+        api.client(api.key(tenant)).post("/v1/videos", json={**SMALL, "input_reference": image_url(picture())})
+    one, other = (plan_job(api.claim(), Weights("f"), args=api.args, families=READER.families, storage=api.storage) for _ in range(2))
+    assert [step for step, key in one.keys.items() if key == other.keys[step]] == ["prompt"]

@@ -146,3 +146,12 @@ def test_waits_grow_from_seconds_to_an_hour_and_are_not_all_alike():
     assert all(3600 * 1.2 >= max(wait) > min(wait) >= 5 * 0.8 for wait in waits)
     assert all(max(one) < min(other) for one, other in pairwise(waits[:6]))
     assert min(waits[-1]) >= 3600 * 0.8
+
+
+def test_jobs_that_end_together_are_announced_each_to_its_own_tenant(store, deliveries):
+    hooks = {tenant: f"https://{tenant}.example/hook" for tenant in ("ada", "eve")}
+    senders = {"key_id": "key_1", "end_user": "customer"}
+    expected = {create(store, tenant, webhook_url=url, **senders).id: (tenant, url) for tenant, url in hooks.items()}
+    store.cancel_all(list(expected))
+    due = deliveries.claim_deliveries(9, LEASE)
+    assert {each.payload["data"]["id"]: (each.tenant, each.url) for each in due} == expected
