@@ -28,6 +28,8 @@ def test_a_claim_that_is_not_the_rows_changes_nothing(store):
     store.cancel("ada", cancelled.id)
     for stale in (Claim(job.id, 2, "one"), Claim(job.id, 1, "two"), Claim("video_0", 1, "one"), cancelled):
         assert store.heartbeat([stale, held], LEASE) == {held}
+        assert not store.is_held(stale) and not store.amend(stale, {})
+        assert not store.report_all({stale: ({"percent": 1}, [])})
         assert not store.pin(stale, "w") and not store.report(stale, {"percent": 1}) and not store.finish(stale, {}, [], None)
         assert not store.fail(stale, LOST, []) and not store.release(stale) and not store.retry(stale, LOST, MAX_ATTEMPTS, 0.0)
     assert store.changed({job.id: job.version}).jobs == []

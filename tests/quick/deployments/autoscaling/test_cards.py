@@ -39,6 +39,7 @@ DIVISIONS = {
     "not beyond what the jobs can use": ([bid(1, 1e6, useful=2), bid(5, 0)], [2, 4]),
     "not beyond max_replicas": ([bid(1, 1e6, most=3), bid(5, 0)], [3, 3]),
     "from several givers to ranks": ([bid(1, 1e6, cards=2), bid(2, 0), bid(2, 0)], [2, 1, 1]),
+    "from the giver that misses it least": ([bid(0, 1), bid(3, 100), bid(2, 10)], [1, 3, 1]),
     "not half a replica": ([bid(1, 1e6, cards=2), bid(2, 0)], [1, 2]),
 }
 
@@ -210,3 +211,31 @@ def test_a_deployment_that_never_starts_does_not_keep_the_cards_empty(serve):
     serve.targets, serve.ready, serve.broken = {"a": 1, "b": 1}, {"a": 0, "b": 0}, {"b"}
     serve.work["a"] = jobs(100)
     assert serve.run(11 * START)["a"] >= 7
+
+
+def test_the_cards_of_an_application_that_has_not_posted_are_left_to_it(serve):
+    del serve.policies["b"]
+    serve.work["a"] = jobs(100)
+    assert serve.run(START)["a"] == 4
+
+
+def test_a_deleted_application_is_forgotten_after_half_a_minute(serve):
+    serve.run(5)
+    del serve.policies["b"]
+    serve.run(30)
+    assert "b.stages" in the_board().maxima
+    serve.run(5)
+    assert "b.stages" not in the_board().maxima
+
+
+def test_a_model_keeps_its_last_replica_for_two_starts_after_its_last_job(serve):
+    serve.work = {"a": jobs(100), "b": jobs(1)}
+    serve.run(3 * START)
+    serve.work["b"] = ()
+    assert serve.run(2 * START - 10)["b"] == 1
+    assert serve.run(30)["b"] == 0
+
+
+def test_an_empty_card_goes_to_the_deployment_that_would_finish_last():
+    bids = {"a": bid(1, 10), "b": bid(1, 30), "c": bid(1, 20)}
+    assert divide(4, bids, dict.fromkeys(bids, 1), start=START) == {"a": 1, "b": 2, "c": 1}

@@ -83,6 +83,16 @@ def test_small_changes_of_the_need_change_no_replicas():
     assert counts == [4] * 5
 
 
+@pytest.mark.parametrize(("now", "need", "expected"), [(4, 4.2, 5), (5, 4.05, 5), (5, 3.95, 4)])
+def test_a_replica_starts_for_over_a_tenth_of_its_time_and_stops_without_work(now, need, expected):
+    assert wanted((Group(50, {"denoiser": 32 * need}),), now=now)["denoiser"] == expected
+
+
+@pytest.mark.parametrize(("horizon", "expected"), [(1, 8), (128, 2)])
+def test_a_batch_is_spread_until_its_deadline_and_is_never_more_urgent_than_others(horizon, expected):
+    assert wanted((jobs(16)._replace(horizon=horizon),))["denoiser"] == expected
+
+
 def test_a_falling_need_is_followed_slowly():
     stage, counts = Stage(8, 0, 100, 8.0), []
     for _ in range(4):

@@ -13,9 +13,12 @@ from deployments.dispatcher.known_stages import KnownStages, Stages
 from deployments.dispatcher.maintenance import Maintenance
 from deployments.dispatcher.telemetry import DispatcherTelemetry
 from deployments.head.cluster import RAY
+from deployments.jobs.records import Claim
 from deployments.jobs.tables import ended_jobs
+from testbed.servers.serve_stand_in import ServeStandIn
 from tests.support.deployments.jobs.samples import pass_time
 from tests.support.deployments.stages_here import new_job
+from tests.support.receipts import receipt
 
 NO_REFINER = Stages(families=("miniature",), missing=frozenset({"miniature.refiner"}))
 
@@ -62,3 +65,20 @@ def test_the_jobs_of_a_model_that_another_cluster_serves_go_on_waiting(fail_afte
     assert fail_after([0, 2], Stages(), configured=["other"]) == [[], []]
     jobs.finish(theirs)
     assert fail_after([0, 2], Stages(), configured=["other"]) == [[], []]
+
+
+def test_a_drained_cluster_neither_fails_queued_jobs_nor_scales_for_them(jobs, database, monkeypatch):
+    monkeypatch.setattr("deployments.dispatcher.maintenance.LONGEST_PAUSE", 0)
+    removed, _ = jobs.storage.jobs.create(replace(new_job(100), family="removed"))
+    pass_time(database, removed.id, 86_400, "created_at")
+    jobs.create(with_work=True)
+    jobs.storage.jobs.finish(Claim.of(jobs.claim().job), {}, [receipt("draft")], None)
+    cluster = ServeStandIn()
+    stages = KnownStages({}, cluster)
+    maintenance = Maintenance(jobs.args, jobs.storage, DispatcherTelemetry("one"), cluster=cluster, stages=stages)
+    maintenance.config = DispatcherConfig(unserved_hours=1e-12)
+    for is_draining, status, published in ((True, "queued", []), (False, "failed", ["miniature"])):
+        maintenance.is_draining = is_draining
+        for act in (maintenance.fail_stranded, maintenance.fail_stranded, maintenance.publish):
+            asyncio.run(act())
+        assert (jobs.storage.jobs.get(removed.id).status, list(cluster.work)) == (status, published)

@@ -77,3 +77,33 @@ def test_the_batches_of_all_models_share_the_gate_of_a_shared_pool():
         await asyncio.wait_for(second, 20)
 
     asyncio.run(run())
+
+
+def test_batches_share_a_gate_by_the_cost_of_their_calls():
+    gates = batch_gates.BatchGates(lambda place: 1)
+    order = []
+
+    async def call(tenant):
+        leave = await gates.enter(Standing(tenant), "x.denoiser", {"a": 35, "b": 10}[tenant])
+        order.append(tenant)
+        await asyncio.sleep(0)
+        leave()
+
+    async def run():
+        await asyncio.gather(*map(call, "aabbbbb"))
+
+    asyncio.run(run())
+    assert "".join(order) == "abbbbab"
+
+
+@pytest.mark.parametrize(("sizes", "admitted"), [((6, 4, 1), 2), ((6, 5), 1), ((11, 1), 1)])
+def test_tasks_fill_a_gate_exactly_and_a_larger_one_passes_alone(sizes, admitted):
+    async def run():
+        gate = Gate(10)
+        tasks = [asyncio.create_task(gate.enter(Standing(), size=size)) for size in sizes]
+        await asyncio.sleep(0)
+        assert [task for task in tasks if task.done()] == tasks[:admitted]
+        gate.leave(sizes[0])
+        await asyncio.wait_for(tasks[-1], 20)
+
+    asyncio.run(run())

@@ -8,7 +8,7 @@ import pytest
 
 from deployments.scheduling.policy import LINGER_SECONDS, PATIENCE_SECONDS, SLICE_SECONDS, charge, choose
 from deployments.scheduling.standing import JobClass, Standing
-from deployments.scheduling.state import Device, History
+from deployments.scheduling.state import Device, History, Round
 
 PLACES = ("x.denoiser", "x.vae_decoder", "y.denoiser", "y.vae_decoder")
 BATCH = Standing(job_class=JobClass.BATCH)
@@ -225,3 +225,44 @@ def test_a_priority_keeps_other_stages_out_no_longer_than_its_head_start():
     device.add(Standing(head_start=72), steps=500)
     device.finish(device.add(place="x.text_encoder"))
     assert 72 < device.now < 76
+
+
+@pytest.mark.parametrize("weight", [0.25, 4])
+def test_a_job_is_interrupted_after_half_a_second_of_lead_whatever_its_weight(weight):
+    calls = running, waiting = Call(Standing("a", weight), 0), Call(Standing("b"), 0)
+    for seconds, expected in ((0.4, running), (0.6, waiting)):
+        history = charge(History(), running, seconds=seconds, now=1)
+        assert choose(calls, history, Device(), now=1)[0][0] is expected
+
+
+@pytest.mark.parametrize("weight", [0.25, 4])
+def test_a_tenant_joins_steps_and_rounds_up_to_30_seconds_of_lead_whatever_its_weight(weight):
+    ahead = Call(Standing("a", weight), 0)
+    behind = Call(Standing("b"), 0, place="y.denoiser")
+    for device in (Device(), Device(True, frozenset({behind.place}))):
+        for seconds, joins in ((29, True), (31, False)):
+            history = charge(History(round=Round("x")), Call(ahead.standing, 0), seconds=seconds, now=0)
+            assert (ahead in choose([ahead, behind], history, device, now=5)[0]) == joins
+
+
+def test_a_tenant_has_a_lead_of_its_own_in_each_class():
+    videos = [Call(Standing(tenant), 0) for tenant in "ab"]
+    lines = [Call(Standing(tenant, job_class=JobClass.BATCH), 0) for tenant in "ab"]
+    history = History()
+    for call, seconds in ((lines[0], 20), (videos[0], 50), (videos[1], 60)):
+        history = charge(history, call, seconds=seconds, now=1)
+    chosen, history = choose(videos, history, Device(), now=1)
+    assert chosen == videos
+    assert choose(lines, history, Device(), now=1)[0] == lines[::-1]
+
+
+def test_of_equally_served_tenants_the_one_with_the_oldest_call_goes_first():
+    calls = [Call(Standing(tenant), since) for tenant, since in (("a", 1), ("b", 2), ("b", 0))]
+    assert choose(calls, History(), Device(), now=3)[0] == calls[::-1]
+
+
+def test_a_shared_step_takes_no_more_jobs_than_its_round_has_room_for():
+    calls = [Call(Standing(), since) for since in range(4)]
+    other = Call(Standing(), 4, place="y.denoiser")
+    device = Device(True, frozenset({other.place}), jobs_per_round=3)
+    assert choose([*calls, other], History(), device, now=5)[0] == calls[:3]

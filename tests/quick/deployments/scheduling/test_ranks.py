@@ -129,3 +129,26 @@ def test_every_video_ends_and_few_ranks_are_idle(seed):
     work = sum(video.steps * video.step for video in videos)
     simulate(videos)
     assert max(video.ended for video in videos) - min(video.since for video in videos) < 1.25 * work / 8
+
+
+@pytest.mark.parametrize(("left", "expected"), [(401, 1), (399, 2), (101, 4), (99, 8), (39, 8)])
+def test_a_video_gets_the_fewest_ranks_that_take_four_fifths_of_its_time(left, expected):
+    others = [Video() for _ in range(8)]
+    assert sizes(*others, Video(due=1 + left))[-1] == expected  # 320 s on one rank
+
+
+def test_the_earlier_of_two_deadlines_gets_the_ranks():
+    assert sizes(Video(due=90), Video(due=60)) == [0, 8]
+
+
+def test_videos_stay_on_their_ranks_and_a_new_one_takes_the_idle_ones():
+    old, new = Video(ranks=range(4, 8)), Video()
+    for videos in ([old, new], [new, old]):
+        starting, _ = assign_ranks(videos, History(), count=8, now=1)
+        assert dict(starting) == {old: range(4, 8), new: range(4)}
+
+
+def test_a_tenant_owes_nothing_for_ranks_that_it_had_alone():
+    early, late = (Video(since, 1000, min_ranks=8, standing=Standing(str(since))) for since in (0, 50))
+    simulate([early, late], until=90)
+    assert late.rank_seconds == pytest.approx(8 * 40 / 2, abs=late.step)

@@ -64,3 +64,9 @@ def test_the_calls_of_one_job_go_by_their_own_urgency():
     long = Call("a", 9, 5)
     short = Call("a", 9, 1)
     assert order_of([long, short], {"a": WholeJob(0, 20)}, now=10) == [short, long]
+
+
+def test_a_priority_counts_for_the_whole_job():
+    calls = [Call("old", 9, 1), Call("urgent", 9, 1, standing=Standing(head_start=36))]
+    jobs = {"old": WholeJob(0, 5), "urgent": WholeJob(9, 5)}
+    assert order_of(calls, jobs, now=10)[0].job == "urgent"
