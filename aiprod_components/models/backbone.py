@@ -125,7 +125,9 @@ class Rotary(nn.Module):
         self.register_buffer("frequencies", frequencies, persistent=False)
 
     def forward(self, positions: Float[Tensor, "B N 3"]) -> Rotation:
-        angles = (positions.float() @ self.frequencies.T).unsqueeze(1)
+        # In BF16 an angle of a hundred radians is off by up to a quarter of one.
+        with torch.autocast("cuda" if positions.is_cuda else "cpu", enabled=False):
+            angles = (positions.float() @ self.frequencies.T).unsqueeze(1)
         return torch.cos(angles), torch.sin(angles)
 
 
