@@ -15,7 +15,7 @@ from dataclasses import replace
 from typing import Literal
 
 import torch
-from jaxtyping import Float
+from jaxtyping import Bool, Float
 from pydantic import Field, PositiveInt
 from torch import Tensor
 
@@ -173,7 +173,7 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         errors = (velocity - (noise - batch.latents).to(self.device)).square().mean(dim=1, keepdim=True)
         weights = (self.weigh_tokens(batch, levels) * weigh_changes(batch.latents, stress)).to(self.device)
         # Not relative to the other clips of the batch, which a small card computes one at a time.
-        hardness = errors.detach().mean(dim=(2, 3, 4), keepdim=True) ** stress.hard_clips
+        hardness = _mean_by_clip(errors.detach(), counted=weights > 0) ** stress.hard_clips
         return (errors * hardness * weights).sum() / weights.sum()
 
     def weigh_tokens(self, batch: Clips, levels: Levels) -> Levels:
@@ -245,6 +245,11 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
             parts.append(guide_tokens(latents, positions, patch=self.recipe.model.patch))
         stills = join_guides(parts)
         return stills if rng.random() < 0.8 else _noisy(stills, rng)
+
+
+def _mean_by_clip(errors: Float[Tensor, "B 1 T H W"], *, counted: Bool[Tensor, "B 1 T H W"]) -> ByClip:
+    within = (2, 3, 4)
+    return (errors * counted).sum(dim=within, keepdim=True) / counted.sum(dim=within, keepdim=True).clamp(min=1)
 
 
 def _noisy(guides: GuideTokens, rng: random.Random) -> GuideTokens:
