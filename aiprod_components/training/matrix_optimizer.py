@@ -27,7 +27,9 @@ class MatrixOptimizer(torch.optim.Optimizer):
         embeddings = {id(masters.get(m.weight, m.weight)) for m in model.modules() if isinstance(m, nn.Embedding)}
         # Views of the same storage, so Muon updates the model in place.
         self._views = {p: nn.Parameter(_as_matrix(p.data)) for p in trained if id(p) not in embeddings and _is_matrix(p)}
-        self._optimizers: dict[str, torch.optim.Optimizer] = {"muon": Muon(self._views.values(), weight_decay=weight_decay, dtype=dtype)}
+        self._optimizers: dict[str, torch.optim.Optimizer] = {}
+        if self._views:  # a LoRA of a low rank has none
+            self._optimizers["muon"] = Muon(self._views.values(), weight_decay=weight_decay, dtype=dtype)
         if rest := [p for p in trained if p not in self._views]:  # a LoRA has only matrices
             self._optimizers["adamw"] = torch.optim.AdamW(rest, betas=(0.9, 0.98), weight_decay=weight_decay, fused=True)
 
