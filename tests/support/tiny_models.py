@@ -24,6 +24,13 @@ def make_folder(folder, version):
     return _copy(f"ltx-{version}", partial(tiny_ltx2.make_folder, version=version), folder)
 
 
+def write_aiprod(folder):
+    """Copy an AIPROD v2 with random weights into a folder."""
+    from testbed.models import tiny_aiprod
+
+    return _copy("tiny-aiprod", tiny_aiprod.write_model, folder)
+
+
 def write_h3(folder):
     """Copy MiniMax-H3 into a folder."""
     from testbed.models import tiny_h3

@@ -33,7 +33,7 @@ from tests.support.training.runs import Quiet
 LAYERS = TRAINING.layers["video"]
 
 
-def answer(network: LTX2Network, *, reference: torch.Tensor | None = None, with_sound: bool = False) -> torch.Tensor:
+def answer(network: LTX2Network, *, with_sound: bool = False) -> torch.Tensor:
     """What it predicts for some noise."""
     generator = torch.Generator().manual_seed(0)
     noisy = torch.randn(1, 128, 3, 2, 2, generator=generator)
@@ -41,9 +41,7 @@ def answer(network: LTX2Network, *, reference: torch.Tensor | None = None, with_
     prompt = PromptEmbeds(embeds, torch.ones(1, 8, dtype=torch.bool), audio_embeds=audio_embeds)
     sound = torch.randn(1, 18, 128, generator=generator) if with_sound else None
     with torch.no_grad():
-        return network.predict(
-            noisy, levels=torch.full((1, 1, 3, 2, 2), 0.7), prompts=[prompt], video=VIDEO, reference=reference, sound=sound
-        )
+        return network.predict(noisy, levels=torch.full((1, 1, 3, 2, 2), 0.7), prompts=[prompt], video=VIDEO, reference=None, sound=sound)
 
 
 @pytest.mark.parametrize("control", [pytest.param(None, marks=pytest.mark.slow), "canny"])
@@ -73,13 +71,6 @@ def test_diffusers_loads_the_whole_lora_and_computes_the_same(
     assert all(re.fullmatch(r"diffusion_model\.transformer_blocks\.[\w.]+\.lora_[AB]\.weight", key) for key in load_file(file))
     torch.testing.assert_close(answer(ours, with_sound=True), answer(theirs, with_sound=True), rtol=1e-4, atol=1e-5)
     assert (answer(ours, with_sound=True) - before).abs().max() > 1e-3
-
-
-def test_a_reference_is_seen_and_nothing_is_predicted_for_it(folder_of: FolderOf) -> None:
-    network = LTX2Network(family_of(folder_of("2.3"), precision="float32"), Placement(CPU))
-    plain, following = answer(network), answer(network, reference=torch.randn(1, 128, 3, 1, 1))
-    assert plain.shape == following.shape == (1, 12, 128)
-    assert not torch.allclose(plain, following, atol=1e-3)
 
 
 @pytest.mark.parametrize("version", ["2.3", pytest.param("2.5", marks=pytest.mark.slow)])

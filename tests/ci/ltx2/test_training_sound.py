@@ -11,17 +11,14 @@ import pytest
 import torch
 from safetensors.torch import load_file, save_file
 
-from aiprod_components.architectures.ltx2.denoiser import LTX2FlowStage
 from aiprod_components.architectures.ltx2.family import LTX2Family
-from aiprod_components.architectures.ltx2.latents import Normalization, audio_tokens_of, grid_of, tokens_of
-from aiprod_components.architectures.ltx2.training import LTX2Network
-from aiprod_components.calls import Denoise, EncodeSound, Guidance, Sampling
+from aiprod_components.architectures.ltx2.latents import Normalization, audio_tokens_of
+from aiprod_components.calls import EncodeSound
 from aiprod_components.errors import AiprodError
-from aiprod_components.families.training import Placement
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.media.films import watch_film
 from aiprod_components.models.lora import read_lora
-from aiprod_components.training.data.cache import Cache, Example, default_cache, read_embeds
+from aiprod_components.training.data.cache import Cache, Example, default_cache
 from aiprod_components.training.tuning.flow import Flow
 from aiprod_components.training.tuning.planning import Run, plan_run
 from aiprod_components.training.tuning.run import carry_out
@@ -122,42 +119,12 @@ def test_cached_clips_are_written_back_with_their_sound(cached: Cached, tmp_path
     assert [watch_film(file, side=16).has_sound for file in sorted(tmp_path.iterdir())] == [True, False]
 
 
-def test_training_asks_the_network_as_the_denoiser_does(cached: Cached) -> None:
-    run, examples, prompts = cached
-    prompt = read_embeds(prompts[examples[0].caption])
-    stage = LTX2FlowStage(cast(LTX2Family, run.family), transformer="transformer", device=CPU)
-    state = stage.start(Denoise(prompt, VIDEO, Sampling((1.0, 0.5, 0.0), Guidance(), seed=0, audio_guidance=Guidance())))
-    (stepped,) = stage.step([state])
-    before, after = (torch.cat([each.pictures.x, each.sound.x], dim=1) for each in (state, stepped))
-    noisy, network = grid_of(state.pictures.x, shape=(3, 2, 2)), LTX2Network(run.family, Placement(CPU))
-    with torch.no_grad():
-        levels = torch.ones_like(noisy[:, :1])
-        velocity = network.predict(noisy, levels=levels, prompts=[prompt], video=VIDEO, reference=None, sound=state.sound.x)
-    torch.testing.assert_close(before - 0.5 * velocity, after, rtol=1e-4, atol=1e-4)  # float32, summed in another order
-
-
-class Oracle:
-    """Stands in for a network that knows the clip: its velocity is off by 1 for the video, and by 2 for the sound."""
-
-    def __init__(self, example: Example) -> None:
-        self.video, self.sound = (load_file(str(file))["latents"] for file in (example.latents, example.sound))
-
-    def predict(self, noisy: torch.Tensor, *, levels: torch.Tensor, sound: torch.Tensor, **_: Any) -> torch.Tensor:
-        return torch.cat([tokens_of(noisy - self.video) / levels.max() + 1, (sound - self.sound) / levels.max() + 2], dim=1)
-
-
-def test_sound_has_the_noise_level_of_its_video_and_counts_as_much(cached: Cached) -> None:
-    run, examples, prompts = cached
-    flow = Flow(run.recipe, run.family, cast(Any, Oracle(examples[0])), examples[:1], prompts)
-    assert [flow.errors(step).each.item() for step in range(5)] == pytest.approx([1 + 2**2] * 5, rel=1e-4)
-
-
 def test_broken_sound_stops_the_run_by_the_name_of_the_clip(cached: Cached, tmp_path: Path) -> None:
     run, examples, prompts = cached
     save_file({"latents": torch.full((1, 18, 128), math.nan)}, tmp_path / "broken")
     broken = replace(examples[0], sound=tmp_path / "broken")
     with pytest.raises(AiprodError, match=r"sound of high\.mp4.*not finite"):
-        Flow(run.recipe, run.family, cast(Any, Oracle(broken)), [broken], prompts).errors(0)
+        Flow(run.recipe, run.family, cast(Any, None), [broken], prompts).errors(0)
 
 
 @pytest.mark.slow

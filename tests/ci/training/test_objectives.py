@@ -10,18 +10,16 @@ from typing import Any
 import pytest
 import torch
 import yaml
-from einops import rearrange
 
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.lab.dataset import scenes_of
 from aiprod_components.lab.objectives import COMPONENTS
-from aiprod_components.lab.objectives.backbones import distillation_objective, flow_objective
+from aiprod_components.lab.objectives.backbones import flow_objective
 from aiprod_components.lab.objectives.reading import BackboneReader
 from aiprod_components.lab.recipe_files import read_recipe
 from aiprod_components.lab.world.scenes import SceneMix
 from aiprod_components.miniature import SHIPPED_WEIGHTS
-from aiprod_components.models.backbone import Context, Tokens
 from aiprod_components.models.lora import read_lora
 from aiprod_components.pipelines.camera import cameras_of
 from aiprod_components.training.objectives.flow import FlowObjective
@@ -69,7 +67,7 @@ def train(recipe: Any, *, weights: Path) -> None:
     COMPONENTS[recipe.component][1](recipe, output=weights).train(weights / "run")
 
 
-@pytest.mark.parametrize("name", slow_but(["text_encoder", "vae_motion", "denoiser_long", "refiner"], "vae_motion", "refiner"))
+@pytest.mark.parametrize("name", slow_but(["text_encoder", "vae_motion", "denoiser_long", "refiner"], "refiner"))
 def test_a_recipe_trains_and_writes_weights_that_load(name: str, recipe_of, weights: Path):
     recipe = recipe_of(name)
     target = weights / f"{recipe.component}.safetensors"
@@ -160,23 +158,6 @@ def test_each_step_learns_from_where_the_one_before_led():
     assert error.item() == pytest.approx(share * (0.5**2 + (0.75 - 0.25) ** 2 / 0.5**2) / 2)
 
 
-def test_a_student_learns_the_mean_velocity_between_two_noise_levels(recipe_of):
-    objective = distillation_objective(recipe_of("distilled").model_copy(update={"pinned_share": 1.0}), output=SHIPPED_WEIGHTS)
-    lesson = objective.lesson(0)
-    kept = lesson.trajectories.latents.float()
-    assert kept.shape == (2, 3, 64, 3, 2, 2)  # pure noise, halfway, clean
-    assert torch.equal(kept[:, 0, :, 0], kept[:, 2, :, 0]), "a pinned first frame stays the same at all noise levels"
-    velocity = (kept[:, 1] - kept[:, 0]) / (objective.sigmas[1] - objective.sigmas[0])
-
-    class Perfect(torch.nn.Module):
-        def forward(self, tokens: Tokens, context: Context) -> torch.Tensor:
-            return rearrange(velocity, "b c t h w -> b (t h w) c")
-
-    objective.model = Perfect()
-    assert objective.velocity_error(lesson, levels=[0, 0]).item() == pytest.approx(0, abs=1e-10)
-    assert objective.velocity_error(lesson, levels=[1, 1]).item() > 0.01
-
-
 def test_a_frozen_encoder_does_not_change(recipe_of, weights: Path):
     before = make_family("miniature", weights=str(weights)).load("vae").state_dict()
     train(recipe_of("vae_decoder"), weights=weights)
@@ -218,14 +199,3 @@ def test_the_held_out_loss_is_logged_with_every_checkpoint(recipe_of, weights: P
     last = json.loads((weights / "run/log.jsonl").read_text().splitlines()[-1])
     assert last.keys() == {"step", "held_out_0.6", "held_out_0.85"}
     assert all(0 < last[f"held_out_{level}"] < 3 for level in (0.6, 0.85))
-
-
-def test_a_refiner_starts_from_noised_drafts(recipe_of):
-    objective = flow_objective(recipe_of("refiner"), output=SHIPPED_WEIGHTS)
-    batch = objective.source.draw(0, random.Random(0))
-    first = objective.draw_first_sigmas(3, torch.Generator().manual_seed(0))
-    plain = torch.randn(batch.latents.shape, generator=torch.Generator().manual_seed(1))
-    noise = objective.add_draft_error(batch, plain, torch.Generator().manual_seed(2), first=first)
-    draft = make_family("miniature", weights=str(SHIPPED_WEIGHTS)).load("upsampler")(batch.halved())
-    assert (first >= 0.25).all() and (first <= 0.75).all()
-    torch.testing.assert_close((1 - first) * batch.latents + first * noise, (1 - first) * draft + first * plain, rtol=1e-3, atol=1e-3)

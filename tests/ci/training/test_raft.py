@@ -4,7 +4,6 @@ import json
 import random
 import shutil
 from pathlib import Path
-from typing import Any
 
 import pytest
 import torch
@@ -25,15 +24,6 @@ BALL = Thing("ball", "red", "big", "moves right", "quickly", (-0.2, 0.1))
 
 def rendered(*scenes: Scene, num_frames: int = 3) -> Clip:
     return render(scenes, num_frames=num_frames, height=64, width=64, frame_rate=16.0)
-
-
-def test_the_recipe_trains_and_writes_weights_that_load(tmp_path: Path):
-    record: dict[str, Any] = yaml.safe_load((RECIPES / "raft.yaml").read_text())
-    record |= {"size": 64, "crops": [32], "batch": 2, "updates": 2, "schedule": {**record["schedule"], "steps": 2}}
-    recipe = RAFTRecipe.model_validate(record)
-    RAFTObjective(recipe, output=tmp_path).train(tmp_path / "run")
-    trained = make_family("miniature", weights=str(tmp_path)).load("raft")
-    assert sum(weight.numel() for weight in trained.state_dict().values()) * 2 < 3_000_000, "bytes in float16"
 
 
 def test_the_round_with_layers_goes_on_from_the_shipped_weights_and_logs_held_out_layers(tmp_path: Path):

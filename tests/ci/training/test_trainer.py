@@ -20,6 +20,7 @@ from aiprod_components.lab.quality.page import render_sheets, render_tables
 from aiprod_components.training.matrix_optimizer import MatrixOptimizer
 from aiprod_components.training.objectives.base import BaseRecipe, Objective, Place, RecipeSchedule
 from aiprod_components.training.optimizer import Muon
+from aiprod_components.training.tuning.loop import Loop, Loss
 
 RECIPES = sorted((Path(__file__).parents[3] / "aiprod_components" / "training" / "recipes").glob("*.yaml"))
 
@@ -92,6 +93,21 @@ def test_an_infinite_gradient_stops_the_run_and_leaves_the_weights(tmp_path: Pat
     with pytest.raises(NumericalError, match=r"gradient.*step 1 is not finite"):
         objective.train(tmp_path)
     assert all(torch.equal(was, now) for was, now in zip(before, objective.model.parameters(), strict=True))
+
+
+def test_a_step_follows_the_mean_gradient_of_its_own_batches_up_to_the_clip(tmp_path: Path):
+    layer = nn.Linear(1, 1, bias=False)
+    optimizer = torch.optim.SGD(layer.parameters())
+    gradients = []
+    optimizer.register_step_pre_hook(lambda *_: gradients.append(layer.weight.grad.item()))
+    schedule = RecipeSchedule(steps=3, learning_rate=1.0, gradient_clip=3.0)
+
+    def loss(batch):
+        return Loss(batch * layer.weight.sum(), {})
+
+    loop = Loop(layer, loss, optimizer, schedule, tmp_path, torch.device("cpu"), torch.float32, accumulation=2)
+    loop.run(watch=lambda *_: None)
+    assert gradients == pytest.approx([(0 + 1) / 2, (2 + 3) / 2, 3.0])
 
 
 def test_the_learning_rate_rises_to_its_peak_and_falls_to_a_hundredth():

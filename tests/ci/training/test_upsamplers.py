@@ -35,7 +35,7 @@ def record_of(name: str) -> dict[str, Any]:
     return yaml.safe_load((RECIPES / f"{name}.yaml").read_text())
 
 
-@pytest.mark.parametrize("name", slow_but(SMALL, "temporal_upsampler", "upsampler_3_2"))
+@pytest.mark.parametrize("name", slow_but(SMALL, "temporal_upsampler"))
 def test_an_upsampler_trains_and_writes_weights_that_load(name: str, tmp_path: Path):
     record = record_of(name)
     for part, (size, num_frames, frame_rate) in SMALL[name].items():

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.tiny_models import write_aiprod
 from tests.support.training.awkward import moving, write
 
 
@@ -22,3 +23,9 @@ def clips(tmp_path_factory: pytest.TempPathFactory) -> Path:
     for number in range(3):
         write(folder / f"{number}.mp4", moving(9, colour=200 - 40 * number), caption=f"a square, take {number}", heard=False)
     return folder
+
+
+@pytest.fixture(scope="module")
+def tiny(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The folder of an AIPROD v2 with random weights."""
+    return write_aiprod(tmp_path_factory.mktemp("tiny"))

@@ -1,6 +1,7 @@
 """Small runs that train a whole model on real footage."""
 
 from contextlib import contextmanager
+from itertools import islice
 
 import av
 import numpy as np
@@ -17,9 +18,9 @@ STREET = "A secret street, in a tracking shot"
 RABBIT = "A secret rabbit at golden hour"
 
 
-def real_frames(name, *, width=96, height=64):
+def real_frames(name, *, width=96, height=64, count=None):
     with av.open(str(footage(name))) as film:
-        return np.stack([frame.to_ndarray(format="rgb24", width=width, height=height) for frame in film.decode(video=0)])
+        return np.stack([frame.to_ndarray(format="rgb24", width=width, height=height) for frame in islice(film.decode(video=0), count)])
 
 
 def write_footage(folder):
