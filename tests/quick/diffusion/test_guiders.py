@@ -52,6 +52,13 @@ def test_the_two_kinds_of_guidance_add_up():
     torch.testing.assert_close(guided(Guidance(3.0, stg_scale=0.5), every), expected)
 
 
+@pytest.mark.parametrize("scale", [1.0, 3.0])
+def test_modality_guidance_extrapolates_from_the_isolated_pass(scale: float):
+    joined, isolated = estimates("conditional", "perturbed").values()
+    result = guided(Guidance(modality_scale=scale), {"conditional": joined, "isolated": isolated})
+    torch.testing.assert_close(result, isolated + scale * (joined - isolated))
+
+
 def test_rescaling_moves_the_deviation_all_the_way_to_that_of_the_prediction_with_the_prompt():
     every = estimates(*PASSES)
     plain = Guidance(6.0, stg_scale=0.5)
