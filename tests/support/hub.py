@@ -1,5 +1,6 @@
 """A stand-in for the Hugging Face Hub, with the routes, headers and error codes that huggingface_hub reads. It serves folders."""
 
+import base64
 import hashlib
 import json
 import re
@@ -23,13 +24,15 @@ class Hub(ThreadingHTTPServer):
     Files of `gated` repositories need the token. The connection breaks at the begin of each file whose name is in `broken`.
     During an `outage` every request gets that status, or no answer if it is not a number.
     A "silent" one keeps the connection open, as a stalled proxy does. `requests` counts them all.
+    Those who have the token may upload, into the folder `uploads`. Large files come in the commit too, not by LFS.
     """
 
-    def __init__(self, address="127.0.0.1", port=0):
+    def __init__(self, address="127.0.0.1", port=0, *, uploads=None):
         super().__init__((address, port), Handler)
         self.url, self.commits, self.gated, self.broken, self.sent = f"http://{address}:{self.server_port}", {}, set(), set(), []
         self.outage = None
         self.requests = 0
+        self.uploads = uploads
 
     def publish(self, repository, folder):
         commits = self.commits.setdefault(repository, {})
@@ -67,7 +70,36 @@ class Handler(BaseHTTPRequestHandler):
             200, file.read_bytes(), {"X-Repo-Commit": commit, "ETag": f'"{_oid(file)}"'}, is_cut=route["file"] in hub.broken
         )
 
-    do_HEAD = do_POST = do_GET  # noqa: N815
+    do_HEAD = do_GET  # noqa: N815
+
+    def do_POST(self):
+        hub = self.server
+        if hub.outage is not None:
+            return self.do_GET()
+        hub.requests += 1
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        if self.headers["Authorization"] != f"Bearer {TOKEN}":
+            return self._answer(401, b"", {})
+        if self.path == "/api/repos/create":
+            answer = {"url": "{0}/{organization}/{name}".format(hub.url, **json.loads(body))}
+        elif self.path == "/api/validate-yaml":
+            answer = {"errors": []}
+        elif self.path.endswith("/preupload/main"):
+            mode = {"uploadMode": "regular", "shouldIgnore": False}
+            answer = {"files": [file | mode for file in json.loads(body)["files"]]}
+        else:
+            answer = self._commit(re.fullmatch("/api/models/(.+)/commit/main", self.path)[1], body)
+        return self._answer(200, json.dumps(answer).encode(), {})
+
+    def _commit(self, repository, body):
+        folder = self.server.uploads / repository
+        for line in map(json.loads, body.splitlines()):
+            if line["key"] == "file":
+                file = folder / line["value"]["path"]
+                file.parent.mkdir(parents=True, exist_ok=True)
+                file.write_bytes(base64.b64decode(line["value"]["content"]))
+        commit = self.server.publish(repository, folder)
+        return {"commitUrl": f"{self.server.url}/{repository}/commit/{commit}", "commitOid": commit}
 
     def _answer(self, status, body, headers, *, is_cut=False):
         self.send_response(status)

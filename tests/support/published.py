@@ -6,9 +6,9 @@ from aiprod_components.errors import CheckpointError
 from aiprod_components.hub import fetch_folder
 
 
-def published(name):
+def published(name, *, with_weights=True):
     """Return a model's folder in the cache, or skip the test where the hub cannot be reached."""
     try:
-        return fetch_folder(name)
+        return fetch_folder(name, with_weights=with_weights)
     except CheckpointError as error:
         pytest.skip(error.message)

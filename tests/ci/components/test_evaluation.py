@@ -8,7 +8,6 @@ import pytest
 import torch
 from matplotlib.cbook import get_sample_data
 from PIL import Image
-from torch import Tensor, nn
 from torchmetrics.functional.image import lpips
 
 from aiprod_components import evaluation
@@ -18,9 +17,10 @@ from aiprod_components.lab.dataset import clips_of, scenes_of
 from aiprod_components.lab.world.scenes import SceneMix
 from aiprod_components.media.encode import encode_mp4
 from aiprod_components.models.dinov2 import DINOv2
-from aiprod_components.models.lpips import LPIPS, load_lpips
+from aiprod_components.models.lpips import load_lpips
 from aiprod_components.tensors import Frames
 from tests.support.commands import refused, run
+from tests.support.models.judges import write_alexnet, write_i3d
 from tests.support.published import published
 
 
@@ -43,22 +43,10 @@ def folders(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
     return {path.name: path for path in root.iterdir()}
 
 
-class Motion(nn.Module):
-    """Stands for I3D, whose weights cannot be here: it answers the same call."""
-
-    def forward(self, videos: Tensor, rescale: bool, resize: bool, return_features: bool) -> Tensor:
-        assert rescale and resize and return_features
-        return videos.mean(dim=(2, 3, 4)) / 255
-
-
 @pytest.fixture(scope="module")
 def files(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
     folder = tmp_path_factory.mktemp("weights")
-    torch.jit.script(Motion()).save(folder / "i3d.pt")
-    with torch.random.fork_rng():
-        torch.manual_seed(0)
-        torch.save({name: tensor for name, tensor in LPIPS().state_dict().items() if name.startswith("features.")}, folder / "alexnet.pth")
-    return {"i3d": folder / "i3d.pt", "alexnet": folder / "alexnet.pth"}
+    return {"i3d": write_i3d(folder / "i3d.pt"), "alexnet": write_alexnet(folder / "alexnet.pth")}
 
 
 def test_what_looks_alike_is_near_and_what_does_not_is_far(folders: dict[str, Path], files: dict[str, Path]) -> None:

@@ -3,7 +3,6 @@
 import csv
 import json
 import re
-import shlex
 
 import pytest
 
@@ -150,25 +149,14 @@ def test_batches_are_listed_and_cancelled(world):
     until(lambda: re.search(f"{batch} .* cancelled, 0 of 1 made, 1 not", run("batches", "list", server=world.server.url).stdout))
 
 
-def test_the_commands_of_the_manual_run(world, tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    (tmp_path / "examples").symlink_to(ROOT / "examples")
+def test_the_example_table_names_its_files_and_writes_nothing_without_a_server(world, tmp_path):
     world.start_dispatcher()
-    commands = re.findall(r"^aiprod (.*)", (ROOT / "docs/batches.md").read_text(encoding="utf-8"), re.MULTILINE)
-    assert run(*shlex.split(commands[0]), server=NOBODY).exit_code == 1 and not (tmp_path / "videos").exists()
-    assert [run(*shlex.split(words), server=world.server.url).exit_code for words in commands] == [0, 0]
+    words = ("batch", str(ROOT / "examples/prompts.csv"), "-o", str(tmp_path / "videos"))
+    assert run(*words, server=NOBODY).exit_code == 1 and not (tmp_path / "videos").exists()
+    assert run(*words, server=world.server.url).exit_code == 0
     assert [(row["file"], row["seed"]) for row in table_of(tmp_path / "videos")][:2] == [("ball.mp4", "1"), ("star.mp4", "2")]
 
 
 def test_ids_that_cannot_name_a_file_get_names_of_their_own():
     names = {name_of(each, ".mp4") for each in ("a/b", "a_b", "a\\b", "x" * 300, "x" * 301, "..", ".results.jsonl")}
     assert len(names) == 7 and not any(re.search(r"[/\\]|^\.|.{100}", name) for name in names)
-
-
-@pytest.mark.filterwarnings("ignore:The Sora API:DeprecationWarning")
-def test_the_python_of_the_manual_runs(world, tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    world.start_dispatcher()
-    for block in re.findall(r"```python\n(.*?)```", (ROOT / "docs/batches.md").read_text(encoding="utf-8"), re.DOTALL):
-        exec(block.replace("http://127.0.0.1:8000", world.server.url), {})
-    assert {path.stem for path in tmp_path.glob("*.mp4")} == {"red", "white", "ball-0", "ball-1", "ball-2"}

@@ -1,0 +1,3 @@
+from tests.support.docs.fixtures import plain_server, reader, user
+
+__all__ = ["plain_server", "reader", "user"]

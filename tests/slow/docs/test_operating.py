@@ -1,0 +1,51 @@
+"""The guides beyond the central ones work as typed, against one plain `aiprod serve`."""
+
+import json
+import shutil
+
+import pytest
+
+from tests.support.docs.reader import runs
+from tests.support.docs.shell import PATH
+from tests.support.footage import footage
+
+pytestmark = pytest.mark.cluster
+
+
+@runs("links", "streams", "webhooks")
+def test_links_and_streams(user):
+    links, *_ = user.type_all()
+    user.finished_jobs()
+    link = next(word for word in links.split() if word.startswith(user.url))
+    user.run(f"curl --fail -o linked.mp4 '{link}'")
+    assert len(user.frames("linked.mp4")) == 33
+    assert len(user.frames("orbit.mp4")) == 5 * 16 + 1
+
+
+@runs("uploads", "controls: --control flow", "capacity: calibrate")
+def test_real_film_is_uploaded_and_the_stages_times_are_measured(user):
+    user.copy(footage("carphone_pristine"), "clip.mp4")
+    user.copy(footage("carphone_pristine"), "path.mp4")
+    user.type_next()
+    user.type_next(shorten={"aiprod generate": "--frames 9"})
+    assert [job.pipeline for job in user.finished_jobs()[:2]] == ["ic_lora", "retake"]
+
+    user.run('aiprod generate "a red ball" --frames 9')
+    user.copy("docs/loadtest/result.json", "result.json")
+    user.copy("loadtests/traffic/miniature-two-minutes.yaml", "calibration.yaml")
+    user.type_next(fill={"http://gpu-cluster:8000": user.url})
+    assert "denoiser" in (user.folder / "times.yaml").read_text()
+
+
+@pytest.mark.skipif(not shutil.which("grpcurl", path=PATH), reason="tests/cluster/run installs grpcurl")
+@runs("grpc: grpcurl")
+def test_grpcurl(user):
+    created, health = map(json.loads, user.type_all())
+    assert created["video"]["id"] == user.finished_jobs()[0].id
+    assert health == {"status": "SERVING"}
+
+
+@runs("operations: keys create", "hosts", "operator", "usage", "telemetry", "security")
+def test_a_tenant_is_added_operated_and_erased(user):
+    *_, keys = user.type_all(answers="y\n" * 3)
+    assert "shop" in keys.split() and "ci" not in keys.split()
