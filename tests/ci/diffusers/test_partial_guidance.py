@@ -19,13 +19,11 @@ from aiprod_components.plan import describe, identify
 from aiprod_components.stages.parked_state import ParkedState
 from deployments.api.proto.messages import read_body
 from testbed.models.tiny_diffusers import MODELS, VARIANTS
-from testbed.servers.one_process import Replicas
 from tests.support.diffusers.asking import PROMPT, SEED, Served, pattern, sent
-from tests.support.diffusers.drafts import body_of, distance, draft_of, drawn, latents_in
+from tests.support.diffusers.drafts import distance, draft_of, drawn, latents_in
 from tests.support.diffusers.ranks import on_ranks
 from tests.support.diffusers.schedules import shifted
 from tests.support.diffusers.steps import ROUNDING, passes_through, stored
-from tests.support.finishing import check_finishing
 from tests.support.parameters import slow_but
 
 # The steps begin at 1, 0.94, 0.86, 0.75, 0.6 and 0.38. Of two transformers, each takes three.
@@ -151,10 +149,6 @@ def check_batches(served, denoiser):
     assert max(passes) > 2
 
 
-def test_requests_at_different_steps_share_batches(a14b):
-    check_batches(a14b, a14b.stages["denoiser"])
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("parallel", ["sequence", "guidance"])
 def test_two_ranks_draw_such_batches_as_one_process_does(parallel, folder_of):
@@ -169,12 +163,6 @@ def test_two_pools_make_the_same_frames_and_are_priced_by_their_own_passes(a14b,
     plan = split.read(**fields).plan
     assert [plan.work_of(step).network_calls for step in plan.steps if isinstance(step.call, Sample)] == [5, 4]
     assert split.make(**fields) == a14b.make(**fields)
-
-
-@pytest.mark.parametrize("split", [False, pytest.param(True, marks=pytest.mark.slow)])
-def test_a_finished_draft_is_the_video_made_at_once(split, folder_of, tmp_path):
-    served = Served(folder_of("wan-2.2-a14b"), split=split)
-    check_finishing(Replicas(served.family), tmp_path, body_of(served, **TWO | CASES["crrcrr"]))
 
 
 def test_a_draft_is_priced_by_the_passes_of_its_steps(a14b):

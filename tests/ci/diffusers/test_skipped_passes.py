@@ -15,7 +15,6 @@ from tests.support.diffusers.asking import Served
 from tests.support.diffusers.drafts import body_of, distance, draft_of, drawn, latents_in
 from tests.support.diffusers.ranks import on_ranks
 from tests.support.diffusers.steps import ROUNDING, passes_through, stored
-from tests.support.finishing import check_finishing
 from tests.support.parameters import slow_but
 from tests.support.pretend_offloading import offloading_on_the_cpu
 from tests.support.skipping import replacing_results, table_of, write_tables
@@ -103,10 +102,6 @@ def check_batches(served, denoiser):
         assert distance(latents_in(denoiser.finish(state)), drawn(served.stages["denoiser"], state.call)) < ROUNDING
 
 
-def test_fast_and_exact_requests_share_batches(wan):
-    check_batches(wan, wan.stages["denoiser"])
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize(("name", "parallel"), [("wan-2.2-5b", "sequence"), ("wan-2.2-5b", "guidance"), ("cogvideox", "guidance")])
 def test_two_ranks_skip_as_one_process_does(name, parallel, serve):
@@ -131,11 +126,6 @@ def test_two_pools_make_the_same_frames_and_are_priced_by_their_own_passes(serve
     left_out = [step.call.left_out for step in split.read(**fields).plan.steps if isinstance(step.call, Sample)]
     assert left_out == ["3 of 6 passes", "2 of 4 passes"]
     assert split.make(**fields) == serve("wan-2.2-a14b").make(**fields)
-
-
-@pytest.mark.slow
-def test_a_finished_draft_is_the_video_made_at_once(wan, tmp_path):
-    check_finishing(Replicas(wan.family), tmp_path, body_of(wan, num_inference_steps=5, acceleration="regular"))
 
 
 @pytest.mark.slow

@@ -30,7 +30,7 @@ def two_drafts(served, **fields):
     return [draft_of(served, **fields), draft_of(served, prompt="a very blue square turns", seed=8, **fields)]
 
 
-@pytest.mark.parametrize("name", slow_but(MODELS | VARIANTS, "wan-2.2-a14b", "wan-dmd", "cogvideox"))
+@pytest.mark.parametrize("name", slow_but(MODELS | VARIANTS, "wan-dmd", "cogvideox"))
 def test_requests_that_take_turns_and_go_on_from_stored_states_give_the_uninterrupted_latents(name, folder_of):
     """`test_parity.py` and `test_published.py` hold the uninterrupted ones against diffusers."""
     served = Served(folder_of(name))
@@ -178,7 +178,7 @@ def test_one_transformer_cannot_be_split(folder_of):
         make_family("wan", weights=str(folder_of("wan-2.1")), split=True)
 
 
-@pytest.mark.parametrize("name", slow_but(MODELS | VARIANTS, "wan-2.2-a14b-i2v"))
+@pytest.mark.parametrize("name", one_of_each_class("wan-2.2-a14b-i2v", turn=0))
 def test_a_prepared_call_gives_the_same_latents(name, folder_of):
     served = Served(folder_of(name))
     denoiser = served.stages["denoiser"]

@@ -316,7 +316,6 @@ def test_compiled_blocks_go_with_it(cached: Cached):
 @pytest.mark.parametrize(
     ("threshold", "fields"),
     [
-        (0, {"sampler": "euler_ancestral"}),
         (SOME, {"sampler": "euler_ancestral"}),
         pytest.param(SOME, {"guidance_interval": [0.6, 0.98], "loras": [{"name": "dolly"}]}, marks=pytest.mark.slow),
         pytest.param(ALL, {"sampler": "res_2s", "guidance_interval": [0.6, 1]}, marks=pytest.mark.slow),

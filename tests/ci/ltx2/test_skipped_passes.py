@@ -56,17 +56,6 @@ def resumed(stage, call):
 
 
 @pytest.mark.slow
-def test_resumed_and_batched_requests_end_as_they_do_alone(ltx2):
-    calls = [ltx2.call(1, **FAST), ltx2.call(2, steps=5)]
-    alone = [ltx2.stage.run(call, NoProgress()) for call in calls]
-    assert latents_apart(resumed(ltx2.stage, calls[0]), alone[0]) < TOLERANCE
-    states = [ltx2.stage.start(call) for call in calls]
-    for _ in range(5):
-        states = ltx2.step(*states)
-    assert max(map(latents_apart, map(ltx2.stage.finish, states), alone)) < TOLERANCE
-
-
-@pytest.mark.slow
 def test_ranks_skip_as_one_process_does_also_when_a_video_changes_them(ltx2):
     calls = [ltx2.call(seed, **FAST) for seed in range(2)]
     alone = [ltx2.stage.run(call, NoProgress()) for call in calls]

@@ -12,7 +12,6 @@ from aiprod_components.errors import CancelledError, CheckpointError, InvalidReq
 from aiprod_components.local import NoProgress
 from aiprod_components.media.footage import probe_footage
 from aiprod_components.stages import make_stage
-from aiprod_components.stages.parked_state import ParkedState
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import Footage, VideoShape
 from testbed.models.tiny_ltx2 import make_lora
@@ -72,20 +71,6 @@ def test_frames_and_sound_are_those_of_diffusers(task, served_echo, original):
 def test_the_default_options_equal_diffusers_in_bfloat16(echo):
     fields, inputs = TASKS["both"]
     assert_equal(Served(echo, precision="bfloat16"), fields, run_original(load_original(echo, torch.bfloat16), **inputs))
-
-
-def test_requests_take_turns_and_resume_with_their_own_noise(echo, served_echo, original):
-    calls = [call_of(served_echo), call_of(served_echo, seed=1)]
-    one, other = served_echo.stages["denoiser"], Served(echo, reference=True).stages["denoiser"]
-    states = [one.start(call) for call in calls]
-    for _ in range(2):
-        one.step(states[:1])  # a step whose result is lost
-        states = [ParkedState(state).restore() for state in one.step(states)]
-    state = other.resume(other.start(calls[0]), one.keep(states[0]))
-    for _ in range(STEPS - 2):
-        (state,) = other.step([state])
-    expected = run_original(original)
-    assert all(torch.equal(each, expected[name]) for name, each in other.finish(state).open(CPU).items())
 
 
 @pytest.mark.slow

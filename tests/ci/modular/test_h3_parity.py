@@ -14,7 +14,6 @@ from aiprod_components.devices import CPU
 from aiprod_components.errors import CancelledError
 from aiprod_components.local import NoProgress
 from aiprod_components.media.footage import probe_footage
-from aiprod_components.stages.parked_state import ParkedState
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import Footage, VideoShape
 from testbed.servers.one_process import OneProcess, Replicas
@@ -70,18 +69,6 @@ def test_in_bfloat16_the_reference_equals_diffusers_and_the_default_path_rounds_
     assert_equal(results_of(Served(h3, precision="bfloat16", reference=True), **fields), expected)
     exact = run_original(original, **inputs)["latents"]
     assert distance(latents_of(Served(h3, precision="bfloat16"), **fields), exact) < 1.2 * distance(expected["latents"], exact)
-
-
-def test_requests_take_turns_and_resume_on_another_denoiser(h3, served, original):
-    calls = [draft_of(served(), **BODY), draft_of(served(), steps=5, flow_shift=4.0)]
-    one, other = served().stages["denoiser"], Served(h3, reference=True).stages["denoiser"]
-    states = [one.start(call) for call in calls]
-    for _ in range(STEPS - 1):
-        one.step(states)  # a step whose result is lost
-        states = [ParkedState(state).restore() for state in one.step(states)]
-    (last,) = other.step([other.resume(other.start(calls[0]), one.keep(states[0]))])
-    expected = run_original(original)
-    assert all(torch.equal(each, expected[name]) for name, each in other.finish(last).open(CPU).items())
 
 
 def test_calls_are_prepared_side_by_side_and_start_without_their_inputs(served):

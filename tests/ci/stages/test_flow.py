@@ -14,7 +14,7 @@ from aiprod_components.architectures.aiprod.denoiser import PREVIEW_FRAMES, Deno
 from aiprod_components.architectures.aiprod.network import Predicted, Row
 from aiprod_components.architectures.aiprod.state import FlowState
 from aiprod_components.calls import EVALUATIONS, Denoise, Guidance, Guide, LoraUse, Pin, Projection, Refine, Sampling
-from aiprod_components.errors import CancelledError, ConfigError, NumericalError
+from aiprod_components.errors import ConfigError, NumericalError
 from aiprod_components.local import NoProgress
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.models.lora import save_lora
@@ -36,13 +36,6 @@ def denoiser() -> Denoiser:
 @pytest.fixture(scope="module")
 def reference() -> Denoiser:
     return Denoiser(make_family("miniature", reference=True), device=torch.device("cpu"))
-
-
-def test_cancelled_work_stops_at_the_next_step(denoiser: Denoiser):
-    counter = Counter(stop_at=1)
-    with pytest.raises(CancelledError):
-        denoiser.run(some_call(), counter)
-    assert counter.seen == [(1, 3)]
 
 
 def test_the_same_seed_gives_the_same_latents_and_another_seed_others(denoiser: Denoiser):

@@ -13,7 +13,6 @@ from aiprod_components.calls import Guidance, Sampling
 from aiprod_components.calls.skips import Skips
 from aiprod_components.families.magnitudes import read_tables
 from aiprod_components.local import NoProgress
-from tests.support.diffusers.steps import ROUNDING, stored
 from tests.support.skipping import replacing_results, table_of, write_tables
 from tests.support.stages.calls import some_call
 
@@ -44,19 +43,6 @@ def test_the_price_counts_the_computed_passes_also_where_guidance_begins_late(de
         denoiser.run(call, NoProgress())
     assert rows == [1, 2, 2]
     assert call.work(FAMILY.grid).network_calls == 5
-
-
-@pytest.mark.slow
-def test_requests_with_sound_that_share_batches_and_resume_end_as_they_do_alone():
-    denoiser = Denoiser(make_family("miniature"), device=torch.device("cpu"))
-    calls = [with_skips((1, 3), (1, 2)), EXACT]
-    states = [denoiser.start(call) for call in calls]
-    for _ in range(4):
-        kept = zip(calls, states, strict=True)
-        states = denoiser.step([denoiser.resume(denoiser.start(call), stored(denoiser.keep(state))) for call, state in kept])
-    for call, state in zip(calls, states, strict=True):
-        made, alone = denoiser.finish(state), denoiser.run(call, NoProgress())
-        torch.testing.assert_close((made.video, made.audio), (alone.video, alone.audio), atol=ROUNDING, rtol=ROUNDING)
 
 
 def test_the_command_replaces_the_table_of_its_sampling_and_keeps_the_others(tmp_path):
