@@ -109,7 +109,6 @@ def test_a_job_waits_for_a_missing_pool_and_is_made_when_it_starts(cluster: Pool
     assert_in_pools(cluster, samples)
 
 
-@pytest.mark.slow
 def test_a_burst_gets_replicas_by_its_work(cluster: PooledCluster):
     with cluster.client() as client, cluster.watched() as samples:
         began = time.monotonic()
@@ -176,7 +175,6 @@ def test_while_the_dispatcher_is_silent_serves_own_count_of_calls_decides(cluste
         os.kill(dispatcher["pid"], signal.SIGCONT)
 
 
-@pytest.mark.slow
 def test_without_jobs_all_stages_go_to_zero(cluster: PooledCluster):
     began = time.monotonic()
     cluster.wait_until(lambda sample: not any(sample.targets.values()) and not any(sample.states.values()))

@@ -27,6 +27,7 @@ def change_denoiser(graph, **values):
     graph.deploy(graph.config, wait=True)
 
 
+@pytest.mark.slow
 def test_a_config_is_applied_while_a_long_call_runs_and_a_short_one_still_overtakes_it(harmed):
     with harmed.client() as client:
         long = client.post("/v1/videos", json=SLOW).json()["id"]
@@ -39,6 +40,7 @@ def test_a_config_is_applied_while_a_long_call_runs_and_a_short_one_still_overta
         client.delete(f"/v1/videos/{long}")
 
 
+@pytest.mark.slow
 def test_a_lower_limit_in_the_config_ends_a_hang(harmed):
     ended = hang_a_step(harmed, number=301, lower_limit=lambda: change_denoiser(harmed, hung_seconds=20))
     assert (ended["status"], ended["is_replaced"]) == ("completed", True)
@@ -51,6 +53,7 @@ def test_a_request_that_always_kills_its_replica_fails_alone(harmed):
     assert ended["most_attempts_lost"] <= 1, ended
 
 
+@pytest.mark.slow
 def test_a_lost_device_costs_each_job_one_attempt_at_most(harmed):
     ended = harm_among_neighbours(harmed, LOSING_STEPS, first_number=100)
     assert (ended["harmful"], ended["neighbours"]) == ("completed", {"completed": NEIGHBOURS}), ended

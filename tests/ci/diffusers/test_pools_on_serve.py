@@ -43,6 +43,19 @@ def serve(graph, folder_of):
     graph.deploy(graph.config, wait=True)
 
 
+def test_a_pool_for_each_stage_makes_the_frames_of_one_process(serve, graph, folder_of):
+    serve("pools")
+    asked = {"size": "64x64", "num_frames": 5, "num_inference_steps": 6}
+    with graph.client() as http:
+        video = http.post("/v1/videos", json={"model": "pools", "prompt": PROMPT, "seed": SEED, **asked}).json()["id"]
+    job = await_all(graph, [video], patience=PATIENCE)[video]
+    assert job["status"] == "completed", job
+    assert job["frames_sha256"] == Served(folder_of("wan-2.2-a14b")).make(**asked)
+    stage_of_replica = {receipt["replica"]: receipt["stage"] for receipt in job["stages"]}
+    assert sorted(stage_of_replica.values()) == ["denoiser", "denoiser_2", "text_encoder", "vae_decoder"]
+
+
+@pytest.mark.slow
 def test_two_pools_make_the_frames_of_one_denoiser_though_one_is_killed(serve, graph, folder_of):
     """The first transformer's steps take long enough for their state to be kept."""
     serve("pools")
@@ -62,6 +75,7 @@ def test_two_pools_make_the_frames_of_one_denoiser_though_one_is_killed(serve, g
     assert kept > 0 and steps_of("denoiser", application="pools") + steps_of("denoiser_2", application="pools") == 100 - kept
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["sequence", "guidance"])
 def test_two_ranks_draw_what_one_denoiser_draws(name, serve, folder_of):
     serve(name)
