@@ -5,12 +5,13 @@ BIN := $(VENV)/bin
 # What running needs, and what developing needs besides.
 RUNTIME := $(VENV)/.runtime
 DEVELOPMENT := $(VENV)/.development
+TORCHVISION := $(VENV)/torchvision
 # By the environment, so that it counts for build tools too; newer pips have a variable of their own for those.
 INSTALL := PIP_CONSTRAINT=constraints.txt PIP_BUILD_CONSTRAINT=constraints.txt $(BIN)/pip install --disable-pip-version-check -qq --editable
 WITH_CUDA := with torch's CUDA build, which is pip's default on Linux
 WITH_CPU := with its CPU build (docs/installing.md says how to choose it)
 
-.PHONY: venv help demo serve check check-source check-tiers docs test test-ci test-merge test-slow test-cluster test-central test-image test-kuberay test-cuda faults faults-cluster loadtest bench quality lock clean
+.PHONY: venv help demo serve check check-source check-tiers docs test test-ci test-merge test-slow test-torchvision test-cluster test-central test-image test-kuberay test-cuda faults faults-cluster loadtest bench quality lock clean
 
 venv: $(DEVELOPMENT)  ## install everything into .venv, developers' tools included
 	@echo "$(VENV) is ready; next: make serve (make help lists the rest), or: source $(BIN)/activate && aiprod --help"
@@ -61,11 +62,19 @@ test-ci: $(DEVELOPMENT)  ## every class of model, training, the browser, and fau
 	$(BIN)/pytest -n 3 tests/ci
 
 # The quick tests come last, since their short files let the workers end together.
-test-merge: $(DEVELOPMENT)  ## those two in one run, which starts the workers and the shared cluster once
-	$(BIN)/pytest -n 3 tests/ci tests/quick tests/promises
+test-merge: $(DEVELOPMENT)  ## those two, and the commit's part of test-slow (or PART=NUMBER), in one run
+	$(BIN)/pytest -n 3 -m "not torchvision" --slow-part=$(or $(PART),commit) tests/slow tests/ci tests/quick tests/promises
 
-test-slow: $(DEVELOPMENT)  ## more versions, sizes and failures than those try
-	$(BIN)/pytest -n 2 -m slow
+test-slow: $(DEVELOPMENT)  ## more versions, sizes and failures than those try; PART=NUMBER runs one part
+	$(BIN)/pytest -n 2 -m slow $(if $(PART),--slow-part=$(PART))
+
+# No extra has torchvision, so it lies where only these tests find it. Its version belongs to that of torch in constraints.txt.
+$(TORCHVISION): $(DEVELOPMENT)
+	@rm -rf $@
+	@$(BIN)/pip install --disable-pip-version-check -qq --no-deps --target $@ torchvision==0.28.0 "timm>=1,<2"
+
+test-torchvision: $(TORCHVISION)  ## comparisons with what needs torchvision: Qwen's processor, and timm
+	PYTHONPATH=$(TORCHVISION) $(BIN)/pytest -m torchvision tests/ci/modular/test_qwen_vision.py tests/quick/moderation/test_moderator.py
 
 test-cluster: $(DEVELOPMENT)  ## hosts in network namespaces, and a real Kubernetes API server; Linux, as root, with micromamba
 	tests/cluster/run $(BIN)/pytest -m hosts tests/cluster

@@ -10,7 +10,7 @@ from contextlib import redirect_stdout
 
 import pytest
 
-TIERS = ("test", "test-ci", "test-slow", "test-cluster", "test-image", "test-kuberay", "test-cuda")
+TIERS = ("test", "test-ci", "test-slow", "test-torchvision", "test-cluster", "test-image", "test-kuberay", "test-cuda")
 
 
 class Selection:

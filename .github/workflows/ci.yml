@@ -1,4 +1,5 @@
 # The targets of .ci/run for every change, each in a job of its own. The others run once a week, and on request.
+# test-kuberay is not among them, since its programs are built by hand.
 name: CI
 
 on:
@@ -29,8 +30,8 @@ jobs:
       matrix:
         target: >-
           ${{ (github.event_name == 'push' || github.event_name == 'pull_request')
-          && fromJSON('["check", "test", "test-ci", "test-central"]')
-          || fromJSON('["test-slow", "test-cluster", "test-image"]') }}
+          && fromJSON('["check", "test-merge", "test-central"]')
+          || fromJSON('["test-slow", "test-torchvision", "test-cluster", "test-image", "test-cuda", "faults"]') }}
     env:
       PIP_EXTRA_INDEX_URL: https://download.pytorch.org/whl/cpu
       TORCH_INDEX: https://download.pytorch.org/whl/cpu
@@ -39,7 +40,8 @@ jobs:
         with:
           fetch-depth: 0
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - if: matrix.target == 'test-central' || matrix.target == 'test-cluster' || matrix.target == 'test-image'
-        uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v2
       - run: .ci/install
+      - name: Install kubectl and the other programs from conda-forge
+        run: tests/cluster/run true && echo "$PWD/.venv/programs/bin" >> "$GITHUB_PATH"
       - run: make ${{ matrix.target }}

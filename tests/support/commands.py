@@ -3,9 +3,9 @@
 import os
 from unittest.mock import patch
 
-import aiprod_cli.videos.generating  # noqa: F401 (its help must not name the replaced address)
 from typer.testing import CliRunner, Result
 
+import aiprod_cli.videos.generating  # noqa: F401 (its help must not name the replaced address)
 from aiprod_cli.main import app
 from tests.support.nobody import NOBODY
 

@@ -11,4 +11,4 @@ def published(name, *, with_weights=True):
     try:
         return fetch_folder(name, with_weights=with_weights)
     except CheckpointError as error:
-        pytest.skip(error.message)
+        pytest.skip(f"the hub is not reachable: {error}")

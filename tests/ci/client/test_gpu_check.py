@@ -74,10 +74,11 @@ def test_compiled_blocks_are_checked_on_the_cpu(model: str, tmp_path: Path) -> N
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(torch.accelerator.current_accelerator() is not None, reason="needs torch's build for CPUs")
+@pytest.mark.skipif(torch.accelerator.is_available(), reason="needs a machine without a GPU")
 def test_without_a_gpu_it_says_what_is_needed_and_fails(tmp_path: Path) -> None:
     ended, report = doctor(tmp_path)
-    assert ended.returncode == 1 and "is built without CUDA" in report["fault"] and report["machine"]["versions"]["torch"]
+    fault = "cannot compute on cuda" if torch.version.cuda else "is built without CUDA"
+    assert ended.returncode == 1 and fault in report["fault"] and report["machine"]["versions"]["torch"]
 
 
 def test_a_check_that_crashes_ends_no_other_and_the_report_has_no_secret(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

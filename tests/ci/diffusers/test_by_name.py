@@ -18,7 +18,6 @@ from aiprod_cli.serving.local_server import ServerError
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.weight_sizes import resident_bytes
-from aiprod_components.hub import fetch_folder
 from aiprod_components.stages import make_stage
 from deployments.config.settings import FamilyArgs
 from testbed.models import tiny_diffusers as models
@@ -27,6 +26,7 @@ from tests.support.commands import aiprod, weights_in
 from tests.support.diffusers.asking import Served
 from tests.support.diffusers.loras import write_lora
 from tests.support.hub import TOKEN, running_hub
+from tests.support.published import published
 from tests.support.single_files import write_int8, write_scaled
 
 WAN, SHORT = "Wan-AI/Wan2.1-T2V-1.3B-Diffusers", "wan2.1-1.3b"
@@ -256,8 +256,5 @@ def test_offline_what_was_pulled_is_served_and_the_rest_refused(hub, monkeypatch
 
 @pytest.mark.slow
 def test_a_small_model_comes_from_the_real_hub():
-    try:
-        folder = fetch_folder("facebook/dinov2-small")
-    except CheckpointError as error:
-        pytest.skip(error.message)
+    folder = published("facebook/dinov2-small")
     assert json.loads((folder / "config.json").read_text())["hidden_size"] == 384 and (folder / "model.safetensors").stat().st_size > 8e7

@@ -50,10 +50,9 @@ def test_a_video_has_the_patches_of_its_frames_in_pairs(ours):
     torch.testing.assert_close(made["pixel_values_videos"], expected, rtol=0, atol=1e-6)
 
 
-@pytest.mark.slow
+@pytest.mark.torchvision
 @pytest.mark.parametrize("shape", [(2, 32, 32), (5, 50, 70), (11, 768, 1344), (29, 1344, 768)])
 def test_with_torchvision_both_equal_the_real_processor(shape, folder, ours):
-    pytest.importorskip("torchvision")
     real = transformers.Qwen3VLProcessor.from_pretrained(folder)
     frames = noise(*shape)
     for part, given in (

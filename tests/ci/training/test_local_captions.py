@@ -24,13 +24,12 @@ from transformers import (
 from typer.testing import CliRunner
 
 from aiprod_cli.main import app
-from aiprod_components.errors import CheckpointError
-from aiprod_components.hub import fetch_folder
 from aiprod_components.media.films import read_film
 from aiprod_components.training.data import captions
 from aiprod_components.values import VideoShape
 from tests.support.footage import footage
 from tests.support.hub import running_hub
+from tests.support.published import published
 from tests.support.training.awkward import moving, write
 
 ANSWER = "this video shows a square."
@@ -144,10 +143,7 @@ def test_a_model_of_the_larger_defaults_design_answers_without_torchvision(tmp_p
 
 @pytest.mark.slow
 def test_the_real_default_describes_real_footage_with_the_name_of_the_hint(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    try:
-        fetch_folder(captions.SMALL)
-    except CheckpointError as error:
-        pytest.skip(f"the hub does not serve it: {error}")
+    published(captions.SMALL)
     monkeypatch.setattr("aiprod_components.local.best_device", lambda: torch.device("cpu"))
     monkeypatch.setattr(captions, "PICTURES", 2)
     monkeypatch.setattr(captions, "MOST_TOKENS", 40)

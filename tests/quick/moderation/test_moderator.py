@@ -11,8 +11,7 @@ import torch
 from PIL import Image
 
 from aiprod_components.calls.checks import CheckRequest
-from aiprod_components.errors import CheckpointError, ModeratorBusyError, ModeratorError, UnsupportedOptionError
-from aiprod_components.hub import fetch_folder
+from aiprod_components.errors import ModeratorBusyError, ModeratorError, UnsupportedOptionError
 from aiprod_components.models import classifier
 from deployments.config.moderation import ScorerArgs
 from deployments.config.settings import ApiArgs
@@ -24,6 +23,7 @@ from deployments.moderation.limits import refused_together
 from deployments.moderation.moderator import Moderator
 from deployments.scheduling.standing import JobClass, Standing
 from tests.support.moderation.stand_in import verdict
+from tests.support.published import published
 
 WAVERING = {"porn": 0.45, "hentai": 0.40, "sensual": 0.13, "anime": 0.01, "normal": 0.01}
 LIMITS = dict.fromkeys(("porn", "hentai", "sensual"), 0.5)
@@ -108,13 +108,9 @@ def test_a_timm_model_names_the_package_that_it_needs(tmp_path, monkeypatch):
         score_picture(tmp_path, LIMITS)
 
 
-@pytest.mark.slow
+@pytest.mark.torchvision
 def test_a_timm_model_scores_where_timm_is_installed():
-    pytest.importorskip("timm")
-    try:
-        folder = fetch_folder("timm/resnet18.a1_in1k")
-    except CheckpointError as error:
-        pytest.skip(f"the hub is not reachable: {error}")
+    folder = published("timm/resnet18.a1_in1k")
     assert 0 < score_picture(folder, {"balloon": 0.5}).category_scores["balloon"] < 0.5
 
 

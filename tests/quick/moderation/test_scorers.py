@@ -8,8 +8,7 @@ import torch
 from PIL import Image
 from pydantic import ValidationError
 
-from aiprod_components.errors import CheckpointError, ConfigError, ModeratorError
-from aiprod_components.hub import fetch_folder
+from aiprod_components.errors import ConfigError, ModeratorError
 from aiprod_components.media.encode import encode_chunks
 from aiprod_components.media.previews import encode_preview
 from aiprod_components.media.samples import sample_made, sample_upload
@@ -17,6 +16,7 @@ from aiprod_components.values import Footage
 from deployments.config.moderation import ModerationArgs, ScorerArgs
 from deployments.moderation.scorers import make_scorer
 from tests.support.moderation.stand_in import verdict
+from tests.support.published import published
 from tests.support.whole_server import SHORT, whole_server
 
 PICTURE = Image.new("RGB", (8, 8), "red")
@@ -117,10 +117,7 @@ def test_samples_are_the_first_frame_of_each_period_and_the_last():
 
 @pytest.mark.slow
 def test_real_classifiers_by_name_pass_and_refuse_jobs(tmp_path):
-    try:
-        folders = [fetch_folder(name) for name in (SENTIMENT, IMAGENET)]
-    except CheckpointError as error:
-        pytest.skip(f"the hub is not reachable: {error}")
+    folders = [published(name) for name in (SENTIMENT, IMAGENET)]
     from transformers import pipeline
 
     text, hateful = {"model": SENTIMENT, "refuse": {"NEGATIVE": 0.9}}, "a horrible, ugly, disgusting ball"

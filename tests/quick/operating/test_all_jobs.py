@@ -141,9 +141,8 @@ def test_all_work_of_a_revoked_key_is_cancelled_with_its_batches(site):
     assert statuses == ["cancelling", "in_progress"]
 
 
+@pytest.mark.parametrize("keyed_api", ["postgresql"], indirect=True)  # SQLite locks no rows
 def test_a_locked_job_holds_up_no_other_and_is_cancelled_too(site):
-    if site.storage.database.engine.name == "sqlite":
-        pytest.skip("SQLite locks no rows")
     locked = site.queued()
     held = Claim.of(site.api.claim())
     free = site.queued()

@@ -11,9 +11,8 @@ from tests.support.deployments.jobs.samples import create, delete
 from tests.support.operating.erasing import SECRET, files_with
 
 
+@pytest.mark.parametrize("database", ["sqlite"], indirect=True)
 def test_a_deleted_prompt_leaves_sqlites_files_with_the_log(database, store, tmp_path):
-    if database.space is None:
-        pytest.skip("PostgreSQL keeps its own files")
     delete(store, "ada", create(store, shown={"prompt": SECRET * 2000}).id)
     assert files_with(tmp_path, SECRET) == ["jobs.db-wal"]
     database.space.empty_log()

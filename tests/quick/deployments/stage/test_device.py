@@ -24,7 +24,7 @@ from testbed.servers.forked_workers import forking
 from tests.support.graph import ENVIRONMENT
 from tests.support.held import Ask, Held, held
 
-without_gpu = pytest.mark.skipif(torch.accelerator.current_accelerator() is not None, reason="needs torch's build for CPUs")
+without_gpu = pytest.mark.skipif(torch.accelerator.is_available(), reason="needs a machine without a GPU")
 # As /proc/driver/nvidia/version begins, with the proprietary and with the open kernel module.
 CLOSED = "NVRM version: NVIDIA UNIX x86_64 Kernel Module  {}  Thu Jun  6 09:41:26 UTC 2024\nGCC version:  gcc version 12.3.0\n"
 OPEN = "NVRM version: NVIDIA UNIX Open Kernel Module for x86_64  {}  Release Build  (dvs-builder)\n"
@@ -88,6 +88,7 @@ def ask() -> Iterator[Ask]:
 
 
 @pytest.mark.slow
+@pytest.mark.cluster
 @without_gpu
 class TestOnACluster:
     def test_without_num_gpus_it_is_the_cpu_and_no_gpu_is_visible(self, ask: Ask) -> None:
@@ -109,8 +110,9 @@ class TestOnACluster:
         seen = ask("look", 1, {}, True, 1)
         assert seen["device"] == "pretend" and seen["CUDA_VISIBLE_DEVICES"] in ("4", "6")
 
-    def test_a_build_without_cuda_is_refused_and_the_advice_works(self, ask: Ask) -> None:
-        assert "built without CUDA; install" in (error := ask("look", 1, {}, False)["error"])
+    def test_a_gpu_that_torch_cannot_use_is_refused_and_the_advice_works(self, ask: Ask) -> None:
+        fault = "cannot compute on cuda" if torch.version.cuda else "built without CUDA; install"
+        assert fault in (error := ask("look", 1, {}, False)["error"])
         assert "AIPROD_DEVICE=cpu" in error and ask("look", 1, {"AIPROD_DEVICE": "cpu"}, False)["device"] == "cpu"
 
     def test_the_operators_settings_of_the_allocator_stay(self, ask: Ask) -> None:
