@@ -335,6 +335,7 @@ def test_a_refused_init_replaces_no_file(overlay, tmp_path, name):
     assert {file: file.read_text() for file in overlay.rglob("*.yaml")} == before
 
 
+@pytest.mark.slow
 def test_planning_anew_for_a_smaller_model_does_not_shrink_the_claim(overlay):
     def claim():
         return of_kind(read(overlay / "weights.yaml"), "PersistentVolumeClaim")

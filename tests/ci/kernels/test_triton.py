@@ -33,7 +33,7 @@ def test_our_own_backbone_on_interpreted_kernels_computes_what_its_plain_form_do
 @pytest.mark.parametrize(
     ("capability", "dtype"),
     [
-        (89, torch.bfloat16),
+        pytest.param(89, torch.bfloat16, marks=pytest.mark.slow),
         (90, torch.bfloat16),
         pytest.param(100, torch.bfloat16, marks=pytest.mark.slow),
         pytest.param(89, torch.float16, marks=pytest.mark.slow),

@@ -101,6 +101,7 @@ def test_the_recommended_prompt_is_an_idea_of_the_page_in_the_prompts_language(p
     assert language == "en" or said.startswith(GREETINGS[language]["intro"])
 
 
+@pytest.mark.slow
 def test_no_idea_of_any_language_is_warned_of():
     assert [idea for language in LANGUAGES for idea in write_ideas(language) if warn_of_prompts([idea])] == []
 
@@ -129,6 +130,7 @@ def test_two_things_are_warned_of(prompt, is_warned):
     assert ("cannot draw two things" in "".join(warnings(prompt))) == is_warned
 
 
+@pytest.mark.slow
 def test_captions_of_every_language_are_read_for_their_things_and_patterns():
     """The grammar that wrote them knows what they say. Its rules change some words, which are then missed."""
     rng, mix, missed, wrong = random.Random(3), SceneMix(two_objects=0.5, patterns=0.5, cameras=0.5, pairs="all"), [], []

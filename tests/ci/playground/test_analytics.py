@@ -101,6 +101,7 @@ def test_figures_are_tables_and_bars_which_say_so_without_a_gpu_and_a_price(look
 PHONE = {"color_scheme": "dark", "viewport": {"width": 360, "height": 740}}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("window", slow_but([{}, PHONE], PHONE), ids=["light", "phone"])
 def test_axe_finds_nothing_and_every_control_is_reached_by_keyboard(look: Any, window: dict[str, Any]) -> None:
     page = look(**window)
@@ -112,6 +113,7 @@ def test_axe_finds_nothing_and_every_control_is_reached_by_keyboard(look: Any, w
     assert page.evaluate("document.documentElement.scrollWidth") <= page.viewport_size["width"]
 
 
+@pytest.mark.slow
 def test_days_on_which_nothing_ended_are_told_and_others_are_asked_for(look: Any, server: Server) -> None:
     page = look(replace(FOUND, days=tuple(Day(day.day, 0, 0, 0) for day in FOUND.days), families=(), usage=(), failures=()))
     expect(page.locator(".analytics .hint")).to_contain_text("No job ended in these days")

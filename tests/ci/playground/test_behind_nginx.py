@@ -97,6 +97,7 @@ def sign_in(open_page, site, key):
     return page
 
 
+@pytest.mark.slow
 def test_the_manuals_page_follows_and_plays_a_job(server, client, open_other_site):
     server.held.add("video")
     links = client.links(server.ask({**SHORT, "seed": 1}))
@@ -157,6 +158,7 @@ def test_an_operator_retries_an_outages_jobs_and_finds_the_bottleneck(site, serv
     assert {server.ended(job["id"])["status"] for job in failed} == {"completed"}
 
 
+@pytest.mark.slow
 def test_the_playground_and_the_explorer_stay_under_the_prefix(site, server, open_page):
     server.make(SHORT)
     page = sign_in(open_page, site, server.api.key("a"))

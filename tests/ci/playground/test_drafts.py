@@ -3,10 +3,12 @@
 from typing import Any
 
 import httpx2
+import pytest
 
 from tests.support.playground.actions import PROMPT, choose, expect, fill, violations
 
 
+@pytest.mark.slow
 def test_one_of_four_drafts_is_finished(page: Any, server_url: str) -> None:
     fill(page, PROMPT, seed=40, num_inference_steps=3, seconds=0.3)
     page.get_by_role("button", name="4 drafts").click()

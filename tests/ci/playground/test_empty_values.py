@@ -41,6 +41,7 @@ def created(page: Any, server: Server) -> Any:
     return load_job_request(server.api.storage.jobs.get(answer.value.json()["id"]), family=LTX2, storage=server.api.storage)
 
 
+@pytest.mark.slow
 def test_checkboxes_turn_the_negative_prompt_off_and_projected_guidance_on(page: Any, server: Server) -> None:
     page.get_by_label("No negative prompt").check()
     page.get_by_label("Projected guidance (APG)").check()

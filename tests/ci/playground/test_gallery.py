@@ -31,6 +31,7 @@ def page(open_page: Open, server: Server) -> Any:
     return page
 
 
+@pytest.mark.slow
 def test_videos_are_found_by_words_and_by_stars_however_old_they_are(page: Any) -> None:
     page.get_by_label("Search earlier videos").fill("0 STILL")
     expect(page.locator(".card .prompt")).to_have_text(["still 20", "still 10", "still 0"])
@@ -42,6 +43,7 @@ def test_videos_are_found_by_words_and_by_stars_however_old_they_are(page: Any) 
     expect(page.locator(".gallery [role=status]")).to_have_text("None found.")
 
 
+@pytest.mark.slow
 def test_the_strip_is_said_to_be_empty_only_once_it_is_loaded(open_page: Open) -> None:
     asked = threading.Event()
 
@@ -64,6 +66,7 @@ def test_an_old_video_is_found_by_the_beginning_of_its_id(page: Any, server: Ser
     expect(page.locator(".card .prompt")).to_have_text(["still 0"])
 
 
+@pytest.mark.slow
 def test_a_copied_link_opens_an_old_video_and_those_between_are_fetched_when_asked_for(page: Any) -> None:
     page.context.grant_permissions(["clipboard-read", "clipboard-write"])
     page.get_by_label("Search earlier videos").fill("0")
@@ -82,6 +85,7 @@ def test_a_copied_link_opens_an_old_video_and_those_between_are_fetched_when_ask
     expect(page.get_by_role("alert")).to_contain_text("belongs to another tenant")
 
 
+@pytest.mark.slow
 def test_a_video_of_the_strip_plays_under_the_mouse_and_the_focus_unless_motion_is_unwanted(page: Any) -> None:
     card, clip = page.locator(".card").first, page.locator(".thumb video")
     card.hover()

@@ -25,6 +25,7 @@ def made(page):
     return video["size"], video["num_frames"], video["fps"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("task", slow_but(["Retake", "Optical flow"], "Retake"))
 def test_a_clip_decides_until_a_setting_is_chosen_even_the_models_default(page, task):
     choose(page, task)
@@ -39,6 +40,7 @@ def test_a_clip_decides_until_a_setting_is_chosen_even_the_models_default(page, 
     assert (size, frames / rate) == ("128x128", pytest.approx(2.06, abs=0.04))  # by a frame
 
 
+@pytest.mark.slow
 def test_what_was_fitted_for_another_task_does_not_shorten_a_retake(page):
     choose(page, "Follow a video")
     fill(page, PROMPT)
@@ -85,6 +87,7 @@ def test_a_sound_has_its_own_length_after_a_short_clip_and_can_be_given_again(pa
         page.get_by_role("button", name="Reset the settings").click()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("padding", slow_but([0, 4_000_000], 0), ids=["small", "too large for a plan"])
 def test_an_upright_photo_keeps_its_shape_until_a_size_is_chosen_even_the_default(page, padding):
     photo = picture("green", size=(90, 160))

@@ -49,6 +49,7 @@ def test_the_bottleneck_is_marked_among_three_models_and_the_page_follows(open_p
     assert page.evaluate("document.documentElement.scrollWidth") <= page.viewport_size["width"]
 
 
+@pytest.mark.slow
 def test_a_first_job_gives_the_form_its_expected_time_and_has_a_timeline(open_page, server):
     page = open_page(server.url)
     expect(page.get_by_label("Model", exact=True)).to_have_value("miniature")

@@ -18,6 +18,7 @@ GREETED = """async languages => {
 IDEAS_ALONE = {"ig", "mi", "qu", "rw", "sn"}
 
 
+@pytest.mark.slow
 def test_the_page_greets_in_the_browsers_language_from_right_to_left_if_that_is_read_so(open_page: Open, server_url: str) -> None:
     page, ideas = open_page(server_url, locale="ar-EG"), write_ideas("ar")
     texts, prompt = page.locator(".welcome > p"), page.get_by_label("What should happen?")

@@ -47,6 +47,7 @@ def visit(open_page, site, name, key):
     return page
 
 
+@pytest.mark.slow
 def test_an_operator_retries_an_outages_jobs_cancels_a_tenants_and_pauses(open_page, site, monkeypatch):
     monkeypatch.setattr(bulk, "AT_ONCE", 1)
     page = visit(open_page, site, "Operator", site.secret)
@@ -122,6 +123,7 @@ def test_another_key_sees_nothing_of_the_previous_one_not_even_a_late_answer(ope
     assert "Zoë" not in page.evaluate("JSON.stringify(sessionStorage)") + page.content()
 
 
+@pytest.mark.slow
 def test_a_revoked_key_takes_its_data_along_and_leaves_the_form(open_page, site):
     page = visit(open_page, site, "Videos", site.secret)
     page.get_by_label("What should happen?").fill("half a thought")
@@ -136,6 +138,7 @@ def test_a_revoked_key_takes_its_data_along_and_leaves_the_form(open_page, site)
     expect(page.get_by_label("What should happen?")).to_have_value("half a thought")
 
 
+@pytest.mark.slow
 def test_an_id_leads_to_its_timeline_and_back_and_long_texts_fit_a_phone(open_page, site):
     job = site.failed("t" * 60, shown={"prompt": "p" * 900}, end_user="u" * 250)
     page = visit(open_page, site, "Operator", site.secret)

@@ -70,6 +70,7 @@ def test_a_video_is_remixed_and_its_settings_are_used_again(page: Any) -> None:
     expect(page.get_by_label("What should happen?")).to_have_value("a small green star spins slowly")
 
 
+@pytest.mark.slow
 def test_a_video_is_extended(watching: Any) -> None:
     watching.get_by_role("button", name="Extend", exact=True).click()
     watching.get_by_label("Go on for how many seconds?").fill("1")
@@ -78,6 +79,7 @@ def test_a_video_is_extended(watching: Any) -> None:
     assert play(watching) > 1.5
 
 
+@pytest.mark.slow
 def test_a_video_is_cancelled_and_deleted_by_keyboard_alone(page: Any) -> None:
     tab_to(page, page.get_by_label("What should happen?"))
     page.keyboard.type("a blue square moves left")
@@ -104,6 +106,7 @@ def test_a_video_is_cancelled_and_deleted_by_keyboard_alone(page: Any) -> None:
     assert page.evaluate("document.activeElement !== document.body")
 
 
+@pytest.mark.slow
 def test_a_dialog_gives_the_focus_back(page: Any) -> None:
     key = page.get_by_role("button", name=re.compile("^API key"))
     key.click()
@@ -113,6 +116,7 @@ def test_a_dialog_gives_the_focus_back(page: Any) -> None:
     expect(key).to_be_focused()
 
 
+@pytest.mark.slow
 def test_numbers_become_what_the_model_can_make(page: Any) -> None:
     steps, length, width = (
         page.locator("#field-num_inference_steps"),
@@ -130,6 +134,7 @@ def test_numbers_become_what_the_model_can_make(page: Any) -> None:
     expect(page.locator(".fault")).to_have_count(0)
 
 
+@pytest.mark.slow
 def test_what_is_missing_or_no_number_is_told_at_its_field_before_anything_is_sent(page: Any) -> None:
     expect(page.locator(".fault")).to_have_count(0)
     create(page)
@@ -159,6 +164,7 @@ def test_what_only_the_server_knows_is_told_at_its_field_too(page: Any) -> None:
     expect(page.locator("#field-sigmas")).to_be_focused()
 
 
+@pytest.mark.slow
 def test_variations_are_shown_side_by_side_and_any_two_videos_compared(page: Any) -> None:
     choose(page, "3×")
     fill(page, PROMPT, seconds=0.5, num_inference_steps=2, seed=5)
@@ -173,6 +179,7 @@ def test_variations_are_shown_side_by_side_and_any_two_videos_compared(page: Any
     expect(tiles.locator("video")).to_have_count(2)
 
 
+@pytest.mark.slow
 def test_what_the_model_did_not_understand_stands_under_the_prompt(page: Any) -> None:
     fill(page, "a cat surfs")
     expect(page.locator(".prompt-field .warnings")).to_contain_text("cat, surfs")
@@ -180,6 +187,7 @@ def test_what_the_model_did_not_understand_stands_under_the_prompt(page: Any) ->
     expect(page.locator(".panel .warnings")).to_contain_text("cat, surfs")
 
 
+@pytest.mark.slow
 def test_a_frame_of_a_video_begins_the_next_one(watching: Any) -> None:
     watching.get_by_role("button", name="Use frame").click()
     expect(watching.get_by_role("radio", name="Image", exact=True)).to_be_checked()
@@ -195,6 +203,7 @@ CHANGE = """async field => {
 }"""
 
 
+@pytest.mark.slow
 def test_a_path_is_drawn_or_typed(page: Any) -> None:
     choose(page, "Draw a path")
     fill(page, PROMPT, seconds=0.5)
@@ -239,6 +248,7 @@ def test_every_field_of_every_pipeline_has_a_control(page: Any, server_url: str)
         assert set(described["fields"]["properties"]) - apart - conditional <= set(there)
 
 
+@pytest.mark.slow
 def test_what_opens_beside_a_video_does_not_move_it_and_a_narrow_window_holds_everything(watching: Any) -> None:
     screen = watching.locator(".screen")
     box = screen.bounding_box()
@@ -295,6 +305,7 @@ def test_axe_finds_nothing_on_a_phone_during_and_after_a_video(open_page: Open, 
     page.get_by_role("button", name="Keep").tap()
 
 
+@pytest.mark.slow
 def test_what_was_made_is_counted_and_the_draft_and_the_video_are_still_there_afterwards(watching: Any) -> None:
     address = watching.url
     fill(watching, "a draft that stays")

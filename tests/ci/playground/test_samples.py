@@ -40,6 +40,7 @@ def test_each_task_makes_a_video_of_its_sample_without_a_warning(page):
         assert (video.get("prompt"), video.get("warnings")) == (write_ideas("en")[0], []), (task, video)
 
 
+@pytest.mark.slow
 def test_a_sample_leaves_a_written_prompt_and_the_page_names_a_model_for_footage(page):
     fill(page, PROMPT)
     choose(page, "Retake")

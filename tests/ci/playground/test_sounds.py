@@ -27,6 +27,7 @@ def page(open_page: Open, server: Server) -> Any:
     return page
 
 
+@pytest.mark.slow
 def test_a_prompt_becomes_a_sound_that_is_played_and_fetched_and_not_carried_on(page: Any) -> None:
     refused: list[str] = []
     page.on("response", lambda response: refused.append(response.url) if response.status >= 400 else None)
@@ -45,6 +46,7 @@ def test_a_prompt_becomes_a_sound_that_is_played_and_fetched_and_not_carried_on(
     assert "-o sound.m4a" in page.locator(".code pre").inner_text()
 
 
+@pytest.mark.slow
 def test_an_enhanced_prompt_is_shown_as_soon_as_it_is_written(page: Any) -> None:
     fill(page, "wait for rain", seconds=0.5)
     page.locator("summary", has_text="More").click()

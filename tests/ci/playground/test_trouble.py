@@ -79,6 +79,7 @@ def test_who_declines_to_give_a_key_is_not_asked_again_by_itself(open_page: Open
         expect(page.get_by_label("What should happen?")).to_be_visible()
 
 
+@pytest.mark.slow
 def test_a_server_that_goes_and_comes_back_loses_nothing(open_page: Open, server: Server) -> None:
     page = open_page(server.url)
     ask_for(page, PROMPT, **QUICK)
@@ -97,6 +98,7 @@ def test_a_server_that_goes_and_comes_back_loses_nothing(open_page: Open, server
     expect(page.locator(".card")).to_have_count(2)
 
 
+@pytest.mark.slow
 def test_a_broken_stream_is_taken_up_again_until_the_end_and_read_in_pieces_of_any_size(open_page: Open, server: Server) -> None:
     server.cuts["events"] = [2000, 0]
     page = open_page(server.url)
@@ -140,6 +142,7 @@ def test_why_a_video_failed_is_told(open_page: Open, server: Server) -> None:
     expect(page.locator(".card .about")).to_have_text("Failed")
 
 
+@pytest.mark.slow
 def test_what_waits_shows_its_place_and_is_cancelled_while_another_runs(open_page: Open, server: Server) -> None:
     page = open_page(server.url)
     ask_for(page, "wait, first of all")
@@ -155,6 +158,7 @@ def test_what_waits_shows_its_place_and_is_cancelled_while_another_runs(open_pag
     expect(page.locator(".card.cancelled")).to_have_count(2)
 
 
+@pytest.mark.slow
 def test_only_what_differs_from_the_usual_is_sent(page: Any) -> None:
     for section in ("Guidance", "Sampling", "Output", "More"):
         page.locator("summary", has_text=section).click()
@@ -185,6 +189,7 @@ def test_only_what_differs_from_the_usual_is_sent(page: Any) -> None:
     assert re.fullmatch("[0-9a-f]{32}", sent.value.headers["idempotency-key"])
 
 
+@pytest.mark.slow
 def test_keyframes_place_themselves_and_can_be_moved(open_page: Open, server: Server) -> None:
     page = open_page(server.url)
     choose(page, "Keyframes")
@@ -213,6 +218,7 @@ def without_controls(route: Any) -> None:
     route.fulfill(json=models)
 
 
+@pytest.mark.slow
 def test_dropped_files_choose_their_task_among_those_that_the_model_can_do(page: Any) -> None:
     for types, task in ((["image/png"], "Image"), (["image/png", "image/jpeg"], "Keyframes"), (["video/mp4"], "Follow a video")):
         page.evaluate(DROP, types)
@@ -229,6 +235,7 @@ def test_dropped_files_choose_their_task_among_those_that_the_model_can_do(page:
     expect(page.get_by_role("radio", name="Retake", exact=True)).to_be_checked()
 
 
+@pytest.mark.slow
 def test_a_file_that_is_no_picture_is_refused_at_its_field(page: Any) -> None:
     choose(page, "Image")
     page.locator("#field-input_reference").set_input_files([{"name": "no.png", "mimeType": "image/png", "buffer": b"no picture"}])

@@ -181,6 +181,7 @@ def within(seconds: float, holds: Callable[[], bool]) -> bool:
     return False
 
 
+@pytest.mark.slow
 def test_no_rank_compiles_while_the_first_does_not() -> None:
     with two(Adder) as (group, _):
         with without_compiling():
