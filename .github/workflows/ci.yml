@@ -30,8 +30,8 @@ jobs:
       matrix:
         target: >-
           ${{ (github.event_name == 'push' || github.event_name == 'pull_request')
-          && fromJSON('["check", "test-merge", "test-central"]')
-          || fromJSON('["test-slow", "test-torchvision", "test-cluster", "test-image", "test-cuda", "faults"]') }}
+          && fromJSON('["check", "test-merge", "test-torchvision", "test-central"]')
+          || fromJSON('["test-slow", "test-cluster", "test-image", "test-cuda", "faults"]') }}
     env:
       PIP_EXTRA_INDEX_URL: https://download.pytorch.org/whl/cpu
       TORCH_INDEX: https://download.pytorch.org/whl/cpu
