@@ -6,6 +6,8 @@ import pytest
 import yaml
 from huggingface_hub import constants
 
+from aiprod_capacity.shipped_configs import shipped_configs
+from aiprod_components.architectures import make_family
 from aiprod_components.catalogue import CATALOGUE
 from testbed.instruments.shipped_configs import UNKNOWN_SIZES
 from tests.support.commands import refused, run
@@ -39,12 +41,19 @@ def test_a_revision_is_never_replaced():
     assert "503" in refused(run("fit", "wan2.2-5b@older"), code=1)
 
 
+def test_the_configs_of_the_whole_catalogue_are_shipped():
+    with shipped_configs(warn=print):
+        for name in KNOWN:
+            assert make_family(name).hub.repository == CATALOGUE[name].repository
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("name", KNOWN)
-def test_each_model_is_rehearsed_with_its_published_size(name):
-    report = record_of("fit", name, "--card", "500GB")
-    # The catalogue has whole gigabytes, and counts parts that the default video does not use.
-    assert report["shared_process"]["weights_gb"] == pytest.approx(CATALOGUE[name].gigabytes, rel=0.1)
+@pytest.mark.parametrize("name", ["flux.2-klein-4b", "ltx2.3", "joyai-echo"])
+def test_each_architecture_is_rehearsed_with_its_published_size(name):
+    stages = record_of("fit", name, "--card", "500GB")["stages"]
+    # The catalogue counts a transformer once, and also parts that the default video does not use.
+    gigabytes = sum(each["weights_gb"] for each in stages if each["stage"] != "refiner")
+    assert gigabytes == pytest.approx(CATALOGUE[name].gigabytes, rel=0.1)
 
 
 @pytest.mark.slow

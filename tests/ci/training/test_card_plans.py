@@ -1,5 +1,6 @@
 """A card and a time decide the settings of a new model, and the plan says what they buy."""
 
+import json
 import re
 from pathlib import Path
 
@@ -132,3 +133,9 @@ def test_a_run_has_the_settings_of_its_plan_and_keeps_size_and_steps_when_it_goe
     assert plan(clips, **wishes | {"card": "h100"}).recipe.parts == first.recipe.parts
     with pytest.raises(InvalidRequestError, match="was begun with time 10 min"):
         plan(folder, time="2h")
+
+
+def test_a_plan_is_one_json_document(tmp_path):
+    (planned,) = json.loads(plan_for_hours("card=gtx1070", "--json", place=tmp_path).stdout)["runs"]
+    assert planned["results"] == [] and planned["recipe"]["card"] == "gtx1070"
+    assert "vae" in [row["part"] for row in planned["plan"]]

@@ -128,9 +128,9 @@ def test_help_imports_no_command():
 def test_training_prints_one_record_with_its_result(typed, tmp_path):
     (tmp_path / "film.mp4").write_bytes(footage(num_frames=33))
     typed(CLIPS)
-    line = "train clips --trigger zorb --caption 'a zorb' --steps 1 batch=1 samples.count=0"
+    line = "train clips --trigger zorb --caption 'a zorb' --steps 10 batch=1 threads=1 samples.count=0"
     (planned,) = json.loads(typed(f"{line} --plan --json").stdout)["runs"]
-    assert planned["results"] == [] and planned["recipe"]["steps"] == 1
+    assert planned["results"] == [] and planned["recipe"]["steps"] == 10
     (trained,) = json.loads(typed(f"{line} --json").stdout)["runs"]
     (lora,) = trained["results"]
     assert (tmp_path / lora).is_file()
