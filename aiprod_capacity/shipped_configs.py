@@ -73,7 +73,7 @@ def _write(file: Path, content: Any) -> None:
     """Write a text or JSON. Of a safetensors file the content is the header, and zeros follow."""
     data = (content if isinstance(content, str) else json.dumps(content)).encode()
     if file.suffix == WEIGHTS:
-        size = max(tensor["data_offsets"][1] for tensor in content.values())
+        size = max(tensor["data_offsets"][1] for tensor in json.loads(data).values())
         data = len(data).to_bytes(8, "little") + data + bytes(size)
     file.parent.mkdir(parents=True, exist_ok=True)
     file.write_bytes(data)
