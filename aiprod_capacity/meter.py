@@ -32,6 +32,7 @@ from aiprod_capacity.operations import (
     numbers_of,
 )
 from aiprod_components.kernels.fused import count_as_one
+from aiprod_components.matmul_precision import allows_tf32
 
 shapes.meta_nonzero_assume_all_nonzero = True  # a mask keeps all that it may keep
 META, CPU = torch.device("meta"), torch.device("cpu")
@@ -72,7 +73,6 @@ class Meter(TorchDispatchMode):
         self._counted: dict[Hashable, Counted] = {}
         self._known = weakref.WeakSet[torch.UntypedStorage]()
         self._entered: list[Token[Any]] = []
-        self.allows_tf32 = False  # in matrix products
 
     def __enter__(self) -> Self:
         self._entered.append(count_as_one.set(self._count_as_one))
@@ -249,7 +249,7 @@ class Meter(TorchDispatchMode):
         inputs = {key: value for key, value in kwargs.items() if key != "out"}
         read = _on_device((args[1:] if name == "copy_" else args, inputs))
         flops = count_flops(func, args, kwargs, result)
-        numbers = numbers_of(name, made[0].dtype, allows_tf32=self.allows_tf32)
+        numbers = numbers_of(name, made[0].dtype, allows_tf32=allows_tf32())
         self.operations[Operation(flops, count_bytes([*read, *made]), name, numbers, backend_of(name, args, kwargs))] += 1
 
     def _track(self, storage: torch.UntypedStorage) -> None:

@@ -111,7 +111,7 @@ def backend_of(name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str
 def numbers_of(name: str, dtype: torch.dtype, *, allows_tf32: bool) -> Numbers:
     """Return the numbers in which a card computes a product whose result has this dtype.
 
-    PyTorch convolves float32 as TF32. It multiplies matrices so only where a process allows it.
+    PyTorch convolves float32 as TF32. It multiplies matrices so only where a stage allows it.
     """
     if name == "_scaled_mm":
         return "float8"

@@ -233,14 +233,8 @@ def _as_large_as(video: VideoShape, drafted: TensorTree) -> TensorTree:
 
 def _prepare(family: Family, stage: str) -> tuple[Any, StageNeeds, Meter]:
     """Make a stage, and return it with what its weights take and the meter that has counted them."""
-    precision = torch.get_float32_matmul_precision()
-    torch.set_float32_matmul_precision("highest")  # as in a new process, whose stage may lower it
-    try:
-        with (meter := Meter()), meter.repeating_tiles():
-            made = make_stage(stage, family, device=META)
-        meter.allows_tf32 = torch.get_float32_matmul_precision() != "highest"
-    finally:
-        torch.set_float32_matmul_precision(precision)
+    with (meter := Meter()), meter.repeating_tiles():
+        made = make_stage(stage, family, device=META)
     weights = meter.begin()
     return made, StageNeeds(weights, weights), meter
 

@@ -92,10 +92,8 @@ def _blank_prompt(family: Family, call: EncodePrompt) -> Any:
 
 def _blank_result(family: Family, call: Call[Any]) -> Any:
     assert family.architecture.outline is not None
-    precision = torch.get_float32_matmul_precision()
     with _WithoutNumbers():
         stage = make_stage(call.stage, family.architecture.outline.load()(family), device=META)
-        torch.set_float32_matmul_precision(precision)  # another stage's choice is not this process's
         with torch.inference_mode():
             # Steps change no size.
             needs_no_steps = isinstance(call, Denoise | Refine) or (isinstance(call, Sample) and stage.starts_with_latents)

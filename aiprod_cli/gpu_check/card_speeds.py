@@ -21,6 +21,7 @@ from aiprod_cli.gpu_check.place import Place
 from aiprod_components.full_memory import is_out_of_memory
 from aiprod_components.kernels.float8 import multiplies, narrow, scaled_product
 from aiprod_components.kernels.frame_convolution import convolve_frames
+from aiprod_components.matmul_precision import FULL, TF32, matmul_precision
 
 TOKENS = 27_280
 HEADS = 24
@@ -87,10 +88,10 @@ def _time_products(device: torch.device, dtype: torch.dtype) -> dict[Numbers, fl
         seconds["float8"] = seconds_of(in_float8, lasting=LASTING)
     in_float32 = partial(F.linear, x.float(), weight.float())
     if torch.cuda.get_device_capability()[0] >= FIRST_WITH_TF32:
-        torch.set_float32_matmul_precision("high")
-        seconds["tf32"] = seconds_of(in_float32, lasting=LASTING)
-    torch.set_float32_matmul_precision("highest")
-    seconds["float32"] = seconds_of(in_float32, lasting=LASTING)
+        with matmul_precision(TF32):
+            seconds["tf32"] = seconds_of(in_float32, lasting=LASTING)
+    with matmul_precision(FULL):
+        seconds["float32"] = seconds_of(in_float32, lasting=LASTING)
     flops = 2 * TOKENS * WIDTH * FEED_FORWARD
     return {numbers: rounded(flops / each / 1e12) for numbers, each in seconds.items()}
 

@@ -364,7 +364,6 @@ class Checker:
                 device = usable_gpu()
                 if self._card:
                     torch.accelerator.set_device_index(self._card)
-                torch.set_float32_matmul_precision("highest")  # which a stage of the check before may have lowered
                 # Ranks take the cards in their order, so only the first can lead them.
                 place = Place(device, 1 if self._card else _count(device), self._folder, held)
                 check = self.checks[name]

@@ -35,7 +35,6 @@ from aiprod_components.stages.vae_room import room_of_replica, total_memory
 T = TypeVar("T")
 
 OTHER_PROMPT = "a big red ball bounces on a navy background"  # so that the warm video finds nothing in a cache
-HIGHEST = "highest"  # the precision of products in float32 with which a process starts; a stage may lower it as it loads
 LISTED_KERNELS = 16  # of each step, in the report
 SHOWN_KERNELS = 3
 SHOWN_NAME = 90  # characters
@@ -50,7 +49,6 @@ class ModelChecks:
         self._model = model
         self._stages: DeviceStages | None = None
         self._needs: Mapping[str, StageNeeds] | None = None
-        self._precision = HIGHEST
 
     @cached_property
     def _family(self) -> Family:
@@ -105,7 +103,6 @@ class ModelChecks:
         stages = self._load(plan, place)
         self._stages = None  # the reference needs their memory
         own = _make_frames(self._family, plan, stages)
-        torch.set_float32_matmul_precision(HIGHEST)
         reference = self._model.family(reference=True)
         try:
             plain = _make_frames(reference, self._model.short_plan(reference), DeviceStages(reference, device=place.device))
@@ -117,9 +114,7 @@ class ModelChecks:
 
     def _load(self, plan: Plan, place: Place) -> DeviceStages:
         stages = self._stages or DeviceStages(self._family, device=place.device)
-        torch.set_float32_matmul_precision(self._precision)  # `Checker` resets it before each check
         stages.load(step.call.stage for step in plan.steps)
-        self._precision = torch.get_float32_matmul_precision()
         self._stages = stages
         return stages
 

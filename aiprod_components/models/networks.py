@@ -34,7 +34,7 @@ def load_network(config_class: Any, path: Path, *, narrowed: Layers | None = Non
 def random_network(config: Any) -> nn.Module:
     """Build a network whose weights are random, and the same every time."""
     with torch.random.fork_rng(devices=[]):
-        torch.manual_seed(0)
+        torch.default_generator.manual_seed(0)  # `torch.manual_seed` would reseed the GPUs for good
         network = NETWORKS[config.network](config).eval().requires_grad_(False)
         if isinstance(network, VideoVAE) and network.linear is not None:  # a code that is not fitted makes every frame grey
             for matrix in (network.linear.basis, network.linear.synthesis):

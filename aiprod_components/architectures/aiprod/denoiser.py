@@ -6,7 +6,7 @@ them have are fused into the weights, and the others are computed beside the wei
 """
 
 from collections.abc import Hashable, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from functools import partial
 from typing import cast
@@ -23,6 +23,7 @@ from aiprod_components.calls import ChooseDraft, Denoise, DenoiseSound, LoraUse,
 from aiprod_components.errors import NumericalError
 from aiprod_components.families.options import FLOAT8
 from aiprod_components.kernels.fused import plain_forms
+from aiprod_components.matmul_precision import TF32, matmul_precision
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.models.backbone import HybridBackbone
 from aiprod_components.stages.base import Progress, run_steps, take_steps
@@ -43,8 +44,6 @@ class FlowStage(PreparesSampling):
     """Samples latents with one of the family's backbones, and with `sound` also audio latents with that network."""
 
     def __init__(self, family: AiprodFamily, *, component: str, sound: str | None = None, device: torch.device) -> None:
-        if device.type in ("cuda", "meta"):
-            torch.set_float32_matmul_precision("high")  # tensor cores multiply the float32 weights as TF32, many times faster
         fuser = load_backbone(family, component, device=device)
         self._family, self._device = family, device
         self._sound = None if sound is None or not family.makes_sound else load_sound_stream(family, sound, device=device)
@@ -86,10 +85,16 @@ class FlowStage(PreparesSampling):
         common = [use for use in first.loras if all(state.loras.count(use) == first.loras.count(use) for state in states)]
         fused = [] if self._family.options.precision == FLOAT8 else common  # float8 would round a small change away
         self._loras.load([use for state in states for use in state.loras])
-        self._loras.fuse(fused)
-        with plain_forms(self._family.options.reference):
+        with self._precision():
+            self._loras.fuse(fused)
+        with plain_forms(self._family.options.reference), self._precision():
             steps = [RunningStep(state, is_cached=bool(self._family.options.cache)) for state in states]
             return take_steps(steps, partial(self._predict, fused=fused, video=first.video))
+
+    def _precision(self) -> AbstractContextManager[None]:
+        """Let tensor cores multiply the float32 weights as TF32, which is many times faster."""
+        uses_tf32 = self._device.type in ("cuda", "meta") and not self._family.options.reference
+        return matmul_precision(TF32) if uses_tf32 else nullcontext()
 
     def _predict(self, rows: Sequence[Row], *, fused: Sequence[LoraUse], video: VideoShape) -> list[Predicted]:
         def loras_of(numbers: Sequence[int]) -> AbstractContextManager[None]:

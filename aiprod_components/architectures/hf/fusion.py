@@ -5,8 +5,7 @@ nearest. Other weights lie anywhere between two float8 numbers: nearest rounding
 """
 
 import zlib
-from collections.abc import Callable, Collection, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
 import torch
@@ -14,6 +13,7 @@ from jaxtyping import Float
 from torch import Tensor, nn
 
 from aiprod_components.kernels.float8 import LARGEST, NARROW, find_scales, narrow_weight, round_stochastically, split_rows, widen_weight
+from aiprod_components.matmul_precision import FULL, matmul_precision
 from aiprod_components.models.weight_changes import LowRank
 
 ENOUGH_KEPT = 0.9  # of a change; where nearest rounding keeps this share, its lower noise counts for more
@@ -38,7 +38,7 @@ class Fusion:
     def fuse(self, layer: str, weight: Tensor) -> Tensor:
         """Return a layer's weight with its change, in main memory."""
         fused = weight.to(self.device, copy=True)
-        with _exact_products():
+        with matmul_precision(FULL):  # also where a Python caller has chosen TF32
             fused += self._factors(layer, weight.dtype).delta().to(weight.dtype)
         return fused.cpu()
 
@@ -53,17 +53,6 @@ class Fusion:
 
     def _factors(self, layer: str, dtype: torch.dtype) -> LowRank:
         return self.read(layer).placed(nn.Identity(), lambda factor: factor.to(self.device, dtype))
-
-
-@contextmanager
-def _exact_products() -> Iterator[None]:
-    """Multiply in float32, also where another stage of the process has chosen TF32."""
-    before = torch.get_float32_matmul_precision()
-    torch.set_float32_matmul_precision("highest")
-    try:
-        yield
-    finally:
-        torch.set_float32_matmul_precision(before)
 
 
 def _fuse_if_erased(

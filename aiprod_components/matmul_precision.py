@@ -1,0 +1,55 @@
+"""Choose how float32 matrices are multiplied, for a block of code only.
+
+torch has one such setting for the whole process, which other models and a caller's code share.
+"""
+
+import threading
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from typing import Any, Literal
+
+import torch
+
+Precision = Literal["high", "highest"]
+TF32: Precision = "high"
+FULL: Precision = "highest"
+
+_lock = threading.Lock()
+_open_blocks: dict[object, Precision] = {}  # those of several threads may end in any order
+_restore = ExitStack()
+
+
+@contextmanager
+def matmul_precision(precision: Precision) -> Iterator[None]:
+    """Set the precision, and restore the process's own when the last such block ends."""
+    block = object()
+    with _lock:
+        if not _open_blocks:
+            _remember_settings()
+        _open_blocks[block] = precision
+        torch.set_float32_matmul_precision(precision)
+    try:
+        yield
+    finally:
+        with _lock:
+            del _open_blocks[block]
+            if _open_blocks:
+                torch.set_float32_matmul_precision(next(reversed(_open_blocks.values())))
+            else:
+                _restore.close()
+
+
+def allows_tf32() -> bool:
+    """Return whether the innermost open block has asked for TF32."""
+    with _lock:
+        return next(reversed(_open_blocks.values()), FULL) == TF32
+
+
+def _remember_settings() -> None:
+    backends: Any = torch.backends
+    for matmul in (backends.cuda.matmul, backends.mkldnn.matmul):
+        _restore.callback(setattr, matmul, "fp32_precision", matmul.fp32_precision)
+    before = FULL
+    with suppress(RuntimeError):  # torch refuses to answer once a caller has set `fp32_precision`
+        before = torch.get_float32_matmul_precision()
+    _restore.callback(torch.set_float32_matmul_precision, before)
