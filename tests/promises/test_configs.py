@@ -83,7 +83,7 @@ def test_a_released_config_starts_what_it_says(released: Path) -> None:
 
 def test_code_that_released_configs_name_is_there() -> None:
     named = {name for path in CONFIGS for name in re.findall(r"\bdeployments\.[\w.:]+", path.read_text(encoding="utf-8"))}
-    assert len(named) == 5, named
+    assert len(named) == 6, named
     for name in named:
         assert callable(import_attr(name)), name
 

@@ -28,12 +28,13 @@ STOPPED = "129f7f1"  # with queued jobs, a key, a tenant's limits and an event t
 KILLED = "1476a61"  # in the middle of two jobs, with all its rows in SQLite's write-ahead log
 BATCHED = "5450b31"  # killed too, with a draft, an ended and an open batch, and queued jobs
 CHECKPOINTED = "0d5c9b2"  # like BATCHED, with an end user, and with rows both in the database's file and in its log
+FLUSHED = "5dccb85"  # like CHECKPOINTED, with an empty log
 JULIAN_DAY_OF_1970 = 2440587.5
-with_batches = pytest.mark.parametrize("release", [BATCHED, CHECKPOINTED])
+with_batches = pytest.mark.parametrize("release", [BATCHED, CHECKPOINTED, FLUSHED])
 with_tenants = pytest.mark.parametrize("release", [STOPPED])
 
 
-@pytest.fixture(params=[STOPPED, KILLED, BATCHED, CHECKPOINTED])
+@pytest.fixture(params=[STOPPED, KILLED, BATCHED, CHECKPOINTED, FLUSHED])
 def release(request: pytest.FixtureRequest) -> str:
     return request.param
 

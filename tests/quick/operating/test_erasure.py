@@ -141,7 +141,7 @@ def test_an_interrupted_erasure_can_be_repeated(site, monkeypatch):
     assert site.listed() == set()
 
 
-@pytest.mark.parametrize("release", ["5450b31", "0d5c9b2"])
+@pytest.mark.parametrize("release", ["5450b31", "0d5c9b2", "5dccb85"])
 def test_a_released_servers_texts_are_gone_from_its_files(tmp_path, release):
     folder = shutil.copytree(RELEASED / release / "data", tmp_path / "data")
     videos = json.loads((RELEASED / release / "answers.json").read_text(encoding="utf-8"))["videos"]["data"]
