@@ -43,7 +43,7 @@ def test_only_the_tuned_denoiser_multiplies_in_tf32(reference, precision):
     make_stage("denoiser", family.architecture.outline.load()(family), device=torch.device("meta"))
     with torch.nn.modules.module.register_module_forward_pre_hook(note):
         Rehearsal(family, parse_request(request, family=family).plan(family), find_card("L4"))
-    assert (seen["TextEncoder"], seen["HybridBackbone"]) == ("highest", precision)
+    assert (seen["TextEncoder"], seen["AttentionBlock"]) == ("highest", precision)
     assert settings() == before
 
 
