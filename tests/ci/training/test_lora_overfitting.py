@@ -12,6 +12,7 @@ import torch
 
 from aiprod_components.architectures import ARCHITECTURES, make_family
 from aiprod_components.local import LocalStages
+from aiprod_components.models.checkpoint import save_model
 from aiprod_components.pipelines import parse_request
 from aiprod_components.tensors import Latents, TensorTree
 from aiprod_components.training.data.cache import read_latents
@@ -37,6 +38,17 @@ SEEDS = 8  # in whose mean little noise is left
 WIDTH = 256  # a LoRA cannot make what the frozen last layer of a narrow transformer does not reach
 
 
+@torch.no_grad()
+def write_offset_aiprod(folder):
+    """Move the latents' means away from those of noise, and let the frozen last layer reach them."""
+    family = make_family("aiprod", weights=str(write_aiprod(folder)))
+    vae, denoiser = family.load("vae"), family.load("denoiser")
+    vae.mean.copy_(torch.linspace(-2, 2, len(vae.mean)))
+    denoiser.leave.weight.mul_(8)
+    save_model(vae, folder / "vae")
+    save_model(denoiser, folder / "denoiser")
+
+
 def write_wide_ltx2(folder):
     widths = {"attention_head_dim": WIDTH // 4, "cross_attention_dim": WIDTH}
     config = tiny_ltx2.TRANSFORMER | widths | {f"audio_{name}": width for name, width in widths.items()} | {"num_layers": 1}
@@ -52,7 +64,7 @@ def write_wide_wan(folder):
 
 # Architecture -> a model's name, what writes its folder, and fields of a request in one stage without guidance.
 MODELS = {
-    "aiprod": ("aiprod", write_aiprod, {"pipeline": "ti2vid_one_stage"}),
+    "aiprod": ("aiprod", write_offset_aiprod, {"pipeline": "ti2vid_one_stage"}),
     "ltx2": ("ltx2", write_wide_ltx2, {"pipeline": "ti2vid_one_stage", "audio_guidance": {"scale": 1}, "modality_guidance_scale": 1}),
     "diffusers": ("wan", write_wide_wan, {}),
 }
