@@ -114,7 +114,7 @@ def needs_rehearsal(estimate: Costs, cards: Sequence[CardKind]) -> bool:
     Equal cards that each hold the whole model get shared processes anyway. So does a single card
     that holds each stage.
     """
-    if len(set(cards)) > 1 or len(estimate.models) > 1:
+    if len(set(cards)) > 1 or len(estimate.models) != 1:
         return True
     plain, *savings = estimate.models[0].variants
     weights = [cost.weights for cost in plain.stages.values()]
