@@ -5,6 +5,7 @@ The run's folder, its clips and the cache must lie where all workers see them.
 
 import json
 import os
+import signal
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, wait
 from contextlib import ExitStack, contextmanager
@@ -113,18 +114,29 @@ def _cluster(workers: int, *, uses_gpu: bool) -> Iterator[None]:
 
     with ExitStack() as stack:
         if "RAY_ADDRESS" in os.environ:
-            ray.init()
+            with _keeping_sigterm():
+                ray.init()
             stack.callback(ray.shutdown)
             yield  # its autoscaler may add what it lacks
             return
         folder = Path(stack.enter_context(TemporaryDirectory(prefix="aiprod-", ignore_cleanup_errors=True)))
         cpus = max(usable_cores(), workers)
-        logs = start_ray(folder, num_cpus=cpus, object_store_memory=SMALL_STORE, log_to_driver=False)
+        with _keeping_sigterm():
+            logs = start_ray(folder, num_cpus=cpus, object_store_memory=SMALL_STORE, log_to_driver=False)
         stack.callback(ray.shutdown)
         if uses_gpu and (there := ray.cluster_resources().get("GPU", 0)) < workers:
             raise ConfigError(f"{workers} workers need {workers} GPUs, and this machine has {there:g}; lower --workers")
         wait_for_worker(logs)
         yield
+
+
+@contextmanager
+def _keeping_sigterm() -> Iterator[None]:
+    """Restore the caller's handler of SIGTERM, which `ray.init` replaces in the main thread."""
+    handler = signal.getsignal(signal.SIGTERM)
+    yield
+    if callable(handler) and signal.getsignal(signal.SIGTERM) is not handler:
+        signal.signal(signal.SIGTERM, handler)
 
 
 class _Teller:
