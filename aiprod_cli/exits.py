@@ -44,6 +44,14 @@ def warn(text: str) -> None:
     (Terminal(stderr=True) if err.quiet else err).say(text)
 
 
+def report(text: str) -> None:
+    """Print what a lower layer reports. With --quiet, only its warnings remain."""
+    if text.startswith("warning: "):
+        warn(text)
+    else:
+        err.say(text)
+
+
 @contextmanager
 def quietly() -> Iterator[None]:
     """Hide the block's progress and hints, and the bars of downloads."""

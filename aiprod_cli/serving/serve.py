@@ -10,7 +10,7 @@ from typing import Annotated, Any
 
 import typer
 
-from aiprod_cli.exits import err, warn
+from aiprod_cli.exits import err, report, warn
 from aiprod_cli.models import named_models
 from aiprod_cli.serving.local_server import CONFIG, START_SECONDS, ServerError, place_of, running_server
 from aiprod_cli.sizing.options import AsPools, LatencyGoal, TypicalField, typical_request
@@ -18,6 +18,7 @@ from aiprod_cli.terminal import (
     job_lines,
     startup_progress,
 )
+from aiprod_cli.videos.outputs import refuse_dash
 from aiprod_components.errors import ConfigError, InvalidRequestError
 
 
@@ -49,6 +50,7 @@ def serve(
     ] = False,
 ) -> None:
     """Run the server on this machine until Ctrl-C. Prints a line for each video that is made."""
+    refuse_dash(save)
     families = _families_to_serve(names or (), model=model, weights=weights, more=arg or (), config=config, save=save)
     if not families and (pools or request or slo is not None):
         option = "--pools" if pools else "--request" if request else "--slo"
@@ -126,6 +128,11 @@ def _families_to_serve(
     return [named_models.family_args(model, name or weights, more)]
 
 
+def _report_lines(text: str) -> None:
+    for line in text.split("\n"):
+        report(line)
+
+
 def _plan_config(
     models: Sequence[dict[str, Any]],
     path: Path,
@@ -141,7 +148,7 @@ def _plan_config(
     with err.status("looking at the GPUs and the weights"):
         from aiprod_cli.serving.planned_start import planned_config
 
-        stack.enter_context(planned_config(models, path, request=request, pools=pools, slo=slo, api_args=api_args, say=err.say_lines))
+        stack.enter_context(planned_config(models, path, request=request, pools=pools, slo=slo, api_args=api_args, say=_report_lines))
 
 
 def _remove_if_empty(path: Path) -> None:

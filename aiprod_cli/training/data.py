@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
+from aiprod_cli import exits
 from aiprod_cli.exits import FAILED, AsJson, err, print_json, print_result, warn
 from aiprod_cli.groups import group
 from aiprod_cli.terminal import Terminal, print_rows
@@ -50,7 +51,7 @@ class OnTerminal:
     counted = staticmethod(counted)
 
     def say(self, text: str) -> None:
-        err.say(text)
+        exits.report(text)
 
 
 @data.command()

@@ -7,7 +7,9 @@ import shlex
 import pytest
 import typer
 
+from aiprod_cli.exits import quietly
 from aiprod_cli.main import app
+from aiprod_cli.training.data import OnTerminal
 from testbed.servers.api import VIDEO
 from tests.support.bodies import footage
 from tests.support.commands import refused, run
@@ -102,11 +104,18 @@ def test_quiet_keeps_warnings_and_errors_and_ends_with_its_command(typed):
     assert "completed" in typed(A_VIDEO).stderr
 
 
+def test_quiet_keeps_the_warnings_of_training(capsys):
+    with quietly():
+        OnTerminal().say("step 1 of 2")
+        OnTerminal().say("warning: 3 clips are cut")
+    assert capsys.readouterr().err == "warning: 3 clips are cut\n"
+
+
 def test_a_dash_is_stdout_and_never_a_file(typed, tmp_path):
     for line in (A_VIDEO, "jobs create 'a red ball'", "jobs watch last", "jobs download last"):
         assert typed(f"{line} -o -").stdout_bytes == VIDEO, line
         assert "--json" in refused(typed(f"{line} -o - --json"), code=2)
-    for line in ("batch prompts.txt -o -", "capacity -o -", f"{CLIPS} -o -", "fit miniature --save -"):
+    for line in ("batch prompts.txt -o -", "capacity -o -", f"{CLIPS} -o -", "fit miniature --save -", "serve miniature --save -"):
         assert "stdout" in refused(typed(line), code=2)
     assert not (tmp_path / "-").exists()
 
