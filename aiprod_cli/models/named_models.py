@@ -94,6 +94,7 @@ def _distinct_names(models: Sequence[str], found: Sequence[dict[str, Any]]) -> l
         is_typed = name in (model, split_name(model)[0])
         if counts[name] > 1 and not is_typed and "weights" in args:
             name = name_after_folder(args["weights"])
+            err.say(f"{model} is called {name} here; {args['name']}={model} keeps the name that it has alone")
         if name in names:
             way_out = f"give it once, or name one as in other={split_name(model)[1]}"
             raise InvalidRequestError(f"model {name} is named twice; {way_out}", field="model")

@@ -208,7 +208,9 @@ def _architecture_for(name: str, given: Mapping[str, Any]) -> Architecture[Famil
         )
     if FAMILIES.get(name, found) is not found:
         raise ConfigError(f"{name} is the name of a family without option {claimed}; leave it out, or give the model a name of its own")
-    if not NAME.fullmatch(name) or name in RESERVED:
+    if name in RESERVED:
+        raise ConfigError(f"name {name!r} cannot be a model's, since the server uses it; choose another, as in my-{name}=FOLDER")
+    if not NAME.fullmatch(name):
         raise ConfigError(f"name {name!r} cannot be a model's; take small letters, digits, dots and dashes, such as wan-2.2")
     return found
 

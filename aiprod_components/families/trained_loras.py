@@ -41,9 +41,13 @@ def publish(file: Path, *, family: str) -> None:
 
 
 def published(*keys: str) -> dict[str, Path]:
-    """Return the newest version of each LoRA, by its name."""
+    """Return the newest version of each LoRA, by its name. That of a later key wins."""
+    return {name: file for key in dict.fromkeys(keys) for name, file in _newest(key).items()}
+
+
+def _newest(key: str) -> dict[str, Path]:
     found = dict[str, tuple[float, Path]]()
-    for file in _versions(keys):
+    for file in _versions([key]):
         try:
             made = file.stat().st_mtime
         except FileNotFoundError:  # an older version that was just removed

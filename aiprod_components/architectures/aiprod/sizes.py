@@ -76,6 +76,9 @@ def _is_miniature(name: str, weights: str | None) -> bool:
         return False
     if name in ARCHITECTURE.names:
         return name == MINIATURE
+    if (folder / "recipe.yaml").exists() and not (folder / "vae.json").exists():
+        way_out = "serve its base model, with this folder as weights in the denoiser's user_config"
+        raise CheckpointError(f"{weights} is a training run that has only a denoiser; {way_out}")
     return _denoiser_config(folder) == _denoiser_config(SHIPPED_WEIGHTS)
 
 

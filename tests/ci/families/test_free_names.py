@@ -92,6 +92,7 @@ def test_the_miniature_is_the_demo_under_any_name():
         ("a=street a=forest", "other=forest"),
         ("street forest --model a", "a=street"),
         ("street forest --arg park:cache=0.1", "street, forest"),
+        ("api=street", "my-api="),
         ("=street", "NAME=MODEL"),
         ("a=nowhere", "nowhere is not a folder"),
         ("--model a=street --weights forest", "--weights"),
@@ -205,6 +206,21 @@ def test_a_lora_is_trained_for_ltx2_under_another_name(clips, tmp_path):
     other = make_folder(tmp_path / "other", "2.3")
     assert has_lora("LTX-2.3")
     assert not has_lora(f"fast={other}")
+
+
+def test_a_models_own_lora_wins_over_a_newer_one_for_its_name(tmp_path):
+    family = make_family("aiprod", weights="street")
+    for source, key in (("canny", family.lora_keys[-1]), ("flow", "aiprod")):
+        (tmp_path / source).mkdir()
+        publish(shutil.copy(f"street/loras/{source}.safetensors", tmp_path / source / "zorb.safetensors"), family=key)
+    assert family.lora("zorb").control == "canny"
+
+
+def test_the_run_of_a_denoiser_is_not_taken_for_a_model(tmp_path):
+    shutil.copy("street/denoiser.json", tmp_path)
+    (tmp_path / "recipe.yaml").write_text("kind: full")
+    with pytest.raises(CheckpointError, match="user_config"):
+        make_family("full", weights=str(tmp_path))
 
 
 def test_a_lora_that_a_release_has_published_stays_with_the_name_aiprod(tmp_path):
