@@ -63,7 +63,7 @@ test-ci: $(DEVELOPMENT)  ## every class of model, training, the browser, and fau
 
 # The quick tests come last, since their short files let the workers end together.
 test-merge: $(DEVELOPMENT)  ## those two, and the commit's part of test-slow (or PART=NUMBER), in one run
-	$(BIN)/pytest -n 3 -m "not torchvision" --slow-part=$(or $(PART),commit) tests/slow tests/ci tests/quick tests/promises
+	$(BIN)/pytest -n 3 -m "not torchvision and not long" --slow-part=$(or $(PART),commit) tests/slow tests/ci tests/quick tests/promises
 
 test-slow: $(DEVELOPMENT)  ## more versions, sizes and failures than those try; PART=NUMBER runs one part
 	$(BIN)/pytest -n 2 -m slow $(if $(PART),--slow-part=$(PART))

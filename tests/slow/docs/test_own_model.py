@@ -9,7 +9,7 @@ from tests.support.docs.reader import Reader, runs
 from tests.support.footage import footage
 from tests.support.published import published
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.timeout(3600)]
 
 VIDEOS = {
     "ti2vid_two_stages": "two-stages.mp4",
