@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from aiprod_cli.exits import FAILED, AsJson, err, json_result, print_json, warn
+from aiprod_cli import exits
+from aiprod_cli.exits import FAILED, AsJson, json_result, print_json
 from aiprod_cli.groups import group
 from aiprod_cli.k8s.overlay_commands import init, render, warn
 from aiprod_cli.terminal import printable
@@ -218,7 +219,7 @@ def supervise(
     from aiprod_cli.k8s.api_server import ApiServer
     from aiprod_cli.k8s.supervisor import Supervisor
 
-    supervisor = Supervisor(ApiServer(context), namespace=namespace, name=name, say=warn)
+    supervisor = Supervisor(ApiServer(context), namespace=namespace, name=name, say=exits.warn)
     with suppress(KeyboardInterrupt):
         supervisor.run(on_round=ready_file.touch if ready_file else lambda: None)
 
