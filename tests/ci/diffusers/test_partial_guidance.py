@@ -149,6 +149,10 @@ def check_batches(served, denoiser):
     assert max(passes) > 2
 
 
+def test_requests_at_different_steps_share_batches(a14b):
+    check_batches(a14b, a14b.stages["denoiser"])
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("parallel", ["sequence", "guidance"])
 def test_two_ranks_draw_such_batches_as_one_process_does(parallel, folder_of):

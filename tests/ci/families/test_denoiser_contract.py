@@ -32,7 +32,6 @@ FEATURES = {
     "plain": ({}, FOLDERS),
     "step skipping": ({"acceleration": "regular"}, ("aiprod", "ltx2", "wan", "h3")),
     "new noise": ({"sampler": "euler_ancestral"}, ("aiprod", "ltx2")),
-    "guidance reuse": ({"guidance_reuse_after": 0.2}, ("wan",)),
 }
 STEPS = 5
 
