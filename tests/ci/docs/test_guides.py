@@ -15,12 +15,10 @@ def test_each_call_of_the_readme_gets_a_video(user):
         (user.folder / "ball.mp4").unlink()
 
 
-@runs("videos")
-def test_making_videos(user):
-    *_, order = user.type_all()
-    assert order == "1234\n"
-    assert len(user.frames("long.mp4")) == 5 * 16 + 1
-    assert len(user.frames("extended.mp4")) == len(user.frames("remixed.mp4")) + 2 * 16
+@runs("videos: square.png")
+def test_image_to_video(user):
+    user.type_all()
+    assert len(user.frames("square.mp4")) == 33
 
 
 @runs("client")
