@@ -31,8 +31,6 @@ def test_real_film_is_uploaded_and_the_stages_times_are_measured(user):
     assert [job.pipeline for job in user.finished_jobs()[:2]] == ["ic_lora", "retake"]
 
     user.run('aiprod generate "a red ball" --frames 9')
-    user.copy("docs/loadtest/result.json", "result.json")
-    user.copy("loadtests/traffic/miniature-two-minutes.yaml", "calibration.yaml")
     user.type_next(fill={"http://gpu-cluster:8000": user.url})
     assert "denoiser" in (user.folder / "times.yaml").read_text()
 
