@@ -43,7 +43,7 @@ def test_grpcurl(user):
     assert health == {"status": "SERVING"}
 
 
-@runs("operations: keys create", "hosts", "operator", "usage", "telemetry", "security")
-def test_a_tenant_is_added_operated_and_erased(user):
-    *_, keys = user.type_all(answers="y\n" * 3)
-    assert "shop" in keys.split() and "ci" not in keys.split()
+@runs("operations: keys create", "hosts", "operator", "usage", "telemetry")
+def test_a_tenant_is_added_and_the_server_operated(user):
+    _, drained, *_ = user.type_all()
+    assert drained.endswith("the cluster holds no job\n")

@@ -1,0 +1,17 @@
+"""The commands of docs/security.md, on a server with API keys."""
+
+import pytest
+
+from tests.support.docs.hub_models import SHORT, make_video
+from tests.support.docs.reader import runs
+
+pytestmark = pytest.mark.cluster
+
+
+@runs("security")
+def test_a_tenant_is_erased_with_its_keys_and_gets_a_new_one(reader):
+    reader.serve("aiprod serve --keys")
+    reader.variables["AIPROD_API_KEY"] = reader.run("aiprod keys create acme --name old").strip()
+    make_video(reader, f"{SHORT} --user anna")
+    _, keys = reader.type_all(answers="y\ny\n")
+    assert "shop" in keys.split() and "old" not in keys.split()
