@@ -8,7 +8,7 @@ from tests.support.models.judges import write_alexnet, write_i3d
 from tests.support.models.t5 import write_mt5
 from tests.support.training.new_models import write_footage
 
-SHORTER = "--steps 1 size.width=64 size.height=64 size.num_frames=5 sound=false"
+SHORTER = "--steps 1 size.width=64 size.height=64 size.num_frames=17 sound=false"
 
 
 @runs("own-model: --new-model small", "own-model: runs/my-model")

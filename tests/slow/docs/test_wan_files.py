@@ -17,8 +17,9 @@ LIGHTNING = "lightx2v/Wan2.2-Lightning/Wan2.2-T2V-A14B-4steps-lora-rank64-Seko-V
 @runs("models: Wan2.2-Lightning")
 def test_loras_from_the_hub(reader):
     family = make_family("wan", weights=str(publish_tiny(reader, "wan2.2-t2v")))
-    for noise in ("high", "low"):
-        write_lora(hub_path(reader, f"{LIGHTNING}/{noise}_noise_model.safetensors"), family)
+    for seed, noise in enumerate(("high", "low")):  # equal files would be fetched only once
+        file = hub_path(reader, f"{LIGHTNING}/{noise}_noise_model.safetensors")
+        write_lora(file, family, seed=seed)
     reader.type_all(shorten={"aiprod generate": SMALL})
     assert len({file for file in reader.hub.sent if "noise_model" in file}) == 2
 
