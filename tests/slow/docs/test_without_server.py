@@ -9,6 +9,7 @@ from tests.support.docs.hub_models import hub_path, publish_tiny
 from tests.support.docs.reader import runs
 from tests.support.footage import footage
 from tests.support.models.t5 import write_mt5
+from tests.support.training.awkward import moving, write
 
 
 @runs("python-api")
@@ -24,7 +25,8 @@ def test_two_folders_are_compared(reader):
     for folder, film in (("before", "carphone_pristine"), ("after", "carphone_distorted")):
         (reader.folder / folder).mkdir()
         reader.copy(footage(film), f"{folder}/car.mp4")
-    assert "psnr" in reader.type_next().lower()
+    pairs, *distances = (float(line.split()[-1]) for line in reader.type_next().splitlines())
+    assert pairs == 1 and min(distances) > 0
 
 
 @runs("installing")
@@ -46,8 +48,8 @@ def test_weights_of_raft_are_converted(reader):
 def test_training_is_planned_without_clips_and_with_them(reader):
     write_mt5(hub_path(reader, "google/mt5-base/config.json").parent)
     reader.type_next()
-    (reader.folder / "clips").mkdir()
-    reader.copy(footage("bigbuckbunny"), "clips/rabbit.mp4")
-    (reader.folder / "clips/rabbit.txt").write_text("A rabbit leaves its burrow")
+    for name, colour in (("dark", 100), ("bright", 200)):
+        frames = moving(100, colour=colour, height=512, width=768)
+        write(reader.folder / f"clips/{name}.mp4", frames, caption=f"a {name} square", heard=False)
     assert "GTX 1070" in reader.type_next()
     assert not (reader.folder / "my-model").exists()

@@ -18,7 +18,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         self.send_response(200 if STATE == "RUNNING" else 503)
         self.end_headers()
-        self.wfile.write(json.dumps({"status": "as the state says", "applications": {"miniature": STATE}}).encode())
+        status = "ready" if STATE == "RUNNING" else "starting"
+        self.wfile.write(json.dumps({"status": status, "applications": {"miniature": STATE}}).encode())
 
     def log_message(self, format: str, *args: object) -> None:
         """Says nothing."""
