@@ -40,6 +40,7 @@ class AiprodFamily(Family):
 
     options: BackboneOptions
     components: Mapping[str, Component]
+    is_miniature: bool = False
 
     @property
     def absent_fields(self) -> Mapping[str, str]:
@@ -55,13 +56,13 @@ class AiprodFamily(Family):
 
     @property
     def lora_family(self) -> str:
-        return MINIATURE if self.has_flat_world else FAMILY
+        return MINIATURE if self.is_miniature else FAMILY
 
     @cached_property
     def lora_keys(self) -> tuple[str, ...]:
         """Know a trained model by its denoiser alone: another one of the same name has other latents."""
         denoiser = self.weights and self.weights / "denoiser.safetensors"
-        if self.has_flat_world or denoiser is None or not denoiser.is_file():
+        if self.is_miniature or denoiser is None or not denoiser.is_file():
             return super().lora_keys
         return (key_of_weights(sample_of_file(denoiser)),)
 

@@ -126,6 +126,7 @@ def _full_size(weights: str | None, options: BackboneOptions) -> Family:
 def _miniature(weights: str | None, options: BackboneOptions) -> Family:
     return AiprodFamily(
         name=MINIATURE,
+        is_miniature=True,
         title="AIPROD v2 miniature: a procedural world, 128x128, two seconds",
         licence="© Averroes, all rights reserved",
         grid=LatentGrid(time=4, space=16, channels=64),
