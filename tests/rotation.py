@@ -10,7 +10,7 @@ import pytest
 
 PARTS = 48  # enough that no part has two files that start Ray
 # Neighbouring cases share fixtures, so they stay together. A whole file could overfill its part.
-CASES_TOGETHER = 8
+CASES_TOGETHER = 4
 CHOSEN = pytest.StashKey[int]()
 
 
@@ -58,6 +58,7 @@ def assign_parts(items):
         on_ray = "graph" in item.fixturenames or item.get_closest_marker("cluster")
         files[not on_ray, item.path].append(item)
     groups = []
-    for _, cases in sorted(files.items()):
-        groups += [cases[start : start + CASES_TOGETHER] for start in range(0, len(cases), CASES_TOGETHER)]
+    for (without_ray, _), cases in sorted(files.items()):
+        size = CASES_TOGETHER if without_ray else len(cases)  # a cluster starts once
+        groups += [cases[start : start + size] for start in range(0, len(cases), size)]
     return {item: number % PARTS + 1 for number, group in enumerate(groups) for item in group}

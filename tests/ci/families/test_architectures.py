@@ -42,6 +42,7 @@ def test_options_of_one_name_have_one_type():
             assert kinds.setdefault(option, kind) == kind, option
 
 
+@pytest.mark.slow
 def test_the_negative_prompt_of_ltx2_is_that_of_diffusers_and_is_asked_for_once(tmp_path, monkeypatch):
     from diffusers.pipelines.ltx2.utils import DEFAULT_NEGATIVE_PROMPT
 

@@ -99,6 +99,7 @@ def test_fit_rehearses_the_models_own_video(folder):
     assert report["family"] == MODEL.title and "96x64" in report["video"]
 
 
+@pytest.mark.slow
 def test_a_lora_is_trained_for_it_and_then_used(folder, clips, tmp_path):
     size = ("size.width=48", "size.height=32", "size.num_frames=9")
     options = ("--model", folder, "--trigger", "zorb", "--steps", 2, "--folder", tmp_path / "run")

@@ -288,6 +288,7 @@ def test_without_a_cache_the_transformer_has_none(cached: Cached):
     assert state.block_cache == BlockCache()
 
 
+@pytest.mark.slow
 def test_float8_goes_with_it(cached: Cached):
     plain, careful, every = (cached(threshold, precision="float8") for threshold in (0, NOTHING, ALL))
     assert same(plain.run(steps=3), careful.run(steps=3))

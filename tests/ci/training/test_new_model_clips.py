@@ -138,6 +138,7 @@ def test_more_footage_than_memory_holds_is_seen_a_few_spans_at_a_time(monkeypatc
     assert len(set(asked)) > 90, "each batch goes on by two spans"
 
 
+@pytest.mark.slow
 def test_a_new_vae_begins_above_the_best_linear_code_of_blocks_on_an_unseen_film(tmp_path):
     films = [torch.from_numpy(real_frames(name, width=128, height=96)) for name in ("bikes", "bigbuckbunny")]
     unseen = to_unit(torch.from_numpy(real_frames("carphone_pristine", width=128, height=96)[None, :33]))

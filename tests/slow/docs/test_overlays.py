@@ -1,7 +1,11 @@
 """Overlays for Kubernetes are planned and written, from the true shapes of published models."""
 
+import pytest
+
 from tests.support.docs.hub_models import publish_true_size
 from tests.support.docs.reader import runs
+
+pytestmark = pytest.mark.timeout(1800)  # each test rehearses at true size for up to four CPU minutes
 
 
 @runs("kubernetes")
