@@ -37,7 +37,7 @@ STAGES: dict[str, tuple[str, float, int]] = {
 DELAYS = {"upscale_delay_s": 0, "downscale_delay_s": 0, "downscale_to_zero_delay_s": 5, "look_back_period_s": 2, "metrics_interval_s": 0.5}
 POLICY = {
     "policy_function": "deployments.autoscaling:WorkPolicy",
-    "policy_kwargs": {"horizon_seconds": 8, "smoothing_seconds": 1, "stale_seconds": 3},
+    "policy_kwargs": {"horizon_seconds": 3, "smoothing_seconds": 1},
 }
 SLOTS = 10
 
