@@ -177,7 +177,9 @@ class Meter(TorchDispatchMode):
         if func in VIEWS:
             return func(*args, **given)
         tensors = list(_on_device((args, given)))
-        if not tensors:
+        # `tensor[row] = 0` makes a scalar on the device, and HunyuanVideo's VAE fills a mask so, row by row.
+        is_scalar = func is aten.scalar_tensor.default and given.get("dtype") is not None
+        if not tensors and not is_scalar:
             return self._run(func, args, given, tensors)
         if (counted := self._counted.get(key := (func, _key_of((args, given))))) is not None:
             with self._repeating(counted):
