@@ -8,7 +8,7 @@ from collections import defaultdict
 
 import pytest
 
-PARTS = 48  # enough that no part has two files that start Ray
+PARTS = 72  # enough that no part starts Ray for two tests
 # Neighbouring cases share fixtures, so they stay together. A whole file could overfill its part.
 CASES_TOGETHER = 4
 CHOSEN = pytest.StashKey[int]()
@@ -52,13 +52,18 @@ def part_of_commit(root):
 
 
 def assign_parts(items):
-    """Return each test's part. Tests on Ray take longest, so they are dealt out first, and thus evenly."""
-    files = defaultdict(list)
+    """Return each test's part. The longest kinds of tests are dealt out first, and thus evenly."""
+    on_ray = defaultdict(list)  # by file, since its tests share a cluster
+    of_manual = []  # each starts its own server or commands
+    others = defaultdict(list)
     for item in sorted(items, key=lambda item: item.nodeid):
-        on_ray = "graph" in item.fixturenames or item.get_closest_marker("cluster")
-        files[not on_ray, item.path].append(item)
-    groups = []
-    for (without_ray, _), cases in sorted(files.items()):
-        size = CASES_TOGETHER if without_ray else len(cases)  # a cluster starts once
-        groups += [cases[start : start + size] for start in range(0, len(cases), size)]
+        if "reader" in item.fixturenames:
+            of_manual.append([item])
+        elif "graph" in item.fixturenames or item.get_closest_marker("cluster"):
+            on_ray[item.path].append(item)
+        else:
+            others[item.path].append(item)
+    groups = [*on_ray.values(), *of_manual]
+    for cases in others.values():
+        groups += [cases[start : start + CASES_TOGETHER] for start in range(0, len(cases), CASES_TOGETHER)]
     return {item: number % PARTS + 1 for number, group in enumerate(groups) for item in group}

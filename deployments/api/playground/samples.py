@@ -42,18 +42,22 @@ def make_files() -> dict[str, bytes]:
     """Return the content of every file by its name."""
     ball = Thing("ball", "orange", "big", "moves right", "slowly", start=(-0.15, 0.0))
     moving = Scene((ball,), "navy")
+    pink = Scene((replace(ball, colour="pink"),), "teal")
     left, right = render_stills([moving], seconds=[0, (FRAMES - 1) / RATE], height=PICTURE_SIDE, width=PICTURE_SIDE)[0]
     return {
         "tasks.js": TABLE.encode(),
         "ball-left.png": encode_still(left, format="png"),
         "ball-right.png": encode_still(right, format="png"),
         "orange-ball.mp4": _film(moving, side=RETAKE_SIDE),
-        "pink-ball.mp4": _film(Scene((replace(ball, colour="pink"),), "teal"), side=CLIP_SIDE),
+        # A video that follows a clip loses its audio, and a warning would say so.
+        "pink-ball.mp4": _film(pink, side=CLIP_SIDE, has_audio=False),
     }
 
 
-def _film(scene: Scene, *, side: int) -> bytes:
+def _film(scene: Scene, *, side: int, has_audio: bool = True) -> bytes:
     frames = render_frames([scene], num_frames=FRAMES, height=side, width=side, frame_rate=RATE)
+    if not has_audio:
+        return encode_chunks([frames], frame_rate=RATE)
     sound = render_sound(scene, num_samples=round(FRAMES / RATE * SAMPLE_RATE), sample_rate=SAMPLE_RATE)
     return encode_chunks([frames], frame_rate=RATE, sound=Waveform(sound[None], SAMPLE_RATE))
 

@@ -44,6 +44,7 @@ def checker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Checker
 
 
 @pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(1800)  # 35 checks on a device that computes in Python
 def test_it_runs_whole_on_the_simulated_device(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     # By this entry point every process that imports torch has the device, as with a vendor's package.
@@ -67,7 +68,7 @@ def test_it_runs_whole_on_the_simulated_device(tmp_path: Path, monkeypatch: pyte
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("model", ["miniature", "wan", "ltx2"])
+@pytest.mark.parametrize("model", ["miniature", "wan", pytest.param("ltx2", marks=pytest.mark.long)])
 def test_compiled_blocks_are_checked_on_the_cpu(model: str, tmp_path: Path) -> None:
     ended, report = doctor(tmp_path, "--only", f"{model} compile", AIPROD_DEVICE="cpu")
     assert {check["verdict"] for check in report["checks"]} == {"passed"}, ended.stdout

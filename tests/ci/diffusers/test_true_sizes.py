@@ -127,14 +127,6 @@ def test_fastwan_14b_makes_720p_in_half_the_seconds_of_dense_attention(true_fold
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", PUBLISHED)
-def test_published_work_computes_to_the_seconds_that_the_docs_state(name: str, true_folder: FolderOf):
-    published = PUBLISHED[name]
-    seconds = published.compute(published.rehearse(true_folder))
-    assert seconds == pytest.approx(COMPUTED[name], rel=0.02), "run python -m benchmarks.true_size published --write"
-
-
-@pytest.mark.slow
 @pytest.mark.parametrize(("card", "seconds"), [("H100", 0.75), ("RTX 4090", 4.75)])
 def test_a_step_on_eight_cards_computes_to_about_the_seconds_in_lightx2vs_readme(card: str, seconds: float, true_folder: FolderOf):
     published = PUBLISHED["lightx2v-step"]

@@ -1,7 +1,11 @@
 """The commands of docs/benchmarks.md that count operations, and so need no idle machine."""
 
+from itertools import takewhile
+
 import pytest
 
+from testbed.instruments.published_times import PUBLISHED
+from tests.support.docs.pages import ROOT
 from tests.support.docs.reader import runs
 
 
@@ -12,5 +16,15 @@ def test_the_steps_of_a_video(reader):
 
 @pytest.mark.timeout(1800)
 @runs("benchmarks: true_size published")
-def test_the_times_that_others_have_published(reader):
-    assert "H100" in reader.type_next()
+def test_published_work_computes_to_the_seconds_that_the_docs_state(reader):
+    computed = computed_seconds(reader.type_next())
+    stated = computed_seconds((ROOT / "docs/benchmarks.md").read_text(encoding="utf-8"))
+    assert len(computed) == len(PUBLISHED)
+    assert computed == pytest.approx(stated, rel=0.02), "run python -m benchmarks.true_size published --write"
+
+
+def computed_seconds(text):
+    """Return the column `computed s` of the table of published times."""
+    _, _, *lines = text.partition("| computed s | ratio |")[2].splitlines()
+    rows = takewhile(lambda line: line.startswith("|"), lines)
+    return [float(row.split("|")[-3].replace(",", "")) for row in rows]

@@ -20,7 +20,7 @@ def test_film_becomes_a_published_lora(user):
     user.hub.publish(captioner, published(captioner))
     user.variables["HF_TOKEN"] = TOKEN
     user.copy(footage("carphone_pristine"), "film.mp4")
-    user.type_all(shorten={"aiprod train": "--steps 1"})
+    user.type_all(shorten={"aiprod train": "--steps 40"})  # a LoRA without a visible effect is refused
     assert [job.prompt for job in user.finished_jobs()] == ["a zorb moves left"]
     assert list(user.hub.uploads.glob("USER/zorb/*.safetensors"))
 

@@ -141,7 +141,7 @@ def test_a_job_that_runs_out_of_memory_fails_alone_with_a_hint_and_leaves_nothin
     made = make([plain_wan], requests, limit=ALL_AND_LITTLE if pools else 61 * MB, slots=1, pools=pools)
     failed, other = made.jobs
     assert (failed.status, failed.attempt, failed.error["code"], other.status) == ("failed", 1, "out_of_memory", "completed")
-    assert mentions(failed.error["message"], "smaller size ... operator set `")
+    assert mentions(failed.error["message"], "smaller size ... operator ... aiprod fit")
     assert made.reserved == made.live, "idle stages leave the allocator's cache to their neighbours"
     assert not pools or made.live < made.weights + MB
 
@@ -155,5 +155,7 @@ def test_a_lora_is_not_blamed_when_the_memory_runs_out_for_it(make: Make, wan: F
 
 @pytest.mark.slow
 def test_a_stage_that_does_not_fit_alone_stops_the_start_with_a_hint(make: Make, wan: FamilyArgs) -> None:
+    # FP8 is not advised in place of float32, which a GPU without BF16 needs.
+    in_bfloat16 = FamilyArgs(name="wan", weights=wan.weights, precision="bfloat16")
     with pytest.raises(DeviceMemoryError, match=r"denoiser of wan.*loaded.*`precision: float8"):
-        make([wan], [], limit=58 * MB)
+        make([in_bfloat16], [], limit=58 * MB)
