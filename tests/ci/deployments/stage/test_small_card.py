@@ -141,7 +141,8 @@ def test_a_job_that_runs_out_of_memory_fails_alone_with_a_hint_and_leaves_nothin
     made = make([plain_wan], requests, limit=ALL_AND_LITTLE if pools else 61 * MB, slots=1, pools=pools)
     failed, other = made.jobs
     assert (failed.status, failed.attempt, failed.error["code"], other.status) == ("failed", 1, "out_of_memory", "completed")
-    assert mentions(failed.error["message"], "smaller size ... operator ... aiprod fit")
+    way_out = "set `" if pools else "give the stage more memory"  # no option helps a denoiser in float32
+    assert mentions(failed.error["message"], f"smaller size ... operator {way_out}")
     assert made.reserved == made.live, "idle stages leave the allocator's cache to their neighbours"
     assert not pools or made.live < made.weights + MB
 
