@@ -62,6 +62,7 @@ class JobRun:
         self.gates: BatchGates | None = None  # for the job of a batch
         self.is_suspect = job.workers_lost > 0
         self._is_to_blame = False  # in this try, for a broken replica
+        self._left: set[str] = set()  # steps of this try that have left their replica unharmed
         self._tries = 0
         self._output: dict[str, Any] | None = None  # once the video is published; a later try only checks it
         self._checked_previews: CheckedPreviews | None = None
@@ -110,6 +111,9 @@ class JobRun:
         if report.is_to_blame:
             self._is_to_blame = True
             return
+        if report.has_left:
+            self._left.add(report.step)
+            return
         if self._checked_previews is not None and report.previews > self._previews.get(report.step, 0):
             self._checked_previews.look()
         self._previews[report.step] = max(report.previews, self._previews.get(report.step, 0))
@@ -153,11 +157,11 @@ class JobRun:
         return running, [step.place for step in waiting if there.issuperset((*step.inputs, *step.after))]
 
     def was_bystander(self, error: Exception) -> bool:
-        """Return whether the last try of a suspect has lost only calls that waited in their replica."""
+        """Return whether the last try of a suspect has lost only calls that waited in their replica, or had left it."""
         if not (self.is_suspect and isinstance(error, ReplicaLostError)):
             return False
         checks = {step.name for step in self.plan.steps if step.place == MODERATOR}  # which does not say that it begins
-        return (checks | self._begun).isdisjoint(error.steps)
+        return (checks | (self._begun - self._left)).isdisjoint(error.steps)
 
     def awaited_stages(self) -> list[str]:
         """The stages that were called and have not said that they began, by `place`."""
@@ -191,6 +195,7 @@ class JobRun:
         """Run all steps but those that are kept, and return the job's output. Raises ModerationError, and what `run_plan` raises."""
         self._tries += 1
         self._is_to_blame = False
+        self._left.clear()
         finished = kept.pop(self.plan.output, None)
         if finished is not None and self._output is None and self._args.provenance is None:  # a signed video names its own job
             try:

@@ -121,6 +121,7 @@ class Report:
     published: Published | None = None
     worked: float = 0.0
     is_to_blame: bool = False  # the replica has hung or failed in this step
+    has_left: bool = False  # a suspect's call is over, though its answer may still be on the way
 
 
 class Wanted(IntEnum):

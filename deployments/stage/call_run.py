@@ -100,6 +100,12 @@ class CallRun:
             # Turn and progress refer to each other, and would hold inputs and result until Python collects cycles.
             self._progress.worked = lambda: 0.0
 
+    async def leave(self) -> None:
+        """Tell the dispatcher that a suspect's call is over. The next call may kill the process before the answer is sent."""
+        job = self._order.job
+        if self._reporter is not None and job is not None and job.is_suspect:
+            await self._reporter.announce(has_left=True)
+
     async def take_blame(self) -> None:
         """Tell the dispatcher that the replica has broken in this call. The refusal of another of the job's calls may reach it first."""
         if self._reporter is not None:

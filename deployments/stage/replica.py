@@ -119,7 +119,7 @@ class Replica:
         ):
             call_run = CallRun(order, stage, self._resources, spans, in_the_way)
             try:
-                return await call_run.answer(inputs)
+                sealed = await call_run.answer(inputs)
             except Exception as error:
                 if is_device_lost(error):  # only a new process can go on
                     self._health.break_down(describe_loss(error))
@@ -127,6 +127,8 @@ class Replica:
                     raise UnavailableError(f"stage {stage.name} lost its device; it is being restarted, try again") from error
                 if failure_of(error) is Failure.LOSS and self._health.state is State.BROKEN:
                     await call_run.take_blame()
+                else:
+                    await call_run.leave()
                 if is_out_of_memory(error):  # in any phase
                     # What was blamed for it may quote the request.
                     log.warning("step %s ran out of memory: %s", order.step, error if isinstance(error, RuntimeError) else "on the host")
@@ -134,6 +136,8 @@ class Replica:
                 if not isinstance(error, CancelledError):  # only its type: its message may quote the request
                     log.warning("step %s failed with %s", order.step, type(error).__name__)
                 raise
+            await call_run.leave()
+            return sealed
 
     async def fingerprint(self, family: str | None = None) -> str:
         """Return the fingerprint of a family's weights and code, also when the stage here has weights of its own."""

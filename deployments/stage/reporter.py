@@ -65,9 +65,9 @@ class JobReporter:
         self.began_at = time.monotonic()
         self._loop.call_soon_threadsafe(self._set_timer)
 
-    async def announce(self, *, is_to_blame: bool = False) -> None:
-        """Say now that the step has begun, or has broken its replica, and wait until the dispatcher knows."""
-        await self._deliver([self._report(is_to_blame=is_to_blame)])
+    async def announce(self, *, is_to_blame: bool = False, has_left: bool = False) -> None:
+        """Say now that the step has begun, has broken its replica or has left it. Wait until the dispatcher knows."""
+        await self._deliver([self._report(is_to_blame=is_to_blame, has_left=has_left)])
 
     def _set_timer(self) -> None:
         if self._is_quiet and self._timer is None:

@@ -1,12 +1,14 @@
 """Check which job is charged for a lost replica, with the real API, dispatchers and replicas, on the stand-in for Serve."""
 
 import asyncio
+import threading
 import time
 
 import pytest
 import torch
 
 from deployments.jobs.records import COMPLETED
+from deployments.stage.replica import Replica
 from tests.support.bodies import image_url, picture
 from tests.support.state_machine.server import traced_server
 from tests.support.state_machine.traced import SamplerStandIn, StageStandIn
@@ -65,6 +67,31 @@ def test_requests_that_always_harm_their_replica_fail_alone(harm, settings, tmp_
     assert [job.status for job in jobs[:10]] == [COMPLETED] * 10
     assert max(job.workers_lost for job in jobs[:10]) <= 1
     assert [job.error["code"] for job in jobs[10:]] == ["worker_lost"] * 3
+
+
+def test_a_job_is_not_charged_when_the_next_suspect_kills_the_replica_before_its_answer_is_sent(tmp_path, monkeypatch):
+    """The first death makes both jobs suspects. Then the harmless one runs, and its answer waits."""
+    run = Replica.run
+    has_arrived = threading.Event()
+    has_answer = threading.Event()
+
+    async def run_in_order(replica, order, /, **inputs):
+        if order.call.stage != "denoiser" or has_answer.is_set():
+            return await run(replica, order, **inputs)
+        if order.job.standing.tenant == "bob":
+            await asyncio.to_thread((has_answer if order.job.is_suspect else has_arrived).wait, 60)
+            return await run(replica, order, **inputs)
+        has_arrived.set()
+        if order.job.is_suspect:
+            await run(replica, order, **inputs)
+            has_answer.set()
+        return await asyncio.Future()  # until the replica is killed
+
+    monkeypatch.setattr(Replica, "run", run_in_order)
+    harmless, harmful = run_jobs(tmp_path, monkeypatch, [("alice", "a red ball"), ("bob", DEADLY)], kill)
+    assert has_answer.is_set()
+    assert (harmless.status, harmless.workers_lost) == (COMPLETED, 1)
+    assert harmful.error["code"] == "worker_lost"
 
 
 def test_a_job_is_charged_also_when_the_replica_that_it_broke_refuses_its_other_step(tmp_path, monkeypatch):
