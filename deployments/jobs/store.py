@@ -315,6 +315,18 @@ class JobStore:
         with self._database.read() as connection:
             return [_job(row) for row in connection.execute(due).mappings()]
 
+    def take_expired(self, limit: int, without: Collection[str]) -> set[str]:
+        """Return the ids of the oldest expired jobs, and move these behind all other expired ones.
+
+        So sweeps take different jobs, and those of a sweep that has died come up again.
+        """
+        due = select(jobs.c.id).where(jobs.c.expires_at <= Clock(), jobs.c.status.in_(FINAL), jobs.c.id.not_in(without))
+        oldest = due.order_by(jobs.c.expires_at).limit(limit).with_for_update(skip_locked=True)
+        with self._database.write(lasts=False) as connection:
+            if ids := set(connection.scalars(oldest)):
+                self.expire(ids)
+        return ids
+
     def purge(self, ids: Collection[str]) -> int:
         """Delete the rows of those jobs that have expired, and return how many."""
         past = delete(jobs).where(jobs.c.id.in_(ids), jobs.c.expires_at <= Clock(), jobs.c.status.in_(FINAL))
@@ -340,13 +352,21 @@ class JobStore:
             self._to_dispatchers.announce([""])
 
     def list(
-        self, tenant: str, after: str | None, limit: int, order: Literal["asc", "desc"], status: str | None = None
+        self,
+        tenant: str,
+        after: str | None,
+        limit: int,
+        order: Literal["asc", "desc"],
+        status: str | None = None,
+        family: str | None = None,
     ) -> tuple[list[Job], bool]:
         """Return a page of the tenant's jobs by creation time, and whether there are more.
 
         `status` is the one that clients see (None: any). Raises NotFoundError for an unknown `after`.
         """
         wanted = select(*JOB) if status is None else select(*JOB).where(shown_status == status)
+        if family is not None:
+            wanted = wanted.where(jobs.c.family == family)
         with self._database.read() as connection:
             rows, has_more = read_page(connection, jobs, wanted, tenant=tenant, after=after, limit=limit, order=order)
         return [Job(*row) for row in rows], has_more

@@ -15,6 +15,7 @@ log = logger(__name__)
 
 AT_ONCE = 200  # rows of one transaction
 JOBS_AT_ONCE = 20  # a long video has hundreds of results
+SWEPT_AT_ONCE = 60  # jobs that one sweep takes from the others
 
 
 class Eraser:
@@ -36,9 +37,9 @@ class Eraser:
         # Only now: until a job has expired, an operator can retry it.
         live = storage.jobs.live_among(ids)
         if ended := [job for job in ids if job not in live]:
-            for job in ended:
-                storage.artifacts.delete_under(job_folder(job))
-            storage.database.run_deletion(self._erase_results, ended)
+            storage.artifacts.delete_under(*map(job_folder, ended))
+            for start in range(0, len(ended), JOBS_AT_ONCE):
+                storage.database.run_deletion(self._erase_results, ended[start : start + JOBS_AT_ONCE])
         return not live
 
     def _erase_results(self, ids: Sequence[str]) -> None:
@@ -60,13 +61,19 @@ class Eraser:
         """Remove expired jobs and surplus results, until nothing is due."""
         stuck: set[str] = set()
         while True:
-            expired = [job.id for job in self._storage.jobs.expired(AT_ONCE + len(stuck)) if job.id not in stuck]
-            for start in range(0, len(expired), JOBS_AT_ONCE):
-                stuck |= self._try_to_erase(expired[start : start + JOBS_AT_ONCE])
+            if expired := self._take_expired(stuck):
+                stuck |= self._try_to_erase(expired)
             surplus = self._storage.database.run_deletion(self._index.drop_surplus, max_bytes, AT_ONCE)
             self._storage.artifacts.delete(*surplus)
             if not (expired or surplus) or len(stuck) >= AT_ONCE:  # then the store refuses all deletions
                 return
+
+    def _take_expired(self, stuck: set[str]) -> list[str]:
+        jobs = self._storage.jobs
+        try:
+            return sorted(jobs.take_expired(SWEPT_AT_ONCE, stuck))
+        except StorageFullError:  # their files make room
+            return [job.id for job in jobs.expired(SWEPT_AT_ONCE + len(stuck)) if job.id not in stuck]
 
     def _try_to_erase(self, ids: Sequence[str]) -> set[str]:
         """Remove jobs, and return those that cannot be removed: they must not keep the others."""

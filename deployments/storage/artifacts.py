@@ -16,13 +16,14 @@ import os
 import re
 import shutil
 import time
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
+from itertools import chain
 from pathlib import Path
-from typing import IO, Any
+from typing import IO, Any, TypeVar
 from urllib.parse import urlsplit
 
 import obstore
@@ -42,12 +43,14 @@ CHUNK_BYTES = 1 << 20
 PARTS_AT_ONCE = 2  # of 5 MB: each has to arrive before the bucket counts as silent, over a slow line too
 LINK_SECONDS = 600
 PROBE_BYTES = 1 << 20  # an empty file fits into a full store
-DELETES_AT_ONCE = 32
+DELETES_AT_ONCE = 64
 UNFINISHED = re.compile(r"#\d+$")  # in a folder obstore writes KEY#1, and then renames it
 ABANDONED_SECONDS = 3600.0  # after which nobody writes to an unfinished file any more
 BATCH_FILES = "files"
 _syncing = ThreadPoolExecutor(32, "sync")
 _deleting = ThreadPoolExecutor(2 * DELETES_AT_ONCE, "delete")
+
+T = TypeVar("T")
 
 
 def job_folder(job: str) -> str:
@@ -201,19 +204,24 @@ class ArtifactStore:
 
     def delete(self, *keys: str) -> None:
         """Delete files. Missing ones are no error."""
+        self._ask_each(self._delete_one, keys)
+
+    def _ask_each(self, ask: Callable[[str], T], names: Sequence[str]) -> list[T]:
+        """Make a request for each name. A bucket gets them side by side."""
         run = _deleting.map if self._folder is None else map
         # In groups, so that a client's deletion does not wait behind all the keys of a sweep.
-        for start in range(0, len(keys), DELETES_AT_ONCE):
-            list(run(self._delete_one, keys[start : start + DELETES_AT_ONCE]))
+        starts = range(0, len(names), DELETES_AT_ONCE)
+        return [answer for start in starts for answer in run(ask, names[start : start + DELETES_AT_ONCE])]
 
     def _delete_one(self, key: str) -> None:
         with suppress(MissingArtifactError), translate_errors(key):
             obstore.delete(self._store, key)
 
-    def delete_under(self, prefix: str) -> None:
-        self.delete(*self.keys_under(prefix))
+    def delete_under(self, *prefixes: str) -> None:
+        self.delete(*chain.from_iterable(self._ask_each(self.keys_under, prefixes)))
         if self._folder is not None:  # unfinished files and empty folders are not listed
-            shutil.rmtree(f"{self._folder}/{prefix}", ignore_errors=True)
+            for prefix in prefixes:
+                shutil.rmtree(f"{self._folder}/{prefix}", ignore_errors=True)
 
     def delete_abandoned(self) -> None:
         """Delete the unfinished files of killed processes. In a bucket, a lifecycle rule does this."""

@@ -76,6 +76,16 @@ def test_a_sweep_completes_a_deletion_that_was_interrupted(jobs, monkeypatch, fo
     assert_empty(jobs)
 
 
+def test_sweeps_take_different_jobs_and_those_of_a_dead_one_are_not_forgotten(jobs):
+    made = [jobs.make(seed=seed).job.id for seed in range(AT_ONCE)]
+    for job in made:
+        pass_time(jobs.storage.database, job, 7200, "expires_at")
+    taken = at_once(lambda number: jobs.storage.jobs.take_expired(1, ()))
+    assert sorted(job for some in taken for job in some) == made
+    jobs.eraser.sweep(max_bytes=10**9)
+    assert_empty(jobs)
+
+
 def refuse_to_delete(patch, jobs, prefix):
     delete_files = jobs.storage.artifacts.delete
 
