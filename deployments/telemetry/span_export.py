@@ -1,4 +1,4 @@
-"""Send spans to a collector with OTLP over HTTP: a bounded queue, emptied in batches by a separate thread.
+"""Send spans to a collector with OTLP: a bounded queue, emptied in batches by a separate thread.
 
 Off unless OTEL_EXPORTER_OTLP_ENDPOINT (or …_TRACES_ENDPOINT) names a collector; the SDK reads every other OTEL_* variable. When the queue
 is full spans are dropped, so that no job waits for the collector.
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 log = logger(__name__)
 
 ENDPOINTS = ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")
+PROTOCOLS = ("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "OTEL_EXPORTER_OTLP_PROTOCOL")  # the first that is set counts
 NANO = 1_000_000_000
 FLUSH_SECONDS = 2.0  # for the remaining spans when a process ends
 
@@ -58,15 +59,14 @@ class Exporter:
     """Converts spans to OpenTelemetry's and queues them. OTEL_TRACES_SAMPLER decides whether a new trace is sampled."""
 
     def __init__(self) -> None:
-        from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter  # its library is an extra
-        from opentelemetry.sdk.resources import Resource
+        from opentelemetry.sdk.resources import OTELResourceDetector, Resource
         from opentelemetry.sdk.trace import TracerProvider
         from opentelemetry.sdk.trace.export import BatchSpanProcessor
 
-        named = {} if os.environ.get("OTEL_SERVICE_NAME") else {"service.name": SERVICE}
-        self._resource = Resource.create({"service.instance.id": f"{socket.gethostname()}-{os.getpid()}", **named})
+        defaults = {"service.name": SERVICE, "service.instance.id": f"{socket.gethostname()}-{os.getpid()}"}
+        self._resource = Resource.create(defaults).merge(OTELResourceDetector().detect())
         self._sampler = TracerProvider(resource=self._resource, shutdown_on_exit=False).sampler
-        self._queue = BatchSpanProcessor(OTLPSpanExporter())
+        self._queue = BatchSpanProcessor(_connect())
 
     def take(self, span: "Span") -> None:
         self._queue.on_end(_translated(span, self._resource))
@@ -82,6 +82,16 @@ class Exporter:
         flushing = threading.Thread(target=self._queue.force_flush, daemon=True)
         flushing.start()
         flushing.join(FLUSH_SECONDS)
+
+
+def _connect() -> Any:
+    """Return the SDK's exporter for the configured protocol. Its library is an extra."""
+    protocol = next(filter(None, map(os.environ.get, PROTOCOLS)), "").strip().lower()
+    if protocol == "grpc":
+        from opentelemetry.exporter.otlp.proto.grpc.trace_exporter import OTLPSpanExporter
+    else:  # also for http/json, which the SDK lacks: a collector takes both at one address
+        from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
+    return OTLPSpanExporter()
 
 
 def _translated(span: "Span", resource: Any) -> Any:

@@ -4,9 +4,13 @@ import asyncio
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from queue import SimpleQueue
 
+import grpc
 import pytest
+from opentelemetry.proto.collector.trace.v1 import trace_service_pb2, trace_service_pb2_grpc
 
 from aiprod_cli.serving.local_server import free_port
 from aiprod_components.errors import WeightsChangedError
@@ -132,3 +136,33 @@ def test_the_sdks_own_settings_say_which_new_traces_are_sampled(here, monkeypatc
     span_export._create.cache_clear()
     to = exporter()
     assert not to.samples(CONTEXT.trace_id, None, "POST") and to.samples(CONTEXT.trace_id, CONTEXT, "POST")
+
+
+@pytest.mark.parametrize(
+    ("variables", "service"),
+    [
+        ({"OTEL_EXPORTER_OTLP_PROTOCOL": "grpc"}, "aiprod"),
+        ({"OTEL_EXPORTER_OTLP_TRACES_PROTOCOL": "grpc", "OTEL_RESOURCE_ATTRIBUTES": "service.name=videos"}, "videos"),
+    ],
+)
+def test_the_standard_variables_choose_grpc_and_name_the_service(nowhere, monkeypatch, variables, service):
+    received = SimpleQueue()
+
+    class Collector(trace_service_pb2_grpc.TraceServiceServicer):
+        def Export(self, request, context):  # noqa: N802
+            received.put(request.resource_spans[0].resource)
+            return trace_service_pb2.ExportTraceServiceResponse()
+
+    server = grpc.server(ThreadPoolExecutor(1))
+    trace_service_pb2_grpc.add_TraceServiceServicer_to_server(Collector(), server)
+    monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", f"http://127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}")
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+    server.start()
+    try:
+        record(Span("a span", TraceContext.new(sampled=True), None, 1.0, 2.0))
+        flush()
+        attributes = {each.key: each.value.string_value for each in received.get(timeout=30).attributes}
+    finally:
+        server.stop(5).wait()
+    assert attributes["service.name"] == service
