@@ -133,6 +133,16 @@ class GrpcClient:
         """
         return self._stream("GenerateVideo", request, idempotency_key)
 
+    def generate_images(self, request: pb.GenerateImagesRequest, *, idempotency_key: str | None = None) -> list[tuple[pb.Image, bytes]]:
+        """Make images, and return each with its file. That is empty for an image with a `url`."""
+        images: list[tuple[pb.Image, list[bytes]]] = []
+        for answer in self._stream("GenerateImages", request, idempotency_key):
+            if answer.HasField("image"):
+                images.append((answer.image, []))
+            elif answer.HasField("chunk"):
+                images[-1][1].append(answer.chunk.data)
+        return [(image, b"".join(chunks)) for image, chunks in images]
+
     def remix(
         self,
         video_id: str,
@@ -176,15 +186,17 @@ class GrpcClient:
         """Get the current state of a video."""
         return self._call("GetVideo", pb.GetVideoRequest(id=video_id))
 
-    def videos(self, *, order: str = "desc", page: int = 20) -> Iterator[pb.Video]:
-        """Iterate over all videos, newest first (`desc`) or oldest first (`asc`). `page` is how many are fetched at a time."""
-        request = pb.ListVideosRequest(order=order, limit=page)
-        while True:
-            answer = self._call("ListVideos", request)
-            yield from answer.data
-            if not answer.has_more:
-                return
-            request.after = answer.last_id
+    def videos(self, *, order: str = "desc", page: int = 20, status: str | None = None, model: str | None = None) -> Iterator[pb.Video]:
+        """Iterate over all videos, newest first (`desc`) or oldest first (`asc`). `page` is how many are fetched at a time.
+
+        `status`, such as `failed`, and `model` select some of them.
+        """
+        request = pb.ListVideosRequest(order=order, limit=page, status=status.upper() if status else None, model=model)
+        return self._list("ListVideos", request)
+
+    def links(self, video_id: str, *, expires_in: int = 3600) -> pb.VideoLinks:
+        """Get signed links that need no API key. They are paths unless the server has a `public_url`."""
+        return self._call("CreateLinks", pb.CreateLinksRequest(id=video_id, expires_in=expires_in))
 
     def cancel(self, video_id: str) -> pb.Video:
         """Cancel a video job. Returns its state once the work on it has stopped."""
@@ -194,9 +206,9 @@ class GrpcClient:
         """Delete a video and its files. A job that has not ended is cancelled first."""
         self._call("DeleteVideo", pb.DeleteVideoRequest(id=video_id))
 
-    def watch(self, video_id: str) -> Iterator[pb.VideoEvent]:
+    def watch(self, video_id: str, *, previews: bool = True) -> Iterator[pb.VideoEvent]:
         """Iterate over the video's events until it has ended, beginning with its current state. Leaving early does not cancel it."""
-        return self._stream("WatchVideo", pb.WatchVideoRequest(id=video_id))
+        return self._stream("WatchVideo", pb.WatchVideoRequest(id=video_id, previews=previews))
 
     def chunks(self, request: pb.DownloadVideoRequest) -> Iterator[pb.VideoChunk]:
         """Iterate over the chunks of a video's file."""
@@ -218,6 +230,14 @@ class GrpcClient:
         """Upload the requests of a batch, as JSON lines."""
         return self._call("CreateFile", pb.CreateFileRequest(content=content, filename="requests.jsonl"))
 
+    def get_file(self, file_id: str) -> pb.File:
+        """Get a file's name, size and times."""
+        return self._call("GetFile", pb.GetFileRequest(id=file_id))
+
+    def files(self, *, purpose: str | None = None, page: int = 100) -> Iterator[pb.File]:
+        """Iterate over all files, or those of one purpose, newest first."""
+        return self._list("ListFiles", pb.ListFilesRequest(purpose=purpose, limit=page))
+
     def download_file(self, file_id: str) -> bytes:
         """Return the requests or the results of a batch."""
         return b"".join(chunk.data for chunk in self._stream("DownloadFile", pb.DownloadFileRequest(id=file_id)))
@@ -237,6 +257,11 @@ class GrpcClient:
     def batches(self, *, limit: int = 20, after: str | None = None) -> Sequence[pb.Batch]:
         """List the newest batches, or those that are older than the one whose id is `after`."""
         return self._call("ListBatches", pb.ListBatchesRequest(limit=limit, after=after)).data
+
+    def batch_results(self, batch_id: str, *, after: int = 0) -> list[dict[str, Any]]:
+        """Get up to 100 results of a running batch. `after` is how many you have already."""
+        answer = self._call("ListBatchResults", pb.ListBatchResultsRequest(id=batch_id, after=after))
+        return [json.loads(line) for line in answer.data]
 
     def cancel_batch(self, batch_id: str) -> pb.Batch:
         """Cancel a batch. Its finished videos stay."""
@@ -271,6 +296,14 @@ class GrpcClient:
         """List the model families of the server."""
         return self._call("ListModels", pb.ListModelsRequest()).models
 
+    def model(self, name: str) -> pb.Model:
+        """Get one model, by any of its names."""
+        return self._call("GetModel", pb.GetModelRequest(id=name))
+
+    def usage(self, request: pb.GetUsageRequest | None = None) -> pb.UsageReport:
+        """Add up ended jobs: your own, or with the scope `admin` those of all tenants."""
+        return self._call("GetUsage", request or pb.GetUsageRequest())
+
     def health(self) -> pb.HealthResponse:
         """Whether the server and its applications are ready."""
         return self._call("Health", pb.HealthRequest())
@@ -278,6 +311,14 @@ class GrpcClient:
     def _call(self, rpc: str, request: Any, idempotency_key: str | None = None) -> Any:
         with _errors(self.target):
             return self._rpcs[rpc](request, metadata=self._with(idempotency_key), timeout=self._timeout)
+
+    def _list(self, rpc: str, request: Any) -> Iterator[Any]:
+        while True:
+            answer = self._call(rpc, request)
+            yield from answer.data
+            if not answer.has_more:
+                return
+            request.after = answer.last_id
 
     def _stream(self, rpc: str, request: Any, idempotency_key: str | None = None) -> Iterator[Any]:
         with _errors(self.target):

@@ -203,7 +203,7 @@ def environment() -> Iterator[str]:
 
 
 def metrics() -> Iterator[str]:
-    yield "[`GET /metrics`](telemetry.md#metrics) has these. Counters and histograms also have the label `dispatcher`."
+    yield "[`GET /metrics`](telemetry.md#metrics) has these. Counters and histograms also have the label `dispatcher` or `ingress`."
     yield _table(("metric", "kind", "labels", "meaning"), ((f"`{m.name}`", m.kind, ", ".join(m.labels), m.help) for m in METRICS))
 
 

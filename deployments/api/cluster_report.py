@@ -2,20 +2,24 @@
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
+from prometheus_client.metrics_core import Metric as Family
 from ray.exceptions import RayError
 from ray.serve.exceptions import RayServeException
 from ray.serve.handle import DeploymentHandle
 
 from aiprod_components.stages import stages_of
 from deployments.api.metrics_page import page
+from deployments.api.request_metrics import collect_requests
 from deployments.config.defaults import MODERATOR
 from deployments.config.families import LoadedFamilies
 from deployments.config.settings import ApiArgs
 from deployments.head.cluster import Cluster
 from deployments.head.last_answer import LastAnswer
+from deployments.head.peer import Peer
 from deployments.head.survey import Survey
 from deployments.jobs.threads import in_database_thread
 from deployments.messages.activity import SentStep
@@ -23,7 +27,7 @@ from deployments.messages.weights import StageWeights
 from deployments.service.live_graph import ABSENT, Graph, Observed, describe_graph
 from deployments.storage.stores import Storage
 
-ANSWER_SECONDS = 1.5  # to wait for the dispatchers' answers
+ANSWER_SECONDS = 1.5  # to wait for the answers of dispatchers or ingresses
 
 
 @dataclass(frozen=True)
@@ -46,6 +50,7 @@ class ClusterReport:
         *,
         cluster: Cluster,
         dispatchers: DeploymentHandle,
+        ingresses: Peer | None = None,
     ) -> None:
         self.head = LastAnswer(self._ask_head, unknown=Known())
         self._args = args
@@ -53,6 +58,7 @@ class ClusterReport:
         self._storage = storage
         self._cluster = cluster
         self._dispatchers = dispatchers
+        self._ingresses = ingresses
         self._stages = {name: stages_of(family) for name, family in loaded.families.items()}
 
     def states(self, known: Known) -> dict[str, str]:
@@ -80,10 +86,11 @@ class ClusterReport:
         return describe_graph(observed)
 
     async def metrics(self) -> bytes:
-        gauges, graph, counters = await asyncio.gather(
+        gauges, graph, counters, requests = await asyncio.gather(
             in_database_thread(self._storage.gauges.read),
             self.graph(),
             self._ask("figures"),
+            self._count_requests(),
         )
         # Not in the store's threads, which may all wait for a bucket.
         disks = await in_database_thread(self._storage.measure_disks)
@@ -94,6 +101,7 @@ class ClusterReport:
             graph=graph,
             counters=counters,
             disks=disks,
+            requests=requests,
         )
 
     async def sent_steps(self, ids: Sequence[str]) -> dict[str, list[SentStep]]:
@@ -112,6 +120,15 @@ class ClusterReport:
         if not missing:
             return {}
         return await in_database_thread(self._storage.jobs.count_waiting_for, missing)
+
+    async def _count_requests(self) -> list[list[Family]]:
+        """Return the request metrics of all ingresses, or of this one if another does not answer in time."""
+        if self._ingresses is not None:
+            with suppress(RayError, RayServeException, TimeoutError):
+                async with asyncio.timeout(ANSWER_SECONDS):
+                    handle = await self._ingresses.handle()
+                    return await handle.broadcast("figures").results_async()
+        return [collect_requests()]
 
     async def _ask(self, method: str, *arguments: object) -> list[Any]:
         """Ask all dispatchers. Returns an empty list when one does not answer in time."""

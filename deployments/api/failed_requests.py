@@ -3,6 +3,7 @@
 from ray.serve.exceptions import BackPressureError
 
 from aiprod_components.errors import QueueFullError
+from deployments.api.request_metrics import count_refusal
 from deployments.service.problems import Problem, is_unexpected, problem_of
 from deployments.telemetry.logs import logger
 
@@ -15,4 +16,6 @@ def report_error(error: Exception, *, request: str) -> Problem:
         error = QueueFullError("the server has too many requests; try again in a few seconds")
     if is_unexpected(error):
         log.error("%s failed", request, exc_info=error)
-    return problem_of(error)
+    problem = problem_of(error)
+    count_refusal(problem)
+    return problem

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from fastapi import FastAPI
+from prometheus_client.metrics_core import Metric
 from ray import serve
 from ray.exceptions import RayError
 from ray.serve.exceptions import RayServeException
@@ -13,10 +14,13 @@ from ray.serve.handle import DeploymentHandle
 from deployments import ray_internals
 from deployments.api.cluster_drain import ClusterDrain
 from deployments.api.cluster_report import ClusterReport, Known
-from deployments.api.grpc.servicer import GrpcService, add_grpc_methods
+from deployments.api.grpc.serve_methods import add_grpc_methods
+from deployments.api.grpc.servicer import GrpcService
 from deployments.api.http.app import make_app
 from deployments.api.http.server_routes import ClusterStatus, health_of
 from deployments.api.local_clients import check_exposure
+from deployments.api.request_metrics import collect_requests
+from deployments.config.defaults import INGRESS
 from deployments.config.families import load_families
 from deployments.config.settings import ApiArgs
 from deployments.head.cluster import RAY, Cluster
@@ -57,11 +61,18 @@ class Ingress:
         self._waking = Notices(lambda ids: self._dispatcher.wake.remote(), about="new jobs")
         storage = patiently(open_storage, args)
         self._args = args
-        self._report = ClusterReport(args, self._loaded, storage, cluster=cluster, dispatchers=self._dispatcher)
+        self._report = ClusterReport(
+            args,
+            self._loaded,
+            storage,
+            cluster=cluster,
+            dispatchers=self._dispatcher,
+            ingresses=cluster.peer(INGRESS),
+        )
         self._head = self._report.head
         dispatchers = Dispatchers(self._wake, self._cancel, ClusterDrain(cluster, self._dispatcher))
         self._service = VideoService(args, self._reader, storage, dispatchers, most_streams=_most_streams())
-        self.grpc_service = GrpcService(self._service, health=self._health, local_only=not args.keys)
+        self.grpc_service = GrpcService(self._service, health=self._health, local_only=not args.keys, public_url=args.public_url)
 
     def __serve_build_asgi_app__(self) -> FastAPI:
         cluster = ClusterStatus(
@@ -84,6 +95,10 @@ class Ingress:
     async def look_at_jobs(self, ids: Sequence[str] = ()) -> None:
         """Look at these jobs, if clients wait for them: a dispatcher has ended them."""
         self._service.look_at_jobs(ids)
+
+    async def figures(self) -> list[Metric]:
+        """Return this replica's request metrics, for the ingress that Prometheus scrapes."""
+        return collect_requests()
 
     async def _wake(self) -> None:
         """Tell a dispatcher about a new job, without waiting: it also polls the database."""

@@ -1,4 +1,4 @@
-"""Build the answer of GET /metrics: gauges from the database and the cluster, counters and histograms from the dispatchers."""
+"""Build the answer of GET /metrics: gauges from the database and the cluster, counters and histograms from dispatchers and ingresses."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
@@ -32,8 +32,9 @@ def page(
     graph: Graph,
     counters: Sequence[Iterable[Family]],
     disks: Mapping[str, Space] | None = None,
+    requests: Sequence[Iterable[Family]] = (),
 ) -> bytes:
-    """Return the page in Prometheus' text format. `counters` has the metrics of each dispatcher."""
+    """Return the page in Prometheus' text format. `counters` has the metrics of each dispatcher, and `requests` of each ingress."""
     gauges = {
         **_of_database(measured, families=list(graph["families"])),
         **_of_graph(graph),
@@ -44,7 +45,7 @@ def page(
         metric_table.DISPATCHERS: {(): len(counters)},
         metric_table.BUILD_INFO: {(VERSION,): 1},
     }
-    return generate_latest(_Page([*(_family(metric, values) for metric, values in gauges.items()), *merged(counters)]))
+    return generate_latest(_Page([*(_family(metric, values) for metric, values in gauges.items()), *merged([*counters, *requests])]))
 
 
 def _of_database(measured: Gauges, *, families: Sequence[str]) -> dict[Metric, Values]:

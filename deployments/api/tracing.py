@@ -12,7 +12,7 @@ from deployments.telemetry.traces import answering
 TRACEPARENT = "traceparent"
 # Other routes are polled while a video is made, and would only add noise.
 METHOD, ROUTES, POLLED = "POST", ("/v1/videos", "/v1/images"), "/v1/videos/wait"
-RPCS = ("CreateVideo", "RemixVideo", "FinishVideo", "EditVideo", "ExtendVideo", "GenerateVideo", "CancelVideo")
+RPCS = ("CreateVideo", "RemixVideo", "FinishVideo", "EditVideo", "ExtendVideo", "GenerateVideo", "GenerateImages", "CancelVideo")
 
 
 def _is_traced(scope: Scope) -> bool:
@@ -43,6 +43,9 @@ class TracedRequests:
 
             try:
                 await self._app(scope, receive, watch)
+            except Exception as error:
+                request.error = type(error).__name__
+                raise
             finally:
                 # The router has set the route by now.
                 if route := getattr(scope.get("route"), "path", None):

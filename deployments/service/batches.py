@@ -17,7 +17,7 @@ from deployments.jobs.files import INPUT, MOST_FILES, OUTPUT, NewFile, new_file_
 from deployments.jobs.threads import in_database_thread
 from deployments.service.auth import Caller
 from deployments.service.batch_documents import Batch, BatchFields, BatchResults, DeletedFile, File, FileForm, batch_object, file_object
-from deployments.service.batch_input import copy_lines
+from deployments.service.batch_input import MOST_LINES, copy_lines
 from deployments.service.content import Content
 from deployments.service.idempotency import check_key
 from deployments.service.pages import USUAL_LIMIT, Page, check_page, page_of
@@ -134,6 +134,8 @@ class BatchService:
 
     async def results(self, batch_id: str, *, caller: Caller, after: int = 0) -> BatchResults:
         """Return the next results of a batch that runs; none once it has ended, since its lines are then being deleted."""
+        if not 0 <= after <= MOST_LINES:
+            raise InvalidRequestError(f"after must be 0 to {MOST_LINES}, got {after}", field="after")
         store = self._storage.batches
         found = await in_database_thread(store.results, batch_id, after, MOST_RESULTS)
         batch = await in_database_thread(store.get, caller.tenant, batch_id)

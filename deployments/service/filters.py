@@ -27,7 +27,8 @@ def stored_name(model: str | None, names: ModelNames) -> str | None:
     """Return the name under which a model's jobs are stored. Raises InvalidRequestError."""
     if model is None:
         return None
-    if "/" in (family := names.resolve(model)):
+    family = names.resolve(model)
+    if not model or "/" in family:
         message = f"model must be a name that jobs show, without a pipeline, got {shown(model)}"
         raise InvalidRequestError(message, field="model")
     return family

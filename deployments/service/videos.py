@@ -30,10 +30,12 @@ from deployments.results.erasing import Eraser
 from deployments.service.answers import DeletedVideo, Video, video_object
 from deployments.service.auth import ADMIN, WRITE, Authenticator, Caller
 from deployments.service.batches import BatchService
-from deployments.service.catalogue import describe_plan, list_models
+from deployments.service.catalogue import describe_family, describe_plan, list_models
+from deployments.service.catalogue_documents import Model
 from deployments.service.content import Content, find_content, for_viewer, not_completed
 from deployments.service.dispatchers import Dispatchers
 from deployments.service.estimates import Estimator
+from deployments.service.filters import stored_name
 from deployments.service.following import Followed
 from deployments.service.idempotency import check_key, hash_request
 from deployments.service.intake import Intake, Origin
@@ -114,6 +116,7 @@ class VideoService:
         self._estimator = Estimator(storage.live, gpu_hour_price=args.analytics.gpu_hour_price)
         self.timelines = Timelines(storage)
         self._reports = ReportQueue()
+        self._describing = asyncio.Lock()  # listing LoRAs must not fill the threads that all tenants share
         self.links = Links(storage.pepper, self._authenticator)
         self.upload_room = self._intake.room
         self.batches = BatchService(storage, dispatchers.wake, self.upload_room)
@@ -215,10 +218,18 @@ class VideoService:
         return await self._describe(await self._find_job(video_id, owner))
 
     async def list(
-        self, *, caller: Caller, after: str | None = None, limit: int = USUAL_LIMIT, order: str = "desc", status: str | None = None
+        self,
+        *,
+        caller: Caller,
+        after: str | None = None,
+        limit: int = USUAL_LIMIT,
+        order: str = "desc",
+        status: str | None = None,
+        model: str | None = None,
     ) -> Page[Video]:
         check_page(after, limit, order)
-        jobs, has_more = await in_database_thread(self._storage.jobs.list, caller.tenant, after, limit, order, status)
+        family = stored_name(model, self._reader.names)
+        jobs, has_more = await in_database_thread(self._storage.jobs.list, caller.tenant, after, limit, order, status, family)
         positions = await self._positions.find(jobs)
         holds = self._positions.holds
         videos = [video_object(job, position=positions.get(job.id), hold=holds.of(job)) for job in jobs]
@@ -346,7 +357,14 @@ class VideoService:
 
     async def models(self) -> dict[str, Any]:
         """The answer of `GET /v1/models`, made anew each time: LoRAs are trained while the server runs."""
-        return await asyncio.to_thread(list_models, self._reader)
+        async with self._describing:
+            return await asyncio.to_thread(list_models, self._reader)
+
+    async def model(self, name: str) -> Model:
+        """Describe one model, by any of its names."""
+        family = self._reader.find_family(name)
+        async with self._describing:
+            return await asyncio.to_thread(describe_family, family, self._reader)
 
     async def analytics(self, days: int, last_day: date | None = None, *, caller: Caller) -> Analytics:
         """Count ended jobs: all tenants' for an admin, else the caller's."""

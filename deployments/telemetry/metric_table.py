@@ -3,7 +3,9 @@
 from dataclasses import dataclass
 from typing import Literal
 
-DISPATCHER = "dispatcher"  # a further label of every counter and histogram, and of UPTIME
+# A further label names the process that keeps a metric.
+DISPATCHER = "dispatcher"
+INGRESS = "ingress"
 SECONDS = (0.01, 0.03, 0.1, 0.3, 1.0, 3.0, 10.0, 30.0, 60.0, 120.0, 300.0, 600.0, 1800.0, 3600.0)
 SIZES = (1.0, 2.0, 4.0, 8.0, 16.0, 32.0)
 FINDING_KINDS = ("black", "no_motion", "flicker", "cut", "silence", "first_frame", "low_quality")
@@ -109,9 +111,27 @@ DELIVERIES = Metric(
     "aiprod_webhook_deliveries_total", "counter", "Webhook deliveries by result: delivered, put_off, given_up.", ("result",)
 )
 
+API_REQUESTS = Metric(
+    "aiprod_api_requests_total",
+    "counter",
+    "Ended requests by their HTTP status, also over gRPC; 499 if the client left before an answer.",
+    ("protocol", "operation", "status"),
+)
+API_REFUSALS = Metric("aiprod_api_refusals_total", "counter", "Requests that met a limit, by the error's code.", ("reason",))
+API_SECONDS = Metric(
+    "aiprod_api_seconds",
+    "histogram",
+    "Seconds from a request's start in an ingress until its answer begins, or its client leaves.",
+    ("protocol", "operation"),
+    SECONDS,
+)
+
+OF_INGRESSES = (API_REQUESTS, API_REFUSALS, API_SECONDS)
 METRICS = (
     *(QUEUE_JOBS, OLDEST_WAIT, QUEUE_LIMIT, WEBHOOKS, KEPT_BYTES, KEPT_LIMIT, RUNNING, DISPATCHERS, REPLICAS, STAGE_JOBS),
     *(JOBS_ENDED, ATTEMPTS, JOB_SECONDS, WAIT_SECONDS, STAGE_SECONDS, STAGE_WAIT, BATCH_SIZE, GPU_SECONDS, CACHE_HITS, STORED_BYTES),
     *(HEAD_SILENCE, FINDINGS, LEASE_LOSSES, DELIVERIES, BATCH_LINES, FILE_BYTES, BUILD_INFO),
     *(OLDEST_CLAIM, DISK_FREE, DISK_SIZE, DISK_RESERVE, HOST_SECONDS, STAGE_BUSY, PAUSED, UPTIME),
+    *OF_INGRESSES,
 )
+OF_DISPATCHERS = (UPTIME, *(metric for metric in METRICS if metric.kind != "gauge" and metric not in OF_INGRESSES))

@@ -1,30 +1,32 @@
-"""Counters and histograms that a dispatcher keeps, and how the metrics of several dispatchers are joined.
+"""Counters and histograms that a dispatcher or an ingress keeps, and how those of several are joined.
 
-Each series has its dispatcher's name as a label, since its values start at zero with that process.
+Each series has its process's name as a label, since its values start at zero with that process.
 """
 
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from itertools import chain
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 from prometheus_client.metrics_core import Metric as Family
 
-from deployments.telemetry.metric_table import DISPATCHER, METRICS, UPTIME, Metric
+from deployments.telemetry.metric_table import UPTIME, Metric
 
 
 class Registry:
     """Counters and histograms of one process. Thread-safe."""
 
-    def __init__(self) -> None:
+    def __init__(self, metrics: Sequence[Metric], *, label: str) -> None:
+        self._label = label
         self._registry = CollectorRegistry(auto_describe=False)
-        self._counters = {m: Counter(m.name, m.help, m.labels, registry=self._registry) for m in METRICS if m.kind == "counter"}
+        self._counters = {m: Counter(m.name, m.help, m.labels, registry=self._registry) for m in metrics if m.kind == "counter"}
         self._histograms = {
-            m: Histogram(m.name, m.help, m.labels, registry=self._registry, buckets=m.buckets) for m in METRICS if m.kind == "histogram"
+            m: Histogram(m.name, m.help, m.labels, registry=self._registry, buckets=m.buckets) for m in metrics if m.kind == "histogram"
         }
-        started_at = time.monotonic()
-        uptime = Gauge(UPTIME.name, UPTIME.help, registry=self._registry)
-        uptime.set_function(lambda: time.monotonic() - started_at)
+        if UPTIME in metrics:
+            started_at = time.monotonic()
+            uptime = Gauge(UPTIME.name, UPTIME.help, registry=self._registry)
+            uptime.set_function(lambda: time.monotonic() - started_at)
 
     def start(self, series: Iterable[tuple[Metric, dict[str, str]]]) -> None:
         """Create series with the value 0, unless they exist."""
@@ -39,23 +41,21 @@ class Registry:
         self._histograms[metric].labels(**labels).observe(max(value, 0.0))
 
     def collect(self, name: str) -> list[Family]:
-        """Return all series with `name` as their dispatcher, as plain data that can be sent to another process."""
-        return [_named(family, name) for family in self._registry.collect()]
+        """Return all series with `name` as their process, as plain data that can be sent to another process."""
+        return [_named(family, {self._label: name}) for family in self._registry.collect()]
 
 
-def _named(family: Family, dispatcher: str) -> Family:
+def _named(family: Family, label: dict[str, str]) -> Family:
     """Add the label, and leave out the `_created` series that the library adds for each one."""
     named = Family(family.name, family.documentation, family.type)
     named.samples = [
-        sample._replace(labels={**sample.labels, DISPATCHER: dispatcher})
-        for sample in family.samples
-        if not sample.name.endswith("_created")
+        sample._replace(labels={**sample.labels, **label}) for sample in family.samples if not sample.name.endswith("_created")
     ]
     return named
 
 
 def merged(collected: Iterable[Iterable[Family]]) -> list[Family]:
-    """Join the metrics of several dispatchers, so that each name occurs once."""
+    """Join the metrics of several processes, so that each name occurs once."""
     families: dict[str, Family] = {}
     for family in chain.from_iterable(collected):
         if family.name in families:

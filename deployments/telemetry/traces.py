@@ -48,7 +48,7 @@ def current() -> TraceContext:
 
 @dataclass
 class Request:
-    """The name and attributes of a request's span; handlers may change them."""
+    """The name, attributes and error of a request's span. Its protocol says what counts as an error."""
 
     name: str
     attributes: dict[str, Any]
@@ -63,9 +63,6 @@ def answering(traceparent: str | None, name: str, attributes: Mapping[str, Any])
     _current.set(context)  # never reset: each request has a task of its own, and a stream may end in another one
     try:
         yield request
-    except BaseException as error:
-        request.error = type(error).__name__
-        raise
     finally:
         if context is not parent:
             end = time.time()

@@ -1,8 +1,12 @@
-"""a problem -> gRPC's status, and the problem document as its details"""
+"""a problem -> gRPC's status code, the problem document as its message, and google.rpc's details"""
 
 import json
 from dataclasses import replace
 
+from google.protobuf.duration_pb2 import Duration
+from google.protobuf.message import Message
+from google.rpc.error_details_pb2 import BadRequest, ErrorInfo, RequestInfo, RetryInfo
+from google.rpc.status_pb2 import Status
 from grpc import StatusCode
 
 from aiprod_components.errors import VideoFailedError
@@ -10,7 +14,9 @@ from deployments.api.failed_requests import report_error
 from deployments.api.proto.aiprod.v1.video_pb2 import Refusal
 from deployments.service.problems import Problem
 
-MOST_DETAILS = 4096  # characters; Serve cuts longer details, which would not be JSON any more
+# Characters of a status message. The trailers have it twice, once in Base64, and clients take 8 KiB of them.
+MOST_DETAILS = 2700
+ERROR_DOMAIN = "aiprod"
 LONGEST_NAME = 80  # of a field, and of a request's id
 
 STATUS_CODES = {
@@ -49,6 +55,25 @@ def details_of(problem: Problem, *, request_id: str | None) -> str:
     half = problem.message[: len(problem.message) // 2]
     shorter = replace(problem, message=f"{half}…", param=_shorten(problem.param))
     return details_of(shorter, request_id=request_id)
+
+
+def status_of(problem: Problem, *, request_id: str | None) -> Status:
+    """Return a problem in gRPC's standard error model."""
+    reason = problem.code.upper()
+    hints = {"should_retry": json.dumps(problem.should_retry)}
+    details: list[Message] = [ErrorInfo(reason=reason, domain=ERROR_DOMAIN, metadata=hints)]
+    if request_id is not None:
+        details.append(RequestInfo(request_id=_shorten(request_id)))
+    if problem.retry_after is not None:
+        details.append(RetryInfo(retry_delay=Duration(seconds=problem.retry_after)))
+    if problem.param is not None:
+        violation = BadRequest.FieldViolation(field=_shorten(problem.param), reason=reason)
+        details.append(BadRequest(field_violations=[violation]))
+    number, _ = status_code_of(problem).value
+    status = Status(code=number, message=details_of(problem, request_id=request_id))
+    for detail in details:
+        status.details.add().Pack(detail)
+    return status
 
 
 def refusal_of(error: Exception) -> Refusal:

@@ -1,56 +1,57 @@
-"""The gRPC service: messages of video.proto in and out, errors as a status with a problem document.
+"""The gRPC service: a message of video.proto -> an operation of the video service -> a message"""
 
-Ray Serve's gRPC proxy calls the method of the ingress that bears the RPC's name. `add_grpc_methods` gives a class those methods:
-each calls `self.grpc_service`, and gives every exception a status, since Serve would send the traceback.
-"""
-
+import asyncio
 import io
-import re
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import aclosing, contextmanager, nullcontext
+import json
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from contextlib import aclosing
 from functools import partial
-from operator import attrgetter
 from tempfile import TemporaryFile
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import unquote
 
-import grpc
-from google.protobuf.json_format import ParseDict
 from google.protobuf.message import Message
 from ray.serve.grpc_util import RayServegRPCContext
 
 from aiprod_components import errors
+from aiprod_components.pipelines.field_errors import validated
 from deployments.api.bearer import bearer_key
-from deployments.api.failed_requests import report_error
-from deployments.api.grpc.errors import details_of, status_code_of
-from deployments.api.grpc.health import HEALTH_RPCS, HealthService
+from deployments.api.grpc.health import HealthService
+from deployments.api.grpc.serve_methods import SERVICE, read_metadata, traced
 from deployments.api.grpc.streams import create_each, follow_each
 from deployments.api.grpc.uploads import receive_media
+from deployments.api.heartbeats import with_heartbeats
 from deployments.api.local_clients import check_local, is_loopback
 from deployments.api.proto.aiprod.v1 import video_pb2 as pb
-from deployments.api.proto.messages import model_message, read_body, struct_message, video_message
-from deployments.api.tracing import RPCS as RPCS_TRACED
-from deployments.api.tracing import TRACEPARENT
+from deployments.api.proto.messages import (
+    model_message,
+    read_body,
+    read_fields,
+    read_lifetime,
+    read_status,
+    struct_message,
+    to_message,
+    video_message,
+)
 from deployments.jobs.records import CANCELLED, COMPLETED
-from deployments.service.answers import Video
+from deployments.service.answers import Video, requested_of, video_object
 from deployments.service.auth import READ, WRITE, Caller
 from deployments.service.batch_documents import Batch
 from deployments.service.batch_input import ENDPOINT, MOST_BYTES
 from deployments.service.content import Content
+from deployments.service.image_answers import describe_image
+from deployments.service.images import make_images
+from deployments.service.link_urls import file_url, links_object
+from deployments.service.links import LinkFields, new_link
 from deployments.service.pages import USUAL_LIMIT
+from deployments.service.reading.image_requests import read_images
 from deployments.service.temporary_space import temporary_space
+from deployments.service.usage import UsageFields
 from deployments.service.videos import Created, Event, VideoEvent, VideoService
 from deployments.service.waiting import created_for_waiting
-from deployments.telemetry.span_names import RPC_METHOD, RPC_STATUS, RPC_SYSTEM
-from deployments.telemetry.traces import answering
 
-SERVICE = pb.DESCRIPTOR.services_by_name["VideoService"]
-RPCS = SERVICE.methods
 CHUNK_BYTES = 256 * 1024
 STREAM_BYTES = 4 * 2**20  # of one call of StreamVideo: Serve's proxy would hold all that a slow client has not read
-
-Deployment = TypeVar("Deployment", bound=type)
-FindMethod = Callable[[Any], Callable[..., Any]]  # a deployment -> what answers an RPC
 
 
 class GrpcService:
@@ -59,7 +60,15 @@ class GrpcService:
     With `local_only` it answers only clients on this machine: Serve's gRPC port listens on all addresses, whatever `http_options` say.
     """
 
-    def __init__(self, service: VideoService, *, health: Callable[[], Awaitable[dict[str, Any]]], local_only: bool) -> None:
+    def __init__(
+        self,
+        service: VideoService,
+        *,
+        health: Callable[[], Awaitable[dict[str, Any]]],
+        local_only: bool,
+        public_url: str | None = None,
+    ) -> None:
+        self._base_url = public_url or ""  # a call does not tell where its client reaches HTTP
         self._service = service
         self._health = health
         self._local_only = local_only
@@ -75,14 +84,17 @@ class GrpcService:
 
         async def create(asked: pb.CreateVideosRequest) -> pb.CreateVideoResponse:
             key = asked.idempotency_key if asked.HasField("idempotency_key") else None
-            with _traced(context, rpc="CreateVideos"):  # each request, and not the stream, which may last for days
+            with traced(context, rpc="CreateVideos"):  # each request, and not the stream, which may last for days
                 return _created(await self._service.create(read_body(asked.request), caller=caller, idempotency_key=key))
 
         results = create_each(requests, count_request=partial(self._caller, context, scope=WRITE), create=create)
         with self._service.reserve_stream(caller):
-            async with aclosing(results):
-                async for result in results:
-                    yield result
+            last = pb.CreateVideosResponse()
+            async with aclosing(with_heartbeats(results)) as answers:
+                async for answer in answers:
+                    last = answer or last
+                    if answer is not None or last.HasField("waiting"):
+                        yield last
 
     async def remix_video(self, request: pb.RemixVideoRequest, context: RayServegRPCContext) -> pb.CreateVideoResponse:
         return await self._create(partial(self._service.remix, request.id), request, context)
@@ -106,12 +118,10 @@ class GrpcService:
         return video_message(await self._service.get(request.id, caller=caller))
 
     async def list_videos(self, request: pb.ListVideosRequest, context: RayServegRPCContext) -> pb.ListVideosResponse:
-        page = await self._service.list(
-            caller=await self._caller(context, scope=READ, is_poll=True),
-            after=request.after if request.HasField("after") else None,
-            limit=request.limit if request.HasField("limit") else USUAL_LIMIT,
-            order=request.order if request.HasField("order") else "desc",
-        )
+        caller = await self._caller(context, scope=READ, is_poll=True)
+        asked = read_fields(request)
+        asked["status"] = read_status(request.status)
+        page = await self._service.list(caller=caller, **asked)
         videos = [video_message(record) for record in page["data"]]
         return pb.ListVideosResponse(data=videos, first_id=page["first_id"], last_id=page["last_id"], has_more=page["has_more"])
 
@@ -126,7 +136,9 @@ class GrpcService:
 
     async def watch_video(self, request: pb.WatchVideoRequest, context: RayServegRPCContext) -> AsyncGenerator[pb.VideoEvent, None]:
         caller = await self._caller(context, scope=READ, is_poll=True)
-        async with aclosing(self._service.watch(request.id, caller=caller)) as events:
+        previews = request.previews or not request.HasField("previews")
+        changes = self._service.watch(request.id, caller=caller, previews=previews)
+        async with aclosing(_repeat_status(changes)) as events:
             async for event in events:
                 yield pb.VideoEvent(**_event(event))
 
@@ -136,10 +148,10 @@ class GrpcService:
         caller = await self._caller(context, scope=READ, count=False)
         with self._service.follow(caller) as followed:
             count_request = partial(self._caller, context, scope=READ, is_poll=True)
-            answers = follow_each(requests, followed, count_request=count_request)
+            answers = with_heartbeats(follow_each(requests, followed, count_request=count_request))
             async with aclosing(answers):
                 async for answer in answers:
-                    yield answer
+                    yield answer or pb.FollowVideosResponse()
 
     async def download_video(self, request: pb.DownloadVideoRequest, context: RayServegRPCContext) -> AsyncGenerator[pb.VideoChunk, None]:
         caller = await self._caller(context, scope=READ, is_poll=True)
@@ -152,19 +164,35 @@ class GrpcService:
 
     async def stream_video(self, request: pb.StreamVideoRequest, context: RayServegRPCContext) -> AsyncGenerator[pb.VideoChunk, None]:
         caller = await self._caller(context, scope=READ, is_poll=True)
-        async with aclosing(self._service.stream(request.id, caller=caller, offset=request.offset, length=STREAM_BYTES)) as pieces:
+        length = min(request.length, STREAM_BYTES) if request.HasField("length") else STREAM_BYTES
+        if length < 1:
+            raise errors.InvalidRequestError(f"length must be at least 1, got {length}; or leave it out", field="length")
+        stream = self._service.stream(request.id, caller=caller, offset=request.offset, length=length)
+        # Only on request: other clients take the media type from the first chunk.
+        async with aclosing(with_heartbeats(stream) if request.heartbeats else stream) as pieces:
             async for piece in pieces:
+                if piece is None:
+                    yield pb.VideoChunk()
+                    continue
                 for at in range(0, len(piece.data), CHUNK_BYTES):
                     yield pb.VideoChunk(data=piece.data[at : at + CHUNK_BYTES], offset=piece.offset + at, media_type=piece.media_type)
+
+    async def create_links(self, request: pb.CreateLinksRequest, context: RayServegRPCContext) -> pb.VideoLinks:
+        caller = await self._caller(context, scope=READ, is_poll=True)
+        asked = validated(LinkFields, read_body(request).fields)
+        await self._service.check_owner(request.id, caller=caller)
+        link = new_link(request.id, asked.expires_in, caller=caller)
+        return to_message(links_object(self._base_url, self._service.links, link, caller=caller), pb.VideoLinks)
 
     async def generate_video(
         self, request: pb.CreateVideoRequest, context: RayServegRPCContext
     ) -> AsyncGenerator[pb.GenerateVideoResponse, None]:
-        caller, key = await self._caller(context, scope=WRITE), _metadata(context, "idempotency-key")
+        caller, key = await self._caller(context, scope=WRITE), read_metadata(context, "idempotency-key")
         content: Content | None = None
         async with created_for_waiting(self._service, read_body(request), caller=caller, idempotency_key=key) as created:
             video = created.video
-            async with aclosing(self._service.events(video["id"], caller=caller)) as events:
+            changes = self._service.events(video["id"], caller=caller)
+            async with aclosing(_repeat_status(changes)) as events:
                 async for event in events:
                     if isinstance(event, VideoEvent):
                         video = event.data
@@ -177,13 +205,41 @@ class GrpcService:
             async for chunk in chunks:
                 yield pb.GenerateVideoResponse(chunk=chunk)
 
+    async def generate_images(
+        self, request: pb.GenerateImagesRequest, context: RayServegRPCContext
+    ) -> AsyncGenerator[pb.GenerateImagesResponse, None]:
+        async with aclosing(with_heartbeats(self._make_images(request, context))) as answers:
+            async for answer in answers:
+                yield answer or pb.GenerateImagesResponse()
+
+    async def _make_images(
+        self, request: pb.GenerateImagesRequest, context: RayServegRPCContext
+    ) -> AsyncGenerator[pb.GenerateImagesResponse, None]:
+        caller = await self._caller(context, scope=WRITE)
+        key = read_metadata(context, "idempotency-key")
+        asked, bodies = read_images(read_body(request))
+        jobs = await make_images(self._service, bodies, caller=caller, idempotency_key=key)
+        if failed := next((job for job in jobs if job.status != COMPLETED), None):
+            raise _failure(video_object(failed, position=None))
+        for job in jobs:
+            image = to_message({**requested_of(job), **describe_image(job)}, pb.Image)
+            if asked.response_format == "url":
+                image.url = file_url(self._base_url, self._service.links, job.id, caller=caller)
+            yield pb.GenerateImagesResponse(image=image)
+            if not image.url:
+                content = await self._service.content_of(job)
+                async with aclosing(_chunks(content, start=0, end=content.size)) as chunks:
+                    async for chunk in chunks:
+                        yield pb.GenerateImagesResponse(chunk=chunk)
+
     async def upload_media(self, pieces: AsyncIterator[pb.UploadMediaRequest], context: RayServegRPCContext) -> pb.File:
         caller = await self._caller(context, scope=WRITE)
         batches = self._service.batches
         with batches.reserve_upload(caller) as count, temporary_space(), TemporaryFile() as content:
-            filename = await receive_media(pieces, content, count)
-            file = await batches.create_file(content, {"purpose": "user_data"}, filename=filename, caller=caller)
-        return ParseDict(dict(file), pb.File(), ignore_unknown_fields=True)
+            first = await receive_media(pieces, content, count)
+            fields = {"purpose": "user_data", **read_lifetime(first, "expires_after")}
+            file = await batches.create_file(content, fields, filename=first.filename, caller=caller)
+        return to_message(file, pb.File)
 
     async def create_file(self, request: pb.CreateFileRequest, context: RayServegRPCContext) -> pb.File:
         caller = await self._caller(context, scope=WRITE)
@@ -192,8 +248,19 @@ class GrpcService:
         batches = self._service.batches
         with batches.reserve_upload(caller) as count:
             count(len(content))
-            file = await batches.create_file(io.BytesIO(content), {"purpose": "batch"}, filename=request.filename, caller=caller)
-        return ParseDict(dict(file), pb.File(), ignore_unknown_fields=True)
+            fields = {"purpose": "batch", **read_lifetime(request, "expires_after")}
+            file = await batches.create_file(io.BytesIO(content), fields, filename=request.filename, caller=caller)
+        return to_message(file, pb.File)
+
+    async def get_file(self, request: pb.GetFileRequest, context: RayServegRPCContext) -> pb.File:
+        caller = await self._caller(context, scope=READ, is_poll=True)
+        return to_message(await self._service.batches.get_file(request.id, caller=caller), pb.File)
+
+    async def list_files(self, request: pb.ListFilesRequest, context: RayServegRPCContext) -> pb.ListFilesResponse:
+        caller = await self._caller(context, scope=READ, is_poll=True)
+        asked = read_fields(request)
+        asked.setdefault("limit", USUAL_LIMIT)  # all of them could exceed a client's 4 MB
+        return to_message(await self._service.batches.list_files(caller=caller, **asked), pb.ListFilesResponse)
 
     async def download_file(self, request: pb.DownloadFileRequest, context: RayServegRPCContext) -> AsyncGenerator[pb.VideoChunk, None]:
         caller = await self._caller(context, scope=READ, is_poll=True)
@@ -207,9 +274,10 @@ class GrpcService:
         return pb.DeleteFileResponse()
 
     async def create_batch(self, request: pb.CreateBatchRequest, context: RayServegRPCContext) -> pb.Batch:
-        caller, key = await self._caller(context, scope=WRITE), _metadata(context, "idempotency-key")
+        caller, key = await self._caller(context, scope=WRITE), read_metadata(context, "idempotency-key")
         given = {"completion_window": request.completion_window or None, "metadata": dict(request.metadata) or None}
         fields = {"input_file_id": request.input_file_id, "endpoint": request.endpoint or ENDPOINT, **given}
+        fields |= read_lifetime(request, "output_expires_after")
         return _batch(await self._service.batches.create(fields, caller=caller, idempotency_key=key))
 
     async def get_batch(self, request: pb.GetBatchRequest, context: RayServegRPCContext) -> pb.Batch:
@@ -220,7 +288,12 @@ class GrpcService:
         caller = await self._caller(context, scope=READ, is_poll=True)
         limit = request.limit if request.HasField("limit") else USUAL_LIMIT
         page = await self._service.batches.list(caller=caller, after=request.after or None, limit=limit)
-        return ParseDict(dict(page), pb.ListBatchesResponse(), ignore_unknown_fields=True)
+        return to_message(page, pb.ListBatchesResponse)
+
+    async def list_batch_results(self, request: pb.ListBatchResultsRequest, context: RayServegRPCContext) -> pb.ListBatchResultsResponse:
+        caller = await self._caller(context, scope=READ, is_poll=True)
+        results = await self._service.batches.results(request.id, caller=caller, after=request.after)
+        return pb.ListBatchResultsResponse(data=map(json.dumps, results["data"]))  # a Struct would round the seeds
 
     async def cancel_batch(self, request: pb.CancelBatchRequest, context: RayServegRPCContext) -> pb.Batch:
         return _batch(await self._service.batches.cancel(request.id, caller=await self._caller(context, scope=WRITE)))
@@ -228,6 +301,15 @@ class GrpcService:
     async def list_models(self, request: pb.ListModelsRequest, context: RayServegRPCContext) -> pb.ListModelsResponse:
         await self._caller(context, scope=READ)
         return pb.ListModelsResponse(models=[model_message(record) for record in (await self._service.models())["data"]])
+
+    async def get_model(self, request: pb.GetModelRequest, context: RayServegRPCContext) -> pb.Model:
+        await self._caller(context, scope=READ)
+        return model_message(await self._service.model(request.id))
+
+    async def get_usage(self, request: pb.GetUsageRequest, context: RayServegRPCContext) -> pb.UsageReport:
+        caller = await self._caller(context, scope=READ)
+        report = await self._service.usage.report(validated(UsageFields, read_fields(request)), caller=caller)
+        return await asyncio.to_thread(to_message, report, pb.UsageReport)  # it may have many rows
 
     async def health(self, request: pb.HealthRequest, context: RayServegRPCContext) -> pb.HealthResponse:
         state = await self._health()
@@ -237,7 +319,7 @@ class GrpcService:
         self, operation: Callable[..., Awaitable[Created]], request: Message, context: RayServegRPCContext
     ) -> pb.CreateVideoResponse:
         caller = await self._caller(context, scope=WRITE)
-        return _created(await operation(read_body(request), caller=caller, idempotency_key=_metadata(context, "idempotency-key")))
+        return _created(await operation(read_body(request), caller=caller, idempotency_key=read_metadata(context, "idempotency-key")))
 
     async def _caller(
         self,
@@ -249,66 +331,8 @@ class GrpcService:
     ) -> Caller:
         if self._local_only:
             check_local(is_local=is_local(context.peer()), headers=context.invocation_metadata())
-        key = bearer_key(_metadata(context, "authorization"))
+        key = bearer_key(read_metadata(context, "authorization"))
         return await self._service.authenticate(key, scope=scope, count=count, is_poll=is_poll)
-
-
-def add_grpc_methods(kind: Deployment) -> Deployment:
-    """Add a method for each RPC, with the RPC's name, that `self.grpc_service` answers."""
-    for owner, rpcs in (("grpc_service", RPCS), ("grpc_service.standard_health", HEALTH_RPCS)):
-        for rpc in rpcs:
-            wrap = _streaming if rpc.server_streaming else _unary
-            setattr(kind, rpc.name, wrap(rpc.name, attrgetter(f"{owner}.{method_of(rpc.name)}")))
-    return kind
-
-
-def method_of(rpc: str) -> str:
-    """The method of GrpcService that answers an RPC."""
-    return re.sub(r"(?<!^)(?=[A-Z])", "_", rpc).lower()
-
-
-# Serve passes the context by name, as `grpc_context`.
-def _unary(rpc: str, find: FindMethod) -> Callable[[Any, Message, RayServegRPCContext], Awaitable[Message]]:
-    async def answer(self: Any, request: Message, grpc_context: RayServegRPCContext) -> Message:
-        with _report_errors(grpc_context, rpc=rpc):
-            return await find(self)(request, grpc_context)
-
-    return answer
-
-
-def _streaming(rpc: str, find: FindMethod) -> Callable[[Any, Message, RayServegRPCContext], AsyncGenerator[Message, None]]:
-    async def answer(self: Any, request: Message, grpc_context: RayServegRPCContext) -> AsyncGenerator[Message, None]:
-        with _report_errors(grpc_context, rpc=rpc):
-            async with aclosing(find(self)(request, grpc_context)) as messages:
-                async for message in messages:
-                    yield message
-
-    return answer
-
-
-@contextmanager
-def _report_errors(context: RayServegRPCContext, *, rpc: str) -> Iterator[None]:
-    """Report an error as a status and a problem document in the context. Serve reads them there, and counts the call as failed by the
-    exception."""
-    try:
-        with _traced(context, rpc=rpc) if rpc in RPCS_TRACED else nullcontext():
-            yield
-    except Exception as error:  # noqa: BLE001 the edge of the process: every error gets a status
-        problem = report_error(error, request=rpc)
-        code = status_code_of(problem)
-        context.set_code(code)
-        context.set_details(details_of(problem, request_id=dict(context.trailing_metadata()).get("request_id")))
-        # A class of this package would make the proxy import the package, which takes seconds.
-        raise RuntimeError(code.name) from None
-
-
-@contextmanager
-def _traced(context: RayServegRPCContext, *, rpc: str) -> Iterator[None]:
-    """Trace a request that may create a video."""
-    attributes = {RPC_SYSTEM: "grpc", RPC_METHOD: f"{SERVICE.full_name}/{rpc}"}
-    with answering(_metadata(context, TRACEPARENT), f"{SERVICE.full_name}/{rpc}", attributes) as request:
-        yield
-        request.attributes[RPC_STATUS] = grpc.StatusCode.OK.name
 
 
 def is_local(peer: str) -> bool:
@@ -317,16 +341,23 @@ def is_local(peer: str) -> bool:
     return kind == "unix" or is_loopback(address.rpartition(":")[0])
 
 
-def _metadata(context: RayServegRPCContext, name: str) -> str | None:
-    return dict(context.invocation_metadata()).get(name)
-
-
 def _created(created: Created) -> pb.CreateVideoResponse:
     return pb.CreateVideoResponse(video=video_message(created.video), replayed=created.replayed)
 
 
 def _batch(batch: Batch) -> pb.Batch:
-    return ParseDict(dict(batch), pb.Batch(), ignore_unknown_fields=True)
+    return to_message(batch, pb.Batch)
+
+
+async def _repeat_status(events: AsyncGenerator[Event, None]) -> AsyncGenerator[Event, None]:
+    """Yield a job's events, and its latest status for each heartbeat."""
+    status: VideoEvent | None = None
+    async with aclosing(with_heartbeats(events)) as source:
+        async for event in source:
+            if isinstance(event, VideoEvent):
+                status = event
+            if (sent := event or status) is not None:
+                yield sent
 
 
 def _event(event: Event) -> dict[str, Any]:

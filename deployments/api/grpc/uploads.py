@@ -10,8 +10,8 @@ from deployments.api.proto.aiprod.v1.video_pb2 import UploadMediaRequest
 from deployments.service.upload_room import SILENT_SECONDS, CountBytes
 
 
-async def receive_media(pieces: AsyncIterator[UploadMediaRequest], file: IO[bytes], count: CountBytes) -> str:
-    """Write the pieces into a file, and return their file name. Raises InvalidRequestError.
+async def receive_media(pieces: AsyncIterator[UploadMediaRequest], file: IO[bytes], count: CountBytes) -> UploadMediaRequest:
+    """Write the pieces into a file, and return the first, which describes it. Raises InvalidRequestError.
 
     Only the stated size tells that the file is whole: Serve ends a broken stream like any other.
     """
@@ -29,7 +29,7 @@ async def receive_media(pieces: AsyncIterator[UploadMediaRequest], file: IO[byte
         piece = await _next_piece(pieces)
     if received != first.size:
         raise InvalidRequestError(f"size is {first.size}, but {received} bytes have come; send the file again", field="size")
-    return first.filename
+    return first
 
 
 async def _next_piece(pieces: AsyncIterator[UploadMediaRequest]) -> UploadMediaRequest | None:

@@ -10,6 +10,7 @@ from deployments.api.http import errors
 from deployments.api.http.access import Access
 from deployments.api.http.batch_routes import BatchRoutes
 from deployments.api.http.content_routes import ContentRoutes
+from deployments.api.http.disconnects import QuietDisconnects
 from deployments.api.http.documents import describe_api
 from deployments.api.http.image_routes import ImageRoutes
 from deployments.api.http.model_routes import ModelRoutes
@@ -22,6 +23,7 @@ from deployments.api.http.usage_routes import UsageRoutes
 from deployments.api.http.video_routes import VideoRoutes
 from deployments.api.leaving import CloseWhenEnding, is_in_pod
 from deployments.api.proxies import SlashRedirects, UnderPrefix
+from deployments.api.request_metrics import CountedRequests
 from deployments.api.tracing import TracedRequests
 from deployments.service.reading.request_reader import RequestReader
 from deployments.service.videos import VideoService
@@ -34,8 +36,10 @@ def make_app(service: VideoService, reader: RequestReader, cluster: ClusterStatu
     pages: dict[str, Any] = {"docs_url": None, "redoc_url": None}
     # FastAPI's root spans would split the trace that begins at Serve's proxy.
     app = FastAPI(title="AIPROD", version=RELEASE, description="Video generation.", telemetry={"tracing": False}, **pages)
+    app.add_middleware(QuietDisconnects)
     app.add_middleware(TracedRequests)
     errors.install(app)
+    app.add_middleware(CountedRequests)
     access = Access(service, cluster.keys, cluster.allowed_origins)
     server = ServerRoutes(service, cluster)
     routers = (
@@ -44,7 +48,7 @@ def make_app(service: VideoService, reader: RequestReader, cluster: ClusterStatu
         OpenRouterRoutes(service),
         ImageRoutes(service),
         BatchRoutes(service.batches),
-        ModelRoutes(reader),
+        ModelRoutes(service, reader),
         UsageRoutes(service.usage, service.names),
         OperatorRoutes(service.operator),
         server,

@@ -11,10 +11,12 @@ from deployments.api.http.bodies import read_body
 from deployments.api.http.documents import FILES, JSON, OF_BODIES, answers, ref, takes
 from deployments.api.http.downloads import cache_headers, file_response
 from deployments.api.http.etags import is_known
-from deployments.api.http.link_urls import TOKEN_PARAMETER, links_object
+from deployments.api.http.link_urls import TOKEN_PARAMETER
 from deployments.api.http.routing import Authorized, Route, VideoId
 from deployments.api.http.streams import StreamResponse, event_stream
+from deployments.api.proxies import base_url
 from deployments.service.auth import READ
+from deployments.service.link_urls import links_object
 from deployments.service.links import LinkFields, new_link
 from deployments.service.reading.body import drop_blanks
 from deployments.service.videos import VideoService
@@ -66,7 +68,7 @@ class ContentRoutes:
         asked = validated(LinkFields, {**body.fields, **body.files})
         await self._service.check_owner(video_id, caller=caller)
         link = new_link(video_id, asked.expires_in, caller=caller)
-        return JSONResponse(links_object(request, self._service.links, link, caller=caller))
+        return JSONResponse(links_object(base_url(request), self._service.links, link, caller=caller))
 
     async def download_video(
         self,

@@ -10,11 +10,12 @@ from deployments.api.http import errors
 from deployments.api.http.bodies import read_body
 from deployments.api.http.documents import FILES, JSON, REFUSED, answers, ref, takes
 from deployments.api.http.downloads import file_response
-from deployments.api.http.images import images_object, make_images
-from deployments.api.http.link_urls import file_url
 from deployments.api.http.routing import Authorized, IdempotencyKey, Route
+from deployments.api.proxies import base_url
 from deployments.jobs.records import COMPLETED
 from deployments.service.auth import READ, WRITE
+from deployments.service.images import images_object, make_images
+from deployments.service.link_urls import file_url
 from deployments.service.reading.image_requests import read_images
 from deployments.service.videos import VideoService
 
@@ -44,7 +45,7 @@ class ImageRoutes:
         jobs = await make_images(self._service, bodies, caller=caller, idempotency_key=idempotency_key)
         if failed := next((job for job in jobs if job.status != COMPLETED), None):
             return errors.respond_to_job(failed)
-        url_of = partial(file_url, request, self._service.links, caller=caller)
+        url_of = partial(file_url, base_url(request), self._service.links, caller=caller)
         return JSONResponse(await images_object(self._service, jobs, asked, url_of=url_of))
 
     async def download_image(self, request: Request, caller: Authorized, image_id: ImageId) -> Response:

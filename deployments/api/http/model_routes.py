@@ -1,6 +1,5 @@
 """The routes that describe the served models."""
 
-import asyncio
 from typing import Annotated
 
 from fastapi import Path
@@ -11,16 +10,17 @@ from deployments.api.http.routing import Route
 from deployments.service import catalogue
 from deployments.service.auth import READ
 from deployments.service.reading.request_reader import RequestReader
+from deployments.service.videos import VideoService
 
 ModelName = Annotated[str, Path(description="Any of the model's names, also one with slashes.")]
 
 
 class ModelRoutes:
-    """One method for each route. Describing a model lists its LoRAs' files, so it takes a thread."""
+    """One method for each route."""
 
-    def __init__(self, reader: RequestReader) -> None:
+    def __init__(self, service: VideoService, reader: RequestReader) -> None:
+        self._service = service
         self._reader = reader
-        self._describing = asyncio.Lock()  # reads must not fill the threads that all tenants share
 
     def routes(self) -> list[Route]:
         models = answers({JSON: ref("ModelList")})
@@ -34,15 +34,11 @@ class ModelRoutes:
 
     async def list_models(self) -> Response:
         """List the served models with their pipelines, fields, defaults and limits."""
-        async with self._describing:
-            return JSONResponse(await asyncio.to_thread(catalogue.list_models, self._reader))
+        return JSONResponse(await self._service.models())
 
     async def get_model(self, model: ModelName) -> Response:
         """Get one model, as the list describes it."""
-        family = self._reader.find_family(model)
-        async with self._describing:
-            described = await asyncio.to_thread(catalogue.describe_family, family, self._reader)
-        return JSONResponse(described)
+        return JSONResponse(await self._service.model(model))
 
     async def get_model_info(self) -> Response:
         """Get the name of the server's only model. SGLang's benchmark asks for it."""

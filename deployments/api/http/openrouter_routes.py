@@ -10,11 +10,11 @@ from fastapi.responses import JSONResponse, RedirectResponse, Response
 
 from deployments.api.http.bodies import receive_body
 from deployments.api.http.documents import JSON, REFUSED, answers, ref, takes
-from deployments.api.http.link_urls import file_url
 from deployments.api.http.routing import Authorized, IdempotencyKey, Route, VideoId
 from deployments.api.proxies import base_url
 from deployments.service.answers import OpenRouterVideo, Video
 from deployments.service.auth import READ, WRITE, Caller
+from deployments.service.link_urls import file_url
 from deployments.service.reading.other_clients import translate_references
 from deployments.service.videos import VideoService
 
@@ -72,7 +72,7 @@ class OpenRouterRoutes:
         )
         if status == "completed":
             # Signed all the same: Vercel's AI SDK downloads without a key.
-            answer["unsigned_urls"] = [file_url(request, self._service.links, video["id"], caller=caller)]
+            answer["unsigned_urls"] = [file_url(base_url(request), self._service.links, video["id"], caller=caller)]
         if video["error"] is not None:
             answer["error"] = video["error"]["message"]
         return answer

@@ -1,21 +1,19 @@
 """Answer while a job runs: with its events, or with the bytes of its video."""
 
-import asyncio
 import base64
 import json
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 
 from fastapi.responses import StreamingResponse
 from fastapi.sse import format_sse_event
 from starlette.types import Send
 
 from aiprod_components.errors import AiprodError
+from deployments.api.heartbeats import with_heartbeats
 from deployments.service.links import linked_video
 from deployments.service.streaming import Piece
 from deployments.service.videos import Event, VideoEvent
-
-HEARTBEAT_SECONDS = 15.0
 
 
 class StreamResponse(StreamingResponse):
@@ -44,24 +42,21 @@ async def event_stream(
     *,
     is_linked: bool,
 ) -> AsyncIterator[bytes]:
-    """Format server-sent events, with a comment every HEARTBEAT_SECONDS so that proxies keep the connection.
+    """Format server-sent events, with a comment for each heartbeat.
 
     FastAPI's EventSourceResponse has heartbeats too, but under Ray Serve it can raise when a client hangs up.
     """
-    async with aclosing(events) as source:
-        event: Event | None = first
-        while event is not None:
-            yield format_sse_event(event=event.kind, data_str=_as_json(event, is_linked=is_linked))
-            coming = asyncio.ensure_future(anext(source, None))
-            try:
-                while not (await asyncio.wait([coming], timeout=HEARTBEAT_SECONDS))[0]:
-                    yield format_sse_event(comment="still here")
-                event = coming.result()
-            except AiprodError:  # whoever asks again is told why
-                return
-            finally:
-                coming.cancel()  # it must have ended before its source can be closed
-                await asyncio.wait([coming])
+    async with aclosing(events), aclosing(with_heartbeats(events)) as rest:
+        yield _format_event(first, is_linked=is_linked)
+        with suppress(AiprodError):  # whoever asks again is told why
+            async for event in rest:
+                yield _format_event(event, is_linked=is_linked)
+
+
+def _format_event(event: Event | None, *, is_linked: bool) -> bytes:
+    if event is None:
+        return format_sse_event(comment="still here")
+    return format_sse_event(event=event.kind, data_str=_as_json(event, is_linked=is_linked))
 
 
 def _as_json(event: Event, *, is_linked: bool) -> str:

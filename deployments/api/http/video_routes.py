@@ -17,6 +17,7 @@ from deployments.api.http.video_headers import FILE_HEADERS, video_headers
 from deployments.jobs.records import COMPLETED, FAILED
 from deployments.service.answers import Status, Video, cancelled_as_failed, video_object
 from deployments.service.auth import READ, WRITE, Caller
+from deployments.service.filters import Name
 from deployments.service.pages import MOST_LISTED, USUAL_LIMIT
 from deployments.service.problems import Problem
 from deployments.service.videos import Created, VideoService
@@ -118,9 +119,10 @@ class VideoRoutes:
         limit: Annotated[int, Query(ge=1, le=MOST_LISTED, description="Videos per page.")] = USUAL_LIMIT,
         order: Annotated[Literal["asc", "desc"], Query(description="Sort order, by creation time.")] = "desc",
         status: Annotated[Status | None, Query(description="Return only videos with this status.")] = None,
+        model: Annotated[Name | None, Query(description="Return only videos of this model.")] = None,
     ) -> Response:
         """List your videos, one page at a time."""
-        return JSONResponse(await self._service.list(caller=caller, after=after, limit=limit, order=order, status=status))
+        return JSONResponse(await self._service.list(caller=caller, after=after, limit=limit, order=order, status=status, model=model))
 
     async def get_video(
         self,

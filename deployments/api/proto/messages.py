@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, TypeVar
 
 from google.protobuf.json_format import Parse, ParseDict
 from google.protobuf.message import Message
@@ -21,6 +21,25 @@ from deployments.service.reading.body import (
     too_many_points,
     whole_numbers,
 )
+
+Kind = TypeVar("Kind", bound=Message)
+
+
+def read_fields(request: Message) -> dict[str, Any]:
+    """Return the fields that are set in a flat message, as HTTP's query would have them."""
+    return {field.name: list(value) if field.is_repeated else value for field, value in request.ListFields()}
+
+
+def read_status(number: int) -> str | None:
+    """Return a status by its name in HTTP, or None if it is unspecified. Raises InvalidRequestError."""
+    if number not in Video.Status.values():
+        raise InvalidRequestError(f"status must be one of {', '.join(Video.Status.keys())}, got {number}", field="status")
+    return Video.Status.Name(number).lower() if number else None
+
+
+def read_lifetime(request: Message, name: str) -> dict[str, Any]:
+    """Return a field of seconds as OpenAI's `expires_after` object, or nothing if it is not set."""
+    return {name: {"seconds": getattr(request, name)}} if request.HasField(name) else {}
 
 
 def read_body(request: Message) -> Body:
@@ -88,8 +107,13 @@ def _python_value(value: Value) -> Any:
     return inner
 
 
+def to_message(record: Mapping[str, Any], kind: type[Kind]) -> Kind:
+    """Fill a message with those fields of a record that it has."""
+    return ParseDict(dict(record), kind(), ignore_unknown_fields=True)
+
+
 def video_message(video: answers.Video) -> Video:
-    return ParseDict({**video, "status": video["status"].upper()}, Video(), ignore_unknown_fields=True)
+    return to_message({**video, "status": video["status"].upper()}, Video)
 
 
 def model_message(record: Mapping[str, Any]) -> Model:

@@ -94,7 +94,7 @@ def test_the_head_of_a_stream_does_not_wait_for_its_video(api: Api) -> None:
 
 
 def test_a_stream_without_news_stays_open_until_its_video_is_deleted(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("deployments.api.http.streams.HEARTBEAT_SECONDS", 0.05)
+    monkeypatch.setattr("deployments.api.heartbeats.HEARTBEAT_SECONDS", 0.05)
     video, lines, server = made(api), list[str](), Server(api)
     server.start()
     with httpx2.stream("GET", f"{server.url}/v1/videos/{video['id']}/events", trust_env=False, timeout=30) as answer:

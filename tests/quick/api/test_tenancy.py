@@ -9,7 +9,7 @@ import pytest
 from google.protobuf.json_format import ParseDict
 from google.protobuf.message_factory import GetMessageClass
 
-from deployments.api.grpc.servicer import SERVICE
+from deployments.api.grpc.serve_methods import SERVICE
 from testbed.servers.api import make_api
 from tests.support.api.asking import NOBODY, SMALL
 from tests.support.api.databases import add_empty_database
@@ -50,15 +50,18 @@ REQUESTS = {
 }
 FROM_FILE = {"prompt": "mine", "settings": STORED}
 MESSAGES = {
-    **dict.fromkeys(("CreateVideo", "GenerateVideo", "PlanVideo"), FROM_FILE),
+    **dict.fromkeys(("CreateVideo", "GenerateVideo", "GenerateImages", "PlanVideo"), FROM_FILE),
     **dict.fromkeys(("GetVideo", "CancelVideo", "DeleteVideo", "FinishVideo"), VIDEO),
-    **dict.fromkeys(("WatchVideo", "DownloadVideo", "StreamVideo"), VIDEO),
+    **dict.fromkeys(("WatchVideo", "DownloadVideo", "StreamVideo", "CreateLinks"), VIDEO),
     "CreateVideos": {"request": FROM_FILE},
     "RemixVideo": {**VIDEO, "prompt": "mine"},
     "EditVideo": {"video_id": "$video_id", "prompt": "mine"},
     "ExtendVideo": {"video_id": "$video_id", "prompt": "mine", "seconds": 1},
     "ListVideos": {"after": "$video_id"},
     "FollowVideos": {"ids": ["$video_id"]},
+    "GetFile": {"id": "$file_id"},
+    "ListFiles": {"after": "$file_id"},
+    "ListBatchResults": {"id": "$batch_id"},
     "DownloadFile": {"id": "$file_id"},
     "DeleteFile": {"id": "$file_id"},
     "CreateBatch": {"input_file_id": "$file_id"},
@@ -66,7 +69,8 @@ MESSAGES = {
     "CancelBatch": {"id": "$batch_id"},
     "ListBatches": {"after": "$batch_id"},
 }
-WITHOUT_IDS = {"UploadMedia", "CreateFile", "ListModels", "Health"}
+USAGE = {"GetUsage": {"since": "2020-01", "until": "2100-01", "key": "$key_id"}}  # an admin gets all tenants'
+WITHOUT_IDS = {"UploadMedia", "CreateFile", "ListModels", "GetModel", "Health"}
 
 
 def post(client, path, **request):
@@ -148,10 +152,12 @@ def test_no_rpc_reaches_another_tenant_even_for_an_admin(api, owned):
         answer = call(channel, rpc, message, metadata=[("authorization", f"Bearer {key}")])
         return answer.code, f"{answer.details} {answer.messages}"
 
-    assert MESSAGES.keys() | WITHOUT_IDS == set(SERVICE.methods_by_name)
+    assert MESSAGES.keys() | USAGE.keys() | WITHOUT_IDS == set(SERVICE.methods_by_name)
     key = api.key("eve", "read", "write", "admin")
     with serving_grpc(api) as target, grpc.insecure_channel(target) as channel:
         assert_isolated(api, owned, MESSAGES, send)
+        key = api.key("eve", "read")
+        assert_isolated(api, owned, USAGE, send)
 
 
 @pytest.mark.parametrize(

@@ -18,6 +18,8 @@ def test_a_batch_is_created_followed_cancelled_and_read(world):
         assert client.create_batch(file.id, hours=2, idempotency_key="one").id == batch.id
         assert (batch.request_counts.total, batch.expires_at - batch.created_at) == (2, 7200)
         until(lambda: client.get_batch(batch.id).request_counts.completed)
+        assert [result["custom_id"] for result in client.batch_results(batch.id)] == ["ball"]
+        assert client.batch_results(batch.id, after=1) == []
         assert client.cancel_batch(batch.id).status == "cancelling"
         until(lambda: client.get_batch(batch.id).status == "cancelled")
         (batch,) = client.batches()

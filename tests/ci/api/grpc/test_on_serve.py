@@ -14,7 +14,7 @@ from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoRe
 
 from aiprod_client.grpc_client import GrpcClient, ask_for
 from aiprod_client.settings import VideoSettings
-from deployments.api.grpc.servicer import RPCS
+from deployments.api.grpc.serve_methods import RPCS
 from deployments.api.proto.aiprod.v1.video_pb2 import GetVideoRequest, Video, WatchVideoRequest
 from tests.support.api.asking import eventually
 from tests.support.api.grpc.fuzzing import call
@@ -57,6 +57,8 @@ def test_an_error_is_a_status_and_a_document(target: str, rpc: str, request_: An
         answer = call(channel, rpc, request_, metadata=[("request_id", "mine")])
     document = json.loads(answer.details)
     assert (answer.code, document["error"]["code"], document["request_id"]) == ("NOT_FOUND", "not_found", "mine")
+    if rpc == "GetVideo":
+        assert [each.TypeName() for each in answer.status.details] == ["google.rpc.ErrorInfo", "google.rpc.RequestInfo"]
 
 
 def test_who_stops_generating_cancels_the_video(client: GrpcClient) -> None:

@@ -7,13 +7,15 @@ from typing import Any
 
 import grpc
 import pytest
+from google.rpc.error_details_pb2 import BadRequest, ErrorInfo, RetryInfo
 from ray.serve.exceptions import BackPressureError
 
 from aiprod_client.errors import AiprodClientError
 from aiprod_client.grpc_client import GrpcClient, ask_for
 from aiprod_components.errors import AiprodError, BusyError, CheckpointError, InvalidRequestError, RateLimitedError
 from deployments.api.grpc.errors import MOST_DETAILS
-from deployments.api.grpc.servicer import RPCS, is_local
+from deployments.api.grpc.serve_methods import RPCS
+from deployments.api.grpc.servicer import is_local
 from deployments.api.proto.aiprod.v1.video_pb2 import CreateVideoRequest, Video
 from deployments.failures import Failure, failure_of, is_transient
 from deployments.service.problems import status_of
@@ -42,7 +44,7 @@ WRITING = {
     *("CreateVideo", "CreateVideos", "GenerateVideo", "RemixVideo", "FinishVideo", "EditVideo", "ExtendVideo"),
     *("CancelVideo", "DeleteVideo"),
 }
-WRITING |= {"UploadMedia", "CreateFile", "DeleteFile", "CreateBatch", "CancelBatch"}
+WRITING |= {"GenerateImages", "UploadMedia", "CreateFile", "DeleteFile", "CreateBatch", "CancelBatch"}
 ALL_RPCS = [rpc.name for rpc in RPCS]
 
 
@@ -78,6 +80,20 @@ def test_who_is_busy_says_when_to_come_again(fail_with: FailWith, target: str) -
         answer = failed(target, "GetVideo")
         document = json.loads(answer.details)
         assert (answer.code, document["error"]["code"], document["retry_after"]) == ("RESOURCE_EXHAUSTED", code, seconds)
+
+
+def test_a_call_with_one_answer_has_the_standard_details(fail_with, target):
+    def details_of(error, *details):
+        fail_with(error)
+        answer = failed(target, "GetVideo")
+        assert (answer.status.code, answer.status.message) == (grpc.StatusCode[answer.code].value[0], answer.details)
+        assert all(packed.Unpack(detail) for packed, detail in zip(answer.status.details, details, strict=True))
+        return details
+
+    info, retry = details_of(RateLimitedError("too often", retry_after=17), ErrorInfo(), RetryInfo())
+    assert (info.reason, info.metadata["should_retry"], retry.retry_delay.seconds) == ("RATE_LIMITED", "true", 17)
+    info, bad = details_of(InvalidRequestError("too large", field="seed"), ErrorInfo(), BadRequest())
+    assert (info.reason, info.metadata["should_retry"], bad.field_violations[0].field) == ("INVALID_REQUEST", "false", "seed")
 
 
 class _NotToBePickledError(Exception):

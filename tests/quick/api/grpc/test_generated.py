@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from deployments.api.grpc.servicer import RPCS, GrpcService, method_of
+from deployments.api.grpc.serve_methods import RPCS, method_of
+from deployments.api.grpc.servicer import GrpcService
 from tests.support.api.grpc.serving import Ingress
 
 ROOT = Path(__file__).parents[4]

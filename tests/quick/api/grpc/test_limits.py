@@ -7,7 +7,7 @@ import grpc
 import pytest
 
 from aiprod_components.errors import RateLimitedError
-from deployments.api.grpc.servicer import RPCS
+from deployments.api.grpc.serve_methods import RPCS
 from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.service.auth import Caller
 from testbed.servers.api import make_api
@@ -19,7 +19,12 @@ from tests.support.api.grpc.serving import serving_grpc
 ADA = Caller("ada", frozenset())
 RATES = {"writes": ("write", False), "polls": ("read", True), "others": ("read", False)}
 POLLING = ("Get", "List", "Watch", "Follow", "Download", "Stream")
-EXCEPTIONS = {"Health": set(), "ListModels": {"others"}, "PlanVideo": {"writes", "others"}}
+EXCEPTIONS = {
+    "Health": set(),
+    **{rpc: {"others"} for rpc in ("ListModels", "GetModel", "GetUsage")},
+    "CreateLinks": {"polls"},
+    "PlanVideo": {"writes", "others"},
+}
 UPLOADS = {
     "CreateFile": pb.CreateFileRequest(content=b"{}"),
     "UploadMedia": pb.UploadMediaRequest(data=b"{}", size=2),

@@ -12,10 +12,11 @@ import grpc
 from google.protobuf import message_factory
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.struct_pb2 import ListValue, Struct, Value
+from google.rpc.status_pb2 import Status
 from hypothesis import strategies as st
 
 from aiprod_components.pipelines import PIPELINES
-from deployments.api.grpc.servicer import RPCS
+from deployments.api.grpc.serve_methods import RPCS
 
 METHODS = {rpc.name: rpc for rpc in RPCS}
 # What an honest client would say under a name, so that some messages get far; the rest say anything at all.
@@ -56,6 +57,7 @@ class Answer:
     code: str
     details: str
     messages: tuple[Any, ...]
+    status: Status | None = None  # of the standard error model
 
 
 def call(
@@ -73,8 +75,14 @@ def call(
         messages.extend(answer if method.server_streaming else [answer])
     except grpc.RpcError as error:
         said: Any = error
-        return Answer(said.code().name, said.details(), tuple(messages))
+        status = dict(said.trailing_metadata()).get("grpc-status-details-bin")
+        return Answer(said.code().name, said.details(), tuple(messages), status and Status.FromString(status))
     return Answer("OK", "", tuple(messages))
+
+
+def call_at(target, rpc, message=None):
+    with grpc.insecure_channel(target) as channel:
+        return call(channel, rpc, message)
 
 
 def check(channel: grpc.Channel, rpc: str, message: Any, *, metadata: Sequence[tuple[str, str]] = ()) -> None:
@@ -120,10 +128,11 @@ def _field(field: FieldDescriptor, *, ids: Sequence[str]) -> st.SearchStrategy[A
     if field.message_type is not None:
         return _messages(field.message_type, ids=ids)
     if field.type == FieldDescriptor.TYPE_STRING:
-        return TEXTS
+        return st.lists(TEXTS, max_size=3) if field.is_repeated else TEXTS
     return {
         FieldDescriptor.TYPE_DOUBLE: DOUBLES,
         FieldDescriptor.TYPE_INT64: st.integers(-(2**63), 2**63 - 1) | st.integers(-2, 200),
+        FieldDescriptor.TYPE_ENUM: st.integers(-1, 9),
         FieldDescriptor.TYPE_BYTES: BYTES,
         FieldDescriptor.TYPE_BOOL: st.booleans(),
     }[field.type]

@@ -14,7 +14,8 @@ from ray.serve._private.grpc_util import _truncate_message
 from ray.serve.grpc_util import RayServegRPCContext
 
 from deployments.api.grpc.health import HEALTH_RPCS
-from deployments.api.grpc.servicer import RPCS, GrpcService, add_grpc_methods
+from deployments.api.grpc.serve_methods import RPCS, add_grpc_methods
+from deployments.api.grpc.servicer import GrpcService
 from deployments.api.proto.aiprod.v1.video_pb2_grpc import add_VideoServiceServicer_to_server
 from testbed.servers.api import Api
 
@@ -32,7 +33,7 @@ async def health() -> dict[str, Any]:
 @contextmanager
 def serving_grpc(api: Api, *, local_only: bool = False, port: int = 0) -> Iterator[str]:
     """The address of a server that has a thread and an event loop of its own."""
-    service = GrpcService(api.service, health=health, local_only=local_only)
+    service = GrpcService(api.service, health=health, local_only=local_only, public_url=api.args.public_url)
     loop = asyncio.new_event_loop()
     thread = threading.Thread(target=loop.run_forever)
     thread.start()
@@ -68,7 +69,7 @@ async def _stop(server):
 
 class _StandInProxy:
     """Does with the ingress what Serve's proxy and replica do: everything is pickled on its way, the context's code and details count
-    where an exception was raised, details are cut, and an exception without a code is told as it is."""
+    where an exception was raised, details are cut, and an exception without a code is told as it is. Trailers need a returned message."""
 
     def __init__(self, ingress: Ingress) -> None:
         for rpc in (*RPCS, *HEALTH_RPCS):
@@ -79,10 +80,12 @@ def _unary(method: Callable[..., Any]) -> Callable[..., Any]:
     async def answer(request: Message | AsyncIterator[Message], context: Any) -> Message:
         ours = _travelled(RayServegRPCContext(context))
         try:
-            return await method(_travelled(request) if isinstance(request, Message) else _pulled(request), grpc_context=ours)
+            message = await method(_travelled(request) if isinstance(request, Message) else _pulled(request), grpc_context=ours)
         except Exception as error:
             await _end(context, ours, error)
             raise
+        _travelled(ours)._set_on_grpc_context(context)
+        return message
 
     return answer
 

@@ -158,6 +158,57 @@ class ExtendVideoRequest(_message.Message):
     settings: _struct_pb2.Struct
     def __init__(self, video_id: _Optional[str] = ..., prompt: _Optional[str] = ..., seconds: _Optional[float] = ..., settings: _Optional[_Union[_struct_pb2.Struct, _Mapping]] = ...) -> None: ...
 
+class GenerateImagesRequest(_message.Message):
+    __slots__ = ("prompt", "model", "n", "size", "seed", "output_format", "settings", "files")
+    class FilesEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: bytes
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[bytes] = ...) -> None: ...
+    PROMPT_FIELD_NUMBER: _ClassVar[int]
+    MODEL_FIELD_NUMBER: _ClassVar[int]
+    N_FIELD_NUMBER: _ClassVar[int]
+    SIZE_FIELD_NUMBER: _ClassVar[int]
+    SEED_FIELD_NUMBER: _ClassVar[int]
+    OUTPUT_FORMAT_FIELD_NUMBER: _ClassVar[int]
+    SETTINGS_FIELD_NUMBER: _ClassVar[int]
+    FILES_FIELD_NUMBER: _ClassVar[int]
+    prompt: str
+    model: str
+    n: int
+    size: str
+    seed: int
+    output_format: str
+    settings: _struct_pb2.Struct
+    files: _containers.ScalarMap[str, bytes]
+    def __init__(self, prompt: _Optional[str] = ..., model: _Optional[str] = ..., n: _Optional[int] = ..., size: _Optional[str] = ..., seed: _Optional[int] = ..., output_format: _Optional[str] = ..., settings: _Optional[_Union[_struct_pb2.Struct, _Mapping]] = ..., files: _Optional[_Mapping[str, bytes]] = ...) -> None: ...
+
+class GenerateImagesResponse(_message.Message):
+    __slots__ = ("image", "chunk")
+    IMAGE_FIELD_NUMBER: _ClassVar[int]
+    CHUNK_FIELD_NUMBER: _ClassVar[int]
+    image: Image
+    chunk: VideoChunk
+    def __init__(self, image: _Optional[_Union[Image, _Mapping]] = ..., chunk: _Optional[_Union[VideoChunk, _Mapping]] = ...) -> None: ...
+
+class Image(_message.Message):
+    __slots__ = ("id", "seed", "size", "revised_prompt", "url", "warnings")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    SEED_FIELD_NUMBER: _ClassVar[int]
+    SIZE_FIELD_NUMBER: _ClassVar[int]
+    REVISED_PROMPT_FIELD_NUMBER: _ClassVar[int]
+    URL_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    seed: int
+    size: str
+    revised_prompt: str
+    url: str
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, id: _Optional[str] = ..., seed: _Optional[int] = ..., size: _Optional[str] = ..., revised_prompt: _Optional[str] = ..., url: _Optional[str] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
+
 class PlanVideoResponse(_message.Message):
     __slots__ = ("plan", "seed")
     PLAN_FIELD_NUMBER: _ClassVar[int]
@@ -173,14 +224,18 @@ class GetVideoRequest(_message.Message):
     def __init__(self, id: _Optional[str] = ...) -> None: ...
 
 class ListVideosRequest(_message.Message):
-    __slots__ = ("after", "limit", "order")
+    __slots__ = ("after", "limit", "order", "status", "model")
     AFTER_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     ORDER_FIELD_NUMBER: _ClassVar[int]
+    STATUS_FIELD_NUMBER: _ClassVar[int]
+    MODEL_FIELD_NUMBER: _ClassVar[int]
     after: str
     limit: int
     order: str
-    def __init__(self, after: _Optional[str] = ..., limit: _Optional[int] = ..., order: _Optional[str] = ...) -> None: ...
+    status: Video.Status
+    model: str
+    def __init__(self, after: _Optional[str] = ..., limit: _Optional[int] = ..., order: _Optional[str] = ..., status: _Optional[_Union[Video.Status, str]] = ..., model: _Optional[str] = ...) -> None: ...
 
 class ListVideosResponse(_message.Message):
     __slots__ = ("data", "first_id", "last_id", "has_more")
@@ -215,10 +270,12 @@ class DeleteVideoResponse(_message.Message):
     def __init__(self, id: _Optional[str] = ..., deleted: _Optional[bool] = ...) -> None: ...
 
 class WatchVideoRequest(_message.Message):
-    __slots__ = ("id",)
+    __slots__ = ("id", "previews")
     ID_FIELD_NUMBER: _ClassVar[int]
+    PREVIEWS_FIELD_NUMBER: _ClassVar[int]
     id: str
-    def __init__(self, id: _Optional[str] = ...) -> None: ...
+    previews: bool
+    def __init__(self, id: _Optional[str] = ..., previews: _Optional[bool] = ...) -> None: ...
 
 class DownloadVideoRequest(_message.Message):
     __slots__ = ("id", "variant", "offset", "length")
@@ -233,12 +290,46 @@ class DownloadVideoRequest(_message.Message):
     def __init__(self, id: _Optional[str] = ..., variant: _Optional[str] = ..., offset: _Optional[int] = ..., length: _Optional[int] = ...) -> None: ...
 
 class StreamVideoRequest(_message.Message):
-    __slots__ = ("id", "offset")
+    __slots__ = ("id", "offset", "length", "heartbeats")
     ID_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
+    LENGTH_FIELD_NUMBER: _ClassVar[int]
+    HEARTBEATS_FIELD_NUMBER: _ClassVar[int]
     id: str
     offset: int
-    def __init__(self, id: _Optional[str] = ..., offset: _Optional[int] = ...) -> None: ...
+    length: int
+    heartbeats: bool
+    def __init__(self, id: _Optional[str] = ..., offset: _Optional[int] = ..., length: _Optional[int] = ..., heartbeats: _Optional[bool] = ...) -> None: ...
+
+class CreateLinksRequest(_message.Message):
+    __slots__ = ("id", "expires_in")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    EXPIRES_IN_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    expires_in: int
+    def __init__(self, id: _Optional[str] = ..., expires_in: _Optional[int] = ...) -> None: ...
+
+class VideoLinks(_message.Message):
+    __slots__ = ("id", "expires_at", "ends_with_key", "video", "thumbnail", "spritesheet", "preview", "stream", "events")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    EXPIRES_AT_FIELD_NUMBER: _ClassVar[int]
+    ENDS_WITH_KEY_FIELD_NUMBER: _ClassVar[int]
+    VIDEO_FIELD_NUMBER: _ClassVar[int]
+    THUMBNAIL_FIELD_NUMBER: _ClassVar[int]
+    SPRITESHEET_FIELD_NUMBER: _ClassVar[int]
+    PREVIEW_FIELD_NUMBER: _ClassVar[int]
+    STREAM_FIELD_NUMBER: _ClassVar[int]
+    EVENTS_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    expires_at: int
+    ends_with_key: bool
+    video: str
+    thumbnail: str
+    spritesheet: str
+    preview: str
+    stream: str
+    events: str
+    def __init__(self, id: _Optional[str] = ..., expires_at: _Optional[int] = ..., ends_with_key: _Optional[bool] = ..., video: _Optional[str] = ..., thumbnail: _Optional[str] = ..., spritesheet: _Optional[str] = ..., preview: _Optional[str] = ..., stream: _Optional[str] = ..., events: _Optional[str] = ...) -> None: ...
 
 class VideoChunk(_message.Message):
     __slots__ = ("data", "offset", "size", "media_type", "etag")
@@ -478,34 +569,72 @@ class Verdict(_message.Message):
     def __init__(self, flagged: _Optional[bool] = ..., subject: _Optional[str] = ..., categories: _Optional[_Iterable[str]] = ..., scores: _Optional[_Mapping[str, float]] = ..., checked: _Optional[int] = ...) -> None: ...
 
 class UploadMediaRequest(_message.Message):
-    __slots__ = ("data", "size", "filename")
+    __slots__ = ("data", "size", "filename", "expires_after")
     DATA_FIELD_NUMBER: _ClassVar[int]
     SIZE_FIELD_NUMBER: _ClassVar[int]
     FILENAME_FIELD_NUMBER: _ClassVar[int]
+    EXPIRES_AFTER_FIELD_NUMBER: _ClassVar[int]
     data: bytes
     size: int
     filename: str
-    def __init__(self, data: _Optional[bytes] = ..., size: _Optional[int] = ..., filename: _Optional[str] = ...) -> None: ...
+    expires_after: int
+    def __init__(self, data: _Optional[bytes] = ..., size: _Optional[int] = ..., filename: _Optional[str] = ..., expires_after: _Optional[int] = ...) -> None: ...
 
 class CreateFileRequest(_message.Message):
-    __slots__ = ("content", "filename")
+    __slots__ = ("content", "filename", "expires_after")
     CONTENT_FIELD_NUMBER: _ClassVar[int]
     FILENAME_FIELD_NUMBER: _ClassVar[int]
+    EXPIRES_AFTER_FIELD_NUMBER: _ClassVar[int]
     content: bytes
     filename: str
-    def __init__(self, content: _Optional[bytes] = ..., filename: _Optional[str] = ...) -> None: ...
+    expires_after: int
+    def __init__(self, content: _Optional[bytes] = ..., filename: _Optional[str] = ..., expires_after: _Optional[int] = ...) -> None: ...
 
 class File(_message.Message):
-    __slots__ = ("id", "filename", "bytes", "expires_at")
+    __slots__ = ("id", "filename", "bytes", "expires_at", "created_at", "purpose")
     ID_FIELD_NUMBER: _ClassVar[int]
     FILENAME_FIELD_NUMBER: _ClassVar[int]
     BYTES_FIELD_NUMBER: _ClassVar[int]
     EXPIRES_AT_FIELD_NUMBER: _ClassVar[int]
+    CREATED_AT_FIELD_NUMBER: _ClassVar[int]
+    PURPOSE_FIELD_NUMBER: _ClassVar[int]
     id: str
     filename: str
     bytes: int
     expires_at: int
-    def __init__(self, id: _Optional[str] = ..., filename: _Optional[str] = ..., bytes: _Optional[int] = ..., expires_at: _Optional[int] = ...) -> None: ...
+    created_at: int
+    purpose: str
+    def __init__(self, id: _Optional[str] = ..., filename: _Optional[str] = ..., bytes: _Optional[int] = ..., expires_at: _Optional[int] = ..., created_at: _Optional[int] = ..., purpose: _Optional[str] = ...) -> None: ...
+
+class GetFileRequest(_message.Message):
+    __slots__ = ("id",)
+    ID_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    def __init__(self, id: _Optional[str] = ...) -> None: ...
+
+class ListFilesRequest(_message.Message):
+    __slots__ = ("after", "limit", "order", "purpose")
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    LIMIT_FIELD_NUMBER: _ClassVar[int]
+    ORDER_FIELD_NUMBER: _ClassVar[int]
+    PURPOSE_FIELD_NUMBER: _ClassVar[int]
+    after: str
+    limit: int
+    order: str
+    purpose: str
+    def __init__(self, after: _Optional[str] = ..., limit: _Optional[int] = ..., order: _Optional[str] = ..., purpose: _Optional[str] = ...) -> None: ...
+
+class ListFilesResponse(_message.Message):
+    __slots__ = ("data", "first_id", "last_id", "has_more")
+    DATA_FIELD_NUMBER: _ClassVar[int]
+    FIRST_ID_FIELD_NUMBER: _ClassVar[int]
+    LAST_ID_FIELD_NUMBER: _ClassVar[int]
+    HAS_MORE_FIELD_NUMBER: _ClassVar[int]
+    data: _containers.RepeatedCompositeFieldContainer[File]
+    first_id: str
+    last_id: str
+    has_more: bool
+    def __init__(self, data: _Optional[_Iterable[_Union[File, _Mapping]]] = ..., first_id: _Optional[str] = ..., last_id: _Optional[str] = ..., has_more: _Optional[bool] = ...) -> None: ...
 
 class DownloadFileRequest(_message.Message):
     __slots__ = ("id",)
@@ -524,7 +653,7 @@ class DeleteFileResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class CreateBatchRequest(_message.Message):
-    __slots__ = ("input_file_id", "completion_window", "metadata", "endpoint")
+    __slots__ = ("input_file_id", "completion_window", "metadata", "endpoint", "output_expires_after")
     class MetadataEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -536,11 +665,13 @@ class CreateBatchRequest(_message.Message):
     COMPLETION_WINDOW_FIELD_NUMBER: _ClassVar[int]
     METADATA_FIELD_NUMBER: _ClassVar[int]
     ENDPOINT_FIELD_NUMBER: _ClassVar[int]
+    OUTPUT_EXPIRES_AFTER_FIELD_NUMBER: _ClassVar[int]
     input_file_id: str
     completion_window: str
     metadata: _containers.ScalarMap[str, str]
     endpoint: str
-    def __init__(self, input_file_id: _Optional[str] = ..., completion_window: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ..., endpoint: _Optional[str] = ...) -> None: ...
+    output_expires_after: int
+    def __init__(self, input_file_id: _Optional[str] = ..., completion_window: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ..., endpoint: _Optional[str] = ..., output_expires_after: _Optional[int] = ...) -> None: ...
 
 class GetBatchRequest(_message.Message):
     __slots__ = ("id",)
@@ -563,17 +694,33 @@ class ListBatchesRequest(_message.Message):
     def __init__(self, after: _Optional[str] = ..., limit: _Optional[int] = ...) -> None: ...
 
 class ListBatchesResponse(_message.Message):
-    __slots__ = ("data", "last_id", "has_more")
+    __slots__ = ("data", "last_id", "has_more", "first_id")
     DATA_FIELD_NUMBER: _ClassVar[int]
     LAST_ID_FIELD_NUMBER: _ClassVar[int]
     HAS_MORE_FIELD_NUMBER: _ClassVar[int]
+    FIRST_ID_FIELD_NUMBER: _ClassVar[int]
     data: _containers.RepeatedCompositeFieldContainer[Batch]
     last_id: str
     has_more: bool
-    def __init__(self, data: _Optional[_Iterable[_Union[Batch, _Mapping]]] = ..., last_id: _Optional[str] = ..., has_more: _Optional[bool] = ...) -> None: ...
+    first_id: str
+    def __init__(self, data: _Optional[_Iterable[_Union[Batch, _Mapping]]] = ..., last_id: _Optional[str] = ..., has_more: _Optional[bool] = ..., first_id: _Optional[str] = ...) -> None: ...
+
+class ListBatchResultsRequest(_message.Message):
+    __slots__ = ("id", "after")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    after: int
+    def __init__(self, id: _Optional[str] = ..., after: _Optional[int] = ...) -> None: ...
+
+class ListBatchResultsResponse(_message.Message):
+    __slots__ = ("data",)
+    DATA_FIELD_NUMBER: _ClassVar[int]
+    data: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, data: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Batch(_message.Message):
-    __slots__ = ("id", "status", "request_counts", "input_file_id", "output_file_id", "error_file_id", "created_at", "expires_at", "metadata", "obstacle")
+    __slots__ = ("id", "status", "request_counts", "input_file_id", "output_file_id", "error_file_id", "created_at", "expires_at", "metadata", "obstacle", "endpoint", "completion_window", "errors", "in_progress_at", "finalizing_at", "cancelling_at", "completed_at", "expired_at", "failed_at", "cancelled_at")
     class MetadataEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -591,6 +738,16 @@ class Batch(_message.Message):
     EXPIRES_AT_FIELD_NUMBER: _ClassVar[int]
     METADATA_FIELD_NUMBER: _ClassVar[int]
     OBSTACLE_FIELD_NUMBER: _ClassVar[int]
+    ENDPOINT_FIELD_NUMBER: _ClassVar[int]
+    COMPLETION_WINDOW_FIELD_NUMBER: _ClassVar[int]
+    ERRORS_FIELD_NUMBER: _ClassVar[int]
+    IN_PROGRESS_AT_FIELD_NUMBER: _ClassVar[int]
+    FINALIZING_AT_FIELD_NUMBER: _ClassVar[int]
+    CANCELLING_AT_FIELD_NUMBER: _ClassVar[int]
+    COMPLETED_AT_FIELD_NUMBER: _ClassVar[int]
+    EXPIRED_AT_FIELD_NUMBER: _ClassVar[int]
+    FAILED_AT_FIELD_NUMBER: _ClassVar[int]
+    CANCELLED_AT_FIELD_NUMBER: _ClassVar[int]
     id: str
     status: str
     request_counts: RequestCounts
@@ -601,7 +758,17 @@ class Batch(_message.Message):
     expires_at: int
     metadata: _containers.ScalarMap[str, str]
     obstacle: Obstacle
-    def __init__(self, id: _Optional[str] = ..., status: _Optional[str] = ..., request_counts: _Optional[_Union[RequestCounts, _Mapping]] = ..., input_file_id: _Optional[str] = ..., output_file_id: _Optional[str] = ..., error_file_id: _Optional[str] = ..., created_at: _Optional[int] = ..., expires_at: _Optional[int] = ..., metadata: _Optional[_Mapping[str, str]] = ..., obstacle: _Optional[_Union[Obstacle, _Mapping]] = ...) -> None: ...
+    endpoint: str
+    completion_window: str
+    errors: _struct_pb2.Struct
+    in_progress_at: int
+    finalizing_at: int
+    cancelling_at: int
+    completed_at: int
+    expired_at: int
+    failed_at: int
+    cancelled_at: int
+    def __init__(self, id: _Optional[str] = ..., status: _Optional[str] = ..., request_counts: _Optional[_Union[RequestCounts, _Mapping]] = ..., input_file_id: _Optional[str] = ..., output_file_id: _Optional[str] = ..., error_file_id: _Optional[str] = ..., created_at: _Optional[int] = ..., expires_at: _Optional[int] = ..., metadata: _Optional[_Mapping[str, str]] = ..., obstacle: _Optional[_Union[Obstacle, _Mapping]] = ..., endpoint: _Optional[str] = ..., completion_window: _Optional[str] = ..., errors: _Optional[_Union[_struct_pb2.Struct, _Mapping]] = ..., in_progress_at: _Optional[int] = ..., finalizing_at: _Optional[int] = ..., cancelling_at: _Optional[int] = ..., completed_at: _Optional[int] = ..., expired_at: _Optional[int] = ..., failed_at: _Optional[int] = ..., cancelled_at: _Optional[int] = ...) -> None: ...
 
 class Obstacle(_message.Message):
     __slots__ = ("code", "message", "param", "line")
@@ -635,6 +802,12 @@ class ListModelsResponse(_message.Message):
     models: _containers.RepeatedCompositeFieldContainer[Model]
     def __init__(self, models: _Optional[_Iterable[_Union[Model, _Mapping]]] = ...) -> None: ...
 
+class GetModelRequest(_message.Message):
+    __slots__ = ("id",)
+    ID_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    def __init__(self, id: _Optional[str] = ...) -> None: ...
+
 class Model(_message.Message):
     __slots__ = ("id", "title", "licence", "default_pipeline", "details")
     ID_FIELD_NUMBER: _ClassVar[int]
@@ -648,6 +821,70 @@ class Model(_message.Message):
     default_pipeline: str
     details: _struct_pb2.Struct
     def __init__(self, id: _Optional[str] = ..., title: _Optional[str] = ..., licence: _Optional[str] = ..., default_pipeline: _Optional[str] = ..., details: _Optional[_Union[_struct_pb2.Struct, _Mapping]] = ...) -> None: ...
+
+class GetUsageRequest(_message.Message):
+    __slots__ = ("since", "until", "group_by", "tenant", "key", "user", "model")
+    SINCE_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_FIELD_NUMBER: _ClassVar[int]
+    GROUP_BY_FIELD_NUMBER: _ClassVar[int]
+    TENANT_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    USER_FIELD_NUMBER: _ClassVar[int]
+    MODEL_FIELD_NUMBER: _ClassVar[int]
+    since: str
+    until: str
+    group_by: _containers.RepeatedScalarFieldContainer[str]
+    tenant: str
+    key: str
+    user: str
+    model: str
+    def __init__(self, since: _Optional[str] = ..., until: _Optional[str] = ..., group_by: _Optional[_Iterable[str]] = ..., tenant: _Optional[str] = ..., key: _Optional[str] = ..., user: _Optional[str] = ..., model: _Optional[str] = ...) -> None: ...
+
+class UsageReport(_message.Message):
+    __slots__ = ("since", "until", "columns", "gpu_hour_price", "warnings", "data")
+    SINCE_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_FIELD_NUMBER: _ClassVar[int]
+    COLUMNS_FIELD_NUMBER: _ClassVar[int]
+    GPU_HOUR_PRICE_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
+    DATA_FIELD_NUMBER: _ClassVar[int]
+    since: float
+    until: float
+    columns: _containers.RepeatedScalarFieldContainer[str]
+    gpu_hour_price: float
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    data: _containers.RepeatedCompositeFieldContainer[UsageRow]
+    def __init__(self, since: _Optional[float] = ..., until: _Optional[float] = ..., columns: _Optional[_Iterable[str]] = ..., gpu_hour_price: _Optional[float] = ..., warnings: _Optional[_Iterable[str]] = ..., data: _Optional[_Iterable[_Union[UsageRow, _Mapping]]] = ...) -> None: ...
+
+class UsageRow(_message.Message):
+    __slots__ = ("tenant", "key", "key_name", "user", "model", "day", "completed", "failed", "cancelled", "cost", "replica_seconds", "gpu_seconds", "money")
+    TENANT_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    KEY_NAME_FIELD_NUMBER: _ClassVar[int]
+    USER_FIELD_NUMBER: _ClassVar[int]
+    MODEL_FIELD_NUMBER: _ClassVar[int]
+    DAY_FIELD_NUMBER: _ClassVar[int]
+    COMPLETED_FIELD_NUMBER: _ClassVar[int]
+    FAILED_FIELD_NUMBER: _ClassVar[int]
+    CANCELLED_FIELD_NUMBER: _ClassVar[int]
+    COST_FIELD_NUMBER: _ClassVar[int]
+    REPLICA_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    GPU_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    MONEY_FIELD_NUMBER: _ClassVar[int]
+    tenant: str
+    key: str
+    key_name: str
+    user: str
+    model: str
+    day: str
+    completed: int
+    failed: int
+    cancelled: int
+    cost: float
+    replica_seconds: float
+    gpu_seconds: float
+    money: float
+    def __init__(self, tenant: _Optional[str] = ..., key: _Optional[str] = ..., key_name: _Optional[str] = ..., user: _Optional[str] = ..., model: _Optional[str] = ..., day: _Optional[str] = ..., completed: _Optional[int] = ..., failed: _Optional[int] = ..., cancelled: _Optional[int] = ..., cost: _Optional[float] = ..., replica_seconds: _Optional[float] = ..., gpu_seconds: _Optional[float] = ..., money: _Optional[float] = ...) -> None: ...
 
 class HealthRequest(_message.Message):
     __slots__ = ()

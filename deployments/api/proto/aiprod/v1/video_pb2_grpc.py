@@ -69,6 +69,11 @@ class VideoServiceStub:
                 request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ExtendVideoRequest.SerializeToString,
                 response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateVideoResponse.FromString,
                 _registered_method=True)
+        self.GenerateImages = channel.unary_stream(
+                '/aiprod.v1.VideoService/GenerateImages',
+                request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.GenerateImagesRequest.SerializeToString,
+                response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.GenerateImagesResponse.FromString,
+                _registered_method=True)
         self.PlanVideo = channel.unary_unary(
                 '/aiprod.v1.VideoService/PlanVideo',
                 request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateVideoRequest.SerializeToString,
@@ -114,6 +119,11 @@ class VideoServiceStub:
                 request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.StreamVideoRequest.SerializeToString,
                 response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.VideoChunk.FromString,
                 _registered_method=True)
+        self.CreateLinks = channel.unary_unary(
+                '/aiprod.v1.VideoService/CreateLinks',
+                request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateLinksRequest.SerializeToString,
+                response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.VideoLinks.FromString,
+                _registered_method=True)
         self.UploadMedia = channel.stream_unary(
                 '/aiprod.v1.VideoService/UploadMedia',
                 request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.UploadMediaRequest.SerializeToString,
@@ -123,6 +133,16 @@ class VideoServiceStub:
                 '/aiprod.v1.VideoService/CreateFile',
                 request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateFileRequest.SerializeToString,
                 response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.File.FromString,
+                _registered_method=True)
+        self.GetFile = channel.unary_unary(
+                '/aiprod.v1.VideoService/GetFile',
+                request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.GetFileRequest.SerializeToString,
+                response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.File.FromString,
+                _registered_method=True)
+        self.ListFiles = channel.unary_unary(
+                '/aiprod.v1.VideoService/ListFiles',
+                request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListFilesRequest.SerializeToString,
+                response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListFilesResponse.FromString,
                 _registered_method=True)
         self.DownloadFile = channel.unary_stream(
                 '/aiprod.v1.VideoService/DownloadFile',
@@ -149,6 +169,11 @@ class VideoServiceStub:
                 request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListBatchesRequest.SerializeToString,
                 response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListBatchesResponse.FromString,
                 _registered_method=True)
+        self.ListBatchResults = channel.unary_unary(
+                '/aiprod.v1.VideoService/ListBatchResults',
+                request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListBatchResultsRequest.SerializeToString,
+                response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListBatchResultsResponse.FromString,
+                _registered_method=True)
         self.CancelBatch = channel.unary_unary(
                 '/aiprod.v1.VideoService/CancelBatch',
                 request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CancelBatchRequest.SerializeToString,
@@ -158,6 +183,16 @@ class VideoServiceStub:
                 '/aiprod.v1.VideoService/ListModels',
                 request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListModelsRequest.SerializeToString,
                 response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListModelsResponse.FromString,
+                _registered_method=True)
+        self.GetModel = channel.unary_unary(
+                '/aiprod.v1.VideoService/GetModel',
+                request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.GetModelRequest.SerializeToString,
+                response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.Model.FromString,
+                _registered_method=True)
+        self.GetUsage = channel.unary_unary(
+                '/aiprod.v1.VideoService/GetUsage',
+                request_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.GetUsageRequest.SerializeToString,
+                response_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.UsageReport.FromString,
                 _registered_method=True)
         self.Health = channel.unary_unary(
                 '/aiprod.v1.VideoService/Health',
@@ -180,6 +215,7 @@ class VideoServiceServicer:
         """Creates a video, streams its status and previews, then the file. Ending the call early cancels the job, unless
         the call has an idempotency key: then the job goes on, and a retry gets its video.
         If the video fails, the last event says why and the call ends with ABORTED; if it is cancelled, with CANCELLED.
+        A heartbeat repeats the status.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -216,6 +252,14 @@ class VideoServiceServicer:
 
     def ExtendVideo(self, request, context):
         """Creates a longer video that begins with a finished one and continues it.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GenerateImages(self, request, context):
+        """Makes images and waits for them. Then it streams each image's description, followed by its file. Ending the call early
+        cancels the jobs, unless the call has an idempotency key. A heartbeat is an empty answer.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -258,6 +302,7 @@ class VideoServiceServicer:
 
     def WatchVideo(self, request, context):
         """Streams a video job's status at every change, and previews, until it ends. Ending the call early does not cancel it.
+        A heartbeat repeats the status.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -265,7 +310,7 @@ class VideoServiceServicer:
 
     def FollowVideos(self, request_iterator, context):
         """Streams each video once, when it has ended. Ids can be added at any time. The call ends when the client has closed its side
-        and no video is left. Ending it early cancels nothing.
+        and no video is left. Ending it early cancels nothing. A heartbeat is an empty answer.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -286,6 +331,13 @@ class VideoServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def CreateLinks(self, request, context):
+        """Signs HTTP links that open a video's files, stream and events without an API key.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def UploadMedia(self, request_iterator, context):
         """Uploads a video, a sound or a picture in pieces. Requests name it in `settings`, as in {"reference_video": {"file_id": ID}}.
         """
@@ -295,6 +347,20 @@ class VideoServiceServicer:
 
     def CreateFile(self, request, context):
         """Uploads the requests of a batch: at most 50,000 JSON lines.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetFile(self, request, context):
+        """Gets a file's name, size and times.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListFiles(self, request, context):
+        """Lists your files, one page at a time.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -335,6 +401,13 @@ class VideoServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListBatchResults(self, request, context):
+        """Gets the next 100 results of a running batch. Once it has ended, this is empty, and its files have all.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def CancelBatch(self, request, context):
         """Cancels a batch. Finished videos stay.
         """
@@ -344,6 +417,20 @@ class VideoServiceServicer:
 
     def ListModels(self, request, context):
         """Lists the served models with their pipelines, fields, defaults and limits.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetModel(self, request, context):
+        """Gets one model, as the list describes it.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetUsage(self, request, context):
+        """Adds up the jobs that ended in a period: your own, or with the scope `admin` all tenants'.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -394,6 +481,11 @@ def add_VideoServiceServicer_to_server(servicer, server):
                     request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ExtendVideoRequest.FromString,
                     response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateVideoResponse.SerializeToString,
             ),
+            'GenerateImages': grpc.unary_stream_rpc_method_handler(
+                    servicer.GenerateImages,
+                    request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.GenerateImagesRequest.FromString,
+                    response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.GenerateImagesResponse.SerializeToString,
+            ),
             'PlanVideo': grpc.unary_unary_rpc_method_handler(
                     servicer.PlanVideo,
                     request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateVideoRequest.FromString,
@@ -439,6 +531,11 @@ def add_VideoServiceServicer_to_server(servicer, server):
                     request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.StreamVideoRequest.FromString,
                     response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.VideoChunk.SerializeToString,
             ),
+            'CreateLinks': grpc.unary_unary_rpc_method_handler(
+                    servicer.CreateLinks,
+                    request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateLinksRequest.FromString,
+                    response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.VideoLinks.SerializeToString,
+            ),
             'UploadMedia': grpc.stream_unary_rpc_method_handler(
                     servicer.UploadMedia,
                     request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.UploadMediaRequest.FromString,
@@ -448,6 +545,16 @@ def add_VideoServiceServicer_to_server(servicer, server):
                     servicer.CreateFile,
                     request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateFileRequest.FromString,
                     response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.File.SerializeToString,
+            ),
+            'GetFile': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetFile,
+                    request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.GetFileRequest.FromString,
+                    response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.File.SerializeToString,
+            ),
+            'ListFiles': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListFiles,
+                    request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListFilesRequest.FromString,
+                    response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListFilesResponse.SerializeToString,
             ),
             'DownloadFile': grpc.unary_stream_rpc_method_handler(
                     servicer.DownloadFile,
@@ -474,6 +581,11 @@ def add_VideoServiceServicer_to_server(servicer, server):
                     request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListBatchesRequest.FromString,
                     response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListBatchesResponse.SerializeToString,
             ),
+            'ListBatchResults': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListBatchResults,
+                    request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListBatchResultsRequest.FromString,
+                    response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListBatchResultsResponse.SerializeToString,
+            ),
             'CancelBatch': grpc.unary_unary_rpc_method_handler(
                     servicer.CancelBatch,
                     request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CancelBatchRequest.FromString,
@@ -483,6 +595,16 @@ def add_VideoServiceServicer_to_server(servicer, server):
                     servicer.ListModels,
                     request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListModelsRequest.FromString,
                     response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListModelsResponse.SerializeToString,
+            ),
+            'GetModel': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetModel,
+                    request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.GetModelRequest.FromString,
+                    response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.Model.SerializeToString,
+            ),
+            'GetUsage': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetUsage,
+                    request_deserializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.GetUsageRequest.FromString,
+                    response_serializer=deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.UsageReport.SerializeToString,
             ),
             'Health': grpc.unary_unary_rpc_method_handler(
                     servicer.Health,
@@ -679,6 +801,33 @@ class VideoService:
             '/aiprod.v1.VideoService/ExtendVideo',
             deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ExtendVideoRequest.SerializeToString,
             deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateVideoResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GenerateImages(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/aiprod.v1.VideoService/GenerateImages',
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.GenerateImagesRequest.SerializeToString,
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.GenerateImagesResponse.FromString,
             options,
             channel_credentials,
             insecure,
@@ -933,6 +1082,33 @@ class VideoService:
             _registered_method=True)
 
     @staticmethod
+    def CreateLinks(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/aiprod.v1.VideoService/CreateLinks',
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateLinksRequest.SerializeToString,
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.VideoLinks.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
     def UploadMedia(request_iterator,
             target,
             options=(),
@@ -976,6 +1152,60 @@ class VideoService:
             '/aiprod.v1.VideoService/CreateFile',
             deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.CreateFileRequest.SerializeToString,
             deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.File.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetFile(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/aiprod.v1.VideoService/GetFile',
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.GetFileRequest.SerializeToString,
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.File.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListFiles(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/aiprod.v1.VideoService/ListFiles',
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListFilesRequest.SerializeToString,
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListFilesResponse.FromString,
             options,
             channel_credentials,
             insecure,
@@ -1122,6 +1352,33 @@ class VideoService:
             _registered_method=True)
 
     @staticmethod
+    def ListBatchResults(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/aiprod.v1.VideoService/ListBatchResults',
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListBatchResultsRequest.SerializeToString,
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListBatchResultsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
     def CancelBatch(request,
             target,
             options=(),
@@ -1165,6 +1422,60 @@ class VideoService:
             '/aiprod.v1.VideoService/ListModels',
             deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListModelsRequest.SerializeToString,
             deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.ListModelsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetModel(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/aiprod.v1.VideoService/GetModel',
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.GetModelRequest.SerializeToString,
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.Model.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetUsage(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/aiprod.v1.VideoService/GetUsage',
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.GetUsageRequest.SerializeToString,
+            deployments_dot_api_dot_proto_dot_aiprod_dot_v1_dot_video__pb2.UsageReport.FromString,
             options,
             channel_credentials,
             insecure,

@@ -1,4 +1,4 @@
-"""the body of `POST /v1/images/generations` -> a job of one frame for each picture -> OpenAI's answer"""
+"""a request for images -> a job of one frame for each picture -> OpenAI's answer"""
 
 import base64
 import hashlib

@@ -1,0 +1,118 @@
+"""Give the ingress the methods that Ray Serve's gRPC proxy calls: one with the name of each RPC.
+
+Each calls `self.grpc_service`, and gives every exception a status, since Serve would send the
+traceback. Serve sends trailers only together with a message. So a failed call with a single answer
+returns an empty one, which gRPC discards. A failed stream raises, and has no standard details.
+"""
+
+import re
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
+from contextlib import aclosing, contextmanager, nullcontext
+from operator import attrgetter
+from typing import Any, TypeVar
+
+import grpc
+from google.protobuf.empty_pb2 import Empty
+from google.protobuf.message import Message
+from ray.serve.grpc_util import RayServegRPCContext
+
+from deployments.api.failed_requests import report_error
+from deployments.api.grpc.errors import status_code_of, status_of
+from deployments.api.grpc.health import HEALTH_RPCS
+from deployments.api.proto.aiprod.v1 import video_pb2 as pb
+from deployments.api.request_metrics import CountedRequest, counting
+from deployments.api.tracing import RPCS as RPCS_TRACED
+from deployments.api.tracing import TRACEPARENT
+from deployments.service.problems import Problem, problem_of
+from deployments.telemetry.span_names import RPC_METHOD, RPC_STATUS, RPC_SYSTEM
+from deployments.telemetry.traces import answering
+
+SERVICE = pb.DESCRIPTOR.services_by_name["VideoService"]
+RPCS = SERVICE.methods
+STATUS_TRAILER = "grpc-status-details-bin"
+
+Deployment = TypeVar("Deployment", bound=type)
+FindMethod = Callable[[Any], Callable[..., Any]]  # a deployment -> what answers an RPC
+
+
+def add_grpc_methods(kind: Deployment) -> Deployment:
+    """Add a method for each RPC, with the RPC's name, that `self.grpc_service` answers."""
+    for owner, rpcs in (("grpc_service", RPCS), ("grpc_service.standard_health", HEALTH_RPCS)):
+        for rpc in rpcs:
+            wrap = _streaming if rpc.server_streaming else _unary
+            setattr(kind, rpc.name, wrap(rpc.name, attrgetter(f"{owner}.{method_of(rpc.name)}")))
+    return kind
+
+
+def method_of(rpc: str) -> str:
+    """Return the name of the method of GrpcService that answers an RPC."""
+    return re.sub(r"(?<!^)(?=[A-Z])", "_", rpc).lower()
+
+
+def read_metadata(context: RayServegRPCContext, name: str) -> str | None:
+    return dict(context.invocation_metadata()).get(name)
+
+
+@contextmanager
+def traced(context: RayServegRPCContext, *, rpc: str) -> Iterator[None]:
+    """Trace a request that may create a video. As over HTTP, a client's mistake is no error."""
+    name = f"{SERVICE.full_name}/{rpc}"
+    attributes = {RPC_SYSTEM: "grpc", RPC_METHOD: name}
+    with answering(read_metadata(context, TRACEPARENT), name, attributes) as request:
+        code = grpc.StatusCode.CANCELLED
+        try:
+            yield
+            code = grpc.StatusCode.OK
+        except Exception as error:
+            problem = problem_of(error)
+            code = status_code_of(problem)
+            request.error = code.name if problem.status >= 500 else None
+            raise
+        finally:
+            request.attributes[RPC_STATUS] = code.name
+
+
+# Serve passes the context by name, as `grpc_context`.
+def _unary(rpc: str, find: FindMethod) -> Callable[..., Awaitable[Message]]:
+    async def answer(self: Any, request: Message, grpc_context: RayServegRPCContext) -> Message:
+        with _answering(grpc_context, rpc=rpc):
+            return await find(self)(request, grpc_context)
+        return Empty()  # after an error
+
+    return answer
+
+
+def _streaming(rpc: str, find: FindMethod) -> Callable[..., AsyncGenerator[Message, None]]:
+    async def answer(self: Any, request: Message, grpc_context: RayServegRPCContext) -> AsyncGenerator[Message, None]:
+        with _answering(grpc_context, rpc=rpc) as counted:
+            async with aclosing(find(self)(request, grpc_context)) as messages:
+                async for message in messages:
+                    counted.answer(200)
+                    yield message
+        if counted.status != 200:
+            # A class of this package would make the proxy import the package, which takes seconds.
+            raise RuntimeError(f"{rpc} has ended with status {counted.status}")
+
+    return answer
+
+
+@contextmanager
+def _answering(context: RayServegRPCContext, *, rpc: str) -> Iterator[CountedRequest]:
+    """Count and trace a call. An exception ends here, and becomes the status in the context."""
+    with counting("grpc", method_of(rpc)) as counted:
+        try:
+            with traced(context, rpc=rpc) if rpc in RPCS_TRACED else nullcontext():
+                yield counted
+            counted.answer(200)
+        except Exception as error:  # noqa: BLE001 the edge of the process: every error gets a status
+            problem = report_error(error, request=rpc)
+            _set_status(context, problem)
+            counted.answer(problem.status)
+
+
+def _set_status(context: RayServegRPCContext, problem: Problem) -> None:
+    status = status_of(problem, request_id=dict(context.trailing_metadata()).get("request_id"))
+    trailer: Any = STATUS_TRAILER, status.SerializeToString()  # Serve's annotation lacks bytes
+    context.set_code(status_code_of(problem))
+    context.set_details(status.message)
+    context.set_trailing_metadata([trailer])

@@ -1,0 +1,30 @@
+"""Keep a waiting stream from falling silent.
+
+Proxies end silent responses. gRPC's server ends a connection whose client sends keepalive pings
+while it gets no messages.
+"""
+
+import asyncio
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from typing import TypeVar
+
+HEARTBEAT_SECONDS = 15.0
+
+T = TypeVar("T")
+
+
+async def with_heartbeats(source: AsyncGenerator[T, None]) -> AsyncGenerator[T | None, None]:
+    """Yield the items of a source, and None after every HEARTBEAT_SECONDS without one."""
+    async with aclosing(source):
+        while True:
+            coming = asyncio.ensure_future(anext(source, None))
+            try:
+                while not (await asyncio.wait([coming], timeout=HEARTBEAT_SECONDS))[0]:
+                    yield None
+            finally:
+                if coming.cancel():  # it must have ended before its source can be closed
+                    await asyncio.wait([coming])
+            if (item := coming.result()) is None:
+                return
+            yield item

@@ -1,0 +1,92 @@
+"""Count and time the HTTP and gRPC requests that this process answers."""
+
+import os
+import socket
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+from prometheus_client.metrics_core import Metric as Family
+from starlette.datastructures import QueryParams
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+from aiprod_components import errors
+from deployments.service.problems import Problem
+from deployments.telemetry.metric_table import API_REFUSALS, API_REQUESTS, API_SECONDS, INGRESS, OF_INGRESSES
+from deployments.telemetry.registry import Registry
+
+CLIENT_LEFT = 499
+OTHER = "other"  # the operation of a request without a route: its path must not become a label
+LIMITS = (errors.RateLimitedError, errors.QueueFullError, errors.QuotaError, errors.StorageFullError)
+
+_registry = Registry(OF_INGRESSES, label=INGRESS)
+_registry.start((API_REFUSALS, {"reason": limit.code}) for limit in LIMITS)
+
+
+@dataclass
+class CountedRequest:
+    """A request that is being answered. Its status is HTTP's, also over gRPC."""
+
+    operation: str
+    status: int = CLIENT_LEFT
+    answered_at: float | None = None
+
+    def answer(self, status: int) -> None:
+        """Note a part of the answer. The first ends the latency, and the last has the status."""
+        self.status = status
+        if self.answered_at is None:
+            self.answered_at = time.monotonic()
+
+
+@contextmanager
+def counting(protocol: str, operation: str) -> Iterator[CountedRequest]:
+    """Surround a request, and count it at its end."""
+    request = CountedRequest(operation)
+    began_at = time.monotonic()
+    try:
+        yield request
+    finally:
+        labels = {"protocol": protocol, "operation": request.operation}
+        _registry.add(API_REQUESTS, 1, status=str(request.status), **labels)
+        _registry.observe(API_SECONDS, (request.answered_at or time.monotonic()) - began_at, **labels)
+
+
+def count_refusal(problem: Problem) -> None:
+    """Count a problem if a limit has caused it."""
+    if problem.status in (429, 507):
+        _registry.add(API_REFUSALS, reason=problem.code)
+
+
+def collect_requests() -> list[Family]:
+    """Return the series of this process."""
+    return _registry.collect(f"{socket.gethostname()}-{os.getpid()}")
+
+
+class CountedRequests:
+    """The ASGI middleware that counts HTTP requests."""
+
+    def __init__(self, app: ASGIApp) -> None:
+        self._app = app
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if scope["type"] != "http":
+            await self._app(scope, receive, send)
+            return
+        with counting("http", OTHER) as request:
+
+            async def watch(message: Message) -> None:
+                if message["type"] == "http.response.start":
+                    request.answer(message["status"])
+                await send(message)
+
+            try:
+                await self._app(scope, receive, watch)
+            finally:
+                request.operation = _operation_of(scope)  # the router has set the route by now
+
+
+def _operation_of(scope: Scope) -> str:
+    name = getattr(scope.get("route"), "name", OTHER)
+    is_long_poll = name == "get_video" and "wait" in QueryParams(scope["query_string"])
+    return "wait_for_video" if is_long_poll else name

@@ -1,0 +1,50 @@
+"""Write the URLs of signed links below the server's `base_url`."""
+
+from urllib.parse import urlencode
+
+from deployments.service.auth import Caller, Link
+from deployments.service.content import VARIANTS
+from deployments.service.links import Links, VideoLinks, new_link
+
+
+def links_object(
+    base_url: str,
+    links: Links,
+    link: Link,
+    *,
+    caller: Caller,
+) -> VideoLinks:
+    """Sign a URL for each target of a video."""
+
+    def signed_url(target: str) -> str:
+        token = links.sign(link, target, key_id=caller.key_id)
+        return _url(base_url, link.video_id, target, token=token)
+
+    return VideoLinks(
+        id=link.video_id,
+        object="video.links",
+        expires_at=link.expires_at,
+        ends_with_key=link.expires_at == caller.key_expires_at,
+        video=signed_url("video"),
+        thumbnail=signed_url("thumbnail"),
+        spritesheet=signed_url("spritesheet"),
+        preview=signed_url("preview"),
+        stream=signed_url("stream"),
+        events=signed_url("events"),
+    )
+
+
+def file_url(base_url: str, links: Links, video_id: str, *, caller: Caller) -> str:
+    """Return a URL of a job's file that needs no key. Where keys are required, it is signed."""
+    if caller.key_id is None:
+        return _url(base_url, video_id, "video")
+    token = links.sign(new_link(video_id, caller=caller), "video", key_id=caller.key_id)
+    return _url(base_url, video_id, "video", token=token)
+
+
+def _url(base_url: str, video_id: str, target: str, **query: str) -> str:
+    route = "content" if target in VARIANTS else target
+    if route == "content" and target != "video":
+        query = {"variant": target, **query}
+    url = f"{base_url}/v1/videos/{video_id}/{route}"
+    return f"{url}?{urlencode(query)}" if query else url
