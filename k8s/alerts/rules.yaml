@@ -168,3 +168,20 @@ groups:
     annotations:
       summary: The disk of the {{ $labels.store }} has {{ $value | humanize }}B free; new work is refused.
       runbook: docs/runbook.md#aiproddiskisfull
+  - alert: AiprodApiIsSlow
+    expr: histogram_quantile(0.5, sum by (le) (rate(aiprod_api_seconds_bucket{operation=~"create_video|get_video|list_videos"}[5m]))) > 1
+      and sum(rate(aiprod_api_seconds_count{operation=~"create_video|get_video|list_videos"}[5m])) > 1
+    for: 5m
+    labels:
+      severity: page
+    annotations:
+      summary: Half of the requests that create or poll videos take over {{ $value | humanizeDuration }}.
+      runbook: docs/runbook.md#aiprodapiisslow
+  - alert: AiprodRequestsAreRefused
+    expr: sum by (reason) (rate(aiprod_api_refusals_total[5m])) > 1
+    for: 15m
+    labels:
+      severity: ticket
+    annotations:
+      summary: '{{ $value | humanize }} requests a second are refused as {{ $labels.reason }}.'
+      runbook: docs/runbook.md#aiprodrequestsarerefused

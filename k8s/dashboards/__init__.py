@@ -11,6 +11,7 @@ from typing import Any
 ACROSS, HEIGHT, WIDTH = 3, 8, 24
 SOURCE = {"type": "prometheus", "uid": "${source}"}
 FAMILY = 'family=~"$family"'
+PROMPT_OPERATIONS = 'operation=~"create_video|get_video|list_videos"'
 FAILURES = f'aiprod_jobs_ended_total{{{FAMILY},status="failed"}}'
 # As in the alerts: with what a new dispatcher has counted before its first scrape.
 IS_NEW = "on (dispatcher) aiprod_dispatcher_uptime_seconds < 900"
@@ -43,14 +44,14 @@ def rate(metric: str, by: str, *, where: str = FAMILY) -> str:
     return f"sum by ({by}) (rate({metric}{{{where}}}[$__rate_interval]))"
 
 
-def quantile(q: float, histogram: str, by: str) -> str:
-    return f"histogram_quantile({q}, {rate(f'{histogram}_bucket', f'{by}, le')})"
+def quantile(q: float, histogram: str, by: str, *, where: str = FAMILY) -> str:
+    return f"histogram_quantile({q}, {rate(f'{histogram}_bucket', f'{by}, le', where=where)})"
 
 
-def quantiles(histogram: str, by: str) -> tuple[tuple[str, str], ...]:
+def quantiles(histogram: str, by: str, *, where: str = FAMILY) -> tuple[tuple[str, str], ...]:
     legend = " ".join(f"{{{{{name.strip()}}}}}" for name in by.split(","))
     # The comparison keeps series without observations, whose quantile is NaN, out of the legend.
-    return tuple((f"{quantile(q, histogram, by)} >= 0", f"{legend} p{round(100 * q)}") for q in (0.5, 0.95))
+    return tuple((f"{quantile(q, histogram, by, where=where)} >= 0", f"{legend} p{round(100 * q)}") for q in (0.5, 0.95))
 
 
 SERVICE = Dashboard(
@@ -118,6 +119,14 @@ SERVICE = Dashboard(
                 ("max by (store) (aiprod_disk_size_bytes)", "{{store}} size"),
             ),
             "Of SQLite and of an artifact folder. New work is refused while less than the reserve is free.",
+        ),
+        Panel("API requests", "reqps", ((rate("aiprod_api_requests_total", "protocol, status", where=""), "{{protocol}} {{status}}"),)),
+        Panel("Refusals by limit", "reqps", ((rate("aiprod_api_refusals_total", "reason", where=""), "{{reason}}"),)),
+        Panel(
+            "API latency",
+            "s",
+            quantiles("aiprod_api_seconds", "protocol, operation", where=PROMPT_OPERATIONS),
+            "Inside the ingress, for requests that do not wait for a video.",
         ),
     ),
 )

@@ -73,6 +73,9 @@ WAIT = 'aiprod_stage_queued_seconds_bucket{family="m",stage="denoiser",dispatche
 FREE = 'aiprod_disk_free_bytes{store="artifacts"}'
 DISK = {'aiprod_disk_size_bytes{store="artifacts"}': "1000x40", 'aiprod_disk_reserve_bytes{store="artifacts"}': "10x40"}
 UPTIME = f"aiprod_dispatcher_uptime_seconds{{{DISPATCHER}}}"
+LATENCY = 'aiprod_api_seconds_bucket{operation="get_video",le="%s"}'
+POLLS = 'aiprod_api_seconds_count{operation="get_video"}'
+POLLED = {POLLS: "0+100x40", LATENCY % "3.0": "0+100x40", LATENCY % "+Inf": "0+100x40"}
 COUNTED = {
     "AiprodJobsFail": FAILED,
     "AiprodAttemptsAreLost": f'aiprod_lease_losses_total{{reason="expired",{DISPATCHER}}}',
@@ -155,6 +158,11 @@ CASES = [
     ("AiprodDiskFillsUp", {**DISK, FREE: "100x40"}, True),
     ("AiprodDiskIsFull", {**DISK, FREE: "11x40"}, False),
     ("AiprodDiskIsFull", {**DISK, FREE: "100x20 0x20"}, True),
+    ("AiprodApiIsSlow", {**POLLED, LATENCY % "1.0": "0+60x40"}, False),
+    ("AiprodApiIsSlow", {**POLLED, LATENCY % "1.0": "0+40x40"}, True),
+    ("AiprodApiIsSlow", {**dict.fromkeys(POLLED, "0+5x40"), LATENCY % "1.0": "0x40"}, False),
+    ("AiprodRequestsAreRefused", {'aiprod_api_refusals_total{reason="queue_full"}': "0x30 3000x10"}, False),
+    ("AiprodRequestsAreRefused", {'aiprod_api_refusals_total{reason="queue_full"}': "0+70x40"}, True),
 ]
 
 
