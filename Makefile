@@ -20,7 +20,7 @@ help:  ## list these targets
 	@awk -F ':.*  ## ' '/^[a-z-]+:.*  ## / {printf "make %-14s %s\n", $$1, $$2}' Makefile
 
 $(RUNTIME): pyproject.toml constraints.txt
-	@test -x $(BIN)/pip || $(PYTHON) -m venv $(VENV)
+	@$(PYTHON) -m venv $(VENV)
 	@echo "installing what running needs into $(VENV). It takes some minutes, and on disk"
 	@echo "  5.8 GB $(WITH_CUDA)"
 	@echo "  1.8 GB $(WITH_CPU)"
@@ -28,7 +28,7 @@ $(RUNTIME): pyproject.toml constraints.txt
 	@touch $@
 
 $(DEVELOPMENT): pyproject.toml constraints.txt
-	@test -x $(BIN)/pip || $(PYTHON) -m venv $(VENV)
+	@$(PYTHON) -m venv $(VENV)
 	@echo "installing what developing needs into $(VENV). It takes some minutes, and on disk"
 	@echo "  about 8 GB $(WITH_CUDA)"
 	@echo "  4.6 GB $(WITH_CPU)"
