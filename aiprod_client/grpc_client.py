@@ -40,6 +40,7 @@ except ImportError as error:
     raise ImportError(f"the gRPC client needs more packages ({error}); install them with: pip install 'aiprod-client[grpc]'") from error
 
 _TYPED = {field.name for field in pb.CreateVideoRequest.DESCRIPTOR.fields} - {"settings", "files"}
+STATUSES = [name.lower() for name, number in pb.Video.Status.items() if number]
 SENT_AHEAD = 16  # requests of `create_many` without a result: they hide the round trip, and each is held in memory
 PIECE_BYTES = 2**20  # of a file in one message
 CHANNEL_OPTIONS = {
@@ -191,6 +192,9 @@ class GrpcClient:
 
         `status`, such as `failed`, and `model` select some of them.
         """
+        if status is not None and status not in STATUSES:
+            message = f"status must be one of {', '.join(STATUSES)}, got {status!r}"
+            raise AiprodClientError(message, code="invalid_request", param="status")
         request = pb.ListVideosRequest(order=order, limit=page, status=status.upper() if status else None, model=model)
         return self._list("ListVideos", request)
 

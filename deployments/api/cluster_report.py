@@ -122,13 +122,15 @@ class ClusterReport:
         return await in_database_thread(self._storage.jobs.count_waiting_for, missing)
 
     async def _count_requests(self) -> list[list[Family]]:
-        """Return the request metrics of all ingresses, or of this one if another does not answer in time."""
+        """Return the request metrics of the ingresses that answer in time, or else this one's."""
+        answers: list[list[Family] | Exception] = []
         if self._ingresses is not None:
             with suppress(RayError, RayServeException, TimeoutError):
-                async with asyncio.timeout(ANSWER_SECONDS):
-                    handle = await self._ingresses.handle()
-                    return await handle.broadcast("figures").results_async()
-        return [collect_requests()]
+                async with asyncio.timeout(2 * ANSWER_SECONDS):
+                    asked = (await self._ingresses.handle()).broadcast("figures")
+                    # Only the blocking form keeps the others' answers when one is late.
+                    answers = await asyncio.to_thread(asked.results, timeout_s=ANSWER_SECONDS, return_exceptions=True)
+        return [each for each in answers if isinstance(each, list)] or [collect_requests()]
 
     async def _ask(self, method: str, *arguments: object) -> list[Any]:
         """Ask all dispatchers. Returns an empty list when one does not answer in time."""

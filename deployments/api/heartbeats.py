@@ -6,7 +6,6 @@ while it gets no messages.
 
 import asyncio
 from collections.abc import AsyncGenerator
-from contextlib import aclosing
 from typing import TypeVar
 
 HEARTBEAT_SECONDS = 15.0
@@ -16,15 +15,16 @@ T = TypeVar("T")
 
 async def with_heartbeats(source: AsyncGenerator[T, None]) -> AsyncGenerator[T | None, None]:
     """Yield the items of a source, and None after every HEARTBEAT_SECONDS without one."""
-    async with aclosing(source):
+    coming = asyncio.ensure_future(anext(source, None))
+    try:
         while True:
-            coming = asyncio.ensure_future(anext(source, None))
-            try:
-                while not (await asyncio.wait([coming], timeout=HEARTBEAT_SECONDS))[0]:
-                    yield None
-            finally:
-                if coming.cancel():  # it must have ended before its source can be closed
-                    await asyncio.wait([coming])
+            while not (await asyncio.wait([coming], timeout=HEARTBEAT_SECONDS))[0]:
+                yield None
             if (item := coming.result()) is None:
                 return
             yield item
+            coming = asyncio.ensure_future(anext(source, None))
+    finally:
+        if coming.cancel():  # it must have ended before its source can be closed
+            await asyncio.wait([coming])
+        await source.aclose()

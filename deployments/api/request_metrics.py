@@ -52,6 +52,11 @@ def counting(protocol: str, operation: str) -> Iterator[CountedRequest]:
         _registry.observe(API_SECONDS, (request.answered_at or time.monotonic()) - began_at, **labels)
 
 
+def count_streamed(operation: str, status: int) -> None:
+    """Count one request of a gRPC stream. It is not timed, since it may wait for a limit."""
+    _registry.add(API_REQUESTS, protocol="grpc", operation=operation, status=str(status))
+
+
 def count_refusal(problem: Problem) -> None:
     """Count a problem if a limit has caused it."""
     if problem.status in (429, 507):

@@ -318,7 +318,7 @@ class JobStore:
     def take_expired(self, limit: int, without: Collection[str]) -> set[str]:
         """Return the ids of the oldest expired jobs, and move these behind all other expired ones.
 
-        So sweeps take different jobs, and those of a sweep that has died come up again.
+        So sweeps divide a backlog, and repeat only its last jobs. Those of a dead sweep come up again.
         """
         due = select(jobs.c.id).where(jobs.c.expires_at <= Clock(), jobs.c.status.in_(FINAL), jobs.c.id.not_in(without))
         oldest = due.order_by(jobs.c.expires_at).limit(limit).with_for_update(skip_locked=True)

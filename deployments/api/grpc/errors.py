@@ -10,7 +10,6 @@ from google.rpc.status_pb2 import Status
 from grpc import StatusCode
 
 from aiprod_components.errors import VideoFailedError
-from deployments.api.failed_requests import report_error
 from deployments.api.proto.aiprod.v1.video_pb2 import Refusal
 from deployments.service.problems import Problem
 
@@ -33,6 +32,18 @@ STATUS_CODES = {
     503: StatusCode.UNAVAILABLE,
     507: StatusCode.RESOURCE_EXHAUSTED,
 }
+
+
+class EndedJobError(Exception):
+    """The job that a call waits for has failed or was cancelled. The client is told `problem`.
+
+    Metrics and spans take `status`, which HTTP would answer: a refused prompt is no server error.
+    """
+
+    def __init__(self, problem: Problem, *, status: int) -> None:
+        super().__init__(problem.message)
+        self.problem = problem
+        self.status = status
 
 
 def status_code_of(problem: Problem) -> StatusCode:
@@ -76,9 +87,8 @@ def status_of(problem: Problem, *, request_id: str | None) -> Status:
     return status
 
 
-def refusal_of(error: Exception) -> Refusal:
-    """Describe the error of one request of CreateVideos."""
-    problem = report_error(error, request="CreateVideos")
+def refusal_of(problem: Problem) -> Refusal:
+    """Describe the problem of one request of CreateVideos."""
     return Refusal(
         status=problem.status,
         code=problem.code,

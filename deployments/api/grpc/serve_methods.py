@@ -17,7 +17,7 @@ from google.protobuf.message import Message
 from ray.serve.grpc_util import RayServegRPCContext
 
 from deployments.api.failed_requests import report_error
-from deployments.api.grpc.errors import status_code_of, status_of
+from deployments.api.grpc.errors import EndedJobError, status_code_of, status_of
 from deployments.api.grpc.health import HEALTH_RPCS
 from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.api.request_metrics import CountedRequest, counting
@@ -63,6 +63,10 @@ def traced(context: RayServegRPCContext, *, rpc: str) -> Iterator[None]:
         try:
             yield
             code = grpc.StatusCode.OK
+        except EndedJobError as ended:
+            code = status_code_of(ended.problem)
+            request.error = code.name if ended.status >= 500 else None
+            raise
         except Exception as error:
             problem = problem_of(error)
             code = status_code_of(problem)
@@ -104,6 +108,9 @@ def _answering(context: RayServegRPCContext, *, rpc: str) -> Iterator[CountedReq
             with traced(context, rpc=rpc) if rpc in RPCS_TRACED else nullcontext():
                 yield counted
             counted.answer(200)
+        except EndedJobError as ended:
+            _set_status(context, ended.problem)
+            counted.answer(ended.status)
         except Exception as error:  # noqa: BLE001 the edge of the process: every error gets a status
             problem = report_error(error, request=rpc)
             _set_status(context, problem)

@@ -16,6 +16,7 @@ from ray.serve.grpc_util import RayServegRPCContext
 from aiprod_components import errors
 from aiprod_components.pipelines.field_errors import validated
 from deployments.api.bearer import bearer_key
+from deployments.api.grpc.errors import EndedJobError
 from deployments.api.grpc.health import HealthService
 from deployments.api.grpc.serve_methods import SERVICE, read_metadata, traced
 from deployments.api.grpc.streams import create_each, follow_each
@@ -34,7 +35,7 @@ from deployments.api.proto.messages import (
     video_message,
 )
 from deployments.jobs.records import CANCELLED, COMPLETED
-from deployments.service.answers import Video, requested_of, video_object
+from deployments.service.answers import Video, requested_of
 from deployments.service.auth import READ, WRITE, Caller
 from deployments.service.batch_documents import Batch
 from deployments.service.batch_input import ENDPOINT, MOST_BYTES
@@ -44,6 +45,7 @@ from deployments.service.images import make_images
 from deployments.service.link_urls import file_url, links_object
 from deployments.service.links import LinkFields, new_link
 from deployments.service.pages import USUAL_LIMIT
+from deployments.service.problems import JOB_STATUS, problem_of, problem_of_job
 from deployments.service.reading.image_requests import read_images
 from deployments.service.temporary_space import temporary_space
 from deployments.service.usage import UsageFields
@@ -220,7 +222,8 @@ class GrpcService:
         asked, bodies = read_images(read_body(request))
         jobs = await make_images(self._service, bodies, caller=caller, idempotency_key=key)
         if failed := next((job for job in jobs if job.status != COMPLETED), None):
-            raise _failure(video_object(failed, position=None))
+            problem = problem_of_job(failed)
+            raise EndedJobError(problem, status=problem.status)
         for job in jobs:
             image = to_message({**requested_of(job), **describe_image(job)}, pb.Image)
             if asked.response_format == "url":
@@ -367,12 +370,14 @@ def _event(event: Event) -> dict[str, Any]:
     return {"preview": pb.Preview(data=event.data, media_type=event.media_type)}
 
 
-def _failure(video: Video) -> errors.AiprodError:
+def _failure(video: Video) -> EndedJobError:
     """Return the error of a video that failed or was cancelled."""
     if video["status"] == CANCELLED:
-        return errors.CancelledError(f"{video['id']} was cancelled")
+        cancelled = errors.CancelledError(f"{video['id']} was cancelled")
+        return EndedJobError(problem_of(cancelled), status=409)
     error = video["error"] or {"code": "unknown", "message": f"its status is {video['status']}"}
-    return errors.VideoFailedError(f"{video['id']} failed ({error['code']}): {error['message']}")
+    failed = errors.VideoFailedError(f"{video['id']} failed ({error['code']}): {error['message']}")
+    return EndedJobError(problem_of(failed), status=JOB_STATUS.get(error["code"], 500))
 
 
 def _range(request: pb.DownloadVideoRequest, *, size: int) -> tuple[int, int]:

@@ -10,11 +10,14 @@ from itertools import count
 from typing import Any
 
 from aiprod_components import errors
+from deployments.api.failed_requests import report_error
 from deployments.api.grpc.errors import refusal_of
 from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.api.proto.messages import video_message
+from deployments.api.request_metrics import count_streamed
 from deployments.failures import Failure, failure_of
 from deployments.service.following import MOST_IN_FLIGHT, Followed, count_results
+from deployments.service.problems import problem_of
 
 FIRST_PAUSE = 0.1  # seconds before a request that met a limit is tried again; each further pause is twice as long
 OF_THE_STREAM = (errors.UnauthenticatedError, errors.ForbiddenError, errors.UnavailableError)  # the next request would fail too
@@ -45,10 +48,12 @@ async def create_each(
             except Exception as error:  # noqa: BLE001 the edge of a request: it fails alone
                 if isinstance(error, errors.BusyError) and failure_of(error) is Failure.OUTAGE:
                     if not tries:
-                        yield pb.CreateVideosResponse(index=index, waiting=refusal_of(error))
+                        yield pb.CreateVideosResponse(index=index, waiting=refusal_of(problem_of(error)))
                     await _pause(error, tries=tries)
                     continue
-                result = pb.CreateVideosResponse(index=index, refused=refusal_of(error))
+                problem = report_error(error, request="CreateVideos")
+                result = pb.CreateVideosResponse(index=index, refused=refusal_of(problem))
+            count_streamed("create_video", result.refused.status or 200)
             yield result
             break
         index += 1

@@ -9,6 +9,7 @@ from ray.exceptions import TaskCancelledError
 
 from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.api.proto.aiprod.v1.video_pb2_grpc import VideoServiceStub
+from deployments.jobs.records import Claim
 from deployments.telemetry.span_export import flush
 from deployments.telemetry.span_names import RPC_STATUS
 from testbed.servers.api import make_api
@@ -55,6 +56,25 @@ def test_answers_and_refusals_are_counted(api, target, increase):
         assert increase("requests_total", protocol=protocol, operation="create_video", status=status) == 1
     assert increase("refusals_total") == increase("refusals_total", reason="queue_full") == 2
     assert increase("seconds_count", operation="create_video") == 4
+
+
+def test_each_request_of_a_stream_is_counted_and_a_wait_is_no_refusal(target, increase):
+    requests = [pb.CreateVideosRequest(request=each) for each in (BALL, None, BALL)]
+    with grpc.insecure_channel(target) as channel:
+        answers = VideoServiceStub(channel).CreateVideos(iter(requests))
+        assert [next(answers).WhichOneof("outcome") for _ in requests] == ["created", "refused", "waiting"]
+    assert [increase("requests_total", operation="create_video", status=status) for status in ("200", "400")] == [1, 1]
+    assert increase("refusals_total") == 0
+
+
+def test_a_video_that_moderation_refuses_is_no_server_error(api, target, increase):
+    with grpc.insecure_channel(target) as channel:
+        answers = VideoServiceStub(channel).GenerateVideo(BALL)
+        next(answers)
+        api.storage.jobs.fail(Claim.of(api.claim()), {"code": "moderation_blocked", "message": "no"}, [])
+        with pytest.raises(grpc.RpcError, match="ABORTED"):
+            list(answers)
+    assert increase("requests_total", operation="generate_video", status="400") == 1
 
 
 def test_a_long_poll_is_timed_apart_and_an_unknown_path_is_no_label(api, increase):

@@ -84,6 +84,8 @@ def test_lists_are_filtered_by_status_and_model(api, client):
         listed = [video.id for video in client.videos(page=1, **filters)]
         assert set(listed) & {completed, failed} == expected
         assert listed == [each["id"] for each in api.client().get("/v1/videos", params=filters).json()["data"]]
+    with pytest.raises(AiprodClientError, match="completed"):
+        client.videos(status="done")
 
 
 def test_watching_without_previews_lets_none_be_made(api, client):
@@ -115,8 +117,9 @@ def test_each_image_is_followed_by_its_file_or_has_a_link(api, client):
     linked = client.generate_images(request, idempotency_key="two")
     assert [(image.id, data) for image, data in linked] == [(image.id, b"") for image, _ in images]
     assert api.client().get(linked[0][0].url).content == FILES["video"][1]
-    with pytest.raises(AiprodClientError, match="worker_lost"):
+    with pytest.raises(AiprodClientError) as told:
         client.generate_images(pb.GenerateImagesRequest(prompt="fail"))
+    assert (told.value.code, told.value.status) == ("worker_lost", 503)
 
 
 def test_files_are_listed_and_kept_as_long_as_asked(client, target):
