@@ -20,7 +20,7 @@ from aiprod_cli.serving.server_setup import child_environment
 from testbed.models.wide_wans import PUBLISHED, UMT5, write_model
 
 # Two cores without instructions for bfloat16 need minutes for a single pass.
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.timeout(3600)]
 
 MODEL = replace(PUBLISHED["1.3b"], text_encoder=UMT5 | {"num_layers": 1})
 WIDTH = 832
