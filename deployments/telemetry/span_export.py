@@ -63,7 +63,8 @@ class Exporter:
         from opentelemetry.sdk.trace import TracerProvider
         from opentelemetry.sdk.trace.export import BatchSpanProcessor
 
-        defaults = {"service.name": SERVICE, "service.instance.id": f"{socket.gethostname()}-{os.getpid()}"}
+        service = os.environ.get("OTEL_SERVICE_NAME") or SERVICE
+        defaults = {"service.name": service, "service.instance.id": f"{socket.gethostname()}-{os.getpid()}"}
         self._resource = Resource.create(defaults).merge(OTELResourceDetector().detect())
         self._sampler = TracerProvider(resource=self._resource, shutdown_on_exit=False).sampler
         self._queue = BatchSpanProcessor(_connect())

@@ -142,6 +142,7 @@ def test_the_sdks_own_settings_say_which_new_traces_are_sampled(here, monkeypatc
     ("variables", "service"),
     [
         ({"OTEL_EXPORTER_OTLP_PROTOCOL": "grpc"}, "aiprod"),
+        ({"OTEL_EXPORTER_OTLP_PROTOCOL": "grpc", "OTEL_SERVICE_NAME": "films", "OTEL_RESOURCE_ATTRIBUTES": "service.name=videos"}, "films"),
         ({"OTEL_EXPORTER_OTLP_TRACES_PROTOCOL": "grpc", "OTEL_RESOURCE_ATTRIBUTES": "service.name=videos"}, "videos"),
     ],
 )
