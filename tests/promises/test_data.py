@@ -82,6 +82,11 @@ def within(released: Any, now: Any) -> Any:
     return now
 
 
+def rounded(answer):
+    """Round the floats of an answer: the last digits of a sum differ between versions of SQLite."""
+    return json.loads(json.dumps(answer), parse_float=lambda text: round(float(text), 9))
+
+
 def test_every_video_is_listed_as_it_was(api: Api, answers: Answers) -> None:
     listed = api.client().get("/v1/videos", params={"limit": 100}).json()
     assert within(answers["videos"], listed) == answers["videos"]
@@ -98,7 +103,7 @@ def test_every_file_is_served_as_it_was(api: Api, answers: Answers) -> None:
 def test_figures_of_ended_jobs_stay(api: Api, answers: Answers) -> None:
     released, now = answers["analytics"], api.client().get("/v1/analytics", params={"days": 2}).json()
     for part in ("families", "usage", "failures"):
-        assert within(released[part], now[part]) == released[part]
+        assert rounded(within(released[part], now[part])) == rounded(released[part])
     assert sum(day["completed"] for day in now["days"]) == sum(day["completed"] for day in released["days"])
 
 

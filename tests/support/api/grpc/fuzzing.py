@@ -113,7 +113,8 @@ def _mostly_honest(field: FieldDescriptor, *, ids: Sequence[str]) -> st.SearchSt
         return st.lists(st.sampled_from(ids) | TEXTS, max_size=4)
     if field.name == "request" or field.full_name.endswith("UploadMediaRequest.size"):  # bytes, and no WxH
         return _field(field, ids=ids)
-    honest = tuple(ids) if field.name in ("id", "video_id", "after") else HONEST.get(field.name, ())
+    is_id = field.name in ("id", "video_id", "after") and field.type == FieldDescriptor.TYPE_STRING
+    honest = tuple(ids) if is_id else HONEST.get(field.name, ())
     likely = {"prompt": "hhhhhhhhh-?", "id": "hhhhh-?", "video_id": "hhhhh-?"}.get(field.name, "hh------?" if honest else "-----?")
     kinds = {"-": st.none(), "h": st.sampled_from(honest or (None,)), "?": _field(field, ids=ids)}
     return st.sampled_from(likely).flatmap(kinds.__getitem__)
