@@ -321,7 +321,10 @@ class JobStore:
         So sweeps divide a backlog, and repeat only its last jobs. Those of a dead sweep come up again.
         """
         due = select(jobs.c.id).where(jobs.c.expires_at <= Clock(), jobs.c.status.in_(FINAL), jobs.c.id.not_in(without))
-        oldest = due.order_by(jobs.c.expires_at).limit(limit).with_for_update(skip_locked=True)
+        # PostgreSQL locks a row's newest version. If another sweep has moved it since this query began, it no longer joins the one seen.
+        seen = jobs.alias("seen")
+        unmoved = due.join(seen, (seen.c.id == jobs.c.id) & (seen.c.expires_at == jobs.c.expires_at))
+        oldest = unmoved.order_by(jobs.c.expires_at).limit(limit).with_for_update(skip_locked=True, of=jobs)
         with self._database.write(lasts=False) as connection:
             if ids := set(connection.scalars(oldest)):
                 self.expire(ids)
