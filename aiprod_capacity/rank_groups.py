@@ -61,7 +61,7 @@ class RankGroups(Replicas):
         count = len(self._line.seats[replica.number].cards)
         calls = [self._ranked[call] for call in replica.calls]
         for each in calls:
-            left = each.call.left - (each.turn.steps_done(now) if each.turn else 0)
+            left = each.call.left - self._steps_done(each.call, now)
             each.expected = each.call.expected * left / each.call.left * each.call.visit.on_ranks[count]
         starting, _ = assign_ranks(calls, NO_HISTORY, count=count, now=now)
         for each, ranks in starting:
@@ -74,6 +74,10 @@ class RankGroups(Replicas):
         if not is_settled or _may_overtake(calls):
             for turn in turns.values():
                 self._shorten(turn, now - ROUNDING)  # videos in step with each other end their steps together
+
+    def _steps_done(self, call: Call, now: float) -> int:
+        turn = self._ranked[call].turn
+        return turn.steps_done(now) if turn else 0
 
     def _is_under_way(self, turn: Turn) -> bool:
         ranked = self._ranked.get(turn.calls[0])

@@ -1,17 +1,19 @@
 """calls of a stage -> a replica with room -> turns on its device -> answers
 
-The order of turns and the sizes of batches are decided by the code that real replicas use.
+The choice of replicas, the order of turns and the sizes of batches are decided by the code that real replicas use.
 """
 
 from collections import deque
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import chain
 from random import Random
 from typing import Any
 
 from aiprod_capacity.clock import Card, CardClock, Clock, Happen
 from aiprod_capacity.model import Line, Visit
 from deployments.scheduling.policy import rank
+from deployments.scheduling.routing import Demand, Load, routing_key
 from deployments.scheduling.standing import Standing
 from deployments.scheduling.state import History
 from deployments.stage.batch_sizes import BatchSizes
@@ -91,12 +93,11 @@ class Replicas:
         self._unaccepted = deque[Call]()
 
     def send(self, call: Call, now: float) -> None:
-        """Give a call to the emptier of two random replicas, as Serve does. While all are full, calls wait in their order."""
+        """Give a call to the replica that the router would choose. While all are full, calls wait in their order."""
         if self._full == self._count:
             self._unaccepted.append(call)
             return
-        while (replica := self._emptier_of_two()).accepted == self._line.accepts:
-            pass
+        replica = self._choose(call, now)
         self._accept(call, replica, now)
         self._wake(replica, now)
 
@@ -141,14 +142,32 @@ class Replicas:
     def draining(self) -> int:
         return sum(number >= self._count for number in self._occupied)
 
-    def _emptier_of_two(self) -> Replica:
-        count = self._count
-        first = int(self._random() * count)
-        second = (first + 1 + int(self._random() * (count - 1))) % count
-        one, other = self._occupied.get(first), self._occupied.get(second)
-        if one is None or other is None:
-            return Replica(first if one is None else second)
-        return one if one.accepted <= other.accepted else other
+    def _choose(self, call: Call, now: float) -> Replica:
+        """Return the best replica with room. The router's order of equal ones is arbitrary, so here it is random."""
+        demand = Demand(call.place)
+        first = int(self._random() * self._count)
+        replicas = list[Replica]()
+        for number in chain(range(first, self._count), range(first)):
+            replica = self._occupied.get(number) or Replica(number)
+            if not replica.accepted and not self._unloaded(replica, call):
+                return replica  # none can be better
+            if replica.accepted < self._line.accepts:
+                replicas.append(replica)
+
+        def key(replica: Replica) -> tuple[float, ...]:
+            work = sum(each.expected * (1 - self._steps_done(each, now) / each.left) for each in replica.calls)
+            return routing_key(Load(replica.accepted, work, unloaded=self._unloaded(replica, call)), demand)
+
+        return min(replicas, key=key)
+
+    def _unloaded(self, replica: Replica, call: Call) -> frozenset[str]:
+        """Return the call's stage if its weights are not on the replica's GPU."""
+        return frozenset()
+
+    def _steps_done(self, call: Call, now: float) -> int:
+        """Return the steps that a call has taken in the turn under way."""
+        turn = call.replica and call.replica.turn
+        return turn.steps_done(now) if turn and call in turn.calls else 0
 
     def _accept(self, call: Call, replica: Replica, now: float) -> None:
         call.replica, call.since = replica, now

@@ -29,6 +29,9 @@ class SharedReplicas(Replicas):
     def _loaded(self) -> list[Loaded]:
         return [Loaded() for _ in range(self._line.replicas)]
 
+    def _unloaded(self, replica: Replica, call: Call) -> frozenset[str]:
+        return frozenset(() if self._loaded[replica.number].has(call) else [call.place])
+
     def _rank(self, replica: Replica, now: float) -> list[Call]:
         loaded = self._loaded[replica.number]
         device = Device(

@@ -1,6 +1,6 @@
 """processes on cards -> the seconds from one video to the next, while the queue is never empty
 
-Serve sends a call to the emptier of two replicas, and knows nothing of their neighbours. So a
+A call goes to the replica with the least work, whatever its neighbours on the card do. So a
 deployment's work is taken to spread evenly, by the speed of its cards. Processes on one card get
 equal slices of its time: while one computes for a second, each neighbour takes a second at most.
 """

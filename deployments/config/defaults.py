@@ -14,6 +14,9 @@ FAMILY_BUILDER, API_BUILDER = "deployments.graph:family", "deployments.graph:api
 SHARED_BUILDER, SHARED = "deployments.graph:shared", "stages"  # the application of a shared process, and its one deployment
 API = "api"  # the application in which stages find the dispatcher
 MOST_TOGETHER = 8  # requests in a sampler step on a GPU; ranks share one request
+ROUTED = {
+    "request_router_config": {"request_router_class": "deployments.head.stage_router:StageRouter", "request_routing_stats_period_s": 3}
+}
 
 
 def _options(*, ongoing: int, queued: int, drain: float = 60, health_period: float = 10, health_timeout: float = 60) -> dict[str, Any]:
@@ -28,7 +31,7 @@ def _options(*, ongoing: int, queued: int, drain: float = 60, health_period: flo
 
 def _stage_options(stage: StageKind) -> dict[str, Any]:
     light = {"ray_actor_options": {"num_cpus": 0.02}} if stage.is_light else {}
-    return _options(ongoing=stage.ongoing, queued=stage.queued, drain=stage.drain) | light
+    return _options(ongoing=stage.ongoing, queued=stage.queued, drain=stage.drain) | ROUTED | light
 
 
 # A replica takes urgent calls first, and denoiser and refiner choose anew after each step. More calls wait in their caller in the order of
@@ -36,7 +39,7 @@ def _stage_options(stage: StageKind) -> dict[str, Any]:
 DEFAULTS: Mapping[str, Mapping[str, Any]] = {
     **{name: _stage_options(stage) for name, stage in STAGES.items()},
     # It accepts every call that the dispatchers send: only among these can it prefer those whose weights are on the card.
-    SHARED: _options(ongoing=256, queued=256, drain=max(stage.drain for stage in STAGES.values())),
+    SHARED: _options(ongoing=256, queued=256, drain=max(stage.drain for stage in STAGES.values())) | ROUTED,
     # No `autoscaling_config` here: it would win over a `num_replicas` that a config sets.
     FAMILY: {
         "max_ongoing_requests": 64,

@@ -25,6 +25,7 @@ from deployments.results.index import Kept
 from deployments.results.of_job import JobResults
 from deployments.results.reports import record_reports, shape_in
 from deployments.scheduling.batch_gates import BatchGates
+from deployments.scheduling.routing import Demand
 from deployments.scheduling.standing import Standing
 from deployments.storage.artifacts import file_key, video_prefix
 from deployments.storage.stores import Storage
@@ -96,7 +97,8 @@ class JobRun:
             created_at=job.created_at,
             due_at=job.due_at,
         )
-        return Order(name, step.call, whose)
+        loras = frozenset(lora["name"] for lora in applied_loras(step.call))
+        return Order(name, step.call, whose, demand=Demand(f"{whose.family}.{step.call.stage}", loras, self._costs[name] or 1.0))
 
     def _age_and_other_cost(self, step: Step) -> tuple[float, float]:
         """Return what a shared process ranks the whole job by."""

@@ -44,7 +44,7 @@ async def run_plan(
     take: Callable[[Step, Sealed], Awaitable[None]] | None = None,
     admit: Callable[[str, float], Awaitable[Callable[[], None]]] = admit_at_once,
 ) -> Sealed:
-    """Run a plan on Ray Serve, which chooses a replica for each call.
+    """Run a plan on Ray Serve, whose router chooses a replica for each call.
 
     `handles` are the stages by the `place` of their steps, `kept` the steps that were finished before. `order` is called when a step
     is sent, which is when its inputs are there, and `ended` when its call has ended, perhaps with an error of its stage. Each step

@@ -27,3 +27,12 @@ def deployment_options() -> Any:
 def replica_id() -> str:
     context = replica_context()
     return f"process-{os.getpid()}" if context is None else context.replica_id.unique_id
+
+
+def replica_rank() -> tuple[int, int]:
+    """Return this replica's number in its deployment, and how many the deployment has."""
+    context = replica_context()
+    rank = None if context is None else getattr(context.rank, "rank", None)  # None while the replica starts
+    if context is None or rank is None:
+        return 0, 1
+    return rank, max(context.world_size or 0, rank + 1)

@@ -9,6 +9,7 @@ from aiprod_components.plan import Call
 from aiprod_components.values import Finding
 from deployments.config.settings import ProvenanceArgs
 from deployments.jobs.records import Claim, StepReceipt
+from deployments.scheduling.routing import Demand
 from deployments.scheduling.standing import Standing
 from deployments.storage.artifacts import step_key
 
@@ -72,7 +73,7 @@ class ForJob:
 class Order:
     """One call to a stage. Without a job, its result is not kept and nothing is reported.
 
-    `family` tells a process with several families which one a call without a job means.
+    `family` tells a process with several families which one a call without a job means. The router chooses a replica by its `demand`.
     """
 
     step: str
@@ -80,6 +81,7 @@ class Order:
     job: ForJob | None = None
     sent_at: float = field(default_factory=time.time)
     family: str | None = None
+    demand: Demand = field(default_factory=Demand)
 
 
 @dataclass(frozen=True)

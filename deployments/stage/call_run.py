@@ -73,6 +73,7 @@ class CallRun:
         self._spans = spans
         self._host = resources.thread.host
         self._cache = resources.cache
+        self._is_computed = False
         self._state: KeptState | None = None
         self._reporter: JobReporter | None = None
         if order.job is not None:
@@ -87,6 +88,11 @@ class CallRun:
             )
         self._progress = CallProgress(count=resources.count) if self._reporter is None else self._reporter.progress
         spans.marks = self._progress.marks
+
+    @property
+    def work_left(self) -> float:
+        """Return the part of the call's cost that its device has yet to compute."""
+        return 0.0 if self._is_computed else self._order.demand.cost * self._progress.share_left
 
     async def answer(self, inputs: Inputs) -> Sealed:
         """Return the sealed result. When cancelled, return only once the phase under way has stopped."""
@@ -198,6 +204,7 @@ class CallRun:
             await self._prepare(turn, reserved)
             with self._spans.phase(RUN):
                 value = await self._wait_for(self._compute(turn))
+        self._is_computed = True
         if not isinstance(value, Future):
             return value
         with self._spans.phase(FINISH):

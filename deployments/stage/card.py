@@ -128,6 +128,10 @@ class Card:
         allocations = count_allocations(self.memory, self._device)
         return allocations + self.copies.bytes_out + self.copies.bytes_in if allocations else None
 
+    def has_weights(self, place: str) -> bool:
+        """Return whether none of a stage's weights wait in RAM. Any thread may ask."""
+        return not self._away_of(place)
+
     def is_ready(self, place: str) -> bool:
         """Return whether a stage can compute without any weights being moved."""
         if not self._can_move:

@@ -30,6 +30,9 @@ class _Deployed(Generic[R]):
     async def steps(self) -> int:
         return await self._replica.steps()
 
+    async def record_routing_stats(self) -> dict[str, Any]:
+        return await self._replica.record_routing_stats()
+
     async def reconfigure(self, user_config: Mapping[str, Any]) -> None:
         await self._replica.reconfigure(user_config)
 

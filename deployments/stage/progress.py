@@ -40,6 +40,7 @@ class CallProgress:
         self._first = 1  # step of the next mark
         self.batches: list[int] = []
         self.ranks: list[int] = []
+        self.share_left = 1.0  # of its steps
 
     def stop(self) -> None:
         """End the call after its current step."""
@@ -64,6 +65,8 @@ class CallProgress:
 
     def advance(self, done: int, total: int) -> None:
         self._count()
+        if total:
+            self.share_left = 1 - done / total
         is_new = not self.marks or self.marks[-1][1] != done  # what waits for another server says the same again and again
         if total and is_new and done * MOST_MARKS // total > (done - 1) * MOST_MARKS // total:
             self.marks.append((self._first, done, total, time.time()))

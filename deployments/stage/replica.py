@@ -28,6 +28,7 @@ from deployments.jobs.spans import claim_fields
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import KeptStep, Order
 from deployments.messages.weights import StageWeights
+from deployments.scheduling.routing import Load
 from deployments.stage.call_run import CallRun, Inputs, Resources
 from deployments.stage.card import Card
 from deployments.stage.core_share import yield_to_later_stages
@@ -87,6 +88,8 @@ class Replica:
         self._health = self._thread.health
         self._health.faults += [partial(getattr, stage, "failure") for stage in self._stages]
         self._isolation = Isolation()
+        self._calls: set[CallRun] = set()
+        self._last_loras = frozenset[str]()
         self._waiting_stages = {stage for stage in self._stages if isinstance(stage.stage, NotedStage)}
         self._is_configured = configured is None  # then Serve does not call `reconfigure` before the replica serves
         self._publish_weights(None if configured is None else configured.weights)
@@ -118,6 +121,8 @@ class Replica:
             StepSpans(*whose, step=order.step, stage=stage.name, replica=self._replica) as spans,
         ):
             call_run = CallRun(order, stage, self._resources, spans, in_the_way)
+            self._calls.add(call_run)
+            self._last_loras = order.demand.loras or self._last_loras
             try:
                 sealed = await call_run.answer(inputs)
             except Exception as error:
@@ -136,8 +141,16 @@ class Replica:
                 if not isinstance(error, CancelledError):  # only its type: its message may quote the request
                     log.warning("step %s failed with %s", order.step, type(error).__name__)
                 raise
+            finally:
+                self._calls.remove(call_run)
             await call_run.leave()
             return sealed
+
+    async def record_routing_stats(self) -> dict[str, Any]:
+        """Tell the callers' routers of this replica's load. Serve asks for it every few seconds."""
+        unloaded = frozenset(stage.place for stage in self._stages if not self._card.has_weights(stage.place))
+        work = sum(call.work_left for call in self._calls)
+        return Load(len(self._calls), work, self._last_loras, unloaded).to_stats()
 
     async def fingerprint(self, family: str | None = None) -> str:
         """Return the fingerprint of a family's weights and code, also when the stage here has weights of its own."""

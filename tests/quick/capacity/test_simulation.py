@@ -184,11 +184,16 @@ def test_calls_share_steps_where_that_pays(shared: float, batch: int, seconds: f
     assert outcome.done.max() == pytest.approx(seconds, rel=0.02)
 
 
-def test_calls_go_to_the_emptier_of_two_replicas() -> None:
-    """A call waits when both are busy, though others are free."""
-    load = 0.8
-    outcome = simulate(Model((Line("a", 100, accepts=64),), ((Visit(0, 1.0),),), (0,)), poisson(load * 100, 100))
-    assert (outcome.waited[0] > 0).mean() == pytest.approx(load**2, rel=0.08)
+def test_no_call_waits_beside_an_idle_replica() -> None:
+    outcome = simulate(Model((Line("a", 8, accepts=4),), ((Visit(0, 1.0),),), (0,)), arrivals([0.0] * 8))
+    assert outcome.done.tolist() == [1.0] * 8
+
+
+def test_a_call_goes_to_the_replica_with_the_least_work_left() -> None:
+    """At 9 s the long call has one second left, and the short one five."""
+    kinds = tuple((Visit(0, seconds, steps=int(seconds)),) for seconds in (10.0, 6.0, 20.0))
+    outcome = simulate(Model((Line("a", 2, accepts=4),), kinds, (0, 0, 0)), arrivals([0.0, 8.0, 9.0], kind=[0, 1, 2]))
+    assert outcome.done.tolist() == [10.0, 14.0, 30.0]
 
 
 @pytest.mark.parametrize(("accepts", "done"), [(1, [4.0, 8.0, 12.0]), (2, [4.0, 5.0, 8.0]), (4, [4.0, 5.0, 6.0])])

@@ -1,0 +1,153 @@
+"""a call to a stage -> an idle replica, else the one with the least work left
+
+Each caller keeps what it knows of the replicas' loads. That comes from its own calls, from what the replicas
+publish through Serve's controller, and from asking the likeliest replicas for their number of calls.
+Only the publishing needs the head, and no further actor takes part. Serve's controller imports this module: keep its imports small.
+"""
+
+import asyncio
+import heapq
+import math
+import random
+import time
+from collections import deque
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from ray.exceptions import RayError
+from ray.serve.request_router import FIFOMixin, PendingRequest, ReplicaID, RequestRouter, RunningReplica
+
+from deployments.head.own_replica import replica_rank
+from deployments.scheduling.routing import Demand, Load, divide_replicas, routing_key
+
+ASKED_AT_ONCE = 8
+FRESH_SECONDS = 0.25  # for which a busy replica's answer counts
+ANSWER_SECONDS = 1.0
+SILENT_SECONDS = 10.0  # for which a replica that did not answer comes last
+ARRIVAL_SECONDS = 5.0  # after which a call without an answer from its replica is taken to be cancelled
+YIELD_SECONDS = 0.05  # that a call waits before it takes an idle replica of another caller's share
+
+
+@dataclass(eq=False)
+class _Known:
+    """What a caller knows of a replica. `unconfirmed` has the times of the calls that are on their way to it."""
+
+    replica: RunningReplica
+    load: Load = field(default_factory=Load)
+    published: dict[str, Any] = field(default_factory=dict[str, Any])
+    asked_at: float = -math.inf
+    silent_until: float = -math.inf
+    unconfirmed: deque[float] = field(default_factory=deque[float])
+
+    @property
+    def is_silent(self) -> bool:
+        return time.monotonic() < self.silent_until
+
+    @property
+    def is_full(self) -> bool:
+        return self.load.calls >= self.replica.max_ongoing_requests
+
+    def count_unconfirmed(self) -> int:
+        while self.unconfirmed and self.unconfirmed[0] < time.monotonic() - ARRIVAL_SECONDS:
+            self.unconfirmed.popleft()
+        return len(self.unconfirmed)
+
+    async def ask(self, *, cost: float) -> None:
+        """Ask the replica for its number of calls. Those that this caller does not know are taken to have that `cost`."""
+        on_their_way = self.count_unconfirmed()
+        try:
+            async with asyncio.timeout(ANSWER_SECONDS):
+                calls = await self.replica.get_queue_len(deadline_s=ANSWER_SECONDS)
+        except (RayError, TimeoutError):
+            self.silent_until = time.monotonic() + SILENT_SECONDS
+        else:
+            self.load = self.load.with_calls(calls + on_their_way, cost=cost)
+        self.asked_at = time.monotonic()
+
+
+class StageRouter(FIFOMixin, RequestRouter):
+    """Serve's router for stages, in each of their callers. While all replicas are full, calls wait in the order of their arrival."""
+
+    def initialize_state(self, **options: Any) -> None:
+        self.known: dict[ReplicaID, _Known] = {}
+        self.choosing = asyncio.Lock()  # each choice must see the one before
+
+    def update_replicas(self, replicas: list[RunningReplica]) -> None:
+        by_name = sorted(replicas, key=lambda replica: replica.replica_id.unique_id)  # the same order in all callers
+        self.known = {each.replica_id: self.known.get(each.replica_id) or _Known(each) for each in by_name}
+        for replica in replicas:
+            known = self.known[replica.replica_id]
+            known.replica = replica
+            if replica.routing_stats != known.published:
+                known.published = replica.routing_stats
+                known.load = Load.from_stats(replica.routing_stats)
+                known.asked_at = -math.inf
+        super().update_replicas(replicas)
+
+    async def choose_replicas(
+        self, candidate_replicas: list[RunningReplica], pending_request: PendingRequest | None = None
+    ) -> list[list[RunningReplica]]:
+        if pending_request is None:
+            return [candidate_replicas]
+        pending_request.routing_context.should_backoff = True
+        if len(candidate_replicas) == 1 or pending_request.metadata.call_method != "run":
+            return [random.sample(candidate_replicas, min(len(candidate_replicas), 2))]
+        async with self.choosing:
+            chosen = await self.choose_for(pending_request.args[0].demand, sent_at=pending_request.created_at)
+        if chosen is not None:
+            return [[chosen]]
+        # Serve waits longer for their answers, and forgets those that have died.
+        return [[known.replica for known in self.known.values() if known.is_silent][:ASKED_AT_ONCE]]
+
+    async def choose_for(self, demand: Demand, *, sent_at: float) -> RunningReplica | None:
+        """Return the best replica that has room, and count the call as its own."""
+        began_at = time.monotonic()
+        # Without the head, only asking shows that another caller's call has ended.
+        forgotten = heapq.nsmallest(ASKED_AT_ONCE, self.answering(), key=lambda known: known.asked_at)
+        while ranked := self.rank(demand):
+            best, is_own = ranked[0]
+            if best.load.calls:
+                likeliest = {known for known, _ in ranked[:ASKED_AT_ONCE]}.union(forgotten)
+                doubtful = [known for known in likeliest if known.asked_at < began_at - FRESH_SECONDS]
+            else:
+                doubtful = [best] if best.asked_at < began_at else []
+                if doubtful and not is_own:
+                    await asyncio.sleep(min(sent_at + YIELD_SECONDS - time.time(), YIELD_SECONDS))
+            if not doubtful:
+                return None if best.is_full else self.assign(best, demand)
+            await asyncio.gather(*(known.ask(cost=demand.cost) for known in doubtful))
+        return None
+
+    def answering(self) -> set[_Known]:
+        return {known for name, known in self.known.items() if name in self.curr_replicas and not known.is_silent}
+
+    def rank(self, demand: Demand) -> list[tuple[_Known, bool]]:
+        """Return the replicas that answer, the best first, each with whether it is of this caller's share."""
+        caller, callers = replica_rank()
+        own, others = divide_replicas(list(self.known.values()), caller=caller, callers=callers)
+        answering = self.answering()
+        ranked = [known for known in (*own, *others) if known in answering]
+        ranked.sort(key=lambda known: (known.is_full, routing_key(known.load, demand)))
+        share = set(own)
+        return [(known, known in share) for known in ranked]
+
+    def assign(self, known: _Known, demand: Demand) -> RunningReplica:
+        super().on_new_queue_len_info(known.replica.replica_id, known.load.calls)  # or Serve would ask once more
+        known.load = replace(known.load.with_calls(known.load.calls + 1, cost=demand.cost), loras=demand.loras or known.load.loras)
+        known.unconfirmed.append(time.monotonic())
+        return known.replica
+
+    def on_new_queue_len_info(self, replica_id: ReplicaID, num_ongoing_requests: int) -> None:
+        """Note that a replica has accepted or refused a call."""
+        super().on_new_queue_len_info(replica_id, num_ongoing_requests)
+        if (known := self.known.get(replica_id)) is None:
+            return
+        known.silent_until = -math.inf
+        if known.unconfirmed:
+            known.unconfirmed.pop()  # the newest, so that one which is never confirmed expires
+        if num_ongoing_requests >= known.replica.max_ongoing_requests:
+            known.asked_at = -math.inf  # other callers may have filled it
+
+    def on_request_completed(self, replica_id: ReplicaID, internal_request_id: str) -> None:
+        if (known := self.known.get(replica_id)) is not None:
+            known.load = known.load.with_calls(max(known.load.calls - 1, 0), cost=0.0)

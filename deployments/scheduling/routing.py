@@ -1,0 +1,60 @@
+"""Choose the replica for a call. The router and the capacity planner both use this rule."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class Demand:
+    """What a call needs of a replica: a stage, as FAMILY.STAGE, its LoRAs, and work of that `cost`."""
+
+    place: str = ""
+    loras: frozenset[str] = frozenset()
+    cost: float = 1.0
+
+
+@dataclass(frozen=True)
+class Load:
+    """A replica's accepted `calls`, and the `work` that they have left.
+
+    `loras` are those that it has applied last, and `unloaded` the stages whose weights are not on its GPU, as FAMILY.STAGE.
+    """
+
+    calls: int = 0
+    work: float = 0.0
+    loras: frozenset[str] = frozenset()
+    unloaded: frozenset[str] = frozenset()
+
+    @classmethod
+    def from_stats(cls, stats: Mapping[str, Any]) -> "Load":
+        """Read Serve's routing stats. A replica that has published none counts as idle."""
+        if not stats:
+            return cls()
+        return cls(stats["calls"], stats["work"], frozenset(stats["loras"]), frozenset(stats["unloaded"]))
+
+    def to_stats(self) -> dict[str, Any]:
+        return {"calls": self.calls, "work": self.work, "loras": sorted(self.loras), "unloaded": sorted(self.unloaded)}
+
+    def with_calls(self, calls: int, *, cost: float) -> "Load":
+        """Correct the number of calls. Each new one is taken to have this `cost`, and each that has left the mean."""
+        if calls >= self.calls:
+            return replace(self, calls=calls, work=self.work + (calls - self.calls) * cost)
+        return replace(self, calls=calls, work=self.work * calls / self.calls)
+
+
+def routing_key(load: Load, demand: Demand) -> tuple[bool, float, bool, int, int]:
+    """Return a key by which the best replica for a call is the least: an idle one, then by work, then by what it has loaded."""
+    return load.calls > 0, load.work, demand.place in load.unloaded, len(demand.loras - load.loras), load.calls
+
+
+def divide_replicas(replicas: Sequence[T], *, caller: int, callers: int) -> tuple[list[T], list[T]]:
+    """Return a caller's own replicas and the others', each in the order in which it takes them.
+
+    Callers that choose at the same moment do not see each other's calls. So each begins with its own share,
+    and goes through the others' shares from the end that their owners reach last.
+    """
+    shares = [list(replicas[(caller + distance) % callers :: callers]) for distance in range(callers)]
+    return shares[0], [replica for share in shares[1:] for replica in reversed(share)]
