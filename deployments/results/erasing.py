@@ -1,5 +1,6 @@
 """Remove jobs with all that only they own, results beyond the cache's size, and files without an owner."""
 
+import secrets
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
@@ -16,6 +17,7 @@ log = logger(__name__)
 AT_ONCE = 200  # rows of one transaction
 JOBS_AT_ONCE = 20  # a long video has hundreds of results
 SWEPT_AT_ONCE = 60  # jobs that one sweep takes from the others
+FOLDERS_AT_ONCE = 10_000  # of videos, that one clearing looks at
 
 
 class Eraser:
@@ -25,6 +27,8 @@ class Eraser:
         self._storage = storage
         self._index = ResultIndex(storage.database)
         self._loose: set[str] = set()
+        self._loose_videos: set[str] = set()
+        self._last_video = f"video_{secrets.token_hex(16)}"  # each dispatcher begins at another place
 
     def erase(self, ids: Sequence[str]) -> bool:
         """Remove those of the jobs that have ended, and return whether all have.
@@ -92,7 +96,8 @@ class Eraser:
         """Remove old batches, expired files, and what has no owner: a process died between a file and its row, or a report was lost."""
         storage = self._storage
         artifacts = storage.artifacts
-        artifacts.delete_abandoned()
+        videos = self._next_videos()
+        artifacts.delete_abandoned([*map(job_folder, videos), STEPS, BATCH_FILES])
         storage.database.run_deletion(purge_cursors, storage.database)
         storage.database.run_deletion(storage.batches.purge)
         artifacts.delete(*map(batch_file_key, storage.database.run_deletion(storage.files.purge)))
@@ -100,21 +105,30 @@ class Eraser:
             self.erase(gone)
         while ownerless := storage.database.run_deletion(self._index.drop_ownerless, AT_ONCE):
             artifacts.delete(*ownerless)
-        self._clear_loose()
+        self._clear_loose(videos)
 
-    def _clear_loose(self) -> None:
+    def _next_videos(self) -> list[str]:
+        """Return the videos after those of the last clearing. After the last one it begins with the first again."""
+        artifacts = self._storage.artifacts
+        videos = artifacts.folders_after("videos", self._last_video, most=FOLDERS_AT_ONCE)
+        if lacking := FOLDERS_AT_ONCE - len(videos):
+            videos += [each for each in artifacts.folders_after("videos", "", most=lacking) if each <= self._last_video]
+        if videos:
+            self._last_video = videos[-1]
+        return videos
+
+    def _clear_loose(self, videos: Sequence[str]) -> None:
         """Remove what no row names, and none did at the last look: an upload is there a moment before its job."""
         storage = self._storage
         artifacts = storage.artifacts
-        gone = _among(artifacts.folders("videos"), lambda ids: storage.jobs.changed(dict.fromkeys(ids, 0)).gone)
-        folders = set(map(job_folder, gone))
+        gone = _among([*self._loose_videos, *videos], lambda ids: storage.jobs.changed(dict.fromkeys(ids, 0)).gone)
         file_ids = [key.rpartition("/")[2] for key in artifacts.keys_under(BATCH_FILES)]
         files = set(map(batch_file_key, _among(file_ids, storage.files.unnamed)))
         files |= _among(artifacts.keys_under(STEPS), self._index.loose)
-        for folder in folders & self._loose:
-            artifacts.delete_under(folder)
+        artifacts.delete_under(*map(job_folder, gone & self._loose_videos))
         artifacts.delete(*(files & self._loose))
-        self._loose = (folders | files) - self._loose
+        self._loose = files - self._loose
+        self._loose_videos = gone - self._loose_videos
 
 
 def _among(names: Sequence[str], unowned: Callable[[Sequence[str]], set[str]]) -> set[str]:

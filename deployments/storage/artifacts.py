@@ -12,11 +12,12 @@ A file appears whole or not at all, also in a folder.
 """
 
 import errno
+import heapq
 import os
 import re
 import shutil
 import time
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
@@ -223,11 +224,11 @@ class ArtifactStore:
             for prefix in prefixes:
                 shutil.rmtree(f"{self._folder}/{prefix}", ignore_errors=True)
 
-    def delete_abandoned(self) -> None:
-        """Delete the unfinished files of killed processes. In a bucket, a lifecycle rule does this."""
+    def delete_abandoned(self, prefixes: Iterable[str] = ("videos", "steps", BATCH_FILES)) -> None:
+        """Delete the unfinished files of killed processes under some prefixes. In a bucket, a lifecycle rule does this."""
         if self._folder is None:
             return
-        for prefix in ("videos", "steps", BATCH_FILES):
+        for prefix in prefixes:
             for folder, _, names in os.walk(self._folder / prefix):
                 for name in filter(UNFINISHED.search, names):
                     _delete_if_abandoned(Path(folder, name))
@@ -241,6 +242,21 @@ class ArtifactStore:
         with translate_errors(prefix):
             found = obstore.list_with_delimiter(self._store, f"{prefix.rstrip('/')}/")
         return [str(folder).rstrip("/").rpartition("/")[2] for folder in found["common_prefixes"]]
+
+    def folders_after(self, prefix: str, name: str, *, most: int) -> list[str]:
+        """Return the first folders under a prefix whose names come after `name`. A bucket lists no others."""
+        if self._folder is not None:  # whose listing has no order
+            with suppress(FileNotFoundError), os.scandir(self._folder / prefix) as entries:
+                return heapq.nsmallest(most, (entry.name for entry in entries if entry.name > name and entry.is_dir()))
+            return []
+        found: dict[str, None] = {}
+        with translate_errors(prefix):
+            for batch in obstore.list(self._store, f"{prefix}/", offset=f"{prefix}/{name}"):
+                names = (meta["path"].removeprefix(f"{prefix}/").partition("/")[0] for meta in batch)
+                found |= dict.fromkeys(each for each in names if each > name)
+                if len(found) >= most:
+                    break
+        return list(found)[:most]
 
     def link(self, key: str) -> str | None:
         """Return a URL where the bucket itself serves the file for ten minutes; None where the server has to send it."""

@@ -161,6 +161,17 @@ def test_a_file_that_nobody_owns_at_two_looks_is_removed(jobs):
     assert jobs.files == [running]
 
 
+def test_a_large_store_is_cleared_a_part_at_a_time(jobs, monkeypatch):
+    monkeypatch.setattr("deployments.results.erasing.FOLDERS_AT_ONCE", 3)
+    for digit in "02468ace":
+        jobs.storage.artifacts.put(f"videos/video_{32 * digit}/uploads/photo", b"x")
+    left = []
+    for _ in range(4):
+        jobs.eraser.clear()
+        left.append(len(jobs.files))
+    assert left == [8, 5, 2, 0]
+
+
 def test_what_an_older_release_has_left_is_removed_once_it_is_unused(jobs, monkeypatch):
     jobs.make()
     with jobs.storage.database.write() as connection:  # as that release deletes a job

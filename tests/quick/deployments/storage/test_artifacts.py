@@ -53,6 +53,14 @@ def test_what_is_not_there_is_missing(store):
     store.delete_under("nothing")
 
 
+def test_folders_are_listed_a_part_at_a_time(store):
+    assert store.folders_after("paged", "", most=2) == []
+    for key in ("d/video", "a/1/video", "b/1/video", "b/2/video", "c/video"):
+        store.put(f"paged/{key}", b"x")
+    assert store.folders_after("paged", "", most=3) == ["a", "b", "c"]
+    assert store.folders_after("paged", "b", most=3) == ["c", "d"]
+
+
 def test_a_prefix_is_copied_and_removed_alone(store):
     for key in ("shelf/one/1/video", "shelf/one/1/thumbnail", "shelf/one/2/video", "shelf/one_more/1/video"):
         store.put(key, key.encode())
