@@ -251,6 +251,8 @@ def _following(log: IO[bytes], see: Callable[[str], None]) -> Iterator[None]:
         place, is_last = begin, False
         while not is_last:
             is_last = is_over.wait(POLL_SECONDS)
+            if os.fstat(log.fileno()).st_size < place:  # it was rotated
+                place = 0
             read = os.pread(log.fileno(), LONGEST_LOG, place)
             lines = read[: read.rfind(b"\n") + 1]  # the last one may not be whole yet
             place += len(lines)

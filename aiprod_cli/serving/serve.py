@@ -13,6 +13,7 @@ import typer
 from aiprod_cli.exits import err, report, warn
 from aiprod_cli.models import named_models
 from aiprod_cli.serving.local_server import CONFIG, START_SECONDS, ServerError, place_of, running_server
+from aiprod_cli.serving.log_rotation import rotating
 from aiprod_cli.sizing.options import AsPools, LatencyGoal, TypicalField, typical_request
 from aiprod_cli.terminal import (
     job_lines,
@@ -66,6 +67,7 @@ def serve(
         if log is not None:
             err.say(f"the server's log is {log.name}")
             stack.callback(_remove_if_empty, Path(log.name))  # nothing was started
+            stack.enter_context(rotating(log))
         start = partial(running_server, config or CONFIG, port=port, grpc_port=grpc_port, host=host, patience=start_timeout)
         start = partial(start, keeps_videos=keeps_videos)
         starting = partial(startup_progress, log, console=err)

@@ -2,10 +2,12 @@
 
 import io
 import json
+import time
 
 import pytest
 
 from aiprod_cli.exits import print_json
+from aiprod_cli.serving import log_rotation
 from aiprod_cli.terminal import Terminal, job_facts, job_lines, job_progress, print_facts, print_jobs, progress_lines
 from aiprod_client import AppliedLora, JobProgress, StageReceipt, VideoJob
 
@@ -95,3 +97,19 @@ def test_a_terminal_has_one_line_that_is_redrawn() -> None:
         show(VideoJob("video_1", "completed", progress=100))
     last = console.file.getvalue().rpartition("\x1b[2K")[2]
     assert last.startswith("video_1: completed") and last.count("\n") == 1
+
+
+def test_a_full_log_is_rotated_and_its_jobs_are_still_shown(tmp_path, monkeypatch):
+    monkeypatch.setattr(log_rotation, "MOST_BYTES", 1000)
+    monkeypatch.setattr(log_rotation, "LOOK_SECONDS", 0.01)
+    path, shown = tmp_path / "log", io.StringIO()
+    ended = b"INFO -- job video_1 completed in 2 s\n"
+    with path.open("w+b", buffering=0) as log, log_rotation.rotating(log):
+        log.write(b"x" * 900 + b"\n")
+        with job_lines(log, console=Terminal(file=shown)):
+            log.write(b"x" * 900 + b"\n")
+            while path.stat().st_size:
+                time.sleep(0.01)
+            log.write(ended)
+    assert (path.read_bytes(), (tmp_path / "log.1").stat().st_size) == (ended, 1802)
+    assert shown.getvalue() == "video_1 completed in 2 s\n"

@@ -1,0 +1,48 @@
+"""Keep the log of `aiprod serve` bounded."""
+
+import fcntl
+import os
+import shutil
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import IO
+
+MOST_BYTES = 50_000_000
+LOOK_SECONDS = 5.0
+
+
+@contextmanager
+def rotating(log: IO[bytes]) -> Iterator[None]:
+    """Move the log's lines to NAME.1 whenever it is full, in the place of the earlier ones.
+
+    The server's processes have the file open, so it is copied and emptied. A line that is written between the two is lost.
+    """
+    fcntl.fcntl(log, fcntl.F_SETFL, fcntl.fcntl(log, fcntl.F_GETFL) | os.O_APPEND)  # writers then go on from the new end
+    is_over = threading.Event()
+
+    def watch() -> None:
+        while not is_over.wait(LOOK_SECONDS):
+            if os.fstat(log.fileno()).st_size > MOST_BYTES:
+                _rotate(log)
+
+    thread = threading.Thread(target=watch, name="log-rotation", daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        is_over.set()
+        thread.join()
+
+
+def _rotate(log: IO[bytes]) -> None:
+    # The log lies in a folder that other users can write to, so the copy must be a new file that only its owner can read.
+    older = Path(f"{log.name}.1")
+    with suppress(FileNotFoundError, PermissionError):
+        older.unlink()
+    with suppress(OSError):  # on a full disk, the room matters more than the lines
+        descriptor = os.open(older, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+        with os.fdopen(descriptor, "wb") as copy, Path(log.name).open("rb") as source:
+            shutil.copyfileobj(source, copy)
+    os.ftruncate(log.fileno(), 0)
