@@ -8,6 +8,7 @@ from typing import Any
 import yaml
 
 from aiprod_capacity.layouts.applications import cluster_applications
+from aiprod_capacity.layouts.control_plane import CONNECTIONS, plan_control_plane
 from aiprod_capacity.layouts.layout import Choice, Layout
 from aiprod_capacity.layouts.report import lines_of
 from aiprod_capacity.pools import LABEL, Cache, Pool, Pools, StartCache
@@ -34,7 +35,8 @@ from aiprod_components.written_values import read_model
 from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY_BUILDER, INGRESS, with_defaults
 
 API_POOL = Pool(name="cpu", min=2, max=4, cpus=4, memory="16Gi", api=True)
-API_REPLICAS = 2
+SPARE_API_PODS = 2
+USUAL_CONNECTIONS = 100  # PostgreSQL's `max_connections`
 DRAIN_SECONDS = 300  # for light stages too, which wait for the card that they share
 MODELS_CLAIM = "aiprod-models"  # of components/models
 STORES_CLAIMS = ("postgresql", "redis", "s3")  # of components/stores
@@ -68,6 +70,17 @@ def memory_warnings(layout: Layout, given: Pools) -> Iterator[str]:
         if size and size < pool.gibibytes_a_card:
             problem = f"pool {pool.name} has memory {size}Gi a card, too little for its stages"
             yield f"{problem}; its pods ask for {pool.memory}, so check that the nodes have that"
+
+
+def api_warnings(layout: Layout, given: Pools) -> Iterator[str]:
+    """Say what keeps the API from serving the planned throughput."""
+    control = plan_control_plane(layout)
+    pool = next(pool for pool in (*_cpu_pools(layout, given), *layout.pools) if pool.api)
+    if control.pods > max(pool.max, API_POOL.min):
+        yield f"pool {pool.name} has max {pool.max}, and the API needs {control.pods} pods for this throughput; raise it, and plan again"
+    connections = CONNECTIONS * (min(control.ingresses, pool.max) + min(control.dispatchers, pool.max))
+    if connections > USUAL_CONNECTIONS:
+        yield f"the API may open {connections} connections to PostgreSQL; raise its max_connections, or use a pooler"
 
 
 def claimed_gigabytes(overlay: Path) -> int:
@@ -145,25 +158,28 @@ def _cpu_pools(layout: Layout, given: Pools) -> list[Pool]:
             sizes = {"cpus": pool.cpus or API_POOL.cpus, "memory": pool.memory or API_POOL.memory}
             pools[pool.name] = pool.model_copy(update=sizes)
     if not any(pool.api for pool in (*pools.values(), *layout.pools)):
-        pools[API_POOL.name] = pools.get(API_POOL.name, API_POOL).model_copy(update={"api": True})
+        pods = plan_control_plane(layout).pods
+        planned = API_POOL.model_copy(update={"min": pods, "max": pods + SPARE_API_PODS})
+        pools[API_POOL.name] = pools.get(API_POOL.name, planned).model_copy(update={"api": True})
     return list(pools.values())
 
 
 def _serve_config(layout: Layout, site: Site, api_pool: Pool) -> Object:
-    replicas = min(API_REPLICAS, api_pool.max)
+    control = plan_control_plane(layout)
+    replicas = {INGRESS: min(control.ingresses, api_pool.max), DISPATCHER: min(control.dispatchers, api_pool.max)}
 
     def deployment(name: str, **more: Any) -> Object:
         # On different pods, so that the API outlives the loss of one.
-        spread = {"num_replicas": replicas, "max_replicas_per_node": 1}
+        spread = {"num_replicas": replicas[name], "max_replicas_per_node": 1}
         options = {"num_cpus": 1, "label_selector": {LABEL: api_pool.name}}
         return {"name": name, **spread, **more, "ray_actor_options": options}
 
-    slots = math.ceil(layout.slots / replicas)
+    slots = math.ceil(layout.slots / replicas[DISPATCHER])
     api = {
         "name": API,
         "route_prefix": "/",
         "import_path": API_BUILDER,
-        "args": {"families": layout.families, "keys": True, **site.api_args},
+        "args": {"families": layout.families, "keys": True, **control.args, **site.api_args},
         "deployments": [deployment(INGRESS), deployment(DISPATCHER, user_config={"slots": slots})],
     }
     models = cluster_applications(layout, cpu_pool=api_pool.name)

@@ -100,7 +100,7 @@ def init(
     from aiprod_capacity.layouts.report import check_goal, describe_choice, lines_of
     from aiprod_capacity.slo import parse_slo
     from aiprod_cli.k8s import rendering
-    from aiprod_cli.k8s.overlay import check_paths, claimed_gigabytes, memory_warnings, overlay_files
+    from aiprod_cli.k8s.overlay import api_warnings, check_paths, claimed_gigabytes, memory_warnings, overlay_files
     from aiprod_cli.k8s.site import Site
 
     site = Site(
@@ -139,7 +139,7 @@ def init(
         print_json({**describe_choice(choice), "output": str(output)})
     else:
         typer.echo("\n".join(lines_of(choice)))
-    for gap in (*memory_warnings(choice.layout, given), *site.gaps()):
+    for gap in (*memory_warnings(choice.layout, given), *api_warnings(choice.layout, given), *site.gaps()):
         warn(gap)
     folder = shlex.quote(str(output))
     passwords = "" if trial_stores else " PGPASSWORD REDIS_PASSWORD"

@@ -1,13 +1,17 @@
 """Overlays from recorded costs keep what their operator has written."""
 
+from dataclasses import replace
+
 import pytest
 import yaml
 
+from aiprod_capacity.layouts.control_plane import count_polls, count_reports
 from aiprod_capacity.layouts.planner import plan_layout
 from aiprod_capacity.pools import Pools, parse_gpus
-from aiprod_cli.k8s.overlay import check_paths, memory_warnings, overlay_files
+from aiprod_cli.k8s.overlay import api_warnings, check_paths, memory_warnings, overlay_files
 from aiprod_cli.k8s.rendering import CONFIG, POOLS, SERVICE, render, write_files
 from aiprod_components.errors import InvalidRequestError
+from deployments.config.settings import ApiArgs
 from testbed.instruments.gpu_overlays import GPUS, SITE, costs_of_overlay
 from tests.support.k8s.manifests import groups, read, serve_config
 
@@ -44,6 +48,37 @@ def test_a_file_for_acceleration_must_be_where_pods_find_it(arg, way_out):
     check_paths([{"name": "miniature", arg: "/models/file"}])
     with pytest.raises(InvalidRequestError, match=f"{arg} of miniature is /home/me/file, which pods do not have; {way_out}"):
         check_paths([{"name": "miniature", arg: "/home/me/file"}])
+
+
+def a_thousand_gpus(choice):
+    """Scale a layout of eight to 87 videos a second, of 11.5 GPU seconds each."""
+    pools = tuple(pool.model_copy(update={"max": 125 * pool.max}) for pool in choice.layout.pools)
+    return replace(choice, layout=replace(choice.layout, pools=pools, videos_per_hour=87 * 3600, slots=3000))
+
+
+def test_the_api_grows_with_the_planned_throughput(choice):
+    large = a_thousand_gpus(choice)
+    files = overlay_files(large, SITE, Pools(pools=[BIG]))
+    api = yaml.safe_load(files[CONFIG])["applications"][-1]
+    ingress, dispatcher = api["deployments"]
+    pool = next(pool for pool in yaml.safe_load(files[POOLS])["pools"] if pool.get("api"))
+    # A job without work takes 69 and 103 ms of their CPUs, which are planned half busy. Polls and reports come on top.
+    assert ingress["num_replicas"] > 2 * 87 * 0.069 * 2 and dispatcher["num_replicas"] > 2 * 87 * 0.103 * 2
+    assert pool["min"] == max(ingress["num_replicas"], dispatcher["num_replicas"]) < 50
+    args = ApiArgs.model_validate(api["args"])
+    assert (args.rate, args.queue.max_running, args.queue.max_queued) == ("10440/minute", 6000, 5220)
+    assert "max_connections" in next(api_warnings(large.layout, Pools(pools=[BIG])))
+
+
+def test_a_pool_that_is_too_small_for_the_api_is_a_warning(choice):
+    assert not list(api_warnings(choice.layout, GIVEN))
+    assert "pool front has max 1" in next(api_warnings(a_thousand_gpus(choice).layout, GIVEN))
+
+
+def test_a_job_of_30_seconds_is_planned_with_the_polls_and_reports_that_it_causes():
+    """A server got 42 polls of such a job, and 23 reports from its 50 steps. Shorter steps make a few more."""
+    assert count_polls(30) == 42
+    assert 23 <= count_reports(30) <= 30
 
 
 def test_too_little_memory_is_a_warning(choice):
