@@ -46,8 +46,10 @@ COPY --from=build /opt/venv /opt/venv
 COPY --from=build /app /app
 # Nobody reaches Ray's ports without a token: a container that is started without one does not start.
 # Fetched and converted weights and compiled code all lie below XDG_CACHE_HOME, so a pod moves them with one variable.
+# The proxy's middleware is named here and in no ConfigMap, which the pods of an older image would read too.
 ENV PATH=/opt/venv/bin:$PATH HOME=/tmp AIPROD_DATA=/var/lib/aiprod RAY_AUTH_MODE=token RAY_USAGE_STATS_ENABLED=0 \
-    XDG_CACHE_HOME=/var/lib/aiprod/cache PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
+    XDG_CACHE_HOME=/var/lib/aiprod/cache PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1 \
+    RAY_SERVE_HTTP_PROXY_CALLBACK_IMPORT_PATH=deployments.api.front.http.middlewares
 WORKDIR /app
 USER 10001:10001
 EXPOSE 8000 9000

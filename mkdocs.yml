@@ -70,6 +70,7 @@ nav:
           - operator.md
           - troubleshooting.md
           - quotas.md
+          - overload.md
           - usage.md
           - security.md
           - proxies.md

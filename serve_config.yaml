@@ -12,7 +12,7 @@ http_options:
 grpc_options:
   port: 9000
   grpc_servicer_functions:
-    - deployments.api.proto.aiprod.v1.video_pb2_grpc.add_VideoServiceServicer_to_server
+    - deployments.api.front.grpc.add_video_service
     - grpc_health.v1.health_pb2_grpc.add_HealthServicer_to_server
 
 applications:

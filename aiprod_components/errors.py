@@ -275,6 +275,12 @@ class RateLimitedError(BusyError):
     code = "rate_limited"
 
 
+class OverloadedError(BusyError):
+    """The tenant sends more requests than the server can answer."""
+
+    code = "overloaded"
+
+
 class QueueFullError(BusyError):
     """The queue holds as many jobs as are allowed."""
 

@@ -27,6 +27,12 @@ accepted_call = "_fetch_future_result_async"
 # The attribute of a replica's context that has its options. Of these only `user_config` is public, and comes after the constructor.
 deployment_config = "_deployment_config"
 
+# Serve takes no gRPC interceptors, and replaces the handlers of every service that is added to its server. These methods of that server
+# let a service keep its own, and make the handler that passes an RPC of some kind on to a replica.
+keep_handlers = "add_passthrough_service"
+make_handler = "service_handler_factory"
+grpc_kind = Lazy[Callable[[str], Any]]("ray.serve._private.proxy_request_response:gRPCStreamingType")
+
 # The key and namespace of the dashboard's address. Where it is missing, Ray Train waits 40 s for it, again and again.
 dashboard_key = "dashboard"
 

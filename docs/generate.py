@@ -66,6 +66,7 @@ VARIABLES = {
         "RAY_TMPDIR": "The folder of Ray's sockets and logs.",
         "RAY_worker_niceness": "The priority of replicas; `aiprod serve` sets 0 unless you set it.",
         "RAY_SERVE_GRPC_MAX_MESSAGE_SIZE": "The limit of [gRPC messages](grpc.md#operating-it).",
+        "RAY_SERVE_HTTP_PROXY_CALLBACK_IMPORT_PATH": "Turns on [admission control](overload.md#turning-it-on) for HTTP.",
         "RAY_SERVE_LOG_ENCODING": "`JSON` makes [logs](telemetry.md#logs) JSON lines.",
         "RAY_SERVE_ENABLE_HA_PROXY": "`1` replaces Serve's proxy by [HAProxy](kubernetes.md#how-it-behaves).",
     },

@@ -36,6 +36,9 @@ START_SECONDS = 600  # without progress
 READY_SECONDS = 1.0  # between two questions; for each, Serve describes all deployments, on the cores that start them
 LOOPBACK = "127.0.0.1"
 SHARING = ("keys", "database", "artifacts")  # args of a server for others
+# A config may name the first. The second adds admission control to it.
+GENERATED_SERVICER = "deployments.api.proto.aiprod.v1.video_pb2_grpc.add_VideoServiceServicer_to_server"
+GRPC_FRONT = "deployments.api.front.grpc.add_video_service"
 NICENESS = "RAY_worker_niceness"
 TOKEN = "RAY_AUTH_TOKEN"
 ENVIRONMENT = {
@@ -50,6 +53,8 @@ ENVIRONMENT = {
     "RAY_prestart_worker_first_driver": "0",
     # Ray lowers its workers' priority, and then every other process of the machine goes before the stages.
     NICENESS: "0",
+    # Admission control, and downloads at the client's speed.
+    "RAY_SERVE_HTTP_PROXY_CALLBACK_IMPORT_PATH": "deployments.api.front.http.middlewares",
     # Serve takes gRPC messages of up to two gigabytes before anything of ours sees them.
     "RAY_SERVE_GRPC_MAX_MESSAGE_SIZE": "40000000",
     # Serve gives its HTTP proxy three times 5 s to import itself, then gives up for good; a busy machine needs longer.
@@ -190,7 +195,8 @@ def _config_for(
     content["http_options"] = {**(content.get("http_options") or {}), "host": host, "port": port or written.proxies.http_options.port}
     if grpc := content.get("grpc_options"):
         chosen = grpc_port or (written.proxies.grpc_options.port if port is None else free_port())
-        content["grpc_options"] = {**grpc, "port": chosen}
+        functions = [GRPC_FRONT if name == GENERATED_SERVICER else name for name in grpc.get("grpc_servicer_functions", ())]
+        content["grpc_options"] = {**grpc, "port": chosen, "grpc_servicer_functions": functions}
     settings = ServeConfig(content)
     check_exposure(settings, host=host)
     return settings, families

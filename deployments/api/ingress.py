@@ -1,7 +1,7 @@
 """The deployment that answers HTTP and gRPC requests, and reports on the cluster."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from fastapi import FastAPI
@@ -14,6 +14,7 @@ from ray.serve.handle import DeploymentHandle
 from deployments import ray_internals
 from deployments.api.cluster_drain import ClusterDrain
 from deployments.api.cluster_report import ClusterReport, Known
+from deployments.api.front_calls import FrontCalls
 from deployments.api.grpc.serve_methods import add_grpc_methods
 from deployments.api.grpc.servicer import GrpcService
 from deployments.api.http.app import make_app
@@ -27,6 +28,7 @@ from deployments.head.cluster import RAY, Cluster
 from deployments.head.notices import Notices
 from deployments.head.own_replica import deployment_options
 from deployments.service.dispatchers import Dispatchers
+from deployments.service.file_ranges import FileRange
 from deployments.service.reading.request_reader import RequestReader
 from deployments.service.videos import VideoService
 from deployments.start_patience import patiently
@@ -61,6 +63,7 @@ class Ingress:
         self._waking = Notices(lambda ids: self._dispatcher.wake.remote(), about="new jobs")
         storage = patiently(open_storage, args)
         self._args = args
+        self._front_calls = FrontCalls(storage, needs_keys=args.keys)
         self._report = ClusterReport(
             args,
             self._loaded,
@@ -99,6 +102,15 @@ class Ingress:
     async def figures(self) -> list[Metric]:
         """Return this replica's request metrics, for the ingress that Prometheus scrapes."""
         return collect_requests()
+
+    async def find_tenants(self, keys: Sequence[str]) -> Sequence[str | None]:
+        return await self._front_calls.find_tenants(keys)
+
+    async def read_file(self, part: FileRange) -> bytes:
+        return await self._front_calls.read_file(part)
+
+    async def count_overload(self, refusals: Mapping[str, int]) -> None:
+        await self._front_calls.count_overload(refusals)
 
     async def _wake(self) -> None:
         """Tell a dispatcher about a new job, without waiting: it also polls the database."""

@@ -24,6 +24,11 @@ def is_in_pod() -> bool:
     return "KUBERNETES_SERVICE_HOST" in os.environ
 
 
+def is_behind_haproxy() -> bool:
+    """Return whether HAProxy replaces Serve's proxy. The HTTP and gRPC servers are then the ingresses' own."""
+    return os.environ.get("RAY_SERVE_ENABLE_HA_PROXY") == "1"
+
+
 class CloseWhenEnding:
     """Middleware that closes each HTTP connection after its answer, once the pod is ending."""
 
@@ -41,8 +46,7 @@ class CloseWhenEnding:
 
 def stop_grpc_when_unlisted(servicer: object, server: grpc.aio.Server) -> None:
     """Let a proxy's gRPC server finish its calls and take no more. For `grpc_servicer_functions`."""
-    is_behind_haproxy = os.environ.get("RAY_SERVE_ENABLE_HA_PROXY") == "1"  # the server is then a replica's
-    if is_in_pod() and not is_behind_haproxy:
+    if is_in_pod() and not is_behind_haproxy():
         watcher = asyncio.get_running_loop().create_task(_stop_when_unlisted(server))
         _watchers.add(watcher)
         watcher.add_done_callback(_watchers.discard)

@@ -1,11 +1,11 @@
 """Answer only clients on this machine where a server has no API keys."""
 
 import ipaddress
-import os
 import re
 from collections.abc import Iterable
 
 from aiprod_components.errors import ConfigError, UnauthenticatedError
+from deployments.api.leaving import is_behind_haproxy
 from deployments.config.settings import ApiArgs
 
 FORWARDED_FOR = re.compile(r'for=("[^"]*"|[^;,\s]*)', re.IGNORECASE)  # RFC 7239
@@ -51,7 +51,7 @@ def check_local(*, is_local: bool, headers: Iterable[tuple[str, str]]) -> None:
 
 def check_exposure(args: ApiArgs, *, host: str) -> None:
     """Raise ConfigError for an API without keys that other machines reach through Ray's HAProxy, which seems to be every client."""
-    if not args.keys and os.environ.get("RAY_SERVE_ENABLE_HA_PROXY") == "1" and host != "localhost" and not is_loopback(host):
+    if not args.keys and is_behind_haproxy() and host != "localhost" and not is_loopback(host):
         raise ConfigError(
             f"http_options.host is {host}, and behind HAProxy an API without keys cannot tell clients on this machine from others; set "
             "keys: true in the api's args, or listen on 127.0.0.1"

@@ -18,7 +18,7 @@ from deployments.telemetry.registry import Registry
 
 CLIENT_LEFT = 499
 OTHER = "other"  # the operation of a request without a route: its path must not become a label
-LIMITS = (errors.RateLimitedError, errors.QueueFullError, errors.QuotaError, errors.StorageFullError)
+LIMITS = (errors.RateLimitedError, errors.OverloadedError, errors.QueueFullError, errors.QuotaError, errors.StorageFullError)
 
 _registry = Registry(OF_INGRESSES, label=INGRESS)
 _registry.start((API_REFUSALS, {"reason": limit.code}) for limit in LIMITS)
@@ -61,6 +61,12 @@ def count_refusal(problem: Problem) -> None:
     """Count a problem if a limit has caused it."""
     if problem.status in (429, 507):
         _registry.add(API_REFUSALS, reason=problem.code)
+
+
+def count_overload(protocol: str, refusals: int) -> None:
+    """Count requests that a proxy has refused before any ingress saw them."""
+    _registry.add(API_REQUESTS, refusals, protocol=protocol, operation=OTHER, status="429")
+    _registry.add(API_REFUSALS, refusals, reason=errors.OverloadedError.code)
 
 
 def collect_requests() -> list[Family]:

@@ -5,7 +5,7 @@ import hashlib
 import hmac
 import re
 import secrets
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, fields
 from typing import Any
 
@@ -79,6 +79,14 @@ class KeyStore:
             row = connection.execute(select(*KEY, api_keys.c.hash).where(api_keys.c.hash == digest, *VALID)).mappings().one_or_none()
         # The index compares hashes, whose bytes a client cannot choose; `compare_digest` takes the same time for any hash.
         return _record(row) if row is not None and hmac.compare_digest(row["hash"], digest) else None
+
+    def find_tenants(self, secrets: Sequence[str]) -> Sequence[str | None]:
+        """Return the tenant of each valid key, and None for any other."""
+        digests = [self._hash(secret) if SECRET.fullmatch(secret) else "" for secret in secrets]
+        found = select(api_keys.c.hash, api_keys.c.tenant).where(api_keys.c.hash.in_(set(digests)), *VALID)
+        with self._database.read() as connection:
+            tenants: dict[str, str] = {row.hash: row.tenant for row in connection.execute(found)}
+        return [tenants.get(digest) for digest in digests]
 
     def find_by_id(self, key_id: str) -> KeyRecord | None:
         """Return the record of a valid key, as `find` does."""

@@ -17,6 +17,7 @@ from aiprod_components.values import SOUND_TYPES
 from deployments.jobs.records import COMPLETED, LIVE, Job
 from deployments.service.answers import requested_of
 from deployments.service.auth import Link
+from deployments.service.file_ranges import FileRange
 from deployments.storage.artifacts import LINK_SECONDS, ArtifactStore, file_key, preview_key
 from deployments.storage.file_names import name_file
 from deployments.storage.stores import Storage
@@ -39,6 +40,11 @@ class Content:
     store: ArtifactStore
     link: str | None = None
     data: bytes | None = None
+
+    def large_range(self, start: int, end: int) -> FileRange | None:
+        """Return these bytes as a range for the front to send, or None if the ingress should send them itself."""
+        file = FileRange(self.key, start, end)
+        return file if self.data is None and file.is_large else None
 
     async def read(self, start: int, end: int) -> AsyncIterator[bytes]:
         """Yield the bytes from `start` up to `end`, not included."""

@@ -11,6 +11,7 @@ from aiprod_components.errors import ConflictError, InvalidRequestError, NotFoun
 from aiprod_components.media.codec_names import media_type_of
 from deployments.jobs.records import COMPLETED, LIVE, Job
 from deployments.service.content import Content
+from deployments.service.file_ranges import FileRange
 from deployments.storage.artifacts import ArtifactStore, part_key
 from deployments.storage.threads import in_store_thread
 
@@ -19,11 +20,12 @@ HEADER_BYTES = 2048  # of a fragmented mp4, at most
 
 @dataclass(frozen=True)
 class Piece:
-    """Bytes of a stream, and their offset in it."""
+    """Bytes of a stream, and their offset in it. A large piece may only name them as `file`."""
 
     data: bytes
     offset: int
     media_type: str
+    file: FileRange | None = None
 
 
 class Streams:
@@ -32,17 +34,26 @@ class Streams:
     def __init__(self, store: ArtifactStore, content_of: Callable[[Job], Awaitable[Content]], *, must_be_checked: bool) -> None:
         self._store, self._content_of, self._must_be_checked = store, content_of, must_be_checked
 
-    async def read(self, job: Job, changes: AsyncIterator[Job | None], *, offset: int, length: int | None) -> AsyncGenerator[Piece, None]:
-        """Yield `length` bytes at most; at the stream's end one empty piece. Raises ConflictError when the job fails or is cancelled."""
+    async def read(
+        self, job: Job, changes: AsyncIterator[Job | None], *, offset: int, length: int | None, names_files: bool = False
+    ) -> AsyncGenerator[Piece, None]:
+        """Yield `length` bytes at most; at the stream's end one empty piece. Raises ConflictError when the job fails or is cancelled.
+
+        With `names_files`, large pieces are not read.
+        """
         if offset < 0:
             raise InvalidRequestError(f"offset must be at least 0, got {offset}", field="offset")
         begin, media_type = 0, ""
         async with aclosing(self._files(job, changes)) as files:
             async for key, size, media_type in files:
                 at, end = max(offset, begin), begin + size if length is None else min(begin + size, offset + length)
-                async for data in self._store.read(key, start=at - begin, end=end - begin):
-                    yield Piece(data, at, media_type)
-                    at += len(data)
+                file = FileRange(key, at - begin, end - begin)
+                if names_files and file.is_large:
+                    yield Piece(b"", at, media_type, file)
+                else:
+                    async for data in self._store.read(key, start=file.start, end=file.end):
+                        yield Piece(data, at, media_type)
+                        at += len(data)
                 begin += size
                 if length is not None and begin >= offset + length:
                     return

@@ -338,14 +338,16 @@ class VideoService:
     async def content_of(self, job: Job, variant: str = "video") -> Content:
         return await in_store_thread(find_content, job, variant, self._storage, self._args.checks_frames, seconds=CONTENT_SECONDS)
 
-    async def stream(self, video_id: str, *, caller: Caller, offset: int = 0, length: int | None = None) -> AsyncGenerator[Piece, None]:
+    async def stream(
+        self, video_id: str, *, caller: Caller, offset: int = 0, length: int | None = None, names_files: bool = False
+    ) -> AsyncGenerator[Piece, None]:
         """Yield a video's bytes as they are made. See `Streams.read`."""
         streams = Streams(self._storage.artifacts, self.content_of, must_be_checked=self._args.checks_frames)
         with self.reserve_stream(caller):
             job = await self._find_job(video_id, caller)
             async with (
                 aclosing(self._watcher.changes(job)) as changes,
-                aclosing(streams.read(job, changes, offset=offset, length=length)) as pieces,
+                aclosing(streams.read(job, changes, offset=offset, length=length, names_files=names_files)) as pieces,
             ):
                 async for piece in pieces:
                     yield piece

@@ -15,6 +15,7 @@ from deployments.service.problems import Problem
 
 # Characters of a status message. The trailers have it twice, once in Base64, and clients take 8 KiB of them.
 MOST_DETAILS = 2700
+STATUS_TRAILER = "grpc-status-details-bin"
 ERROR_DOMAIN = "aiprod"
 LONGEST_NAME = 80  # of a field, and of a request's id
 

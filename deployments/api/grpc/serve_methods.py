@@ -17,7 +17,7 @@ from google.protobuf.message import Message
 from ray.serve.grpc_util import RayServegRPCContext
 
 from deployments.api.failed_requests import report_error
-from deployments.api.grpc.errors import EndedJobError, status_code_of, status_of
+from deployments.api.grpc.errors import STATUS_TRAILER, EndedJobError, status_code_of, status_of
 from deployments.api.grpc.health import HEALTH_RPCS
 from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.api.request_metrics import CountedRequest, counting
@@ -29,7 +29,6 @@ from deployments.telemetry.traces import answering
 
 SERVICE = pb.DESCRIPTOR.services_by_name["VideoService"]
 RPCS = SERVICE.methods
-STATUS_TRAILER = "grpc-status-details-bin"
 
 Deployment = TypeVar("Deployment", bound=type)
 FindMethod = Callable[[Any], Callable[..., Any]]  # a deployment -> what answers an RPC

@@ -17,6 +17,7 @@ from aiprod_components import errors
 from aiprod_components.pipelines.field_errors import validated
 from deployments.api.bearer import bearer_key
 from deployments.api.grpc.errors import EndedJobError
+from deployments.api.grpc.file_chunks import FileChunks
 from deployments.api.grpc.health import HealthService
 from deployments.api.grpc.serve_methods import SERVICE, read_metadata, traced
 from deployments.api.grpc.streams import create_each, follow_each
@@ -40,6 +41,7 @@ from deployments.service.auth import READ, WRITE, Caller
 from deployments.service.batch_documents import Batch
 from deployments.service.batch_input import ENDPOINT, MOST_BYTES
 from deployments.service.content import Content
+from deployments.service.file_ranges import CHUNK_BYTES, FRONT
 from deployments.service.image_answers import describe_image
 from deployments.service.images import make_images
 from deployments.service.link_urls import file_url, links_object
@@ -52,8 +54,7 @@ from deployments.service.usage import UsageFields
 from deployments.service.videos import Created, Event, VideoEvent, VideoService
 from deployments.service.waiting import created_for_waiting
 
-CHUNK_BYTES = 256 * 1024
-STREAM_BYTES = 4 * 2**20  # of one call of StreamVideo: Serve's proxy would hold all that a slow client has not read
+STREAM_BYTES = 4 * 2**20  # of one call of StreamVideo: without the front, Serve's proxy would hold all that a slow client has not read
 
 
 class GrpcService:
@@ -155,27 +156,33 @@ class GrpcService:
                 async for answer in answers:
                     yield answer or pb.FollowVideosResponse()
 
-    async def download_video(self, request: pb.DownloadVideoRequest, context: RayServegRPCContext) -> AsyncGenerator[pb.VideoChunk, None]:
+    async def download_video(
+        self, request: pb.DownloadVideoRequest, context: RayServegRPCContext
+    ) -> AsyncGenerator[pb.VideoChunk | FileChunks, None]:
         caller = await self._caller(context, scope=READ, is_poll=True)
         variant = request.variant if request.HasField("variant") else "video"
         content = await self._service.content(request.id, caller=caller, variant=variant)
         start, end = _range(request, size=content.size)
-        async with aclosing(_chunks(content, start=start, end=end)) as chunks:
+        async with aclosing(_chunks(content, context, start=start, end=end)) as chunks:
             async for chunk in chunks:
                 yield chunk
 
-    async def stream_video(self, request: pb.StreamVideoRequest, context: RayServegRPCContext) -> AsyncGenerator[pb.VideoChunk, None]:
+    async def stream_video(
+        self, request: pb.StreamVideoRequest, context: RayServegRPCContext
+    ) -> AsyncGenerator[pb.VideoChunk | FileChunks, None]:
         caller = await self._caller(context, scope=READ, is_poll=True)
         length = min(request.length, STREAM_BYTES) if request.HasField("length") else STREAM_BYTES
         if length < 1:
             raise errors.InvalidRequestError(f"length must be at least 1, got {length}; or leave it out", field="length")
-        stream = self._service.stream(request.id, caller=caller, offset=request.offset, length=length)
+        stream = self._service.stream(request.id, caller=caller, offset=request.offset, length=length, names_files=_has_front(context))
         # Only on request: other clients take the media type from the first chunk.
         async with aclosing(with_heartbeats(stream) if request.heartbeats else stream) as pieces:
             async for piece in pieces:
                 if piece is None:
                     yield pb.VideoChunk()
                     continue
+                if piece.file is not None:
+                    yield FileChunks(piece.file, piece.media_type, shift=piece.offset - piece.file.start)
                 for at in range(0, len(piece.data), CHUNK_BYTES):
                     yield pb.VideoChunk(data=piece.data[at : at + CHUNK_BYTES], offset=piece.offset + at, media_type=piece.media_type)
 
@@ -188,7 +195,7 @@ class GrpcService:
 
     async def generate_video(
         self, request: pb.CreateVideoRequest, context: RayServegRPCContext
-    ) -> AsyncGenerator[pb.GenerateVideoResponse, None]:
+    ) -> AsyncGenerator[pb.GenerateVideoResponse | FileChunks, None]:
         caller, key = await self._caller(context, scope=WRITE), read_metadata(context, "idempotency-key")
         content: Content | None = None
         async with created_for_waiting(self._service, read_body(request), caller=caller, idempotency_key=key) as created:
@@ -203,20 +210,20 @@ class GrpcService:
                 content = await self._service.content(video["id"], caller=caller, variant="video")
         if content is None:
             raise _failure(video)
-        async with aclosing(_chunks(content, start=0, end=content.size)) as chunks:
+        async with aclosing(_chunks(content, context, start=0, end=content.size)) as chunks:
             async for chunk in chunks:
-                yield pb.GenerateVideoResponse(chunk=chunk)
+                yield chunk if isinstance(chunk, FileChunks) else pb.GenerateVideoResponse(chunk=chunk)
 
     async def generate_images(
         self, request: pb.GenerateImagesRequest, context: RayServegRPCContext
-    ) -> AsyncGenerator[pb.GenerateImagesResponse, None]:
+    ) -> AsyncGenerator[pb.GenerateImagesResponse | FileChunks, None]:
         async with aclosing(with_heartbeats(self._make_images(request, context))) as answers:
             async for answer in answers:
                 yield answer or pb.GenerateImagesResponse()
 
     async def _make_images(
         self, request: pb.GenerateImagesRequest, context: RayServegRPCContext
-    ) -> AsyncGenerator[pb.GenerateImagesResponse, None]:
+    ) -> AsyncGenerator[pb.GenerateImagesResponse | FileChunks, None]:
         caller = await self._caller(context, scope=WRITE)
         key = read_metadata(context, "idempotency-key")
         asked, bodies = read_images(read_body(request))
@@ -231,9 +238,9 @@ class GrpcService:
             yield pb.GenerateImagesResponse(image=image)
             if not image.url:
                 content = await self._service.content_of(job)
-                async with aclosing(_chunks(content, start=0, end=content.size)) as chunks:
+                async with aclosing(_chunks(content, context, start=0, end=content.size)) as chunks:
                     async for chunk in chunks:
-                        yield pb.GenerateImagesResponse(chunk=chunk)
+                        yield chunk if isinstance(chunk, FileChunks) else pb.GenerateImagesResponse(chunk=chunk)
 
     async def upload_media(self, pieces: AsyncIterator[pb.UploadMediaRequest], context: RayServegRPCContext) -> pb.File:
         caller = await self._caller(context, scope=WRITE)
@@ -265,10 +272,12 @@ class GrpcService:
         asked.setdefault("limit", USUAL_LIMIT)  # all of them could exceed a client's 4 MB
         return to_message(await self._service.batches.list_files(caller=caller, **asked), pb.ListFilesResponse)
 
-    async def download_file(self, request: pb.DownloadFileRequest, context: RayServegRPCContext) -> AsyncGenerator[pb.VideoChunk, None]:
+    async def download_file(
+        self, request: pb.DownloadFileRequest, context: RayServegRPCContext
+    ) -> AsyncGenerator[pb.VideoChunk | FileChunks, None]:
         caller = await self._caller(context, scope=READ, is_poll=True)
         content = await self._service.batches.content(request.id, caller=caller)
-        async with aclosing(_chunks(content, start=0, end=content.size)) as chunks:
+        async with aclosing(_chunks(content, context, start=0, end=content.size)) as chunks:
             async for chunk in chunks:
                 yield chunk
 
@@ -344,6 +353,10 @@ def is_local(peer: str) -> bool:
     return kind == "unix" or is_loopback(address.rpartition(":")[0])
 
 
+def _has_front(context: RayServegRPCContext) -> bool:
+    return read_metadata(context, FRONT) is not None
+
+
 def _created(created: Created) -> pb.CreateVideoResponse:
     return pb.CreateVideoResponse(video=video_message(created.video), replayed=created.replayed)
 
@@ -389,8 +402,13 @@ def _range(request: pb.DownloadVideoRequest, *, size: int) -> tuple[int, int]:
     return request.offset, min(request.offset + request.length, size) if request.HasField("length") else size
 
 
-async def _chunks(content: Content, *, start: int, end: int) -> AsyncGenerator[pb.VideoChunk, None]:
+async def _chunks(
+    content: Content, context: RayServegRPCContext, *, start: int, end: int
+) -> AsyncGenerator[pb.VideoChunk | FileChunks, None]:
     """Yield the file in chunks. An empty range is one empty chunk, with the file's size and media type."""
+    if _has_front(context) and (file := content.large_range(start, end)):
+        yield FileChunks(file, content.media_type, content.size, content.etag)
+        return
     about: dict[str, Any] = {"size": content.size, "media_type": content.media_type, "etag": content.etag}
     if start == end:
         yield pb.VideoChunk(offset=start, **about)

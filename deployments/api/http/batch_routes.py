@@ -4,7 +4,7 @@ from collections.abc import AsyncGenerator
 from typing import Annotated, Literal
 
 from fastapi import Header, Path, Query, Request
-from fastapi.responses import JSONResponse, Response, StreamingResponse
+from fastapi.responses import JSONResponse, Response
 from starlette.datastructures import FormData, UploadFile
 from starlette.exceptions import HTTPException
 from starlette.formparsers import MultiPartException, MultiPartParser
@@ -13,6 +13,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.media.video_probe import MAX_BYTES
 from deployments.api.http.bodies import read_body, time_limited
 from deployments.api.http.documents import BINARY, JSON, OF_BODIES, answers, ref, takes
+from deployments.api.http.downloads import ContentResponse
 from deployments.api.http.routing import Authorized, Route
 from deployments.jobs.files import MOST_FILES
 from deployments.service.auth import READ, WRITE
@@ -102,8 +103,7 @@ class BatchRoutes:
         """Download a file."""
         content = await self._service.content(file_id, caller=caller)
         headers = {"content-length": str(content.size), "content-disposition": describe_name(content.name)}
-        body = content.read(0, 0 if request.method == "HEAD" else content.size)
-        return StreamingResponse(body, media_type=content.media_type, headers=headers)
+        return ContentResponse(content, headers, end=0 if request.method == "HEAD" else content.size)
 
     async def create_batch(self, request: Request, caller: Authorized, idempotency_key: Key = None) -> Response:
         """Create a batch, which makes a video for each line of a file while replicas have nothing else to do."""

@@ -16,6 +16,7 @@ from deployments.api.http.routing import Authorized, Route, VideoId
 from deployments.api.http.streams import StreamResponse, event_stream
 from deployments.api.proxies import base_url
 from deployments.service.auth import READ
+from deployments.service.file_ranges import FRONT
 from deployments.service.link_urls import links_object
 from deployments.service.links import LinkFields, new_link
 from deployments.service.reading.body import drop_blanks
@@ -106,7 +107,8 @@ class ContentRoutes:
         Of a video without `stream`, or in one chunk, this is the finished file. If the job fails, the connection is broken off.
         The same happens if the video's beginning had to be made anew (`stream_broken`). Asking again then answers 409.
         """
-        pieces = self._service.stream(video_id, caller=caller, offset=offset, length=1 if request.method == "HEAD" else length)
+        length = 1 if request.method == "HEAD" else length
+        pieces = self._service.stream(video_id, caller=caller, offset=offset, length=length, names_files=FRONT in request.scope)
         try:
             return StreamResponse(await anext(pieces), pieces)
         except ConflictError as error:

@@ -1,14 +1,33 @@
 """Answer with a file, or with the range of it that the client asks for."""
 
 import re
+from collections.abc import Mapping
 
 from fastapi.responses import Response, StreamingResponse
+from starlette.types import Receive, Scope, Send
 
 from aiprod_components.errors import UnsatisfiableRangeError
 from deployments.service.content import Content
+from deployments.service.file_ranges import FILE, FRONT
 from deployments.storage.file_names import describe_name
 
 RANGE = re.compile(r"bytes=(\d{0,18})-(\d{0,18})", re.ASCII | re.IGNORECASE)
+
+
+class ContentResponse(StreamingResponse):
+    """Sends a file's bytes from `start` to before `end`, or leaves that to the front."""
+
+    def __init__(self, content: Content, headers: Mapping[str, str], *, start: int = 0, end: int, status: int = 200) -> None:
+        super().__init__(content.read(start, end), status, headers, media_type=content.media_type)
+        self._file = content.large_range(start, end)
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if self._file is None or FRONT not in scope:
+            await super().__call__(scope, receive, send)
+            return
+        await send({"type": "http.response.start", "status": self.status_code, "headers": self.raw_headers})
+        await send({"type": "http.response.body", "body": b"", "more_body": True, FILE: self._file})
+        await send({"type": "http.response.body", "body": b"", "more_body": False})
 
 
 def cache_headers(tag: str) -> dict[str, str]:
@@ -23,8 +42,7 @@ def file_response(content: Content, wanted: str | None, *, tag: str, is_head: bo
     headers |= {"content-length": str(end - start)}
     if part is not None:
         headers["content-range"] = f"bytes {start}-{end - 1}/{content.size}"
-    body = content.read(start, start if is_head else end)
-    return StreamingResponse(body, 200 if part is None else 206, headers, media_type=content.media_type)
+    return ContentResponse(content, headers, start=start, end=start if is_head else end, status=200 if part is None else 206)
 
 
 def parse_range(header: str | None, *, size: int) -> tuple[int, int] | None:

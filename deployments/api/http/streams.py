@@ -11,6 +11,7 @@ from starlette.types import Send
 
 from aiprod_components.errors import AiprodError
 from deployments.api.heartbeats import with_heartbeats
+from deployments.service.file_ranges import FILE
 from deployments.service.links import linked_video
 from deployments.service.streaming import Piece
 from deployments.service.videos import Event, VideoEvent
@@ -28,7 +29,8 @@ class StreamResponse(StreamingResponse):
             await send({"type": "http.response.start", "status": self.status_code, "headers": self.raw_headers})
             piece: Piece | None = self._first
             while piece is not None:
-                await send({"type": "http.response.body", "body": piece.data, "more_body": True})
+                named = {} if piece.file is None else {FILE: piece.file}
+                await send({"type": "http.response.body", "body": piece.data, "more_body": True, **named})
                 try:
                     piece = await anext(rest, None)
                 except AiprodError:  # whoever asks again is told why

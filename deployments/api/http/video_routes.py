@@ -6,11 +6,12 @@ from functools import partial
 from typing import Annotated, Literal
 
 from fastapi import Path, Query, Request
-from fastapi.responses import JSONResponse, Response, StreamingResponse
+from fastapi.responses import JSONResponse, Response
 
 from deployments.api.http import errors
 from deployments.api.http.bodies import read_body, read_ids, receive_body
 from deployments.api.http.documents import FILES, JSON, OF_BODIES, REFUSED, answers, ref, takes
+from deployments.api.http.downloads import ContentResponse
 from deployments.api.http.poll_hint import poll_after
 from deployments.api.http.routing import Authorized, IdempotencyKey, Route, VideoId
 from deployments.api.http.video_headers import FILE_HEADERS, video_headers
@@ -110,7 +111,7 @@ class VideoRoutes:
             "content-length": str(content.size),
             "content-disposition": describe_name(content.name),
         }
-        return StreamingResponse(content.read(0, content.size), media_type=content.media_type, headers=headers)
+        return ContentResponse(content, headers, end=content.size)
 
     async def list_videos(
         self,

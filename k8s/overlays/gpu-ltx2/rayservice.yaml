@@ -31,8 +31,7 @@ spec:
     http_options: {host: 0.0.0.0, port: 8000, keep_alive_timeout_s: 620}
     grpc_options:
       port: 9000
-      grpc_servicer_functions: [deployments.api.proto.aiprod.v1.video_pb2_grpc.add_VideoServiceServicer_to_server, grpc_health.v1.health_pb2_grpc.add_HealthServicer_to_server,
-        deployments.api.leaving.stop_grpc_when_unlisted]
+      grpc_servicer_functions: [deployments.api.front.grpc.add_video_service, grpc_health.v1.health_pb2_grpc.add_HealthServicer_to_server, deployments.api.leaving.stop_grpc_when_unlisted]
     applications:
     - name: ltx2
       route_prefix: null
@@ -661,4 +660,4 @@ spec:
       template:
         metadata:
           annotations:
-            aiprod-config: accd1a63225a816a
+            aiprod-config: fb6b176eb74ce602

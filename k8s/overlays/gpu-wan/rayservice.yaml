@@ -24,8 +24,7 @@ spec:
     http_options: {host: 0.0.0.0, port: 8000, keep_alive_timeout_s: 620}
     grpc_options:
       port: 9000
-      grpc_servicer_functions: [deployments.api.proto.aiprod.v1.video_pb2_grpc.add_VideoServiceServicer_to_server, grpc_health.v1.health_pb2_grpc.add_HealthServicer_to_server,
-        deployments.api.leaving.stop_grpc_when_unlisted]
+      grpc_servicer_functions: [deployments.api.front.grpc.add_video_service, grpc_health.v1.health_pb2_grpc.add_HealthServicer_to_server, deployments.api.leaving.stop_grpc_when_unlisted]
     applications:
     - name: wan
       route_prefix: null
@@ -602,4 +601,4 @@ spec:
       template:
         metadata:
           annotations:
-            aiprod-config: '98a22cc880e52f4a'
+            aiprod-config: c7e59875c7eb228d

@@ -15,8 +15,7 @@ proxy_location: EveryNode
 http_options: {host: 0.0.0.0, port: 8000, keep_alive_timeout_s: 620}
 grpc_options:
   port: 9000
-  grpc_servicer_functions: [deployments.api.proto.aiprod.v1.video_pb2_grpc.add_VideoServiceServicer_to_server, grpc_health.v1.health_pb2_grpc.add_HealthServicer_to_server,
-    deployments.api.leaving.stop_grpc_when_unlisted]
+  grpc_servicer_functions: [deployments.api.front.grpc.add_video_service, grpc_health.v1.health_pb2_grpc.add_HealthServicer_to_server, deployments.api.leaving.stop_grpc_when_unlisted]
 applications:
 - name: wan
   route_prefix: null

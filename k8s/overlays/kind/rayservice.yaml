@@ -18,7 +18,7 @@ spec:
     grpc_options:
       port: 9000
       grpc_servicer_functions:
-        - deployments.api.proto.aiprod.v1.video_pb2_grpc.add_VideoServiceServicer_to_server
+        - deployments.api.front.grpc.add_video_service
         - grpc_health.v1.health_pb2_grpc.add_HealthServicer_to_server
         - deployments.api.leaving.stop_grpc_when_unlisted
 
@@ -523,4 +523,4 @@ spec:
       template:
         metadata:
           annotations:
-            aiprod-config: '226e788790a36009'
+            aiprod-config: '59bd0d1be74c3646'

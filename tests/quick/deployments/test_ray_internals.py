@@ -2,12 +2,14 @@
 
 import ast
 import dataclasses
+import inspect
 import re
 from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
 from ray._private import ray_constants
+from ray.serve._private.grpc_util import gRPCGenericServer
 from ray.serve.context import ReplicaContext
 from ray.serve.handle import DeploymentResponse
 
@@ -21,6 +23,8 @@ TEXTS = {
     "deployment_config": lambda name: name in {field.name for field in dataclasses.fields(ReplicaContext)},
     "dashboard_key": lambda key: key.encode() == ray_constants.DASHBOARD_ADDRESS.encode() == ray_constants.KV_NAMESPACE_DASHBOARD,
     "services_logger": find_spec,
+    "keep_handlers": lambda name: hasattr(gRPCGenericServer, name),
+    "make_handler": lambda name: name in inspect.signature(gRPCGenericServer).parameters,
 }
 PRODUCT = {
     path: source

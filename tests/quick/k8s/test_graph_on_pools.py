@@ -1,5 +1,6 @@
 """Overlays: every stage has a pool with room for all its replicas; pods have time to drain."""
 
+import re
 from collections import Counter
 from collections.abc import Iterable
 from typing import Any
@@ -198,7 +199,8 @@ def test_the_cluster_is_as_operated(documents: list[Document]) -> None:
 def test_serve_and_metrics_are_set_up_as_aiprod_serve_does_it(documents: list[Document]) -> None:
     (data,) = [each["data"] for each in of_kind(documents, "ConfigMap")]
     shared = {name: value for name, value in ENVIRONMENT.items() if name.startswith(("RAY_SERVE_", "RAY_AUTH_SKIP_"))}
-    assert data.items() >= shared.items()
+    of_image = dict(re.findall(r"(RAY_\w+)=(\S+)", (ROOT / "Dockerfile").read_text()))
+    assert (of_image | data).items() >= shared.items()
 
 
 def all_groups() -> Iterable[Document]:

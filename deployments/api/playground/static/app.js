@@ -17,7 +17,7 @@ import { Button, NARROW, reducesMotion, html, render, useEffect, useMemo, useRef
 const BUSY_MS = 3000, IDLE_MS = 12_000; // between two polls of the graph and the list
 const GRAPH_MS = 15_000; // for its answer: a request that hangs must not end the polling
 const SHORT_ID = /^video_[0-9a-f]{1,31}$/;
-const SILENT = new Set(["locked", "unreachable", "rate_limited"]); // shown elsewhere, or soon over
+const SILENT = new Set(["locked", "unreachable", "rate_limited", "overloaded"]); // shown elsewhere, or soon over
 
 const focusPrompt = () => document.getElementById("field-prompt").focus();
 const focusCard = id => (document.querySelector(`[data-id="${id}"] .open`) ?? document.getElementById("gallery-title")).focus();

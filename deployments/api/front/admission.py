@@ -1,0 +1,165 @@
+"""Pass a few requests at a time on to the ingresses, in turns between tenants, and refuse the excess of a tenant that floods them.
+
+A burst waits, and so do clients that send a request only when their last was answered: their backlog stops growing.
+A long backlog that goes on growing is cut to what can be answered soon.
+"""
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+
+from aiprod_components.errors import OverloadedError
+
+MOST_TURNS = 16  # enough to keep an ingress busy, and few enough that it answers soon
+MOST_TURNS_OF_TENANT = 8
+MOST_WAITING = 3000  # of one tenant
+TURN_SECONDS = 1.0  # after which a request is taken to wait for something else than the ingress's CPU
+# A request that is known to wait, as for its video, keeps its turn twice as long as quick answers take now, within these seconds.
+SHORTEST_WAITING_TURN, LONGEST_WAITING_TURN = 0.03, 0.25
+SMOOTHING = 0.1  # the weight of the latest answer in that time
+PROMPT_SECONDS = 0.5  # a backlog whose requests wait less is no burst yet
+BURST_SECONDS = 5.0  # in which a burst may grow to any size
+GROWTH = 1.25  # beyond that size, which makes it a flood
+LATE_SECONDS = 6.0  # that a flood's oldest request has waited, at least
+KEPT_SECONDS = 2.0  # of a flood's backlog
+REFUSAL = "you send more requests than this server can answer; try again in 5 s, and send fewer"
+
+
+@dataclass(frozen=True, eq=False)
+class _Waiter:
+    since: float
+    admitted: asyncio.Future[None]
+
+
+@dataclass
+class _Backlog:
+    """A tenant's waiting requests.
+
+    `burst` is their greatest number in the first seconds `since` they began to wait long. `admitted` has the latest turns' times.
+    """
+
+    since: float
+    waiters: deque[_Waiter] = field(default_factory=deque[_Waiter])
+    burst: int = 0
+    is_flood: bool = False
+    admitted: deque[float] = field(default_factory=deque[float])
+
+    def note_arrival(self, now: float) -> None:
+        longest_wait = now - self.waiters[0].since
+        if longest_wait < PROMPT_SECONDS:
+            self.since = now
+            self.burst = len(self.waiters)
+        elif now - self.since <= BURST_SECONDS:
+            self.burst = max(self.burst, len(self.waiters))
+        elif len(self.waiters) > GROWTH * self.burst and longest_wait > LATE_SECONDS:
+            self.is_flood = True
+
+    def limit(self, now: float) -> int:
+        """Return how many requests may wait."""
+        while self.admitted and self.admitted[0] < now - KEPT_SECONDS:
+            self.admitted.popleft()
+        return max(len(self.admitted), MOST_TURNS) if self.is_flood else MOST_WAITING
+
+
+class Turn:
+    """A place among the requests under way, which it leaves at its `end`, or after some `seconds`. `ended` is called only at the end."""
+
+    def __init__(self, leave: Callable[[], None], seconds: float, ended: Callable[[], None] = lambda: None) -> None:
+        self._leave = leave
+        self._ended = ended
+        self._has_left = False
+        self._has_ended = False
+        self._timer = asyncio.get_running_loop().call_later(seconds, self._give_back)
+
+    def end(self) -> None:
+        if not self._has_ended:
+            self._has_ended = True
+            self._timer.cancel()
+            self._ended()
+            self._give_back()
+
+    def _give_back(self) -> None:
+        if not self._has_left:
+            self._has_left = True
+            self._leave()
+
+
+class Admission:
+    """The turns of one event loop. The next goes to the tenant with the fewest requests under way."""
+
+    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        self._clock = clock
+        self._answer_seconds = 0.0
+        self._inside: dict[str, int] = {}
+        self._backlogs: dict[str, _Backlog] = {}  # that of the latest turn is last
+
+    def has_room(self, tenant: str) -> bool:
+        """Return whether a request of the tenant would get its turn at once."""
+        return tenant not in self._backlogs and self._may_enter(tenant)
+
+    async def enter(self, tenant: str, *, may_wait: bool = False) -> Turn:
+        """Wait for a turn, and end it when the answer begins. Raises OverloadedError.
+
+        `may_wait`: the answer may take long without any work.
+        """
+        if self.has_room(tenant):
+            self._count(tenant, 1)
+        else:
+            await self._wait(tenant)
+        seconds = min(max(2 * self._answer_seconds, SHORTEST_WAITING_TURN), LONGEST_WAITING_TURN) if may_wait else TURN_SECONDS
+        return Turn(partial(self._leave, tenant), seconds, partial(self._note_answer, self._clock()))
+
+    def _note_answer(self, admitted_at: float) -> None:
+        if (seconds := self._clock() - admitted_at) < TURN_SECONDS:
+            self._answer_seconds += SMOOTHING * (seconds - self._answer_seconds)
+
+    async def _wait(self, tenant: str) -> None:
+        now = self._clock()
+        waiter = _Waiter(now, asyncio.get_running_loop().create_future())
+        backlog = self._backlogs.setdefault(tenant, _Backlog(now))
+        backlog.waiters.append(waiter)
+        backlog.note_arrival(now)
+        limit = backlog.limit(now)
+        while len(backlog.waiters) > limit:
+            if not (newest := backlog.waiters.pop().admitted).cancelled():
+                newest.set_exception(OverloadedError(REFUSAL))
+        try:
+            await waiter.admitted
+        except asyncio.CancelledError:
+            self._withdraw(tenant, waiter)
+            raise
+
+    def _withdraw(self, tenant: str, waiter: _Waiter) -> None:
+        """Take out a request whose client has left. It may just have got its turn."""
+        if not waiter.admitted.cancelled():
+            if waiter.admitted.exception() is None:
+                self._leave(tenant)
+        elif (backlog := self._backlogs.get(tenant)) is not None and waiter in backlog.waiters:
+            backlog.waiters.remove(waiter)
+            if not backlog.waiters:
+                del self._backlogs[tenant]
+
+    def _leave(self, tenant: str) -> None:
+        self._count(tenant, -1)
+        while ready := [each for each in self._backlogs if self._may_enter(each)]:
+            self._admit(min(ready, key=lambda each: self._inside.get(each, 0)))
+
+    def _admit(self, tenant: str) -> None:
+        backlog = self._backlogs.pop(tenant)
+        waiter = backlog.waiters.popleft()
+        if not waiter.admitted.cancelled():
+            waiter.admitted.set_result(None)
+            backlog.admitted.append(self._clock())
+            self._count(tenant, 1)
+        if backlog.waiters:
+            self._backlogs[tenant] = backlog
+
+    def _may_enter(self, tenant: str) -> bool:
+        return self._inside.get(tenant, 0) < MOST_TURNS_OF_TENANT and sum(self._inside.values()) < MOST_TURNS
+
+    def _count(self, tenant: str, change: int) -> None:
+        if inside := self._inside.pop(tenant, 0) + change:
+            self._inside[tenant] = inside

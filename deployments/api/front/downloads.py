@@ -1,0 +1,93 @@
+"""a range of a file, which an ingress has named -> its bytes, fetched part by part as fast as the client takes them
+
+Serve has no back-pressure from a client to a replica. A file that the ingress sent itself would lie
+whole in the object store, beside the latents, until its client had read it.
+"""
+
+import asyncio
+from collections import Counter
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import ExitStack
+from contextvars import Context
+from typing import Any
+
+from ray.exceptions import RayError
+from ray.serve.exceptions import RayServeException
+
+from aiprod_components.errors import UnavailableError
+from deployments.api.front.admission import TURN_SECONDS, Turn
+from deployments.service.file_ranges import CHUNK_BYTES, FileRange
+from deployments.telemetry.logs import logger
+
+log = logger(__name__)
+
+BUDGET_BYTES = 128 * 2**20  # of parts that clients have not taken yet; a tenant gets half. Beyond it, a part is one chunk
+FIRST_PART_BYTES = 2 * 2**20
+LARGEST_PART_BYTES = 8 * 2**20  # a call to an ingress costs as much as copying several megabytes
+HOLD_SECONDS = 2.0  # after which the rest of a part is dropped, and read again when its client goes on
+READS_AT_ONCE = 4  # so that downloads leave the ingress time for other requests
+
+ReadRange = Callable[[FileRange], Coroutine[Any, Any, bytes]]
+# Takes bytes and their offset in the file, and returns when the connection has room for more.
+WriteChunk = Callable[[bytes, int], Awaitable[None]]
+
+
+class _Part:
+    """Bytes that count towards the budget until they are dropped."""
+
+    def __init__(self, held: Counter[str], tenant: str, size: int) -> None:
+        self._held = held
+        self._share = Counter({tenant: size})
+        self._held += self._share
+        self.data = b""
+
+    def drop(self) -> None:
+        self._held -= self._share
+        self._share.clear()
+        self.data = b""
+
+
+class Downloads:
+    """Sends files. Each download holds one part at a time, of twice the size that its client took of the last."""
+
+    def __init__(self, read: ReadRange) -> None:
+        self._read = read
+        self._reading = asyncio.Semaphore(READS_AT_ONCE)
+        self._held = Counter[str]()
+
+    async def send(self, file: FileRange, write: WriteChunk, *, tenant: str) -> None:
+        """Write a range in chunks. Raises UnavailableError if it cannot be read to its end."""
+        start, wanted = file.start, FIRST_PART_BYTES
+        while start < file.end:
+            room = min(BUDGET_BYTES // 2 - self._held[tenant], BUDGET_BYTES - self._held.total())
+            size = max(min(wanted, room), CHUNK_BYTES)
+            sent = await self._send_part(FileRange(file.key, start, min(start + size, file.end)), write, tenant=tenant)
+            start += sent
+            wanted = min(2 * sent, LARGEST_PART_BYTES)
+
+    async def _send_part(self, file: FileRange, write: WriteChunk, *, tenant: str) -> int:
+        """Return how many bytes the client has taken in time: at least one chunk."""
+        part = _Part(self._held, tenant, file.end - file.start)
+        sent = 0
+        with ExitStack() as held:
+            held.callback(part.drop)
+            part.data = await self._fetch(file)
+            if len(part.data) != file.end - file.start:
+                raise UnavailableError(f"the file has changed at byte {file.start}; download it again")
+            held.callback(asyncio.get_running_loop().call_later(HOLD_SECONDS, part.drop).cancel)
+            while chunk := part.data[sent : sent + CHUNK_BYTES]:
+                await write(chunk, file.start + sent)
+                sent += len(chunk)
+        return sent
+
+    async def _fetch(self, part: FileRange) -> bytes:
+        await self._reading.acquire()
+        turn = Turn(self._reading.release, TURN_SECONDS)  # reads that hang must not hold up the others
+        try:
+            # In a context of its own: Serve would take the call for a part of the client's request.
+            return await asyncio.create_task(self._read(part), context=Context())
+        except (RayError, RayServeException, TimeoutError) as error:
+            log.warning("a download of %s ended at byte %d: %s", part.key, part.start, type(error).__name__)
+            raise UnavailableError(f"the file could not be read from byte {part.start} on; ask again from there") from error
+        finally:
+            turn.end()

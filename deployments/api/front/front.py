@@ -1,0 +1,73 @@
+"""What HTTP and gRPC share in one proxy: the queues, the downloads, and the calls to the ingresses."""
+
+import asyncio
+from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from contextvars import Context
+from functools import cache
+from typing import Any
+
+from ray.exceptions import RayActorError, RayError
+from ray.serve.exceptions import RayServeException
+
+from deployments.api.front.admission import Admission
+from deployments.api.front.downloads import Downloads
+from deployments.api.front.tenants import ANSWER_SECONDS, Tenants
+from deployments.config.defaults import INGRESS
+from deployments.head.peer import Peer
+from deployments.service.file_ranges import FileRange
+
+# Each of these groups counts as one tenant.
+ANONYMOUS, VIEWERS, PREFLIGHTS = "no valid key", "signed links", "preflights"
+READ_SECONDS = 30.0  # for a part of a file
+TELLING_SECONDS = 1.0  # between two reports of refusals
+
+
+class Front:
+    """`ingress` returns a handle to the ingresses. Health checks have turns of their own, in `probes`."""
+
+    def __init__(self, ingress: Callable[[], Awaitable[Any]]) -> None:
+        self._ingress = ingress
+        self._tenants = Tenants(self._find_tenants)
+        self._refused = Counter[str]()
+        self._telling: asyncio.Task[None] | None = None
+        self.requests = Admission()
+        self.probes = Admission()
+        self.downloads = Downloads(self._read_file)
+
+    async def tenant_of(self, key: str | None) -> str:
+        tenant = await self._tenants.tenant_of(key)
+        return ANONYMOUS if tenant is None else f"tenant {tenant}"
+
+    def count_refusal(self, protocol: str) -> None:
+        """Count a refusal in the metrics of an ingress, a moment later."""
+        self._refused[protocol] += 1
+        if self._telling is None or self._telling.done():
+            self._telling = asyncio.create_task(self._tell_refusals(), context=Context())
+
+    async def _tell_refusals(self) -> None:
+        while self._refused:
+            await asyncio.sleep(TELLING_SECONDS)
+            refused, self._refused = self._refused, Counter[str]()
+            with suppress(RayError, RayServeException, TimeoutError):
+                async with asyncio.timeout(ANSWER_SECONDS):
+                    await (await self._ingress()).count_overload.remote(dict(refused))
+
+    async def _find_tenants(self, keys: Sequence[str]) -> Sequence[str | None]:
+        return await (await self._ingress()).find_tenants.remote(keys)
+
+    async def _read_file(self, part: FileRange) -> bytes:
+        async def read() -> bytes:
+            async with asyncio.timeout(READ_SECONDS):
+                return await (await self._ingress()).read_file.remote(part)
+
+        with suppress(RayActorError, TimeoutError):  # its ingress is lost, and any other can read it too
+            return await read()
+        return await read()
+
+
+@cache
+def own_front() -> Front:
+    """Return the front of this process."""
+    return Front(Peer(INGRESS).handle)

@@ -1,0 +1,138 @@
+"""The front for gRPC: `add_video_service` stands in `grpc_servicer_functions`, in the place of the generated function."""
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from typing import Any
+
+import grpc
+from google.protobuf.descriptor import MethodDescriptor
+from google.protobuf.message_factory import GetMessageClass
+
+from aiprod_components.errors import AiprodError, OverloadedError, UnavailableError
+from deployments import ray_internals
+from deployments.api.bearer import bearer_key
+from deployments.api.front.admission import Turn
+from deployments.api.front.front import Front, own_front
+from deployments.api.grpc.errors import STATUS_TRAILER, status_code_of, status_of
+from deployments.api.grpc.file_chunks import FileChunks
+from deployments.api.leaving import is_behind_haproxy
+from deployments.api.proto.aiprod.v1 import video_pb2 as pb
+from deployments.api.proto.aiprod.v1.video_pb2_grpc import add_VideoServiceServicer_to_server
+from deployments.service.file_ranges import FRONT
+from deployments.service.problems import problem_of
+
+SERVICE = pb.DESCRIPTOR.services_by_name["VideoService"]
+PROBE = "Health"
+WAITS = ("CancelVideo", "GenerateImages", "StreamVideo", "CreateVideos", "FollowVideos")  # before their first message
+# Whether the client streams, and whether the server does -> the kind of an RPC, as gRPC and Serve name it.
+KINDS = {
+    (False, False): "unary_unary",
+    (False, True): "unary_stream",
+    (True, False): "stream_unary",
+    (True, True): "stream_stream",
+}
+
+# Serve's handler of an RPC. It takes the request or requests and the context, and returns or yields serialized messages.
+Forward = Callable[[Any, Any], Any]
+
+
+def add_video_service(servicer: object, server: grpc.aio.Server) -> None:
+    """Register the video service with the gRPC server of Serve's proxy."""
+    if is_behind_haproxy():
+        add_VideoServiceServicer_to_server(servicer, server)
+        return
+    getattr(server, ray_internals.keep_handlers)(SERVICE.full_name)
+
+    def forward_of(rpc: MethodDescriptor) -> Forward:
+        kind = ray_internals.grpc_kind.load()(_kind_of(rpc))
+        return getattr(server, ray_internals.make_handler)(f"/{SERVICE.full_name}/{rpc.name}", kind)
+
+    server.add_generic_rpc_handlers([front_handlers(own_front(), forward_of)])
+
+
+def front_handlers(front: Front, forward_of: Callable[[MethodDescriptor], Forward]) -> grpc.GenericRpcHandler:
+    """Return the handlers of all RPCs."""
+    handlers: dict[str, Any] = {}
+    for rpc in SERVICE.methods:
+        own = _Rpc(rpc, forward_of(rpc), front)
+        make = getattr(grpc, f"{_kind_of(rpc)}_rpc_method_handler")
+        handlers[rpc.name] = make(own.stream if rpc.server_streaming else own.answer, GetMessageClass(rpc.input_type).FromString)
+    return grpc.method_handlers_generic_handler(SERVICE.full_name, handlers)
+
+
+def _kind_of(rpc: MethodDescriptor) -> str:
+    return KINDS[rpc.client_streaming, rpc.server_streaming]
+
+
+class _Rpc:
+    """Lets each call of an RPC wait for its turn, and sends the files that its answer names."""
+
+    def __init__(self, rpc: MethodDescriptor, forward: Forward, front: Front) -> None:
+        self._name = rpc.name
+        self._answer_class: Any = GetMessageClass(rpc.output_type)
+        self._forward = forward
+        self._front = front
+
+    async def answer(self, request: Any, context: Any) -> bytes:
+        async with self._turn(context):
+            return await self._forward(request, context)
+
+    async def stream(self, request: Any, context: Any) -> None:
+        async with self._turn(context) as (turn, tenant):
+            async for message in self._forward(request, _Marked(context)):
+                turn.end()
+                if (chunks := FileChunks.parse(message)) is None:
+                    await context.write(message)
+                else:
+                    await self._send(chunks, context, tenant)
+
+    @asynccontextmanager
+    async def _turn(self, context: Any) -> AsyncIterator[tuple[Turn, str]]:
+        if self._name == PROBE:
+            admission, tenant = self._front.probes, ""
+        else:
+            key = bearer_key(dict(context.invocation_metadata()).get("authorization"))
+            admission, tenant = self._front.requests, await self._front.tenant_of(key)
+        try:
+            turn = await admission.enter(tenant, may_wait=self._name in WAITS)
+        except OverloadedError as error:
+            self._front.count_refusal("grpc")
+            await _abort(context, error)
+            raise
+        try:
+            yield turn, tenant
+        finally:
+            turn.end()
+
+    async def _send(self, chunks: FileChunks, context: Any, tenant: str) -> None:
+        async def write(data: bytes, offset: int) -> None:
+            chunk = chunks.chunk(data, offset)
+            message = chunk if self._answer_class is pb.VideoChunk else self._answer_class(chunk=chunk)
+            serialized = message.SerializeToString()
+            del chunk, message  # the client may take long
+            await context.write(serialized)
+
+        try:
+            await self._front.downloads.send(chunks.file, write, tenant=tenant)
+        except UnavailableError as error:
+            await _abort(context, error)
+
+
+class _Marked:
+    """A call's context, whose metadata tells the ingress that the front sends files."""
+
+    def __init__(self, context: Any) -> None:
+        self._context = context
+
+    def invocation_metadata(self) -> list[tuple[str, str | bytes]]:
+        return [*self._context.invocation_metadata(), (FRONT, "1")]
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._context, name)
+
+
+async def _abort(context: Any, error: AiprodError) -> None:
+    """End a call with an error, by raising gRPC's own exception."""
+    problem = problem_of(error)
+    status = status_of(problem, request_id=None)
+    await context.abort(status_code_of(problem), status.message, ((STATUS_TRAILER, status.SerializeToString()),))

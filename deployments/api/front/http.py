@@ -1,0 +1,140 @@
+"""The front for HTTP: a middleware of Serve's proxy, which RAY_SERVE_HTTP_PROXY_CALLBACK_IMPORT_PATH names."""
+
+import asyncio
+import re
+import uuid
+from collections import deque
+
+from starlette.datastructures import Headers, QueryParams
+from starlette.middleware import Middleware
+from starlette.requests import ClientDisconnect
+from starlette.responses import JSONResponse
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+from aiprod_components.errors import OverloadedError, UnavailableError
+from deployments.api.bearer import bearer_key
+from deployments.api.front.admission import Admission, Turn
+from deployments.api.front.front import PREFLIGHTS, VIEWERS, Front, own_front
+from deployments.api.leaving import is_behind_haproxy
+from deployments.service.file_ranges import FILE, FRONT
+from deployments.service.problems import problem_of
+
+# Paths may have a prefix.
+PROBE = re.compile(r"(?!.*/v1/).*/(healthz|readyz|health)")
+WAITS = re.compile(r"/v1/(videos/(sync|wait|[^/]+/(stream|cancel))|images/generations)$")
+OF_SERVE = ("/-/healthz", "/-/routes")  # which the proxy answers itself
+READ_AHEAD_BYTES = 2**16  # of a waiting request's body
+
+
+def middlewares() -> list[Middleware]:
+    return [] if is_behind_haproxy() else [Middleware(HttpFront, front=own_front())]
+
+
+class _Client:
+    """A request's connection. It can be watched for the client's leaving before the application reads from it."""
+
+    def __init__(self, receive: Receive) -> None:
+        self._receive = receive
+        self._read_ahead = deque[Message]()
+        self.has_left = False
+
+    async def receive(self) -> Message:
+        return self._read_ahead.popleft() if self._read_ahead else await self._read()
+
+    async def wait_until_gone(self) -> None:
+        """Return when the client has left. That is not seen behind a large body, which stays in the connection."""
+        size = 0
+        while not self.has_left:
+            if size > READ_AHEAD_BYTES:
+                await asyncio.Future[None]()
+            message = await self._read()
+            self._read_ahead.append(message)
+            size += len(message.get("body", b""))
+
+    async def _read(self) -> Message:
+        message = await self._receive()
+        self.has_left |= message["type"] == "http.disconnect"
+        return message
+
+
+class HttpFront:
+    """Lets each request wait for its turn, and sends the files that its answer names."""
+
+    def __init__(self, app: ASGIApp, front: Front) -> None:
+        self._app = app
+        self._front = front
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if scope["type"] != "http" or scope["path"] in OF_SERVE:
+            await self._app(scope, receive, send)
+            return
+        query = QueryParams(scope["query_string"])
+        key = bearer_key(Headers(scope=scope).get("authorization"))
+        admission = self._front.requests
+        if PROBE.fullmatch(scope["path"]):
+            admission, tenant = self._front.probes, ""
+        elif scope["method"] == "OPTIONS":  # browsers send no key with a preflight
+            tenant = PREFLIGHTS
+        else:
+            tenant = VIEWERS if not key and "token" in query else await self._front.tenant_of(key)
+        client = _Client(receive)
+        try:
+            turn = await _enter(admission, tenant, client, may_wait="wait" in query or WAITS.search(scope["path"]) is not None)
+        except OverloadedError as error:
+            self._front.count_refusal("http")
+            await _refusal(error, scope)(scope, receive, send)
+            return
+        if turn is not None:
+            try:
+                await self._app({**scope, FRONT: True}, client.receive, self._sender(send, client, turn, tenant))
+            finally:
+                turn.end()
+
+    def _sender(self, send: Send, client: _Client, turn: Turn, tenant: str) -> Send:
+        is_broken = False
+
+        async def write(chunk: bytes, offset: int) -> None:
+            if client.has_left:
+                raise ClientDisconnect
+            await send({"type": "http.response.body", "body": chunk, "more_body": True})
+
+        async def send_with_files(message: Message) -> None:
+            nonlocal is_broken
+            turn.end()
+            if is_broken:  # the answer is left without its end, so that any client sees that it is cut off
+                return
+            if FILE not in message:
+                await send(message)
+                return
+            try:
+                await self._front.downloads.send(message[FILE], write, tenant=tenant)
+            except (ClientDisconnect, UnavailableError):
+                is_broken = True
+
+        return send_with_files
+
+
+async def _enter(admission: Admission, tenant: str, client: _Client, *, may_wait: bool) -> Turn | None:
+    """Wait for a turn. Return None if the client leaves first. Raises OverloadedError."""
+    if admission.has_room(tenant):
+        return await admission.enter(tenant, may_wait=may_wait)
+    entering = asyncio.create_task(admission.enter(tenant, may_wait=may_wait))
+    watching = asyncio.create_task(client.wait_until_gone())
+    try:
+        await asyncio.wait([entering, watching], return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        watching.cancel()
+        has_left = entering.cancel()
+    return None if has_left else entering.result()
+
+
+def _refusal(error: OverloadedError, scope: Scope) -> JSONResponse:
+    problem = problem_of(error)
+    headers = {
+        "retry-after": str(problem.retry_after),
+        "x-request-id": Headers(scope=scope).get("x-request-id") or str(uuid.uuid4()),
+        # The proxy does not know the allowed origins, and a refusal tells a page nothing private.
+        "access-control-allow-origin": "*",
+        "access-control-expose-headers": "*",
+    }
+    return JSONResponse(problem.document(), problem.status, headers, media_type="application/problem+json")

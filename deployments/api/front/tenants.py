@@ -1,0 +1,88 @@
+"""an API key -> its tenant, as an ingress has last named it
+
+This only chooses a request's queue. The ingress checks the key of every request itself.
+"""
+
+import asyncio
+import hashlib
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from contextvars import Context
+from dataclasses import dataclass
+
+from ray.exceptions import RayError
+from ray.serve.exceptions import RayServeException
+
+from deployments.telemetry.logs import logger
+
+log = logger(__name__)
+
+MOST_KEYS = 100_000
+LONGEST_KEY = 100
+KEYS_AT_ONCE = 500
+FRESH_SECONDS = 60.0  # after which a key is looked up again, since it may have been revoked
+ANSWER_SECONDS = 2.0
+PAUSE_SECONDS = 0.05  # after a lookup, so that a flood of wrong keys shares the next one
+
+FindTenants = Callable[[Sequence[str]], Awaitable[Sequence[str | None]]]
+
+
+@dataclass(frozen=True)
+class _Found:
+    tenant: str
+    at: float
+
+
+class Tenants:
+    """Remembers the tenants of valid keys, by the keys' hashes. It makes one lookup at a time, for all keys that came meanwhile."""
+
+    def __init__(self, find: FindTenants) -> None:
+        self._find = find
+        self._found: dict[bytes, _Found] = {}
+        self._unasked: dict[str, asyncio.Event] = {}
+        self._asking: asyncio.Task[None] | None = None
+
+    async def tenant_of(self, key: str | None) -> str | None:
+        """Return None for a key that is missing or wrong, or that no ingress could look up."""
+        if not key or len(key) > LONGEST_KEY:
+            return None
+        found = self._found.get(_hash(key))
+        if found is None:
+            await self._ask(key).wait()
+            found = self._found.get(_hash(key))
+        elif time.monotonic() - found.at > FRESH_SECONDS:
+            self._ask(key)
+        return None if found is None else found.tenant
+
+    def _ask(self, key: str) -> asyncio.Event:
+        if self._asking is None or self._asking.done():
+            self._asking = asyncio.create_task(self._look_up(), context=Context())  # it outlives the request that starts it
+        return self._unasked.setdefault(key, asyncio.Event())
+
+    async def _look_up(self) -> None:
+        while self._unasked:
+            asked, self._unasked = self._unasked, {}
+            keys = list(asked)
+            try:
+                async with asyncio.timeout(ANSWER_SECONDS):
+                    for start in range(0, len(keys), KEYS_AT_ONCE):
+                        some = keys[start : start + KEYS_AT_ONCE]
+                        self._remember(some, await self._find(some))
+            except (RayError, RayServeException, TimeoutError) as error:
+                log.info("looking up the tenants of %d keys failed: %s", len(keys), type(error).__name__)
+            finally:
+                for answered in asked.values():
+                    answered.set()
+            await asyncio.sleep(PAUSE_SECONDS)
+
+    def _remember(self, keys: Sequence[str], tenants: Sequence[str | None]) -> None:
+        for key, tenant in zip(keys, tenants, strict=True):
+            self._found.pop(_hash(key), None)
+            if tenant is not None:
+                self._found[_hash(key)] = _Found(tenant, time.monotonic())
+        while len(self._found) > MOST_KEYS:
+            del self._found[next(iter(self._found))]
+
+
+def _hash(key: str) -> bytes:
+    return hashlib.sha256(key.encode(errors="replace")).digest()

@@ -1,0 +1,29 @@
+"""Answer the calls that the front in Serve's proxies makes to an ingress."""
+
+from collections.abc import Mapping, Sequence
+
+from deployments.api.request_metrics import count_overload
+from deployments.jobs.threads import in_database_thread
+from deployments.service.auth import LOCAL_TENANT
+from deployments.service.file_ranges import FileRange
+from deployments.storage.stores import Storage
+
+
+class FrontCalls:
+    """Only processes of the cluster can call these, so they check no caller."""
+
+    def __init__(self, storage: Storage, *, needs_keys: bool) -> None:
+        self._storage = storage
+        self._needs_keys = needs_keys
+
+    async def find_tenants(self, keys: Sequence[str]) -> Sequence[str | None]:
+        if not self._needs_keys:
+            return [LOCAL_TENANT] * len(keys)
+        return await in_database_thread(self._storage.keys.find_tenants, keys)
+
+    async def read_file(self, part: FileRange) -> bytes:
+        return b"".join([data async for data in self._storage.artifacts.read(part.key, start=part.start, end=part.end)])
+
+    async def count_overload(self, refusals: Mapping[str, int]) -> None:
+        for protocol, count in refusals.items():
+            count_overload(protocol, count)
