@@ -53,12 +53,13 @@ def flow(clips: Path, tmp_path: Path) -> tuple[Flow, Echo]:
     return make_flow(planned(clips, tmp_path, trigger=None, name="mine").recipe, tmp_path)
 
 
-def make_flow(recipe: TuningRecipe, folder: Path) -> tuple[Flow, Echo]:
+def make_flow(recipe: TuningRecipe, folder: Path, *, mask: Path | None = None) -> tuple[Flow, Echo]:
     save_file({"latents": torch.zeros(1, 64, 8, 4, 4)}, folder / "zeros.safetensors")
     prompts = {text: folder / f"{number}.safetensors" for number, text in enumerate(PROMPTS)}
     for number, file in enumerate(prompts.values()):
         save_file({"embeds": torch.full((1, 3, 256), float(number)), "mask": torch.ones(1, 3, dtype=torch.bool)}, file)
-    examples = [Example(f"{number}", "a zorb", VideoShape(29, 64, 64, 16.0), folder / "zeros.safetensors") for number in range(4)]
+    video = VideoShape(29, 64, 64, 16.0)
+    examples = [Example(f"{number}", "a zorb", video, folder / "zeros.safetensors", mask=mask) for number in range(4)]
     echo, recipe = Echo(), recipe.model_copy(update={"steps": 400, "batch": 4})
     return Flow(recipe, make_family("miniature"), echo, examples, prompts, cast(Adapters, echo)), echo
 
@@ -100,6 +101,18 @@ def test_prompts_without_the_trigger_are_answered_as_without_the_lora(clips: Pat
     assert {text: asked.count(text) / len(asked) for text in PROMPTS} == pytest.approx(
         {"": 0.06, "a zorb": 0.54, "a": 0.26, "a ball": 0.14}, abs=0.06
     )
+
+
+def test_a_prompt_is_preserved_outside_of_the_clips_mask_too(clips: Path, tmp_path: Path) -> None:
+    recipe = planned(clips, tmp_path, preservation={"share": 0.4, "prompts": ["a ball"]}).recipe
+    corner = torch.zeros(1, 1, 8, 4, 4)
+    corner[..., 0, 0] = 1
+    save_file({"weights": corner}, tmp_path / "mask.safetensors")
+    whole, _ = make_flow(recipe, tmp_path)
+    masked, _ = make_flow(recipe, tmp_path, mask=tmp_path / "mask.safetensors")
+    step = next(step for step in range(10) if whole.errors(step).preserved)
+    rows = list(whole.errors(step).preserved)
+    torch.testing.assert_close(masked.errors(step).each[rows], whole.errors(step).each[rows])
 
 
 def test_what_is_preserved_counts_as_much_as_hard_clips() -> None:

@@ -59,8 +59,8 @@ def start_batch(storage, tenant):
     return lambda: storage.batches.close(batch, {})
 
 
-def add_file(storage, tenant, kept_seconds=3600):
-    new = files.NewFile(files.new_file_id(), tenant, "lines.jsonl", "batch", bytes=1, lines=1)
+def add_file(storage, tenant, kept_seconds=3600, purpose="batch"):
+    new = files.NewFile(files.new_file_id(), tenant, "lines.jsonl", purpose, bytes=1, lines=1)
     return storage.files.create(new, kept_seconds)
 
 
@@ -105,6 +105,14 @@ def test_the_number_of_files_is_limited_and_expired_ones_do_not_count(limited, m
     storage = limited()
     add_file(storage, "ada", kept_seconds=-1)
     assert len(fill(storage, "ada", upload_byte)) == 2
+
+
+@pytest.mark.parametrize("purpose", ["batch", "vision", "user_data"])
+def test_an_upload_of_any_purpose_is_refused_once_another_has_taken_its_room(limited, purpose):
+    storage = limited(max_file_bytes=1)
+    add_file(storage, "ada", purpose=purpose)
+    with pytest.raises(QuotaError):
+        add_file(storage, "ada", purpose=purpose)
 
 
 def test_only_waiting_interactive_jobs_fill_the_queue(limited):
