@@ -1,12 +1,14 @@
 """Answer the calls that the front in Serve's proxies makes to an ingress."""
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 
 from deployments.api.request_metrics import count_overload
 from deployments.jobs.threads import in_database_thread
 from deployments.service.auth import LOCAL_TENANT
 from deployments.service.file_ranges import FileRange
 from deployments.storage.stores import Storage
+from deployments.storage.threads import in_store_thread
 
 
 class FrontCalls:
@@ -22,7 +24,7 @@ class FrontCalls:
         return await in_database_thread(self._storage.keys.find_tenants, keys)
 
     async def read_file(self, part: FileRange) -> bytes:
-        return b"".join([data async for data in self._storage.artifacts.read(part.key, start=part.start, end=part.end)])
+        return await in_store_thread(partial(self._storage.artifacts.get_range, part.key, start=part.start, end=part.end))
 
     async def count_overload(self, refusals: Mapping[str, int]) -> None:
         for protocol, count in refusals.items():

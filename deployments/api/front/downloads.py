@@ -59,19 +59,21 @@ class Downloads:
         """Write a range in chunks. Raises UnavailableError if it cannot be read to its end."""
         start, wanted = file.start, FIRST_PART_BYTES
         while start < file.end:
+            await self._reading.acquire()
+            turn = Turn(self._reading.release, TURN_SECONDS)  # reads that hang must not hold up the others
             room = min(BUDGET_BYTES // 2 - self._held[tenant], BUDGET_BYTES - self._held.total())
             size = max(min(wanted, room), CHUNK_BYTES)
-            sent = await self._send_part(FileRange(file.key, start, min(start + size, file.end)), write, tenant=tenant)
+            sent = await self._send_part(FileRange(file.key, start, min(start + size, file.end)), write, turn, tenant=tenant)
             start += sent
             wanted = min(2 * sent, LARGEST_PART_BYTES)
 
-    async def _send_part(self, file: FileRange, write: WriteChunk, *, tenant: str) -> int:
+    async def _send_part(self, file: FileRange, write: WriteChunk, turn: Turn, *, tenant: str) -> int:
         """Return how many bytes the client has taken in time: at least one chunk."""
         part = _Part(self._held, tenant, file.end - file.start)
         sent = 0
         with ExitStack() as held:
             held.callback(part.drop)
-            part.data = await self._fetch(file)
+            part.data = await self._fetch(file, turn)
             if len(part.data) != file.end - file.start:
                 raise UnavailableError(f"the file has changed at byte {file.start}; download it again")
             held.callback(asyncio.get_running_loop().call_later(HOLD_SECONDS, part.drop).cancel)
@@ -80,9 +82,7 @@ class Downloads:
                 sent += len(chunk)
         return sent
 
-    async def _fetch(self, part: FileRange) -> bytes:
-        await self._reading.acquire()
-        turn = Turn(self._reading.release, TURN_SECONDS)  # reads that hang must not hold up the others
+    async def _fetch(self, part: FileRange, turn: Turn) -> bytes:
         try:
             # In a context of its own: Serve would take the call for a part of the client's request.
             return await asyncio.create_task(self._read(part), context=Context())
