@@ -106,6 +106,8 @@ bench: $(DEVELOPMENT)  ## measure the speed on this machine, in several hours: d
 	$(BIN)/python -m benchmarks.control_plane queue
 	$(BIN)/python -m benchmarks.control_plane tenants
 	$(BIN)/python -m benchmarks.control_plane load
+	$(BIN)/python -m benchmarks.control_plane routing
+	$(BIN)/python -m benchmarks.control_plane overload
 	$(BIN)/python -m benchmarks.startup
 	$(BIN)/python -m benchmarks.servers
 	$(if $(SGLANG),$(BIN)/python -m benchmarks.rivals --sglang $(SGLANG))

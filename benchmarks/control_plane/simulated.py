@@ -1,0 +1,86 @@
+"""Run `aiprod serve` with keys on simulated GPUs, and read what its processes use."""
+
+import json
+import os
+import tempfile
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import psutil
+import yaml
+
+from aiprod_cli.serving.local_server import CONFIG, Server, free_port, running_server
+from aiprod_components.architectures import ADDED
+from benchmarks.control_plane.costs import database_server
+from benchmarks.scaling.simulated_cards import NAME, RECORD, STAGES, TIMES
+from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY, FAMILY_BUILDER, INGRESS, SHARED, SHARED_BUILDER
+from deployments.config.settings import ApiArgs
+from deployments.jobs.tenants import Tenant
+from loadtests.flood import add_tenant
+
+DATABASES = ("sqlite", "postgresql")
+TOKEN_SECONDS = 1e-4  # of the denoiser, for a token and a step
+CALL_SECONDS = 0.004  # of the other stages, which share a process
+NO_CPUS = {"ray_actor_options": {"num_cpus": 0}}
+
+
+@dataclass(frozen=True)
+class Simulated:
+    """A running server. Its stages note their work in `folder`."""
+
+    server: Server
+    folder: Path
+    args: ApiArgs
+
+    def key(self, tenant: str, **limits: Any) -> str:
+        return add_tenant(self.args, Tenant(tenant, **limits))
+
+    def total(self, figure: Callable[[psutil.Process], float], *, title: str = "") -> float:
+        """Add a figure up over the server's processes, or over those whose title has this text."""
+        total = 0.0
+        for process in psutil.Process(self.server.process.pid).children(recursive=True):
+            with suppress(psutil.Error):
+                if title in " ".join(process.cmdline()):
+                    total += figure(process)
+        return total
+
+    def cpu_seconds(self, title: str = "") -> float:
+        return self.total(lambda process: sum(process.cpu_times()[:2]), title=title)
+
+
+@contextmanager
+def simulated_server(database: str, *, denoisers: int, dispatchers: int, slots: int, **api_args: Any) -> Iterator[Simulated]:
+    os.environ[ADDED] = RECORD
+    with tempfile.TemporaryDirectory() as scratch, ExitStack() as held:
+        folder = Path(scratch)
+        times = {stage: {"seconds_per_call": CALL_SECONDS} for stage in STAGES} | {"denoiser": {"seconds_per_unit": TOKEN_SECONDS}}
+        (folder / TIMES).write_text(json.dumps({"source": "made up", "stages": {NAME: times}}))
+        family = {"name": NAME, "weights": scratch, "shared_stages": [stage for stage in STAGES if stage != "denoiser"]}
+        args = {"families": [family], "keys": True, "data": str(folder / "data"), **api_args}
+        if database == "postgresql":
+            args["database"] = held.enter_context(database_server())
+            os.environ.setdefault("AIPROD_PEPPER", "a pepper for a benchmark, and for nothing else")
+        dispatcher = {"num_replicas": dispatchers, "user_config": {"slots": slots}}
+        config = folder / "serve_config.yaml"
+        config.write_text(json.dumps(_config(args, denoisers=denoisers, dispatcher=dispatcher)))
+        log = held.enter_context((folder / "server.log").open("w+b"))
+        with running_server(config, port=free_port(), log=log) as server:
+            yield Simulated(server, folder, ApiArgs.model_validate(args))
+
+
+def _config(args: Mapping[str, Any], *, denoisers: int, dispatcher: Mapping[str, Any]) -> dict[str, Any]:
+    (family,) = args["families"]
+    unused = {"name": FAMILY, "autoscaling_config": {"min_replicas": 0, "initial_replicas": 0, "max_replicas": 1}}
+    applications = [
+        _application(NAME, FAMILY_BUILDER, family, {"name": "denoiser", "num_replicas": denoisers, **NO_CPUS}, unused),
+        _application("light", SHARED_BUILDER, {"families": [family], "stages": family["shared_stages"]}, {"name": SHARED, **NO_CPUS}),
+        _application(API, API_BUILDER, args, {"name": INGRESS, **NO_CPUS}, {"name": DISPATCHER, **dispatcher, **NO_CPUS}),
+    ]
+    return yaml.safe_load(CONFIG.read_text(encoding="utf-8")) | {"applications": applications}
+
+
+def _application(name: str, builder: str, args: Mapping[str, Any], *deployments: Mapping[str, Any]) -> dict[str, Any]:
+    return {"name": name, "route_prefix": "/" if name == API else None, "import_path": builder, "args": args, "deployments": deployments}
