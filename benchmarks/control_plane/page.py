@@ -4,6 +4,7 @@ import math
 from collections.abc import Mapping
 from typing import Any
 
+from aiprod_capacity.layouts.control_plane import BUSY, DISPATCHER_REPORT, INGRESS_POLL, count_polls, count_reports
 from benchmarks.measuring import measured, read, table
 
 COSTS = "Medians of {repeats} rounds of {jobs}. {measured}\n\n"
@@ -26,8 +27,15 @@ ONE_TENANT = """
 One tenant's jobs are created one at a time. With the times of [the long queue](#a-long-queue), that allows about {rate:.0f} jobs a second.
 A slower disk or network lowers that.
 """
-GPU_SECONDS = 30  # of a video; the page's text states this and the next
-BUSY = 0.5
+ROUTING = "Means of {rounds} rounds; the p95 is of {videos} videos at random times. {measured}\n\n"
+FLOODS = {
+    "flood http": "150 creates a second over HTTP",
+    "flood grpc": "the same over gRPC",
+    "flood of 50 keys": "the same with 50 keys",
+    "flood of wrong keys": "the same with wrong keys",
+    "pollers": "polls of 1,000 clients",
+}
+GPU_SECONDS = 30  # of a video; the page's text states this, and BUSY
 
 
 def parts() -> dict[str, str]:
@@ -39,6 +47,8 @@ def parts() -> dict[str, str]:
         "control_plane queue": _queue(queue),
         "control_plane tenants": _tenants(read("control_plane_tenants")),
         "control_plane load": _load(read("control_plane_load")),
+        "control_plane routing": _routing(read("control_plane_routing")),
+        "control_plane overload": _overload(read("control_plane_overload")),
         "control_plane needs": _needs(costs, queue),
     }
 
@@ -82,13 +92,63 @@ def _load(result: Mapping[str, Any]) -> str:
     return text + table(("", *(str(number + 1) for number in range(len(samples)))), rows)
 
 
+def _routing(result: Mapping[str, Any]) -> str:
+    rows = [
+        (
+            name,
+            *(f"{case[f'idle when {gap}']:.2f}" for gap in ("spaced", "simultaneous")),
+            f"{case['lone seconds']:.1f} s",
+            f"{case['p95 seconds'] / case['lone seconds']:.2f}",
+        )
+        for name, case in result["cases"].items()
+    ]
+    heads = ("", "idle replicas, videos 0.1 s apart", "idle replicas, simultaneous", "a lone video", "p95 at 30 % load, relative to that")
+    return ROUTING.format(**result, measured=measured(result)) + table(heads, rows)
+
+
+def _overload(result: Mapping[str, Any]) -> str:
+    cases = result["cases"].items()
+    floods = [
+        (
+            f"{FLOODS[name]}, {database}",
+            f"{sum(flood['flood'].values()):,}",
+            f"{flood['flood'].get('unanswered', 0):,}",
+            f"{flood['other_seconds']:.2f} s ({flood['slowest_seconds']:.2f})",
+            f"{flood['health_seconds']:.2f} s",
+            f"{100 * flood['busy']:.0f} %" if "busy" in flood and name != "flood of wrong keys" else "",
+        )
+        for name in FLOODS
+        for database, flood in ((database, case[name]) for database, case in cases)
+    ]
+    heads = ("one tenant sends", "requests", "unanswered", "another tenant's create: median (slowest)", "`/healthz`", "GPU busy")
+    downloads = [
+        (
+            f"{name}, {database}",
+            f"{case['download CPU'][face]:.0f} ms",
+            f"{case[f'paused {face}']['megabytes']:.0f} MB",
+            f"{case[f'paused {face}']['download seconds']:.1f} s",
+        )
+        for face, name in (("http", "HTTP"), ("grpc", "gRPC"))
+        for database, case in cases
+    ]
+    bursts = ", and ".join(f"{case['burst'].get('200', 0):,} on {database}" for database, case in cases)
+    download_heads = ("30 MB over", "CPU of a download", "growth with 200 paused ones", "that tenant's next download")
+    text = f"{measured(result)}\n\n{table(heads, floods)}\nOf 1,000 creates at once, it accepted {bursts}.\n\n"
+    return text + table(download_heads, downloads)
+
+
 def _needs(costs: Mapping[str, Any], queue: Mapping[str, Any]) -> str:
     job, (*_, longest) = costs["cases"]["postgresql"]["server"], queue["milliseconds"]["postgresql"].values()
+    seconds = {
+        "ingress": job["cpu ingress"] / 1000 + INGRESS_POLL * count_polls(GPU_SECONDS),
+        "dispatcher": job["cpu dispatcher"] / 1000 + DISPATCHER_REPORT * count_reports(GPU_SECONDS),
+    }
     rows = [
         (
             f"{gpus:,}",
             f"{(rate := gpus / GPU_SECONDS):.0f}",
-            *(math.ceil(rate * job[f"cpu {kind}"] / 1000 / BUSY) for kind in ("ingress", "dispatcher", "postgres")),
+            *(math.ceil(rate * each / BUSY) for each in seconds.values()),
+            math.ceil(rate * job["cpu postgres"] / 1000 / BUSY),
             f"{rate * job['transactions']:,.0f}",
         )
         for gpus in (100, 1000, 10_000)
