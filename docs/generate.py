@@ -72,6 +72,7 @@ VARIABLES = {
     },
     "Other commands": {
         "AIPROD_CAPTION_KEY": "The key for the server of `aiprod data caption --url`.",
+        "AIPROD_FLOOD_KEY": "The key of the [flooding tenant](load-tests.md#a-flooding-tenant) in a load test.",
         "HF_TOKEN, HF_ENDPOINT": "The token for the Hugging Face Hub, and a mirror of it.",
         "HF_HOME, HF_HUB_OFFLINE": "Where fetched models are kept; with 1, only those are used.",
         "HF_HUB_ETAG_TIMEOUT, HF_HUB_DOWNLOAD_TIMEOUT": "Seconds that the hub [may stay silent](reliability.md#a-silent-hub) "
