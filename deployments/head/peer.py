@@ -4,6 +4,7 @@ Finding a deployment and the first use of a handle both ask the head. Once it is
 """
 
 import asyncio
+import copy
 import threading
 import time
 from concurrent.futures import Future
@@ -41,7 +42,9 @@ class Peer:
     def _find(self, name: str) -> None:
         while ray.is_initialized():  # otherwise Serve would start a cluster
             try:
-                self._found.set_result(connected(serve.get_deployment_handle(name, app_name=API)))
+                # Serve gives one handle to the whole process, and its proxy breaks if that one was connected here first.
+                own = copy.copy(serve.get_deployment_handle(name, app_name=API))
+                self._found.set_result(connected(own))
                 return
             except (RayError, RayServeException, KeyError):  # KeyError: no such deployment
                 time.sleep(LOOK_SECONDS)
