@@ -106,6 +106,7 @@ bench: $(DEVELOPMENT)  ## measure the speed on this machine, in several hours: d
 	$(BIN)/python -m benchmarks.control_plane queue
 	$(BIN)/python -m benchmarks.control_plane tenants
 	$(BIN)/python -m benchmarks.control_plane load
+	$(BIN)/python -m benchmarks.control_plane soak
 	$(BIN)/python -m benchmarks.control_plane routing
 	$(BIN)/python -m benchmarks.control_plane overload
 	$(BIN)/python -m benchmarks.startup

@@ -8,6 +8,7 @@ from typing import Any
 from ray.serve.handle import DeploymentHandle
 from sqlalchemy import Engine, event
 
+from aiprod_components.calls import DecodeVideo
 from aiprod_components.plan import Call
 from aiprod_components.stages.base import Progress, Stage
 from deployments.api.ingress import Ingress
@@ -18,6 +19,7 @@ from deployments.telemetry.logs import SERVE_LOGGER
 
 INPUTS = ((), (0,), (1,), (0, 2), (3,), (3, 4))  # of the six steps of pipeline `distilled`
 RESULT_BYTES = 20_000  # about those of a tiny video's steps
+FAILING_FRAMES = 9  # the decoder fails on a video of this length
 COUNTED = Counter[str]()
 
 
@@ -28,6 +30,8 @@ class Remembering:
         self._stage, self._results = stage, dict[type, Any]()
 
     def run(self, call: Call[Any], progress: Progress) -> Any:
+        if isinstance(call, DecodeVideo) and call.video.num_frames == FAILING_FRAMES:
+            raise RuntimeError("the benchmark's decoder fails on purpose")
         if type(call) not in self._results:
             self._results[type(call)] = self._stage.run(call, progress)
         return self._results[type(call)]

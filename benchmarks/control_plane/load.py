@@ -11,18 +11,17 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack
 from itertools import cycle
 from pathlib import Path
 from typing import Any
 
 import httpx2
-import psutil
 from sqlalchemy import func, select
 
 from benchmarks.control_plane.costs import database_server
 from benchmarks.control_plane.queue import TENANTS, fill
-from benchmarks.control_plane.server import api_args, cluster, deploy_api, processes
+from benchmarks.control_plane.server import api_args, cluster, deploy_api, private_bytes
 from benchmarks.measuring import read_options, save
 from deployments.jobs.records import COMPLETED
 from deployments.jobs.tables import jobs
@@ -74,19 +73,10 @@ async def _work(url: str, storage: Storage, watched: dict[str, str], *, marks: l
             await asyncio.wait([watchers], timeout=1)
             if watchers.done():
                 watchers.result()  # raises what a watcher has raised
-        megabytes.append(await asyncio.to_thread(_memory))
+        megabytes.append({kind: round(size / 1e6) for kind, size in (await asyncio.to_thread(private_bytes)).items()})
         sys.stdout.write(f"after {time.perf_counter() - began:.0f} s: {megabytes[-1]}\n")
         sys.stdout.flush()
     return {"watchers_saw": Counter(await watchers), "seconds": round(time.perf_counter() - began), "megabytes": megabytes}
-
-
-def _memory() -> dict[str, int]:
-    """Return the megabytes that each kind of process has for itself."""
-    used = Counter[str]()
-    for kind, process in processes():
-        with suppress(psutil.Error):
-            used[kind] += process.memory_full_info().uss
-    return {kind: round(size / 1e6) for kind, size in sorted(used.items()) if kind != "postgres"}
 
 
 def _account(storage: Storage, ids: list[str]) -> dict[str, int]:

@@ -4,7 +4,7 @@ import asyncio
 import json
 import tempfile
 import time
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from itertools import count
@@ -110,6 +110,15 @@ def processes() -> Iterator[tuple[str, psutil.Process]]:
                 "ProxyActor": "proxy",
             }
             yield next((kind for mark, kind in kinds.items() if mark in title), "postgres" if "postgres" in title else "ray"), process
+
+
+def private_bytes() -> dict[str, int]:
+    """Return the memory that each kind of process has for itself (USS), without PostgreSQL's."""
+    used = Counter[str]()
+    for kind, process in processes():
+        with suppress(psutil.Error):
+            used[kind] += process.memory_full_info().uss
+    return {kind: size for kind, size in sorted(used.items()) if kind != "postgres"}
 
 
 def usage() -> defaultdict[str, float]:
