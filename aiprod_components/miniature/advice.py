@@ -29,10 +29,12 @@ def warn_of_prompts(prompts: Sequence[str], *, loras: Iterable[str] = ()) -> str
     """Return sentences on unknown words and on several things, or None. `loras` teach what their names say."""
     taught = {word.casefold() for name in loras for word in words_in(name)}
     grounds = {prompt: list(other_grounds(prompt)) for prompt in prompts}
-    found = {word.casefold(): word for prompt in prompts for word in (*unknown_words(prompt, language_of(prompt)), *grounds[prompt])}
+    said = {prompt: read_prompt(prompt) for prompt in prompts}  # once, since finding the language may try a hundred lexicons
+    found = {word.casefold(): word for prompt in prompts for word in (*unknown_words(prompt, said[prompt].language), *grounds[prompt])}
     unknown = [word for plain, word in found.items() if plain not in taught]
     faults = []
-    if any(read_prompt(reduce(lambda text, ground: text.replace(ground, ""), grounds[prompt], prompt)).has_several for prompt in prompts):
+    without_grounds = (reduce(lambda text, ground: text.replace(ground, ""), grounds[prompt], prompt) for prompt in prompts)
+    if any((said.get(text) or read_prompt(text)).has_several for text in without_grounds):
         faults.append("cannot draw two things, nor a second colour")
     if thing := next((thing for prompt in prompts for thing in other_things(prompt)), None):
         faults.append(f"has no {thing}: a thing is {one_of(COLOURS)}")
@@ -41,11 +43,11 @@ def warn_of_prompts(prompts: Sequence[str], *, loras: Iterable[str] = ()) -> str
         faults.append(f"did not understand: {', '.join(unknown[:MOST_NAMED])}{more}")
     if not faults:
         return None
-    example = _examples()[language_of(" ".join(prompts))]
+    example = _examples()[said[prompts[0]].language if len(prompts) == 1 else language_of(" ".join(prompts))]
     draws = f"one {one_of(lexicons()['en']['shape'])} on a ground of {one_of(BACKGROUNDS)}"
     advice = f'It draws {draws}, such as "{example["idea"]}"; anything else needs {serve_real(FOR_SCENES)}'
-    said = f"This demo model {'. It '.join(faults)}. {advice}"
-    return f"{example['intro']} {said}" if "intro" in example else said
+    warning = f"This demo model {'. It '.join(faults)}. {advice}"
+    return f"{example['intro']} {warning}" if "intro" in example else warning
 
 
 def warn_of_camera(prompt: str, *, is_given_plain: bool | None) -> str | None:
