@@ -63,6 +63,7 @@ nav:
           - training.md
           - own-model.md
           - training-cards.md
+          - long-runs.md
           - The folder of a trained model: model-folder.md
   - Operating:
       - Run a server:

@@ -12,6 +12,7 @@ from aiprod_capacity.training_steps import StepNeeds, forward_flops, latents_of,
 from aiprod_components.models.specified import TEXT_ENCODER
 from aiprod_components.training.objectives.backbones import GRID
 from aiprod_components.training.objectives.flow import HELD_OUT_LEVELS
+from aiprod_components.training.tuning.checkpoints import KEPT
 from aiprod_components.training.whole.encoded import KEYFRAMES, MEASURED
 from aiprod_components.training.whole.footage import Footage
 from aiprod_components.training.whole.part_recipes import TEACHER_PACE
@@ -126,7 +127,7 @@ class RunNeeds:
         return {
             "latents": frame * (with_stills * (frames + KEYFRAMES) + (controls + lessons) * frames),
             "captions and sounds": amount.captions * CAPTION_TOKENS * TEXT_ENCODER.hidden * FLOAT + sounds,
-            "checkpoints": 2 * max(step.checkpoint for step in self.steps.values()),  # one is written beside the last
+            "checkpoints": KEPT * max(step.checkpoint for step in self.steps.values()),
             # Each part keeps its own, and the model's folder has the last ones.
             "weights": FLOAT * sum(step.trained for step in self.steps.values()) + 1.5 * denoiser + 3 * TEXT_BYTES,
         }

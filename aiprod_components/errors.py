@@ -72,6 +72,10 @@ class NumericalError(InvalidRequestError):
     code = "not_finite"
 
 
+class DamagedCacheError(AiprodError):
+    """An entry of a training run's cache is damaged or gone. The run's next start makes it again."""
+
+
 class EngineError(InvalidRequestError):
     """The server that makes a model's videos has refused a request, or failed on it; the message quotes it."""
 

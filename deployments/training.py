@@ -13,19 +13,25 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from threading import Thread
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from aiprod_components import errors
 from aiprod_components.cores import usable_cores
 from aiprod_components.errors import AiprodError, ConfigError, UnavailableError
 from aiprod_components.extras import install_command
-from aiprod_components.training.tuning.loop import CHECKPOINT
-from aiprod_components.training.tuning.planning import Run, Watcher
+from aiprod_components.training.tuning.checkpoints import CHECKPOINT
+from aiprod_components.training.tuning.dataset import Watcher
+from aiprod_components.training.tuning.planning import Run
+from aiprod_components.training.tuning.ranks import is_first
+from aiprod_components.training.tuning.run import carry_out
+from aiprod_components.training.whole.progress import RESULT
 from deployments.local_cluster import start_ray
 from deployments.worker_errors import wait_for_worker
 
 if TYPE_CHECKING:
     from ray.train.torch import TorchTrainer
+
+T = TypeVar("T")
 
 LOSSES = 3  # of workers without a new checkpoint between them; one more ends the run
 PATIENCE = 2 * 3600  # seconds that workers wait for each other: the first also makes the samples
@@ -34,7 +40,12 @@ STORY = "workers.jsonl"
 
 
 def carry_out_together(run: Run, *, workers: int, watcher: Watcher) -> Path:
-    """Train with several workers, each on a GPU of its own where the run uses GPUs. Return what `carry_out` returns.
+    """Train a LoRA or a denoiser with several workers, and return what `carry_out` returns."""
+    return train_together(partial(carry_out, run), folder=run.folder, device=run.recipe.device, workers=workers, watcher=watcher)
+
+
+def train_together(train: Callable[..., T], *, folder: Path, device: str, workers: int, watcher: Watcher) -> T:
+    """Call `train(watcher=…)` in several workers, each on a GPU of its own where the run uses GPUs. Return the first one's result.
 
     The cluster is the one that RAY_ADDRESS names, else one of this machine. Raises the run's own errors, ConfigError when the machine has
     too few GPUs, and UnavailableError when workers are lost again and again.
@@ -45,7 +56,7 @@ def carry_out_together(run: Run, *, workers: int, watcher: Watcher) -> Path:
     except ImportError as error:
         raise ConfigError(f"--workers needs Ray Train; install it with: {install_command('train')}") from error
 
-    folder, uses_gpu = run.folder.absolute(), run.recipe.device.startswith("cuda")
+    folder, uses_gpu = folder.absolute(), device.startswith("cuda")
     folder.mkdir(parents=True, exist_ok=True)
     losses, saved = 0, _last_save(folder)
     with (
@@ -55,13 +66,13 @@ def carry_out_together(run: Run, *, workers: int, watcher: Watcher) -> Path:
     ):
         while True:
             trainer = TorchTrainer(
-                partial(_train, run, Path.cwd()),
+                partial(_train, train, folder, Path.cwd()),
                 scaling_config=ScalingConfig(num_workers=workers, use_gpu=uses_gpu),
                 run_config=RunConfig(name="run", storage_path=notes),
                 torch_config=TorchConfig(timeout_s=PATIENCE),
             )
             try:
-                return Path(_fit(trainer, story))
+                return _fit(trainer, story)
             except TrainingFailedError as error:
                 if story.error is not None:
                     raise story.error from error
@@ -71,21 +82,18 @@ def carry_out_together(run: Run, *, workers: int, watcher: Watcher) -> Path:
                 watcher.say("a worker was lost; the run goes on from its last checkpoint")
 
 
-def _train(run: Run, place: Path) -> str:
+def _train(train: Callable[..., T], folder: Path, directory: Path) -> T:
     """Be one of the workers."""
-    from aiprod_components.training.tuning.ranks import is_first
-    from aiprod_components.training.tuning.run import carry_out
-
-    os.chdir(place)  # paths of the recipe may be relative
-    teller = _Teller(run.folder.absolute() / STORY, is_heard=is_first())
+    os.chdir(directory)  # paths of the recipe may be relative
+    teller = _Teller(folder / STORY, is_heard=is_first())
     try:
-        return str(carry_out(run, watcher=teller))
+        return train(watcher=teller)
     except AiprodError as error:
         teller.fail(error)
         raise
 
 
-def _fit(trainer: "TorchTrainer", story: "_Story") -> str:
+def _fit(trainer: "TorchTrainer", story: "_Story") -> Any:
     """Tell what happens until the run has ended. Ray works in a thread of its own, so that an interrupt ends the command as always."""
     ended = Future[Any]()
 
@@ -104,7 +112,8 @@ def _fit(trainer: "TorchTrainer", story: "_Story") -> str:
 
 
 def _last_save(folder: Path) -> float:
-    return max((file.stat().st_mtime for place in (CHECKPOINT, f"*/{CHECKPOINT}") for file in folder.glob(place)), default=0.0)
+    patterns = (f"{depth}{name}" for depth in ("", "*/", "*/round-*/") for name in (CHECKPOINT, RESULT))
+    return max((file.stat().st_mtime for pattern in patterns for file in folder.glob(pattern)), default=0.0)
 
 
 @contextmanager

@@ -2,6 +2,7 @@
 
 import shlex
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -9,15 +10,19 @@ from aiprod_cli.exits import err, warn
 from aiprod_cli.interrupts import killed_if_stuck
 from aiprod_cli.terminal import print_facts, print_rows
 from aiprod_cli.training.data import OnTerminal, together
+from aiprod_cli.training.workers import prepare_workers
 from aiprod_components.errors import InvalidRequestError
 
 if TYPE_CHECKING:
+    from aiprod_components.training.tuning.dataset import Watcher
     from aiprod_components.training.whole.footage import Footage
     from aiprod_components.training.whole.planning import ModelRun
     from aiprod_components.training.whole.recipe import ModelRecipe
 
 
-def train_new_model(source: Path, wishes: dict[str, Any], *, parts: Sequence[str], folder: Path | None, only_plan: bool) -> dict[str, Any]:
+def train_new_model(
+    source: Path, wishes: dict[str, Any], *, parts: Sequence[str], anew: bool, folder: Path | None, workers: int, only_plan: bool
+) -> dict[str, Any]:
     """Plan and train the parts that are left, and return the record of the run."""
     with err.status("loading"):
         import torch
@@ -25,25 +30,43 @@ def train_new_model(source: Path, wishes: dict[str, Any], *, parts: Sequence[str
         from aiprod_capacity.training_plan import fit_recipe
         from aiprod_components.devices import expand_segments
         from aiprod_components.training.tuning.run import claim_run
+        from aiprod_components.training.tuning.supervision import HangReporter, outlast_damage
         from aiprod_components.training.whole.planning import plan_model
-        from aiprod_components.training.whole.run import train_model
     if torch.cuda.is_available():
         expand_segments()
     if only_plan and "hours" in wishes and _is_empty(source):
         return {"folder": None, "results": [], **_plan_without_clips(source, wishes, parts=parts)}
-    with killed_if_stuck():
-        run = plan_model(source, wishes, parts=parts, folder=folder, watcher=OnTerminal(), fit=fit_recipe)
+    watcher = HangReporter(OnTerminal())
+
+    def plan_and_train() -> dict[str, Any]:
+        nonlocal anew
+        run = plan_model(source, wishes, parts=parts, folder=folder, watcher=watcher, fit=fit_recipe, anew=anew, workers=workers)
+        anew = False  # after damage, these parts resume
         plan = _show(run, is_here=not only_plan or run.recipe.card is None)
-        if not only_plan:
-            with claim_run(run.folder):
-                _tell_end(run, is_whole=train_model(run, watcher=OnTerminal()))
-            print_facts([("result", str(run.output))])
-    return {
-        "folder": str(run.folder),
-        "results": [] if only_plan else [str(run.output)],
-        "missing_parts": [part for part in run.recipe.trained_parts if not run.progress.has_ended(part)],
-        **plan,
-    }
+        if only_plan:
+            return {"folder": str(run.folder), "results": [], "missing_parts": list(run.rounds), **plan}
+        with claim_run(run.folder):
+            _train(run, workers=workers, watcher=watcher)
+        missing = list(run.progress.rounds_left(run.recipe))
+        _tell_end(run, missing=missing)
+        print_facts([("result", str(run.output))])
+        return {"folder": str(run.folder), "results": [str(run.output)], "missing_parts": missing, **plan}
+
+    with killed_if_stuck():
+        return outlast_damage(plan_and_train, watcher)
+
+
+def _train(run: "ModelRun", *, workers: int, watcher: "Watcher") -> None:
+    from aiprod_components.training.whole.run import begin_run, train_model, train_parts
+
+    if workers == 1:
+        train_model(run, watcher=watcher)
+        return
+    prepare_workers()
+    from deployments.training import train_together
+
+    begin_run(run, watcher=watcher)
+    train_together(partial(train_parts, run), folder=run.folder, device=run.recipe.device, workers=workers, watcher=watcher)
 
 
 def _is_empty(source: Path) -> bool:
@@ -101,7 +124,9 @@ def _show(run: "ModelRun", *, is_here: bool) -> dict[str, Any]:
     trained, held_out = (len({span.digest for span in spans}) for spans in (footage.trained, footage.held_out))
     heard = len({span.digest for span in footage.trained if span.has_sound})
     terms = count_terms(caption for span in footage.trained for caption in span.captions)
-    ended = [part for part in recipe.trained_parts if run.progress.has_ended(part) and part not in run.outdated]
+    rounds = run.rounds
+    ended = [part for part in recipe.trained_parts if part not in rounds]
+    going_on = [part for part in run.left if rounds[part].number > 1]
     facts = [
         ("model", _title(recipe)),
         ("clips", f"{trained} trained, of {duration(footage.seconds)} in all; {held_out} held out"),
@@ -110,19 +135,24 @@ def _show(run: "ModelRun", *, is_here: bool) -> dict[str, Any]:
         ("text", f"{recipe.text_encoder.partition('@')[0]}; the captions have {terms} of {NUM_TERMS} terms of filming"),
         ("phases", "by their folders" if has_folders(footage.folders) else "by measured motion, light and error"),
         *([("ended", ", ".join(ended))] if ended else []),
-        *([("begin anew", ", ".join(run.outdated))] if run.outdated else []),
+        *([("go on", ", ".join(going_on))] if going_on else []),
+        *([("begin anew", f"{', '.join(run.outdated)}; what was trained is set aside")] if run.outdated else []),
         *([] if run.left else [("steps", "none are left")]),
         ("folder", str(run.folder)),
     ]
-    return _print_plan(facts, recipe, footage, parts=run.left, folder=run.folder if is_here else None)
+    steps = {part: recipe.parts[part].model_copy(update={"steps": rounds[part].steps}) for part in going_on}
+    timed = recipe.model_copy(update={"parts": recipe.parts | steps})
+    plan = _print_plan(facts, timed, footage, parts=run.left, folder=run.folder if is_here else None)
+    return plan | {"recipe": recipe.model_dump(mode="json")}
 
 
-def _tell_end(run: "ModelRun", *, is_whole: bool) -> None:
+def _tell_end(run: "ModelRun", *, missing: Sequence[str]) -> None:
+    from aiprod_components.training.model_upload import CARD
     from aiprod_components.training.whole.report import REPORT
 
-    if is_whole:
+    if not missing:
         err.say(f"{run.output} is ready; {run.folder / REPORT} shows its figures and videos")
         err.say(f"serve it with: aiprod serve {shlex.quote(str(run.output))}")
-    else:
-        left = [part for part in run.recipe.trained_parts if not run.progress.has_ended(part)]
-        warn(f"{run.output} lacks {', '.join(left)}; train them with: aiprod train {shlex.quote(str(run.folder))}")
+        return
+    lacking = f"{run.output} stays as it was, since its successor" if (run.output / CARD).is_file() else run.output
+    warn(f"{lacking} lacks {', '.join(missing)}; train them with: aiprod train {shlex.quote(str(run.folder))}")

@@ -1,6 +1,5 @@
 """`aiprod train`: clips -> a plan -> a LoRA or a new model; or a recipe of the miniature's own networks -> their weights"""
 
-import os
 import shlex
 import subprocess
 import sys
@@ -16,10 +15,10 @@ import yaml
 from aiprod_cli.exits import AsJson, err, json_result, print_result, warn
 from aiprod_cli.interrupts import interruptible, killed_if_stuck
 from aiprod_cli.models.named_models import family_args, names_weights
-from aiprod_cli.serving.local_server import own_cluster
 from aiprod_cli.terminal import print_facts
 from aiprod_cli.training.data import OnTerminal, together
 from aiprod_cli.training.new_model import train_new_model
+from aiprod_cli.training.workers import prepare_workers
 from aiprod_cli.videos.outputs import refuse_dash
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.text_files import read_yaml
@@ -56,7 +55,9 @@ def train(
             "its folder. [default: miniature]"
         ),
     ] = None,
-    weights: Annotated[str | None, typer.Option(help="The folder of weights for --model.")] = None,
+    weights: Annotated[
+        str | None, typer.Option(help="The folder of weights for --model, or the finished model that a --new-model begins with.")
+    ] = None,
     trigger: Annotated[str | None, typer.Option(help="A new word for what the clips show. It also names the LoRA.")] = None,
     control: Annotated[
         str | None,
@@ -85,29 +86,32 @@ def train(
     part: Annotated[
         list[str] | None, typer.Option(help="Train only this part of a new model, such as vae, denoiser or refiner. Can be repeated.")
     ] = None,
+    anew: Annotated[bool, typer.Option("--anew", help="Begin each --part again. What was trained of it is set aside.")] = False,
     as_json: AsJson = False,
 ) -> None:
     """Train a LoRA or a whole model on clips of your own. A run that was stopped goes on with the same command."""
     if source is None:
         raise InvalidRequestError("name a folder of clips, such as: aiprod train clips/ --trigger zorb", field="clips")
     refuse_dash(output)
-    if new_model is not None or part or _is_model_run(source):
-        for_loras = {"model": model, "weights": weights, "trigger": trigger, "control": control, "full": full, "from-lora": from_lora}
-        if other := next((name for name, value in (for_loras | {"workers": workers > 1}).items() if value), None):
-            raise InvalidRequestError(f"--{other} is not for a new model, which one process trains from nothing; leave it out", field=other)
-        options = {"new_model": new_model, "output": output and str(output), "steps": steps, "caption": caption, "prompts": prompt}
+    if new_model is not None or part or anew or _is_model_run(source):
+        for_loras = {"model": model, "trigger": trigger, "control": control, "full": full, "from-lora": from_lora}
+        if other := next((name for name, value in for_loras.items() if value), None):
+            raise InvalidRequestError(f"--{other} is not for a new model; leave it out", field=other)
+        places = {"output": output and str(output), "weights": weights}
+        options = {"new_model": new_model, **places, "steps": steps, "caption": caption, "prompts": prompt}
         wishes = {name: value for name, value in options.items() if value is not None}
         for setting in settings or []:
             _add(wishes, setting)
         with json_result(as_json) as record:
-            record["runs"] = [train_new_model(source, wishes, parts=part or [], folder=folder, only_plan=only_plan)]
+            run = train_new_model(source, wishes, parts=part or [], anew=anew, folder=folder, workers=workers, only_plan=only_plan)
+            record["runs"] = [run]
         return
     has_phases = source.suffix in RECIPES and isinstance(content := read_yaml(source).content, dict) and "phases" in content
     if source.suffix in RECIPES and not has_phases:
         if steps is not None:
             raise InvalidRequestError(f"--steps is for clips, and {source} is a recipe; write schedule.steps={steps}", field="steps")
-        places = [part for name, place in (("--folder", folder), ("--output", output)) if place for part in (name, str(place))]
-        command = [sys.executable, "-m", "aiprod_components.training", str(source), *places, *(settings or [])]
+        folders = [part for name, place in (("--folder", folder), ("--output", output)) if place for part in (name, str(place))]
+        command = [sys.executable, "-m", "aiprod_components.training", str(source), *folders, *(settings or [])]
         with interruptible():  # or SIGTERM would leave the child training
             if code := subprocess.run(command, check=False).returncode:
                 raise typer.Exit(code)
@@ -157,27 +161,32 @@ def _carry_out(
         from aiprod_components.training.tuning.phases import plan_phases
         from aiprod_components.training.tuning.planning import plan_run
         from aiprod_components.training.tuning.run import carry_out, claim_run
+        from aiprod_components.training.tuning.supervision import HangReporter, outlast_damage
     if torch.cuda.is_available():
         expand_segments()
     if workers > 1:
-        if "RAY_ADDRESS" not in os.environ:
-            os.environ.update(own_cluster())  # before Ray is imported
+        prepare_workers()
         from deployments.training import carry_out_together
 
         carry_out = partial(carry_out_together, workers=workers)
-    place: dict[str, Any] = {"folder": folder, "watcher": OnTerminal(), "workers": workers}
+    watcher = HangReporter(OnTerminal())
+    place: dict[str, Any] = {"folder": folder, "watcher": watcher, "workers": workers}
     records: list[dict[str, Any]] = []
-    with killed_if_stuck():
+
+    def plan_and_train() -> None:
         for run in plan_phases(source, wishes, **place) if has_phases else [plan_run(source, wishes, **place)]:
             _show(run)
             results: list[Path] = []
             if not only_plan:
                 with claim_run(run.folder):
-                    result = carry_out(run, watcher=OnTerminal())
+                    result = carry_out(run, watcher=watcher)
                     _tell_end(run, result)
                 results = [result] if run.recipe.kind == "full" else list(run.results)
                 print_facts(("result", str(each)) for each in results)
             records.append(_describe(run, results))
+
+    with killed_if_stuck():
+        outlast_damage(plan_and_train, watcher)
     return records
 
 
@@ -233,7 +242,8 @@ def _show(run: "Run") -> None:
     sizes = Counter(
         f"{clip.bucket.width}x{clip.bucket.height}, {_count(clip.bucket.num_frames, 'frame')}" for clip in run.used if clip.bucket
     )
-    laps = recipe.steps * recipe.batch / len(run.used)
+    of_step = recipe.batch * recipe.accumulation
+    laps = recipe.steps * of_step / len(run.used)
     seen = f"each is seen about {_count(round(laps), 'time')}" if laps >= 1 else "not all are seen"
     trained = "all weights" if recipe.kind == "full" else f"a LoRA of rank {recipe.rank} in {', '.join(recipe.layers)}"
     noises = " and then ".join(f"for {expert.noise} noise" for expert in run.experts if expert.noise)
@@ -245,7 +255,7 @@ def _show(run: "Run") -> None:
         *([("sound", f"of {sum(clip.with_sound for clip in run.used)} of {_count(len(run.used), 'clip')}")] if recipe.sound else []),
         ("trained", f"{trained}, for {recipe.model}"),
         *(("begins with", lora) for lora in recipe.from_lora),
-        ("steps", f"{recipe.steps} with {_count(recipe.batch, 'clip')}{f' {noises}' if noises else ''}, so {seen}"),
+        ("steps", f"{recipe.steps} with {_count(of_step, 'clip')}{f' {noises}' if noises else ''}, so {seen}"),
         ("memory", ", ".join([f"about {memory} on {recipe.device}", *(way for way, is_chosen in ways.items() if is_chosen)])),
         ("time", f"about {duration(run.needs.seconds)}, samples not counted, on {run.needs.timed_on}"),
         ("folder", str(run.folder)),

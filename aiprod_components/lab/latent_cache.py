@@ -17,7 +17,7 @@ from aiprod_components.lab.world.scenes import SceneMix
 from aiprod_components.media.frames import to_unit
 from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.video_vae import VideoVAE, VideoVAEConfig
-from aiprod_components.training.data.cache import save_whole
+from aiprod_components.training.data.entries import save_whole
 from aiprod_components.training.precision import autocast, fastest_dtype
 
 CHUNK = 8

@@ -6,18 +6,28 @@ from functools import partial
 import torch
 from torch import nn
 
+from aiprod_components.training.tuning.ranks import count_ranks
+
 
 class MasterWeights(dict[nn.Parameter, nn.Parameter]):
     """Has a copy in main memory for each trained parameter. An optimizer of the copies keeps its state there too.
 
     A gradient is added to that of the copy as soon as the backward pass has it, so the device never holds more than a few.
+    Several workers exchange their gradients on the devices, so there they stay until `collect`.
     Nothing is pinned: WSL allows little of that, and the copies take a small share of a step on a card that needs them.
     """
 
     def __init__(self, parameters: Iterable[nn.Parameter]) -> None:
         trained = (parameter for parameter in parameters if parameter.requires_grad)
         super().__init__({parameter: nn.Parameter(parameter.detach().to("cpu", copy=True)) for parameter in trained})
-        self._hooks = [each.register_post_accumulate_grad_hook(partial(_move_gradient, master)) for each, master in self.items()]
+        pairs = self.items() if count_ranks() == 1 else ()
+        self._hooks = [each.register_post_accumulate_grad_hook(partial(_move_gradient, master)) for each, master in pairs]
+
+    def collect(self) -> None:
+        """Move the gradients that are still on the device."""
+        for parameter, master in self.items():
+            if parameter.grad is not None:
+                _move_gradient(master, parameter)
 
     def release(self) -> None:
         """Let gradients stay on the device again. Until then the parameters keep their copies alive."""

@@ -16,13 +16,12 @@ from typing import Any
 import torch
 from jaxtyping import Float, UInt8
 from safetensors import safe_open
-from safetensors.torch import load_file, save_file
 from torch import Tensor
 
 from aiprod_components.calls import DecodeAudio, DecodeVideo, EncodeFrames, EncodePrompt, EncodeSound
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
-from aiprod_components.families.fingerprint import digest_of_file, files_below, files_in, fingerprint_of, sample_of_file
+from aiprod_components.families.fingerprint import files_below, files_in, fingerprint_of, sample_of_file
 from aiprod_components.families.training import LATENTS, Codec
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.media.controls import CONTROLS
@@ -30,6 +29,7 @@ from aiprod_components.media.encode import encode_sound
 from aiprod_components.media.films import SAMPLE_RATE, read_film, read_film_mask, read_film_sound
 from aiprod_components.tensors import Frames, Latents, PromptEmbeds, Waveform
 from aiprod_components.training.data.check import Clip
+from aiprod_components.training.data.entries import is_cached, read_entry, save_whole
 from aiprod_components.training.hooks import hooks_of
 from aiprod_components.values import LatentGrid, Sound, VideoShape
 
@@ -72,11 +72,8 @@ class Example:
 
 
 def read_latents(file: Path, *, name: str) -> Float[Tensor, "1 ..."]:
-    """Read what was cached. Raises InvalidRequestError, naming the clip, when it has numbers that are not finite."""
-    latents = load_file(file)[LATENTS]
-    if not latents.isfinite().all():
-        raise InvalidRequestError(f"the latents of {name} are not finite; delete {file}, and leave the clip out if it happens again")
-    return latents
+    """Read what was cached. Raises DamagedCacheError, naming the clip."""
+    return read_entry(file, name=name)[LATENTS]
 
 
 def read_given(file: Path) -> dict[str, Tensor]:
@@ -126,7 +123,7 @@ class Cache:
     def _encode(self, clip: Clip, video: VideoShape, control: Control | None, stages: LocalStages, codec: Codec) -> Example:
         def latents_of(path: Path, digest: str, shape: VideoShape, seen_through: str | None) -> Path:
             file = self._file("latents", [digest, asdict(shape), seen_through, self._fingerprints["vae_encoder"]])
-            if not file.is_file():
+            if not is_cached(file):
                 pixels = torch.from_numpy(read_film(path, shape))[None]
                 shown = pixels if seen_through is None else CONTROLS[seen_through](pixels)
                 encoded = codec.encode_clip(shown, shape)
@@ -139,16 +136,16 @@ class Cache:
         reference, follows = None, None if control is None else row.reference or row.video
         if control is not None and follows is not None:
             smaller = VideoShape(video.num_frames, video.height // control.downscale, video.width // control.downscale, video.frame_rate)
-            reference = latents_of(follows, digest_of_file(follows), smaller, control.name)
+            reference = latents_of(follows, clip.beside.get("reference", clip.digest), smaller, control.name)
         own = latents_of(row.video, clip.digest, video, None)
-        mask = None if row.mask is None else self._mask(row.mask, video)
+        mask = None if row.mask is None else self._mask(row.mask, clip.beside["mask"], video)
         sound = self._sound(clip, video, stages) if clip.with_sound else None
         return Example(row.name, row.caption, video, own, reference, mask, follows, sound, row.video, row.other_captions)
 
     def _sound(self, clip: Clip, video: VideoShape, stages: LocalStages) -> Path:
         """Keep the sound of the clip's span as the denoiser sees it."""
         file = self._file("sound", [clip.digest, video.num_frames, video.frame_rate, self._fingerprints["audio_encoder"]])
-        if not file.is_file():
+        if not is_cached(file):
             assert self._sound_tokens is not None
             # The stage gets the span alone, since the clip may be longer and larger than an upload.
             samples = torch.from_numpy(read_film_sound(clip.row.video, seconds=clip.seconds))
@@ -160,10 +157,10 @@ class Cache:
             save_whole({LATENTS: tokens.contiguous()}, file)
         return file
 
-    def _mask(self, path: Path, video: VideoShape) -> Path:
+    def _mask(self, path: Path, digest: str, video: VideoShape) -> Path:
         """Keep how much each latent counts: the share of its pixels that the mask selects."""
-        file = self._file("mask", [digest_of_file(path), asdict(video), asdict(self._family.grid), self._fingerprints["vae_encoder"]])
-        if not file.is_file():
+        file = self._file("mask", [digest, asdict(video), asdict(self._family.grid), self._fingerprints["vae_encoder"]])
+        if not is_cached(file):
             mask = read_film_mask(path, video)
             for warning in mask.warnings:
                 logger.warning("the mask %s", warning)
@@ -176,7 +173,7 @@ class Cache:
         _, codec = self._open()
         files = {text: self._file("prompts", [text, self._fingerprints["text_encoder"]]) for text in texts}
         for done, (text, file) in enumerate(files.items(), 1):
-            if not file.is_file():
+            if not is_cached(file):
                 embeds = codec.encode_prompt(text)
                 save_whole({name: part.contiguous() for name, part in vars(embeds).items() if part is not None}, file)
             watch(done)
@@ -206,17 +203,9 @@ class Cache:
         return {stage: _fingerprint(self._family, stage) for stage in ("vae_encoder", "audio_encoder", "text_encoder")}
 
 
-def save_whole(tensors: dict[str, Tensor], file: Path) -> None:
-    """Write tensors so that an interrupted run leaves no incomplete file of that name."""
-    file.parent.mkdir(parents=True, exist_ok=True)
-    partial = file.with_suffix(".partial")
-    save_file(tensors, partial)
-    partial.replace(file)
-
-
 def read_embeds(file: Path) -> PromptEmbeds:
     """Read an encoded prompt."""
-    return PromptEmbeds(**load_file(file))
+    return PromptEmbeds(**read_entry(file, name="a caption"))
 
 
 def latent_means(values: Float[Tensor, "1 T H W"], *, grid: LatentGrid) -> Float[Tensor, "1 1 t h w"]:

@@ -4,6 +4,7 @@ import json
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, dataclass
+from functools import partial
 from itertools import count
 from pathlib import Path
 
@@ -12,10 +13,10 @@ from jaxtyping import UInt8
 
 from aiprod_components.cores import usable_cores
 from aiprod_components.errors import InvalidMediaError
-from aiprod_components.families.fingerprint import digest_of_file
 from aiprod_components.media.films import Film, See, watch_films
 from aiprod_components.training.data.buckets import Misfit, choose_bucket
 from aiprod_components.training.data.cuts import CutFinder
+from aiprod_components.training.data.digests import Digests
 from aiprod_components.values import VideoShape
 
 SIDE = 160  # of the small pictures that are looked at
@@ -44,7 +45,7 @@ def look_at(
     longest = max(map(_seconds, buckets))
     files = list(dict.fromkeys((*videos, *beside)))
     with ThreadPoolExecutor(usable_cores()) as threads:
-        digests = dict(zip(files, threads.map(_digest_of, files), strict=True))
+        digests = dict(zip(files, threads.map(partial(_digest_of, Digests(facts)), files), strict=True))
     # The first file of each content, which is a video where one has it.
     first = {digest: file for file, digest in reversed(digests.items()) if isinstance(digest, str)}
     seen: dict[str, Looked | InvalidMediaError] = {digest: known for digest in first if (known := _recall(digest, facts)) is not None}
@@ -74,10 +75,10 @@ def _seconds(bucket: VideoShape | Misfit) -> float:
     return 0.0 if isinstance(bucket, Misfit) else bucket.num_frames / bucket.frame_rate
 
 
-def _digest_of(file: Path) -> str | InvalidMediaError:
+def _digest_of(digests: Digests, file: Path) -> str | InvalidMediaError:
     try:
         if file.is_file():
-            return digest_of_file(file)
+            return digests.of(file)
         fault = "is no file that can be read" if file.exists() else "does not exist"
     except OSError as error:
         fault = f"cannot be opened: {error.strerror}"

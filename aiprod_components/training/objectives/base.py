@@ -13,15 +13,17 @@ import torch
 from pydantic import Field, PositiveInt
 from torch import Tensor, nn
 
-from aiprod_components.cores import cap_threads
 from aiprod_components.errors import DeviceMemoryError
 from aiprod_components.full_memory import is_out_of_memory
 from aiprod_components.models.checkpoint import load_model, save_model
 from aiprod_components.models.lora import Lora, save_lora
 from aiprod_components.training.matrix_optimizer import MatrixOptimizer
+from aiprod_components.training.objectives.sources import NamingSource
 from aiprod_components.training.offloading import MasterWeights
 from aiprod_components.training.precision import autocast, check_precision, fastest_dtype, lacks_bfloat16
-from aiprod_components.training.tuning.loop import Figures, Loop, Loss, Schedule, read_checkpoint, step_rng
+from aiprod_components.training.tuning.checkpoints import read_checkpoint
+from aiprod_components.training.tuning.loop import Figures, Loop, Loss, Observer, Schedule, step_rng
+from aiprod_components.training.tuning.ranks import copy_from_first, is_first, set_threads
 from aiprod_components.written_values import Strict
 
 
@@ -74,7 +76,11 @@ M = TypeVar("M", bound=nn.Module)
 
 
 class Objective(Generic[R, M]):
-    """A network, the loss of each step, and where the result goes."""
+    """A network, the loss of each step, and where the result goes.
+
+    Several ranks divide the batches of a step, and the first writes the result. It calls `on_checkpoint` with the step of each
+    checkpoint, without gradients, on the averaged weights.
+    """
 
     model: M
 
@@ -82,7 +88,8 @@ class Objective(Generic[R, M]):
         self.recipe = recipe
         self.place = place
         self.device = torch.device(recipe.device)
-        torch.set_num_threads(cap_threads(recipe.threads))
+        self.on_checkpoint: Callable[[int], None] = lambda step: None
+        set_threads(recipe.threads)
         torch.manual_seed(recipe.seed)
 
     def prepare(self) -> None:
@@ -91,6 +98,11 @@ class Objective(Generic[R, M]):
     def loss(self, step: int) -> dict[str, Tensor]:
         """Return the figures of a batch: `loss` is minimized, all are logged. With accumulation, `step` counts batches."""
         raise NotImplementedError
+
+    def name_clips(self, step: int) -> tuple[str, ...]:
+        """Return the names of a batch's clips, if they have any."""
+        source = getattr(self, "source", None)
+        return source.name_clips(step, self.rng(step)) if isinstance(source, NamingSource) else ()
 
     def held_out(self) -> dict[str, Tensor]:
         """Return figures on held-out data, if there is some. Called at every checkpoint, without gradients, on the averaged weights."""
@@ -113,21 +125,21 @@ class Objective(Generic[R, M]):
         file = self.place.output / "loras" / f"{lora.name}.safetensors"
         save_lora(lora, file, metadata={"family": self.place.family, **header})
 
-    def train(self, folder: Path, *, watch: Callable[[int], None] = lambda step: None) -> Figures:
+    def train(self, folder: Path, *, watch: Callable[[int], None] = lambda step: None, observer: Observer | None = None) -> Figures:
         """Train to the last step, from where the run in `folder` was, write the result, and return its figures on held-out data.
 
         Raises DeviceMemoryError, with the settings that need less, when the device runs out of memory.
         """
         folder.mkdir(parents=True, exist_ok=True)
         with self._memory_errors():
-            loop = self._open_loop(folder)
+            loop = self._open_loop(folder, observer or Observer())
             try:
                 return self._carry_out(loop, watch)
             finally:
                 if loop.masters is not None:
                     loop.masters.release()
 
-    def _open_loop(self, folder: Path) -> Loop:
+    def _open_loop(self, folder: Path, observer: Observer) -> Loop:
         """Return the loop of the run in a folder, at its last checkpoint if it has one."""
         recipe = self.recipe
         state = read_checkpoint(folder, mmap=True)  # a large one would not fit into main memory beside what is made of it
@@ -139,7 +151,9 @@ class Objective(Generic[R, M]):
             state["optimizer"] = deepcopy(state["optimizer"])  # or the optimizer would keep the file
         else:
             with torch.no_grad():
-                self.prepare()
+                if is_first():
+                    self.prepare()
+                copy_from_first(model)
             # Kept, since a run may overwrite the weights that it started from.
             shared = model.named_parameters() if recipe.schedule.share < 1 else ()
             start = {name: each.detach().to("cpu", copy=True) for name, each in shared if name not in frozen}
@@ -156,6 +170,8 @@ class Objective(Generic[R, M]):
             accumulation=recipe.accumulation,
             masters=masters,
             frozen=frozen,
+            divides_batches=True,
+            observer=observer,
         )
         if "model" in state:  # the other layout of checkpoints, with averages by name
             average = _renamed(state["average"])
@@ -178,17 +194,20 @@ class Objective(Generic[R, M]):
         def evaluate() -> Figures:
             with torch.no_grad(), autocast(recipe.device, loop.dtype):
                 figures = {name: value.item() for name, value in self.held_out().items()}
+                self.on_checkpoint(loop.step)
             if figures:
                 loop.log(figures)
             return figures
 
         def watch_step(step: int, _: Figures | None) -> None:
             watch(step)
-            if step == loop.saved_step < recipe.schedule.steps:
+            if is_first() and step == loop.saved_step < recipe.schedule.steps:
                 with loop.averaged():
                     evaluate()
 
         loop.run(watch=watch_step)
+        if not is_first():
+            return {}
         with loop.averaged(), torch.no_grad():
             for name, parameter in self.model.named_parameters() if recipe.schedule.share < 1 else ():
                 if parameter.requires_grad:
@@ -223,7 +242,7 @@ class Objective(Generic[R, M]):
 
     def _loss(self, step: int) -> Loss:
         figures = self.loss(step)
-        return Loss(figures["loss"], figures)
+        return Loss(figures["loss"], figures, self.name_clips(step))
 
 
 def mean_figures(of_batches: Iterable[dict[str, Tensor]]) -> dict[str, Tensor]:

@@ -4,6 +4,7 @@ In one step the student learns to cover several guided steps of its teacher (pro
 included as in Meng et al. 2023): its target is the mean velocity between two noise levels of a sampled trajectory.
 """
 
+import hashlib
 import random
 from collections.abc import Sequence
 from math import ceil
@@ -14,12 +15,12 @@ import torch
 from einops import rearrange
 from jaxtyping import Float
 from pydantic import Field, PositiveInt
-from safetensors.torch import load_file
 from torch import Tensor
 
 from aiprod_components.models.backbone import HybridBackbone
+from aiprod_components.models.lora import read_lora
 from aiprod_components.models.recomputing import recompute_blocks
-from aiprod_components.training.data.cache import save_whole
+from aiprod_components.training.data.entries import is_cached, read_entry, save_whole
 from aiprod_components.training.objectives.backbones import load_backbone, predict
 from aiprod_components.training.objectives.base import BaseRecipe, Objective, Place, mean_figures
 from aiprod_components.training.objectives.prompts import Prompts
@@ -33,6 +34,7 @@ from aiprod_components.values import VideoShape
 class DistillationRecipe(BaseRecipe):
     component: Literal["distilled"]
     teacher: Literal["denoiser"]
+    start_from: Literal["distilled"] | None = None  # LoRA whose factors are the initial ones
     rank: PositiveInt
     modules: str  # regular expression for the modules that get low-rank factors
     count: PositiveInt  # of trajectories
@@ -72,12 +74,17 @@ class DistillationObjective(Objective[DistillationRecipe, HybridBackbone]):
         if recipe.checkpointing:
             recompute_blocks(self.model, offloaded=recipe.offloaded)
         self.model.lora = self.lora = Adapters(self.model, rank=recipe.rank, modules=recipe.modules)
+        if recipe.start_from is not None:
+            self.lora.set_lora(read_lora(place.weights / "loras" / f"{recipe.start_from}.safetensors"))
         self.teacher = Teacher(self.model, prompts, sigmas, recipe.pace, guidance_scale, recipe.pinned_share)
 
     def loss(self, step: int) -> dict[str, Tensor]:
         rng = self.rng(step)
         lesson = self.lesson(rng.randrange(ceil(self.recipe.count / self.recipe.batch)))
         return {"loss": self.velocity_error(lesson, levels=[rng.randrange(len(self.sigmas) - 1) for _ in lesson.captions])}
+
+    def name_clips(self, step: int) -> tuple[str, ...]:
+        return ()  # it learns from its teacher's videos
 
     def held_out(self) -> dict[str, Tensor]:
         """Return the loss on trajectories for the captions of held-out clips."""
@@ -97,12 +104,14 @@ class DistillationObjective(Objective[DistillationRecipe, HybridBackbone]):
 
     def _open(self, name: str, batch: Clips, rng: random.Random) -> Lesson:
         captions = batch.captions(rng)
-        file = self.kept / f"{name}.safetensors"
-        if not file.is_file():
+        # By its captions too, since a run's clips may change.
+        digest = hashlib.sha256(repr((captions, batch.video)).encode()).hexdigest()
+        file = self.kept / f"{name}-{digest[:16]}.safetensors"
+        if not is_cached(file):
             with self.lora.switched_off():
                 walked = self.teacher.walk(batch, captions, rng)
             save_whole({"latents": walked.latents.half().contiguous(), "free": walked.free.contiguous()}, file)
-        return Lesson(Trajectories(**load_file(file)), captions, batch.video)
+        return Lesson(Trajectories(**read_entry(file, name="a trajectory")), captions, batch.video)
 
     def velocity_error(self, lesson: Lesson, *, levels: list[int]) -> Float[Tensor, ""]:
         """Return the student's error, each row at its own one of the noise levels."""

@@ -13,14 +13,14 @@ from jaxtyping import Float, Float64, UInt8
 from pydantic import PositiveFloat, PositiveInt
 from torch import Tensor
 
-from aiprod_components.cores import cap_threads
 from aiprod_components.media.frames import to_unit
 from aiprod_components.models.checkpoint import load_model, save_model
 from aiprod_components.models.preview import LatentPreview, PreviewConfig, with_border
 from aiprod_components.models.video_vae import VideoVAE, VideoVAEConfig
 from aiprod_components.training.objectives.base import Place
 from aiprod_components.training.objectives.sources import Pixels, Source
-from aiprod_components.training.tuning.loop import Figures
+from aiprod_components.training.tuning.loop import Figures, Observer
+from aiprod_components.training.tuning.ranks import is_first, set_threads
 from aiprod_components.values import LatentGrid
 from aiprod_components.written_values import Strict
 
@@ -47,13 +47,18 @@ class PreviewObjective:
         self.source = source
         self.batches = batches
         self.device = torch.device(recipe.device)
-        torch.set_num_threads(cap_threads(recipe.threads))
+        set_threads(recipe.threads)
         self.vae = load_model(VideoVAE, VideoVAEConfig, place.weights / "vae").to(self.device)
         self.model = LatentPreview(recipe.model)
 
     @torch.no_grad()
-    def train(self, folder: Path, *, watch: Callable[[int], None] = lambda done: None) -> Figures:
-        """Compute the weights, write them, and return their error on held-out clips. Nothing resumes, so `folder` is not used."""
+    def train(self, folder: Path, *, watch: Callable[[int], None] = lambda done: None, observer: Observer | None = None) -> Figures:
+        """Compute the weights, write them, and return their error on held-out clips. Nothing resumes or is logged.
+
+        Of several ranks, the first does it all.
+        """
+        if not is_first():
+            return {}
         inputs, outputs = 4 * self.recipe.model.latent_channels + 1, 3 * self.recipe.model.patch**2 // 4
         squares, products = torch.zeros(4, inputs, inputs).double(), torch.zeros(4, inputs, outputs).double()
         for number in range(self.batches):

@@ -31,6 +31,7 @@ class AudioVAERecipe(BaseRecipe):
 class VocoderRecipe(BaseRecipe):
     component: Literal["vocoder"]
     model: VocoderConfig
+    start_from: Literal["vocoder"] | None = None
     blur: float  # standard deviation of noise on the spectrogram, since generated ones are imperfect
 
 
@@ -86,7 +87,7 @@ class VocoderObjective(Objective[VocoderRecipe, Vocoder]):
     def __init__(self, recipe: VocoderRecipe, place: Place, source: Source[Samples]) -> None:
         super().__init__(recipe, place)
         self.source = source
-        self.model = Vocoder(recipe.model)
+        self.begin(Vocoder(recipe.model), recipe.start_from)
 
     def loss(self, step: int) -> dict[str, Tensor]:
         return self._errors(self.source.draw(step, self.rng(step)), seed=step)

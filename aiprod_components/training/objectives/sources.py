@@ -6,7 +6,7 @@ A user's footage is one source (`training/whole/sources.py`), and the rendered w
 import random
 from collections.abc import Sequence
 from functools import cached_property
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol, TypeVar, runtime_checkable
 
 from jaxtyping import Float, UInt8
 from torch import Tensor
@@ -28,6 +28,15 @@ class Source(Protocol[T_co]):
 
     def held_out(self) -> Sequence[T_co]:
         """Return batches that are never drawn. They are the same every time."""
+        ...
+
+
+@runtime_checkable
+class NamingSource(Protocol):
+    """A source of files, which warnings can name."""
+
+    def name_clips(self, number: int, rng: random.Random) -> tuple[str, ...]:
+        """Return the clips of what `draw` returns for the same arguments, without reading them."""
         ...
 
 

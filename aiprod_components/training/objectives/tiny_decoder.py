@@ -6,9 +6,11 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
+from aiprod_components.architectures import make_family
+from aiprod_components.families.model_file import FAMILY
 from aiprod_components.media.frames import to_unit
 from aiprod_components.models.checkpoint import load_model
-from aiprod_components.models.tiny_decoder import TinyDecoder, write_tiny_decoder
+from aiprod_components.models.tiny_decoder import TinyDecoder, read_tiny_decoder, write_tiny_decoder
 from aiprod_components.models.tiny_decoder_file import OWN_FILE, TinyDecoderConfig
 from aiprod_components.models.video_vae import VideoVAE, VideoVAEConfig
 from aiprod_components.training.objectives.base import BaseRecipe, Objective, Place, mean_figures
@@ -20,6 +22,7 @@ GREY = 0.5
 class TinyDecoderRecipe(BaseRecipe):
     component: Literal["tiny_decoder"]
     model: TinyDecoderConfig
+    start_from: Literal["tiny_decoder"] | None = None
     l1_weight: float
     noise: float  # the largest deviation that is added to latents: a denoiser's are not quite the encoder's
 
@@ -32,6 +35,11 @@ class TinyDecoderObjective(Objective[TinyDecoderRecipe, TinyDecoder]):
         self.vae = load_model(VideoVAE, VideoVAEConfig, place.weights / "vae").to(self.device)
 
     def prepare(self) -> None:
+        if self.recipe.start_from is not None:
+            latents = make_family(FAMILY, weights=str(self.place.weights)).tiny_latents
+            assert latents is not None
+            self.model.load_state_dict(read_tiny_decoder(self.place.weights / OWN_FILE, latents).state_dict())
+            return
         assert self.model.leave.bias is not None
         self.model.leave.bias.fill_(GREY)
 

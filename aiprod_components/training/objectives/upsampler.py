@@ -27,6 +27,7 @@ ROWS_AN_INPUT = 4  # that the fit has for each input of the map
 
 class UpsamplerRecipe(BaseRecipe):
     model: UpsamplerConfig
+    start_from: str | None = None  # component whose weights are the initial ones
     blur: float  # standard deviation of noise on the low latents, since generated drafts are imperfect
 
 
@@ -34,10 +35,10 @@ class UpsamplerObjective(Objective[UpsamplerRecipe, LatentUpsampler]):
     def __init__(self, recipe: UpsamplerRecipe, place: Place, source: Source[Pair]) -> None:
         super().__init__(recipe, place)
         self.source = source
-        self.model = LatentUpsampler(recipe.model)
+        self.begin(LatentUpsampler(recipe.model), recipe.start_from)
 
     def prepare(self) -> None:
-        if self.recipe.model.linear_map:
+        if self.recipe.model.linear_map and self.recipe.start_from is None:
             code = load_model(VideoVAE, VideoVAEConfig, self.place.weights / "vae").linear
             if code is None or self.model.steps != (1, 2, 2):
                 message = "model.linear_map is for doubling the sides of a VAE with a linear code; leave it out"

@@ -1,7 +1,7 @@
 """The clips of a run: checked with the recipe's captions, noted in its folder, and recognised when it goes on.
 
 A run knows its dataset by the content, captions and buckets of the clips that are used. Their place, names and order do not count, and
-neither do files that are left out.
+neither do files that are left out. So a run whose clips are the same takes the same steps.
 """
 
 import json
@@ -21,9 +21,9 @@ from aiprod_components.training.data.prompts import as_prompt, with_prompts
 from aiprod_components.training.data.rows import Row, plain_caption, read_rows
 from aiprod_components.training.data.triggers import PLACEHOLDER
 from aiprod_components.training.tuning.recipe import TuningRecipe
+from aiprod_components.training.tuning.starts import ROWS, read_noted_clips, write_noted_clips
 from aiprod_components.values import VideoShape
 
-ROWS = "data.jsonl"
 SHOWN_NOTES = 5  # clips whose captions are remarked on; `aiprod data check` has all
 
 Noted = dict[str, Any]  # a line of ROWS
@@ -63,6 +63,8 @@ def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, fol
         clips = [clip if clip.with_sound or clip.bucket is None else clip.left_out(reason) for clip in clips]
     if not is_begun:
         check_captions(clips)
+    elif recipe.directory is not None:
+        check_captions([clip for clip in clips if clip.bucket is not None])  # the plan lists new files without a caption as left out
     if all(clip.bucket is None for clip in clips):
         raise InvalidRequestError(f"{recipe.data}: no clip can be used; {clips[0].row.name} {clips[0].reason}", field="data")
     noted = [clip.row for clip in clips if clip.bucket is not None and clip.row.notes]
@@ -78,7 +80,7 @@ def _as_noted(rows: Sequence[Row], data: Path, *, folder: Path) -> Iterator[Row]
 
     It read its clips by other rules: without a folder's table, with a list as one caption, and with AIPROD's own output.
     """
-    lines = _noted_in(folder)
+    lines = read_noted_clips(folder)
     times = Counter(plain_caption(line["video"]) for line in lines)
     noted = {name: line for line in lines if line["bucket"] is not None and times[name := plain_caption(line["video"])] == 1}
     named = {plain_caption(row.name): row for row in reversed(rows)}
@@ -105,22 +107,21 @@ def check_captions(clips: Sequence[Clip]) -> None:
 
 
 def note_clips(clips: Sequence[Clip], folder: Path) -> None:
-    """Write what the steps of a run depend on as JSON lines, one for each clip."""
-    (folder / ROWS).write_text("".join(json.dumps(_noted(clip), ensure_ascii=False) + "\n" for clip in clips), encoding="utf-8")
+    write_noted_clips(rows_of(clips), folder)
+
+
+def rows_of(clips: Sequence[Clip]) -> list[Noted]:
+    """Return what the steps of a run depend on, for each clip."""
+    return [_noted(clip) for clip in clips]
 
 
 def used_in(folder: Path) -> list[Noted]:
     """Return what a run has noted of the clips that it uses."""
-    return [row for row in _noted_in(folder) if row["bucket"] is not None]
-
-
-def _noted_in(folder: Path) -> list[Noted]:
-    lines = (folder / ROWS).read_bytes().splitlines()  # of bytes: a text's lines also end at U+2028, which JSON leaves as it is
-    return [json.loads(line) for line in lines]
+    return [row for row in read_noted_clips(folder) if row["bucket"] is not None]
 
 
 def as_begun(clips: Sequence[Clip], recipe: TuningRecipe, family: Family, *, folder: Path) -> list[Clip]:
-    """Return the clips in the order and with the captions that the run began with. Raises InvalidRequestError when they are others."""
+    """Return the clips in the order and with the captions of the run's last start. Those that are new or changed follow them."""
     if not (folder / ROWS).is_file():
         return list(clips)
     then = used_in(folder)
@@ -132,22 +133,15 @@ def as_begun(clips: Sequence[Clip], recipe: TuningRecipe, family: Family, *, fol
     here = defaultdict[str, list[Clip]](list)
     for clip in (clip for clip in clips if clip.bucket is not None):
         here[key(_noted(clip))].append(clip)
-    found, gone = list[Clip](), list[str]()
+    found = list[Clip]()
     for row in then:
         # Early runs took a part of a word for the trigger, and kept [trigger] and captions of any length.
         prompt = as_prompt(row["caption"].removeprefix(f"{recipe.trigger}, "), family, trigger=recipe.trigger)
         if same := here[key(row)] or here[key(row | {"caption": prompt})]:
             clip = same.pop(0)
             found.append(replace(clip, row=replace(clip.row, caption=row["caption"], other_captions=tuple(row.get("other_captions", ())))))
-        else:
-            gone.append(row["video"])
-    if names := sorted({*gone, *(clip.row.name for new in here.values() for clip in new)}):
-        raise InvalidRequestError(
-            f"{folder} was begun with other clips: {len(names)} are new, changed or gone, such as {names[0]}; put them back, or begin "
-            "another run with --folder",
-            field="data",
-        )
-    return [*found, *(clip for clip in clips if clip.bucket is None)]
+    new = [clip for same in here.values() for clip in same]
+    return [*found, *new, *(clip for clip in clips if clip.bucket is None)]
 
 
 def _noted(clip: Clip) -> Noted:

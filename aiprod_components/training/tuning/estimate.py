@@ -16,7 +16,8 @@ from aiprod_components.training.hooks import hooks_of, pattern_of
 from aiprod_components.training.tuning.recipe import TuningRecipe, experts_of
 
 STORED_BYTES = {"float8": 1, "bfloat16": 2, "float32": 4}
-TRAINED_BYTES = 4 * 5  # of each trained number: itself, its gradient, two of the optimizer and the average, in float32
+FLOAT = 4  # bytes
+TRAINED_BYTES = FLOAT * 5  # of each trained number: itself, its gradient, two of the optimizer and the average, in float32
 DAY = 86_400  # seconds
 PASSES = 3  # one forward, two backward; with recomputation one more forward
 ELSEWHERE = "an H100"  # stands for the GPU of another machine
@@ -46,7 +47,7 @@ def estimate(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, wor
     number = 2 if recipe.precision == "bfloat16" else 4  # bytes
     stored = STORED_BYTES[recipe.stored_as or family.options.dtype_name]
     kept, share = stored * weights, workers if recipe.sharded else 1
-    if recipe.offloaded:
+    if recipe.offloads_weights:
         kept = number * (weights - (len(blocks) - 1) * block)  # what is in no block, and one block
     elif recipe.sharded:
         kept = stored * (weights / workers + block)
@@ -54,11 +55,20 @@ def estimate(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, wor
     passes = PASSES + recipe.checkpointing - (0 if recipe.kind == "full" else 1)  # frozen weights need no gradient
     passes += recipe.preservation.share  # asked once more, without the LoRA
     of_pass = fmean(count * (2 * weights + 4 * count * width * len(blocks)) for count in tokens)  # layers, and attention
-    work = of_pass * passes * rows * recipe.steps * len(experts_of(recipe, family))
-    memory = kept + TRAINED_BYTES * trained + _held(recipe, family, blocks=len(blocks), number=number) * width * rows * max(tokens)
+    work = of_pass * passes * rows * recipe.steps * recipe.accumulation * len(experts_of(recipe, family))
+    held = _held(recipe, family, blocks=len(blocks), number=number) * width * rows * max(tokens)
+    memory = kept + _trained_bytes(recipe, workers=workers) * trained + held
     if recipe.device.startswith("cuda") and not torch.cuda.is_available():  # the run is planned here for another machine
         return Estimate(memory, work / (REACHED * ITS_SPEED[recipe.precision]), ELSEWHERE)
     return Estimate(memory, work / measured_speed(recipe.device, recipe.precision), recipe.device)
+
+
+def _trained_bytes(recipe: TuningRecipe, *, workers: int) -> int:
+    """Return the bytes on the device for each trained number."""
+    is_exchanged = workers > 1 and not (recipe.sharded and recipe.kind == "full")
+    if recipe.offloads_optimizer:  # itself, and with DDP its gradient and that one's bucket
+        return FLOAT * (3 if is_exchanged else 1)
+    return TRAINED_BYTES + FLOAT * is_exchanged
 
 
 def _held(recipe: TuningRecipe, family: Family, *, blocks: int, number: int) -> float:

@@ -18,19 +18,19 @@ from typing import NamedTuple
 import torch
 from einops import rearrange, reduce
 from jaxtyping import Float
-from safetensors.torch import load_file
 from torch import Tensor
 
 from aiprod_components.diffusion.conditioning import add_noise
 from aiprod_components.families.base import Family
 from aiprod_components.families.training import ALL_LEVELS, TrainedNetwork
 from aiprod_components.training.data.cache import Example, read_embeds, read_given, read_latents
+from aiprod_components.training.data.entries import read_entry
 from aiprod_components.training.data.triggers import without_trigger
 from aiprod_components.training.hooks import hooks_of
 from aiprod_components.training.stress import Stress, weigh_changes
 from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.training.tuning.batches import Batches
-from aiprod_components.training.tuning.loop import Loss, not_finite, step_rng
+from aiprod_components.training.tuning.loop import Loss, step_rng
 from aiprod_components.training.tuning.ranks import add_up, own_share
 from aiprod_components.training.tuning.recipe import TuningRecipe
 
@@ -63,7 +63,7 @@ class Errors:
     def of_all_ranks(self) -> Float[Tensor, "B"]:
         together = torch.zeros(len(self.clips), device=self.each.device)
         together[list(self.rows)] = self.each.detach()
-        add_up([together])
+        add_up(together)
         return together
 
 
@@ -85,15 +85,14 @@ class Flow:
     ) -> None:
         self._recipe, self._network, self._prompts, self._adapters = recipe, network, prompts, adapters
         self._shift, self._grid, self._bounds = partial(hooks_of(family).shift, family), family.grid, levels
-        self.batches = Batches(examples, size=recipe.batch, steps=recipe.steps, seed=recipe.seed)
+        self.batches = Batches(examples, size=recipe.batch, steps=recipe.steps * recipe.accumulation, seed=recipe.seed)
 
     def loss(self, step: int) -> Loss:
-        """Return the loss of a step. Raises NumericalError naming the clips whose error is not finite."""
+        """Return the loss of a batch. If some clips' errors are not finite, it names only those."""
         errors = self.errors(step)
         of_clips = errors.of_all_ranks()
-        if broken := tuple(name for name, error in zip(errors.clips, of_clips, strict=True) if not error.isfinite()):
-            raise not_finite("the error", broken)
-        return Loss(errors.loss(of_clips, self._recipe.stress), {"loss": of_clips.mean()}, errors.clips)
+        broken = tuple(name for name, is_finite in zip(errors.clips, of_clips.isfinite().tolist(), strict=True) if not is_finite)
+        return Loss(errors.loss(of_clips, self._recipe.stress), {"loss": of_clips.mean()}, broken or errors.clips)
 
     def errors(self, step: int) -> Errors:
         return self.errors_of(self.batches.at(step), step_rng(self._recipe.seed, step))
@@ -243,4 +242,4 @@ def _sounds(examples: Sequence[Example]) -> Float[Tensor, "B L C"]:
 def _masks(examples: Sequence[Example], *, like: Float[Tensor, "B 1 T H W"]) -> Float[Tensor, "B 1 T H W"]:
     """Return how much each latent counts."""
     whole = torch.ones(1, *like.shape[1:])
-    return torch.cat([whole if example.mask is None else load_file(example.mask)["weights"] for example in examples])
+    return torch.cat([read_entry(each.mask, name=f"the mask of {each.name}")["weights"] if each.mask else whole for each in examples])

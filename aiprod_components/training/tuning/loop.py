@@ -1,18 +1,20 @@
 """The training loop, for users' clips and for the miniature's recipes: steps, averaged weights, a log and checkpoints.
 
-A step depends only on the recipe and its number, so a resumed run gives the same result as an uninterrupted one. A gradient that is not
-finite stops the run before it reaches the weights.
+A step depends only on the recipe and its number, so a resumed run gives the same result as an uninterrupted one. A step that is not
+finite, or whose clips cannot be read, is skipped before it reaches the weights.
 """
 
 import json
+import logging
 import math
 import random
-import shutil
 import time
-from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
+from statistics import fmean
 from typing import Any, NamedTuple
 
 import torch
@@ -20,23 +22,30 @@ from pydantic import PositiveFloat, PositiveInt
 from torch import Tensor, nn
 from torch.optim.swa_utils import get_ema_multi_avg_fn
 
-from aiprod_components.errors import NumericalError
+from aiprod_components.errors import InvalidMediaError
+from aiprod_components.training.disk import write_text
 from aiprod_components.training.offloading import MasterWeights
 from aiprod_components.training.precision import autocast
+from aiprod_components.training.tuning.checkpoints import drop_damaged, name_of_shards, read_frozen, write_checkpoint, write_frozen
 from aiprod_components.training.tuning.ranks import (
-    add_up,
+    Gradients,
     decide,
+    from_all_ranks,
     gathered,
     is_first,
     is_sharded,
+    own_share,
     sharded_like,
+    wait_for_all,
     without_shards,
 )
+from aiprod_components.training.tuning.skipped_steps import Fault, SkippedSteps
 from aiprod_components.written_values import Strict
 
+logger = logging.getLogger(__name__)
+
 LOG_EVERY = 10  # steps
-CHECKPOINT, LOG = "checkpoint.pt", "log.jsonl"
-FROZEN = "frozen.pt"
+LOG = "log.jsonl"
 
 Figures = dict[str, float]
 
@@ -61,11 +70,27 @@ class Schedule(Strict):
 
 
 class Loss(NamedTuple):
-    """`value` is this rank's share of what a step minimizes. `figures` are logged, and errors name the `clips`."""
+    """`value` is this rank's share of what a step minimizes. `figures` are logged, and warnings name the `clips`."""
 
     value: Tensor
     figures: Mapping[str, Tensor]
     clips: tuple[str, ...] = ()
+
+
+class _Batch(NamedTuple):
+    """What a rank has found for one batch of a step."""
+
+    figures: Figures
+    clips: tuple[str, ...]
+    fault: str | None
+
+
+@dataclass(frozen=True)
+class Observer:
+    """Is told of skipped steps and damaged checkpoints, and of the figures that are logged at a step."""
+
+    warn: Callable[[str], None] = logger.warning
+    track: Callable[[int, Figures], None] = lambda step, figures: None
 
 
 @dataclass
@@ -88,6 +113,8 @@ class Loop:
     accumulation: int = 1  # batches of a step; `loss` gets the number of each in the whole run
     masters: MasterWeights | None = None
     frozen: Collection[str] = ()
+    divides_batches: bool = False  # whether ranks take different batches; otherwise `loss` is each one's share of the same batch
+    observer: Observer = field(default_factory=Observer)
 
     def __post_init__(self) -> None:
         self.step = self.saved_step = 0
@@ -95,6 +122,11 @@ class Loop:
         self._optimized = [(self.masters or {}).get(parameter, parameter) for parameter in self._parameters]
         self._averages = [parameter.detach().clone() for parameter in self._optimized]
         self._has_saved_frozen = False
+        self.connect()
+
+    def connect(self) -> None:
+        """Attach the exchange of gradients. All ranks call it again after one has moved the trained weights, which detaches it."""
+        self._gradients = Gradients(self.trained)
 
     def _update_averages(self) -> None:
         # The average adapts quickly at first; otherwise a short run would mostly average its start.
@@ -105,13 +137,21 @@ class Loop:
         """Take all steps that are left. After each, `watch` is told its number, and now and then the figures that were logged."""
         saved, recent = time.monotonic(), list[Figures]()
         resumed = {"resumed_from": self.step} if self.step else {}  # for the first line that is logged
+        skipped = SkippedSteps(self.schedule.steps)
+        if not self.step and is_first():
+            (self.folder / LOG).unlink(missing_ok=True)  # of a start that ended before its first checkpoint
         while self.step < self.schedule.steps:
             began = time.monotonic()
-            recent.append(self._take_step() | {"seconds": time.monotonic() - began})
+            outcome = self._take_step()
             self.step += 1
+            if isinstance(outcome, Fault):
+                self._append({"skipped": outcome.reason, "clips": outcome.clips})
+                self.observer.warn(skipped.add(self.step, outcome))
+            else:
+                recent.append(outcome | {"seconds": time.monotonic() - began})
             figures, is_last = None, self.step == self.schedule.steps
-            if self.step % LOG_EVERY == 0 or is_last:
-                figures = {name: sum(each[name] for each in recent) / len(recent) for name in recent[0]}
+            if recent and (self.step % LOG_EVERY == 0 or is_last):
+                figures = _means(recent)
                 self.log(figures, **resumed)
                 recent, resumed = [], {}
             if decide(time.monotonic() - saved > self.schedule.checkpoint_every_seconds, device=self.device) or is_last:
@@ -119,16 +159,17 @@ class Loop:
                 saved, self.saved_step = time.monotonic(), self.step
             watch(self.step, figures)
 
-    def _take_step(self) -> Figures:
-        figures, clips = self._accumulate()
+    def _take_step(self) -> Figures | Fault:
+        batches = from_all_ranks(self._accumulate())
+        if self.masters is not None:
+            self.masters.collect()
         for parameter in self._optimized if self.fills_gradients else ():
             if parameter.requires_grad and parameter.grad is None:
                 parameter.grad = torch.zeros_like(parameter)
-        gradients = [parameter.grad for parameter in self._optimized if parameter.grad is not None]
-        add_up(gradients)
-        norm = gathered(nn.utils.get_total_norm(gradients))
-        if not norm.isfinite():
-            raise not_finite("the gradient", clips or (f"the clips of step {self.step + 1}",))
+        norm = gathered(nn.utils.get_total_norm([parameter.grad for parameter in self._optimized if parameter.grad is not None]))
+        if (fault := _find_fault(batches, norm)) is not None:
+            self.optimizer.zero_grad()
+            return fault
         nn.utils.clip_grads_with_norm_(self._optimized, self.schedule.gradient_clip, norm)
         rate = self.schedule.rate_at(self.step)
         for group in self.optimizer.param_groups:
@@ -138,18 +179,34 @@ class Loop:
         self._update_averages()
         if self.masters is not None:
             self.masters.upload()
-        return figures | {"gradient_norm": norm.item(), "learning_rate": rate}
+        return _means([batch.figures for batch in batches]) | {"gradient_norm": norm.item(), "learning_rate": rate}
 
-    def _accumulate(self) -> tuple[Figures, tuple[str, ...]]:
-        """Add up the gradients of a step's batches. Return the means of their figures, and their clips."""
-        sums, clips = dict[str, Tensor](), list[str]()
-        for batch in range(self.step * self.accumulation, (self.step + 1) * self.accumulation):
-            with autocast(self.device.type, self.dtype):
-                loss = self.loss(batch)
-            (loss.value / self.accumulation).backward()
-            sums = {name: sums.get(name, 0) + value.detach() for name, value in loss.figures.items()}
-            clips += loss.clips
-        return {name: value.item() / self.accumulation for name, value in sums.items()}, tuple(clips)
+    def _accumulate(self) -> list[_Batch]:
+        """Add up the gradients of this rank's batches of the step."""
+        numbers = range(self.step * self.accumulation, (self.step + 1) * self.accumulation)
+        own = own_share(numbers) if self.divides_batches else numbers
+        losses, unread = list[Loss](), list[_Batch]()
+
+        def compute(number: int) -> Tensor:
+            try:
+                with autocast(self.device.type, self.dtype):
+                    loss = self.loss(number)
+            except InvalidMediaError as error:
+                unread.append(_Batch({}, (error.field,) if error.field else (), error.message.partition("; ")[0]))
+                return self._no_loss()
+            losses.append(Loss(loss.value.detach(), {name: value.detach() for name, value in loss.figures.items()}, loss.clips))
+            return loss.value / self.accumulation
+
+        for number in own:
+            self._gradients.add(partial(compute, number), is_last=number == own[-1])
+        if not own:
+            self._gradients.add(self._no_loss, is_last=True)
+        # Only now, since reading a number waits for the device.
+        return [*map(_read_batch, losses), *unread]
+
+    def _no_loss(self) -> Tensor:
+        """Return a zero whose backward pass takes part in the exchange of gradients, for which the other ranks wait."""
+        return 0 * next(parameter for parameter in self._parameters if parameter.requires_grad).sum()
 
     @contextmanager
     def averaged(self) -> Iterator[None]:
@@ -168,10 +225,13 @@ class Loop:
             average.copy_(own)
 
     def log(self, figures: Figures, **counts: int) -> None:
+        self._append(counts | {name: float(f"{value:.5g}") for name, value in figures.items()})
+        self.observer.track(self.step, figures)
+
+    def _append(self, record: Mapping[str, Any]) -> None:
         if is_first():
-            rounded = {name: float(f"{value:.5g}") for name, value in figures.items()}
             with (self.folder / LOG).open("a") as log:
-                log.write(json.dumps({"step": self.step, **counts, **rounded}) + "\n")
+                log.write(json.dumps({"step": self.step, **record}) + "\n")
 
     def _save(self) -> None:
         """Write everything that the next step needs; a crash while writing leaves the checkpoint before.
@@ -181,24 +241,22 @@ class Loop:
         weights = self.trained.state_dict()
         frozen = {name: weights.pop(name) for name in self.frozen}
         if frozen and not self._has_saved_frozen and is_first():
-            _write_whole(frozen, self.folder / FROZEN)
+            write_frozen(frozen, self.folder)
             self._has_saved_frozen = True
         state = {"step": self.step, "trained": weights, "averages": self._averages, "optimizer": self.optimizer.state_dict()}
-        shards = f"shards-{self.step:06}" if any(map(is_sharded, self._averages)) else None
+        shards = name_of_shards(self.step) if any(map(is_sharded, self._averages)) else None
         if shards is not None:
             from torch.distributed.checkpoint.state_dict_saver import save
 
             save(_tensors_of(state), checkpoint_id=self.folder / shards)
         if is_first():
-            _write_whole({**without_shards(state), "shards": shards, **self.kept}, self.folder / CHECKPOINT)
-            for older in self.folder.glob("shards-" + "[0-9]" * 6):
-                if int(older.name[-6:]) < self.step:
-                    shutil.rmtree(older)
+            write_checkpoint({**without_shards(state), "shards": shards, **self.kept}, self.folder, after_step=self.saved_step)
 
     @torch.no_grad()
     def resume(self, state: dict[str, Any]) -> None:
         """Go on from a checkpoint, which any number of ranks may have written."""
-        self.step, own = state["step"], self.trained.state_dict()
+        self.step = self.saved_step = state["step"]
+        own = self.trained.state_dict()
         if len(state["averages"]) > len(self._averages):  # a checkpoint that has the frozen weights and their averages
             names = (name for name, _ in self.trained.named_parameters())
             state["averages"] = [saved for name, saved in zip(names, state["averages"], strict=True) if name not in self.frozen]
@@ -218,42 +276,47 @@ class Loop:
             self.masters.download()
         for average, saved in zip(self._averages, state["averages"], strict=True):
             average.copy_(saved)
-        if is_first() and (log := self.folder / LOG).is_file():
-            lines = log.read_text().splitlines(keepends=True)
-            log.write_text("".join(line for line in lines if line.endswith("\n") and json.loads(line)["step"] <= self.step))
+        wait_for_all()  # have read their checkpoint
+        if is_first():
+            drop_damaged(self.folder, warn=self.observer.warn)
+            records = [record for record in read_log(self.folder / LOG) if record["step"] <= self.step]
+            write_text("".join(json.dumps(record) + "\n" for record in records), self.folder / LOG)
 
     def _read_frozen(self) -> dict[str, Tensor]:
-        """Return the frozen weights that the run began with, or the module's own where a checkpoint was copied without them."""
-        self._has_saved_frozen = (self.folder / FROZEN).is_file()
-        if self._has_saved_frozen:
-            return torch.load(self.folder / FROZEN, map_location="cpu", mmap=True, weights_only=True)
-        return {name: weight for name, weight in self.trained.state_dict().items() if name in self.frozen}
+        """Return the frozen weights that the run began with, or the module's own where their file is missing or damaged."""
+        saved = read_frozen(self.folder)
+        self._has_saved_frozen = saved is not None
+        return saved or {name: weight for name, weight in self.trained.state_dict().items() if name in self.frozen}
 
 
-def _write_whole(state: Mapping[str, Any], file: Path) -> None:
-    """Write a file whole or not at all. torch copies one tensor at a time from the device."""
-    partial = file.with_name(f"{file.name}.partial")
-    torch.save(state, partial)
-    partial.replace(file)
+def read_log(log: Path) -> list[dict[str, Any]]:
+    """Return the records of a log, without lines that a crash has damaged."""
+    records: list[dict[str, Any]] = []
+    for line in log.read_bytes().splitlines() if log.is_file() else ():
+        with suppress(ValueError):
+            records.append(json.loads(line))
+    return records
 
 
-def read_checkpoint(folder: Path, *, mmap: bool = False) -> dict[str, Any]:
-    """Read the last checkpoint of a run; it is empty when there is none."""
-    return torch.load(folder / CHECKPOINT, map_location="cpu", mmap=mmap, weights_only=True) if (folder / CHECKPOINT).is_file() else {}
+def _read_batch(loss: Loss) -> _Batch:
+    figures = {name: value.item() for name, value in loss.figures.items()}
+    return _Batch(figures, loss.clips, None if loss.value.isfinite() else "its loss is not finite")
 
 
-def saved_step(folder: Path) -> int:
-    """Return the step from which a run would go on."""
-    return read_checkpoint(folder, mmap=True).get("step", 0)
+def _find_fault(batches: Sequence[_Batch], norm: Tensor) -> Fault | None:
+    faulty = [batch for batch in batches if batch.fault is not None]
+    if not faulty and norm.isfinite():
+        return None
+    clips = tuple(dict.fromkeys(clip for batch in faulty or batches for clip in batch.clips))
+    return Fault(next((batch.fault for batch in faulty), None) or "its gradient is not finite", clips)
+
+
+def _means(figures: Sequence[Figures]) -> Figures:
+    return {name: fmean(each[name] for each in figures) for name in figures[0]}
 
 
 def _tensors_of(state: Mapping[str, Any]) -> dict[str, Any]:
     return {"trained": state["trained"], "averages": state["averages"], "moments": state["optimizer"]["state"]}
-
-
-def not_finite(what: str, clips: tuple[str, ...]) -> NumericalError:
-    way_out = "look at these clips, or lower learning_rate. Nothing was written"
-    return NumericalError(f"{what} of {', '.join(dict.fromkeys(clips))} is not finite; {way_out}", field="data")
 
 
 def step_rng(seed: int, step: int) -> random.Random:

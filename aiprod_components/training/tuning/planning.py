@@ -24,6 +24,7 @@ from aiprod_components.training.data.check import Clip, trains_sound
 from aiprod_components.training.devices import check_device, device_fault
 from aiprod_components.training.hooks import choose_trainable, hooks_of
 from aiprod_components.training.precision import check_precision, fastest_dtype
+from aiprod_components.training.tuning.checkpoints import saved_step
 from aiprod_components.training.tuning.dataset import Watcher, as_begun, check_dataset
 from aiprod_components.training.tuning.estimate import Estimate, estimate, free_memory
 from aiprod_components.training.tuning.from_lora import with_room
@@ -34,16 +35,16 @@ from aiprod_components.training.tuning.recipe import (
     TuningRecipe,
     check_same,
     experts_of,
+    is_changeable,
     is_run,
     lora_files,
     open_family,
     read_tuning,
-    with_data,
-    with_more_steps,
+    validate_recipe,
+    with_changes,
 )
 from aiprod_components.training.tuning.samples import FOLLOWING, check_samples
 from aiprod_components.values import VideoShape
-from aiprod_components.written_values import correct, describe
 
 NOT_FROM_TEXT = {*WITH_MEDIA, "text_to_audio"}
 SAMPLINGS = 4  # of a run, beside the one before it begins
@@ -109,10 +110,9 @@ def plan_run(
     recipe = make_recipe({"data": str(source), "weights": weights, **wishes}, family, workers=workers)
     folder = folder or Path("runs") / recipe.name
     if is_run(folder):  # what was not wished stays as it was when the run began
-        more = {"steps": recipe.steps} if extends and "steps" in wishes else {}
-        check_same(recipe, read_tuning(folder), {name: wish for name, wish in wishes.items() if name not in more}, folder=folder)
-        is_spaced = "every" in wishes.get("samples", {})
-        return _go_on(folder, {"data": recipe.data, **more}, watcher=watcher, workers=workers, is_spaced=is_spaced)
+        changes = {name: wish for name, wish in wishes.items() if is_changeable(name) and (extends or name != "steps")}
+        check_same(recipe, read_tuning(folder), {name: wish for name, wish in wishes.items() if name not in changes}, folder=folder)
+        return _go_on(folder, {"data": recipe.data, **changes}, watcher=watcher, workers=workers)
     _check_machine(recipe, workers=workers)
     family = open_family(recipe)
     names = (recipe.name, *(file.stem for file in lora_files(recipe, family, folder=folder)))
@@ -134,18 +134,35 @@ def plan_run(
     return _check(recipe, family, clips, folder=folder, workers=workers)
 
 
-def _go_on(folder: Path, wishes: Mapping[str, Any], *, watcher: Watcher, workers: int, is_spaced: bool = False) -> Run:
-    """Plan the rest of a run. `is_spaced`: the command says how often samples are made."""
-    if others := [name for name in wishes if name not in ("data", "steps")]:
+def _go_on(folder: Path, changes: Mapping[str, Any], *, watcher: Watcher, workers: int) -> Run:
+    """Plan the rest of a run."""
+    if others := [name for name in changes if not is_changeable(name)]:
         way_out = f"leave out {', '.join(others)}, or train the clips in another --folder, with --from-lora to keep what a LoRA has learnt"
         raise InvalidRequestError(f"{folder} is a run with a recipe of its own; {way_out}", field=others[0])
     begun = read_tuning(folder)
-    recipe = with_data(with_more_steps(begun, wishes.get("steps", begun.steps), folder=folder), str(wishes.get("data", begun.data)))
-    if not is_spaced and begun.samples == _with_usual_samples(begun).samples:  # else a trial of 20 steps would go on sampling every 5
+    recipe = with_changes(begun, changes)
+    is_spaced = "every" in changes.get("samples", {}) or begun.samples != _with_usual_samples(begun).samples
+    if not is_spaced:  # else a trial of 20 steps would go on sampling every 5
         recipe = _with_usual_samples(recipe)
     _check_machine(recipe, workers=workers, begun_in=folder)
     family = open_family(recipe)
-    return _check(recipe, family, check_dataset(recipe, family, watcher, folder=folder), folder=folder, workers=workers)
+    if recipe.steps < begun.steps:
+        _check_steps(recipe, family, folder=folder)
+    if changes.keys() - {"data", "steps"}:
+        _check_options(recipe, family)
+    clips = check_dataset(recipe, family, watcher, folder=folder)
+    if "samples" in changes:
+        check_samples(recipe, family, clips)
+    return _check(recipe, family, clips, folder=folder, workers=workers)
+
+
+def _check_steps(recipe: TuningRecipe, family: Family, *, folder: Path) -> None:
+    taken = max(saved_step(folder / expert.label) for expert in experts_of(recipe, family))
+    if recipe.steps < taken:
+        raise InvalidRequestError(
+            f"{folder} has taken {taken} steps, and steps is {recipe.steps}; name more in all, or begin another run with --folder",
+            field="steps",
+        )
 
 
 def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> TuningRecipe:
@@ -156,7 +173,8 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
     suited = hooks.defaults(family, teaches_word)
     device = wishes.get("device", "cuda" if torch.cuda.is_available() else "cpu")
     check_device(device, gpu_is_elsewhere=True)
-    has_small_optimizer = device.startswith("cuda") and find_spec("bitsandbytes") is not None
+    offloads_optimizer = kind == "full" and wishes.get("offloaded")
+    has_small_optimizer = device.startswith("cuda") and find_spec("bitsandbytes") is not None and not offloads_optimizer
     content: dict[str, Any] = {
         "name": _as_name(wishes.get("trigger") or Path(wishes["data"]).absolute().stem),
         "model": family.name,
@@ -197,10 +215,7 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
     for name, defaults in parts.items():
         given = wishes.get(name, {})
         content[name] = {**defaults, **given} if isinstance(given, Mapping) else given
-    if faults := correct(content, TuningRecipe):
-        field, message = describe(content, faults[0], TuningRecipe)
-        raise InvalidRequestError(message, field=field)
-    recipe = TuningRecipe.model_validate(content)
+    recipe = validate_recipe(content)
     _check_options(recipe, family)
     return recipe
 
@@ -208,7 +223,8 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
 def _check_options(recipe: TuningRecipe, family: Family) -> None:
     """Raise InvalidRequestError for options that the family lacks, or that contradict each other."""
     hooks = hooks_of(family)
-    offered = {"sound": trains_sound(family), **dict.fromkeys(("stored_as", "trained_as", "offloaded"), hooks.offloads)}
+    offered = {"sound": trains_sound(family), "stored_as": hooks.offloads, "trained_as": hooks.offloads}
+    offered["offloaded"] = hooks.offloads or recipe.kind == "full"
     for name, is_offered in offered.items():
         if getattr(recipe, name) and not is_offered:
             raise InvalidRequestError(f"{family.name} cannot be trained with the option {name}; leave it out", field=name)
@@ -222,8 +238,8 @@ def _check_options(recipe: TuningRecipe, family: Family) -> None:
     if recipe.given.first_frame and not hooks.pins_first_frame(family):
         when = "always" if family.required_fields else "never"
         raise InvalidRequestError(f"{family.name} is {when} given a first frame; leave given.first_frame out", field="given.first_frame")
-    if recipe.kind == "full" and recipe.offloaded:
-        raise InvalidRequestError("offloaded weights cannot be trained, and --full trains all; leave one of them out", field="offloaded")
+    if recipe.offloads_optimizer and (recipe.sharded or recipe.optimizer != "adamw"):
+        raise InvalidRequestError("--full offloads only optimizer=adamw, without sharding; set that, or offloaded=false", field="offloaded")
     if recipe.kind != "full" and recipe.trained_as:
         raise InvalidRequestError("trained_as is for --full, since a LoRA is always trained in float32; leave it out", field="trained_as")
     if recipe.kind != "full" and not recipe.layers:
@@ -240,15 +256,13 @@ def _check_options(recipe: TuningRecipe, family: Family) -> None:
 
 
 def _check_machine(recipe: TuningRecipe, *, workers: int, begun_in: Path | None = None) -> None:
-    """Raise InvalidRequestError when this machine lacks what the recipe names. A run that was begun cannot change its recipe."""
+    """Raise InvalidRequestError when this machine lacks what the recipe names."""
     elsewhere = recipe.memory is not None or workers > 1  # a plan for another machine's GPU, or for those of a cluster
     if begun_in is None:
         check_device(recipe.device, gpu_is_elsewhere=elsewhere)
     elif fault := device_fault(recipe.device, gpu_is_elsewhere=elsewhere):
-        raise InvalidRequestError(
-            f"{fault}, with which {begun_in} was begun; go on where that device is, or begin another run with --folder", field="device"
-        )
-    if begun_in is None and workers == 1:  # a begun run keeps its recipe, and workers have cards of their own
+        raise InvalidRequestError(f"{fault}, with which {begun_in} was begun; add another, such as device=cpu", field="device")
+    if begun_in is None and workers == 1:  # a begun run may go on in an emulated type, and workers have GPUs of their own
         check_precision(recipe.precision, device=recipe.device)
     if recipe.optimizer == "adamw8bit" and find_spec("bitsandbytes") is None:
         other = "add optimizer=adamw" if begun_in is None else "begin another run with --folder"
@@ -278,7 +292,8 @@ def _as_name(text: object) -> str:
 def _with_steps(recipe: TuningRecipe, wishes: Mapping[str, Any], family: Family, *, clips: int) -> TuningRecipe:
     """Set the steps by the number of clips, and the samples by that of the steps, unless they were wished."""
     suited = hooks_of(family).defaults(family, recipe.teaches_word)
-    steps = recipe.steps if "steps" in wishes else suited.steps(clips, batch=recipe.batch * (1 - recipe.preservation.share))
+    of_step = recipe.batch * recipe.accumulation * (1 - recipe.preservation.share)
+    steps = recipe.steps if "steps" in wishes else suited.steps(clips, batch=of_step)
     recipe = recipe.model_copy(update={"steps": steps})
     return recipe if "every" in wishes.get("samples", {}) else _with_usual_samples(recipe)
 
@@ -288,7 +303,7 @@ def _with_usual_samples(recipe: TuningRecipe) -> TuningRecipe:
 
 
 def _check(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, folder: Path, workers: int) -> Run:
-    """Return the run. Raises InvalidRequestError when it does not fit the device, or was begun with other clips."""
+    """Return the run. Raises InvalidRequestError when it does not fit the device."""
     clips = as_begun(clips, recipe, family, folder=folder)
     if recipe.batch < workers:
         raise InvalidRequestError(
@@ -320,7 +335,7 @@ def fit_memory(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, w
     """Choose the fastest way to keep the weights that fits the memory. Raises InvalidRequestError when none does."""
     limits = [limit for limit in (free_memory(recipe.device), recipe.memory and recipe.memory * 1e9) if limit]
     ways = [recipe]
-    if workers > 1:
+    if workers > 1 and not recipe.offloads_optimizer:
         ways.append(recipe.model_copy(update={"sharded": True}))
     if hooks_of(family).offloads and recipe.kind != "full" and recipe.stored_as in (None, "float8"):
         ways += [recipe.model_copy(update={"stored_as": "float8", "offloaded": offloaded}) for offloaded in (False, True)]
@@ -330,8 +345,10 @@ def fit_memory(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, w
             return way, need
     least = min(need.memory for need in needs)
     of_weights = "share the weights among more --workers, leave --full out, or " if recipe.kind == "full" else ""
+    if recipe.kind == "full" and not recipe.offloaded:
+        of_weights = f"keep the optimizer in RAM with offloaded=true, {of_weights}"
     raise InvalidRequestError(
         f"the run needs about {least / 1e9:.3g} GB on {recipe.device}, and may use {min(limits) / 1e9:.3g} GB; {of_weights}lower "
-        "size.num_frames, size.width and size.height, or batch",
+        "size.num_frames, size.width and size.height, or batch (accumulation makes up for that)",
         field="size",
     )

@@ -3,12 +3,17 @@
 So a run's result does not depend on how many there are. Alone, a process is the first of one, and all of this does nothing.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+import os
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import nullcontext
 from typing import Any, TypeVar, cast
 
 import torch
 import torch.distributed as dist
 from torch import Tensor, nn
+from torch.nn.parallel import DistributedDataParallel
+
+from aiprod_components.cores import cap_threads
 
 T = TypeVar("T")
 
@@ -45,17 +50,64 @@ def decide(answer: bool, *, device: torch.device) -> bool:
     return bool(said.item())
 
 
-def add_up(tensors: Iterable[Tensor | None]) -> None:
-    """Replace each tensor by its sum over all ranks, in one message. Those that FSDP has sharded are summed already."""
+def set_threads(threads: int) -> None:
+    """Divide so many threads among the ranks of this machine."""
+    ranks_here = int(os.environ.get("LOCAL_WORLD_SIZE", "1"))
+    torch.set_num_threads(max(cap_threads(threads) // ranks_here, 1))
+
+
+def from_all_ranks(items: Sequence[T]) -> list[T]:
+    """Return the items of all ranks, which are small and can be pickled."""
     if count_ranks() == 1:
-        return
-    own = [tensor for tensor in tensors if tensor is not None and not is_sharded(tensor)]
-    if not own:
-        return
-    together = torch.cat([tensor.flatten() for tensor in own])
-    dist.all_reduce(together)
-    for tensor, part in zip(own, together.split([tensor.numel() for tensor in own]), strict=True):
-        tensor.copy_(part.view_as(tensor))
+        return list(items)
+    lists: list[Any] = [None] * count_ranks()
+    dist.all_gather_object(lists, items)
+    return [item for each in lists for item in each]
+
+
+def add_up(tensor: Tensor) -> None:
+    """Replace a tensor by its sum over all ranks."""
+    if count_ranks() > 1:
+        dist.all_reduce(tensor)
+
+
+@torch.no_grad()
+def copy_from_first(network: nn.Module) -> None:
+    """Give all ranks the first one's weights and buffers."""
+    for tensor in network.state_dict().values() if count_ranks() > 1 else ():
+        dense = tensor.contiguous()
+        dist.broadcast(dense, src=0)
+        tensor.copy_(dense)
+
+
+class _Computing(nn.Module):
+    """Lets DDP see a loss as the forward pass of the trained parameters, which may lie beside the network that uses them."""
+
+    def __init__(self, trained: nn.Module) -> None:
+        super().__init__()
+        self.trained = trained
+
+    def forward(self, compute: Callable[[], Tensor]) -> Tensor:
+        return compute()
+
+
+class Gradients:
+    """Adds up the gradients of all ranks' losses, by DDP. Those of sharded weights are added up by FSDP."""
+
+    def __init__(self, trained: nn.Module) -> None:
+        self._parallel = None
+        if count_ranks() > 1 and not any(map(is_sharded, trained.parameters())):
+            self._parallel = DistributedDataParallel(
+                _Computing(trained), init_sync=False, broadcast_buffers=False, find_unused_parameters=True, gradient_as_bucket_view=True
+            )
+
+    def add(self, compute: Callable[[], Tensor], *, is_last: bool) -> None:
+        """Compute a loss, and add its gradients. With the last of a step they are exchanged, during its backward pass."""
+        if self._parallel is None:
+            compute().backward()
+            return
+        with nullcontext() if is_last else self._parallel.no_sync():
+            (self._parallel(compute) * count_ranks()).backward()  # DDP takes the mean
 
 
 def shard(network: nn.Module, blocks: Iterable[nn.Module]) -> None:

@@ -6,7 +6,6 @@ from functools import reduce
 from pathlib import Path
 from typing import Any, Literal
 
-import yaml
 from pydantic import AliasChoices, Field, PositiveFloat, PositiveInt, model_validator
 
 from aiprod_components.architectures import make_family
@@ -17,12 +16,19 @@ from aiprod_components.families.training import Expert
 from aiprod_components.media.controls import CONTROLS
 from aiprod_components.training.hooks import hooks_of
 from aiprod_components.training.stress import Stress
-from aiprod_components.written_values import Strict, read_model
+from aiprod_components.training.tuning.starts import RECIPE, write_settings
+from aiprod_components.training.tuning.trackers import TrackerName
+from aiprod_components.written_values import Strict, correct, describe, read_model
 
-FILE = "recipe.yaml"
 FULL_RATE = 0.1  # of a LoRA's learning rate, for all weights
 ALIASES = {"fetched": "offloaded", "divided": "sharded"}  # other names of fields
 PATHS = ("data", "weights", "denoiser")  # fields that may name a file or a folder
+# The fields that may change between two starts. The others decide what the checkpoint holds, or what the result is for.
+CHANGEABLE = {
+    *("data", "caption", "steps", "batch", "accumulation", "learning_rate", "warmup", "gradient_clip"),
+    *("device", "threads", "precision", "memory", "checkpointing", "stored_as", "offloaded", "sharded"),
+    *("save_every_seconds", "samples", "report_to"),
+}
 ONE_STAGE = "ti2vid_one_stage"
 TRAINED = tuple(name for name in CONTROLS if name != "flow")  # controls that a clip's own frames can show: motion is between them
 
@@ -86,7 +92,7 @@ class TuningRecipe(Strict):
     denoiser: str | None = None  # a folder with weights for it in place of the family's, such as a run with --full
     memory: PositiveFloat | None = None  # GB of each GPU that the run may use (None: what is free)
     stored_as: Literal["float32", "bfloat16", "float8"] | None = None  # the precision of weights that are not trained
-    # These weights stay in main memory, and each layer's move to the GPU when it computes.
+    # These weights stay in RAM, and each layer's move to the GPU when it computes. With kind full: the optimizer's state stays there.
     offloaded: bool = Field(default=False, validation_alias=AliasChoices("offloaded", "fetched"))
     trained_as: Literal["float32", "bfloat16"] | None = None  # with kind full: the trained weights (None: as stored_as)
     sharded: bool = Field(default=False, validation_alias=AliasChoices("sharded", "divided"))  # each worker keeps a part of the weights
@@ -101,6 +107,7 @@ class TuningRecipe(Strict):
     size: Size
     steps: PositiveInt
     batch: PositiveInt
+    accumulation: PositiveInt = 1  # batches whose gradients make a step
     learning_rate: PositiveFloat
     warmup: float = Field(default=0.05, ge=0, lt=1)
     weight_decay: float = Field(default=0.01, ge=0)
@@ -122,11 +129,19 @@ class TuningRecipe(Strict):
     device: str
     save_every_seconds: PositiveFloat = 120
     samples: Samples
-    report_to: tuple[Literal["tensorboard", "wandb", "trackio"], ...] = ()
+    report_to: tuple[TrackerName, ...] = ()
 
     @property
     def teaches_word(self) -> bool:
         return self.kind == "lora" and self.trigger is not None
+
+    @property
+    def offloads_weights(self) -> bool:
+        return self.offloaded and self.kind != "full"
+
+    @property
+    def offloads_optimizer(self) -> bool:
+        return self.offloaded and self.kind == "full"
 
     @model_validator(mode="after")
     def _is_consistent(self) -> "TuningRecipe":
@@ -168,15 +183,12 @@ def trained_family(recipe: TuningRecipe, family: Family) -> Family:
 
 
 def write_recipe(recipe: TuningRecipe, folder: Path) -> None:
-    folder.mkdir(parents=True, exist_ok=True)
-    (folder / FILE).write_text(
-        yaml.safe_dump(recipe.model_dump(mode="json"), sort_keys=False, allow_unicode=True, width=140), encoding="utf-8"
-    )
+    write_settings(recipe.model_dump(mode="json"), folder)
 
 
 def read_tuning(folder: Path) -> TuningRecipe:
     """Read the recipe of a run, with paths that hold in the current directory. Raises InvalidRequestError naming line, field and value."""
-    recipe = read_model(folder / FILE, TuningRecipe)
+    recipe = read_model(folder / RECIPE, TuningRecipe)
     # The folder above `runs` serves where a project has moved with its runs, and for early runs, which noted no directory.
     starts = [Path(recipe.directory or "."), *(above.parent for above in folder.absolute().parents if above.name == "runs")]
     return recipe.model_copy(update={name: _located(path, starts) for name in PATHS if (path := getattr(recipe, name)) is not None})
@@ -192,17 +204,24 @@ def _is_same_place(one: str | None, other: str | None) -> bool:
     return one is not None and other is not None and Path(one).resolve() == Path(other).resolve()
 
 
-def with_data(recipe: TuningRecipe, data: str) -> TuningRecipe:
-    """Return the recipe of a run that goes on with its clips at this place."""
-    return recipe if _is_same_place(data, recipe.data) else recipe.model_copy(update={"data": str(Path(data).absolute())})
-
-
 def is_run(folder: Path) -> bool:
-    return (folder / FILE).is_file()
+    return (folder / RECIPE).is_file()
+
+
+def validate_recipe(content: dict[str, Any]) -> TuningRecipe:
+    """Return the recipe with these fields. Raises InvalidRequestError naming field, value and way out."""
+    if faults := correct(content, TuningRecipe):
+        field, message = describe(content, faults[0], TuningRecipe)
+        raise InvalidRequestError(message, field=field)
+    return TuningRecipe.model_validate(content)
+
+
+def is_changeable(name: str) -> bool:
+    return ALIASES.get(name, name) in CHANGEABLE
 
 
 def check_same(recipe: TuningRecipe, begun: TuningRecipe, wishes: Mapping[str, Any], *, folder: Path) -> None:
-    """Raise InvalidRequestError when a run was begun with other wishes. Its clips are compared by their content, elsewhere."""
+    """Raise InvalidRequestError when a run was begun with another model, or with other values of these wishes."""
     for name in ("model", *_wished_fields(wishes)):
         now, then = (reduce(lambda part, field: getattr(part, field, None), name.split("."), each) for each in (recipe, begun))
         if now != then and not (name in PATHS and _is_same_place(now, then)):
@@ -217,18 +236,18 @@ def _wished_fields(wishes: Mapping[str, Any]) -> Iterator[str]:
     for name, value in wishes.items():
         if isinstance(value, Mapping):
             yield from (f"{name}.{part}" for part in value)
-        elif name != "data":
-            yield ALIASES.get(name, name)
+        else:
+            yield name
 
 
-def with_more_steps(recipe: TuningRecipe, steps: object, *, folder: Path) -> TuningRecipe:
-    """Return the recipe of a run that goes on to this step. Raises InvalidRequestError for an earlier one."""
-    if type(steps) is not int or steps < recipe.steps:
-        raise InvalidRequestError(
-            f"{folder} has {recipe.steps} steps, and steps is {_shown(steps)}; name more in all, or begin another run with --folder",
-            field="steps",
-        )
-    return recipe.model_copy(update={"steps": steps})
+def with_changes(begun: TuningRecipe, changes: Mapping[str, Any]) -> TuningRecipe:
+    """Return the recipe of a run that goes on with other values of changeable fields. Raises InvalidRequestError."""
+    content = begun.model_dump(exclude_defaults=True) | {ALIASES.get(name, name): change for name, change in changes.items()}
+    if isinstance(changes.get("samples"), Mapping):
+        content["samples"] = begun.samples.model_dump(exclude_defaults=True) | changes["samples"]
+    data = str(content["data"])
+    content["data"] = begun.data if _is_same_place(data, begun.data) else str(Path(data).absolute())
+    return validate_recipe(content)
 
 
 def _shown(value: Any) -> str:

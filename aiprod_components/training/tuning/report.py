@@ -1,14 +1,12 @@
 """log.jsonl and the samples -> report.html: curves, and each prompt's videos without and with the LoRA, step by step"""
 
-import json
 import re
 from collections.abc import Sequence
 from html import escape
 from pathlib import Path
-from typing import Any
 
 from aiprod_components.training.data.files import readable
-from aiprod_components.training.tuning.loop import LOG
+from aiprod_components.training.tuning.loop import LOG, read_log
 from aiprod_components.training.tuning.recipe import TuningRecipe
 from aiprod_components.training.tuning.samples import FOLDER, WITHOUT
 
@@ -49,10 +47,6 @@ def write_report(recipe: TuningRecipe, prompts: Sequence[str], *, folder: Path, 
     (folder / "report.html").write_text(page, encoding="utf-8")
 
 
-def read_log(log: Path) -> list[dict[str, Any]]:
-    return [json.loads(line) for line in log.read_text().splitlines()] if log.is_file() else []
-
-
 def curve(title: str, points: Sequence[tuple[int, float]]) -> str:
     """Return a figure that shows values by step; nothing for fewer than two."""
     if len(points) < 2:
@@ -69,14 +63,16 @@ def curve(title: str, points: Sequence[tuple[int, float]]) -> str:
     )
 
 
+def video(file: Path, title: str) -> str:
+    """Return a figure that plays a file, which is named from the report's folder."""
+    player = f'<video src="{escape(file.as_posix())}" autoplay loop muted playsinline controls></video>'
+    return f"<figure>{player}<figcaption>{escape(title)}</figcaption></figure>"
+
+
 def _row(number: int, prompt: str, *, folder: Path) -> str:
     """Show a prompt's videos: without the LoRA first, then by step."""
     made = sorted((folder / FOLDER).glob(f"*/{number}.mp4"), key=lambda file: (file.parent.name != WITHOUT, file.parent.name))
-    shown = "".join(
-        f'<figure><video src="{file.relative_to(folder).as_posix()}" autoplay loop muted playsinline controls></video>'
-        f"<figcaption>{_title(file.parent.name)}</figcaption></figure>"
-        for file in made
-    )
+    shown = "".join(video(file.relative_to(folder), _title(file.parent.name)) for file in made)
     return f"<h2>{escape(prompt)}</h2>\n{shown}" if made else ""
 
 

@@ -2,7 +2,6 @@
 
 import fcntl
 import gc
-import os
 import shutil
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -15,7 +14,6 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from aiprod_components.cores import cap_threads
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.trained_loras import publish
@@ -23,23 +21,27 @@ from aiprod_components.families.training import Expert, Placement, TrainedNetwor
 from aiprod_components.full_memory import is_out_of_memory
 from aiprod_components.training.data.cache import Cache, Control, Example, default_cache, read_embeds
 from aiprod_components.training.devices import check_device
+from aiprod_components.training.disk import full_disk_errors
 from aiprod_components.training.hooks import hooks_of, pattern_of
+from aiprod_components.training.offloading import MasterWeights
 from aiprod_components.training.optimizer import Muon
 from aiprod_components.training.precision import autocast
 from aiprod_components.training.tuning.adapters import Adapters
-from aiprod_components.training.tuning.dataset import Watcher, note_clips
+from aiprod_components.training.tuning.checkpoints import read_checkpoint, saved_step
+from aiprod_components.training.tuning.dataset import Watcher, rows_of
 from aiprod_components.training.tuning.estimate import duration
 from aiprod_components.training.tuning.export import export_lora, export_weights
 from aiprod_components.training.tuning.flow import Flow, texts_of
 from aiprod_components.training.tuning.from_lora import first_lora
-from aiprod_components.training.tuning.loop import Figures, Loop, Schedule, read_checkpoint, saved_step, step_rng
+from aiprod_components.training.tuning.loop import Figures, Loop, Observer, Schedule, step_rng
 from aiprod_components.training.tuning.new_word import word_direction
 from aiprod_components.training.tuning.planning import Run
-from aiprod_components.training.tuning.ranks import count_ranks, is_first, own_share, shard, wait_for_all
-from aiprod_components.training.tuning.recipe import TuningRecipe, trained_family, write_recipe
+from aiprod_components.training.tuning.ranks import count_ranks, is_first, own_share, set_threads, shard, wait_for_all
+from aiprod_components.training.tuning.recipe import TuningRecipe, trained_family
 from aiprod_components.training.tuning.report import write_report
 from aiprod_components.training.tuning.samples import Sampler, Trained, name_of_step
-from aiprod_components.training.tuning.trackers import Tracker, open_trackers
+from aiprod_components.training.tuning.starts import note_start
+from aiprod_components.training.tuning.trackers import Trackers
 
 LOCK, CHECKPOINTS = ".lock", "checkpoints"
 SMALLER = "lower size.width and size.height"
@@ -66,19 +68,26 @@ def carry_out(run: Run, *, watcher: Watcher) -> Path:
 
     Several ranks all call this, and the first writes the files.
     """
+    with full_disk_errors(run.folder):
+        return _carry_out(run, watcher)
+
+
+def _carry_out(run: Run, watcher: Watcher) -> Path:
     recipe, family, folder = run.recipe, run.family, run.folder
     check_device(recipe.device)  # the plan may be one for another machine
-    ranks_here = int(os.environ.get("LOCAL_WORLD_SIZE", "1"))
-    torch.set_num_threads(max(cap_threads(recipe.threads) // ranks_here, 1))
+    set_threads(recipe.threads)
     left = [expert for expert, file in zip(run.experts, run.results, strict=True) if not _has_ended(run, expert, file)]
+    settings = recipe.model_dump(mode="json")
     if is_first():
-        write_recipe(recipe, folder)
-        note_clips(run.clips, folder)
+        steps = {expert.label or recipe.name: saved_step(folder / expert.label) for expert in run.experts}
+        for change in note_start(settings, rows_of(run.clips), folder, steps=steps):
+            watcher.say(change)
+    trackers = Trackers(recipe.report_to, name=recipe.name, settings=settings, folder=folder, say=watcher.say)
     narrower = "add stored_as=float8, or " if hooks_of(family).offloads and recipe.kind != "full" and not recipe.stored_as else ""
     with _memory_errors(recipe, "the encoders", way_out=f"{narrower}{SMALLER}"):
         examples, prompts = _encode(run, watcher)
     gc.collect()  # hooks hold their networks in cycles
-    sampler, trackers = Sampler(recipe, family, examples, folder=folder), open_trackers(recipe, folder) if is_first() else []
+    sampler = Sampler(recipe, family, examples, folder=folder)
     if sampler.prompts and is_first():
         watcher.say("making samples without the LoRA")
         with _memory_errors(recipe, "the samples", way_out=f"add samples.count=0, or {SMALLER}"):
@@ -101,7 +110,7 @@ def _memory_errors(recipe: TuningRecipe, what: str, *, way_out: str) -> Iterator
     except RuntimeError as error:
         if not is_out_of_memory(error):
             raise
-        message = f"{recipe.device} has too little memory for {what}; {way_out}, in a run with another --folder"
+        message = f"{recipe.device} has too little memory for {what}; {way_out}. Another size needs another --folder"
         raise InvalidRequestError(message, field="size") from error
 
 
@@ -117,38 +126,39 @@ def _train(
     prompts: Mapping[str, Path],
     *,
     sampler: Sampler,
-    trackers: Sequence[Tracker],
+    trackers: Trackers,
     watcher: Watcher,
 ) -> None:
     """Load one denoiser, take the steps that it has left, and write its result."""
     recipe, own, label = run.recipe, run.folder / expert.label, expert.label
     own.mkdir(exist_ok=True)
-    placement = Placement(torch.device(recipe.device), recipe.checkpointing, recipe.offloaded, _is_sharded(recipe))
+    placement = Placement(torch.device(recipe.device), recipe.checkpointing, recipe.offloads_weights, _is_sharded(recipe))
     network = hooks_of(run.family).network(trained_family(recipe, expert.family), placement)
     adapters = None if recipe.kind == "full" else _attach_adapters(run, network, prompts)
     if adapters is not None and not saved_step(own) and (first := first_lora(recipe, run.family, expert)):
         adapters.set_lora(first)
     flow = Flow(recipe, run.family, network, examples, prompts, adapters, expert.levels)
     result = _Result(run, expert, flow, network, adapters)
-    loop = make_loop(recipe, flow, result.trained, folder=own)
-    earlier = [each.label for each in run.experts].index(label) * recipe.steps  # trackers take no step twice
+    earlier = [each.label for each in run.experts].index(label) * recipe.steps
+    loop = make_loop(recipe, flow, result.trained, folder=own, observer=trackers.observer(label, earlier_steps=earlier))
 
     def watch_step(step: int, figures: Figures | None) -> None:
         show(step)
-        for tracker in trackers if figures is not None else ():
-            tracker.log({f"{label}/{name}" if label else name: value for name, value in (figures or {}).items()}, step=earlier + step)
         if sampler.prompts and (step % recipe.samples.every == 0 or step == recipe.steps):
             with loop.averaged():
                 trained = result.export(run.folder / CHECKPOINTS / ("latest" if recipe.kind == "full" else name_of_step(step, label)))
-            if not is_first():
-                return  # the next step waits for the first rank
-            with _out_of_the_way(network.module, recipe):
-                sampler.make(step, trained, expert=label)
-            _report(run, sampler)
+            if is_first():  # for which the others' next step waits
+                with _out_of_the_way(network.module, recipe):
+                    sampler.make(step, trained, expert=label)
+                _report(run, sampler)
+            if _moves_for_samples(recipe) and recipe.kind == "full":
+                loop.connect()
 
     what = f"training {label.replace('_', ' ')}".strip()
     if loop.step == 0:
-        _try_largest(recipe, flow, result.trained, watcher)
+        _try_largest(recipe, flow, watcher)
+        loop.optimizer.zero_grad()
+        result.trained.zero_grad()
     else:
         watcher.say(f"{what} resumes from step {loop.step} of {recipe.steps}")
         if is_first():
@@ -163,12 +173,23 @@ def _report(run: Run, sampler: Sampler) -> None:
     write_report(run.recipe, sampler.prompts, folder=run.folder, experts=[expert.label for expert in run.experts])
 
 
-def make_loop(recipe: TuningRecipe, flow: Flow, trained: nn.Module, *, folder: Path) -> Loop:
+def make_loop(recipe: TuningRecipe, flow: Flow, trained: nn.Module, *, folder: Path, observer: Observer | None = None) -> Loop:
     """Make the loop of a run, at its last checkpoint if it has one."""
     schedule = Schedule(**recipe.model_dump(include=set(Schedule.model_fields)), checkpoint_every_seconds=recipe.save_every_seconds)
-    optimizer, dtype = _make_optimizer(recipe, list(trained.parameters())), getattr(torch, recipe.precision)
-    # Silent clips do not use the sound's layers.
-    loop = Loop(trained, flow.loss, optimizer, schedule, folder, torch.device(recipe.device), dtype, fills_gradients=recipe.sound)
+    masters = MasterWeights(trained.parameters()) if recipe.offloads_optimizer else None
+    loop = Loop(
+        trained,
+        flow.loss,
+        _make_optimizer(recipe, [(masters or {}).get(parameter, parameter) for parameter in trained.parameters()]),
+        schedule,
+        folder,
+        torch.device(recipe.device),
+        getattr(torch, recipe.precision),
+        fills_gradients=recipe.sound,  # silent clips do not use the sound's layers
+        accumulation=recipe.accumulation,
+        masters=masters,
+        observer=observer or Observer(),
+    )
     if state := read_checkpoint(folder, mmap=recipe.sharded):
         loop.resume(state)
     return loop
@@ -189,10 +210,14 @@ def _is_sharded(recipe: TuningRecipe) -> bool:
     return recipe.sharded and count_ranks() > 1
 
 
+def _moves_for_samples(recipe: TuningRecipe) -> bool:
+    """Return whether the network leaves the GPU to the stages that make samples. Sharded weights take little of it, and stay."""
+    return recipe.device.startswith("cuda") and not _is_sharded(recipe)
+
+
 @contextmanager
 def _out_of_the_way(network: nn.Module, recipe: TuningRecipe) -> Iterator[None]:
-    """Leave the GPU to the stages that make samples. Sharded weights take little of it, and stay."""
-    if not recipe.device.startswith("cuda") or _is_sharded(recipe):
+    if not _moves_for_samples(recipe):
         yield
         return
     network.to("cpu")
@@ -277,13 +302,12 @@ class _Result:
             return self._flow.velocity_of(self._flow.batches.largest[:1])
 
 
-def _try_largest(recipe: TuningRecipe, flow: Flow, trained: nn.Module, watcher: Watcher) -> None:
+def _try_largest(recipe: TuningRecipe, flow: Flow, watcher: Watcher) -> None:
     """Compute the step that needs most memory, so that a run fails now or not at all, and say how long all steps take."""
     began = time.monotonic()
     with _memory_errors(recipe, "the largest clips", way_out="lower size.num_frames, size.width and size.height, or batch"):
         with autocast(recipe.device, getattr(torch, recipe.precision)):
             errors = flow.errors_of(flow.batches.largest, step_rng(recipe.seed, 0))
         errors.each.mean().backward()
-    trained.zero_grad()
-    seconds = time.monotonic() - began
+    seconds = (time.monotonic() - began) * recipe.accumulation
     watcher.say(f"a step takes up to {seconds:.2g} s, all {recipe.steps} up to {duration(recipe.steps * seconds)}")

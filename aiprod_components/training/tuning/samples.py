@@ -46,14 +46,14 @@ def for_samples(family: Family, recipe: TuningRecipe) -> Family:
     """Return the family with options by which its stages fit where training does."""
     options: dict[str, Any] = {"split": True} if family.can_split else {}  # there is room for the one transformer that is trained
     if recipe.device.startswith("cuda"):
-        options |= {"offload": GROUP} if recipe.offloaded else {}
+        options |= {"offload": GROUP} if recipe.offloads_weights else {}
         # `auto` decodes short videos whole, and Wan 2.2 5B takes 22 GB for nine of its frames.
         options |= {"tiling": "always"} if "tiling" in family.options.names() else {}
     return replace(family, options=family.options.changed(**options)) if options else family
 
 
 def check_samples(recipe: TuningRecipe, family: Family, clips: Sequence[Clip]) -> None:
-    """Raise InvalidRequestError where the samples cannot be made. A run that was begun cannot change their settings."""
+    """Raise InvalidRequestError where the samples cannot be made."""
     unused = Path()  # plans need no latents and write no file
     examples = [Example(clip.row.name, clip.row.caption, clip.bucket, unused, source=clip.row.video) for clip in clips if clip.bucket]
     try:

@@ -1,11 +1,15 @@
 """Send figures to trackers that people know by name. Each is loaded only when a recipe names it."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
+from importlib import import_module
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, Literal, Protocol
 
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.training.tuning.recipe import TuningRecipe
+from aiprod_components.training.tuning.loop import Figures, Observer
+from aiprod_components.training.tuning.ranks import is_first
+
+TrackerName = Literal["tensorboard", "wandb", "trackio"]
 
 
 class Tracker(Protocol):
@@ -13,7 +17,7 @@ class Tracker(Protocol):
 
 
 class TensorBoard:
-    def __init__(self, recipe: TuningRecipe, folder: Path) -> None:
+    def __init__(self, folder: Path) -> None:
         from torch.utils.tensorboard import SummaryWriter
 
         self._writer: Any = SummaryWriter(str(folder / "tensorboard"))
@@ -27,23 +31,36 @@ class TensorBoard:
 class _Project:
     """Weights & Biases and trackio, which has its functions."""
 
-    def __init__(self, library: Any, recipe: TuningRecipe) -> None:
-        self._run: Any = library.init(project="aiprod", name=recipe.name, config=recipe.model_dump(mode="json"))
+    def __init__(self, library: Any, *, name: str, settings: Mapping[str, Any]) -> None:
+        self._run: Any = library.init(project="aiprod", name=name, config=dict(settings))
         self._library = library
 
     def log(self, figures: Mapping[str, float], *, step: int) -> None:
         self._library.log(dict(figures), step=step)
 
 
-def open_trackers(recipe: TuningRecipe, folder: Path) -> list[Tracker]:
-    """Open the trackers that the recipe names. Raises InvalidRequestError for one that is not installed."""
-    return [_open(name, recipe, folder) for name in recipe.report_to]
+class Trackers:
+    """The trackers of the run with this `name`, on the first rank. Raises InvalidRequestError for one that is not installed."""
 
+    def __init__(
+        self, report_to: Sequence[TrackerName], *, name: str, settings: Mapping[str, Any], folder: Path, say: Callable[[str], None]
+    ) -> None:
+        self._say = say
+        self._trackers: list[Tracker] = []
+        for kind in report_to if is_first() else ():
+            try:
+                tracker = TensorBoard(folder) if kind == "tensorboard" else _Project(import_module(kind), name=name, settings=settings)
+            except ImportError as error:
+                message = f"report_to names {kind}, which is not installed; run: pip install {kind}"
+                raise InvalidRequestError(message, field="report_to") from error
+            self._trackers.append(tracker)
 
-def _open(name: str, recipe: TuningRecipe, folder: Path) -> Tracker:
-    from importlib import import_module
+    def observer(self, part: str, *, earlier_steps: int) -> Observer:
+        """Return the observer of a part. Its steps follow the `earlier_steps` of other parts, since trackers take no step twice."""
 
-    try:
-        return TensorBoard(recipe, folder) if name == "tensorboard" else _Project(import_module(name), recipe)
-    except ImportError as error:
-        raise InvalidRequestError(f"report_to names {name}, which is not installed; run: pip install {name}", field="report_to") from error
+        def track(step: int, figures: Figures) -> None:
+            named = {f"{part}/{name}" if part else name: value for name, value in figures.items()}
+            for tracker in self._trackers:
+                tracker.log(named, step=earlier_steps + step)
+
+        return Observer(lambda text: self._say(f"warning: {part}: {text}" if part else f"warning: {text}"), track)

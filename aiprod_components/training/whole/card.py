@@ -10,7 +10,8 @@ from aiprod_components.training.markdown import as_block, as_code, as_text
 from aiprod_components.training.model_upload import CARD, PLACEHOLDER
 from aiprod_components.training.tuning.estimate import duration
 from aiprod_components.training.whole.planning import ModelRun
-from aiprod_components.training.whole.quality import SAMPLES, Quality
+from aiprod_components.training.whole.progress import SAMPLES
+from aiprod_components.training.whole.quality import Quality
 from aiprod_components.training.whole.tables import Table, parts_table, quality_table
 from aiprod_components.training.whole.text import count_terms
 
@@ -22,6 +23,7 @@ def write_card(run: ModelRun, quality: Quality) -> None:
     backbone, spans = size.backbone, run.footage.trained
     terms = count_terms(caption for span in spans for caption in span.captions)
     t5 = as_code(recipe.text_encoder.partition("@")[0]) if is_named(recipe.text_encoder) else "a T5 from a folder"
+    beginning = "" if recipe.weights is None else ", beginning with an earlier model"
     prompt = shlex.quote(recipe.prompts[0] if recipe.prompts else "a prompt")
     samples = [
         f'<video src="{SAMPLES}/{number}.mp4" controls loop muted></video>\n\n> {as_text(text)}'
@@ -32,9 +34,9 @@ def write_card(run: ModelRun, quality: Quality) -> None:
         f"# {size.model.title}",
         (
             f"A video diffusion model {'with' if recipe.sound else 'without'} sound, trained with AIPROD on "
-            f"{len({span.digest for span in spans})} clips of {duration(run.footage.seconds)} in all. "
+            f"{len({span.digest for span in spans})} clips of {duration(run.footage.seconds)} in all{beginning}. "
             f"It has learnt videos of {recipe.video.describe()} at {recipe.size.frame_rate:g} a second, and makes longer ones in chunks. "
-            "It knows only what its clips show."
+            f"It knows only what its clips show{'' if recipe.weights is None else ', and what that model knew'}."
         ),
         (
             f"Its denoiser and its refiner have {backbone.attention_blocks} attention and {backbone.convolution_blocks} convolution blocks "

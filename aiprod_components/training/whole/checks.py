@@ -12,7 +12,7 @@ from aiprod_components.families.base import RANDOM
 from aiprod_components.families.model_file import FAMILY, MODEL_FILE
 from aiprod_components.models.lpips import load_lpips
 from aiprod_components.pipelines import parse_request
-from aiprod_components.training.whole.progress import Progress
+from aiprod_components.training.whole.progress import SET_ASIDE, UNTRAINED, WEIGHTS, Progress
 from aiprod_components.training.whole.recipe import ModelRecipe
 
 
@@ -34,8 +34,12 @@ def check_output(output: Path, progress: Progress, *, former: Path | None) -> No
 
 def _has_model_of(output: Path, progress: Progress) -> bool:
     """Return whether a folder has the model of this run, as far as its VAE tells."""
-    there, own = (folder / "vae.safetensors" for folder in (output, progress.weights_of("vae")))
-    return (output / MODEL_FILE).is_file() and (not there.is_file() or (own.is_file() and filecmp.cmp(there, own)))
+    if not (output / MODEL_FILE).is_file():
+        return False
+    there = output / "vae.safetensors"
+    parts = (folder for part in ("vae", UNTRAINED) for place in (part, f"{SET_ASIDE}/*/{part}") for folder in progress.folder.glob(place))
+    own = (file for folder in parts for file in folder.glob(f"**/{WEIGHTS}/vae.safetensors"))
+    return not there.is_file() or any(filecmp.cmp(there, file) for file in own)
 
 
 def check_report(recipe: ModelRecipe) -> None:

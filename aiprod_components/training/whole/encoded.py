@@ -10,7 +10,6 @@ import torch
 from einops import rearrange
 from jaxtyping import Float
 from safetensors import safe_open
-from safetensors.torch import load_file
 from torch import Tensor
 
 from aiprod_components.architectures import make_family
@@ -26,7 +25,8 @@ from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.tiling import decode_stream, encode_stream, fit_tiling
 from aiprod_components.models.video_vae import VideoVAE, VideoVAEConfig
 from aiprod_components.stages import make_stage
-from aiprod_components.training.data.cache import save_whole
+from aiprod_components.training.data.entries import is_cached, read_entry, save_whole
+from aiprod_components.training.tuning.ranks import is_first
 from aiprod_components.training.whole.footage import Span
 from aiprod_components.training.whole.pixels import FrameReader, Frames, halved, resized
 from aiprod_components.training.whole.sorting import Measures, measure
@@ -67,26 +67,30 @@ def decode(vae: VideoVAE, latents: Float[Tensor, "1 C T H W"]) -> Float[Tensor, 
 
 
 class LatentStore:
-    """The latents of the VAE in `weights`. A view is `HALF`, `FULL`, or the name of a control, which is seen at half the sides."""
+    """The latents of the VAE in `weights`. A view is `HALF`, `FULL`, or the name of a control, which is seen at half the sides.
 
-    def __init__(self, folder: Path, reader: FrameReader, *, weights: Path, device: torch.device) -> None:
-        self._folder = folder / digest_of_file(weights / "vae.safetensors")[:16]
+    They are kept by the file `encoder`, which has the same encoder as that VAE.
+    """
+
+    def __init__(self, folder: Path, reader: FrameReader, *, weights: Path, encoder: Path, device: torch.device) -> None:
+        self._folder = folder / digest_of_file(encoder)[:16]
         self._reader = reader
         self._weights = weights
         self._device = device
-        for other in folder.glob("*"):
+        for other in folder.glob("*") if is_first() else ():
             if other.is_dir() and other != self._folder:  # of a VAE that was trained again
                 shutil.rmtree(other)
 
     def read(self, view: str, span: Span) -> Encoded:
-        return Encoded(**{name: tensor.float() for name, tensor in load_file(self._file(view, span)).items()})
+        tensors = read_entry(self._file(view, span), name=span.file.name)
+        return Encoded(**{name: tensor.float() for name, tensor in tensors.items()})
 
     def measures(self, span: Span) -> Measures:
         with safe_open(self._file(HALF, span), "pt") as file:
             return Measures(*file.get_tensor("measures").tolist())
 
     def missing(self, view: str, spans: Sequence[Span]) -> list[Span]:
-        return [span for span in spans if not self._file(view, span).is_file()]
+        return [span for span in spans if not is_cached(self._file(view, span))]
 
     @torch.no_grad()
     def add(self, view: str, spans: Sequence[Span], *, watch: Callable[[int], None]) -> None:
@@ -96,7 +100,8 @@ class LatentStore:
             encoded = encoder.encode(view, self._reader.frames(span), frame_rate=span.video.frame_rate)
             tensors = {name: tensor.cpu().half().contiguous() for name, tensor in encoded._asdict().items() if tensor is not None}
             if not all(tensor.isfinite().all() for tensor in tensors.values()):
-                raise InvalidRequestError(f"the latents of {span.file} are not finite; train the part vae at a lower rate", field="data")
+                way_out = "take that clip away, or add --part vae --anew and a lower vae.learning_rate"
+                raise InvalidRequestError(f"the latents of {span.file} are not finite; {way_out}", field="data")
             save_whole(tensors, self._file(view, span))
             watch(done)
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from math import ceil
 from pathlib import Path
+from typing import Any
 
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
@@ -14,6 +15,7 @@ from aiprod_components.families.model_file import FAMILY
 from aiprod_components.training.data.buckets import frames_at, make_buckets
 from aiprod_components.training.data.cache import default_cache
 from aiprod_components.training.data.check import Clip, check_clips
+from aiprod_components.training.data.files import readable
 from aiprod_components.training.data.prompts import as_prompt
 from aiprod_components.training.data.rows import Row, read_rows
 from aiprod_components.training.data.triggers import PLACEHOLDER
@@ -48,14 +50,23 @@ class Span:
         return f"{self.digest[:32]}-{self.start}"
 
 
+def names_of(spans: Iterable[Span]) -> tuple[str, ...]:
+    """Return the files of spans, as messages show them."""
+    return tuple(readable(span.file) for span in spans)
+
+
 @dataclass(frozen=True)
 class Footage:
-    """`clips` are all that were given, also those that are left out. `folders` has the digests in each phase's folder."""
+    """`clips` are all that were given, also those that are left out. `folders` has the digests in each phase's folder.
+
+    `unseen` has the digests of all clips that must never be trained; `held_out` are the spans of those that are measured.
+    """
 
     clips: Sequence[Clip]
     trained: Sequence[Span]
     held_out: Sequence[Span]
     folders: Mapping[str, frozenset[str]]
+    unseen: frozenset[str] = frozenset()
 
     @property
     def seconds(self) -> float:
@@ -67,20 +78,42 @@ class Footage:
         return any(span.has_sound for span in self.trained)
 
 
-def check_footage(recipe: ModelRecipe, watcher: Watcher) -> Footage:
-    """Check all clips, and hold some out. Raises InvalidRequestError where too few can be used, or captions are missing."""
+def check_footage(recipe: ModelRecipe, watcher: Watcher, *, noted: Sequence[Mapping[str, Any]] = ()) -> Footage:
+    """Check all clips, and hold some out. Those that the rows `noted` of an earlier start hold out stay so.
+
+    Raises InvalidRequestError where too few can be used, or captions are missing.
+    """
     given = _check(Path(recipe.data), recipe, watcher)
     used = _used(given, recipe.data)
-    if recipe.held_out is None:
-        apart, unseen = [], _set_apart(used, recipe.data)
-    else:
-        apart = _check(Path(recipe.held_out), recipe, watcher)
+    apart = [] if recipe.held_out is None else _check(Path(recipe.held_out), recipe, watcher)
+    earlier = _still_held_out([*used, *apart], noted)
+    if recipe.held_out is not None:
         unseen = _used(apart, recipe.held_out)
-    digests = {clip.digest for clip in unseen}
+    elif any(map(_is_video, earlier)):
+        unseen = earlier
+    else:
+        known = {row["digest"] for row in noted}
+        new = [clip for clip in used if clip.digest not in known and _is_video(clip)]
+        unseen = _set_apart(new if len({clip.digest for clip in new}) > 1 else used, recipe.data)
+    digests = frozenset(clip.digest for clip in (*unseen, *earlier))
     trained = spans_of(clip for clip in used if clip.digest not in digests)
     if all(span.video.num_frames == 1 for span in trained):
         raise InvalidRequestError(f"{recipe.data} has no video that is not held out, and pictures teach no motion; add clips", field="data")
-    return Footage([*given, *apart], trained, spans_of(unseen[:MOST_HELD_OUT]), _phase_folders(given, Path(recipe.data)))
+    return Footage([*given, *apart], trained, spans_of(unseen[:MOST_HELD_OUT]), _phase_folders(given, Path(recipe.data)), digests)
+
+
+def _still_held_out(clips: Sequence[Clip], noted: Sequence[Mapping[str, Any]]) -> list[Clip]:
+    """Return the clips that were held out, by their content. One that was saved anew is known by its name."""
+    held_out = [row for row in noted if row["is_held_out"]]
+    digests = {row["digest"] for row in held_out}
+    known, present = {row["digest"] for row in noted}, {clip.digest for clip in clips}
+    replaced = {row["video"] for row in held_out if row["digest"] not in present}
+    found = (clip for clip in clips if clip.digest in digests or (clip.digest not in known and readable(clip.row.name) in replaced))
+    return list({clip.digest: clip for clip in found if clip.bucket is not None}.values())
+
+
+def _is_video(clip: Clip) -> bool:
+    return clip.bucket is not None and clip.bucket.num_frames > 1
 
 
 def warnings_of(footage: Footage) -> list[str]:
@@ -167,7 +200,7 @@ def _used(clips: Sequence[Clip], place: str) -> list[Clip]:
 
 def _set_apart(clips: Sequence[Clip], place: str) -> list[Clip]:
     """Choose the held-out videos by their content, so that the choice does not depend on names. One has sound, if two clips have."""
-    videos = list({clip.digest: clip for clip in clips if clip.bucket is not None and clip.bucket.num_frames > 1}.values())
+    videos = list({clip.digest: clip for clip in clips if _is_video(clip)}.values())
     if len(videos) < 2:
         raise InvalidRequestError(
             f"{place} has fewer than two videos that can be used, and one is held out; add more, or divide a film with `aiprod data split`",

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Protocol
+from typing import Any, Protocol
 
 import torch
 
@@ -19,12 +19,14 @@ from aiprod_components.training.objectives.tiny_decoder import TinyDecoderObject
 from aiprod_components.training.objectives.upsampler import UpsamplerObjective
 from aiprod_components.training.objectives.vae import VAEObjective
 from aiprod_components.training.tuning.dataset import Watcher
-from aiprod_components.training.tuning.loop import Figures
+from aiprod_components.training.tuning.loop import Figures, Observer
+from aiprod_components.training.tuning.ranks import count_ranks, own_rank, own_share, wait_for_all
 from aiprod_components.training.whole.encoded import FULL, HALF, LatentStore
 from aiprod_components.training.whole.footage import Footage, Span, spread
-from aiprod_components.training.whole.part_recipes import RECIPES
-from aiprod_components.training.whole.parts import PHASES
+from aiprod_components.training.whole.part_recipes import recipe_of_round
+from aiprod_components.training.whole.parts import PARTS, PHASES
 from aiprod_components.training.whole.pixels import HELD_OUT_SPANS, CropSource, FrameReader
+from aiprod_components.training.whole.progress import Round
 from aiprod_components.training.whole.recipe import ModelRecipe
 from aiprod_components.training.whole.sizes import Crop
 from aiprod_components.training.whole.sorting import spans_of_phase
@@ -41,17 +43,21 @@ TRAJECTORIES = "trajectories"  # the folder beside a part's weights
 
 
 class Trainable(Protocol):
-    def train(self, folder: Path, *, watch: Callable[[int], None]) -> Figures: ...
+    def train(self, folder: Path, *, watch: Callable[[int], None], observer: Observer) -> Figures: ...
 
 
 class PartObjectives:
-    """Makes the objectives of a run. What they need of the footage is encoded into the folder `cache` when it is first asked for."""
+    """Makes the objectives of a run. What they need of the footage is encoded into the folder `cache` when it is first asked for.
 
-    def __init__(self, recipe: ModelRecipe, footage: Footage, *, cache: Path, watcher: Watcher) -> None:
+    Several ranks each encode a share. `encoder` is the file of the VAE that decides the latents.
+    """
+
+    def __init__(self, recipe: ModelRecipe, footage: Footage, *, cache: Path, encoder: Path, watcher: Watcher) -> None:
         self.recipe = recipe
         self.footage = footage
         self.reader = FrameReader([*footage.trained, *footage.held_out])
         self._cache = cache
+        self._encoder = encoder
         self._watcher = watcher
         self._size = recipe.sized
         self._device = torch.device(recipe.device)
@@ -60,8 +66,13 @@ class PartObjectives:
         self._seen = spread(footage.trained, sum(recipe.parts[phase].steps * recipe.parts[phase].batch for phase in PHASES))
         self._sounds = SoundStore(cache / "sounds", self._size.audio_vae.sample_rate)
 
-    def objective(self, part: str, place: Place) -> Trainable:
-        makers: Mapping[str, Callable[[str, Place], Trainable]] = {
+    def count_steps(self, left: Round) -> int:
+        """Return the steps of a round. The previews are always fitted whole."""
+        return self.recipe.parts[left.part].steps if left.part == "preview" else left.steps
+
+    def objective(self, left: Round, place: Place) -> Trainable:
+        """Return the objective of a round, which goes on with its network if `place.weights` has that."""
+        makers: Mapping[str, Callable[[str, Any, Place], Trainable]] = {
             "vae": self._vae,
             **dict.fromkeys(PHASES, self._phase),
             "upsampler": self._upsampler,
@@ -76,12 +87,13 @@ class PartObjectives:
             "listening": self._sound,
             "tiny_decoder": self._tiny_decoder,
         }
-        return makers[part](part, place)
+        goes_on = (place.weights / f"{PARTS[left.part].network}.safetensors").is_file()
+        return makers[left.part](left.part, recipe_of_round(self.recipe, left, goes_on=goes_on), place)
 
-    def _vae(self, part: str, place: Place) -> Trainable:
-        return VAEObjective(RECIPES[part](self.recipe, part), place, self._crops(part, self._size.vae_crop, half_share=0.3))
+    def _vae(self, part: str, made: Any, place: Place) -> Trainable:
+        return VAEObjective(made, place, self._crops(part, self._size.vae_crop, half_share=0.3))
 
-    def _phase(self, part: str, place: Place) -> Trainable:
+    def _phase(self, part: str, made: Any, place: Place) -> Trainable:
         trained, rows = self._seen, self.recipe.parts[part].rows
         full_share = self._size.full_share
         stores = self._encoded(place, HALF, [*trained, *self._unseen])
@@ -94,25 +106,23 @@ class PartObjectives:
             (Pool(FULL, full, rows=max(rows // FULL_TOKENS, 1)), full_share),
         ]
         source = SpanSource(stores, pools, self._unseen, CAPTION_DROPOUT)
-        return FlowObjective(
-            RECIPES[part](self.recipe, part), place, source, self._prompts(place, [*trained, *full], learns=part != "refinement")
-        )
+        return FlowObjective(made, place, source, self._prompts(place, [*trained, *full], learns=part != "refinement"))
 
-    def _upsampler(self, part: str, place: Place) -> Trainable:
+    def _upsampler(self, part: str, made: Any, place: Place) -> Trainable:
         vae = load_model(VideoVAE, VideoVAEConfig, place.weights / "vae").to(self._device)
         crops = replace(self._crops(part, self._size.upsampler_crop), filling_share=FILLING_SHARE)
         source = PairSource(crops, vae, self._device)
-        return UpsamplerObjective(RECIPES[part](self.recipe, part), place, source)
+        return UpsamplerObjective(made, place, source)
 
-    def _refiner(self, part: str, place: Place) -> Trainable:
+    def _refiner(self, part: str, made: Any, place: Place) -> Trainable:
         spans = self._subset(part=part, most=self._size.full_spans)
         self._encoded(place, HALF, [*spans, *self._unseen])
         source = self._source(part, place, FULL, spans, self._unseen)
-        return FlowObjective(RECIPES[part](self.recipe, part), place, source, self._prompts(place, spans))
+        return FlowObjective(made, place, source, self._prompts(place, spans))
 
-    def _distilled(self, part: str, place: Place) -> Trainable:
+    def _distilled(self, part: str, made: Any, place: Place) -> Trainable:
         return DistillationObjective(
-            RECIPES[part](self.recipe, part),
+            made,
             place,
             self._source(part, place, HALF, self._seen, self._unseen[: self.recipe.parts[part].steps], dropout=0.0),
             self._prompts(place, self._seen),
@@ -121,30 +131,30 @@ class PartObjectives:
             kept=place.output.parent / TRAJECTORIES / f"{self.recipe.parts[part].rows}",
         )
 
-    def _control(self, part: str, place: Place) -> Trainable:
+    def _control(self, part: str, made: Any, place: Place) -> Trainable:
         spans = self._subset(part=part, most=self._size.control_spans, moving=True)
         unseen = spread(_moving(self._unseen), max(len(spans) // 8, 1))
         self._encoded(place, part, [*spans, *unseen])
         source = self._source(part, place, HALF, spans, unseen, dropout=CONTROL_DROPOUT)
-        return FlowObjective(RECIPES[part](self.recipe, part), place, source, self._prompts(place, spans))
+        return FlowObjective(made, place, source, self._prompts(place, spans))
 
-    def _preview(self, part: str, place: Place) -> Trainable:
+    def _preview(self, part: str, made: Any, place: Place) -> Trainable:
         source = self._crops(part, self._size.vae_crop, half_share=0.5, rows=self.recipe.parts[part].batch)
-        return PreviewObjective(RECIPES[part](self.recipe, part), place, source, batches=self.recipe.parts[part].steps)
+        return PreviewObjective(made, place, source, batches=self.recipe.parts[part].steps)
 
-    def _tiny_decoder(self, part: str, place: Place) -> Trainable:
-        return TinyDecoderObjective(RECIPES[part](self.recipe, part), place, self._crops(part, self._size.vae_crop, half_share=0.3))
+    def _tiny_decoder(self, part: str, made: Any, place: Place) -> Trainable:
+        return TinyDecoderObjective(made, place, self._crops(part, self._size.vae_crop, half_share=0.3))
 
-    def _audio_vae(self, part: str, place: Place) -> Trainable:
-        return AudioVAEObjective(RECIPES[part](self.recipe, part), place, self._pieces(part))
+    def _audio_vae(self, part: str, made: Any, place: Place) -> Trainable:
+        return AudioVAEObjective(made, place, self._pieces(part))
 
-    def _vocoder(self, part: str, place: Place) -> Trainable:
-        return VocoderObjective(RECIPES[part](self.recipe, part), place, self._pieces(part))
+    def _vocoder(self, part: str, made: Any, place: Place) -> Trainable:
+        return VocoderObjective(made, place, self._pieces(part))
 
-    def _sound(self, part: str, place: Place) -> Trainable:
+    def _sound(self, part: str, made: Any, place: Place) -> Trainable:
         trained, unseen = self._heard(part)
         source = self._source(part, place, HALF, trained, unseen)
-        return SoundStreamObjective(RECIPES[part](self.recipe, part), place, source, self._prompts(place, [*trained, *unseen]))
+        return SoundStreamObjective(made, place, source, self._prompts(place, [*trained, *unseen]))
 
     def _subset(self, *, part: str, most: int, moving: bool = False) -> list[Span]:
         """Return the spans that are encoded for a part: no more than it will see."""
@@ -168,25 +178,33 @@ class PartObjectives:
         trained, unseen = ([span for span in spans if span.has_sound] for spans in (self.footage.trained, self.footage.held_out))
         trained = spread(trained, self.recipe.parts[part].steps * self.recipe.parts[part].batch)
         unseen = spread(unseen, HELD_OUT_SPANS)
-        if missing := self._sounds.missing([*trained, *unseen]):
+        if missing := self._sounds.missing(_own_clips([*trained, *unseen])):
             with self._watcher.counted("reading sounds", len(missing)) as watch:
                 self._sounds.add(missing, watch=watch)
+        wait_for_all()
         return trained, unseen
 
     def _encoded(self, place: Place, view: str, spans: Sequence[Span]) -> Stores:
-        store = LatentStore(self._cache / "latents", self.reader, weights=place.weights, device=self._device)
-        if missing := store.missing(view, spans):
+        store = LatentStore(self._cache / "latents", self.reader, weights=place.weights, encoder=self._encoder, device=self._device)
+        if missing := store.missing(view, _own_clips(spans)):
             with self._watcher.counted(f"encoding clips ({view})", len(missing)) as watch:
                 store.add(view, missing, watch=watch)
+        wait_for_all()
         return Stores(store, self._sounds)
 
     def _prompts(self, place: Place, spans: Sequence[Span], *, learns: bool = False) -> StoredPrompts:
         store = StateStore(self._cache / "captions")
         captions = (caption for span in (*spans, *self._unseen) for caption in span.captions)
-        if missing := store.missing(["", *captions]):
+        if missing := store.missing(own_share(list(dict.fromkeys(["", *captions])))):
             with self._watcher.counted("encoding captions", len(missing)) as watch:
                 store.add(missing, weights=place.weights, device=self._device, watch=watch)
+        wait_for_all()
         return StoredPrompts(store, place.weights, learns=learns, device=self._device)
+
+
+def _own_clips(spans: Sequence[Span]) -> list[Span]:
+    """Return this rank's share of some spans. Those of a clip stay together, since they are decoded together."""
+    return [span for span in spans if int(span.digest[-8:], 16) % count_ranks() == own_rank()]
 
 
 def _moving(spans: Sequence[Span]) -> list[Span]:

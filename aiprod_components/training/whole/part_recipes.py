@@ -7,7 +7,7 @@ from typing import Any
 from aiprod_components.models.configs import PreviewConfig
 from aiprod_components.models.tiny_decoder_file import TinyDecoderConfig
 from aiprod_components.training.objectives.backbones import GRID, Factors, NoiseLevels
-from aiprod_components.training.objectives.base import RecipeSchedule
+from aiprod_components.training.objectives.base import BaseRecipe, RecipeSchedule
 from aiprod_components.training.objectives.distillation import DistillationRecipe
 from aiprod_components.training.objectives.flow import Control, FlowRecipe, Given
 from aiprod_components.training.objectives.preview import PreviewRecipe
@@ -17,12 +17,14 @@ from aiprod_components.training.objectives.tiny_decoder import TinyDecoderRecipe
 from aiprod_components.training.objectives.upsampler import UpsamplerRecipe
 from aiprod_components.training.objectives.vae import VAERecipe
 from aiprod_components.training.whole.parts import PHASES, REQUIRED
+from aiprod_components.training.whole.progress import Round
 from aiprod_components.training.whole.recipe import ModelRecipe
 
 GIVEN = Given(first=0.15, beginning=0.15, stills=0.2)
 ALL_LAYERS = "attention|feed_forward|convolution|leave"
 FITTED_WINDOWS = 4096  # from which a linear code is computed, unless the part's steps see fewer
 TEACHER_PACE = 3
+ROUND_SEEDS = 1_000_000  # from one round of a part to the next, which draws other clips and noise
 # The specification's 0.1 would pull a linear code towards zero, and the encoder would learn to cancel it.
 KL_WEIGHT = 1e-6
 
@@ -152,6 +154,23 @@ RECIPES: Mapping[str, Callable[[ModelRecipe, str], Any]] = {
     "listening": sound_recipe,
     "tiny_decoder": tiny_decoder_recipe,
 }
+
+
+def recipe_of_round(recipe: ModelRecipe, left: Round, *, goes_on: bool) -> Any:
+    """Return the recipe of a round's objective. If it `goes_on`, it begins with the weights that its network has now."""
+    made = RECIPES[left.part](recipe, left.part)
+    if isinstance(made, PreviewRecipe):  # which is fitted whole
+        return made
+    changes = {"schedule": made.schedule.model_copy(update={"steps": left.steps}), "seed": made.seed + ROUND_SEEDS * (left.number - 1)}
+    return made.model_copy(update=changes | (_going_on(made, left.part) if goes_on else {}))
+
+
+def _going_on(made: BaseRecipe, part: str) -> dict[str, Any]:
+    if isinstance(made, FlowRecipe) and made.control is not None:
+        return {"control": made.control.model_copy(update={"start_from": part})}
+    # The other networks were trained on the two VAEs' latents, so these stay as they are.
+    steady = {"vae": {"frozen_encoder": True}, "audio_vae": {"kept": 1.0}}
+    return {"start_from": made.component, **steady.get(part, {})}
 
 
 def _common(recipe: ModelRecipe, part: str) -> dict[str, Any]:

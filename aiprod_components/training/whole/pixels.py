@@ -15,7 +15,7 @@ from torch import Tensor
 from aiprod_components.byte_cache import ByteCache
 from aiprod_components.media.films import read_film
 from aiprod_components.training.objectives.sources import Pixels
-from aiprod_components.training.whole.footage import Span, spread
+from aiprod_components.training.whole.footage import Span, names_of, spread
 from aiprod_components.training.whole.sizes import Crop
 
 KEPT_BYTES = 4 * 2**30  # of decoded frames
@@ -73,10 +73,16 @@ class CropSource:
     filling_share: float = 0.0
 
     def draw(self, number: int, rng: random.Random) -> Pixels:
-        pool = self._pool(number)
+        is_half, margin, spans = self._choose(number, rng)
+        return torch.stack([self._window(span, rng, is_half=is_half, margin=margin) for span in spans])
+
+    def name_clips(self, number: int, rng: random.Random) -> tuple[str, ...]:
+        return names_of(self._choose(number, rng)[2])
+
+    def _choose(self, number: int, rng: random.Random) -> tuple[bool, int, list[Span]]:
         is_half = rng.random() < self.half_share
         margin = 0 if rng.random() < self.filling_share else MARGIN
-        return torch.stack([self._window(span, rng, is_half=is_half, margin=margin) for span in rng.choices(pool, k=self.rows)])
+        return is_half, margin, rng.choices(self._pool(number), k=self.rows)
 
     def held_out(self) -> list[Pixels]:
         spans = spread([span for span in self.unseen if span.video.num_frames >= self._length], HELD_OUT_SPANS)

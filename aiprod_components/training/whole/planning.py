@@ -1,12 +1,9 @@
 """clips and wishes -> the recipe of a new model, its checked footage, and the parts that are left to train"""
 
-import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
-
-import yaml
 
 from aiprod_components.catalogue import or_default
 from aiprod_components.errors import InvalidRequestError
@@ -15,18 +12,21 @@ from aiprod_components.text_files import read_yaml
 from aiprod_components.training.data.files import readable
 from aiprod_components.training.devices import check_device
 from aiprod_components.training.labels import lack_of_labels
-from aiprod_components.training.tuning.dataset import ROWS, Watcher
-from aiprod_components.training.tuning.recipe import FILE, is_run
+from aiprod_components.training.tuning.dataset import Watcher
+from aiprod_components.training.tuning.recipe import is_run
+from aiprod_components.training.tuning.starts import RECIPE, Row, note_start, read_noted_clips
 from aiprod_components.training.whole.checks import check_output, check_report
+from aiprod_components.training.whole.first_weights import check_fits, fields_of_model
 from aiprod_components.training.whole.footage import Footage, check_footage, warnings_of
 from aiprod_components.training.whole.parts import GROUPS, PARTS, built_on
-from aiprod_components.training.whole.progress import Progress
-from aiprod_components.training.whole.recipe import SHORTEST_SIDE, ModelRecipe, default_fields, with_wishes
+from aiprod_components.training.whole.progress import Progress, Round
+from aiprod_components.training.whole.recipe import SHORTEST_SIDE, ModelRecipe, PartSettings, default_fields, with_wishes
 from aiprod_components.training.whole.text import config_of
 from aiprod_components.written_values import meant_or_all, read_model
 
 # The fields that all parts depend on. The others are about the machine, the report, or one part.
-FIXED = ("new_model", "text_encoder", "size", "patch", "phase_share", "seed", "sound", "time")
+FIXED = ("new_model", "weights", "text_encoder", "size", "patch", "seed", "sound", "time")
+GONE = "is gone"
 ANEW = "begin another model with another --output"
 
 Fit = Callable[[ModelRecipe, Footage, Mapping[str, Any]], ModelRecipe]  # suits a recipe to a card; it also gets the wishes
@@ -34,7 +34,7 @@ Fit = Callable[[ModelRecipe, Footage, Mapping[str, Any]], ModelRecipe]  # suits 
 
 @dataclass(frozen=True)
 class ModelRun:
-    """A planned run. `left` are the parts that it trains now. `outdated` were begun with other settings, or on such parts."""
+    """A planned run. `left` are the parts that it trains now. `outdated` begin anew, and are set aside."""
 
     recipe: ModelRecipe
     footage: Footage
@@ -50,10 +50,15 @@ class ModelRun:
     def progress(self) -> Progress:
         return Progress(self.folder)
 
+    @property
+    def rounds(self) -> dict[str, Round]:
+        """The rounds that the model lacks before the run has begun, also of parts that it does not train now."""
+        return self.progress.rounds_left(self.recipe, anew=self.outdated)
+
 
 def is_model_run(folder: Path) -> bool:
     """Return whether a folder is the run of a new model, and not that of a LoRA."""
-    return is_run(folder) and isinstance(content := read_yaml(folder / FILE).content, dict) and "new_model" in content
+    return is_run(folder) and isinstance(content := read_yaml(folder / RECIPE).content, dict) and "new_model" in content
 
 
 def plan_model(
@@ -64,12 +69,17 @@ def plan_model(
     folder: Path | None,
     watcher: Watcher,
     fit: Fit = lambda recipe, footage, wishes: recipe,
+    anew: bool = False,
+    workers: int = 1,
 ) -> ModelRun:
     """Plan a run on clips, or the one that goes on in the folder `source`. `parts` are trained alone; empty means all.
 
-    What is not wished stays as it was when the run began. Raises InvalidRequestError when it cannot begin, or was begun otherwise.
+    With `anew` they begin again. What is not wished stays as it was at the last start.
+    Raises InvalidRequestError when it cannot begin, or was begun with another size.
     """
     named = named_parts(parts)
+    if anew and not named:
+        raise InvalidRequestError("--anew needs the parts that begin again; add --part, such as --part refiner", field="anew")
     if is_model_run(source):
         folder = source
     else:
@@ -78,30 +88,36 @@ def plan_model(
     progress, noted = Progress(folder), _noted_in(folder)
     has_begun = any(map(progress.has_begun, PARTS))
     begun = noted if has_begun or folder == source else None  # a start that has saved nothing binds no later command
-    fields = default_fields(wishes.get("new_model"), wishes) if begun is None else begun.model_dump(mode="json")
+    fields = _first_fields(wishes) if begun is None else begun.model_dump(mode="json")
     recipe = with_wishes(fields, wishes, chosen=named)
     check_device(recipe.device, gpu_is_elsewhere=True)
     check_output(Path(recipe.output), progress, former=None if noted is None else Path(noted.output))
     check_report(recipe)
-    recipe = _with_text_encoder(recipe, begun, is_wished="text_encoder" in wishes)
+    if recipe.weights is None:
+        recipe = _with_text_encoder(recipe, begun, is_wished="text_encoder" in wishes)
+    elif begun is None:
+        check_fits(recipe, Path(recipe.weights))
     if begun is not None:
         _check_clips_are_there(recipe, folder)
     if has_begun:  # size and steps stay as they began
         wishes = {name: wish for name, wish in wishes.items() if name != "time"}
-    recipe, footage = _with_footage(recipe, wishes, named=named, watcher=watcher, fit=fit)
-    outdated = [] if begun is None else _outdated(recipe, begun, footage, progress, named=named)
-    left = [part for part in recipe.trained_parts if part in (named or PARTS) and (part in outdated or not progress.has_ended(part))]
+    rows = read_noted_clips(folder) if has_begun else []
+    recipe, footage = _with_footage(recipe, wishes, named=named, noted=rows, watcher=watcher, fit=fit)
+    recipe = _with_workers(recipe, workers)
+    outdated = [] if begun is None else _outdated(recipe, begun, progress, named=named, anew=anew)
+    left = [part for part in progress.rounds_left(recipe, anew=outdated) if part in (named or PARTS)]
     _check_needs(left, outdated, progress)
     return ModelRun(recipe, footage, folder, left, outdated)
 
 
-def note_run(run: ModelRun) -> None:
-    """Write the recipe and the clips into the run's folder."""
-    recipe = yaml.safe_dump(run.recipe.model_dump(mode="json"), sort_keys=False, allow_unicode=True, width=140)
-    rows = "".join(json.dumps(row) + "\n" for row in _rows_of(run.footage))
-    for name, text in ((ROWS, rows), (FILE, recipe)):
-        (partial := run.folder / f"{name}.partial").write_text(text, encoding="utf-8")
-        partial.replace(run.folder / name)
+def note_run(run: ModelRun) -> list[str]:
+    """Write the recipe and the clips into the run's folder, and return sentences about what has changed."""
+    steps = {part: run.progress.steps_taken(part) for part in PARTS if run.progress.has_begun(part)}
+    rows = _rows_of(run.footage)
+    if steps or run.outdated:  # a held-out clip stays so when it comes back
+        present = {row["digest"] for row in rows}
+        rows += [row | {"reason": GONE} for row in read_noted_clips(run.folder) if row["is_held_out"] and row["digest"] not in present]
+    return note_start(run.recipe.model_dump(mode="json"), rows, run.folder, steps=steps)
 
 
 def named_parts(parts: Sequence[str]) -> list[str]:
@@ -116,6 +132,24 @@ def named_parts(parts: Sequence[str]) -> list[str]:
     return named
 
 
+def _first_fields(wishes: Mapping[str, Any]) -> dict[str, Any]:
+    fields = default_fields(wishes.get("new_model"), wishes)
+    if wishes.get("weights") is None:
+        return fields
+    if "text_encoder" in wishes:
+        raise InvalidRequestError("a run with --weights keeps that model's text encoder; leave text_encoder out", field="text_encoder")
+    return fields | fields_of_model(Path(str(wishes["weights"])))
+
+
+def _with_workers(recipe: ModelRecipe, workers: int) -> ModelRecipe:
+    """Compute so few clips at once that each worker has some of every step."""
+    parts: dict[str, PartSettings] = {}
+    for part, settings in recipe.parts.items():
+        most = max(settings.batch // workers, 1)
+        parts[part] = settings.model_copy(update={"at_once": most}) if settings.rows > most else settings
+    return recipe.model_copy(update={"parts": parts})
+
+
 def _output_of(wishes: Mapping[str, Any]) -> Path:
     if "output" not in wishes:
         raise InvalidRequestError("a new model needs a folder of its own; add --output FOLDER", field="output")
@@ -127,7 +161,7 @@ def _noted_in(folder: Path) -> ModelRecipe | None:
         return None
     if not is_model_run(folder):
         raise InvalidRequestError(f"{folder} is the run of a LoRA or a denoiser; name another --folder", field="folder")
-    return read_model(folder / FILE, ModelRecipe)
+    return read_model(folder / RECIPE, ModelRecipe)
 
 
 def _with_text_encoder(recipe: ModelRecipe, begun: ModelRecipe | None, *, is_wished: bool) -> ModelRecipe:
@@ -147,17 +181,17 @@ def _check_clips_are_there(recipe: ModelRecipe, folder: Path) -> None:
 
 
 def _with_footage(
-    recipe: ModelRecipe, wishes: Mapping[str, Any], *, named: Sequence[str], watcher: Watcher, fit: Fit
+    recipe: ModelRecipe, wishes: Mapping[str, Any], *, named: Sequence[str], noted: Sequence[Row], watcher: Watcher, fit: Fit
 ) -> tuple[ModelRecipe, Footage]:
     """Check the clips, and suit the recipe to them and to the card."""
     is_asked = wishes.get("sound") is True or any(PARTS[part].is_sound for part in named)
     size = recipe.size
     if "time" in wishes and "size" not in wishes:  # the time chooses the size, and smaller clips may do for that
         size = size.model_copy(update={"width": SHORTEST_SIDE, "height": SHORTEST_SIDE})
-    footage = check_footage(recipe.model_copy(update={"size": size}), watcher)
+    footage = check_footage(recipe.model_copy(update={"size": size}), watcher, noted=noted)
     fitted = fit(_with_sound(recipe, footage, is_asked=is_asked), footage, wishes)
     if fitted.size != size:
-        footage = check_footage(recipe.model_copy(update={"size": fitted.size}), watcher)
+        footage = check_footage(recipe.model_copy(update={"size": fitted.size}), watcher, noted=noted)
     for warning in warnings_of(footage):
         watcher.say(f"warning: {warning}")
     return _with_sound(fitted, footage, is_asked=is_asked), footage
@@ -170,50 +204,45 @@ def _with_sound(recipe: ModelRecipe, footage: Footage, *, is_asked: bool) -> Mod
     return recipe.model_copy(update={"sound": footage.has_sound})
 
 
-def _outdated(recipe: ModelRecipe, begun: ModelRecipe, footage: Footage, progress: Progress, *, named: Sequence[str]) -> list[str]:
-    """Return the begun parts that must begin anew. Raises InvalidRequestError unless `--part` names each whose settings have changed."""
+def _outdated(recipe: ModelRecipe, begun: ModelRecipe, progress: Progress, *, named: Sequence[str], anew: bool) -> list[str]:
+    """Return the begun parts that must begin anew. Raises InvalidRequestError for one that `--part` does not name."""
     started, folder = [part for part in PARTS if progress.has_begun(part)], progress.folder
     if not started:
         return []
     for name in FIXED:
         if (now := getattr(recipe, name)) != (then := getattr(begun, name)):
             raise InvalidRequestError(f"{folder} was begun with {name} {then}, and not {now}; leave it out, or {ANEW}", field=name)
-    _check_same_clips(footage, folder)
-    changed = list[str]()
-    for part in started:
-        now, then = (each.parts[part].model_dump(exclude={"at_once"}) for each in (recipe, begun))
-        if field := next((field for field in now if now[field] != then[field]), None):
+    changed = [part for part in started if anew and part in named]
+    for part in filter(progress.has_ended, started):
+        if part not in changed and (field := _contradicted(recipe, begun, part, progress)):
             if part not in named:
+                then, now = (getattr(each.parts[part], field) for each in (begun, recipe))
                 raise InvalidRequestError(
-                    f"{folder} was begun with {part}.{field} {then[field]}, and not {now[field]}; leave it out, add --part {part} to "
-                    f"train that part anew, or {ANEW}",
+                    f"{part} has ended with {part}.{field} {then}, and not {now}; leave it out, give it more {part}.steps to go on, or "
+                    f"add --part {part} to begin it anew, which sets it aside with the parts that are built on it",
                     field=f"{part}.{field}",
                 )
             changed.append(part)
     return [part for part in started if part in (*changed, *built_on(changed))]
 
 
-def _check_same_clips(footage: Footage, folder: Path) -> None:
-    def by_content(rows: Sequence[Mapping[str, Any]]) -> dict[str, str]:
-        return {json.dumps([row["digest"], row["captions"], row["is_held_out"]]): row["video"] for row in rows if row["reason"] is None}
-
-    then = by_content([json.loads(line) for line in (folder / ROWS).read_bytes().splitlines()])
-    now = by_content(_rows_of(footage))
-    if names := sorted({(then | now)[key] for key in then.keys() ^ now.keys()}):
-        raise InvalidRequestError(
-            f"{folder} was begun with other clips: {len(names)} are new, changed or gone, such as {names[0]}; put them back, or {ANEW}",
-            field="data",
-        )
+def _contradicted(recipe: ModelRecipe, begun: ModelRecipe, part: str, progress: Progress) -> str | None:
+    """Return a setting of a part that has ended which no further step could follow."""
+    now, then = recipe.parts[part], begun.parts[part]
+    if now.steps < progress.result_of(part).steps:
+        return "steps"
+    if part in progress.rounds_left(recipe):
+        return None
+    return next((field for field in ("batch", "learning_rate") if getattr(now, field) != getattr(then, field)), None)
 
 
 def _rows_of(footage: Footage) -> list[dict[str, Any]]:
-    unseen = {span.digest for span in footage.held_out}
     return [
         {
             "video": readable(clip.row.name),
             "digest": clip.digest,
             "captions": list(clip.row.captions),
-            "is_held_out": clip.digest in unseen,
+            "is_held_out": clip.digest in footage.unseen,
             "reason": clip.reason or None,
         }
         for clip in footage.clips

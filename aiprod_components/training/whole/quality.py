@@ -31,9 +31,9 @@ from aiprod_components.training.whole.encoded import decode
 from aiprod_components.training.whole.footage import Span, spread
 from aiprod_components.training.whole.pixels import HELD_OUT_SPANS, FrameReader, Frames, halved, resized
 from aiprod_components.training.whole.planning import ModelRun
+from aiprod_components.training.whole.progress import SAMPLES
 from aiprod_components.values import VideoShape
 
-SAMPLES = "samples"
 SHOWN = 4  # captions of held-out clips for which videos are made; FVD takes all
 PAIRED = 64  # held-out spans at most, where FVD or LPIPS is computed
 
@@ -43,6 +43,9 @@ class Likeness(NamedTuple):
 
     psnr: float
     ssim: float
+
+    def describe(self) -> str:
+        return f"PSNR {self.psnr:.2f} dB, SSIM {self.ssim:.3f}"
 
 
 @dataclass(frozen=True)

@@ -14,6 +14,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.model_file import VideoSize
 from aiprod_components.training.devices import check_device
 from aiprod_components.training.precision import fastest_dtype
+from aiprod_components.training.tuning.trackers import TrackerName
 from aiprod_components.training.whole.parts import PARTS, REQUIRED
 from aiprod_components.training.whole.sizes import SIZES, Size, SizeName
 from aiprod_components.training.whole.times import seconds_in
@@ -24,7 +25,7 @@ SIDE = 32  # of which sides are multiples: stage 1 has half of them, in latents 
 SHORTEST_SIDE = 64
 FEWEST_FRAMES = 17  # a chunk of a long video begins with nine frames of the one before
 OPTIONAL = tuple(name for name in PARTS if name not in REQUIRED)
-PATHS = ("data", "output", "held_out", "i3d", "alexnet")
+PATHS = ("data", "output", "weights", "held_out", "i3d", "alexnet")
 
 
 class PartSettings(Strict):
@@ -50,6 +51,7 @@ class ModelRecipe(Strict):
     new_model: SizeName
     data: str
     output: str
+    weights: str | None = None  # a finished model that all parts begin with (None: untrained networks)
     held_out: str | None = None  # clips that are only measured (None: some of `data`)
     caption: str | None = None  # of clips that have none
     text_encoder: str = DEFAULT_PARTS["pretrained"]
@@ -69,6 +71,7 @@ class ModelRecipe(Strict):
     time: str | None = Field(default=None, coerce_numbers_to_str=True)  # such as "6 weeks", by which size and steps are chosen
     hours: float | None = Field(default=None, gt=0, allow_inf_nan=False)  # of footage that the run is planned for (None: of the clips)
     save_every_seconds: PositiveFloat = 180
+    report_to: tuple[TrackerName, ...] = ()
     prompts: tuple[str, ...] = ()  # of the samples that the model card shows
     i3d: str | None = None  # the file with which FVD is computed
     alexnet: str | None = None  # and LPIPS

@@ -1,23 +1,37 @@
-"""a planned run -> its parts, one after the other -> the model's folder, with a report and a model card"""
+"""a planned run -> its parts, one after the other -> the model's folder, with a report and a model card
+
+A model's folder that is finished stays as it is until all parts of its successor have ended.
+"""
 
 import gc
 import shutil
 import time
+from pathlib import Path
 
+import torch
+
+from aiprod_components.errors import NumericalError
 from aiprod_components.families.model_file import FAMILY
 from aiprod_components.training.devices import check_device
+from aiprod_components.training.disk import full_disk_errors
 from aiprod_components.training.model_upload import CARD
 from aiprod_components.training.objectives.base import Place
+from aiprod_components.training.objectives.flow import FlowObjective
+from aiprod_components.training.tuning.checkpoints import list_checkpoints, saved_step
 from aiprod_components.training.tuning.dataset import Watcher
 from aiprod_components.training.tuning.estimate import duration
-from aiprod_components.training.tuning.loop import LOG, saved_step
+from aiprod_components.training.tuning.ranks import is_first, wait_for_all
+from aiprod_components.training.tuning.trackers import Trackers
 from aiprod_components.training.whole.card import write_card
+from aiprod_components.training.whole.first_weights import copy_model
+from aiprod_components.training.whole.model_folder import files_in, install, link_all
 from aiprod_components.training.whole.part_objectives import PartObjectives
-from aiprod_components.training.whole.parts import PARTS
+from aiprod_components.training.whole.parts import PARTS, PHASES
 from aiprod_components.training.whole.planning import ModelRun, note_run
-from aiprod_components.training.whole.progress import UNTRAINED, Result, install
+from aiprod_components.training.whole.progress import SAMPLES, UNTRAINED, WEIGHTS, Result, Round
 from aiprod_components.training.whole.quality import measure_quality
 from aiprod_components.training.whole.report import write_report
+from aiprod_components.training.whole.samples import PhaseSampler, measure_vae
 from aiprod_components.training.whole.text import write_untrained
 
 CACHE = "cache"
@@ -25,66 +39,124 @@ CACHE = "cache"
 
 def train_model(run: ModelRun, *, watcher: Watcher) -> bool:
     """Train the parts that are left, each from where it was. Return whether the model is whole."""
+    check_device(run.recipe.device)  # the plan may be one for another machine
+    begin_run(run, watcher=watcher)
+    return train_parts(run, watcher=watcher)
+
+
+def begin_run(run: ModelRun, *, watcher: Watcher) -> None:
+    """Set outdated parts aside, and note the settings. One process does this, once for a plan."""
+    progress = run.progress
+    with full_disk_errors(run.folder):
+        if not any(map(progress.has_begun, PARTS)):  # its settings may have changed
+            for name in (CACHE, UNTRAINED):
+                shutil.rmtree(run.folder / name, ignore_errors=True)
+        known = files_in(progress.latest_weights())
+        if run.outdated:
+            place = progress.set_aside(run.outdated)
+            watcher.say(f"set aside in {place}, to begin anew: {', '.join(run.outdated)}")
+        for change in note_run(run):
+            watcher.say(change)
+        _write_first_weights(run)
+        for name in () if _is_finished(run.output) else known.keys() - files_in(progress.latest_weights()).keys():
+            (run.output / name).unlink(missing_ok=True)
+        _gather_weights(run)
+
+
+def train_parts(run: ModelRun, *, watcher: Watcher) -> bool:
+    """Train those of a begun run's parts that are still left. Several ranks all call this; the first returns whether the model is whole."""
     recipe, progress = run.recipe, run.progress
-    check_device(recipe.device)  # the plan may be one for another machine
-    if not any(map(progress.has_begun, PARTS)):  # its settings may have changed
-        shutil.rmtree(run.folder / CACHE, ignore_errors=True)
-        progress.forget([UNTRAINED], model=run.output)
-    if run.left:
-        (run.output / CARD).unlink(missing_ok=True)  # by which a finished model is known
-    progress.forget(reversed(run.outdated), model=run.output)
-    note_run(run)
-    _write_text_encoder(run)
-    _restore(run)
-    objectives = PartObjectives(recipe, run.footage, cache=run.folder / CACHE, watcher=watcher)
-    for part in run.left:
-        _train_part(run, part, objectives, watcher)
-        gc.collect()  # hooks hold their networks in cycles
-        write_report(run)
-    if not all(map(progress.has_ended, recipe.trained_parts)):
-        return False
-    quality = measure_quality(run, objectives.reader, watcher)
-    write_report(run, quality)
-    write_card(run, quality)
-    return True
+    check_device(recipe.device)
+    with full_disk_errors(run.folder):
+        if is_first():
+            _gather_weights(run)  # a worker may have been lost just after a part's end
+        wait_for_all()
+        settings = recipe.model_dump(mode="json")
+        trackers = Trackers(recipe.report_to, name=run.output.name, settings=settings, folder=run.folder, say=watcher.say)
+        objectives = PartObjectives(recipe, run.footage, cache=run.folder / CACHE, encoder=_first_vae(run), watcher=watcher)
+        # A round with a checkpoint comes first: it would not see what an earlier part learns now.
+        for only_begun in (True, False):
+            rounds = [left for part, left in progress.rounds_left(recipe).items() if part in run.left]
+            rounds = [left for left in rounds if list_checkpoints(left.folder) or not only_begun]
+            wait_for_all()
+            for left in rounds:
+                _train_round(run, left, objectives, trackers=trackers, watcher=watcher)
+                gc.collect()  # hooks hold their networks in cycles
+                wait_for_all()
+        if not is_first() or progress.rounds_left(recipe):
+            return False
+        install(progress.model, run.output)
+        quality = measure_quality(run, objectives.reader, watcher)
+        write_report(run, quality)
+        write_card(run, quality)
+        return True
 
 
-def _write_text_encoder(run: ModelRun) -> None:
-    """Fetch the T5 before the first part, so that a run fails for it now or not at all."""
-    if not run.progress.has_ended(UNTRAINED):
-        write_untrained(run.recipe.text_encoder, run.progress.weights_of(UNTRAINED), seed=run.recipe.seed)
-        run.progress.end(UNTRAINED, Result(steps=0, held_out={}))
+def _is_finished(output: Path) -> bool:
+    return (output / CARD).is_file()
 
 
-def _restore(run: ModelRun) -> None:
-    """Let the model's folder have the last weights of the parts that have ended."""
-    run.output.mkdir(parents=True, exist_ok=True)
-    run.recipe.sized.model.write(run.output)
-    ended = [UNTRAINED, *filter(run.progress.has_ended, run.recipe.trained_parts)]
-    install(map(run.progress.weights_of, ended), run.output)
+def _first_vae(run: ModelRun) -> Path:
+    """Return the weights that decide the run's latents: a VAE that goes on keeps its encoder."""
+    return run.progress.weights_of("vae" if run.recipe.weights is None else UNTRAINED) / "vae.safetensors"
 
 
-def _train_part(run: ModelRun, part: str, objectives: PartObjectives, watcher: Watcher) -> None:
-    title, steps, folder = PARTS[part].title, run.recipe.parts[part].steps, run.folder / part
+def _write_first_weights(run: ModelRun) -> None:
+    """Fetch the T5 or copy the given model before the first part, so that a run fails for it now or not at all."""
+    recipe, progress = run.recipe, run.progress
+    if progress.has_ended(UNTRAINED):
+        return
+    if recipe.weights is None:
+        write_untrained(recipe.text_encoder, progress.weights_of(UNTRAINED), seed=recipe.seed)
+    else:
+        copy_model(Path(recipe.weights), progress.weights_of(UNTRAINED))
+    progress.end(run.folder / UNTRAINED, Result(steps=0, held_out={}))
+
+
+def _gather_weights(run: ModelRun) -> None:
+    """Let the next part find the latest weights, and the model's folder too while it is unfinished."""
+    link_all(run.progress.latest_weights(), run.progress.model)
+    run.recipe.sized.model.write(run.progress.model)
+    if not _is_finished(run.output):
+        install(run.progress.model, run.output)
+
+
+def _train_round(run: ModelRun, left: Round, objectives: PartObjectives, *, trackers: Trackers, watcher: Watcher) -> None:
+    recipe, part, folder = run.recipe, left.part, left.folder
+    title = PARTS[part].title
     folder.mkdir(exist_ok=True)
     if done := saved_step(folder):
-        watcher.say(f"{title} resumes from step {done} of {steps}")
-    else:
-        (folder / LOG).unlink(missing_ok=True)  # of a start that ended before its first checkpoint
-    began = time.monotonic()
-    objective = objectives.objective(part, Place(FAMILY, weights=run.output, output=run.progress.weights_of(part)))
-    reported = began
+        watcher.say(f"{title} resumes from step {done} of {left.steps}")
+    began = reported = time.monotonic()
+    objective = objectives.objective(left, Place(FAMILY, weights=run.progress.model, output=folder / WEIGHTS))
+    if part in PHASES and isinstance(objective, FlowObjective):
+        objective.on_checkpoint = PhaseSampler(recipe, objective, folder=folder / SAMPLES).sample_if_due
 
     def watch(step: int) -> None:
         nonlocal reported
         show(step)
-        if time.monotonic() - reported > run.recipe.save_every_seconds:
+        if is_first() and time.monotonic() - reported > recipe.save_every_seconds:
             write_report(run)
             reported = time.monotonic()
 
-    with watcher.counted(title, steps) as show:
-        held_out = objective.train(folder, watch=watch)
-    run.progress.end(part, Result(steps=steps, held_out=held_out))
-    _restore(run)
+    earlier = sum(run.progress.result_of(each).steps for each in filter(run.progress.has_ended, recipe.trained_parts))
+    with watcher.counted(title, objectives.count_steps(left)) as show:
+        try:
+            held_out = objective.train(folder, watch=watch, observer=trackers.observer(part, earlier_steps=earlier))
+        except NumericalError as error:
+            rate = f"{part}.learning_rate is {recipe.parts[part].learning_rate:g}"
+            raise NumericalError(f"{title}: {error.message}. {rate}", field=error.field) from error
+    del objective
+    if not is_first():
+        return
+    result = Result(steps=recipe.parts[part].steps, held_out=held_out)
     losses = ", ".join(f"{loss:.4g}" for loss in held_out.values()) or "none, since no held-out clip suits it"
+    if part == "vae":
+        device = torch.device(recipe.device)
+        found = measure_vae(folder / WEIGHTS, run.footage.held_out, objectives.reader, folder=folder / SAMPLES, device=device)
+        result = result.model_copy(update=found._asdict())
+        losses += f"; {found.describe()}"
+    run.progress.end(folder, result)
+    _gather_weights(run)
+    write_report(run)
     watcher.say(f"{title}: ended after {duration(time.monotonic() - began)}; held-out loss {losses}")

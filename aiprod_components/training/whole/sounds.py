@@ -9,14 +9,13 @@ from pathlib import Path
 import torch
 import torch.nn.functional as F
 from jaxtyping import Float
-from safetensors.torch import load_file
 from scipy.signal import resample_poly
 from torch import Tensor
 
 from aiprod_components.media.films import SAMPLE_RATE, stream_film_sound
-from aiprod_components.training.data.cache import save_whole
+from aiprod_components.training.data.entries import is_cached, read_entry, save_whole
 from aiprod_components.training.objectives.sources import Samples
-from aiprod_components.training.whole.footage import Span, spread
+from aiprod_components.training.whole.footage import Span, names_of, spread
 from aiprod_components.training.whole.pixels import HELD_OUT_SPANS
 
 GAINS = (0.25, 2.0)  # between which a piece is made quieter or louder, so that uploads of any level are encoded
@@ -30,11 +29,11 @@ class SoundStore:
     def read(self, span: Span, *, seconds: float, start: float = 0.0) -> Float[Tensor, "2 N"]:
         """Return a piece of a span's sound, with silence after its end."""
         first, count = round(start * self.rate), round(seconds * self.rate)
-        samples = load_file(self._file(span))["samples"][:, first : first + count].float()
+        samples = read_entry(self._file(span), name=f"the sound of {span.file.name}")["samples"][:, first : first + count].float()
         return F.pad(samples, (0, count - samples.shape[1]))
 
     def missing(self, spans: Sequence[Span]) -> list[Span]:
-        return [span for span in spans if not self._file(span).is_file()]
+        return [span for span in spans if not is_cached(self._file(span))]
 
     def add(self, spans: Sequence[Span], *, watch: Callable[[int], None]) -> None:
         done = 0
@@ -62,6 +61,9 @@ class SoundSource:
 
     def draw(self, number: int, rng: random.Random) -> Samples:
         return torch.stack([self._piece(span, rng) for span in rng.choices(self.trained, k=self.rows)])
+
+    def name_clips(self, number: int, rng: random.Random) -> tuple[str, ...]:
+        return names_of(rng.choices(self.trained, k=self.rows))
 
     def held_out(self) -> list[Samples]:
         return [self.store.read(span, seconds=self.seconds)[None] for span in spread(self.unseen, HELD_OUT_SPANS)]

@@ -15,7 +15,7 @@ from aiprod_components.media.frames import to_unit
 from aiprod_components.models.video_vae import VideoVAE
 from aiprod_components.training.objectives.sources import Pair, Pixels, Samples
 from aiprod_components.training.whole.encoded import HALF, Encoded, LatentStore, keyframe_numbers
-from aiprod_components.training.whole.footage import Span
+from aiprod_components.training.whole.footage import Span, names_of
 from aiprod_components.training.whole.pixels import CropSource, halved
 from aiprod_components.training.whole.sounds import SoundStore
 from aiprod_components.values import VideoShape
@@ -107,6 +107,9 @@ class SpanSource:
         pool, _ = rng.choices(self.pools, weights=[weight for _, weight in self.pools])[0]
         return SpanBatch(self.stores, pool.view, pool.draw(rng), self.dropout)
 
+    def name_clips(self, number: int, rng: random.Random) -> tuple[str, ...]:
+        return names_of(self.draw(number, rng).spans)
+
     def held_out(self) -> list[SpanBatch]:
         return [SpanBatch(self.stores, self.pools[0][0].view, [span]) for span in self.unseen]
 
@@ -121,6 +124,9 @@ class PairSource:
 
     def draw(self, number: int, rng: random.Random) -> Pair:
         return self._pair(self.crops.draw(number, rng))
+
+    def name_clips(self, number: int, rng: random.Random) -> tuple[str, ...]:
+        return self.crops.name_clips(number, rng)
 
     def held_out(self) -> list[Pair]:
         return [self._pair(pixels) for pixels in self.crops.held_out()]

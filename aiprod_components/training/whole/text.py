@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import torch
-from safetensors.torch import load_file, save_file
+from safetensors.torch import save_file
 from torch import nn
 from torch.nn.utils.rnn import pad_sequence
 
@@ -20,7 +20,7 @@ from aiprod_components.models.configs import TextEncoderConfig, read_config
 from aiprod_components.models.tensor_file import TensorFile
 from aiprod_components.models.text_encoder import TextEncoder, make_tokenizer, project_states, published_config
 from aiprod_components.models.video_vocabulary import NUM_TERMS, match_terms
-from aiprod_components.training.data.cache import save_whole
+from aiprod_components.training.data.entries import is_cached, read_entry, save_whole
 from aiprod_components.training.objectives.prompts import context_of
 from aiprod_components.values import VideoShape
 
@@ -63,10 +63,10 @@ class StateStore:
         self._folder = folder
 
     def read(self, text: str) -> dict[str, torch.Tensor]:
-        return load_file(self._file(text))
+        return read_entry(self._file(text), name="a caption")
 
     def missing(self, texts: Iterable[str]) -> list[str]:
-        return [text for text in dict.fromkeys(texts) if not self._file(text).is_file()]
+        return [text for text in dict.fromkeys(texts) if not is_cached(self._file(text))]
 
     @torch.no_grad()
     def add(self, texts: Iterable[str], *, weights: Path, device: torch.device, watch: Callable[[int], None]) -> None:

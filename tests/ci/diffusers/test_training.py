@@ -29,8 +29,8 @@ from aiprod_components.training.data.cache import Cache, default_cache
 from aiprod_components.training.hooks import pattern_of
 from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.training.tuning.card import files_to_publish
+from aiprod_components.training.tuning.checkpoints import saved_step
 from aiprod_components.training.tuning.flow import Flow
-from aiprod_components.training.tuning.loop import saved_step
 from aiprod_components.training.tuning.planning import make_recipe, plan_run
 from aiprod_components.training.tuning.run import carry_out
 from aiprod_components.training.tuning.samples import for_samples

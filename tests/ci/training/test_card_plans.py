@@ -9,7 +9,7 @@ import pytest
 from aiprod_capacity.training_cards import target_of
 from aiprod_capacity.training_plan import fit_recipe, needs_of
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.training.tuning.loop import CHECKPOINT
+from aiprod_components.training.tuning.checkpoints import CHECKPOINT
 from aiprod_components.training.whole.planning import note_run, plan_model
 from aiprod_components.training.whole.times import seconds_in
 from tests.support.commands import refused, run

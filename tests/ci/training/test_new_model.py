@@ -4,6 +4,7 @@ import json
 import math
 import shutil
 from dataclasses import replace
+from functools import partial
 from types import SimpleNamespace
 
 import av
@@ -20,13 +21,17 @@ from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.models.video_vocabulary import match_terms
 from aiprod_components.training.model_upload import model_files
 from aiprod_components.training.whole import sizes
-from aiprod_components.training.whole.parts import PARTS
-from aiprod_components.training.whole.planning import note_run
+from aiprod_components.training.whole.parts import PARTS, built_on
+from aiprod_components.training.whole.planning import note_run, plan_model
+from aiprod_components.training.whole.report import write_report
+from aiprod_components.training.whole.run import begin_run, train_parts
 from aiprod_components.training.whole.text import StateStore, StoredPrompts
 from aiprod_components.values import VideoShape
 from tests.support.commands import refused, run
 from tests.support.models.t5 import write_mt5
-from tests.support.training.new_models import RABBIT, SIZE, STREET, Watching, plan, quick_wishes, train, write_footage
+from tests.support.training.awkward import write
+from tests.support.training.new_models import RABBIT, SIZE, STREET, Watching, plan, quick_wishes, real_frames, train, write_footage
+from tests.support.training.ranks import on_ranks
 from tests.support.training.runs import Killed
 
 CPU = torch.device("cpu")
@@ -116,7 +121,19 @@ def test_what_is_published_has_figures_but_no_caption_path_or_optimizer_state(ma
     for file in (file for file in made.model.rglob("*") if file.is_file()):
         content = file.read_bytes()
         assert b"secret" not in content and str(t5.parent).encode() not in content, file
-    assert not list(made.run.rglob("checkpoint.pt"))
+    assert not list(made.run.rglob("checkpoint*.pt"))
+
+
+def test_the_report_shows_the_vae_and_videos_of_each_phase_while_the_run_goes_on(made, copied):
+    for part in ("refinement", *built_on(["refinement"])):
+        shutil.rmtree(copied.run / part)
+    write_report(plan(copied.run, {}, folder=None))
+    page = (copied.run / "report.html").read_text()
+    assert f"SSIM {json.loads((made.run / 'vae/result.json').read_text())['ssim']:.3f}" in page
+    for file in ("vae/samples/decoded/0.mp4", "simple/samples/000002/0.mp4", "edge_cases/samples/000002/0.mp4"):
+        assert f'src="{file}"' in page
+        with av.open(copied.run / file) as video:
+            assert video.streams.video[0].frames == SIZE["num_frames"]
 
 
 def test_the_report_shows_held_out_clips_beside_videos_for_their_captions(made):
@@ -156,21 +173,84 @@ def test_a_finished_model_gets_a_tiny_decoder_only_when_it_is_named_and_then_ser
         assert generator.generate(STREET, settings).timings[-1].left_out == "the VAE's decoder"
 
 
-def test_a_part_is_trained_anew_alone_and_takes_those_built_on_it_along(copied):
+def test_a_part_that_begins_anew_is_set_aside_and_the_model_stays_until_its_successor_is_whole(copied):
     before = weights_in(copied.model)
-    result = run("train", str(copied.run), "--part", "upsampler", "--steps", "3")
-    assert result.exit_code == 0, result.output
-    after = weights_in(copied.model)
-    assert {name for name in before if before[name] != after.get(name)} == {"upsampler.safetensors", "refiner.safetensors"}
-    assert "lacks refiner" in result.stderr and "refiner.safetensors" not in after
-    assert not (copied.model / "README.md").exists(), "an unfinished model is not published"
+    result = run("train", str(copied.run), "--part", "upsampler", "--anew", "upsampler.learning_rate=0.01")
+    assert "stays as it was, since its successor lacks refiner" in result.stderr, result.output
+    assert weights_in(copied.model) == before
+    for name in ("upsampler", "refiner"):
+        assert (copied.run / f"set-aside/1/{name}/weights/{name}.safetensors").read_bytes() == before[f"{name}.safetensors"]
     assert plan(copied.run, {}, folder=None).left == ["refiner"]
+
+
+@pytest.mark.slow
+def test_parts_that_were_set_aside_can_be_copied_back(copied):
+    before = weights_in(copied.model)
+    assert run("train", str(copied.run), "--part", "refiner", "refiner.learning_rate=0.01").exit_code == 0
+    assert {name for name, _ in weights_in(copied.model).items() ^ before.items()} == {"refiner.safetensors"}
+    shutil.rmtree(copied.run / "refiner")
+    shutil.copytree(copied.run / "set-aside/1", copied.run, dirs_exist_ok=True)
+    assert train(copied.run, {}, folder=None).left == []
+    assert weights_in(copied.model) == before
+
+
+def test_more_steps_of_a_phase_make_the_networks_that_run_with_the_denoiser_adapt(made):
+    rounds = plan(made.run, {"complex": {"steps": 30, "learning_rate": 0.1}}, folder=None).rounds
+    adapting = dict.fromkeys(("refiner", "distilled", "canny", "flow", "sound", "listening"), 1)
+    assert {part: each.steps for part, each in rounds.items()} == {"complex": 28, **adapting}
+
+
+def moved_by(before, after):
+    """Return the largest change of a weight, for each file of two models."""
+    files = [file.relative_to(before) for file in before.rglob("*.safetensors")]
+    pairs = {str(file): (load_file(before / file), load_file(after / file)) for file in files}
+    return {file: max((old[name].float() - new[name].float()).abs().max().item() for name in old) for file, (old, new) in pairs.items()}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("road", ["more steps", "weights"])
+def test_a_finished_model_goes_on_with_new_footage_from_all_of_its_weights(road, made, copied, footage, tmp_path):
+    more = shutil.copytree(footage, tmp_path / "more")
+    write(more / "street-3.mp4", real_frames("bikes")[80:110], caption="Another street", heard=False)
+    # At this rate two steps of Muon move no weight by 0.01. Networks that began anew, with another seed, would differ by far more.
+    settings = [f"{part}.{name}" for part in PARTS for name in ("batch=2", "learning_rate=1e-3")]
+    if road == "weights":
+        model = tmp_path / "second"
+        options = ["--new-model", "tiny", "--weights", made.model, "--output", model, "--folder", tmp_path / "second-run", "--steps", 2]
+        result = run("train", *map(str, (more, *options, "seed=1", "threads=1", "precision=float32", *settings)))
+    else:
+        model = copied.model
+        result = run("train", str(copied.run), f"data={more}", "--steps", "4", *settings)
+    assert "is ready" in result.stderr, result.output
+    moved = moved_by(made.model, model)
+    del moved["preview.safetensors"]  # which is fitted whole
+    assert all(0 < distance < 0.03 for distance in moved.values()), moved
+    old, new = (load_file(folder / "vae.safetensors") for folder in (made.model, model))
+    assert all(torch.equal(old[name], new[name]) for name in old if not name.startswith("decoder."))
+    assert plan(copied.run, {}, folder=None).left == []
+
+
+@pytest.mark.slow
+def test_two_ranks_train_every_part_as_one_process_does(footage, t5, tmp_path):
+    def planned(name):
+        wishes = quick_wishes(t5, tmp_path / name) | {part: {"batch": 2, "learning_rate": 1e-3} for part in PARTS}
+        made = plan_model(footage, wishes, parts=(), folder=tmp_path / f"{name}-run", watcher=Watching(), workers=2)
+        made.folder.mkdir()
+        begin_run(made, watcher=Watching())
+        return made
+
+    train_parts(planned("one"), watcher=Watching())
+    on_ranks(partial(train_parts, planned("two"), watcher=Watching()), meeting=tmp_path / "meeting")
+    assert (tmp_path / "two/README.md").is_file()
+    for part in PARTS:
+        alone, together = (json.loads((tmp_path / name / part / "result.json").read_text()) for name in ("one-run", "two-run"))
+        assert together["held_out"] == pytest.approx(alone["held_out"], rel=1e-3), part  # gradients are added in another order
 
 
 @pytest.mark.parametrize(
     ("wishes", "field", "way_out"),
     [
-        ({"steps": 5}, "vae.steps", "--part vae"),
+        ({"steps": 1}, "vae.steps", "--part vae"),
         ({"refiner": {"learning_rate": 0.5}}, "refiner.learning_rate", "--part refiner"),
         ({"size": {"num_frames": 21}}, "size", "another --output"),
         ({"patch": 1}, "patch", "another --output"),
@@ -207,9 +287,6 @@ def test_a_run_knows_its_clips_by_their_content(made, footage, tmp_path):
     for ending in ("mp4", "txt"):
         (moved / f"street-1.{ending}").rename(moved / f"a.{ending}")
     assert plan(made.run, {"data": str(moved)}, folder=None).left == []
-    (moved / "a.txt").write_text("another caption")
-    with pytest.raises(InvalidRequestError, match=r"other clips.*a\.mp4"):
-        plan(made.run, {"data": str(moved)}, folder=None)
 
 
 @pytest.mark.parametrize(
@@ -222,7 +299,8 @@ def test_a_run_knows_its_clips_by_their_content(made, footage, tmp_path):
         (["size.width=100"], "size.width must be a multiple of 32 from 64 on, got 100; nearest is 96"),
         (["vae.steps=0"], "vae.steps"),
         (["--trigger", "zorb"], "--trigger is not for a new model"),
-        (["--workers", "2"], "--workers is not for a new model"),
+        (["--anew"], "--anew needs the parts"),
+        (["--weights", "{footage}"], "leave text_encoder out"),
         (["i3d=nowhere.pt"], "nowhere.pt is no file"),
         (["i3d={footage}/street-1.txt"], "is not the TorchScript of I3D"),
         (["--prompt", " "], "prompt"),

@@ -108,10 +108,11 @@ def test_a_run_is_planned_for_the_gpu_of_another_machine_and_not_begun_here(clip
 
 
 @pytest.mark.usefixtures("no_gpu")
-def test_a_run_that_was_begun_on_a_gpu_does_not_go_on_without_one(clips: Path, tmp_path: Path) -> None:
+def test_a_run_that_was_begun_on_a_gpu_goes_on_without_one_only_when_told(clips: Path, tmp_path: Path) -> None:
     write_recipe(planned(clips, tmp_path).recipe.model_copy(update={"device": "cuda"}), tmp_path)
-    with pytest.raises(AiprodError, match=r"no GPU.*device=cuda.*was begun"):
+    with pytest.raises(AiprodError, match=r"no GPU.*device=cuda.*was begun.*device=cpu"):
         plan_run(tmp_path, {}, folder=None, watcher=Quiet())
+    assert plan_run(tmp_path, {"device": "cpu"}, folder=None, watcher=Quiet()).recipe.device == "cpu"
 
 
 def test_the_optimizer_in_8_bits_is_refused_in_the_plan_without_bitsandbytes(

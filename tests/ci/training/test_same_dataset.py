@@ -80,12 +80,12 @@ def test_clips_may_be_renamed_and_moved(home):
     assert trained_on(go_on(RUN, data="moved")) == trained_on(plan("moved")) == begun
 
 
-def test_another_clip_with_a_caption_stops_a_run(home):
-    begin()
-    shutil.copy("clips/0.mp4", "clips/new.mp4")
-    Path("clips/new.txt").write_text("a ball")
-    with pytest.raises(InvalidRequestError, match=r"other clips: 1 .*new\.mp4"):
-        plan()
+def test_another_clip_with_a_caption_follows_those_that_a_run_began_with(home):
+    begun = begin()
+    shutil.copy("clips/0.mp4", "clips/-new.mp4")
+    Path("clips/-new.txt").write_text("a ball")
+    *same, (_, captions) = trained_on(plan())
+    assert same == begun and captions == ("zorb, a ball",)
 
 
 def test_a_run_goes_on_from_another_folder_also_after_its_project_has_moved(home, tmp_path):
@@ -133,9 +133,6 @@ def test_an_early_run_goes_on_without_what_its_release_did_not_read(home):
         assert trained_on(run) == begun and not any(clip.row.mask for clip in run.used)
         write_recipe(run.recipe, RUN)
         note_clips(run.clips, RUN)
-    Path("clips/1.mp4").write_bytes(Path("clips/0.mp4").read_bytes())
-    with pytest.raises(InvalidRequestError, match="was begun with other clips"):
-        go_on(RUN)
 
 
 def generate(file):

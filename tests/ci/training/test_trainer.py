@@ -1,44 +1,25 @@
-"""The trainer resumes exactly, averages weights, and stops at invalid gradients; all recipes are valid."""
+"""The trainer resumes exactly and averages weights; all recipes are valid."""
 
 import json
-import math
-from copy import deepcopy
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
 import torch
 import yaml
 from torch import Tensor, nn
 
-from aiprod_components.errors import NumericalError
 from aiprod_components.lab.dataset import clips_of
 from aiprod_components.lab.objectives import COMPONENTS
 from aiprod_components.lab.quality.examiner import held_out_caption, held_out_scenes, judge_clip, summarize
 from aiprod_components.lab.quality.page import render_sheets, render_tables
 from aiprod_components.training.matrix_optimizer import MatrixOptimizer
-from aiprod_components.training.objectives.base import BaseRecipe, Objective, Place, RecipeSchedule
+from aiprod_components.training.objectives.base import RecipeSchedule
 from aiprod_components.training.optimizer import Muon
 from aiprod_components.training.tuning.loop import Loop, Loss
+from tests.support.training.line import Line
 
 RECIPES = sorted((Path(__file__).parents[3] / "aiprod_components" / "training" / "recipes").glob("*.yaml"))
-
-
-class Line(Objective):
-    """Learns y = 3x - 1 from points that depend only on the step."""
-
-    def __init__(self, steps: int = 2, **schedule: Any) -> None:
-        wanted = RecipeSchedule(steps=steps, learning_rate=2e-2, **schedule)
-        super().__init__(BaseRecipe(component="line", schedule=wanted, threads=1), Place("line", Path(), Path()))
-        self.model = nn.Sequential(nn.Linear(1, 16), nn.SiLU(), nn.Linear(16, 16), nn.SiLU(), nn.Linear(16, 1))
-
-    def loss(self, step: int) -> dict[str, Tensor]:
-        x = torch.rand(32, 1, generator=torch.Generator().manual_seed(step))
-        return {"loss": (self.model(x).float() - (3 * x - 1)).square().mean()}
-
-    def finish(self) -> None:
-        self.finished = deepcopy(self.model)
 
 
 def test_a_run_learns_and_finishes_with_the_averaged_weights(tmp_path: Path):
@@ -81,18 +62,6 @@ def test_finishing_a_run_again_gives_the_same_share_of_its_way(tmp_path: Path):
     for begun, ended, shared, repeated in zip(*(model.parameters() for model in models), strict=True):
         torch.testing.assert_close(shared, begun + 0.25 * (ended - begun))
         torch.testing.assert_close(repeated, shared, rtol=0, atol=0)
-
-
-def test_an_infinite_gradient_stops_the_run_and_leaves_the_weights(tmp_path: Path):
-    class Broken(Line):
-        def loss(self, step: int) -> dict[str, Tensor]:
-            return {"loss": super().loss(step)["loss"] * math.inf}
-
-    objective = Broken()
-    before = [parameter.clone() for parameter in objective.model.parameters()]
-    with pytest.raises(NumericalError, match=r"gradient.*step 1 is not finite"):
-        objective.train(tmp_path)
-    assert all(torch.equal(was, now) for was, now in zip(before, objective.model.parameters(), strict=True))
 
 
 def test_a_step_follows_the_mean_gradient_of_its_own_batches_up_to_the_clip(tmp_path: Path):

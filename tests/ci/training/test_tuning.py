@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 import torch
 from safetensors import safe_open
-from safetensors.torch import load_file, save_file
+from safetensors.torch import load_file
 
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.aiprod import training as backbone_training
@@ -86,24 +86,17 @@ def test_each_caption_has_the_trigger_word(trained: Path) -> None:
     assert [row["caption"] for row in rows] == [f"zorb, a square, take {number}" for number in range(3)]
 
 
-def test_another_recipe_or_other_clips_do_not_go_on_with_a_run(clips: Path, trained: Path) -> None:
+def test_another_rank_does_not_go_on_with_a_run(clips: Path, trained: Path) -> None:
     with pytest.raises(AiprodError, match="rank 2 and not 4"):
         planned(clips, trained.parent, rank=4)
-    (clips / "0.txt").write_text("another caption")
-    try:
-        with pytest.raises(AiprodError, match=r"other clips: 1 .* 0\.mp4"):
-            planned(clips, trained.parent)
-    finally:
-        (clips / "0.txt").write_text("a square, take 0")
 
 
 def test_sharded_and_offloaded_are_known_by_their_other_names(clips: Path, tmp_path: Path) -> None:
     write_recipe(planned(clips, tmp_path, sharded=True).recipe, tmp_path)
     file = tmp_path / "recipe.yaml"
     file.write_text(file.read_text().replace("sharded:", "divided:").replace("offloaded:", "fetched:"))
-    assert planned(clips, tmp_path, divided=True).recipe.sharded
-    with pytest.raises(AiprodError, match="sharded True and not False"):
-        planned(clips, tmp_path, divided=False)
+    assert planned(clips, tmp_path).recipe.sharded
+    assert not planned(clips, tmp_path, divided=False).recipe.sharded
 
 
 def test_a_model_without_training_hooks_is_refused() -> None:
@@ -125,33 +118,20 @@ def test_a_run_that_was_begun_before_words_had_factors_goes_on(clips: Path, trai
 
 
 @pytest.mark.slow
-def test_a_run_goes_on_with_its_clips_in_another_order_but_not_with_other_masks(clips: Path, tmp_path: Path) -> None:
+def test_a_run_goes_on_with_its_clips_in_another_order_and_records_other_masks(clips: Path, tmp_path: Path) -> None:
     table, mask = clips.parent / "rows.csv", write(tmp_path / "mask.mp4", moving(9), caption=None, heard=False)
     rows = [f"{clips}/0.mp4,a square,{mask}", f"{clips}/1.mp4,a ball,"]
     table.write_text("\n".join(["video,caption,mask", *rows]))
     with pytest.raises(Killed):
-        carry_out(planned(table, tmp_path / "run"), watcher=Quiet(1))
+        carry_out(planned(table, tmp_path / "run", save_every_seconds=0.001), watcher=Quiet(1))
     planned(table, tmp_path / "run")  # goes on
     table.write_text("\n".join(["video,caption,mask", *reversed(rows)]))
     assert [clip.row.video.name for clip in planned(table, tmp_path / "run").used] == ["0.mp4", "1.mp4"]
     table.write_text("\n".join(["video,caption,mask", *rows]))
     write(mask, 255 - moving(9), caption=None, heard=False)
-    with pytest.raises(AiprodError, match=r"other clips: 1 .*0\.mp4"):
-        planned(table, tmp_path / "run")
-
-
-@pytest.mark.slow
-def test_broken_latents_stop_the_run_by_the_name_of_the_clip(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
-    write(tmp_path / "clips/odd.mp4", moving(9), heard=False)
-    run = planned(tmp_path / "clips", tmp_path / "run")
-    with pytest.raises(Killed):
-        carry_out(run, watcher=Quiet(1))
-    (latents,) = (tmp_path / "cache/aiprod/training/latents").iterdir()
-    save_file({"latents": torch.full_like(load_file(latents)["latents"], math.nan)}, latents)
-    with pytest.raises(AiprodError, match=r"the latents of odd\.mp4 are not finite"):
-        carry_out(run, watcher=Quiet())
-    assert not list((tmp_path / "run").rglob("*.safetensors"))
+    carry_out(planned(table, tmp_path / "run"), watcher=Quiet())
+    (changed,) = json.loads((tmp_path / "run/changes.jsonl").read_text())["clips"]["changed"]
+    assert changed.endswith("0.mp4")
 
 
 def test_an_infinite_gradient_stops_the_run(clips: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -163,7 +143,7 @@ def test_an_infinite_gradient_stops_the_run(clips: Path, tmp_path: Path, monkeyp
         return errors
 
     monkeypatch.setattr(Flow, "errors", explode)
-    with pytest.raises(AiprodError, match=r"gradient of \d\.mp4, \d\.mp4.*learning_rate"):
+    with pytest.raises(AiprodError, match=r"gradient is not finite.* \d\.mp4, \d\.mp4.*learning_rate"):
         carry_out(planned(clips, tmp_path), watcher=Quiet())
     assert not list(tmp_path.rglob("*.safetensors"))
 

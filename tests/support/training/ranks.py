@@ -1,7 +1,9 @@
 """Train on several ranks, each in a process of its own."""
 
 import json
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import torch.distributed as dist
@@ -14,24 +16,28 @@ from tests.support.training.runs import Killed, Quiet
 RANKS = 2
 
 
-def take_part(run: Run, rank: int, meeting: str, steps: int | None) -> None:
+def take_part(work: Callable[[], object], rank: int, meeting: str) -> None:
     dist.init_process_group("gloo", init_method=f"file://{meeting}", rank=rank, world_size=RANKS)
     try:
         with suppress(Killed):
-            carry_out(run, watcher=Quiet(steps))
+            work()
     finally:
         dist.destroy_process_group()
 
 
-def train_together(run: Run, *, meeting: Path, steps: int | None = None) -> None:
+def on_ranks(work: Callable[[], object], *, meeting: Path) -> None:
     # Torch imports the first two when an optimizer is made and weights are sharded: seconds in each process.
     forked = forked_after("torch._dynamo", "torch.distributed.fsdp", "aiprod_components.training.tuning.run", __name__)
-    processes = [forked.Process(target=take_part, args=(run, rank, str(meeting), steps)) for rank in range(RANKS)]
+    processes = [forked.Process(target=take_part, args=(work, rank, str(meeting))) for rank in range(RANKS)]
     for process in processes:
         process.start()
     for process in processes:
         process.join()
     assert [process.exitcode for process in processes] == [0] * RANKS
+
+
+def train_together(run: Run, *, meeting: Path, steps: int | None = None) -> None:
+    on_ranks(partial(carry_out, run, watcher=Quiet(steps)), meeting=meeting)
 
 
 def losses(folder: Path) -> list[float]:

@@ -1,0 +1,45 @@
+"""Write and read the safetensors files of a cache, so that a damaged one is made again."""
+
+import secrets
+from pathlib import Path
+
+from safetensors import SafetensorError, safe_open
+from safetensors.torch import load_file, save_file
+from torch import Tensor
+
+from aiprod_components.errors import DamagedCacheError
+
+
+def save_whole(tensors: dict[str, Tensor], file: Path) -> None:
+    """Write tensors so that an interrupted run leaves no incomplete file of that name. Several workers may write the same."""
+    file.parent.mkdir(parents=True, exist_ok=True)
+    partial = file.with_suffix(f".{secrets.token_hex(4)}.partial")
+    try:
+        save_file(tensors, partial)
+        partial.replace(file)
+    finally:
+        partial.unlink(missing_ok=True)
+
+
+def is_cached(file: Path) -> bool:
+    """Return whether an entry is there and has its whole length. Only its header is read."""
+    try:
+        with safe_open(file, "pt"):
+            return True
+    except (FileNotFoundError, SafetensorError):
+        return False
+
+
+def read_entry(file: Path, *, name: str) -> dict[str, Tensor]:
+    """Read an entry that errors call by `name`. Raises DamagedCacheError, after deleting it, when it is cut off or not finite."""
+    try:
+        tensors = load_file(file)
+    except FileNotFoundError as error:
+        raise DamagedCacheError(f"the cache entry for {name} is gone ({file})") from error
+    except SafetensorError as error:
+        file.unlink(missing_ok=True)
+        raise DamagedCacheError(f"the cache entry for {name} is damaged ({file})") from error
+    if not all(tensor.isfinite().all() for tensor in tensors.values() if tensor.is_floating_point()):
+        file.unlink(missing_ok=True)
+        raise DamagedCacheError(f"the cache entry for {name} is not finite ({file})")
+    return tensors

@@ -1,0 +1,47 @@
+"""Let a run leave out a few steps that are not finite or cannot be read, and stop it when they recur."""
+
+from collections import Counter, deque
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from aiprod_components.errors import NumericalError
+
+WINDOW = 100  # steps
+MOST_SHARE = 0.2  # of them that may be skipped
+MOST_NAMED = 16  # clips
+
+
+class Fault(NamedTuple):
+    """Why a step changes no weights, and the clips that may be the cause."""
+
+    reason: str
+    clips: tuple[str, ...]
+
+
+class SkippedSteps:
+    """Counts the skipped steps of a run of so many `steps`."""
+
+    def __init__(self, steps: int) -> None:
+        self._most = min(max(int(MOST_SHARE * min(steps, WINDOW)), 1), steps - 1)
+        self._recent = deque[tuple[int, Fault]]()
+
+    def add(self, step: int, fault: Fault) -> str:
+        """Return the warning about a skipped step. Raises NumericalError when there were too many."""
+        self._recent.append((step, fault))
+        while self._recent[0][0] <= step - WINDOW:
+            self._recent.popleft()
+        if len(self._recent) <= self._most:
+            return f"step {step} is skipped, since {fault.reason}{_listed('; its clips are', fault.clips)}"
+        counts = Counter(clip for _, each in self._recent for clip in each.clips)
+        clips = _listed("; their clips, the most frequent first, are", (clip for clip, _ in counts.most_common()))
+        raise NumericalError(
+            f"{len(self._recent)} of the steps {self._recent[0][0]} to {step} were skipped, the last since {fault.reason}{clips}. "
+            "Take away clips that recur, or lower the learning_rate, and repeat the command: it resumes from the last checkpoint",
+            field="data",
+        )
+
+
+def _listed(beginning: str, clips: Iterable[str]) -> str:
+    names = list(clips)
+    more = f" and {len(names) - MOST_NAMED} more" if len(names) > MOST_NAMED else ""
+    return f"{beginning} {', '.join(names[:MOST_NAMED])}{more}" if names else ""

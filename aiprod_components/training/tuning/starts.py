@@ -1,0 +1,85 @@
+"""Write a run's settings and clips into its folder at each start, and record how they differ from those of the start before."""
+
+import json
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, cast
+
+import yaml
+
+from aiprod_components.text_files import read_yaml
+from aiprod_components.training.disk import write_text
+
+RECIPE = "recipe.yaml"
+ROWS = "data.jsonl"
+CHANGES = "changes.jsonl"
+NOT_COMPARED = ("video", "reason")  # of a row
+
+Row = Mapping[str, Any]  # a line of ROWS: a clip's name as `video`, its `digest`, the `reason` why it is left out, and what is trained
+
+
+def read_noted_clips(folder: Path) -> list[dict[str, Any]]:
+    """Return the rows of the last start, or none."""
+    if not (folder / ROWS).is_file():
+        return []
+    lines = (folder / ROWS).read_bytes().splitlines()  # of bytes: a text's lines also end at U+2028, which JSON leaves as it is
+    return [json.loads(line) for line in lines]
+
+
+def write_settings(settings: Mapping[str, Any], folder: Path) -> None:
+    folder.mkdir(parents=True, exist_ok=True)
+    write_text(yaml.safe_dump(dict(settings), sort_keys=False, allow_unicode=True, width=140), folder / RECIPE)
+
+
+def write_noted_clips(rows: Sequence[Row], folder: Path) -> None:
+    write_text("".join(json.dumps(row) + "\n" for row in rows), folder / ROWS)
+
+
+def note_start(settings: Mapping[str, Any], rows: Sequence[Row], folder: Path, *, steps: Mapping[str, int]) -> list[str]:
+    """Write the settings and the clips, and return sentences about what has changed. `steps` are those that were taken, by part."""
+    changed: dict[str, tuple[Any, Any]] = {}
+    clips: dict[str, list[str]] = {}
+    if any(steps.values()) and (folder / RECIPE).is_file():
+        then, now = (dict(_flattened(each)) for each in (read_yaml(folder / RECIPE).content, settings))
+        changed = {name: (then[name], now[name]) for name in now if name in then and then[name] != now[name]}
+        clips = _compare_clips(read_noted_clips(folder), rows)
+    if changed or clips:
+        record = {"time": datetime.now(UTC).isoformat(timespec="seconds"), "steps": steps, "settings": changed, "clips": clips}
+        earlier = (folder / CHANGES).read_text(encoding="utf-8") if (folder / CHANGES).is_file() else ""
+        write_text(earlier + json.dumps(record) + "\n", folder / CHANGES)
+    write_settings(settings, folder)
+    write_noted_clips(rows, folder)
+    return [
+        *(f"{name.removeprefix('parts.')} changes from {before} to {after}" for name, (before, after) in changed.items()),
+        *(f"clips that are {kind} since the last start: {len(names)}, such as {names[0]}" for kind, names in clips.items()),
+    ]
+
+
+def _flattened(settings: Any, prefix: str = "") -> Iterator[tuple[str, Any]]:
+    for name, value in cast(Mapping[str, Any], settings).items():
+        if isinstance(value, Mapping):
+            yield from _flattened(value, f"{prefix}{name}.")
+        else:
+            yield f"{prefix}{name}", value
+
+
+def _compare_clips(then: Sequence[Row], now: Sequence[Row]) -> dict[str, list[str]]:
+    """Return the names of the used clips that are new, gone, or changed in what is trained of them, such as their captions."""
+    compared = sorted({name for row in then for name in row}.difference(NOT_COMPARED))  # earlier releases noted less
+
+    def by_content(rows: Sequence[Row]) -> dict[str, dict[str, str]]:
+        found = defaultdict[str, dict[str, str]](dict)
+        for row in rows:
+            if row.get("reason") is None:
+                found[row["digest"]][json.dumps([row.get(name) for name in compared], sort_keys=True)] = row["video"]
+        return found
+
+    before, after = by_content(then), by_content(now)
+    kinds = {
+        "new": [after[digest] for digest in after.keys() - before.keys()],
+        "gone": [before[digest] for digest in before.keys() - after.keys()],
+        "changed": [after[digest] for digest in after.keys() & before.keys() if after[digest].keys() != before[digest].keys()],
+    }
+    return {kind: sorted({name for each in found for name in each.values()}) for kind, found in kinds.items() if found}

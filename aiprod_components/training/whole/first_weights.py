@@ -1,0 +1,49 @@
+"""Let a run begin with a finished model, instead of untrained networks."""
+
+import shutil
+from pathlib import Path
+from typing import Any
+
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.families.model_file import TOKENIZER_FILES, ModelFile
+from aiprod_components.models.configs import BackboneConfig, read_config
+from aiprod_components.training.whole.parts import PARTS
+from aiprod_components.training.whole.recipe import ModelRecipe
+from aiprod_components.training.whole.sizes import SIZES
+from aiprod_components.training.whole.text import NAME as TEXT_ENCODER
+
+
+def fields_of_model(folder: Path) -> dict[str, Any]:
+    """Return the fields of a recipe that a trained model decides. Raises InvalidRequestError for any other folder."""
+    model = ModelFile.read(folder)
+    if model is None or not all((folder / f"{name}.safetensors").is_file() for name in ("vae", "denoiser", TEXT_ENCODER)):
+        message = f"--weights {folder} is no model that --new-model has trained; name the --output of such a run"
+        raise InvalidRequestError(message, field="weights")
+    return {"size": model.video.model_dump(), "patch": _backbone_of(folder).patch, "text_encoder": str(folder.absolute())}
+
+
+def check_fits(recipe: ModelRecipe, folder: Path) -> None:
+    """Raise InvalidRequestError unless the model in a folder has the recipe's networks."""
+    backbone = _backbone_of(folder)
+    if backbone == recipe.sized.backbone:
+        return
+    size = next((name for name, size in SIZES.items() if size.backbone.width == backbone.width), recipe.new_model)
+    raise InvalidRequestError(
+        f"--weights {folder} has other networks than --new-model {recipe.new_model} with patch {recipe.patch}; name --new-model {size}, "
+        "and leave patch out",
+        field="weights",
+    )
+
+
+def copy_model(folder: Path, weights: Path) -> None:
+    """Copy the networks that a run trains, and the tokenizer."""
+    networks = (TEXT_ENCODER, *(part.network for part in PARTS.values()))
+    patterns = (*TOKENIZER_FILES, *(f"{network}.{ending}" for network in networks for ending in ("safetensors", "json")))
+    for file in {file for pattern in patterns for file in folder.glob(pattern)}:
+        target = weights / file.relative_to(folder)
+        target.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copyfile(file, target)
+
+
+def _backbone_of(folder: Path) -> BackboneConfig:
+    return read_config(BackboneConfig, folder / "denoiser.json")
