@@ -62,6 +62,7 @@ nav:
       - Train models:
           - training.md
           - own-model.md
+          - splitting.md
           - training-cards.md
           - long-runs.md
           - The folder of a trained model: model-folder.md

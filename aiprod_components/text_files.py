@@ -357,7 +357,9 @@ def _find_names(lines: Sequence[str], path: str | Path, columns: Columns) -> tup
     first = next((line for line in lines if line.strip() and not REMARK.match(line)), "")
     names = ",".join(str(each[0]) for each in columns[:2]) or "their names"
     wanted = f"a column `{columns[0][0]}`" if columns else "its columns"
-    message = f"{path} has no line that names {wanted}, and begins with {shown(first)}; put {names} above its rows"
+    has_header = any(find_column(split_line(first, separator), known) for separator in SEPARATORS for known in columns[1:])
+    way_out = "rename the column that is meant" if has_header else f"put {names} above its rows"
+    message = f"{path} has no line that names {wanted}, and begins with {shown(first)}; {way_out}"
     raise MissingColumnError(message, field=str(path))
 
 

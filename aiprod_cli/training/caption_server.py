@@ -32,7 +32,10 @@ class ServerCaptioner:
         try:
             answer = self._client.post(self._url, json={"model": self._model, "messages": [{"role": "user", "content": content}]})
             answer.raise_for_status()
-            said = answer.json()["choices"][0]["message"]["content"]
+            choice = answer.json()["choices"][0]
+            said = choice["message"]["content"]
+            if choice.get("finish_reason") in ("length", "content_filter"):  # what came may be reasoning, or half a sentence
+                raise UnavailableError(f"the answer was cut off ({choice['finish_reason']}); allow the model more tokens, or name another")
             return said if isinstance(said, str) else ""  # null after a refusal, or when thinking took all tokens
         except httpx2.HTTPStatusError as error:
             raise UnavailableError(f"{self._url} answered {error.response.status_code}: {error.response.text[:200]}") from error

@@ -16,7 +16,7 @@ from aiprod_cli import exits
 from aiprod_cli.exits import FAILED, AsJson, err, print_json, print_result, warn
 from aiprod_cli.groups import group
 from aiprod_cli.terminal import Terminal, print_rows
-from aiprod_cli.videos.outputs import refuse_dash
+from aiprod_cli.training.split import split
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.hub import fetch_folder, is_named
 
@@ -129,33 +129,7 @@ def cache(
     print_result(folder, {"folder": str(folder), "given": len(rows), "cached": len(examples)}, as_json=as_json)
 
 
-@data.command()
-def split(
-    film: Annotated[Path, typer.Argument(help="A video of any length.", show_default=False)],
-    output: Annotated[Path, typer.Option("--output", "-o", help="The folder for the clips.")] = Path("clips"),
-    longest: Annotated[float, typer.Option(min=0.5, help="Seconds of a clip at most; longer scenes are divided.")] = 5.0,
-    side: Annotated[int, typer.Option(min=16, help="Pixels of the shorter side at most.")] = 720,
-    as_json: AsJson = False,
-) -> None:
-    """Divide a film at its cuts into clips, each with its sound."""
-    refuse_dash(output)
-    if film.is_dir():
-        raise InvalidRequestError(f"{film} is a folder; name one film at a time, and give all the same --output", field="film")
-    with err.status("loading"):
-        from aiprod_components.training.data.split import SHORTEST, divide, find_scenes, write_clips
-    with err.status("looking for cuts") as status:
-        facts, scenes = find_scenes(film, watch=lambda at: status.update(f"looking for cuts: {at:.0f} s"))
-    parts = divide(scenes, longest=longest)
-    if not parts:
-        raise InvalidRequestError(f"{film} has no part of {SHORTEST:g} s or more; name a longer film, or raise --longest", field="film")
-    with counted("writing", len(parts)) as watch:
-        files = write_clips(film, facts, parts, output, side=side, watch=watch, warn=warn)
-    if short := [f"{begin:.2f} s" for begin, end in scenes if not divide([(begin, end)], longest=longest)]:
-        warn(f"left out, as shorter than {SHORTEST:g} s: the scene{'s' * (len(short) > 1)} at {', '.join(short)}")
-    made = f"{len(files)} clip{'s' * (len(files) > 1)} of {len(scenes)} scene{'s' * (len(scenes) > 1)}"
-    err.say(f"{output}: {made}; next: aiprod data caption {shlex.quote(str(output))}")
-    record = {"output": str(output), "scenes": len(scenes), "clips": list(map(str, files))}
-    print_result(output, record, as_json=as_json)
+data.command()(split)
 
 
 @data.command()

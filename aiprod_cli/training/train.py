@@ -262,6 +262,8 @@ def _show(run: "Run") -> None:
     ]
     facts += [("caption", caption) for clip in run.used for caption in clip.row.captions][:SHOWN_CAPTIONS]
     print_facts(facts)
+    for warning in run.warnings_of_clips:
+        warn(f"warning: {warning}")
     if warning := run.warning:
         words = {"--trigger": recipe.trigger, "--caption": recipe.caption, "--model": REAL_MODEL}
         command = ["aiprod", "train", recipe.data, *(part for option, value in words.items() if value for part in (option, value))]

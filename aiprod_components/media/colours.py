@@ -16,13 +16,16 @@ HD_LINES = 720
 EXACT = Interpolation.BILINEAR | Interpolation.ACCURATE_RND | Interpolation.FULL_CHR_H_INT
 
 
+def matrix_of(frame: VideoFrame) -> Colorspace | None:
+    """Return the matrix that players assume for a frame without tags. None: its own."""
+    return Colorspace.ITU709 if frame.colorspace == UNSPECIFIED and frame.height >= HD_LINES else None
+
+
 def as_rgb(frame: VideoFrame, *, size: tuple[int | None, int | None] = (None, None), format: str = "rgb24") -> VideoFrame:
     """Convert a frame to 8-bit RGB by its tagged matrix and range, or by what players assume without tags. `size` is width and height."""
-    is_untagged_hd = frame.colorspace == UNSPECIFIED and frame.height >= HD_LINES
-    matrix = Colorspace.ITU709 if is_untagged_hd else None
     width, height = size
     # PyAV keeps a converter for each thread. One with threads of its own hangs a forked child, which frees it; the sandbox allows none.
-    return frame.reformat(width, height, format=format, src_colorspace=matrix, interpolation=EXACT, threads=1)
+    return frame.reformat(width, height, format=format, src_colorspace=matrix_of(frame), interpolation=EXACT, threads=1)
 
 
 def as_shown(picture: Image.Image, frame: VideoFrame) -> Image.Image:

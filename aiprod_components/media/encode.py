@@ -3,7 +3,7 @@
 import io
 import tempfile
 import wave
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
 from fractions import Fraction
 from itertools import chain
 from pathlib import Path
@@ -21,7 +21,7 @@ from aiprod_components.media.encoding import Encoding
 from aiprod_components.tensors import Frames, Waveform
 from aiprod_components.values import exact_rate
 
-# For videos that a model reads again, such as controls and clips for training: no config changes them.
+# For videos that a model reads again, such as controls: no config changes them.
 FOR_MODELS = Encoding(video_preset="medium")
 
 # With FFmpeg's default coder of AAC. Its `fast` one takes a third less time, but distorts loud tones.
@@ -69,6 +69,25 @@ def encode_chunks(
             if track is not None:
                 track.close()
         return path.read_bytes()
+
+
+def write_planes(frames: Iterator[Sequence[np.ndarray]], file: Path, *, rate: Fraction, sound: Waveform | None) -> None:
+    """Write an mp4 of frames that are BT.709 in 4:2:0 already, each as its three planes."""
+    first = next(frames)
+    height, width = first[0].shape
+    encoder = Encoder(Encoding())
+    with encoder.open(Target(str(file), {"movflags": "+faststart"}, width, height, rate)) as (container, stream):
+        track = None if sound is None else _Track(container, sound)
+        for count, planes in enumerate(chain([first], frames), 1):
+            frame = av.VideoFrame(width, height, "yuv420p")
+            for target, plane in zip(frame.planes, planes, strict=True):
+                np.frombuffer(memoryview(target), np.uint8).reshape(target.height, target.line_size)[:, : target.width] = plane
+            container.mux(encoder.encode(stream, frame))
+            if track is not None:
+                track.write(until=float(count / rate))
+        container.mux(encoder.encode(stream, None))
+        if track is not None:
+            track.close()
 
 
 def peek_size(chunks: Iterable[Tensor]) -> tuple[Iterable[Tensor], int, int]:

@@ -5,8 +5,8 @@ Films are files that the user of a command named. They may be longer and larger 
 
 import io
 import struct
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from fractions import Fraction
 from typing import Any
 
@@ -21,13 +21,14 @@ from aiprod_components.errors import InvalidMediaError
 from aiprod_components.media.boxes import find_boxes
 from aiprod_components.media.colour_tags import HDR_LIGHT
 from aiprod_components.media.colours import as_shown
+from aiprod_components.media.film_formats import FILM_CODECS, FILM_DECODERS, FILM_READERS, FILM_SOUND_CODECS
 from aiprod_components.media.frame_picker import Fit, as_picture, fit_frame, pick_nearest, turn_upright
 from aiprod_components.media.sandbox_pictures import Answer
-from aiprod_components.media.sound_probe import CODEC_NAMES, PCM_CODECS, SOUND_CODECS, find_sound, timed_frames
+from aiprod_components.media.sound_probe import CODEC_NAMES, find_sound, timed_frames
 from aiprod_components.media.video_probe import (
-    DECODERS,
     END_SLACK,
-    READERS,
+    MATROSKA_START,
+    MP4_START,
     check_whole,
     damaged,
     decoder_of,
@@ -49,7 +50,7 @@ def watch_film(descriptor: int, *, field: str, side: int) -> Iterator[Answer]:
     The end comes with the length that the header states, if that is wrong. The longer side of the pictures is `side`.
     Raises InvalidMediaError for a damaged or truncated file.
     """
-    with _open_film(descriptor, field=field) as (container, stream):
+    with open_film(descriptor, field=field) as (container, stream):
         size, whole, end, last, decoder = (0, 0), 0, Fraction(0), Fraction(0), decoder_of(stream)
         played = Fraction(0)  # the end of all tracks, without what an edit list cuts off
         for packet in container.demux():
@@ -79,7 +80,7 @@ def pick_film_frames(
     descriptor: int, *, field: str, num_frames: int, period: Fraction, size: tuple[int, int], fit: Fit = fit_frame
 ) -> Iterator[tuple[Image.Image, int]]:
     """Do what `pick_frames` does with an upload."""
-    with _open_film(descriptor, field=field) as (container, stream):
+    with open_film(descriptor, field=field) as (container, stream):
         decoder = decoder_of(stream)
         frames = (frame for packet in container.demux(stream) for frame in decoder.decode(packet) if frame.pts is not None)
         yield from pick_nearest(frames, stream, field=field, num_frames=num_frames, period=period, size=size, fit=fit)
@@ -87,25 +88,38 @@ def pick_film_frames(
 
 def decode_film_sound(descriptor: int, *, field: str) -> Iterator[tuple[AudioFrame, float]]:
     """Do what `decode_sound` does with an upload."""
-    with _open_film(descriptor, field=field, codecs=(*DECODERS, *SOUND_CODECS, *PCM_CODECS)) as (container, _):
-        if (stream := find_sound(container)) is None:
+    with open_film(descriptor, field=field, with_sound=True) as (container, _):
+        if (stream := find_sound(container, codecs=FILM_SOUND_CODECS)) is None:
             raise InvalidMediaError(f"{field} has no sound in {CODEC_NAMES}; save it with AAC", field=field)
         yield from timed_frames(container, stream, field=field)
 
 
 @contextmanager
-def _open_film(descriptor: int, *, field: str, codecs: Iterable[str] = DECODERS) -> Iterator[tuple[InputContainer, VideoStream]]:
+def open_film(descriptor: int, *, field: str, with_sound: bool = False) -> Iterator[tuple[InputContainer, VideoStream]]:
+    """Open a film by its content, with its first video stream. Whatever FFmpeg fails on is refused."""
     file = io.BufferedReader(io.FileIO(descriptor, closefd=False), BUFFER)
     if not (beginning := file.peek(16)[:16]):
         raise InvalidMediaError(f"{field} is empty", field=field)
-    with open_container(file, field=field, reader=reader_of(beginning, field=field), readers=READERS, codecs=codecs) as container:
-        yield container, find_video(container, field=field)
+    is_usual = MP4_START.match(beginning) or beginning.startswith(MATROSKA_START)
+    reader = reader_of(beginning, field=field) if is_usual else None
+    codecs = (*FILM_DECODERS, *(FILM_SOUND_CODECS if with_sound else ()))
+    with ExitStack() as opened:
+        try:
+            container = opened.enter_context(open_container(file, field=field, reader=reader, readers=FILM_READERS, codecs=codecs))
+        except InvalidMediaError as error:
+            if is_usual:
+                raise
+            way_out = "if it is one, convert it, as by `ffmpeg -i FILE -crf 14 film.mp4`"
+            raise InvalidMediaError(f"{field} is not a video in a format that is read; {way_out}", field=field) from error
+        yield container, find_video(container, field=field, codecs=FILM_CODECS)
 
 
 def _stated_seconds(container: InputContainer, descriptor: int) -> float:
     """Return the length that the header states for all tracks together, or 0 where it states none. Moves the position in the file."""
-    if not container.format.name.startswith("mov"):
+    if container.format.name.startswith("matroska"):
         return (container.duration or 0) / av.time_base
+    if not container.format.name.startswith("mov"):  # FFmpeg guesses it
+        return 0.0
     # FFmpeg reports the length of an mp4's index, whatever the header says.
     file = io.FileIO(descriptor, closefd=False)
     movie = find_boxes(file, 0, file.seek(0, io.SEEK_END)).get(b"moov")
@@ -131,6 +145,7 @@ def _facts_of(container: InputContainer, stream: VideoStream, frame: VideoFrame,
         "small": (max(round(width * scale), 1), max(round(height * scale), 1)),
         "is_turned": is_turned(frame),
         "is_hdr": int(frame.color_trc) in HDR_LIGHT,
+        "is_interlaced": bool(frame.interlaced_frame),
         "has_sound": bool(container.streams.audio),
     }
 

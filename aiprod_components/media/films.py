@@ -3,6 +3,7 @@
 Pictures are films of one frame.
 """
 
+import re
 import resource
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -31,7 +32,11 @@ REMEDY = "save it again as mp4"
 DAY = 24 * 3600
 PATIENT = Limits(cpu_seconds=DAY, wall_seconds=float(DAY))
 MAX_SIDE = 65_536  # of a size that the sandbox reports
-PICTURE_ENDINGS = (".png", ".jpg", ".jpeg", ".webp", ".avif")
+PICTURE_ENDINGS = (".png", ".jpg", ".jpeg", ".webp", ".avif", ".heic", ".heif")
+# The first bytes of a picture, and of a film. The first box of an mp4 names its brand, as does that of HEIC and AVIF.
+PICTURE_START = re.compile(rb"\x89PNG|\xff\xd8\xff|RIFF.{4}WEBP|.{4}ftyp(?:he[iv][cxms]|m[is]f1|avi[fs])", re.DOTALL)
+FILM_START = re.compile(rb".{4}ftyp|\x1aE\xdf\xa3", re.DOTALL)
+BEGINNING = 16  # bytes
 UNEVEN = 1.9  # how much longer some frames stay than others where the rate is variable
 SAMPLE_RATE = 48_000
 MOST_TOGETHER = 256  # files that one process reads
@@ -57,6 +62,8 @@ class Film:
     is_hdr: bool = False
     has_sound: bool = False
     misstated_seconds: float | None = None
+    is_interlaced: bool = False
+    is_animated: bool = False  # of a picture, whose first frame alone is read
 
 
 def watch_film(path: Path, *, side: int, see: See = lambda at, picture: None) -> Film:
@@ -64,7 +71,7 @@ def watch_film(path: Path, *, side: int, see: See = lambda at, picture: None) ->
 
     Raises InvalidMediaError, whose `field` is the file's name, when the file is damaged, truncated or not a video.
     """
-    with _reading(path, _watching(path), side=side) as (task, answers):
+    with reading(path, _watching(path), side=side) as (task, answers):
         return _receive_film(task, answers, side=side, see=see)
 
 
@@ -83,7 +90,7 @@ def watch_films(
 
 
 def _watching(path: Path) -> str:
-    return "watch_picture" if is_picture(path) else "watch_film"
+    return "watch_picture" if _holds_picture(path) else "watch_film"
 
 
 def _receive_film(task: Task, answers: Answers, *, side: int, see: See) -> Film:
@@ -105,9 +112,9 @@ def _receive_film(task: Task, answers: Answers, *, side: int, see: See) -> Film:
     if not times or not isinstance(end, float) or not isfinite(end):
         raise unreadable(task, "it reported an impossible length")
     if task.kind == "watch_picture":
-        return Film(width, height, 0.0, 1)
+        return Film(width, height, 0.0, 1, is_animated=bool(facts.get("is_animated")))
     seconds, has_even_rate = _length_of(times, end)
-    traits = {name: bool(facts.get(name)) for name in ("is_turned", "is_hdr", "has_sound")}
+    traits = {name: bool(facts.get(name)) for name in ("is_turned", "is_hdr", "is_interlaced", "has_sound")}
     misstated = stated if isinstance(stated := answer.get("misstated"), float) and isfinite(stated) else None
     return Film(width, height, seconds, len(times), len(times) / seconds, has_even_rate, **traits, misstated_seconds=misstated)
 
@@ -123,7 +130,22 @@ def _length_of(times: list[float], end: float) -> tuple[float, bool]:
 
 
 def is_picture(path: Path) -> bool:
+    """Return whether a file is named like a picture."""
     return path.suffix.lower() in PICTURE_ENDINGS
+
+
+def _holds_picture(path: Path) -> bool:
+    """Return whether a file is read as a picture: by its first bytes, and by its name where they do not tell."""
+    beginning = _beginning_of(path)
+    return bool(PICTURE_START.match(beginning)) or (is_picture(path) and not FILM_START.match(beginning))
+
+
+def _beginning_of(path: Path) -> bytes:
+    try:
+        with path.open("rb") as file:
+            return file.read(BEGINNING)
+    except OSError:  # whoever reads it says why
+        return b""
 
 
 def read_film(path: Path, shape: VideoShape) -> UInt8[np.ndarray, "T H W 3"]:
@@ -133,19 +155,19 @@ def read_film(path: Path, shape: VideoShape) -> UInt8[np.ndarray, "T H W 3"]:
 
 def stream_film(path: Path, shape: VideoShape) -> Iterator[tuple[UInt8[np.ndarray, "H W 3"], int]]:
     """Yield what `read_film` returns frame by frame, each with the number of times that it is shown."""
-    if is_picture(path):
+    if _holds_picture(path):
         yield read_picture(_open(path), height=shape.height, width=shape.width, field=path.name)[0, 0], shape.num_frames
         return
     asked = {"num_frames": shape.num_frames, "height": shape.height, "width": shape.width, "period": str(1 / exact_rate(shape.frame_rate))}
-    with _reading(path, "read_film", **asked) as (task, answers):
+    with reading(path, "read_film", **asked) as (task, answers):
         yield from receive_frames(task, answers, num_frames=shape.num_frames, height=shape.height, width=shape.width)
 
 
 def read_film_mask(path: Path, shape: VideoShape) -> Mask:
     """Read a picture or a film as the mask of a video of this shape."""
-    if is_picture(path):
+    if _holds_picture(path):
         return read_mask(_open(path), shape, field=path.name)
-    with _reading(path, "read_mask_video", **mask_arguments(shape)) as (task, answers):
+    with reading(path, "read_mask_video", **mask_arguments(shape)) as (task, answers):
         return receive_mask(task, answers, shape)
 
 
@@ -160,7 +182,7 @@ def read_film_sound(path: Path, *, seconds: float) -> Float[np.ndarray, "2 N"]:
 
 def stream_film_sound(path: Path, spans: Iterable[tuple[float, float]]) -> Iterator[Float[np.ndarray, "2 N"]]:
     """Yield what `read_film_sound` returns for each span of seconds, in rising order. One span is in memory at a time."""
-    with _reading(path, "read_film_sound") as (task, answers):
+    with reading(path, "read_film_sound") as (task, answers):
         coming, held = receive_blocks(task, answers, any_length=True), list[Block]()
         for begin, end in spans:
             while (not held or held[-1].start < end) and (block := next(coming, None)) is not None:
@@ -221,7 +243,7 @@ def _read_together(orders: Sequence[_Order[T]]) -> Generator[T | InvalidMediaErr
         for order in orders:
             try:
                 descriptors.append(stack.enter_context(order.path.open("rb", buffering=0)).fileno())
-                tasks.append(Task(order.kind, order.path.name, b"", REMEDY, {"descriptor": descriptors[-1], **order.arguments}))
+                tasks.append(_task(order.path, order.kind, {"descriptor": descriptors[-1], **order.arguments}))
             except OSError as error:
                 tasks.append(_unopened(order.path, error))
         sent = [task for task in tasks if isinstance(task, Task)]
@@ -236,6 +258,11 @@ def _read_together(orders: Sequence[_Order[T]]) -> Generator[T | InvalidMediaErr
                     return
 
 
+def _task(path: Path, kind: str, arguments: dict[str, object]) -> Task:
+    """A picture's first bytes tell the sandbox whether to load HEIC's decoder."""
+    return Task(kind, path.name, _beginning_of(path) if kind == "watch_picture" else b"", REMEDY, arguments)
+
+
 def _open(path: Path) -> Picture:
     try:
         return Picture(path.read_bytes())
@@ -244,13 +271,14 @@ def _open(path: Path) -> Picture:
 
 
 @contextmanager
-def _reading(path: Path, kind: str, **arguments: object) -> Iterator[tuple[Task, Answers]]:
+def reading(path: Path, kind: str, **arguments: object) -> Iterator[tuple[Task, Answers]]:
+    """Let a sandbox do one task with an open file."""
     try:
         file = path.open("rb")
     except OSError as error:
         raise _unopened(path, error) from error
     with file:
-        task = Task(kind, path.name, b"", REMEDY, {"descriptor": file.fileno(), **arguments})
+        task = _task(path, kind, {"descriptor": file.fileno(), **arguments})
         with read_in_sandbox([task], limits=PATIENT, descriptors=[file.fileno()]) as answers:
             yield task, answers
 

@@ -4,7 +4,7 @@ import io
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from aiprod_components.media.picture_decoder import MAX_PIXELS_TOGETHER, decode_mask, decode_picture, fit_picture
+from aiprod_components.media.picture_decoder import MAX_PIXELS_TOGETHER, decode_mask, decode_picture, fit_picture, is_animated
 
 Answer = tuple[dict[str, Any], bytes]
 
@@ -32,13 +32,14 @@ class PictureReaders:
         yield {}, fit_picture(image, height=height, width=width).tobytes()
 
     def read_mask(self, upload: Upload, *, height: int, width: int) -> Iterator[Answer]:
-        mask, is_animated = decode_mask(upload.data, field=upload.field, height=height, width=width)
-        yield {"is_animated": is_animated}, mask.tobytes()
+        mask, has_more = decode_mask(upload.data, field=upload.field, height=height, width=width)
+        yield {"is_animated": has_more}, mask.tobytes()
 
     def watch_picture(self, upload: Upload, *, descriptor: int, side: int) -> Iterator[Answer]:
         """Answer as for a film of one frame."""
-        image = decode_picture(io.FileIO(descriptor, closefd=False).readall(), field=upload.field)
-        facts = {"width": image.width, "height": image.height}
+        data = io.FileIO(descriptor, closefd=False).readall()
+        image = decode_picture(data, field=upload.field)
+        facts = {"width": image.width, "height": image.height, "is_animated": is_animated(data)}
         image.thumbnail((side, side))
         yield facts | {"small": image.size}, b""
         yield {"at": 0.0}, image.tobytes()

@@ -8,6 +8,7 @@ from itertools import takewhile
 
 from av.audio.frame import AudioFrame
 
+from aiprod_components.media.archive_reader import Heard, read_archive
 from aiprod_components.media.film_reader import decode_film_sound, pick_film_frames, watch_film
 from aiprod_components.media.frame_picker import fit_mask_frame, pick_frames
 from aiprod_components.media.sandbox_pictures import Answer, PictureReaders, Upload
@@ -47,6 +48,10 @@ class Readers(PictureReaders):
         for picture, times in shown:
             yield {"times": times}, picture.tobytes()
 
+    def read_archive(self, upload: Upload, *, descriptor: int, side: int) -> Iterator[Answer]:
+        for answer in read_archive(descriptor, field=upload.field, side=side):
+            yield _as_block(*answer) if isinstance(answer, Heard) else answer
+
     def check_sound(self, upload: Upload) -> Iterator[Answer]:
         yield {"seconds": measure_sound(upload.data, field=upload.field)}, b""
 
@@ -59,12 +64,17 @@ class Readers(PictureReaders):
 
 
 def _as_blocks(frames: Iterator[tuple[AudioFrame, float]]) -> Iterator[Answer]:
-    """Yield blocks of raw samples, planar or interleaved as decoded. A block without samples marks the end."""
+    """Yield blocks of samples. A block without samples marks the end."""
     for frame, at in frames:
-        kind, channels = frame.format.packed.name, frame.layout.nb_channels
-        interleaved = 1 if frame.format.is_planar else channels
-        size = frame.samples * interleaved * SAMPLE_BYTES[kind]
-        header = {"samples": frame.samples, "kind": kind, "planar": frame.format.is_planar, "rate": frame.sample_rate}
-        payload = b"".join(bytes(plane)[:size] for plane in frame.planes)
-        yield header | {"channels": channels, "layout": frame.layout.name, "at": at}, payload
+        yield _as_block(frame, at)
     yield {"samples": 0}, b""
+
+
+def _as_block(frame: AudioFrame, at: float) -> Answer:
+    """Return raw samples, planar or interleaved as decoded."""
+    kind, channels = frame.format.packed.name, frame.layout.nb_channels
+    interleaved = 1 if frame.format.is_planar else channels
+    size = frame.samples * interleaved * SAMPLE_BYTES[kind]
+    header = {"samples": frame.samples, "kind": kind, "planar": frame.format.is_planar, "rate": frame.sample_rate}
+    payload = b"".join(bytes(plane)[:size] for plane in frame.planes)
+    return header | {"channels": channels, "layout": frame.layout.name, "at": at}, payload

@@ -5,7 +5,7 @@ Runs in the sandbox, like `video_probe`: without torch and NumPy.
 
 import io
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from fractions import Fraction
 
@@ -100,7 +100,7 @@ def timed_frames(container: InputContainer, stream: AudioStream, *, field: str) 
     """Do what `decode_sound` does with an open file of any length."""
     start = _start(container)
     for frame in container.decode(stream):
-        _check_frame(frame, field=field)
+        check_frame(frame, field=field)
         began = Fraction(frame.pts or 0) * (frame.time_base or Fraction(1))
         start = began if start is None else start
         yield frame, float(began - start)
@@ -136,17 +136,17 @@ def _open_file(data: bytes, *, field: str) -> AbstractContextManager[InputContai
     return open_container(io.BytesIO(data), field=field, reader=reader, readers=readers, codecs=[*SOUND_CODECS, *PCM_CODECS])
 
 
-def find_sound(container: InputContainer) -> AudioStream | None:
+def find_sound(container: InputContainer, *, codecs: Collection[str] = (*SOUND_CODECS, *PCM_CODECS)) -> AudioStream | None:
     """Return the first sound stream with an accepted codec, ready to be decoded, or None."""
-    stream = next((each for each in container.streams.audio if _is_known(each)), None)
+    stream = next((each for each in container.streams.audio if _is_known(each, codecs)), None)
     if stream is not None:
         stream.codec_context.thread_count = 1  # the sandbox allows no other threads
     return stream
 
 
-def _is_known(stream: AudioStream) -> bool:
+def _is_known(stream: AudioStream, codecs: Collection[str]) -> bool:
     codec: Codec | None = getattr(stream, "codec", None)  # missing when FFmpeg does not know the codec
-    return codec is not None and codec.name in (*SOUND_CODECS, *PCM_CODECS)
+    return codec is not None and codec.name in codecs
 
 
 def _measure_seconds(container: InputContainer, stream: AudioStream, *, field: str) -> float:
@@ -160,11 +160,11 @@ def _measure_seconds(container: InputContainer, stream: AudioStream, *, field: s
         first = first or next(iter(stream.decode(packet)), None)
     if first is None or begin is None:
         raise damaged(field, "no sound of it can be decoded")
-    _check_frame(first, field=field)
+    check_frame(first, field=field)
     return float(end - max(begin, Fraction(0)))
 
 
-def _check_frame(frame: AudioFrame, *, field: str) -> None:
+def check_frame(frame: AudioFrame, *, field: str) -> None:
     if frame.sample_rate < MIN_SAMPLE_RATE:
         raise InvalidMediaError(
             f"{field} must have at least {MIN_SAMPLE_RATE} samples a second, got {frame.sample_rate}; save it again as a wav", field=field

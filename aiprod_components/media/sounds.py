@@ -3,10 +3,10 @@
 The sandbox decodes the bytes (`sound_probe`); this process sees only numbers and samples.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from fractions import Fraction
 from math import inf, isfinite
-from typing import NamedTuple, cast
+from typing import Any, NamedTuple, cast
 
 import av
 import numpy as np
@@ -126,25 +126,29 @@ def _copy_into(cut: Samples, sound: Samples, *, first: int) -> None:
 def receive_blocks(task: Task, answers: Answers, *, watch: Callable[[], None] = lambda: None, any_length: bool = False) -> Iterator[Block]:
     """Yield the blocks that the sandbox decodes. With `any_length` the limit of samples holds for each block, not for their sum."""
     left = MAX_SAMPLES
-    while True:
-        match answers.header(task):
-            case {"samples": 0}:
-                return
-            case {
-                "samples": int(count),
-                "channels": int(channels),
-                "kind": str(kind),
-                "planar": bool(planar),
-                "layout": str(layout),
-                "rate": int(rate),
-                "at": float(at),
-            } if kind in SAMPLE_FORMATS and 0 < channels <= MAX_CHANNELS and 0 < rate <= MAX_SAMPLE_RATE and 0 < count * channels <= left:
-                left -= 0 if any_length else count * channels
-                values = _receive_samples(task, answers, kind=kind, shape=(channels, count) if planar else (count, channels))
-                yield Block(values if planar else values.T, layout, rate, at)
-            case _:
-                raise unreadable(task, "it sent impossible samples")
+    while (header := answers.header(task)).get("samples") != 0:
+        block = receive_block(task, answers, header, most=left)
+        left -= 0 if any_length else block.samples.size
+        yield block
         watch()
+
+
+def receive_block(task: Task, answers: Answers, header: Mapping[str, Any], *, most: int = MAX_SAMPLES) -> Block:
+    """Read the block that a header announces, of at `most` so many samples."""
+    match header:
+        case {
+            "samples": int(count),
+            "channels": int(channels),
+            "kind": str(kind),
+            "planar": bool(planar),
+            "layout": str(layout),
+            "rate": int(rate),
+            "at": float(at),
+        } if kind in SAMPLE_FORMATS and 0 < channels <= MAX_CHANNELS and 0 < rate <= MAX_SAMPLE_RATE and 0 < count * channels <= most:
+            values = _receive_samples(task, answers, kind=kind, shape=(channels, count) if planar else (count, channels))
+            return Block(values if planar else values.T, layout, rate, at)
+        case _:
+            raise unreadable(task, "it sent impossible samples")
 
 
 def _receive_samples(task: Task, answers: Answers, *, kind: str, shape: tuple[int, int]) -> Samples:

@@ -215,7 +215,7 @@ def _open_nothing(url: str, flags: int, options: dict[str, str]) -> None:
     raise PermissionError(f"it refers to {url!r}, and must contain everything itself")
 
 
-def find_video(container: InputContainer, *, field: str) -> VideoStream:
+def find_video(container: InputContainer, *, field: str, codecs: Mapping[str, str] = CODECS) -> VideoStream:
     """Return the first video stream that is no cover picture, ready to be decoded. Raises InvalidMediaError for other codecs."""
     streams = [stream for stream in container.streams.video if not stream.disposition & Disposition.attached_pic]
     if not streams:
@@ -223,8 +223,8 @@ def find_video(container: InputContainer, *, field: str) -> VideoStream:
     stream = streams[0]
     codec: Codec | None = getattr(stream, "codec", None)  # missing when FFmpeg does not know the codec
     name = codec.canonical_name if codec else "something unknown"
-    if name not in CODECS:
-        raise InvalidMediaError(f"{field} must be coded in one of {', '.join(CODECS.values())}, got {name}", field=field)
+    if name not in codecs:
+        raise InvalidMediaError(f"{field} must be coded in one of {', '.join(codecs.values())}, got {name}", field=field)
     stream.codec_context.options = {"max_pixels": str(MAX_PIXELS)}
     stream.codec_context.thread_count = 1  # the sandbox allows no other threads
     return stream

@@ -12,7 +12,7 @@ import torch
 from jaxtyping import UInt8
 from PIL import Image
 
-from aiprod_components.errors import AiprodError, CheckpointError, ConfigError
+from aiprod_components.errors import AiprodError, CheckpointError, ConfigError, shown
 from aiprod_components.media.films import watch_film
 from aiprod_components.models.pretrained import first_sentence, load_unmapped
 from aiprod_components.training.data.files import readable
@@ -42,7 +42,7 @@ PREAMBLES = re.compile(
     "|".join(
         (
             r"(sure|certainly|of course)[,!.]",
-            rf"(in|throughout) (this|the|these) {MEDIUM}\b(?!['’-]),?",
+            rf"(in|throughout) (this|the|these) {MEDIUM}(,|(?= (an?|the|some|two|three|we|i|you|one|there|it)\b))",
             rf"(this|the|these) {MEDIUM} {SHOWS}",
             rf"an? {MEDIUM}( of\b| showing| depicting|\.)",
             rf"it {SHOWS}",
@@ -54,6 +54,8 @@ PREAMBLES = re.compile(
 )
 # What models put between their sentences: announcements, and the numbers and dashes of lists.
 ASIDES = re.compile(r"\bhere(['’]s| is| are)\b[^:.]*(\.\.\.)?:|^\s*(\d+[.)]|[-•])(?=\s|$)|(?<=: )1\.(?=\s|$)", re.IGNORECASE | re.MULTILINE)
+REFUSAL = re.compile(r"((i['’]m|i am) )?(sorry|unable)\b|i (can['’]?t|cannot|can not|won['’]t|apologi[sz]e)\b|as an ai\b", re.IGNORECASE)
+THINKING, THOUGHT = "<think>", "</think>"
 
 
 class Captioner(Protocol):
@@ -88,10 +90,13 @@ def write_captions(rows: Sequence[Row], captioner: Captioner, *, hint: str = "",
         try:
             pictures = pictures_of(row.video)
             instruction = VIDEO if len(pictures) > 1 else PICTURE
-            caption = with_names(clean_caption(captioner.describe(pictures, f"{instruction} {hint}".strip())), hint)
-            if not caption:
-                remarks.faults[row.name] = "the model said nothing"
+            description = clean_caption(captioner.describe(pictures, f"{instruction} {hint}".strip()))
+            if not description or REFUSAL.match(description):
+                remarks.faults[row.name] = (
+                    f"the model gave no description: {shown(description)}" if description else "the model said nothing"
+                )
                 return
+            caption = with_names(description, hint)
             _write_beside(row.video, caption)
             if lacking := unheeded(caption, hint):
                 remarks.unheeded[row.name] = lacking
@@ -113,7 +118,11 @@ def _write_beside(video: Path, caption: str) -> None:
 
 
 def clean_caption(text: str) -> str:
-    """Return what a model says of a clip on one line: as many sentences as it was asked for, without phrases about the video itself."""
+    """Return what a model says of a clip on one line: as many sentences as it was asked for, without phrases about the video itself.
+
+    Its reasoning is left out. Chat templates open that by themselves, so only its end is marked.
+    """
+    text = text.rpartition(THOUGHT)[2].partition(THINKING)[0]
     text = re.sub(r"\s+", " ", ASIDES.sub("", re.sub(r"[*#`]+", "", text))).strip().strip('"“”').strip()
     while found := PREAMBLES.match(text):
         text = text[found.end() :].strip()
@@ -192,4 +201,7 @@ class LocalCaptioner:
         answer = self._model.generate(**asked, max_new_tokens=MOST_TOKENS, do_sample=False, repetition_penalty=1.1)
         ids = answer[0, asked["input_ids"].shape[1] :]
         text = self._processor.decode(ids, skip_special_tokens=True)
+        is_thinking = self._processor.decode(asked["input_ids"][0, -4:]).rstrip().endswith(THINKING)
+        if is_thinking and THOUGHT not in text:
+            return ""
         return text if len(ids) < MOST_TOKENS else text[: text.rfind(".") + 1] or text  # without the sentence that was cut off

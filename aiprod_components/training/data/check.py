@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 
 from aiprod_components.errors import InvalidMediaError
@@ -16,6 +17,16 @@ from aiprod_components.values import VideoShape
 
 SAME_RATE = 0.01
 AUDIBLE = 1e-3  # of full scale, -60 dB: a track that stays below it was muted
+# How the notes begin that a plan warns of.
+CUT, BARS, INTERLACED, BLANK = "has a cut", "has black bars", "is interlaced", "shows nothing but one colour"
+ANIMATED = "is animated, and only its first frame is trained"
+DEFECTS = {
+    CUT: "have a cut inside, which the model would learn; divide them with `aiprod data split`",
+    BARS: "have black bars, which the model would learn; crop them, as `aiprod data split` does",
+    INTERLACED: "are interlaced, and the model would learn their combs; deinterlace them with `aiprod data split`",
+    BLANK: "show nothing but one colour; take them away",
+    ANIMATED: "are animated pictures, of which only the first frame is trained; save them as mp4",
+}
 
 Seen = Mapping[Path, Looked | InvalidMediaError]
 
@@ -45,6 +56,18 @@ class Clip:
 
     def left_out(self, reason: str) -> "Clip":
         return replace(self, bucket=None, reason=reason, notes=(), pictures=(), with_sound=False)
+
+
+def warn_of(clips: Sequence[Clip], losses: Mapping[str, Callable[[Clip], bool]]) -> list[str]:
+    """Return a warning for each defect of the used clips, and for each of a trainer's own `losses` that some of them have."""
+    tests = {**losses, **{warning: partial(has_note, beginning=note) for note, warning in DEFECTS.items()}}
+    used = [clip for clip in clips if clip.bucket is not None]
+    found = {warning: [clip.row.name for clip in used if applies(clip)] for warning, applies in tests.items()}
+    return [f"{len(names)} of {len(used)} clips, such as {names[0]}, {warning}" for warning, names in found.items() if names]
+
+
+def has_note(clip: Clip, *, beginning: str) -> bool:
+    return any(note.startswith(beginning) for note in clip.notes)
 
 
 def trains_sound(family: Family) -> bool:
@@ -141,8 +164,16 @@ def _notes(looked: Looked, clip: Clip) -> Iterator[str]:
     """Say what people would not expect of the clip."""
     film, bucket = looked.film, clip.bucket
     assert bucket is not None
+    if looked.is_blank:
+        yield BLANK
+    if looked.has_bars:
+        yield BARS if film.num_frames == 1 else f"{BARS}; `aiprod data split` crops them"
+    if film.is_animated:
+        yield f"{ANIMATED}; save it as mp4"
     if film.num_frames == 1:
         return
+    if film.is_interlaced:
+        yield f"{INTERLACED}; `aiprod data split` deinterlaces it"
     if film.misstated_seconds is not None:
         yield f"its header states {film.misstated_seconds:.2f} s; its frames last {film.seconds:.2f} s, and they count"
     if not film.has_even_rate:
@@ -156,7 +187,7 @@ def _notes(looked: Looked, clip: Clip) -> Iterator[str]:
     if enlargement(film, bucket) > 1:
         yield f"enlarged from {film.width}x{film.height}"
     if inside := [f"{at:.2f}" for at in looked.cuts if at < clip.seconds]:
-        yield f"has a cut at {', '.join(inside)} s; `aiprod data split` divides it there"
+        yield f"{CUT} at {', '.join(inside)} s; `aiprod data split` divides it there"
 
 
 def _without_doubles(clips: Sequence[Clip]) -> Iterator[Clip]:

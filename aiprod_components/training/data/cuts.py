@@ -3,6 +3,8 @@
 Plain differences between frames miss cuts beside fast motion, and take a dropped frame or a jolt of the camera for one.
 """
 
+from bisect import bisect_left
+
 import numpy as np
 from einops import reduce
 from jaxtyping import Int16, UInt8
@@ -15,6 +17,7 @@ LEAST = 4.0  # mean difference in levels; noise and compression stay below
 RATIO = 1.75  # to the differences nearby, which are high too where a light flashes
 NEARBY = 4  # frames on each side: animation and slow cameras show each picture up to four times
 NEARBY_SECONDS = 1 / 6  # where that is more: the same pictures at 60 frames a second
+MOST_NEARBY = 40  # whatever times a file claims
 
 
 class CutFinder:
@@ -34,11 +37,16 @@ class CutFinder:
             self._changes.append(_unexplained(self._last, seen) if change > LEAST / RATIO else change)  # less decides nothing
         self._last = seen
 
+    def forget(self, *, before: float) -> None:
+        """Drop the frames that no cut from this time on depends on."""
+        first = max(bisect_left(self._times, before) - MOST_NEARBY, 0)
+        del self._times[:first], self._changes[:first]
+
     @property
     def cuts(self) -> list[float]:
         """The times of the first frames after a cut."""
         period = float(np.median(np.diff(self._times))) if len(self._times) > 1 else 0.0
-        reach = max(NEARBY, round(NEARBY_SECONDS / max(period, 1 / 240)))  # whatever times a file claims
+        reach = max(NEARBY, round(NEARBY_SECONDS / max(period, NEARBY_SECONDS / MOST_NEARBY)))
         changes = np.pad(np.array(self._changes), reach)
         nearby = [offset for offset in range(2 * reach + 1) if offset != reach]
         highest = np.max([changes[offset : offset + len(self._changes)] for offset in nearby], axis=0)

@@ -10,9 +10,10 @@ from pathlib import Path
 
 from aiprod_components.code_pages import from_code_page, old_spellings
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.media.film_formats import FILM_ENDINGS
 from aiprod_components.media.films import PICTURE_ENDINGS, is_picture
 
-MEDIA_ENDINGS = (".mp4", ".mov", ".m4v", ".webm", ".mkv", ".avi", ".gif", *PICTURE_ENDINGS)
+MEDIA_ENDINGS = (*FILM_ENDINGS, ".gif", *PICTURE_ENDINGS)
 SYSTEM_FILES = {"thumbs.db", "desktop.ini", "__macosx", "@eadir", "$recycle.bin", "system volume information", "lost+found"}
 CACHES = ("_controls",)  # the depth maps and masks that ai-toolkit computes
 RUN_FILES = ("recipe.yaml", "data.jsonl")  # by which the folder of a run is known
@@ -56,6 +57,18 @@ def _own_files(folder: Path) -> list[str]:
         return os.fsdecode((folder / OWN_FILES).read_bytes()).split("\n")
     except OSError:
         return []
+
+
+def is_side_file(file: Path, *, has_namesake: bool) -> bool:
+    """Return whether a file of an unknown ending is no clip: a text such as LICENSE, or what a camera writes beside its namesake."""
+    if file.suffix.lower() in MEDIA_ENDINGS or not file.is_file():
+        return False
+    try:
+        with file.open("rb") as content:
+            beginning = content.read(1024)
+    except OSError:  # which is reported
+        return False
+    return has_namesake or (bool(beginning) and b"\0" not in beginning)
 
 
 def is_sheet(file: Path) -> bool:

@@ -16,6 +16,7 @@ from aiprod_components.errors import InvalidMediaError
 from aiprod_components.media.films import Film, See, watch_films
 from aiprod_components.training.data.buckets import Misfit, choose_bucket
 from aiprod_components.training.data.cuts import CutFinder
+from aiprod_components.training.data.defects import DefectFinder
 from aiprod_components.training.data.digests import Digests
 from aiprod_components.values import VideoShape
 
@@ -27,12 +28,14 @@ Pixels = UInt8[np.ndarray, "h w 3"]
 
 @dataclass(frozen=True)
 class Looked:
-    """What was seen of a file."""
+    """What was seen of a file. `has_bars` and `is_blank` are of the frames that may be trained."""
 
     digest: str
     film: Film
     cuts: tuple[float, ...] = ()
     pictures: tuple[Pixels, ...] = ()
+    has_bars: bool = False
+    is_blank: bool = False
 
 
 def look_at(
@@ -52,19 +55,22 @@ def look_at(
     new, pictured, done = {file: digest for digest, file in first.items() if digest not in seen}, set(videos), count(1)
 
     def look(file: Path, decode: Callable[[See], Film]) -> Looked:
-        finder, frames = CutFinder(), list[tuple[float, Pixels]]()
+        finder, frames, defects = CutFinder(), list[tuple[float, Pixels]](), DefectFinder()
 
         def see(at: float, picture: Pixels) -> None:
             finder.see(at, picture)
+            if at <= longest:
+                defects.see(picture)
             if file in pictured and at <= longest:
                 frames.append((at, picture))
 
         film = decode(see)
         span = _seconds(choose_bucket(film, buckets)) if frames else 0.0
-        looked = Looked(new[file], film, tuple(finder.cuts), _evenly([picture for at, picture in frames if at <= span]))
+        found = {"has_bars": defects.has_bars, "is_blank": defects.is_blank}
+        looked = Looked(new[file], film, tuple(finder.cuts), _evenly([picture for at, picture in frames if at <= span]), **found)
         if facts is not None:
             facts.mkdir(parents=True, exist_ok=True)
-            (facts / f"{looked.digest}.json").write_text(json.dumps({"film": asdict(film), "cuts": looked.cuts}))
+            (facts / f"{looked.digest}.json").write_text(json.dumps({"film": asdict(film), "cuts": looked.cuts, "defects": found}))
         return looked
 
     seen |= zip(new.values(), watch_films(list(new), side=SIDE, look=look, watch=lambda: watch(next(done) / len(new))), strict=True)
@@ -92,7 +98,7 @@ def _recall(digest: str, facts: Path | None) -> Looked | None:
         record = json.loads((facts / f"{digest}.json").read_text())
     except (OSError, ValueError):  # also one that a killed command left incomplete
         return None
-    return Looked(digest, Film(**record["film"]), tuple(record["cuts"]))
+    return Looked(digest, Film(**record["film"]), tuple(record["cuts"]), **record.get("defects", {}))
 
 
 def _evenly(pictures: Sequence[Pixels]) -> tuple[Pixels, ...]:

@@ -6,6 +6,7 @@ A row that cannot be read is returned with its fault, so that it costs no other.
 import os
 import re
 import unicodedata
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -16,7 +17,7 @@ from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.generated import is_generated
 from aiprod_components.text_files import Record, find_column, read_old_text, read_table, read_text
 from aiprod_components.training.data.cells import is_missing, name_in, texts_in
-from aiprod_components.training.data.files import MEDIA_ENDINGS, Folders, is_sheet, list_files, readable
+from aiprod_components.training.data.files import MEDIA_ENDINGS, Folders, is_sheet, is_side_file, list_files, readable
 from aiprod_components.training.data.layout import (
     CAPTION_ENDINGS,
     CAPTION_FOLDERS,
@@ -49,6 +50,9 @@ FILE_COLUMNS = {
     **{kind: COLUMNS[kind] for kind in ("video", "reference", "mask")},
     "first_frame": ("first_frame", "input_image", "reference_image", "image", "image_path", "image_file_name"),
 }
+# Columns of other trainers that choose some seconds or an area of a file; and a cell that lists several spans.
+PART_COLUMNS = ("cut", "crop", "timestamp", "timestamps", "start", "end", "start_time", "end_time", "start_frame", "end_frame")
+SEVERAL_PARTS = re.compile(r"[\])]\s*,\s*[\[(]")
 SHOWN_COLUMNS = 12
 NUMBERED_CAPTION = re.compile(r"(caption|prompt|text)[ _.-]?\d+", re.IGNORECASE)
 TABLES = ("metadata", "captions", "dataset")  # names of the tables that describe the folder which they are in
@@ -153,6 +157,8 @@ def _as_clip(file: Path, folder: Path, folders: Folders) -> Row | None:
     place = file.relative_to(folder)
     if file.suffix.lower() in OTHER_ENDINGS or (place.parts[0] in BESIDE and len(place.parts) > 1):
         return None
+    if is_side_file(file, has_namesake=any(each.suffix.lower() in MEDIA_ENDINGS for each in folders.namesakes(file.parent, file.stem))):
+        return None
     reference, mask = (find_namesake(folder / kind / place.parent, place.stem, folders) for kind in BESIDE)
     return Row(readable(place.as_posix()), file, reference=reference, mask=mask)
 
@@ -233,7 +239,10 @@ def _where_else(lost: str | None, tables: Sequence[Path], others: Sequence[Path]
 
 def _with_captions_beside(rows: Sequence[Row], folders: Folders) -> list[Row]:
     """Give the rows without a caption the text beside their video."""
-    return _with_texts([_find_text(row, [row.video.parent], folders) for row in rows])
+    found = [_find_text(row, [row.video.parent], folders) for row in rows]
+    users = Counter((video.parent, name) for video, name in {(row.video, name) for row, name, _ in found if name})
+    shared = [users[row.video.parent, name] > 1 and f"shares {name} with another file" for row, name, _ in found]
+    return [replace(row, notes=(*row.notes, note)) if note else row for row, note in zip(_with_texts(found), shared, strict=True)]
 
 
 def _with_other_captions(rows: Sequence[Row], root: Path, folders: Folders) -> list[Row]:
@@ -297,7 +306,30 @@ def _in_table(table: Path, folders: Folders) -> list[Row]:
             f"{readable(table.name)} has nothing in a column `caption`; if one of these has the captions, rename it: {', '.join(unknown)}"
         )
         return [replace(row, notes=(*row.notes, note)) for row in rows]
+    rows = _without_parts(rows, records, table)
+    if rows and (unknown := _unknown_columns(records)):
+        rows[0] = replace(rows[0], notes=(*rows[0].notes, f"these columns of {readable(table.name)} are not read: {', '.join(unknown)}"))
     return rows
+
+
+def _without_parts(rows: Sequence[Row], records: Sequence[Record], table: Path) -> list[Row]:
+    """Give a fault to the rows that mean different parts of one file: all of them would be trained with its first frames."""
+    parts = defaultdict[Path, set[str]](set)
+    headers = {tuple(record.fields) for record in records}
+    found = {header: [name for known in PART_COLUMNS if (name := find_column(header, (known,)))] for header in headers}
+    columns = [found[tuple(record.fields)] for record in records]
+    for row, record, names in zip(rows, records, columns, strict=True):
+        cells = [str(record.fields[name]) for name in names]
+        parts[row.video] |= {repr(cells), *(cell for cell in cells if SEVERAL_PARTS.search(cell))}
+
+    def fault_of(names: Sequence[str]) -> str:
+        way_out = "save each part as a file of its own, or divide the film with `aiprod data split`"
+        return f"has several parts by the column {', '.join(names)} of {readable(table.name)}, which is not read; {way_out}"
+
+    return [
+        replace(row, fault=fault_of(names)) if names and len(parts[row.video]) > 1 and not row.fault else row
+        for row, names in zip(rows, columns, strict=True)
+    ]
 
 
 def _files_of(records: Sequence[Record], folder: Path, folders: Folders) -> dict[str, Path]:
@@ -310,7 +342,8 @@ def _files_of(records: Sequence[Record], folder: Path, folders: Folders) -> dict
 def _unknown_columns(records: Sequence[Record]) -> list[str]:
     """Return the first few columns that are not read, and may hold text."""
     names = dict.fromkeys(name for record in records for name, cell in record.fields.items() if isinstance(cell, str | list | dict))
-    return [plain_caption(name) for name in names if not any(find_column([name], known) for known in COLUMNS.values())][:SHOWN_COLUMNS]
+    known = (*COLUMNS.values(), FILE_COLUMNS["first_frame"], (NUMBERED_CAPTION,))
+    return [plain_caption(name) for name in names if name and not any(find_column([name], each) for each in known)][:SHOWN_COLUMNS]
 
 
 def _is_list(file: Path) -> bool:

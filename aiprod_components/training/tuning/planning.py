@@ -20,7 +20,7 @@ from aiprod_components.families.training import Expert
 from aiprod_components.media.films import read_film
 from aiprod_components.pipelines import WITH_MEDIA, default_pipeline, pipelines_of
 from aiprod_components.training.data.buckets import frames_at, trained_shape
-from aiprod_components.training.data.check import Clip, trains_sound
+from aiprod_components.training.data.check import Clip, trains_sound, warn_of
 from aiprod_components.training.devices import check_device, device_fault
 from aiprod_components.training.hooks import choose_trainable, hooks_of
 from aiprod_components.training.precision import check_precision, fastest_dtype
@@ -84,6 +84,12 @@ class Run:
         """Why the model will not learn these clips, judged by a few of them."""
         looked_at = self.used[:: ceil(len(self.used) / LOOKED_AT)]
         return hooks_of(self.family).warning(self.family, (read_film(clip.row.video, GLANCE)[0] for clip in looked_at))
+
+    @property
+    def warnings_of_clips(self) -> list[str]:
+        """What the model would learn wrongly of the clips, and what it would not see."""
+        loss = "are trained for less than a third of their length, which their captions may not describe; use `aiprod data split --longest`"
+        return warn_of(self.clips, {loss: lambda clip: clip.film is not None and clip.seconds < clip.film.seconds / 3})
 
     @property
     def used(self) -> list[Clip]:

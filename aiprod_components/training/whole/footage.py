@@ -4,6 +4,7 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from math import ceil
 from pathlib import Path
 from typing import Any
@@ -14,7 +15,7 @@ from aiprod_components.families.base import RANDOM
 from aiprod_components.families.model_file import FAMILY
 from aiprod_components.training.data.buckets import frames_at, make_buckets
 from aiprod_components.training.data.cache import default_cache
-from aiprod_components.training.data.check import Clip, check_clips
+from aiprod_components.training.data.check import Clip, check_clips, has_note, warn_of
 from aiprod_components.training.data.files import readable
 from aiprod_components.training.data.prompts import as_prompt
 from aiprod_components.training.data.rows import Row, read_rows
@@ -120,13 +121,10 @@ def warnings_of(footage: Footage) -> list[str]:
     """Say what is lost of the clips that are used."""
     losses: Mapping[str, Callable[[Clip], bool]] = {
         f"are trained only up to {MOST_SPANS} times the model's length; divide them with `aiprod data split`": _is_too_long,
-        "have a cut inside, which the model would learn; divide them with `aiprod data split`": lambda clip: _has_note(clip, "has a cut"),
         "lose over a third of each frame to cropping; size.width and size.height choose another shape": _is_cropped,
-        "have a caption of which only the beginning is trained; shorten it": lambda clip: _has_note(clip, SHORTENED),
+        "have a caption of which only the beginning is trained; shorten it": partial(has_note, beginning=SHORTENED),
     }
-    used = [clip for clip in footage.clips if clip.bucket is not None]
-    found = {loss: [clip.row.name for clip in used if has_loss(clip)] for loss, has_loss in losses.items()}
-    return [f"{len(names)} of {len(used)} clips, such as {names[0]}, {loss}" for loss, names in found.items() if names]
+    return warn_of(footage.clips, losses)
 
 
 def _is_too_long(clip: Clip) -> bool:
@@ -137,10 +135,6 @@ def _is_cropped(clip: Clip) -> bool:
     assert clip.film is not None and clip.bucket is not None
     ratio = clip.film.width / clip.film.height / (clip.bucket.width / clip.bucket.height)
     return min(ratio, 1 / ratio) < LEAST_KEPT
-
-
-def _has_note(clip: Clip, beginning: str) -> bool:
-    return any(note.startswith(beginning) for note in clip.notes)
 
 
 def spans_of(clips: Iterable[Clip]) -> list[Span]:

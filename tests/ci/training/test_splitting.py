@@ -16,7 +16,6 @@ from aiprod_components.media.films import SAMPLE_RATE, read_film_sound, watch_fi
 from aiprod_components.training.data.captions import clean_caption
 from aiprod_components.training.data.cuts import CutFinder
 from aiprod_components.training.data.hints import unheeded, with_names
-from aiprod_components.training.data.split import divide
 from tests.support.training.awkward import moving, tone, write
 
 
@@ -39,16 +38,12 @@ def test_fast_motion_is_no_cut() -> None:
     assert cuts_in(noise) == []
 
 
-def test_long_scenes_are_divided_evenly_and_flashes_left_out() -> None:
-    assert divide([(0.0, 9.0), (9.0, 9.2), (9.2, 12.2)], longest=4.0) == [(0.0, 3.0), (3.0, 6.0), (6.0, 9.0), (9.2, 12.2)]
-
-
 def test_a_film_is_divided_at_its_cuts(tmp_path: Path) -> None:
     film = write(tmp_path / "film.mp4", np.concatenate([moving(32), 255 - moving(48)]), caption=None)
     result = CliRunner().invoke(app, ["data", "split", str(film), "-o", str(tmp_path / "clips"), "--longest", "2", "--side", "32"])
     assert result.exit_code == 0, result.output
-    clips = [watch_film(file, side=32) for file in sorted((tmp_path / "clips").iterdir())]
-    assert [(clip.width, clip.height, clip.num_frames) for clip in clips] == [(32, 32, 32), (32, 32, 24), (32, 32, 24)]
+    clips = [watch_film(file, side=32) for file in sorted((tmp_path / "clips").glob("*.mp4"))]
+    assert [(clip.width, clip.height, clip.num_frames) for clip in clips] == [(32, 32, 32), (32, 32, 32), (32, 32, 16)]
     again = CliRunner().invoke(app, ["data", "split", str(film), "-o", str(tmp_path / "clips")])
     assert again.exit_code == 2 and "film-0001.mp4 exists already" in again.stderr
 
@@ -57,7 +52,8 @@ def test_each_clip_keeps_the_sound_of_its_part_of_the_film(tmp_path: Path) -> No
     film = write(tmp_path / "film.mp4", moving(48), caption=None, samples=tone(1.25, 2.5))
     CliRunner().invoke(app, ["data", "split", str(film), "-o", str(tmp_path / "clips"), "--longest", "1"])
     first, second, third = (
-        np.flatnonzero(np.abs(read_film_sound(file, seconds=1.0)[0]) > 0.1) / SAMPLE_RATE for file in sorted((tmp_path / "clips").iterdir())
+        np.flatnonzero(np.abs(read_film_sound(file, seconds=1.0)[0]) > 0.1) / SAMPLE_RATE
+        for file in sorted((tmp_path / "clips").glob("*.mp4"))
     )
     assert not first.size
     assert [*second[[0, -1]], *third[[0, -1]]] == pytest.approx([0.25, 1.0, 0.0, 0.5], abs=0.005)  # a block of AAC lasts 0.021 s
@@ -66,15 +62,15 @@ def test_each_clip_keeps_the_sound_of_its_part_of_the_film(tmp_path: Path) -> No
 def test_loud_surround_sound_is_not_clipped(tmp_path: Path) -> None:
     film = write(tmp_path / "film.mp4", moving(16), caption=None, samples=1.8 * tone(0, 1), layout="5.1")
     CliRunner().invoke(app, ["data", "split", str(film), "-o", str(tmp_path / "clips")])
-    (clip,) = (tmp_path / "clips").iterdir()
+    (clip,) = (tmp_path / "clips").glob("*.mp4")
     assert 0.5 < read_film_sound(clip, seconds=1.0).std() < 0.72  # a sine has 0.71 at full scale, and more when it is clipped
 
 
 def test_a_film_whose_sound_cannot_be_decoded_is_divided_with_a_warning(tmp_path: Path) -> None:
     film = write(tmp_path / "film.mov", moving(32), caption=None, sound_codec="adpcm_ima_qt")
     result = CliRunner().invoke(app, ["data", "split", str(film), "-o", str(tmp_path / "clips"), "--longest", "1"])
-    assert "the clips from number 1 on are silent: film.mov has no sound in AAC" in result.stderr
-    assert len(list((tmp_path / "clips").iterdir())) == 2
+    assert "its sound is left out where it cannot be read: its codec is not read" in result.stderr
+    assert len(list((tmp_path / "clips").glob("*.mp4"))) == 2
 
 
 @pytest.mark.parametrize(
@@ -90,6 +86,10 @@ def test_a_film_whose_sound_cannot_be_decoded_is_divided_with_a_warning(tmp_path
         ("A van. Here's a detailed description of the scene:\n\n1. It is white.\n2. It moves.", "A van. It is white. It moves."),
         ("Here’s a detailed description…: 1. A van passes.", "A van passes."),
         ("The video showcases a red ball.", "A red ball."),
+        ("In the video game, a knight rides.", "In the video game, a knight rides."),
+        ("In this image we can see a knight.", "A knight."),
+        ("The user wants a caption. Is it a bird? No.\n</think>\n\nA kite climbs.", "A kite climbs."),
+        ("<think>The user wants a caption. Is it a bird?", ""),
         ("In the scenery a van passes.", "In the scenery a van passes."),
         ("In the video's corner is a cat.", "In the video's corner is a cat."),
         ("The scene is dark. It shows.", "The scene is dark. It shows."),
@@ -109,9 +109,10 @@ def chat() -> Iterator[tuple[str, list[dict]]]:
             asked.append(body := json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
             pictures = [part for part in body["messages"][0]["content"] if part["type"] == "image_url"]
             assert base64.b64decode(pictures[0]["image_url"]["url"].partition(",")[2]).startswith(b"\xff\xd8")
-            said = None if body["model"] == "mute" else f"This video shows {len(pictures)} squares."
-            answer = json.dumps({"choices": [{"message": {"content": said}}]}).encode()
-            self.send_response(200 if body["model"] in ("seer", "mute") else 404)
+            said = {"mute": None, "prude": "I'm sorry, but I can't help."}.get(body["model"], f"This video shows {len(pictures)} squares.")
+            finish = "length" if body["model"] == "brief" else "stop"
+            answer = json.dumps({"choices": [{"message": {"content": said}, "finish_reason": finish}]}).encode()
+            self.send_response(404 if body["model"] == "nobody" else 200)
             self.end_headers()
             self.wfile.write(answer)
 
@@ -132,8 +133,10 @@ def test_a_server_describes_the_clips_that_have_no_caption(chat: tuple[str, list
     command = ["data", "caption", str(tmp_path), "--url", url, "--hint", "It is called zorb.", "--model"]
     refused = CliRunner().invoke(app, [*command, "nobody"])
     assert refused.exit_code == 1 and "answered 404" in refused.stderr and not (tmp_path / "new.txt").exists()
-    mute = CliRunner().invoke(app, [*command, "mute"])
-    assert mute.exit_code == 1 and "the model said nothing" in mute.stderr and not (tmp_path / "new.txt").exists()
+    for model, said in {"mute": "the model said nothing", "prude": "gave no description", "brief": "was cut off"}.items():
+        failed = CliRunner().invoke(app, [*command, model])
+        assert failed.exit_code == 1 and said in failed.stderr and not (tmp_path / "new.txt").exists()
+    (tmp_path / "LICENSE").write_text("Terms")
     result = CliRunner().invoke(app, [*command, "seer"])
     assert result.exit_code == 0, result.output
     assert "1 had captions, 1 were written, 0 are missing" in result.stdout

@@ -1,0 +1,93 @@
+"""Read a whole film once, in the sandbox (`archive_reader`): its frames as planes of YUV, its sound, and where it is damaged."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from math import isfinite
+from pathlib import Path
+from typing import NamedTuple
+
+import numpy as np
+from jaxtyping import Float, UInt8
+
+from aiprod_components.media.films import MAX_SIDE, SAMPLE_RATE, reading
+from aiprod_components.media.sandbox import Answers, Task, unreadable
+from aiprod_components.media.sounds import Block, cut_sound, receive_block
+
+MOST_PADDING = 256  # bytes after a line of a plane
+
+Plane = UInt8[np.ndarray, "_ _"]
+Planes = tuple[Plane, Plane, Plane]  # of BT.709 in limited range: Y, and U and V at half its sides
+
+
+class Frame(NamedTuple):
+    """An upright frame, and the second at which it is shown."""
+
+    planes: Planes
+    at: float
+
+
+class Trouble(NamedTuple):
+    """What is wrong from here on: the `video` up to the next frame, or the `sound`."""
+
+    track: str
+    reason: str
+
+
+class Archive:
+    """An open film. `tick` and `stated_rate` are those of its header, and are known from its first frame on."""
+
+    def __init__(self, task: Task, answers: Answers, *, side: int) -> None:
+        self.tick = 0.0
+        self.stated_rate = 0.0
+        self._task = task
+        self._answers = answers
+        self._side = side
+        self._size = (0, 0)
+        self._matrix = (1, 0, 0, 1)
+
+    def __iter__(self) -> Iterator[Frame | Block | Trouble]:
+        """Yield all in the order of the file. Raises InvalidMediaError when it has no frame, or the decoder dies."""
+        while True:
+            match header := self._answers.header(self._task):
+                case {"end": True}:
+                    return
+                case {"shown": float(at), "strides": [int(y), int(u), int(v)]} if isfinite(at) and self._size != (0, 0):
+                    yield Frame((self._plane(y, shrink=1), self._plane(u, shrink=2), self._plane(v, shrink=2)), at)
+                case {"trouble": "video" | "sound" as track, "reason": str(reason)}:
+                    yield Trouble(track, reason)
+                case {"size": [int(width), int(height)], "matrix": [[int(a), int(b)], [int(c), int(d)]]} if self._fits(width, height):
+                    self._size = (width, height)
+                    self._matrix = (a, b, c, d)
+                    self.tick, self.stated_rate = (_number(header.get(name)) for name in ("tick", "stated_rate"))
+                case _:
+                    yield receive_block(self._task, self._answers, header)
+
+    def cut_sound(self, blocks: list[Block], *, start: float, seconds: float) -> Float[np.ndarray, "2 N"]:
+        """Return stereo samples at SAMPLE_RATE. Raises InvalidMediaError if the blocks change their form."""
+        samples = cut_sound(blocks, sample_rate=SAMPLE_RATE, start=start, seconds=seconds, task=self._task)
+        return samples / np.abs(samples).max(initial=1.0)  # surround channels can add up to more than full scale
+
+    def _fits(self, width: int, height: int) -> bool:
+        is_even = width % 2 == 0 and height % 2 == 0
+        return self._size == (0, 0) and is_even and 0 < min(width, height) <= self._side + 1 and max(width, height) <= MAX_SIDE
+
+    def _plane(self, stride: int, *, shrink: int) -> Plane:
+        width, height = (side // shrink for side in self._size)
+        if not width <= stride <= width + MOST_PADDING:
+            raise unreadable(self._task, "it reported an impossible shape")
+        padded = np.empty((height, stride), np.uint8)
+        self._answers.fill(self._task, padded.reshape(-1).data)
+        a, b, c, d = self._matrix
+        plane, across, down = (padded[:, :width].T, c, b) if abs(b) > abs(a) else (padded[:, :width], a, d)
+        return plane[:: -1 if down < 0 else 1, :: -1 if across < 0 else 1]
+
+
+@contextmanager
+def open_archive(path: Path, *, side: int) -> Iterator[Archive]:
+    """Open a film whose frames' shorter side will have at most `side` pixels. Raises InvalidMediaError."""
+    with reading(path, "read_archive", side=side) as (task, answers):
+        yield Archive(task, answers, side=side)
+
+
+def _number(value: object) -> float:
+    return value if isinstance(value, float) and isfinite(value) and value > 0 else 0.0
