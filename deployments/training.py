@@ -112,7 +112,9 @@ def _fit(trainer: "TorchTrainer", story: "_Story") -> Any:
 
 
 def _last_save(folder: Path) -> float:
-    patterns = (f"{depth}{name}" for depth in ("", "*/", "*/round-*/") for name in (CHECKPOINT, RESULT))
+    """Return when the run has last saved a checkpoint, ended a part, or encoded a clip."""
+    saved = (f"{depth}{name}" for depth in ("", "*/", "*/round-*/") for name in (CHECKPOINT, RESULT))
+    patterns = (*saved, "cache/latents/*/*/*")  # the folders of latents
     return max((file.stat().st_mtime for pattern in patterns for file in folder.glob(pattern)), default=0.0)
 
 

@@ -6,7 +6,8 @@ Runs in the sandbox, like `film_reader`. Times count from the file's own start, 
 from collections import deque
 from collections.abc import Iterator
 from fractions import Fraction
-from typing import Any, NamedTuple, cast
+from itertools import starmap
+from typing import Any, Generic, NamedTuple, TypeVar, cast
 
 from av.audio.frame import AudioFrame
 from av.container import InputContainer
@@ -31,6 +32,8 @@ from aiprod_components.media.video_probe import check_whole, damaged, decoder_of
 
 JUMP = 0.5  # seconds by which times fall where recordings were joined
 USUAL_RATE = 25
+
+F = TypeVar("F", VideoFrame, AudioFrame)
 
 
 class Shown(NamedTuple):
@@ -74,31 +77,51 @@ def read_archive(descriptor: int, *, field: str, side: int) -> Iterator[Answer |
         yield {"end": True}, b""
 
 
-class _Clock:
-    """Turns a track's timestamps into rising seconds. They may be missing, as in AVI, or start again."""
+class _Clock(Generic[F]):
+    """Gives a track's frames rising seconds. Timestamps may be missing, as in AVI, start again, or be damaged.
+
+    It holds one frame back, since only the next one tells a wrong timestamp from a pause.
+    """
 
     def __init__(self, start: float) -> None:
         self._offset = -start
         self._last: float | None = None
+        self._held: tuple[F, float | None, float] | None = None
 
-    def time_of(self, pts: int | None, unit: Fraction | None, *, period: float) -> float:
-        following = 0.0 if self._last is None else self._last + period
-        at = following if pts is None or unit is None else float(pts * unit) + self._offset
-        if self._last is not None and at <= self._last:
-            if at < self._last - JUMP:
-                self._offset += following - at
-            at = following
-        self._last = at
-        return at
+    def push(self, frame: F, pts: int | None, *, period: float) -> Iterator[tuple[F, float]]:
+        stamp = None if pts is None or frame.time_base is None else float(pts * frame.time_base)
+        yield from self.release(coming=stamp)
+        self._held = (frame, stamp, period)
+
+    def release(self, *, coming: float | None = None) -> Iterator[tuple[F, float]]:
+        if self._held is not None:
+            frame, stamp, period = self._held
+            self._held = None
+            self._last = self._time_of(stamp, coming, period)
+            yield frame, self._last
+
+    def _time_of(self, stamp: float | None, coming: float | None, period: float) -> float:
+        if self._last is None:
+            return 0.0 if stamp is None else stamp + self._offset
+        following = self._last + period
+        if stamp is None:
+            return following
+        at = stamp + self._offset
+        if abs(at - following) > JUMP and coming is not None and abs(coming + self._offset - following) < abs(coming - stamp):
+            return following
+        if at < self._last - JUMP:
+            self._offset += following - at
+        return at if at > self._last else following
 
 
 def _decode(container: InputContainer, stream: VideoStream, *, field: str) -> Iterator[Shown | Heard | Trouble]:
     start = float((stream.start_time or 0) * (stream.time_base or 0))
     video = _Video(stream, start=start)
-    sound, sound_clock = find_sound(container, codecs=FILM_SOUND_CODECS), _Clock(start)
+    sound, sound_clock = find_sound(container, codecs=FILM_SOUND_CODECS), _Clock[AudioFrame](start)
     if sound is None and container.streams.audio:
         yield Trouble("sound", "its codec is not read")
     whole, end = 0, Fraction(0)
+    is_whole = True
     try:
         for packet in container.demux():
             if packet.pts is not None:
@@ -110,11 +133,15 @@ def _decode(container: InputContainer, stream: VideoStream, *, field: str) -> It
                 try:
                     for frame in sound.decode(packet):
                         check_frame(frame, field=field)
-                        yield Heard(frame, sound_clock.time_of(frame.pts, frame.time_base, period=frame.samples / frame.sample_rate))
+                        yield from starmap(Heard, sound_clock.push(frame, frame.pts, period=frame.samples / frame.sample_rate))
                 except (FFmpegError, InvalidMediaError):
                     yield Trouble("sound", "some of it cannot be decoded")
         check_whole(container, stream, whole=whole, end=float(end), field=field)
     except (FFmpegError, InvalidMediaError, IndexError):  # PyAV raises the last for a track that begins midway
+        is_whole = False
+    yield from starmap(Heard, sound_clock.release())
+    yield from video.release()
+    if not is_whole:
         yield Trouble("video", "the file is cut off or unreadable")
 
 
@@ -123,7 +150,7 @@ class _Video:
 
     def __init__(self, stream: VideoStream, *, start: float) -> None:
         self._decoder = decoder_of(stream)
-        self._clock = _Clock(start)
+        self._clock = _Clock[VideoFrame](start)
         self._period = 1 / float(stream.average_rate or stream.guessed_rate or USUAL_RATE)
         self._is_damaged = False
         self._awaits_keyframe = False  # among the packets: the decoder may still hold an earlier one
@@ -138,17 +165,20 @@ class _Video:
             self._awaits_keyframe = True
             yield from self._begin_damage()
         for frame in frames or ():
-            pts = getattr(frame, "best_effort_timestamp", frame.pts)  # which older versions of PyAV lack
-            at = self._clock.time_of(pts, frame.time_base, period=self._period)
             if frame.is_corrupt:
                 yield from self._begin_damage()
             elif not self._is_damaged or (frame.key_frame and not self._awaits_keyframe):
                 self._is_damaged = False
-                yield Shown(frame, at)
+                pts = getattr(frame, "best_effort_timestamp", frame.pts)  # which older versions of PyAV lack
+                yield from starmap(Shown, self._clock.push(frame, pts, period=self._period))
 
-    def _begin_damage(self) -> Iterator[Trouble]:
+    def release(self) -> Iterator[Shown]:
+        return starmap(Shown, self._clock.release())
+
+    def _begin_damage(self) -> Iterator[Shown | Trouble]:
         if not self._is_damaged:
             self._is_damaged = True
+            yield from self.release()
             yield Trouble("video", "frames are damaged")
 
 

@@ -150,6 +150,9 @@ class SameBatches:
     def draw(self, number: int, rng: random.Random) -> Any:
         return self.batches[number % len(self.batches)]
 
+    def name_clips(self, number: int, rng: random.Random) -> tuple[str, ...]:
+        return ()
+
     def held_out(self) -> list[Any]:
         return [self.batches[0]]
 

@@ -7,7 +7,7 @@ import threading
 from collections.abc import Callable, Generator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, dataclass
-from itertools import count
+from itertools import count, takewhile
 from pathlib import Path
 from typing import Any
 
@@ -36,7 +36,7 @@ class Record(Strict):
 
 @dataclass(frozen=True)
 class Split:
-    """A film's clips, or the `fault` for which it has none. `was_done` says that an earlier command has made them."""
+    """A film's clips, and the `fault` for which it has no more. `was_done` says that an earlier command has made them."""
 
     film: Path
     clips: Sequence[Path] = ()
@@ -91,12 +91,14 @@ def split_films(
         file, record = plan
         (output / record.prefix).parent.mkdir(parents=True, exist_ok=True)
         records.write(record, file)
+        name_clip = records.namer(record.prefix)
         try:
-            name_clip = records.namer(record.prefix)
             outcome = split_film(film, name_clip, longest=longest, side=side, watch=lambda at: note(film, at))
         except InvalidMediaError as error:
-            file.unlink()
-            return Split(film, fault=error)
+            clips = list(takewhile(Path.exists, map(name_clip, count(1))))
+            if not clips:
+                file.unlink()
+            return Split(film, clips, fault=error)
         records.write(record.model_copy(update={"outcome": asdict(outcome)}), file)
         return Split(film, [name_clip(number) for number in range(1, outcome.clips + 1)], outcome)
 

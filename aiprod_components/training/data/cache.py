@@ -30,6 +30,7 @@ from aiprod_components.media.films import SAMPLE_RATE, read_film, read_film_mask
 from aiprod_components.tensors import Frames, Latents, PromptEmbeds, Waveform
 from aiprod_components.training.data.check import Clip
 from aiprod_components.training.data.entries import is_cached, read_entry, save_whole
+from aiprod_components.training.data.looking import checked_again_on_failure
 from aiprod_components.training.hooks import hooks_of
 from aiprod_components.values import LatentGrid, Sound, VideoShape
 
@@ -124,7 +125,8 @@ class Cache:
         def latents_of(path: Path, digest: str, shape: VideoShape, seen_through: str | None) -> Path:
             file = self._file("latents", [digest, asdict(shape), seen_through, self._fingerprints["vae_encoder"]])
             if not is_cached(file):
-                pixels = torch.from_numpy(read_film(path, shape))[None]
+                with checked_again_on_failure(digest, default_cache() / "facts"):
+                    pixels = torch.from_numpy(read_film(path, shape))[None]
                 shown = pixels if seen_through is None else CONTROLS[seen_through](pixels)
                 encoded = codec.encode_clip(shown, shape)
                 if not all(tensor.isfinite().all() for tensor in encoded.values()):

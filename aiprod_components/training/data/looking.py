@@ -1,8 +1,9 @@
 """files -> each content decoded once, or recalled from an earlier check -> its facts, its cuts and a few pictures"""
 
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from dataclasses import asdict, dataclass
 from functools import partial
 from itertools import count
@@ -75,6 +76,16 @@ def look_at(
 
     seen |= zip(new.values(), watch_films(list(new), side=SIDE, look=look, watch=lambda: watch(next(done) / len(new))), strict=True)
     return {file: seen[digest] if isinstance(digest, str) else digest for file, digest in digests.items()}
+
+
+@contextmanager
+def checked_again_on_failure(digest: str, facts: Path) -> Iterator[None]:
+    """Forget what was seen of a content if the block cannot read it, as after a bad sector. The next check then decodes it."""
+    try:
+        yield
+    except InvalidMediaError:
+        (facts / f"{digest}.json").unlink(missing_ok=True)
+        raise
 
 
 def _seconds(bucket: VideoShape | Misfit) -> float:

@@ -43,7 +43,7 @@ def split_film(film: Path, name_clip: Callable[[int], Path], *, longest: float, 
     """Write a film's clips, whose shorter side has at most `side` pixels. `name_clip` gives the file of each, from 1 on.
 
     A clip that is there stays, so a second call resumes. `watch` is told the seconds that were read.
-    Raises InvalidMediaError for a file of which no frame can be read.
+    Raises InvalidMediaError for a file of which no frame can be read, and when the decoder is lost: it may have been killed.
     """
     with TemporaryFile(dir=name_clip(1).parent) as spool, open_archive(film, side=side) as archive:
         writer = _Writer(archive, Scenes(spool, longest=longest), name_clip, longest=longest)
@@ -54,7 +54,10 @@ def split_film(film: Path, name_clip: Callable[[int], Path], *, longest: float, 
         except InvalidMediaError as error:
             if not writer.has_frames:
                 raise
-            writer.take(Trouble("video", error.message.removeprefix(f"{error.field} ").partition("; ")[0]))
+            what = error.message.partition("; ")[0]
+            raise InvalidMediaError(
+                f"{what} after {writer.seconds:.2f} s; repeat the command, or convert the film", field=error.field
+            ) from error
         writer.end()
     return writer.outcome
 

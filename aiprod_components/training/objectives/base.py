@@ -181,10 +181,11 @@ class Objective(Generic[R, M]):
         return loop
 
     def _dtype(self, state: dict[str, Any]) -> torch.dtype:
-        """Return the type in which the run computes. A resumed one keeps its own, unless it has moved to a card that lacks it."""
+        """Return the type in which the run computes. A resumed one keeps what was the fastest, unless its GPU lacks that."""
         recipe = self.recipe
         if state:
-            return torch.float32 if lacks_bfloat16(recipe.device) else state.get("dtype", torch.bfloat16)
+            own = state.get("dtype", torch.bfloat16) if recipe.precision == "fastest" else getattr(torch, recipe.precision)
+            return torch.float32 if lacks_bfloat16(recipe.device) else own
         check_precision(recipe.precision, device=recipe.device)
         return fastest_dtype(recipe.device) if recipe.precision == "fastest" else getattr(torch, recipe.precision)
 

@@ -1,10 +1,13 @@
 """Keep a run of weeks going when a clip or a cache entry is damaged, and say when it makes no progress."""
 
+import gc
 import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TypeVar
+
+import torch
 
 from aiprod_components.errors import DamagedCacheError, InvalidMediaError
 from aiprod_components.training.tuning.dataset import Watcher
@@ -30,6 +33,9 @@ def outlast_damage(plan_and_train: Callable[[], T], watcher: Watcher) -> T:
                 raise
             last = error.message
             watcher.say(f"warning: {last}. The run checks its clips again, and resumes from its last checkpoint")
+        # Or the next plan would take the memory of this attempt for another program's.
+        gc.collect()
+        torch.cuda.empty_cache()
 
 
 class HangReporter:

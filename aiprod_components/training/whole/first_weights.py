@@ -35,9 +35,9 @@ def check_fits(recipe: ModelRecipe, folder: Path) -> None:
     )
 
 
-def copy_model(folder: Path, weights: Path) -> None:
+def copy_model(folder: Path, weights: Path, *, with_sound: bool) -> None:
     """Copy the networks that a run trains, and the tokenizer."""
-    networks = (TEXT_ENCODER, *(part.network for part in PARTS.values()))
+    networks = (TEXT_ENCODER, *(part.network for part in PARTS.values() if with_sound or not part.is_sound))
     patterns = (*TOKENIZER_FILES, *(f"{network}.{ending}" for network in networks for ending in ("safetensors", "json")))
     for file in {file for pattern in patterns for file in folder.glob(pattern)}:
         target = weights / file.relative_to(folder)

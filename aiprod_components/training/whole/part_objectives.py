@@ -20,7 +20,7 @@ from aiprod_components.training.objectives.upsampler import UpsamplerObjective
 from aiprod_components.training.objectives.vae import VAEObjective
 from aiprod_components.training.tuning.dataset import Watcher
 from aiprod_components.training.tuning.loop import Figures, Observer
-from aiprod_components.training.tuning.ranks import count_ranks, own_rank, own_share, wait_for_all
+from aiprod_components.training.tuning.ranks import count_ranks, from_all_ranks, own_rank, own_share, wait_for_all
 from aiprod_components.training.whole.encoded import FULL, HALF, LatentStore
 from aiprod_components.training.whole.footage import Footage, Span, spread
 from aiprod_components.training.whole.part_recipes import recipe_of_round
@@ -39,6 +39,7 @@ CONTROL_DROPOUT = 0.5  # of captions: where they tell the whole scene, a control
 FILLING_SHARE = 0.5  # of the upsampler's windows, which may be whole frames, as the drafts are that it gets in service
 FULL_TOKENS = 4  # times those at half the sides
 SOUND_LATENTS = 32  # of a piece for the audio VAE and the vocoder
+ENCODED_TOGETHER = 200  # spans, after which ranks meet: a fast one would give up waiting for hours at the end
 TRAJECTORIES = "trajectories"  # the folder beside a part's weights
 
 
@@ -180,16 +181,18 @@ class PartObjectives:
         unseen = spread(unseen, HELD_OUT_SPANS)
         if missing := self._sounds.missing(_own_clips([*trained, *unseen])):
             with self._watcher.counted("reading sounds", len(missing)) as watch:
-                self._sounds.add(missing, watch=watch)
+                self._sounds.add(missing, watch=watch, warn=self._watcher.say)
         wait_for_all()
         return trained, unseen
 
     def _encoded(self, place: Place, view: str, spans: Sequence[Span]) -> Stores:
         store = LatentStore(self._cache / "latents", self.reader, weights=place.weights, encoder=self._encoder, device=self._device)
-        if missing := store.missing(view, _own_clips(spans)):
+        missing = store.missing(view, _own_clips(spans))
+        if most := max(from_all_ranks([len(missing)])):
             with self._watcher.counted(f"encoding clips ({view})", len(missing)) as watch:
-                store.add(view, missing, watch=watch)
-        wait_for_all()
+                for first in range(0, most, ENCODED_TOGETHER):
+                    store.add(view, missing[first : first + ENCODED_TOGETHER], watch=lambda done, first=first: watch(first + done))
+                    wait_for_all()
         return Stores(store, self._sounds)
 
     def _prompts(self, place: Place, spans: Sequence[Span], *, learns: bool = False) -> StoredPrompts:

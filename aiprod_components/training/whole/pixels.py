@@ -14,6 +14,8 @@ from torch import Tensor
 
 from aiprod_components.byte_cache import ByteCache
 from aiprod_components.media.films import read_film
+from aiprod_components.training.data.cache import default_cache
+from aiprod_components.training.data.looking import checked_again_on_failure
 from aiprod_components.training.objectives.sources import Pixels
 from aiprod_components.training.whole.footage import Span, names_of, spread
 from aiprod_components.training.whole.sizes import Crop
@@ -39,7 +41,9 @@ class FrameReader:
         if (known := self._kept.get(span.name)) is not None:
             return known
         siblings, length = self._siblings[span.digest], span.video.num_frames
-        whole = torch.from_numpy(read_film(span.file, replace(span.video, num_frames=max(each.start for each in siblings) + length)))
+        video = replace(span.video, num_frames=max(each.start for each in siblings) + length)
+        with checked_again_on_failure(span.digest, default_cache() / "facts"):
+            whole = torch.from_numpy(read_film(span.file, video))
         for each in siblings:
             frames = whole[each.start : each.start + length].clone()
             self._kept.put(each.name, frames, nbytes=frames.nbytes)

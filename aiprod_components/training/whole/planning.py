@@ -12,6 +12,7 @@ from aiprod_components.text_files import read_yaml
 from aiprod_components.training.data.files import readable
 from aiprod_components.training.devices import check_device
 from aiprod_components.training.labels import lack_of_labels
+from aiprod_components.training.tuning.checkpoints import list_checkpoints
 from aiprod_components.training.tuning.dataset import Watcher
 from aiprod_components.training.tuning.recipe import is_run
 from aiprod_components.training.tuning.starts import RECIPE, Row, note_start, read_noted_clips
@@ -34,13 +35,14 @@ Fit = Callable[[ModelRecipe, Footage, Mapping[str, Any]], ModelRecipe]  # suits 
 
 @dataclass(frozen=True)
 class ModelRun:
-    """A planned run. `left` are the parts that it trains now. `outdated` begin anew, and are set aside."""
+    """A planned run. `left` are the parts that it trains now. `outdated` begin anew, for the sake of those that are `named`."""
 
     recipe: ModelRecipe
     footage: Footage
     folder: Path
     left: Sequence[str]
     outdated: Sequence[str]
+    named: Sequence[str] = ()
 
     @property
     def output(self) -> Path:
@@ -104,10 +106,14 @@ def plan_model(
     rows = read_noted_clips(folder) if has_begun else []
     recipe, footage = _with_footage(recipe, wishes, named=named, noted=rows, watcher=watcher, fit=fit)
     recipe = _with_workers(recipe, workers)
+    if anew and progress.is_beginning_anew(named):
+        watcher.say(f"{', '.join(named)} began anew before, and will resume; to begin once more, delete the checkpoints")
+        anew = False
     outdated = [] if begun is None else _outdated(recipe, begun, progress, named=named, anew=anew)
     left = [part for part in progress.rounds_left(recipe, anew=outdated) if part in (named or PARTS)]
     _check_needs(left, outdated, progress)
-    return ModelRun(recipe, footage, folder, left, outdated)
+    _check_begun(left, outdated, progress)
+    return ModelRun(recipe, footage, folder, left, outdated, named)
 
 
 def note_run(run: ModelRun) -> list[str]:
@@ -205,7 +211,7 @@ def _with_sound(recipe: ModelRecipe, footage: Footage, *, is_asked: bool) -> Mod
 
 
 def _outdated(recipe: ModelRecipe, begun: ModelRecipe, progress: Progress, *, named: Sequence[str], anew: bool) -> list[str]:
-    """Return the begun parts that must begin anew. Raises InvalidRequestError for one that `--part` does not name."""
+    """Return the begun parts that must begin anew. Raises InvalidRequestError unless the command asks for that."""
     started, folder = [part for part in PARTS if progress.has_begun(part)], progress.folder
     if not started:
         return []
@@ -215,11 +221,11 @@ def _outdated(recipe: ModelRecipe, begun: ModelRecipe, progress: Progress, *, na
     changed = [part for part in started if anew and part in named]
     for part in filter(progress.has_ended, started):
         if part not in changed and (field := _contradicted(recipe, begun, part, progress)):
-            if part not in named:
+            if list(named) != [part]:  # of several, as by `--part denoiser --steps N`, it may have been meant for the others
                 then, now = (getattr(each.parts[part], field) for each in (begun, recipe))
                 raise InvalidRequestError(
                     f"{part} has ended with {part}.{field} {then}, and not {now}; leave it out, give it more {part}.steps to go on, or "
-                    f"add --part {part} to begin it anew, which sets it aside with the parts that are built on it",
+                    f"add --part {part} --anew, which sets it aside with the parts that are built on it",
                     field=f"{part}.{field}",
                 )
             changed.append(part)
@@ -256,3 +262,13 @@ def _check_needs(left: Sequence[str], outdated: Sequence[str], progress: Progres
                 raise InvalidRequestError(
                     f"{part} is trained on {need}, which has not ended; add --part {need}, or leave --part out", field="part"
                 )
+
+
+def _check_begun(left: Sequence[str], outdated: Sequence[str], progress: Progress) -> None:
+    """Refuse more steps of a part while another has stopped halfway: that one's checkpoint would not see them."""
+    halfway = [part for part in PARTS if part not in (*left, *outdated) and list_checkpoints(progress.folders_of(part)[-1])]
+    for part in (part for part in left if progress.has_ended(part) and part not in outdated):
+        for other in halfway:
+            if part in PARTS[other].runs_with or PARTS[other].network == PARTS[part].network:
+                message = f"{other} has stopped halfway, and must end before {part} goes on; add --part {other}, or leave --part out"
+                raise InvalidRequestError(message, field="part")

@@ -25,6 +25,7 @@ WEIGHTS = "weights"
 SAMPLES = "samples"
 MODEL = "model"
 SET_ASIDE = "set-aside"
+ANEW = "anew.txt"  # names the parts for which others were last set aside
 UNTRAINED = "text"  # the folder with the weights that the run begins with: the text encoder, or a whole model
 ADAPTING_SHARE = 0.1  # of its steps, which a part takes when a network that it runs with has changed
 
@@ -116,14 +117,20 @@ class Progress:
             if other.is_dir() and other.name not in (WEIGHTS, SAMPLES):
                 shutil.rmtree(other)
 
-    def set_aside(self, parts: Sequence[str]) -> Path:
-        """Move these parts out of the way, and return where they are."""
+    def is_beginning_anew(self, named: Sequence[str]) -> bool:
+        """Return whether these parts were the last to begin anew, and have not all ended since: the command is repeated after a crash."""
+        file = self.folder / ANEW
+        return file.is_file() and set(file.read_text().split()) == set(named) and not all(map(self.has_ended, named))
+
+    def set_aside(self, parts: Sequence[str], *, named: Sequence[str]) -> Path:
+        """Move these parts out of the way, so that the `named` ones begin anew. Return where they are."""
         place = next(place for number in count(1) if not (place := self.folder / SET_ASIDE / str(number)).exists())
         place.mkdir(parents=True)
         shutil.copyfile(self.folder / RECIPE, place / RECIPE)
         for part in reversed(parts):  # after a crash in between, no part is left without what it was built on
             (self.folder / part).rename(place / part)
-        sync(place, self.folder)
+        sync(place)
+        write_text("\n".join(named), self.folder / ANEW)
         return place
 
     def _folder_of(self, part: str, number: int) -> Path:

@@ -6,12 +6,13 @@ A model's folder that is finished stays as it is until all parts of its successo
 import gc
 import shutil
 import time
+from math import isfinite
 from pathlib import Path
 
 import torch
 
 from aiprod_components.errors import NumericalError
-from aiprod_components.families.model_file import FAMILY
+from aiprod_components.families.model_file import FAMILY, MODEL_FILE
 from aiprod_components.training.devices import check_device
 from aiprod_components.training.disk import full_disk_errors
 from aiprod_components.training.model_upload import CARD
@@ -53,7 +54,7 @@ def begin_run(run: ModelRun, *, watcher: Watcher) -> None:
                 shutil.rmtree(run.folder / name, ignore_errors=True)
         known = files_in(progress.latest_weights())
         if run.outdated:
-            place = progress.set_aside(run.outdated)
+            place = progress.set_aside(run.outdated, named=run.named)
             watcher.say(f"set aside in {place}, to begin anew: {', '.join(run.outdated)}")
         for change in note_run(run):
             watcher.say(change)
@@ -109,7 +110,7 @@ def _write_first_weights(run: ModelRun) -> None:
     if recipe.weights is None:
         write_untrained(recipe.text_encoder, progress.weights_of(UNTRAINED), seed=recipe.seed)
     else:
-        copy_model(Path(recipe.weights), progress.weights_of(UNTRAINED))
+        copy_model(Path(recipe.weights), progress.weights_of(UNTRAINED), with_sound=recipe.sound)
     progress.end(run.folder / UNTRAINED, Result(steps=0, held_out={}))
 
 
@@ -118,6 +119,9 @@ def _gather_weights(run: ModelRun) -> None:
     link_all(run.progress.latest_weights(), run.progress.model)
     run.recipe.sized.model.write(run.progress.model)
     if not _is_finished(run.output):
+        if not (run.output / MODEL_FILE).exists():  # first, since a later start knows the folder as its own by it
+            run.output.mkdir(parents=True, exist_ok=True)
+            run.recipe.sized.model.write(run.output)
         install(run.progress.model, run.output)
 
 
@@ -149,7 +153,8 @@ def _train_round(run: ModelRun, left: Round, objectives: PartObjectives, *, trac
     del objective
     if not is_first():
         return
-    result = Result(steps=recipe.parts[part].steps, held_out=held_out)
+    finite = {name: loss for name, loss in held_out.items() if isfinite(loss)}  # JSON has no others
+    result = Result(steps=recipe.parts[part].steps, held_out=finite)
     losses = ", ".join(f"{loss:.4g}" for loss in held_out.values()) or "none, since no held-out clip suits it"
     if part == "vae":
         device = torch.device(recipe.device)

@@ -1,17 +1,19 @@
 """Read the sound of spans at a model's sample rate, keep it in files, and draw pieces of it."""
 
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import groupby
 from pathlib import Path
 
+import numpy as np
 import torch
 import torch.nn.functional as F
 from jaxtyping import Float
 from scipy.signal import resample_poly
 from torch import Tensor
 
+from aiprod_components.errors import InvalidMediaError
 from aiprod_components.media.films import SAMPLE_RATE, stream_film_sound
 from aiprod_components.training.data.entries import is_cached, read_entry, save_whole
 from aiprod_components.training.objectives.sources import Samples
@@ -35,18 +37,31 @@ class SoundStore:
     def missing(self, spans: Sequence[Span]) -> list[Span]:
         return [span for span in spans if not is_cached(self._file(span))]
 
-    def add(self, spans: Sequence[Span], *, watch: Callable[[int], None]) -> None:
+    def add(self, spans: Sequence[Span], *, watch: Callable[[int], None], warn: Callable[[str], None]) -> None:
         done = 0
         for file, group in groupby(spans, key=lambda span: span.file):
             own = sorted(group, key=lambda span: span.start)
             times = [(span.start / span.video.frame_rate, span.start / span.video.frame_rate + span.video.seconds) for span in own]
-            for span, samples in zip(own, stream_film_sound(file, times), strict=True):
+            for span, samples in zip(own, _sound_or_silence(file, times, warn), strict=True):
                 resampled = torch.as_tensor(resample_poly(samples, self.rate, SAMPLE_RATE, axis=1))
                 save_whole({"samples": resampled.half().contiguous()}, self._file(span))
                 watch(done := done + 1)
 
     def _file(self, span: Span) -> Path:
         return self.folder / span.digest[:2] / f"{span.name}.safetensors"
+
+
+def _sound_or_silence(file: Path, times: Sequence[tuple[float, float]], warn: Callable[[str], None]) -> Iterator[np.ndarray]:
+    """Yield the sound of each span, and silence from a damage on: the check has heard only the first."""
+    done = 0
+    try:
+        for done, samples in enumerate(stream_film_sound(file, times), 1):  # noqa: B007 - the count is read below
+            yield samples
+    except InvalidMediaError as error:
+        if not file.is_file():
+            raise
+        warn(f"warning: {error.message.partition('; ')[0]}; {len(times) - done} of its spans are trained as silent")
+        yield from (np.zeros((2, round((end - begin) * SAMPLE_RATE)), np.float32) for begin, end in times[done:])
 
 
 @dataclass(frozen=True)

@@ -126,7 +126,7 @@ def test_small_gpus_have_the_weights_in_float8_or_in_main_memory(
 
 @pytest.mark.parametrize(
     ("wishes", "said"),
-    [({"kind": "full", "fetched": True}, "offloaded weights cannot be trained"), ({"trained_as": "bfloat16"}, "trained_as is for --full")],
+    [({"kind": "full", "fetched": True, "sharded": True}, "without sharding"), ({"trained_as": "bfloat16"}, "trained_as is for --full")],
 )
 def test_a_way_to_keep_weights_that_does_not_suit_the_run_is_refused(wishes: dict[str, Any], said: str, folder_of: FolderOf) -> None:
     with pytest.raises(AiprodError, match=said):

@@ -15,7 +15,7 @@ from aiprod_components.training.tuning.flow import Flow
 from aiprod_components.training.tuning.loop import read_log
 from aiprod_components.training.tuning.planning import plan_run
 from aiprod_components.training.tuning.run import carry_out
-from aiprod_components.training.whole.parts import REQUIRED
+from aiprod_components.training.whole.parts import PARTS
 from aiprod_components.training.whole.planning import note_run
 from aiprod_components.training.whole.run import train_model
 from tests.support.commands import run
@@ -45,7 +45,7 @@ def test_a_lora_goes_on_with_other_clips_and_another_rate_and_records_them(clips
         carry_out(planned(own, folder, steps=4, learning_rate=0.1, save_every_seconds=0.001), watcher=Quiet(2))
     (own / "0.txt").write_text("a corrected square")
     (own / "1.mp4").unlink()
-    write(own / "new.mp4", moving(9), caption="a new thing", heard=False)
+    write(own / "new.mp4", 255 - moving(9), caption="a new thing", heard=False)
     carry_out(plan_run(folder, {"learning_rate": 0.01, "accumulation": 2}, folder=None, watcher=Quiet()), watcher=Quiet())
     (change,) = changes_in(folder)
     assert change["steps"] == {"zorb": 2}
@@ -118,7 +118,7 @@ def test_a_held_out_clip_is_never_trained_whatever_else_changes(t5, tmp_path):
 @pytest.mark.slow
 def test_a_new_model_outlasts_a_lost_clip_a_bad_batch_a_damaged_checkpoint_and_other_settings(t5, tmp_path, monkeypatch):
     clips, folder = write_footage(tmp_path / "clips"), tmp_path / "run"
-    steps = {part: {"steps": 6 if part == "simple" else 1, "batch": 2} for part in REQUIRED}
+    steps = {part: {"steps": 6 if part == "simple" else 1, "batch": 2} for part in PARTS}
     wishes = quick_wishes(t5, tmp_path / "model") | steps | {"save_every_seconds": 1e-9, "sound": False}
     train(clips, wishes, folder=folder, parts=("vae",))
     loss = FlowObjective.loss

@@ -1,6 +1,7 @@
 """`aiprod data split` takes an archive as people have it, and `data check` notes what it would have mended."""
 
 import json
+import re
 import shutil
 from fractions import Fraction
 
@@ -18,6 +19,7 @@ from aiprod_components.training.data.check import check_clips
 from aiprod_components.training.data.rows import read_rows
 from aiprod_components.values import VideoShape
 from tests.support.commands import run
+from tests.support.processes import read_commands
 from tests.support.training.films import colours_of, read_clip, scene, write_film
 from tests.support.training.runs import Killed
 
@@ -139,6 +141,31 @@ def test_a_folder_is_divided_whatever_lies_in_it_and_a_second_command_resumes(tm
     assert result.exit_code == 1 and "raw.r3d is not a video" in result.stderr and "the same as" in result.stderr
     (tmp_path / "clips" / names[-1]).unlink()  # by an owner who does not want it
     assert len(split(films, tmp_path)[0]) == len(names) - 1
+
+
+def test_a_film_whose_decoder_is_killed_is_not_taken_for_finished(tmp_path, monkeypatch):
+    film = write_film(tmp_path / "film.mp4", scene(0, 150))
+    write_planes = splitting.write_planes
+
+    def write_and_kill(*arguments, **options):
+        write_planes(*arguments, **options)
+        for child, command in read_commands(recursive=False).items():
+            if "sandbox_child" in " ".join(command):
+                child.kill()
+
+    with monkeypatch.context() as patched:
+        patched.setattr(splitting, "write_planes", write_and_kill)
+        assert "repeat the command" in split(film, tmp_path, "--longest", "1")[1].stderr
+    assert [len(frames) for frames, _ in split(film, tmp_path, "--longest", "1")[0]] == [25] * 6
+
+
+def test_one_wrong_timestamp_moves_no_other_frame(tmp_path):
+    film = write_film(tmp_path / "tv.ts", scene(0, 50), options={"bf": "0"})
+    data = bytearray(film.read_bytes())
+    header = [found.start() for found in re.finditer(b"\0\0\1\xe0", data)][20]
+    data[header + 10] |= 0x10  # of the presentation time: 12 minutes later
+    film.write_bytes(data)
+    assert [len(frames) for frames, _ in split(film, tmp_path)[0]] == [50]
 
 
 def checked(source):

@@ -114,7 +114,7 @@ def test_a_table_may_map_files_to_captions(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("caption,notes\na ball,mine\n", "has no line that names a column `video`, and begins with 'caption,notes'; put video,caption"),
+        ("caption,notes\na ball,mine\n", "has no line that names a column `video`, and begins with 'caption,notes'; rename the column"),
         ("a.mp4,a ball\nb.mp4,a ring\n", "has no line that names a column `video`"),
         ("video,caption\n", "has no clips; it only names its columns"),
         ("PK\3\4\0\0", "spreadsheet or an archive"),

@@ -24,7 +24,7 @@ from aiprod_components.training.whole import sizes
 from aiprod_components.training.whole.parts import PARTS, built_on
 from aiprod_components.training.whole.planning import note_run, plan_model
 from aiprod_components.training.whole.report import write_report
-from aiprod_components.training.whole.run import begin_run, train_parts
+from aiprod_components.training.whole.run import begin_run, train_model, train_parts
 from aiprod_components.training.whole.text import StateStore, StoredPrompts
 from aiprod_components.values import VideoShape
 from tests.support.commands import refused, run
@@ -181,6 +181,27 @@ def test_a_part_that_begins_anew_is_set_aside_and_the_model_stays_until_its_succ
     for name in ("upsampler", "refiner"):
         assert (copied.run / f"set-aside/1/{name}/weights/{name}.safetensors").read_bytes() == before[f"{name}.safetensors"]
     assert plan(copied.run, {}, folder=None).left == ["refiner"]
+
+
+def test_a_command_with_anew_that_is_repeated_after_a_crash_resumes(copied):
+    def planned():
+        return plan_model(copied.run, {"save_every_seconds": 1e-9}, parts=["vocoder"], folder=None, watcher=Watching(), anew=True)
+
+    with pytest.raises(Killed):
+        train_model(planned(), watcher=Watching(kills=PARTS["vocoder"].title))
+    assert (planned().left, planned().outdated) == (["vocoder"], [])
+
+
+def test_steps_for_a_group_begin_no_part_anew(made):
+    with pytest.raises(InvalidRequestError, match="add --part simple --anew"):
+        plan(made.run, {"steps": 1}, folder=None, parts=["denoiser"])
+
+
+def test_a_part_does_not_go_on_beneath_one_that_has_stopped_halfway(copied):
+    (copied.run / "canny/result.json").unlink()
+    torch.save({"step": 1}, copied.run / "canny/checkpoint.pt")
+    with pytest.raises(InvalidRequestError, match="canny has stopped halfway"):
+        plan(copied.run, {"steps": 9}, folder=None, parts=["complex"])
 
 
 @pytest.mark.slow

@@ -125,7 +125,7 @@ def write_awkward(folder: Path) -> dict[str, tuple[str, str]]:
         "twice.mp4": ("out", "same as fine.mp4"),
         "wordless.mp4": ("out", "no caption"),
         "hdr.mp4": ("used", "HDR"),
-        "old.mp4": ("out", "mpeg4"),
+        "old.mp4": ("used", ""),
         "no_film.mp4": ("out", "not a video"),
         "empty.mp4": ("out", "empty"),
         "two_scenes.mp4": ("used", "cut at 1.06"),
