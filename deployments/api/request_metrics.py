@@ -22,6 +22,7 @@ LIMITS = (errors.RateLimitedError, errors.OverloadedError, errors.QueueFullError
 
 _registry = Registry(OF_INGRESSES, label=INGRESS)
 _registry.start((API_REFUSALS, {"reason": limit.code}) for limit in LIMITS)
+_registry.start((API_REQUESTS, {"protocol": protocol, "operation": OTHER, "status": "429"}) for protocol in ("http", "grpc"))
 
 
 @dataclass

@@ -17,6 +17,7 @@ from tests.support.api.asking import SMALL, eventually
 from tests.support.api.databases import add_empty_database
 from tests.support.api.grpc.fuzzing import call_at
 from tests.support.api.grpc.serving import serving_grpc
+from tests.support.fresh import run_fresh
 
 BALL = pb.CreateVideoRequest(prompt="a ball")
 
@@ -46,6 +47,16 @@ def increase(api):
 
     before = scrape()
     return lambda name, **labels: total(scrape(), name, labels) - total(before, name, labels)
+
+
+def test_a_new_process_counts_overload_from_zero():
+    script = """
+from deployments.api.request_metrics import collect_requests
+(requests,) = (family for family in collect_requests() if family.name == "aiprod_api_requests")
+for sample in requests.samples:
+    print(sample.labels["protocol"], sample.labels["status"], sample.value)
+"""
+    assert run_fresh(script).stdout.splitlines() == ["http 429 0.0", "grpc 429 0.0"]
 
 
 def test_answers_and_refusals_are_counted(api, target, increase):
