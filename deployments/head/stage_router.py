@@ -104,18 +104,20 @@ class StageRouter(FIFOMixin, RequestRouter):
         began_at = time.monotonic()
         # Without the head, only asking shows that another caller's call has ended.
         forgotten = heapq.nsmallest(ASKED_AT_ONCE, self.answering(), key=lambda known: known.asked_at)
+        asked: set[_Known] = set()  # each once, or a large pool's stream of published loads would never let a choice end
         while ranked := self.rank(demand):
             best, is_own = ranked[0]
             if best.load.calls:
                 likeliest = {known for known, _ in ranked[:ASKED_AT_ONCE]}.union(forgotten)
-                doubtful = [known for known in likeliest if known.asked_at < began_at - FRESH_SECONDS]
+                doubtful = [known for known in likeliest - asked if known.asked_at < began_at - FRESH_SECONDS]
             else:
-                doubtful = [best] if best.asked_at < began_at else []
+                doubtful = [] if best in asked else [best]
                 if doubtful and not is_own:
                     await asyncio.sleep(min(sent_at + YIELD_SECONDS - time.time(), YIELD_SECONDS))
             if not doubtful:
                 return None if best.is_full else self.assign(best, demand)
             await asyncio.gather(*(known.ask(cost=demand.cost) for known in doubtful))
+            asked.update(doubtful)
         return None
 
     def answering(self) -> set[_Known]:

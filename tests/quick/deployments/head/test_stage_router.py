@@ -162,3 +162,22 @@ def test_a_large_busy_pool_is_not_asked_whole():
         return sum(replica.asked for replica in replicas) - before
 
     assert asyncio.run(run()) <= 2 * stage_router.ASKED_AT_ONCE
+
+
+def test_a_choice_ends_though_the_replicas_publish_their_loads_all_the_time():
+    class Publishing(Replica):
+        async def get_queue_len(self, *, deadline_s):
+            for other in replicas if self.asked < 50 else ():
+                other.routing_stats = Load(1, other.number + self.asked / 100).to_stats()
+            for router in routers:
+                asyncio.get_running_loop().call_later(0, router.update_replicas, replicas)
+            self.asked += 1
+            return self.calls
+
+    async def run():
+        routers.append(await router_of(replicas))
+        return await routers[0].choose_for(PLAIN, sent_at=0.0)
+
+    routers, replicas = [], [Publishing(number, Load(1, 5.0)) for number in range(3)]
+    assert asyncio.run(run()).number == 0
+    assert replicas[0].asked == 2  # by Serve, and for this choice
