@@ -26,6 +26,7 @@ class Target:
     sheet: CardKind | None = None
     measured: str | None = None
     has_bfloat16: bool = True
+    workers: int = 1  # each with such a device
 
     @property
     def is_timed(self) -> bool:
@@ -39,8 +40,12 @@ class Target:
         return nan if self.measured is None else measured_speed(self.measured, precision)
 
 
-def target_of(recipe: ModelRecipe) -> Target:
+def target_of(recipe: ModelRecipe, *, workers: int = 1) -> Target:
     """Return the recipe's `card`, or else its device. Raises InvalidRequestError for an unknown card."""
+    return replace(_device_of(recipe), workers=workers)
+
+
+def _device_of(recipe: ModelRecipe) -> Target:
     wished = None if recipe.memory is None else _room(recipe.memory)
     if recipe.card is not None:
         card = find_card(recipe.card, also=OLDER_CARDS)

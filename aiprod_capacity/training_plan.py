@@ -18,6 +18,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.training.tuning.estimate import duration
 from aiprod_components.training.whole.footage import Footage
 from aiprod_components.training.whole.parts import PHASES
+from aiprod_components.training.whole.planning import with_workers
 from aiprod_components.training.whole.recipe import FEWEST_FRAMES, SIDE, ModelRecipe
 from aiprod_components.training.whole.sizes import SIZES
 from aiprod_components.training.whole.times import seconds_in
@@ -36,12 +37,12 @@ UNSCALED = ("preview",)  # more batches than the default do not improve its leas
 ABOUT_THE_CARD = {"card", "memory", "time", "device"}  # wishes for which memory settings are chosen anew, and not only tightened
 
 
-def fit_recipe(recipe: ModelRecipe, footage: Footage | None, wishes: Mapping[str, Any]) -> ModelRecipe:
+def fit_recipe(recipe: ModelRecipe, footage: Footage | None, wishes: Mapping[str, Any], *, workers: int = 1) -> ModelRecipe:
     """Suit a recipe to its card, and to its `time` if that is wished. With `hours` it needs no footage.
 
     Raises InvalidRequestError, with a way out, where the wishes fit neither the card nor the time.
     """
-    planner = _Planner(target_of(recipe), footage, wishes)
+    planner = _Planner(target_of(recipe, workers=workers), footage, wishes)
     recipe = planner.with_precision(recipe)
     if "time" in wishes and recipe.time is not None:
         return planner.with_time(recipe, seconds_in(recipe.time))
@@ -49,7 +50,7 @@ def fit_recipe(recipe: ModelRecipe, footage: Footage | None, wishes: Mapping[str
 
 
 def needs_of(recipe: ModelRecipe, footage: Footage | None, target: Target) -> RunNeeds:
-    return RunNeeds.of(recipe, footage, speed=target.speed(recipe.precision))
+    return RunNeeds.of(recipe, footage, speed=target.speed(recipe.precision), workers=target.workers, is_on_cpu=target.measured == "cpu")
 
 
 def is_enough(needs: RunNeeds) -> bool:
@@ -155,12 +156,15 @@ class _Planner:
                 if (way := next(fitting, None)) is None:
                     break
             else:
-                return way
+                return with_workers(way, self.target.workers)
         return None
 
     def _fits(self, recipe: ModelRecipe, part: str, room: float) -> bool:
         is_choice = recipe.parts[part].rows > 1 and not self._is_wished(part, "at_once")
-        return step_needs(recipe, part).peak * (SPARE if is_choice else 1) <= room
+        return self._peak(recipe, part) * (SPARE if is_choice else 1) <= room
+
+    def _peak(self, recipe: ModelRecipe, part: str) -> float:
+        return step_needs(recipe, part, workers=self.target.workers).peak
 
     def _with_rows(self, recipe: ModelRecipe, part: str, *, is_anew: bool) -> Iterator[ModelRecipe]:
         """Yield the recipe with each number of clips that a part can compute at once, the most first."""
@@ -191,7 +195,7 @@ class _Planner:
         """Return the refusal of a recipe that does not fit, with a change that does."""
         assert self.target.room is not None
         tightest = recipe.model_copy(update={name: True for name in ("checkpointing", "offloaded") if name not in self.wishes})
-        peaks = {part: step_needs(list(self._with_rows(tightest, part, is_anew=True))[-1], part).peak for part in recipe.trained_parts}
+        peaks = {part: self._peak(list(self._with_rows(tightest, part, is_anew=True))[-1], part) for part in recipe.trained_parts}
         part = max(peaks, key=peaks.__getitem__)
         return InvalidRequestError(
             f"the part {part} needs {format_bytes(peaks[part])} at {recipe.video.describe()}, and {self.target.name} has "

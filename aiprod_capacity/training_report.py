@@ -33,6 +33,8 @@ def facts_of(needs: RunNeeds, target: Target, parts: Sequence[str]) -> list[tupl
     return [
         ("card", f"{target.name}: {', '.join(settings)}; a checkpoint every {duration(recipe.save_every_seconds)}"),
         *((name, f"{value} (computed)") for name, value in computed.items()),
+        *([] if recipe.hours is None else [("splitting", _splitting(needs))]),
+        *([("host", _host(needs, parts))] if parts else []),
         ("time", _time(needs, target, parts)),
     ]
 
@@ -75,14 +77,26 @@ def _on_cpu(needs: RunNeeds) -> float:
     return needs.main_memory + max(step.peak for step in needs.steps.values())
 
 
+def _splitting(needs: RunNeeds) -> str:
+    return f"{duration(needs.splitting_seconds)} from 1080p before the run, into {format_bytes(needs.clip_bytes)} of clips (computed)"
+
+
+def _host(needs: RunNeeds, parts: Sequence[str]) -> str:
+    time = needs.time_left(parts)
+    idle = "" if needs.is_on_cpu or isnan(needs.speed) else f"; the GPU idles for {100 * (1 - time.busy / time.seconds):.0f} % of the run"
+    source = "timing some of the clips" if needs.is_timed else "usual clips"
+    return f"{duration(time.host)} of CPU time read the data, with threads={needs.recipe.threads}{idle} (computed from {source})"
+
+
 def _time(needs: RunNeeds, target: Target, parts: Sequence[str]) -> str:
     if isnan(needs.speed):
         return f"not known without the speed of {target.name}; name one, such as card=gtx1070"
     if not parts:
         return "no part is left"
     encoding = f", of which {duration(needs.encoding_seconds)} encode the clips" if "simple" in parts else ""
+    devices = target.name if target.workers == 1 or needs.is_on_cpu else f"{target.workers} x {target.name}"
     source = "its data sheet" if target.sheet else "a short measurement"
-    return f"{duration(needs.left_seconds(parts))} on {target.name}{encoding} (computed from {source})"
+    return f"{duration(needs.left_seconds(parts))} on {devices}{encoding} (computed from {source})"
 
 
 def _footage(seconds: float) -> str:

@@ -80,7 +80,7 @@ class StepNeeds:
     trained: float  # numbers
 
 
-def step_needs(recipe: ModelRecipe, part: str) -> StepNeeds:
+def step_needs(recipe: ModelRecipe, part: str, *, workers: int = 1) -> StepNeeds:
     settings, work = recipe.parts[part], WORK[part](recipe, part)
     batch, batches = work.batch, settings.batch // settings.rows
     weights = FLOAT * (work.trained + work.frozen)
@@ -94,6 +94,8 @@ def step_needs(recipe: ModelRecipe, part: str) -> StepNeeds:
         # The gradients of a step's first batch come while its activations go.
         peak = weights + state + (batch.kept + gradients if batches > 1 else max(batch.kept, batch.working + gradients))
         on_host = copied = 0
+    if workers > 1:
+        peak += 2 * gradients  # DDP's buckets, and the gradients until they are copied there
     clips, flops, layers = (batches * each for each in (batch.clips, batch.flops, batch.layers))
     return StepNeeds(clips, flops, layers, peak, on_host, copied, checkpoint=gradients + state, trained=work.trained)
 

@@ -4,8 +4,6 @@ The run's folder, its clips and the cache must lie where all workers see them.
 """
 
 import json
-import os
-import signal
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, wait
 from contextlib import ExitStack, contextmanager
@@ -13,39 +11,35 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from threading import Thread
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from aiprod_components import errors
-from aiprod_components.cores import usable_cores
 from aiprod_components.errors import AiprodError, ConfigError, UnavailableError
 from aiprod_components.extras import install_command
+from aiprod_components.training.runs import Training
 from aiprod_components.training.tuning.checkpoints import CHECKPOINT
 from aiprod_components.training.tuning.dataset import Watcher
 from aiprod_components.training.tuning.planning import Run
 from aiprod_components.training.tuning.ranks import is_first
-from aiprod_components.training.tuning.run import carry_out
+from aiprod_components.training.tuning.run import result_of, tuning_of
 from aiprod_components.training.whole.progress import RESULT
-from deployments.local_cluster import start_ray
-from deployments.worker_errors import wait_for_worker
+from deployments.worker_cluster import LOSSES, enter_directory, worker_cluster
 
 if TYPE_CHECKING:
     from ray.train.torch import TorchTrainer
 
-T = TypeVar("T")
-
-LOSSES = 3  # of workers without a new checkpoint between them; one more ends the run
 PATIENCE = 2 * 3600  # seconds that workers wait for each other: the first also makes the samples
-SMALL_STORE = 200_000_000  # bytes for what workers send each other by Ray, which is next to nothing
 STORY = "workers.jsonl"
 
 
 def carry_out_together(run: Run, *, workers: int, watcher: Watcher) -> Path:
     """Train a LoRA or a denoiser with several workers, and return what `carry_out` returns."""
-    return train_together(partial(carry_out, run), folder=run.folder, device=run.recipe.device, workers=workers, watcher=watcher)
+    train_together(tuning_of(run), workers=workers, watcher=watcher)
+    return result_of(run)
 
 
-def train_together(train: Callable[..., T], *, folder: Path, device: str, workers: int, watcher: Watcher) -> T:
-    """Call `train(watcher=…)` in several workers, each on a GPU of its own where the run uses GPUs. Return the first one's result.
+def train_together(training: Training, *, workers: int, watcher: Watcher) -> None:
+    """Train a run with several workers, each on a GPU of its own where it uses GPUs.
 
     The cluster is the one that RAY_ADDRESS names, else one of this machine. Raises the run's own errors, ConfigError when the machine has
     too few GPUs, and UnavailableError when workers are lost again and again.
@@ -56,18 +50,20 @@ def train_together(train: Callable[..., T], *, folder: Path, device: str, worker
     except ImportError as error:
         raise ConfigError(f"--workers needs Ray Train; install it with: {install_command('train')}") from error
 
-    folder, uses_gpu = folder.absolute(), device.startswith("cuda")
+    folder, uses_gpu = training.folder.absolute(), training.recipe.device.startswith("cuda")
     folder.mkdir(parents=True, exist_ok=True)
     losses, saved = 0, _last_save(folder)
     with (
-        _cluster(workers, uses_gpu=uses_gpu),
+        worker_cluster(workers, uses_gpu=uses_gpu),
         _Story(folder / STORY, watcher) as story,
         TemporaryDirectory(prefix=".ray-", dir=folder, ignore_cleanup_errors=True) as notes,  # Ray's own
     ):
+        training.begin(watcher)
         while True:
+            wanted = (1, workers) if losses and training.is_elastic else workers  # the lost one's node may not come back
             trainer = TorchTrainer(
-                partial(_train, train, folder, Path.cwd()),
-                scaling_config=ScalingConfig(num_workers=workers, use_gpu=uses_gpu),
+                partial(_train, training, folder, Path.cwd()),
+                scaling_config=ScalingConfig(num_workers=wanted, use_gpu=uses_gpu),
                 run_config=RunConfig(name="run", storage_path=notes),
                 torch_config=TorchConfig(timeout_s=PATIENCE),
             )
@@ -82,24 +78,24 @@ def train_together(train: Callable[..., T], *, folder: Path, device: str, worker
                 watcher.say("a worker was lost; the run goes on from its last checkpoint")
 
 
-def _train(train: Callable[..., T], folder: Path, directory: Path) -> T:
+def _train(training: Training, folder: Path, directory: Path) -> None:
     """Be one of the workers."""
-    os.chdir(directory)  # paths of the recipe may be relative
     teller = _Teller(folder / STORY, is_heard=is_first())
     try:
-        return train(watcher=teller)
+        enter_directory(directory)
+        training.train_parts(teller)
     except AiprodError as error:
         teller.fail(error)
         raise
 
 
-def _fit(trainer: "TorchTrainer", story: "_Story") -> Any:
+def _fit(trainer: "TorchTrainer", story: "_Story") -> None:
     """Tell what happens until the run has ended. Ray works in a thread of its own, so that an interrupt ends the command as always."""
     ended = Future[Any]()
 
     def fit() -> None:
         try:
-            ended.set_result(trainer.fit().return_value)
+            ended.set_result(trainer.fit())
         except BaseException as error:  # noqa: BLE001 - raised again where the result is awaited
             ended.set_exception(error)
 
@@ -108,7 +104,7 @@ def _fit(trainer: "TorchTrainer", story: "_Story") -> Any:
         wait([ended], timeout=0.3)
         story.tell()
     story.tell()  # what came since
-    return ended.result()
+    ended.result()
 
 
 def _last_save(folder: Path) -> float:
@@ -116,38 +112,6 @@ def _last_save(folder: Path) -> float:
     saved = (f"{depth}{name}" for depth in ("", "*/", "*/round-*/") for name in (CHECKPOINT, RESULT))
     patterns = (*saved, "cache/latents/*/*/*")  # the folders of latents
     return max((file.stat().st_mtime for pattern in patterns for file in folder.glob(pattern)), default=0.0)
-
-
-@contextmanager
-def _cluster(workers: int, *, uses_gpu: bool) -> Iterator[None]:
-    """Connect to the cluster, or start one of this machine alone."""
-    import ray
-
-    with ExitStack() as stack:
-        if "RAY_ADDRESS" in os.environ:
-            with _keeping_sigterm():
-                ray.init()
-            stack.callback(ray.shutdown)
-            yield  # its autoscaler may add what it lacks
-            return
-        folder = Path(stack.enter_context(TemporaryDirectory(prefix="aiprod-", ignore_cleanup_errors=True)))
-        cpus = max(usable_cores(), workers)
-        with _keeping_sigterm():
-            logs = start_ray(folder, num_cpus=cpus, object_store_memory=SMALL_STORE, log_to_driver=False)
-        stack.callback(ray.shutdown)
-        if uses_gpu and (there := ray.cluster_resources().get("GPU", 0)) < workers:
-            raise ConfigError(f"{workers} workers need {workers} GPUs, and this machine has {there:g}; lower --workers")
-        wait_for_worker(logs)
-        yield
-
-
-@contextmanager
-def _keeping_sigterm() -> Iterator[None]:
-    """Restore the caller's handler of SIGTERM, which `ray.init` replaces in the main thread."""
-    handler = signal.getsignal(signal.SIGTERM)
-    yield
-    if callable(handler) and signal.getsignal(signal.SIGTERM) is not handler:
-        signal.signal(signal.SIGTERM, handler)
 
 
 class _Teller:

@@ -3,11 +3,11 @@
 import os
 import shlex
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
 from dataclasses import asdict
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 
 import typer
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
@@ -15,14 +15,21 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 from aiprod_cli import exits
 from aiprod_cli.exits import FAILED, AsJson, err, print_json, print_result, warn
 from aiprod_cli.groups import group
+from aiprod_cli.interrupts import interruptible
 from aiprod_cli.terminal import Terminal, print_rows
 from aiprod_cli.training.split import split
+from aiprod_cli.training.workers import Workers, data_workers
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.hub import fetch_folder, is_named
 
 if TYPE_CHECKING:
-    from aiprod_components.training.data.captions import Captioner
+    from aiprod_components.training.data.cache import Example
+    from aiprod_components.training.data.captions import Captioner, Remarks
     from aiprod_components.training.data.check import Clip
+    from aiprod_components.training.data.rows import Row
+
+T = TypeVar("T")
+R = TypeVar("R")
 
 COLUMNS = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
 
@@ -101,6 +108,7 @@ def cache(
     decode: Annotated[
         Path | None, typer.Option(help="Write the cached clips to this folder as videos, to see what the model sees.")
     ] = None,
+    workers: Workers = None,
     as_json: AsJson = False,
 ) -> None:
     """Encode the clips as training does, which then starts at once."""
@@ -108,7 +116,7 @@ def cache(
         from aiprod_cli.models.named_models import family_args, make_with
         from aiprod_components.local import best_device
         from aiprod_components.training.data.buckets import make_buckets
-        from aiprod_components.training.data.cache import Cache, default_cache
+        from aiprod_components.training.data.cache import Cache, default_cache, default_facts
         from aiprod_components.training.data.check import check_clips, trains_sound
         from aiprod_components.training.data.files import mark_as_output
         from aiprod_components.training.data.rows import read_rows
@@ -116,10 +124,19 @@ def cache(
         family, rows, folder = make_with(family_args(model, weights)), read_rows(clips), default_cache()
         kept = Cache(folder, family, device=best_device())
     with counted("checking", len(rows)) as watch:
-        checked = check_clips(rows, make_buckets(family), facts=folder / "facts", sound=trains_sound(family), watch=watch)
+        checked = check_clips(
+            rows, make_buckets(family), facts=default_facts(), sound=trains_sound(family), with_pictures=False, watch=watch
+        )
     used = [clip for clip in checked if clip.bucket is not None]
+
+    def encode(share: "Sequence[Clip]") -> "list[Example]":
+        return Cache(folder, make_with(family_args(model, weights)), device=best_device()).encode_clips(share, watch=lambda done: None)
+
     with counted("encoding", len(used)) as watch:
-        examples = kept.encode_clips(used, watch=watch)
+        if workers is None:
+            examples = kept.encode_clips(used, watch=watch)
+        else:
+            examples = [example for share in _on_workers(workers, encode, used, watch=watch) for example in share]
     err.say(f"{len(examples)} of {len(rows)} clips are in {folder}; `aiprod data check` says why others are left out")
     if decode is not None:
         before = set(decode.glob("*.mp4"))
@@ -144,16 +161,26 @@ def caption(
     ] = None,
     url: Annotated[str | None, typer.Option(help="A server with OpenAI's chat API, such as http://127.0.0.1:11434/v1.")] = None,
     hint: Annotated[str, typer.Option(help="What the model cannot see, such as: The pink cross is called zorb.")] = "",
+    workers: Workers = None,
     as_json: AsJson = False,
 ) -> None:
     """Let a vision-language model describe the clips that have no caption. It is written beside the clip, as NAME.txt."""
     with err.status("reading the clips"):
-        from aiprod_components.training.data.captions import Remarks, write_captions
+        from aiprod_components.training.data.captions import Remarks, caption_into, with_caption_files, write_captions
         from aiprod_components.training.data.rows import ON_PURPOSE, read_rows
 
         rows = read_rows(clips)
     wordless, remarks = [row for row in rows if not row.caption and not row.fault], Remarks()
-    if wordless:
+
+    def describe(share: "Sequence[tuple[Row, Path]]") -> "Remarks":
+        return caption_into(share, _open_captioner(model, url=url), hint=hint, watch=lambda done: None)
+
+    if workers is not None:
+        with counted("describing", len(wordless)) as watch:
+            for more in _on_workers(workers, describe, with_caption_files(wordless), watch=watch):
+                remarks.faults.update(more.faults)
+                remarks.unheeded.update(more.unheeded)
+    elif wordless:
         captioner = _open_captioner(model, url=url)
         with counted("describing", len(wordless)) as watch:
             remarks = write_captions(wordless, captioner, hint=hint, watch=watch)
@@ -166,6 +193,17 @@ def caption(
     print_result(f"{had} had captions, {written} were written, {missing} are missing", record, as_json=as_json)
     if set(faults.values()) - ON_PURPOSE:
         raise typer.Exit(FAILED)
+
+
+def _on_workers(workers: int, work: Callable[[Sequence[T]], R], clips: Sequence[T], *, watch: Callable[[int], None]) -> list[R]:
+    """Return the result of each share of the clips."""
+    results = list[R]()
+    done = 0
+    with interruptible(), closing(data_workers(workers, runs_model=True)(work, clips)) as coming:
+        for share, result in coming:
+            results.append(result)
+            watch(done := done + len(share))
+    return results
 
 
 def _open_captioner(model: str | None, *, url: str | None) -> "Captioner":

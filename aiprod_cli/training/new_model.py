@@ -7,10 +7,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from aiprod_cli.exits import err, warn
-from aiprod_cli.interrupts import killed_if_stuck
 from aiprod_cli.terminal import print_facts, print_rows
-from aiprod_cli.training.data import OnTerminal, together
-from aiprod_cli.training.workers import prepare_workers
+from aiprod_cli.training.data import together
+from aiprod_cli.training.supervised import supervised
+from aiprod_cli.training.workers import train_on
 from aiprod_components.errors import InvalidRequestError
 
 if TYPE_CHECKING:
@@ -25,58 +25,37 @@ def train_new_model(
 ) -> dict[str, Any]:
     """Plan and train the parts that are left, and return the record of the run."""
     with err.status("loading"):
-        import torch
-
         from aiprod_capacity.training_plan import fit_recipe
-        from aiprod_components.devices import expand_segments
-        from aiprod_components.training.tuning.run import claim_run
-        from aiprod_components.training.tuning.supervision import HangReporter, outlast_damage
         from aiprod_components.training.whole.planning import plan_model
-    if torch.cuda.is_available():
-        expand_segments()
+        from aiprod_components.training.whole.run import training_of
     if only_plan and "hours" in wishes and _is_empty(source):
-        return {"folder": None, "results": [], **_plan_without_clips(source, wishes, parts=parts)}
-    watcher = HangReporter(OnTerminal())
+        return {"folder": None, "results": [], **_plan_without_clips(source, wishes, parts=parts, workers=workers)}
+    fit = partial(fit_recipe, workers=workers)
 
-    def plan_and_train() -> dict[str, Any]:
+    def plan_and_train(watcher: "Watcher") -> dict[str, Any]:
         nonlocal anew
-        run = plan_model(source, wishes, parts=parts, folder=folder, watcher=watcher, fit=fit_recipe, anew=anew, workers=workers)
+        run = plan_model(source, wishes, parts=parts, folder=folder, watcher=watcher, fit=fit, anew=anew, workers=workers)
         anew = False  # after damage, these parts resume
-        plan = _show(run, is_here=not only_plan or run.recipe.card is None)
+        plan = _show(run, workers=workers, is_here=not only_plan or run.recipe.card is None)
         if only_plan:
             return {"folder": str(run.folder), "results": [], "missing_parts": list(run.rounds), **plan}
-        with claim_run(run.folder):
-            _train(run, workers=workers, watcher=watcher)
+        train_on(workers, training_of(run), watcher)
         missing = list(run.progress.rounds_left(run.recipe))
         _tell_end(run, missing=missing)
         print_facts([("result", str(run.output))])
         return {"folder": str(run.folder), "results": [str(run.output)], "missing_parts": missing, **plan}
 
-    with killed_if_stuck():
-        return outlast_damage(plan_and_train, watcher)
-
-
-def _train(run: "ModelRun", *, workers: int, watcher: "Watcher") -> None:
-    from aiprod_components.training.whole.run import begin_run, train_model, train_parts
-
-    if workers == 1:
-        train_model(run, watcher=watcher)
-        return
-    prepare_workers()
-    from deployments.training import train_together
-
-    begin_run(run, watcher=watcher)
-    train_together(partial(train_parts, run), folder=run.folder, device=run.recipe.device, workers=workers, watcher=watcher)
+    return supervised(plan_and_train)
 
 
 def _is_empty(source: Path) -> bool:
     return not source.exists() or (source.is_dir() and not any(source.iterdir()))
 
 
-def _plan_without_clips(source: Path, wishes: dict[str, Any], *, parts: Sequence[str]) -> dict[str, Any]:
+def _plan_without_clips(source: Path, wishes: dict[str, Any], *, parts: Sequence[str], workers: int) -> dict[str, Any]:
     """Print the plan for the wished hours of footage, which are not here yet."""
     from aiprod_capacity.training_plan import fit_recipe
-    from aiprod_components.training.whole.planning import named_parts
+    from aiprod_components.training.whole.planning import named_parts, with_workers
     from aiprod_components.training.whole.recipe import default_fields, with_wishes
 
     chosen = named_parts(parts)
@@ -84,9 +63,10 @@ def _plan_without_clips(source: Path, wishes: dict[str, Any], *, parts: Sequence
     recipe = with_wishes(fields, wishes, chosen=chosen)
     if recipe.hours is None:
         raise InvalidRequestError(f"{source} has no clips; say how many hours will come, such as hours=150", field="hours")
-    recipe = fit_recipe(recipe, None, wishes)
+    recipe = with_workers(fit_recipe(recipe, None, wishes, workers=workers), workers)
     facts = [("model", _title(recipe)), ("clips", f"none in {source} yet; planned for {recipe.hours:g} hours")]
-    return _print_plan(facts, recipe, None, parts=[part for part in recipe.trained_parts if part in chosen or not chosen], folder=None)
+    planned = [part for part in recipe.trained_parts if part in chosen or not chosen]
+    return _print_plan(facts, recipe, None, parts=planned, workers=workers, folder=None)
 
 
 def _title(recipe: "ModelRecipe") -> str:
@@ -94,14 +74,20 @@ def _title(recipe: "ModelRecipe") -> str:
 
 
 def _print_plan(
-    facts: Sequence[tuple[str, str]], recipe: "ModelRecipe", footage: "Footage | None", *, parts: Sequence[str], folder: Path | None
+    facts: Sequence[tuple[str, str]],
+    recipe: "ModelRecipe",
+    footage: "Footage | None",
+    *,
+    parts: Sequence[str],
+    workers: int,
+    folder: Path | None,
 ) -> dict[str, Any]:
     """Print some facts, then what the run and each of these parts need. With a `folder`, warn of what this machine lacks."""
     from aiprod_capacity.training_cards import target_of
     from aiprod_capacity.training_plan import needs_of
     from aiprod_capacity.training_report import HEADER, facts_of, lacks_of_machine, little_time, rows_of
 
-    target = target_of(recipe)
+    target = target_of(recipe, workers=workers)
     needs = needs_of(recipe, footage, target)
     print_facts([*facts, *facts_of(needs, target, parts)])
     rows = list(rows_of(needs, parts)) if parts else []
@@ -113,7 +99,7 @@ def _print_plan(
     return {"plan": table, "recipe": recipe.model_dump(mode="json")}
 
 
-def _show(run: "ModelRun", *, is_here: bool) -> dict[str, Any]:
+def _show(run: "ModelRun", *, workers: int, is_here: bool) -> dict[str, Any]:
     """Print the plan: what is trained, on which clips, and what that takes. It `is_here` unless it is one for another machine."""
     from aiprod_components.models.video_vocabulary import NUM_TERMS
     from aiprod_components.training.tuning.estimate import duration
@@ -142,7 +128,7 @@ def _show(run: "ModelRun", *, is_here: bool) -> dict[str, Any]:
     ]
     steps = {part: recipe.parts[part].model_copy(update={"steps": rounds[part].steps}) for part in going_on}
     timed = recipe.model_copy(update={"parts": recipe.parts | steps})
-    plan = _print_plan(facts, timed, footage, parts=run.left, folder=run.folder if is_here else None)
+    plan = _print_plan(facts, timed, footage, parts=run.left, workers=workers, folder=run.folder if is_here else None)
     return plan | {"recipe": recipe.model_dump(mode="json")}
 
 

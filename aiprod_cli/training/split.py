@@ -10,6 +10,7 @@ import typer
 
 from aiprod_cli.exits import FAILED, AsJson, err, print_result, warn
 from aiprod_cli.interrupts import interruptible
+from aiprod_cli.training.workers import Workers, data_workers
 from aiprod_cli.videos.outputs import refuse_dash
 from aiprod_components.errors import InvalidRequestError
 
@@ -24,6 +25,7 @@ def split(
     output: Annotated[Path, typer.Option("--output", "-o", help="The folder for the clips.")] = Path("clips"),
     longest: Annotated[float, typer.Option(min=0.5, help="Seconds of a clip at most; longer scenes are divided.")] = 5.0,
     side: Annotated[int, typer.Option(min=16, help="Pixels of the shorter side at most.")] = 720,
+    workers: Workers = None,
     as_json: AsJson = False,
 ) -> None:
     """Divide films at their cuts into clips, each with its sound. A command that was stopped goes on when it is repeated."""
@@ -37,20 +39,22 @@ def split(
     films = list_films(film, output)
     below = film if film.is_dir() else film.parent
     results = list[Split]()
+    on_ray = None if workers is None else data_workers(workers, runs_model=False)
     with interruptible(), full_disk_errors(output), err.status("dividing") as status:
 
         def watch(seconds: float) -> None:
             status.update(f"dividing: {len(results)} of {len(films)} films, {duration(seconds)} read")
 
-        with closing(split_films(films, output, below=below, longest=longest, side=side, watch=watch)) as coming:
+        with closing(split_films(films, output, below=below, longest=longest, side=side, watch=watch, workers=on_ray)) as coming:
             for result in coming:
                 if result.fault is not None and not film.is_dir():
                     raise result.fault
                 results.append(result)
+                status.update(f"dividing: {len(results)} of {len(films)} films")
                 remarks = [] if result.outcome is None or result.was_done else _remarks_on(result.outcome, shortest=SHORTEST)
                 for remark in [result.fault.message] if result.fault is not None else remarks:
                     warn(readable(f"{result.film.relative_to(below)}: {remark}") if film.is_dir() else remark)
-    clips = [clip for result in results for clip in result.clips]
+    clips = [clip for result in sorted(results, key=lambda result: result.film) for clip in result.clips]
     faults = {readable(result.film): readable(result.fault.message) for result in results if result.fault is not None}
     if not clips:
         raise InvalidRequestError(f"{film} has no part of {SHORTEST:g} s or more that shows something; name another film", field="film")

@@ -4,7 +4,6 @@ import shlex
 import subprocess
 import sys
 from collections import Counter
-from functools import partial
 from math import ceil
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -13,17 +12,19 @@ import typer
 import yaml
 
 from aiprod_cli.exits import AsJson, err, json_result, print_result, warn
-from aiprod_cli.interrupts import interruptible, killed_if_stuck
+from aiprod_cli.interrupts import interruptible
 from aiprod_cli.models.named_models import family_args, names_weights
 from aiprod_cli.terminal import print_facts
-from aiprod_cli.training.data import OnTerminal, together
+from aiprod_cli.training.data import together
 from aiprod_cli.training.new_model import train_new_model
-from aiprod_cli.training.workers import prepare_workers
+from aiprod_cli.training.supervised import supervised
+from aiprod_cli.training.workers import train_on
 from aiprod_cli.videos.outputs import refuse_dash
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.text_files import read_yaml
 
 if TYPE_CHECKING:
+    from aiprod_components.training.tuning.dataset import Watcher
     from aiprod_components.training.tuning.planning import Run
 
 SHOWN_CAPTIONS = 5
@@ -155,38 +156,24 @@ def _carry_out(
 ) -> list[dict[str, Any]]:
     """Plan and train each phase, and return their records."""
     with err.status("loading"):
-        import torch
-
-        from aiprod_components.devices import expand_segments
         from aiprod_components.training.tuning.phases import plan_phases
         from aiprod_components.training.tuning.planning import plan_run
-        from aiprod_components.training.tuning.run import carry_out, claim_run
-        from aiprod_components.training.tuning.supervision import HangReporter, outlast_damage
-    if torch.cuda.is_available():
-        expand_segments()
-    if workers > 1:
-        prepare_workers()
-        from deployments.training import carry_out_together
-
-        carry_out = partial(carry_out_together, workers=workers)
-    watcher = HangReporter(OnTerminal())
-    place: dict[str, Any] = {"folder": folder, "watcher": watcher, "workers": workers}
+        from aiprod_components.training.tuning.run import result_of, tuning_of
     records: list[dict[str, Any]] = []
 
-    def plan_and_train() -> None:
+    def plan_and_train(watcher: "Watcher") -> None:
+        place: dict[str, Any] = {"folder": folder, "watcher": watcher, "workers": workers}
         for run in plan_phases(source, wishes, **place) if has_phases else [plan_run(source, wishes, **place)]:
             _show(run)
             results: list[Path] = []
             if not only_plan:
-                with claim_run(run.folder):
-                    result = carry_out(run, watcher=watcher)
-                    _tell_end(run, result)
-                results = [result] if run.recipe.kind == "full" else list(run.results)
+                train_on(workers, tuning_of(run), watcher)
+                _tell_end(run, result_of(run))
+                results = [run.folder] if run.recipe.kind == "full" else list(run.results)
                 print_facts(("result", str(each)) for each in results)
             records.append(_describe(run, results))
 
-    with killed_if_stuck():
-        outlast_damage(plan_and_train, watcher)
+    supervised(plan_and_train)
     return records
 
 

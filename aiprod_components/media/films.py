@@ -150,7 +150,12 @@ def _beginning_of(path: Path) -> bytes:
 
 def read_film(path: Path, shape: VideoShape) -> UInt8[np.ndarray, "T H W 3"]:
     """Return the file's first frames in this size and rate: for each time the frame that is nearest to it, cropped to its middle."""
-    return np.concatenate([np.repeat(frame[None], times, axis=0) for frame, times in stream_film(path, shape)])
+    frames = np.empty((shape.num_frames, shape.height, shape.width, 3), np.uint8)
+    filled = 0
+    for frame, times in stream_film(path, shape):
+        frames[filled : filled + times] = frame
+        filled += times
+    return frames[:filled]
 
 
 def stream_film(path: Path, shape: VideoShape) -> Iterator[tuple[UInt8[np.ndarray, "H W 3"], int]]:

@@ -7,7 +7,6 @@ The film is enlarged to 1080p and repeated. Python's imports are not counted. Li
 
 import json
 import os
-import resource
 import statistics
 import subprocess
 import sys
@@ -17,6 +16,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 
+from aiprod_capacity.training_host import cpu_seconds
 from aiprod_components.media.encode import AUDIO_BITS_PER_SECOND
 from aiprod_components.media.encoders import X264_AUTO
 from aiprod_components.training.data.archive import split_films
@@ -53,12 +53,9 @@ def _split(films: Sequence[Path]) -> None:
 
 
 def _cpu_seconds(work: Callable[[], object]) -> float:
-    def used() -> float:
-        return sum(sum(resource.getrusage(who)[:2]) for who in (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN))
-
-    before = used()
+    before = cpu_seconds()
     work()
-    return used() - before
+    return cpu_seconds() - before
 
 
 def _seconds_on(cores: int, work: Callable[[], object]) -> float:

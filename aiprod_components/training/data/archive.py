@@ -6,7 +6,9 @@ OUTPUT/.aiprod-split/ has a record for each film, by its content. So a second co
 import threading
 from collections.abc import Callable, Generator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from dataclasses import asdict, dataclass
+from functools import partial
 from itertools import count, takewhile
 from pathlib import Path
 from typing import Any
@@ -18,6 +20,7 @@ from aiprod_components.media.film_formats import FILM_ENDINGS
 from aiprod_components.media.films import is_picture
 from aiprod_components.training.data.files import is_side_file, list_files, readable
 from aiprod_components.training.data.layout import OTHER_ENDINGS
+from aiprod_components.training.data.shares import MapShares
 from aiprod_components.training.data.split import Outcome, split_film
 from aiprod_components.training.disk import write_text
 from aiprod_components.written_values import Strict
@@ -67,14 +70,57 @@ def _may_be_film(file: Path, stems: set[Path]) -> bool:
 
 
 def split_films(
-    films: Sequence[Path], output: Path, *, below: Path, longest: float, side: int, watch: Callable[[float], None]
+    films: Sequence[Path],
+    output: Path,
+    *,
+    below: Path,
+    longest: float,
+    side: int,
+    watch: Callable[[float], None],
+    workers: MapShares | None = None,
 ) -> Generator[Split]:
-    """Divide films on all cores, and yield each in their order. Their subfolders `below` a folder are repeated in the output.
+    """Divide films on all cores, or by `workers`, and yield each. Their subfolders `below` a folder are repeated in the output.
 
-    `watch` is told the seconds of film that were read. Raises InvalidRequestError before it would overwrite or mix clips.
+    `watch` is told the seconds of film that were read here. Raises InvalidRequestError before it would overwrite or mix clips.
     """
     records = _Records(output, longest=longest, side=side)
     plans = [records.plan(film, film.relative_to(below).with_suffix("")) for film in films]
+    yield from (plan for plan in plans if isinstance(plan, Split))
+    orders = [plan for plan in plans if isinstance(plan, _Order)]
+    if workers is None:
+        yield from _split_here(orders, watch)
+        return
+    with closing(workers(lambda share: [order.split(watch=lambda at: None) for order in share], orders)) as coming:
+        yield from (split for _, splits in coming for split in splits)
+
+
+@dataclass(frozen=True)
+class _Order:
+    """A film that is still to be split, with its record and that one's `file`."""
+
+    film: Path
+    output: Path
+    file: Path
+    record: Record
+
+    def split(self, *, watch: Callable[[float], None]) -> Split:
+        record = self.record
+        name_clip = partial(_clip_file, self.output, record.prefix)
+        for folder in (name_clip(1).parent, self.file.parent):
+            folder.mkdir(parents=True, exist_ok=True)
+        write_text(record.model_dump_json(), self.file)
+        try:
+            outcome = split_film(self.film, name_clip, longest=record.longest, side=record.side, watch=watch)
+        except InvalidMediaError as error:
+            clips = list(takewhile(Path.exists, map(name_clip, count(1))))
+            if not clips:
+                self.file.unlink()
+            return Split(self.film, clips, fault=error)
+        write_text(record.model_copy(update={"outcome": asdict(outcome)}).model_dump_json(), self.file)
+        return Split(self.film, [name_clip(number) for number in range(1, outcome.clips + 1)], outcome)
+
+
+def _split_here(orders: Sequence[_Order], watch: Callable[[float], None]) -> Generator[Split]:
     seconds: dict[Path, float] = {}
     is_over = threading.Event()
 
@@ -85,28 +131,15 @@ def split_films(
             seconds[film] = at
             watch(sum(seconds.copy().values()))
 
-    def split(film: Path, plan: Split | tuple[Path, Record]) -> Split:
-        if isinstance(plan, Split):
-            return plan
-        file, record = plan
-        (output / record.prefix).parent.mkdir(parents=True, exist_ok=True)
-        records.write(record, file)
-        name_clip = records.namer(record.prefix)
-        try:
-            outcome = split_film(film, name_clip, longest=longest, side=side, watch=lambda at: note(film, at))
-        except InvalidMediaError as error:
-            clips = list(takewhile(Path.exists, map(name_clip, count(1))))
-            if not clips:
-                file.unlink()
-            return Split(film, clips, fault=error)
-        records.write(record.model_copy(update={"outcome": asdict(outcome)}), file)
-        return Split(film, [name_clip(number) for number in range(1, outcome.clips + 1)], outcome)
-
     with ThreadPoolExecutor(usable_cores()) as threads:
         try:
-            yield from threads.map(split, films, plans)
+            yield from threads.map(lambda order: order.split(watch=partial(note, order.film)), orders)
         finally:
             is_over.set()  # or Ctrl-C would wait for whole films
+
+
+def _clip_file(output: Path, prefix: str, number: int) -> Path:
+    return output / f"{prefix}-{number:04}.mp4"
 
 
 class _Records:
@@ -118,15 +151,8 @@ class _Records:
         self._prefixes = {record.prefix.casefold() for record in self._known.values()}  # some file systems ignore case
         self._planned: dict[Path, Path] = {}
 
-    def namer(self, prefix: str) -> Callable[[int], Path]:
-        return lambda number: self._output / f"{prefix}-{number:04}.mp4"
-
-    def write(self, record: Record, file: Path) -> None:
-        file.parent.mkdir(exist_ok=True)
-        write_text(record.model_dump_json(), file)
-
-    def plan(self, film: Path, name: Path) -> Split | tuple[Path, Record]:
-        """Return a film's result if it needs no work, and else its record with that one's file."""
+    def plan(self, film: Path, name: Path) -> Split | _Order:
+        """Return a film's result if it needs no work."""
         try:
             file = self._output / RECORDS / f"{sample_of_file(film)[:32]}.json"
         except OSError as error:
@@ -134,22 +160,23 @@ class _Records:
         if (first := self._planned.setdefault(file, film)) != film:
             return Split(film, outcome=Outcome(troubles=[f"left out, as it is the same as {readable(first)}"]))
         known = self._known.get(file)
+        order = partial(_Order, film, self._output, file)
         if known is None:
-            return file, Record(prefix=self._new_prefix(readable(name)), longest=self._longest, side=self._side)
+            return order(Record(prefix=self._new_prefix(readable(name)), longest=self._longest, side=self._side))
         outcome = Outcome(**known.outcome or {})
         numbers = range(1, max(outcome.clips, 1) + 1)
-        clips = [clip for clip in map(self.namer(known.prefix), numbers) if clip.exists()]
+        clips = [clip for number in numbers if (clip := _clip_file(self._output, known.prefix, number)).exists()]
         if not clips:  # they were deleted, or it had none
-            return file, Record(prefix=known.prefix, longest=self._longest, side=self._side)
+            return order(Record(prefix=known.prefix, longest=self._longest, side=self._side))
         if (known.longest, known.side) != (self._longest, self._side):
             settings = f"--longest {known.longest:g} --side {known.side}"
             raise InvalidRequestError(f"{clips[0]} exists already, made with {settings}; name another folder with -o", field="output")
-        return (file, known) if known.outcome is None else Split(film, clips, outcome, was_done=True)
+        return order(known) if known.outcome is None else Split(film, clips, outcome, was_done=True)
 
     def _new_prefix(self, name: str) -> str:
         prefixes = (name if number == 1 else f"{name}_{number}" for number in count(1))
         prefix = next(each for each in prefixes if each.casefold() not in self._prefixes)
-        if (there := self.namer(prefix)(1)).exists():
+        if (there := _clip_file(self._output, prefix, 1)).exists():
             raise InvalidRequestError(f"{there} exists already; name another folder with -o", field="output")
         self._prefixes.add(prefix.casefold())
         return prefix

@@ -9,9 +9,9 @@ import logging
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 from jaxtyping import Float, UInt8
@@ -29,12 +29,15 @@ from aiprod_components.media.encode import encode_sound
 from aiprod_components.media.films import SAMPLE_RATE, read_film, read_film_mask, read_film_sound
 from aiprod_components.tensors import Frames, Latents, PromptEmbeds, Waveform
 from aiprod_components.training.data.check import Clip
-from aiprod_components.training.data.entries import is_cached, read_entry, save_whole
+from aiprod_components.training.data.entries import are_finite, is_cached, read_entry, save_whole
 from aiprod_components.training.data.looking import checked_again_on_failure
 from aiprod_components.training.hooks import hooks_of
+from aiprod_components.training.prefetching import prefetching
 from aiprod_components.values import LatentGrid, Sound, VideoShape
 
 logger = logging.getLogger(__name__)
+
+DECODED_AHEAD = 4  # clips, at most: one of 1280x704x121 takes 330 MB
 
 Watch = Callable[[int], None]
 
@@ -42,6 +45,11 @@ Watch = Callable[[int], None]
 def default_cache() -> Path:
     """Return the user's own folder for latents and prompt embeds, which may be deleted at any time."""
     return Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache").expanduser() / "aiprod" / "training"
+
+
+def default_facts() -> Path:
+    """Return the folder for what checks have found out about clips."""
+    return default_cache() / "facts"
 
 
 @dataclass(frozen=True)
@@ -70,6 +78,31 @@ class Example:
     sound: Path | None = None
     source: Path | None = None
     other_captions: tuple[str, ...] = ()
+
+
+class _View(NamedTuple):
+    """A file as it is encoded: in a shape, and perhaps through a control."""
+
+    path: Path
+    digest: str
+    shape: VideoShape
+    control: str | None = None
+
+    def read(self) -> UInt8[Tensor, "1 T H W 3"]:
+        with checked_again_on_failure(self.digest, default_facts()):
+            pixels = torch.from_numpy(read_film(self.path, self.shape))[None]
+        return pixels if self.control is None else CONTROLS[self.control](pixels)
+
+
+def _views_of(clip: Clip, control: Control | None) -> tuple[_View, _View | None]:
+    """Return the views of a used clip and of its reference."""
+    row, video = clip.row, clip.bucket
+    assert video is not None
+    own = _View(row.video, clip.digest, video)
+    if control is None:
+        return own, None
+    smaller = VideoShape(video.num_frames, video.height // control.downscale, video.width // control.downscale, video.frame_rate)
+    return own, _View(row.reference or row.video, clip.beside.get("reference", clip.digest), smaller, control.name)
 
 
 def read_latents(file: Path, *, name: str) -> Float[Tensor, "1 ..."]:
@@ -115,34 +148,36 @@ class Cache:
         """Encode what is not there yet, and return the clips that are used. Raises InvalidRequestError naming a clip that overflows."""
         examples = list[Example]()
         stages, codec = self._open()
-        for clip in clips:
-            if clip.bucket is not None:
-                examples.append(self._encode(clip, clip.bucket, control, stages, codec))
+        used = (clip for clip in clips if clip.bucket is not None)
+        threads = min(torch.get_num_threads(), DECODED_AHEAD)
+        with prefetching(partial(self._read_missing, control=control), used, threads=threads) as coming:
+            for clip, missing in coming:
+                for view, pixels in missing.result().items():
+                    self._encode(view, pixels, codec, name=clip.row.name)
+                examples.append(self._example(clip, control, stages))
                 watch(len(examples))
         return examples
 
-    def _encode(self, clip: Clip, video: VideoShape, control: Control | None, stages: LocalStages, codec: Codec) -> Example:
-        def latents_of(path: Path, digest: str, shape: VideoShape, seen_through: str | None) -> Path:
-            file = self._file("latents", [digest, asdict(shape), seen_through, self._fingerprints["vae_encoder"]])
-            if not is_cached(file):
-                with checked_again_on_failure(digest, default_cache() / "facts"):
-                    pixels = torch.from_numpy(read_film(path, shape))[None]
-                shown = pixels if seen_through is None else CONTROLS[seen_through](pixels)
-                encoded = codec.encode_clip(shown, shape)
-                if not all(tensor.isfinite().all() for tensor in encoded.values()):
-                    raise InvalidRequestError(f"the latents of {clip.row.name} are not finite; leave the clip out", field="data")
-                save_whole({name: tensor.contiguous() for name, tensor in encoded.items()}, file)
-            return file
+    def _read_missing(self, clip: Clip, *, control: Control | None) -> dict[_View, Tensor]:
+        return {view: view.read() for view in _views_of(clip, control) if view is not None and not is_cached(self._latents(view))}
 
+    def _encode(self, view: _View, pixels: Tensor, codec: Codec, *, name: str) -> None:
+        encoded = codec.encode_clip(pixels, view.shape)
+        if not are_finite(encoded):
+            raise InvalidRequestError(f"the latents of {name} are not finite; leave the clip out", field="data")
+        save_whole({key: tensor.contiguous() for key, tensor in encoded.items()}, self._latents(view))
+
+    def _example(self, clip: Clip, control: Control | None, stages: LocalStages) -> Example:
+        """Encode a clip's mask and sound, and name all its files."""
         row = clip.row
-        reference, follows = None, None if control is None else row.reference or row.video
-        if control is not None and follows is not None:
-            smaller = VideoShape(video.num_frames, video.height // control.downscale, video.width // control.downscale, video.frame_rate)
-            reference = latents_of(follows, clip.beside.get("reference", clip.digest), smaller, control.name)
-        own = latents_of(row.video, clip.digest, video, None)
-        mask = None if row.mask is None else self._mask(row.mask, clip.beside["mask"], video)
-        sound = self._sound(clip, video, stages) if clip.with_sound else None
-        return Example(row.name, row.caption, video, own, reference, mask, follows, sound, row.video, row.other_captions)
+        own, followed = _views_of(clip, control)
+        reference, follows = (None, None) if followed is None else (self._latents(followed), followed.path)
+        mask = None if row.mask is None else self._mask(row.mask, clip.beside["mask"], own.shape)
+        sound = self._sound(clip, own.shape, stages) if clip.with_sound else None
+        return Example(row.name, row.caption, own.shape, self._latents(own), reference, mask, follows, sound, row.video, row.other_captions)
+
+    def _latents(self, view: _View) -> Path:
+        return self._file("latents", [view.digest, asdict(view.shape), view.control, self._fingerprints["vae_encoder"]])
 
     def _sound(self, clip: Clip, video: VideoShape, stages: LocalStages) -> Path:
         """Keep the sound of the clip's span as the denoiser sees it."""

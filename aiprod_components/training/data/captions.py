@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol
@@ -12,12 +12,14 @@ import torch
 from jaxtyping import UInt8
 from PIL import Image
 
+from aiprod_components.cores import usable_cores
 from aiprod_components.errors import AiprodError, CheckpointError, ConfigError, shown
 from aiprod_components.media.films import watch_film
 from aiprod_components.models.pretrained import first_sentence, load_unmapped
 from aiprod_components.training.data.files import readable
 from aiprod_components.training.data.hints import unheeded, with_names
 from aiprod_components.training.data.rows import Row
+from aiprod_components.training.prefetching import prefetching
 
 PICTURES = 8  # of a clip, evenly spaced
 SIDE = 448  # pixels
@@ -84,11 +86,29 @@ def write_captions(rows: Sequence[Row], captioner: Captioner, *, hint: str = "",
 
     `hint` tells the model what it cannot see, such as a name. `watch` is told how many clips are done.
     """
+    return caption_into(with_caption_files(rows), captioner, hint=hint, watch=watch)
+
+
+def with_caption_files(rows: Sequence[Row]) -> list[tuple[Row, Path]]:
+    """Give each clip NAME.txt, or NAME.mp4.txt where the first is another clip's."""
+    owners: dict[Path, Path] = {}
+
+    def file_of(video: Path) -> Path:
+        file = video.with_suffix(".txt")
+        is_taken = _has_text(file) or owners.setdefault(file, video) != video
+        return video.with_name(f"{video.name}.txt") if is_taken else file
+
+    return [(row, file_of(row.video)) for row in rows]
+
+
+def caption_into(targets: Sequence[tuple[Row, Path]], captioner: Captioner, *, hint: str, watch: Callable[[int], None]) -> Remarks:
+    """Write each clip's caption into its file. Other cores decode the next clips while the model answers."""
     remarks = Remarks()
 
-    def write(row: Row) -> None:
+    def write(decoded: tuple[tuple[Row, Path], Future[list[Image.Image]]]) -> None:
+        (row, file), frames = decoded
         try:
-            pictures = pictures_of(row.video)
+            pictures = frames.result()
             instruction = VIDEO if len(pictures) > 1 else PICTURE
             description = clean_caption(captioner.describe(pictures, f"{instruction} {hint}".strip()))
             if not description or REFUSAL.match(description):
@@ -97,24 +117,27 @@ def write_captions(rows: Sequence[Row], captioner: Captioner, *, hint: str = "",
                 )
                 return
             caption = with_names(description, hint)
-            _write_beside(row.video, caption)
+            file.write_text(f"{caption}\n", encoding="utf-8")
             if lacking := unheeded(caption, hint):
                 remarks.unheeded[row.name] = lacking
         except (AiprodError, OSError) as error:
             remarks.faults[row.name] = readable(str(error))
 
-    with ThreadPoolExecutor(captioner.at_once) as threads:
-        for done, _ in enumerate(threads.map(write, rows), 1):
+    with (
+        prefetching(lambda target: pictures_of(target[0].video), targets, threads=usable_cores()) as decoded,
+        prefetching(write, decoded, threads=captioner.at_once) as coming,
+    ):
+        for done, (_, written) in enumerate(coming, 1):
+            written.result()
             watch(done)
     return remarks
 
 
-def _write_beside(video: Path, caption: str) -> None:
-    """Write NAME.txt, or NAME.mp4.txt where the first is another clip's."""
-    file = video.with_suffix(".txt")
-    if file.is_file() and file.read_text(encoding="utf-8", errors="replace").strip():
-        file = video.with_name(f"{video.name}.txt")
-    file.write_text(f"{caption}\n", encoding="utf-8")
+def _has_text(file: Path) -> bool:
+    try:
+        return file.is_file() and bool(file.read_text(encoding="utf-8", errors="replace").strip())
+    except OSError:  # what cannot be read is not overwritten
+        return True
 
 
 def clean_caption(text: str) -> str:

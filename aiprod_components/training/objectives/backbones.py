@@ -44,8 +44,11 @@ def load_backbone(path: Path) -> HybridBackbone:
 
 
 def tokens_in(noisy: Latents, levels: Levels, *, video: VideoShape, guides: GuideTokens | None = None) -> Tokens:
-    """Return the tokens of a batch. Those of a frame, and all guides, share their noise level, which is then embedded once."""
-    tokens = tokens_of(noisy, levels=levels, positions=grid_positions(video, grid=GRID).to(noisy.device), guides=guides)
+    """Return a batch's tokens on the device of `noisy`. Those of a frame, and all guides, share a noise level, which is embedded once."""
+    device = noisy.device
+    if guides is not None:
+        guides = GuideTokens(guides.values.to(device), guides.positions.to(device), guides.levels.to(device))
+    tokens = tokens_of(noisy, levels=levels.to(device), positions=grid_positions(video, grid=GRID).to(device), guides=guides)
     return replace(tokens, group=math.gcd(noisy.shape[3] * noisy.shape[4], 0 if guides is None else guides.values.shape[1]))
 
 
@@ -53,7 +56,7 @@ def predict(
     backbone: HybridBackbone, noisy: Latents, levels: Levels, context: Context, *, video: VideoShape, guides: GuideTokens | None = None
 ) -> Latents:
     """Return the velocity, on the device of the context."""
-    tokens = tokens_in(noisy, levels, video=video, guides=guides).to(context.mask.device)
+    tokens = tokens_in(noisy.to(context.mask.device), levels, video=video, guides=guides)
     return as_latents(backbone(tokens, context), like=noisy)
 
 

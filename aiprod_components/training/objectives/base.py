@@ -3,7 +3,7 @@
 import random
 import re
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from copy import deepcopy
 from dataclasses import dataclass
 from pathlib import Path
@@ -21,6 +21,7 @@ from aiprod_components.training.matrix_optimizer import MatrixOptimizer
 from aiprod_components.training.objectives.sources import NamingSource
 from aiprod_components.training.offloading import MasterWeights
 from aiprod_components.training.precision import autocast, check_precision, fastest_dtype, lacks_bfloat16
+from aiprod_components.training.prefetching import Prefetcher
 from aiprod_components.training.tuning.checkpoints import read_checkpoint
 from aiprod_components.training.tuning.loop import Figures, Loop, Loss, Observer, Schedule, step_rng
 from aiprod_components.training.tuning.ranks import copy_from_first, is_first, set_threads
@@ -80,9 +81,14 @@ class Objective(Generic[R, M]):
 
     Several ranks divide the batches of a step, and the first writes the result. It calls `on_checkpoint` with the step of each
     checkpoint, without gradients, on the averaged weights.
+
+    One whose batches cost the host much time takes them from its `prefetcher`. So many `prefetch_threads` then draw them ahead;
+    there are none by default, since the sources of the lab use the device.
     """
 
     model: M
+    prefetcher: Prefetcher[Any] | None = None
+    prefetch_threads = 0
 
     def __init__(self, recipe: R, place: Place) -> None:
         self.recipe = recipe
@@ -206,7 +212,8 @@ class Objective(Generic[R, M]):
                 with loop.averaged():
                     evaluate()
 
-        loop.run(watch=watch_step)
+        with self._drawing_ahead(loop):
+            loop.run(watch=watch_step)
         if not is_first():
             return {}
         with loop.averaged(), torch.no_grad():
@@ -216,6 +223,11 @@ class Objective(Generic[R, M]):
             figures = evaluate()
             self.finish()
         return figures
+
+    def _drawing_ahead(self, loop: Loop) -> AbstractContextManager[None]:
+        if self.prefetcher is None or not self.prefetch_threads:
+            return nullcontext()
+        return self.prefetcher.ahead(loop.batches_left(), threads=self.prefetch_threads)
 
     @contextmanager
     def _memory_errors(self) -> Iterator[None]:

@@ -6,7 +6,7 @@ included as in Meng et al. 2023): its target is the mean velocity between two no
 
 import hashlib
 import random
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from math import ceil
 from pathlib import Path
 from typing import Literal, NamedTuple
@@ -26,6 +26,7 @@ from aiprod_components.training.objectives.base import BaseRecipe, Objective, Pl
 from aiprod_components.training.objectives.prompts import Prompts
 from aiprod_components.training.objectives.sources import Clips, Source
 from aiprod_components.training.objectives.trajectories import Teacher, Trajectories
+from aiprod_components.training.prefetching import Prefetcher
 from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.training.tuning.loop import step_rng
 from aiprod_components.values import VideoShape
@@ -70,6 +71,7 @@ class DistillationObjective(Objective[DistillationRecipe, HybridBackbone]):
         self.prompts = prompts
         self.sigmas = sigmas
         self.kept = kept
+        self.prefetcher = self._lessons = Prefetcher(self.draw)
         self.model = load_backbone(place.weights / recipe.teacher)
         if recipe.checkpointing:
             recompute_blocks(self.model, offloaded=recipe.offloaded)
@@ -78,9 +80,13 @@ class DistillationObjective(Objective[DistillationRecipe, HybridBackbone]):
             self.lora.set_lora(read_lora(place.weights / "loras" / f"{recipe.start_from}.safetensors"))
         self.teacher = Teacher(self.model, prompts, sigmas, recipe.pace, guidance_scale, recipe.pinned_share)
 
-    def loss(self, step: int) -> dict[str, Tensor]:
+    def draw(self, step: int) -> tuple[Callable[[], Lesson], random.Random]:
         rng = self.rng(step)
-        lesson = self.lesson(rng.randrange(ceil(self.recipe.count / self.recipe.batch)))
+        return self._numbered(rng.randrange(ceil(self.recipe.count / self.recipe.batch))), rng
+
+    def loss(self, step: int) -> dict[str, Tensor]:
+        take_lesson, rng = self._lessons.take(step)
+        lesson = take_lesson()
         return {"loss": self.velocity_error(lesson, levels=[rng.randrange(len(self.sigmas) - 1) for _ in lesson.captions])}
 
     def name_clips(self, step: int) -> tuple[str, ...]:
@@ -90,7 +96,7 @@ class DistillationObjective(Objective[DistillationRecipe, HybridBackbone]):
         """Return the loss on trajectories for the captions of held-out clips."""
         figures = list[dict[str, Tensor]]()
         for number, batch in enumerate(self.source.held_out()):
-            lesson = self._open(f"held-out-{number}", batch, random.Random(number))
+            lesson = self._open(f"held-out-{number}", batch, random.Random(number))()
             levels = [(number + row) % (len(self.sigmas) - 1) for row in range(len(lesson.captions))]
             figures.append({"held_out": self.velocity_error(lesson, levels=levels)})
         return mean_figures(figures)
@@ -99,28 +105,43 @@ class DistillationObjective(Objective[DistillationRecipe, HybridBackbone]):
         self.write_lora(self.lora.as_lora(self.recipe.component), component=self.recipe.teacher)
 
     def lesson(self, number: int) -> Lesson:
+        return self._numbered(number)()
+
+    def _numbered(self, number: int) -> Callable[[], Lesson]:
         rng = step_rng(self.recipe.seed + 1, number)  # not the numbers of the step that has this number
         return self._open(str(number), self.source.draw(number, rng), rng)
 
-    def _open(self, name: str, batch: Clips, rng: random.Random) -> Lesson:
+    def _open(self, name: str, batch: Clips, rng: random.Random) -> Callable[[], Lesson]:
+        """Return a function that gives a lesson. A stored one is read now; the teacher walks only in that function's thread."""
         captions = batch.captions(rng)
         # By its captions too, since a run's clips may change.
         digest = hashlib.sha256(repr((captions, batch.video)).encode()).hexdigest()
         file = self.kept / f"{name}-{digest[:16]}.safetensors"
+
+        def walk_and_read() -> Lesson:
+            if not is_cached(file):
+                with self.lora.switched_off():
+                    walked = self.teacher.walk(batch, captions, rng)
+                save_whole({"latents": walked.latents.half().contiguous(), "free": walked.free.contiguous()}, file)
+            return read()
+
+        def read() -> Lesson:
+            return Lesson(Trajectories(**read_entry(file, name="a trajectory")), captions, batch.video)
+
         if not is_cached(file):
-            with self.lora.switched_off():
-                walked = self.teacher.walk(batch, captions, rng)
-            save_whole({"latents": walked.latents.half().contiguous(), "free": walked.free.contiguous()}, file)
-        return Lesson(Trajectories(**read_entry(file, name="a trajectory")), captions, batch.video)
+            return walk_and_read
+        lesson = read()
+        return lambda: lesson
 
     def velocity_error(self, lesson: Lesson, *, levels: list[int]) -> Float[Tensor, ""]:
         """Return the student's error, each row at its own one of the noise levels."""
-        latents, free = lesson.trajectories.latents, lesson.trajectories.free
+        latents, free = lesson.trajectories.latents, lesson.trajectories.free.to(self.device)
         rows, following = list(range(len(levels))), [level + 1 for level in levels]
-        here, there = latents[rows, levels].float(), latents[rows, following].float()
-        sigma, next_sigma = (rearrange(torch.tensor(self.sigmas)[each], "b -> b 1 1 1 1") for each in (levels, following))
+        here, there = (latents[rows, each].to(self.device).float() for each in (levels, following))
+        sigmas = rearrange(torch.tensor(self.sigmas), "k -> k 1 1 1 1")
+        sigma, next_sigma = (sigmas[each].to(self.device) for each in (levels, following))
         context = self.prompts.encode(lesson.captions, video=lesson.video)
         velocity = predict(self.model, here, free * sigma, context, video=lesson.video)
         target = (there - here) / (next_sigma - sigma)
-        errors = (velocity - target.to(self.device)).square().mean(dim=1, keepdim=True)
-        return (errors * free.to(self.device)).sum() / free.sum()
+        errors = (velocity - target).square().mean(dim=1, keepdim=True)
+        return (errors * free).sum() / free.sum()

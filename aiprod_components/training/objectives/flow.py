@@ -12,7 +12,7 @@ latents, it would trust them.
 import random
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Literal
+from typing import Literal, NamedTuple
 
 import torch
 from jaxtyping import Bool, Float
@@ -40,6 +40,7 @@ from aiprod_components.training.objectives.base import BaseRecipe, Objective, Pl
 from aiprod_components.training.objectives.own_steps import learn_steps
 from aiprod_components.training.objectives.prompts import Prompts
 from aiprod_components.training.objectives.sources import Clips, Source
+from aiprod_components.training.prefetching import Prefetcher
 from aiprod_components.training.stress import Stress, weigh_changes
 from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.written_values import Strict
@@ -91,6 +92,18 @@ class FlowRecipe(BaseRecipe):
     stored_as: Literal["float16", "float32"] = "float16"  # float16 would round away what a next round at a low rate learns
 
 
+class NoisedClips(NamedTuple):
+    """A batch with its random numbers, in main memory. `halves` are what a refiner's drafts are made of, and `rng` draws the captions."""
+
+    batch: Clips
+    first: ByClip
+    noise: Latents
+    levels: Levels
+    halves: Latents | None
+    appended: GuideTokens | None
+    rng: random.Random
+
+
 class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
     """`distilled_sigmas` are the steps of a request, for a control that learns in them."""
 
@@ -112,23 +125,32 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
             self.lora.set_lora(read_lora(place.weights / "loras" / f"{recipe.control.start_from}.safetensors"))
         if prompts.learnt is not None:
             self.model.add_module("prompts", prompts.learnt)
+        self.prefetcher = self._batches = Prefetcher(self.draw)
         self.upsampler = None
         if recipe.drafts is not None:
             self.upsampler = load_model(LatentUpsampler, UpsamplerConfig, place.weights / "upsampler").to(self.device)
 
-    def loss(self, step: int) -> dict[str, Tensor]:
+    def draw(self, step: int) -> NoisedClips:
+        """Read a batch, and draw its noise. The CPU does that, so that a run takes the same steps on any device."""
+        batch, rng, generator = self._draw_clips(step)
+        first = self.draw_first_sigmas(len(batch.latents), generator)
+        noise = torch.randn(batch.latents.shape, generator=generator)
+        levels = self.draw_noise_levels(batch, rng, generator, first=first)
+        halves = self.draw_halves(batch, generator)
+        appended = self.append_stills(batch, rng) if self.recipe.control is None else self.append_reference(batch, rng)
+        return NoisedClips(batch, first, noise, levels, halves, appended, rng)
+
+    def _draw_clips(self, step: int) -> tuple[Clips, random.Random, torch.Generator]:
         rng = self.rng(step)
         batch = self.source.draw(step, rng)
-        generator = generator_of(rng.getrandbits(62))
+        return batch, rng, generator_of(rng.getrandbits(62))
+
+    def loss(self, step: int) -> dict[str, Tensor]:
         if self.recipe.control is not None and self.recipe.control.own_steps:
+            batch, rng, generator = self._draw_clips(step)
             return {"loss": self.walk(batch, generator, rng=rng)[0]}
-        first = self.draw_first_sigmas(len(batch.latents), generator)
-        plain = torch.randn(batch.latents.shape, generator=generator)
-        levels = self.draw_noise_levels(batch, rng, generator, first=first)
-        # A frame that is partly given starts from its picture, not from the draft.
-        given_in_part = levels < levels.amax(dim=(2, 3, 4), keepdim=True)
-        noise = torch.where(given_in_part, plain, self.add_draft_error(batch, plain, generator, first=first))
-        appended = self.append_stills(batch, rng) if self.recipe.control is None else self.append_reference(batch, rng)
+        batch, first, noise, levels, halves, appended, rng = self._batches.take(step)
+        noise = self.add_draft_error(batch, noise, halves, first=first, levels=levels)
         stress = self.recipe.stress
         return {"loss": self.velocity_error(batch, noise=noise, levels=levels, appended=appended, rng=rng, stress=stress)}
 
@@ -141,8 +163,9 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         if self.recipe.control is not None and self.recipe.control.own_steps:
             return {"held_out": (self.walk(batch, generator)[1] - batch.latents).square().mean()}
         first = torch.full((len(batch.latents), 1, 1, 1, 1), 1.0 if drafts is None else drafts.highest)
-        noise = self.add_draft_error(batch, torch.randn(batch.latents.shape, generator=generator), generator, first=first)
+        noise = torch.randn(batch.latents.shape, generator=generator)
         highest = first.expand_as(noise[:, :1])
+        noise = self.add_draft_error(batch, noise, self.draw_halves(batch, generator), first=first, levels=highest)
         appended = self.append_reference(batch)
         return {
             f"held_out_{level}": self.velocity_error(batch, noise=noise, levels=level * highest, appended=appended, rng=random.Random(0))
@@ -167,11 +190,15 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
     def velocity_error(
         self, batch: Clips, *, noise: Latents, levels: Levels, appended: GuideTokens | None, rng: random.Random, stress: Stress = EVEN
     ) -> Float[Tensor, ""]:
-        noisy = add_noise(batch.latents, noise=noise, sigma=levels)
         context = self.prompts.encode(batch.captions(rng), video=batch.video)
+        clean = batch.latents.to(self.device)
+        noise = noise.to(self.device)
+        weights = self.weigh_tokens(batch, levels).to(self.device) * weigh_changes(clean, stress)
+        noisy = add_noise(clean, noise=noise, sigma=levels.to(self.device))
+        target = noise - clean
+        del clean, noise  # the forward pass needs their memory
         velocity = predict(self.model, noisy, levels, context, video=batch.video, guides=appended)
-        errors = (velocity - (noise - batch.latents).to(self.device)).square().mean(dim=1, keepdim=True)
-        weights = (self.weigh_tokens(batch, levels) * weigh_changes(batch.latents, stress)).to(self.device)
+        errors = (velocity - target).square().mean(dim=1, keepdim=True)
         # Not relative to the other clips of the batch, which a small card computes one at a time.
         hardness = _mean_by_clip(errors.detach(), counted=weights > 0) ** stress.hard_clips
         return (errors * hardness * weights).sum() / weights.sum()
@@ -193,15 +220,23 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
 
         return learn_steps(velocity_at, batch.latents, noise, free, self.distilled_sigmas)
 
-    def add_draft_error(self, batch: Clips, plain: Latents, generator: torch.Generator, *, first: ByClip) -> Latents:
+    def draw_halves(self, batch: Clips, generator: torch.Generator) -> Latents | None:
+        """Return the blurred latents at half the sides, for a refiner."""
+        if self.recipe.drafts is None:
+            return None
+        halves = batch.halved()
+        return halves + self.recipe.drafts.blur * torch.randn(halves.shape, generator=generator)
+
+    def add_draft_error(self, batch: Clips, plain: Latents, halves: Latents | None, *, first: ByClip, levels: Levels) -> Latents:
         """Add the draft's error to the noise of a refiner."""
-        if self.recipe.drafts is None or self.upsampler is None:
+        if halves is None or self.upsampler is None:
             return plain
-        half = batch.halved()
-        half = half + self.recipe.drafts.blur * torch.randn(half.shape, generator=generator)
+        plain, first, levels, clean = (each.to(self.device) for each in (plain, first, levels, batch.latents))
         with torch.no_grad():
-            draft = self.upsampler(half.to(self.device)).float().to(plain.device)
-        return plain + (1 - first) / first * (draft - batch.latents)
+            draft = self.upsampler(halves.to(self.device)).float()
+        # A frame that is partly given starts from its picture, not from the draft.
+        given_in_part = levels < levels.amax(dim=(2, 3, 4), keepdim=True)
+        return torch.where(given_in_part, plain, plain + (1 - first) / first * (draft - clean))
 
     def draw_first_sigmas(self, count: int, generator: torch.Generator) -> ByClip:
         if self.recipe.drafts is None:

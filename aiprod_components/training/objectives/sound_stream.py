@@ -5,7 +5,7 @@ to follow a given sound. The backbone of the pictures stays as it is all the tim
 """
 
 import random
-from typing import Literal
+from typing import Literal, NamedTuple
 
 import torch
 import torch.nn.functional as F
@@ -22,6 +22,7 @@ from aiprod_components.models.configs import AudioVAEConfig, SoundStreamConfig
 from aiprod_components.models.recomputing import recompute_blocks
 from aiprod_components.models.sound_stream import SoundStream, sound_tokens_of
 from aiprod_components.training.objectives.backbones import (
+    Latents,
     NoiseLevels,
     as_latents,
     generator_of,
@@ -30,7 +31,8 @@ from aiprod_components.training.objectives.backbones import (
 )
 from aiprod_components.training.objectives.base import BaseRecipe, Objective, Place, mean_figures
 from aiprod_components.training.objectives.prompts import Prompts
-from aiprod_components.training.objectives.sources import Clips, Source
+from aiprod_components.training.objectives.sources import Clips, Samples, Source
+from aiprod_components.training.prefetching import Prefetcher
 
 SOUNDS_PER_CLIP = 3  # from different noise, while the sound follows: the pictures cost more than it
 
@@ -45,11 +47,24 @@ class SoundStreamRecipe(BaseRecipe):
     apart: float = Field(ge=0, le=1)  # and of those whose sound does not see them
 
 
+class HeardClips(NamedTuple):
+    """A batch with its sound and the noise of its video, in main memory. `generator` draws the rest."""
+
+    batch: Clips
+    captions: list[str]
+    samples: Samples
+    noise: Latents
+    levels: Float[Tensor, " B"]
+    sound_levels: Float[Tensor, " B"]
+    generator: torch.Generator
+
+
 class SoundStreamObjective(Objective[SoundStreamRecipe, SoundStream]):
     def __init__(self, recipe: SoundStreamRecipe, place: Place, source: Source[Clips], prompts: Prompts) -> None:
         super().__init__(recipe, place)
         self.source = source
         self.prompts = prompts
+        self.prefetcher = self._batches = Prefetcher(self.draw)
         self.begin(SoundStream(recipe.model), recipe.start_from)
         self.model.requires_grad_(not recipe.listening)
         self.model.listen.requires_grad_(recipe.listening)
@@ -58,31 +73,44 @@ class SoundStreamObjective(Objective[SoundStreamRecipe, SoundStream]):
         for backbone in (self.backbone, self.model.sound) if recipe.checkpointing else ():
             recompute_blocks(backbone, offloaded=recipe.offloaded)
 
-    def loss(self, step: int) -> dict[str, Tensor]:
+    def draw(self, step: int) -> HeardClips:
         rng = self.rng(step)
-        return {"loss": self.velocity_error(self.source.draw(step, rng), rng=rng)}
+        return self._with_noise(self.source.draw(step, rng), rng)
+
+    def loss(self, step: int) -> dict[str, Tensor]:
+        return {"loss": self.velocity_error(self._batches.take(step))}
 
     def held_out(self) -> dict[str, Tensor]:
         """Return the error on held-out clips, with the same noise every time."""
-        batches = enumerate(self.source.held_out())
-        return mean_figures({"held_out": self.velocity_error(batch, rng=random.Random(number))} for number, batch in batches)
+        batches = (self._with_noise(batch, random.Random(number)) for number, batch in enumerate(self.source.held_out()))
+        return mean_figures({"held_out": self.velocity_error(batch)} for batch in batches)
 
-    def velocity_error(self, batch: Clips, *, rng: random.Random) -> Float[Tensor, ""]:
-        """Return the mean squared error of the velocity that is learned: the sound's, or with `listening` the pictures'."""
-        model, recipe, generator = self.model, self.recipe, generator_of(rng.getrandbits(62))
+    def _with_noise(self, batch: Clips, rng: random.Random) -> HeardClips:
+        recipe, config, generator = self.recipe, self.vae.config, generator_of(rng.getrandbits(62))
         levels = torch.sigmoid(recipe.sigmas.mean + recipe.sigmas.std * torch.randn(len(batch.latents), generator=generator))
         sound_levels = torch.zeros_like(levels) if recipe.listening else recipe.model.lagging(levels)
         if not recipe.listening:
             levels = torch.where(torch.rand(len(levels), generator=generator) < recipe.given, 0.0, levels)
-        context = self.prompts.encode(batch.captions(rng), video=batch.video)
+        captions = batch.captions(rng)
         noise = torch.randn(batch.latents.shape, generator=generator)
-        of_latents = rearrange(levels, "b -> b 1 1 1 1").expand_as(noise[:, :1])
-        pictures = tokens_in(add_noise(batch.latents, noise=noise, sigma=of_latents), of_latents, video=batch.video).to(self.device)
-        sounds = self._encode(batch, rng)
+        seconds = max(round(batch.video.seconds * config.latent_rate), 1) / config.latent_rate  # of whole audio latents
+        samples = batch.sounds(rng, seconds=seconds, rate=config.sample_rate)
+        return HeardClips(batch, captions, samples, noise, levels, sound_levels, generator)
+
+    def velocity_error(self, drawn: HeardClips) -> Float[Tensor, ""]:
+        """Return the mean squared error of the velocity that is learned: the sound's, or with `listening` the pictures'."""
+        model, recipe = self.model, self.recipe
+        batch, captions, samples, noise, levels, sound_levels, generator = drawn
+        context = self.prompts.encode(captions, video=batch.video)
+        clean = batch.latents.to(self.device)
+        noise = noise.to(self.device)
+        of_latents = rearrange(levels, "b -> b 1 1 1 1").to(self.device).expand_as(noise[:, :1])
+        pictures = tokens_in(add_noise(clean, noise=noise, sigma=of_latents), of_latents, video=batch.video)
+        sounds = self._encode(samples)
         if recipe.listening:
             sound, _ = self._noisy(sounds, sound_levels, generator)
             velocity = as_latents(model(self.backbone, pictures, sound, context).pictures, like=noise)
-            return F.mse_loss(velocity, (noise - batch.latents).to(self.device))
+            return F.mse_loss(velocity, noise - clean)
         seen = model.watch(self.backbone, pictures, context)
         joined = (torch.rand(len(levels), generator=generator) >= recipe.apart).float().to(self.device)
         errors = [
@@ -92,11 +120,8 @@ class SoundStreamObjective(Objective[SoundStreamRecipe, SoundStream]):
         return torch.stack(errors).mean()
 
     @torch.no_grad()
-    def _encode(self, batch: Clips, rng: random.Random) -> Float[Tensor, "B L A"]:
-        """Encode as many whole audio latents as the clips last."""
-        config = self.vae.config
-        seconds = max(round(batch.video.seconds * config.latent_rate), 1) / config.latent_rate
-        spectrogram = self.vae.spectrogram(batch.sounds(rng, seconds=seconds, rate=config.sample_rate))
+    def _encode(self, samples: Samples) -> Float[Tensor, "B L A"]:
+        spectrogram = self.vae.spectrogram(samples)
         return rearrange(self.vae.encode(spectrogram.to(self.device)).float().to(spectrogram.device), "b a l 1 -> b l a")
 
     def _noisy(self, sounds: Float[Tensor, "B L A"], levels: Float[Tensor, " B"], generator: torch.Generator) -> tuple[Tokens, Tensor]:

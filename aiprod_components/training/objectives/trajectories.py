@@ -45,12 +45,15 @@ class Teacher:
             free[pinned, :, 0] = 0.0
         contexts = [self.prompts.encode(texts, video=batch.video) for texts in (captions, [""] * len(captions))]
         seen = [x]
+        device = contexts[0].mask.device
+        x = x.to(device)
+        moving = free.to(device)
         for start, end in pairwise(self.sigmas):
             for sigma, following in pairwise(torch.linspace(start, end, self.pace + 1).tolist()):
-                x = x + free * (following - sigma) * self._guided(x, free * sigma, contexts, batch)
-            seen.append(x)
+                x = x + moving * (following - sigma) * self._guided(x, moving * sigma, contexts, batch)
+            seen.append(x.to(free.device))
         return Trajectories(torch.stack(seen, dim=1), free)
 
     def _guided(self, x: Tensor, levels: Levels, contexts: Sequence[Context], batch: Clips) -> Tensor:
         prompted, unprompted = (predict(self.backbone, x, levels, context, video=batch.video) for context in contexts)
-        return torch.lerp(unprompted, prompted, self.guidance_scale).to(x.device)
+        return torch.lerp(unprompted, prompted, self.guidance_scale)

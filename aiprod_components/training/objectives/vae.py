@@ -33,9 +33,12 @@ class VAERecipe(BaseRecipe):
 
 
 class VAEObjective(Objective[VAERecipe, VideoVAE]):
-    def __init__(self, recipe: VAERecipe, place: Place, source: Source[Pixels]) -> None:
+    """The linear code and the latents' statistics come from few batches. A source that is more `varied` may give these."""
+
+    def __init__(self, recipe: VAERecipe, place: Place, source: Source[Pixels], *, varied: Source[Pixels] | None = None) -> None:
         super().__init__(recipe, place)
         self.source = source
+        self.varied = varied
         self.begin(VideoVAE(recipe.model), recipe.start_from)
         self.model.to(memory_format=torch.channels_last_3d)  # pyright: ignore[reportCallIssue]  # missing in torch's stubs
         self.model.encoder.requires_grad_(not recipe.frozen_encoder)
@@ -45,7 +48,7 @@ class VAEObjective(Objective[VAERecipe, VideoVAE]):
             self._fit(self.model.linear)
 
     def loss(self, step: int) -> dict[str, Tensor]:
-        return self._errors(self._batch(step), seed=step)
+        return self._errors(self._batch(self.source, step), seed=step)
 
     def held_out(self) -> dict[str, Tensor]:
         errors = mean_figures(self._errors(to_unit(pixels).to(self.device), seed=0) for pixels in self.source.held_out())
@@ -71,14 +74,14 @@ class VAEObjective(Objective[VAERecipe, VideoVAE]):
         kl = posterior.kl()
         return {"loss": recipe.mse_weight * mse + recipe.l1_weight * l1 + recipe.kl_weight * kl, "mse": mse, "l1": l1, "kl": kl}
 
-    def _batch(self, number: int) -> Tensor:
-        return to_unit(self.source.draw(number, self.rng(number))).to(self.device)
+    def _batch(self, source: Source[Pixels], number: int) -> Tensor:
+        return to_unit(source.draw(number, self.rng(number)).to(self.device))
 
     def _latents_for_statistics(self) -> Tensor:
         """Encode clips that follow those of the last step."""
         latents, clips = list[Tensor](), 0
         while clips < self.recipe.statistics_clips:
-            frames = self._batch(self.recipe.batches + len(latents))
+            frames = self._batch(self.varied or self.source, self.recipe.batches + len(latents))
             latents.append(rearrange(self.model.posterior(frames).mu.float(), "b c t h w -> c (b t h w)").cpu())
             clips += len(frames)
         return torch.cat(latents, dim=1)
@@ -91,7 +94,7 @@ class VAEObjective(Objective[VAERecipe, VideoVAE]):
         """
 
         def batches() -> Iterator[Tensor]:
-            return (2 * self._batch(number) - 1 for number in range(self.recipe.fitted_batches))
+            return (2 * self._batch(self.varied or self.source, number) - 1 for number in range(self.recipe.fitted_batches))
 
         def moving(blocks: Tensor) -> Tensor:
             """Leave out the blocks of first frames, which short crops have far more often than videos."""

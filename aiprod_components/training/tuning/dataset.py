@@ -15,7 +15,7 @@ from typing import Any, Protocol
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.training.data.buckets import make_buckets
-from aiprod_components.training.data.cache import default_cache
+from aiprod_components.training.data.cache import default_facts
 from aiprod_components.training.data.check import Clip, check_clips
 from aiprod_components.training.data.prompts import as_prompt, with_prompts
 from aiprod_components.training.data.rows import Row, plain_caption, read_rows
@@ -53,7 +53,7 @@ def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, fol
         clips = check_clips(
             rows,
             make_buckets(family, largest=VideoShape(**recipe.size.model_dump())),
-            facts=default_cache() / "facts",
+            facts=default_facts(),
             needs_reference=recipe.reference is not None and recipe.reference.control == "video",
             sound=recipe.sound,
             watch=watch,

@@ -83,6 +83,7 @@ class _Batch(NamedTuple):
     figures: Figures
     clips: tuple[str, ...]
     fault: str | None
+    is_unread: bool = False
 
 
 @dataclass(frozen=True)
@@ -181,10 +182,17 @@ class Loop:
             self.masters.upload()
         return _means([batch.figures for batch in batches]) | {"gradient_norm": norm.item(), "learning_rate": rate}
 
+    def batches_left(self) -> Iterator[int]:
+        """Return the numbers with which this rank will call `loss`."""
+        return (number for step in range(self.step, self.schedule.steps) for number in self._batches_of(step))
+
+    def _batches_of(self, step: int) -> Sequence[int]:
+        numbers = range(step * self.accumulation, (step + 1) * self.accumulation)
+        return own_share(numbers) if self.divides_batches else numbers
+
     def _accumulate(self) -> list[_Batch]:
         """Add up the gradients of this rank's batches of the step."""
-        numbers = range(self.step * self.accumulation, (self.step + 1) * self.accumulation)
-        own = own_share(numbers) if self.divides_batches else numbers
+        own = self._batches_of(self.step)
         losses, unread = list[Loss](), list[_Batch]()
 
         def compute(number: int) -> Tensor:
@@ -192,7 +200,7 @@ class Loop:
                 with autocast(self.device.type, self.dtype):
                     loss = self.loss(number)
             except InvalidMediaError as error:
-                unread.append(_Batch({}, (error.field,) if error.field else (), error.message.partition("; ")[0]))
+                unread.append(_Batch({}, (error.field,) if error.field else (), error.message.partition("; ")[0], is_unread=True))
                 return self._no_loss()
             losses.append(Loss(loss.value.detach(), {name: value.detach() for name, value in loss.figures.items()}, loss.clips))
             return loss.value / self.accumulation
@@ -308,7 +316,8 @@ def _find_fault(batches: Sequence[_Batch], norm: Tensor) -> Fault | None:
     if not faulty and norm.isfinite():
         return None
     clips = tuple(dict.fromkeys(clip for batch in faulty or batches for clip in batch.clips))
-    return Fault(next((batch.fault for batch in faulty), None) or "its gradient is not finite", clips)
+    reason = next((batch.fault for batch in faulty), None) or "its gradient is not finite"
+    return Fault(reason, clips, is_unread=any(batch.is_unread for batch in faulty))
 
 
 def _means(figures: Sequence[Figures]) -> Figures:

@@ -4,9 +4,10 @@ import fcntl
 import gc
 import shutil
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -20,12 +21,11 @@ from aiprod_components.families.trained_loras import publish
 from aiprod_components.families.training import Expert, Placement, TrainedNetwork
 from aiprod_components.full_memory import is_out_of_memory
 from aiprod_components.training.data.cache import Cache, Control, Example, default_cache, read_embeds
-from aiprod_components.training.devices import check_device
-from aiprod_components.training.disk import full_disk_errors
 from aiprod_components.training.hooks import hooks_of, pattern_of
 from aiprod_components.training.offloading import MasterWeights
 from aiprod_components.training.optimizer import Muon
 from aiprod_components.training.precision import autocast
+from aiprod_components.training.runs import PartToTrain, ProgressBar, Training
 from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.training.tuning.checkpoints import read_checkpoint, saved_step
 from aiprod_components.training.tuning.dataset import Watcher, rows_of
@@ -36,12 +36,11 @@ from aiprod_components.training.tuning.from_lora import first_lora
 from aiprod_components.training.tuning.loop import Figures, Loop, Observer, Schedule, step_rng
 from aiprod_components.training.tuning.new_word import word_direction
 from aiprod_components.training.tuning.planning import Run
-from aiprod_components.training.tuning.ranks import count_ranks, is_first, own_share, set_threads, shard, wait_for_all
+from aiprod_components.training.tuning.ranks import count_ranks, is_first, own_share, shard, wait_for_all
 from aiprod_components.training.tuning.recipe import TuningRecipe, trained_family
 from aiprod_components.training.tuning.report import write_report
 from aiprod_components.training.tuning.samples import Sampler, Trained, name_of_step
 from aiprod_components.training.tuning.starts import note_start
-from aiprod_components.training.tuning.trackers import Trackers
 
 LOCK, CHECKPOINTS = ".lock", "checkpoints"
 SMALLER = "lower size.width and size.height"
@@ -68,21 +67,28 @@ def carry_out(run: Run, *, watcher: Watcher) -> Path:
 
     Several ranks all call this, and the first writes the files.
     """
-    with full_disk_errors(run.folder):
-        return _carry_out(run, watcher)
+    tuning_of(run).train_alone(watcher)
+    return result_of(run)
 
 
-def _carry_out(run: Run, watcher: Watcher) -> Path:
-    recipe, family, folder = run.recipe, run.family, run.folder
-    check_device(recipe.device)  # the plan may be one for another machine
-    set_threads(recipe.threads)
-    left = [expert for expert, file in zip(run.experts, run.results, strict=True) if not _has_ended(run, expert, file)]
-    settings = recipe.model_dump(mode="json")
+def result_of(run: Run) -> Path:
+    return run.folder if run.recipe.kind == "full" else run.results[-1]
+
+
+def tuning_of(run: Run) -> Training:
+    return Training(run.recipe.name, run.folder, run.recipe, partial(_note, run), partial(_parts, run))
+
+
+def _note(run: Run, watcher: Watcher) -> None:
     if is_first():
-        steps = {expert.label or recipe.name: saved_step(folder / expert.label) for expert in run.experts}
-        for change in note_start(settings, rows_of(run.clips), folder, steps=steps):
+        steps = {expert.label or run.recipe.name: saved_step(run.folder / expert.label) for expert in run.experts}
+        for change in note_start(run.recipe.model_dump(mode="json"), rows_of(run.clips), run.folder, steps=steps):
             watcher.say(change)
-    trackers = Trackers(recipe.report_to, name=recipe.name, settings=settings, folder=folder, say=watcher.say)
+
+
+def _parts(run: Run, watcher: Watcher) -> Generator[PartToTrain]:
+    recipe, family, folder = run.recipe, run.family, run.folder
+    left = [expert.label for expert, file in zip(run.experts, run.results, strict=True) if not _has_ended(run, expert, file)]
     narrower = "add stored_as=float8, or " if hooks_of(family).offloads and recipe.kind != "full" and not recipe.stored_as else ""
     with _memory_errors(recipe, "the encoders", way_out=f"{narrower}{SMALLER}"):
         examples, prompts = _encode(run, watcher)
@@ -92,15 +98,16 @@ def _carry_out(run: Run, watcher: Watcher) -> Path:
         watcher.say("making samples without the LoRA")
         with _memory_errors(recipe, "the samples", way_out=f"add samples.count=0, or {SMALLER}"):
             sampler.make(0, None)
-    for expert in left:
-        _train(run, expert, examples, prompts, sampler=sampler, trackers=trackers, watcher=watcher)
-        gc.collect()
+    for number, expert in enumerate(run.experts):
+        if (label := expert.label) in left:
+            title = f"training {label.replace('_', ' ')}".strip()
+            train = partial(_train, run, expert, examples, prompts, sampler, watcher)
+            yield PartToTrain(label, title, folder / label, recipe.steps, number * recipe.steps, train)
     if is_first():
         _report(run, sampler)
         for file in run.results if recipe.kind != "full" else ():
             for key in family.lora_keys:
                 publish(file, family=key)
-    return folder if recipe.kind == "full" else run.results[-1]
 
 
 @contextmanager
@@ -124,14 +131,13 @@ def _train(
     expert: Expert[Family],
     examples: Sequence[Example],
     prompts: Mapping[str, Path],
-    *,
     sampler: Sampler,
-    trackers: Trackers,
     watcher: Watcher,
+    observer: Observer,
+    bar: ProgressBar,
 ) -> None:
     """Load one denoiser, take the steps that it has left, and write its result."""
     recipe, own, label = run.recipe, run.folder / expert.label, expert.label
-    own.mkdir(exist_ok=True)
     placement = Placement(torch.device(recipe.device), recipe.checkpointing, recipe.offloads_weights, _is_sharded(recipe))
     network = hooks_of(run.family).network(trained_family(recipe, expert.family), placement)
     adapters = None if recipe.kind == "full" else _attach_adapters(run, network, prompts)
@@ -139,8 +145,7 @@ def _train(
         adapters.set_lora(first)
     flow = Flow(recipe, run.family, network, examples, prompts, adapters, expert.levels)
     result = _Result(run, expert, flow, network, adapters)
-    earlier = [each.label for each in run.experts].index(label) * recipe.steps
-    loop = make_loop(recipe, flow, result.trained, folder=own, observer=trackers.observer(label, earlier_steps=earlier))
+    loop = make_loop(recipe, flow, result.trained, folder=own, observer=observer)
 
     def watch_step(step: int, figures: Figures | None) -> None:
         show(step)
@@ -154,16 +159,13 @@ def _train(
             if _moves_for_samples(recipe) and recipe.kind == "full":
                 loop.connect()
 
-    what = f"training {label.replace('_', ' ')}".strip()
     if loop.step == 0:
         _try_largest(recipe, flow, watcher)
         loop.optimizer.zero_grad()
         result.trained.zero_grad()
-    else:
-        watcher.say(f"{what} resumes from step {loop.step} of {recipe.steps}")
-        if is_first():
-            result.set_aside(run.folder / CHECKPOINTS / name_of_step(loop.step, label))
-    with watcher.counted(what, recipe.steps) as show:
+    elif is_first():
+        result.set_aside(run.folder / CHECKPOINTS / name_of_step(loop.step, label))
+    with bar as show:
         loop.run(watch=watch_step)
     with loop.averaged():
         result.export(run.folder)

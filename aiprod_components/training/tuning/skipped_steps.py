@@ -4,7 +4,7 @@ from collections import Counter, deque
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from aiprod_components.errors import NumericalError
+from aiprod_components.errors import InvalidMediaError, NumericalError
 
 WINDOW = 100  # steps
 MOST_SHARE = 0.2  # of them that may be skipped
@@ -12,10 +12,11 @@ MOST_NAMED = 16  # clips
 
 
 class Fault(NamedTuple):
-    """Why a step changes no weights, and the clips that may be the cause."""
+    """Why a step changes no weights, and the clips that may be the cause. `is_unread`: one could not be decoded."""
 
     reason: str
     clips: tuple[str, ...]
+    is_unread: bool = False
 
 
 class SkippedSteps:
@@ -26,12 +27,14 @@ class SkippedSteps:
         self._recent = deque[tuple[int, Fault]]()
 
     def add(self, step: int, fault: Fault) -> str:
-        """Return the warning about a skipped step. Raises NumericalError when there were too many."""
+        """Return the warning about a skipped step. When there were too many, raises InvalidMediaError or NumericalError."""
         self._recent.append((step, fault))
         while self._recent[0][0] <= step - WINDOW:
             self._recent.popleft()
         if len(self._recent) <= self._most:
             return f"step {step} is skipped, since {fault.reason}{_listed('; its clips are', fault.clips)}"
+        if fault.is_unread:  # many batches are cut from one clip, so the run must go on without it
+            raise InvalidMediaError(fault.reason, field="data")
         counts = Counter(clip for _, each in self._recent for clip in each.clips)
         clips = _listed("; their clips, the most frequent first, are", (clip for clip, _ in counts.most_common()))
         raise NumericalError(

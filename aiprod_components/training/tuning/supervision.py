@@ -22,17 +22,17 @@ SILENT_FACTOR = 5  # times the longest pause so far, such as that for samples
 def outlast_damage(plan_and_train: Callable[[], T], watcher: Watcher) -> T:
     """Start a run again when one of its inputs fails: planning leaves a damaged clip out, and what the cache lacks is encoded.
 
-    Raises the error if it is the same twice in a row.
+    Raises the error if it comes a second time.
     """
-    last = None
+    seen = set[str]()
     while True:
         try:
             return plan_and_train()
         except (DamagedCacheError, InvalidMediaError) as error:
-            if error.message == last:
+            if error.message in seen:
                 raise
-            last = error.message
-            watcher.say(f"warning: {last}. The run checks its clips again, and resumes from its last checkpoint")
+            seen.add(error.message)
+            watcher.say(f"warning: {error.message}. The run checks its clips again, and resumes from its last checkpoint")
         # Or the next plan would take the memory of this attempt for another program's.
         gc.collect()
         torch.cuda.empty_cache()

@@ -25,11 +25,13 @@ from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.tiling import decode_stream, encode_stream, fit_tiling
 from aiprod_components.models.video_vae import VideoVAE, VideoVAEConfig
 from aiprod_components.stages import make_stage
-from aiprod_components.training.data.entries import is_cached, read_entry, save_whole
+from aiprod_components.training.data.entries import are_finite, is_cached, read_entry, save_whole
+from aiprod_components.training.prefetching import prefetching
 from aiprod_components.training.tuning.ranks import is_first
 from aiprod_components.training.whole.footage import Span
 from aiprod_components.training.whole.pixels import FrameReader, Frames, halved, resized
 from aiprod_components.training.whole.sorting import Measures, measure
+from aiprod_components.values import VideoShape
 
 HALF = "half"
 FULL = "full"
@@ -66,6 +68,13 @@ def decode(vae: VideoVAE, latents: Float[Tensor, "1 C T H W"]) -> Float[Tensor, 
     return torch.cat([chunk.cpu() for chunk in decode_stream(vae, latents, tiling=tiling)], dim=2)
 
 
+def seen_as(view: str, frames: Frames) -> Frames:
+    """Return the frames of a view, as far as the host computes them. Optical flow needs the device, and sides of 128 pixels."""
+    if view == FULL or (view == "flow" and min(frames.shape[1:3]) < 256):
+        return frames
+    return halved(frames) if view in (HALF, "flow") else CONTROLS[view](halved(frames)[None])[0]
+
+
 class LatentStore:
     """The latents of the VAE in `weights`. A view is `HALF`, `FULL`, or the name of a control, which is seen at half the sides.
 
@@ -96,14 +105,17 @@ class LatentStore:
     def add(self, view: str, spans: Sequence[Span], *, watch: Callable[[int], None]) -> None:
         """Encode spans. Raises InvalidRequestError naming a clip whose latents are not finite."""
         encoder = _Encoder(self._weights, self._device)
-        for done, span in enumerate(spans, 1):
-            encoded = encoder.encode(view, self._reader.frames(span), frame_rate=span.video.frame_rate)
-            tensors = {name: tensor.cpu().half().contiguous() for name, tensor in encoded._asdict().items() if tensor is not None}
-            if not all(tensor.isfinite().all() for tensor in tensors.values()):
-                way_out = "take that clip away, or add --part vae --anew and a lower vae.learning_rate"
-                raise InvalidRequestError(f"the latents of {span.file} are not finite; {way_out}", field="data")
-            save_whole(tensors, self._file(view, span))
-            watch(done)
+        with prefetching(lambda span: seen_as(view, self._reader.frames(span)), spans, threads=self._reader.threads) as coming:
+            for done, (span, frames) in enumerate(coming, 1):
+                self._save(encoder.encode(view, frames.result(), video=span.video), view, span)
+                watch(done)
+
+    def _save(self, encoded: Encoded, view: str, span: Span) -> None:
+        tensors = {name: tensor.half().contiguous().cpu() for name, tensor in encoded._asdict().items() if tensor is not None}
+        if not are_finite(tensors):
+            way_out = "take that clip away, or add --part vae --anew and a lower vae.learning_rate"
+            raise InvalidRequestError(f"the latents of {span.file} are not finite; {way_out}", field="data")
+        save_whole(tensors, self._file(view, span))
 
     def _file(self, view: str, span: Span) -> Path:
         return self._folder / view / span.digest[:2] / f"{span.name}.safetensors"
@@ -115,26 +127,25 @@ class _Encoder:
         self._device = device
         self._vae = load_model(VideoVAE, VideoVAEConfig, weights / "vae").to(device)
 
-    def encode(self, view: str, frames: Frames, *, frame_rate: float) -> Encoded:
+    def encode(self, view: str, frames: Frames, *, video: VideoShape) -> Encoded:
+        """Encode what `seen_as` has made of a span of this shape."""
         if view == "flow":
-            return Encoded(self._latents(CONTROLS[view](self._motion(frames, frame_rate)[None])[0])[0])
-        if view in CONTROLS:
-            return Encoded(self._latents(CONTROLS[view](halved(frames)[None])[0])[0])
-        frames = halved(frames) if view == HALF else frames
+            frames = CONTROLS[view](self._motion(frames, video)[None])[0]
         latents = self._latents(frames)
+        if view in CONTROLS:
+            return Encoded(latents[0])
         stills = [self._latents(frames[number : number + 1]) for number in keyframe_numbers(len(frames))]
-        measures = None if view == FULL else torch.tensor(measure(frames, decode(self._vae, latents[:, :, :MEASURED])))
+        measures = None if view == FULL else torch.tensor(measure(frames, decode(self._vae, latents[:, :, :MEASURED]).to(self._device)))
         return Encoded(latents[0], torch.cat(stills) if stills else None, measures)
 
     def _latents(self, frames: Frames) -> Tensor:
         return encode(self._vae, frames, device=self._device)
 
-    def _motion(self, frames: Frames, frame_rate: float) -> Frames:
+    def _motion(self, frames: Frames, video: VideoShape) -> Frames:
         """Draw the optical flow as pipeline `ic_lora` does. The last frame repeats the one before."""
-        small = frames if min(frames.shape[1:3]) < 256 else halved(frames)
-        flow = self._flow_stage.flow_of(small[None], both_ways=False, progress=NoProgress())
-        pictures = draw_flow(flow.forward, frame_rate=frame_rate)[0]
-        return resized(torch.cat([pictures, pictures[-1:]]), height=frames.shape[1] // 2, width=frames.shape[2] // 2)
+        flow = self._flow_stage.flow_of(frames[None], both_ways=False, progress=NoProgress())
+        pictures = draw_flow(flow.forward.to(self._device), frame_rate=video.frame_rate)[0].cpu()
+        return resized(torch.cat([pictures, pictures[-1:]]), height=video.height // 2, width=video.width // 2)
 
     @cached_property
     def _flow_stage(self) -> Any:

@@ -14,7 +14,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import RANDOM
 from aiprod_components.families.model_file import FAMILY
 from aiprod_components.training.data.buckets import frames_at, make_buckets
-from aiprod_components.training.data.cache import default_cache
+from aiprod_components.training.data.cache import default_facts
 from aiprod_components.training.data.check import Clip, check_clips, has_note, warn_of
 from aiprod_components.training.data.files import readable
 from aiprod_components.training.data.prompts import as_prompt
@@ -178,7 +178,7 @@ def _check(place: Path, recipe: ModelRecipe, watcher: Watcher) -> list[Clip]:
     rows = [captioned(row) for row in read_rows(place)]
     buckets = [each for each in make_buckets(family, largest=video) if (each.width, each.height) == (video.width, video.height)]
     with watcher.counted("checking clips", len(rows)) as watch:
-        clips = check_clips(rows, buckets, facts=default_cache() / "facts", sound=recipe.sound, with_pictures=False, watch=watch)
+        clips = check_clips(rows, buckets, facts=default_facts(), sound=recipe.sound, with_pictures=False, watch=watch)
     if unfilled := next((row.name for row in rows if any(map(PLACEHOLDER.search, row.captions))), None):
         raise InvalidRequestError(f"the caption of {unfilled} has [trigger], which is for a LoRA; write the word instead", field="caption")
     check_captions(clips)

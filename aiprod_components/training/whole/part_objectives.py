@@ -1,5 +1,6 @@
 """the name of a part -> its objective, with a source for which everything is encoded"""
 
+import random
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -9,7 +10,7 @@ import torch
 
 from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.video_vae import VideoVAE, VideoVAEConfig
-from aiprod_components.training.objectives.base import Place
+from aiprod_components.training.objectives.base import Objective, Place
 from aiprod_components.training.objectives.distillation import DistillationObjective
 from aiprod_components.training.objectives.flow import FlowObjective
 from aiprod_components.training.objectives.preview import PreviewObjective
@@ -25,7 +26,7 @@ from aiprod_components.training.whole.encoded import FULL, HALF, LatentStore
 from aiprod_components.training.whole.footage import Footage, Span, spread
 from aiprod_components.training.whole.part_recipes import recipe_of_round
 from aiprod_components.training.whole.parts import PARTS, PHASES
-from aiprod_components.training.whole.pixels import HELD_OUT_SPANS, CropSource, FrameReader
+from aiprod_components.training.whole.pixels import FITTED_WINDOWS_A_SPAN, HELD_OUT_SPANS, CropSource, FrameReader
 from aiprod_components.training.whole.progress import Round
 from aiprod_components.training.whole.recipe import ModelRecipe
 from aiprod_components.training.whole.sizes import Crop
@@ -39,7 +40,8 @@ CONTROL_DROPOUT = 0.5  # of captions: where they tell the whole scene, a control
 FILLING_SHARE = 0.5  # of the upsampler's windows, which may be whole frames, as the drafts are that it gets in service
 FULL_TOKENS = 4  # times those at half the sides
 SOUND_LATENTS = 32  # of a piece for the audio VAE and the vocoder
-ENCODED_TOGETHER = 200  # spans, after which ranks meet: a fast one would give up waiting for hours at the end
+ENCODED_TOGETHER = 1000  # spans, after which ranks meet: a fast one would give up waiting for hours at the end
+PREFETCHED = 4  # batches, at most
 TRAJECTORIES = "trajectories"  # the folder beside a part's weights
 
 
@@ -56,7 +58,7 @@ class PartObjectives:
     def __init__(self, recipe: ModelRecipe, footage: Footage, *, cache: Path, encoder: Path, watcher: Watcher) -> None:
         self.recipe = recipe
         self.footage = footage
-        self.reader = FrameReader([*footage.trained, *footage.held_out])
+        self.reader = FrameReader([*footage.trained, *footage.held_out], threads=torch.get_num_threads())
         self._cache = cache
         self._encoder = encoder
         self._watcher = watcher
@@ -89,10 +91,14 @@ class PartObjectives:
             "tiny_decoder": self._tiny_decoder,
         }
         goes_on = (place.weights / f"{PARTS[left.part].network}.safetensors").is_file()
-        return makers[left.part](left.part, recipe_of_round(self.recipe, left, goes_on=goes_on), place)
+        objective = makers[left.part](left.part, recipe_of_round(self.recipe, left, goes_on=goes_on), place)
+        if isinstance(objective, Objective):
+            objective.prefetch_threads = min(torch.get_num_threads(), PREFETCHED)
+        return objective
 
     def _vae(self, part: str, made: Any, place: Place) -> Trainable:
-        return VAEObjective(made, place, self._crops(part, self._size.vae_crop, half_share=0.3))
+        crops = self._crops(part, self._size.vae_crop, seed=made.seed, half_share=0.3)
+        return VAEObjective(made, place, crops, varied=replace(crops, windows_a_span=FITTED_WINDOWS_A_SPAN))
 
     def _phase(self, part: str, made: Any, place: Place) -> Trainable:
         trained, rows = self._seen, self.recipe.parts[part].rows
@@ -106,12 +112,12 @@ class PartObjectives:
             (Pool(HALF, trained, rows=rows), (1 - full_share) * (1 - self.recipe.phase_share)),
             (Pool(FULL, full, rows=max(rows // FULL_TOKENS, 1)), full_share),
         ]
-        source = SpanSource(stores, pools, self._unseen, CAPTION_DROPOUT)
+        source = SpanSource(stores, pools, self._unseen, CAPTION_DROPOUT, made.accumulation)
         return FlowObjective(made, place, source, self._prompts(place, [*trained, *full], learns=part != "refinement"))
 
     def _upsampler(self, part: str, made: Any, place: Place) -> Trainable:
         vae = load_model(VideoVAE, VideoVAEConfig, place.weights / "vae").to(self._device)
-        crops = replace(self._crops(part, self._size.upsampler_crop), filling_share=FILLING_SHARE)
+        crops = replace(self._crops(part, self._size.upsampler_crop, seed=made.seed), filling_share=FILLING_SHARE)
         source = PairSource(crops, vae, self._device)
         return UpsamplerObjective(made, place, source)
 
@@ -140,11 +146,12 @@ class PartObjectives:
         return FlowObjective(made, place, source, self._prompts(place, spans))
 
     def _preview(self, part: str, made: Any, place: Place) -> Trainable:
-        source = self._crops(part, self._size.vae_crop, half_share=0.5, rows=self.recipe.parts[part].batch)
+        crops = self._crops(part, self._size.vae_crop, seed=0, half_share=0.5)
+        source = replace(crops, rows=self.recipe.parts[part].batch, windows_a_span=FITTED_WINDOWS_A_SPAN)
         return PreviewObjective(made, place, source, batches=self.recipe.parts[part].steps)
 
     def _tiny_decoder(self, part: str, made: Any, place: Place) -> Trainable:
-        return TinyDecoderObjective(made, place, self._crops(part, self._size.vae_crop, half_share=0.3))
+        return TinyDecoderObjective(made, place, self._crops(part, self._size.vae_crop, seed=made.seed, half_share=0.3))
 
     def _audio_vae(self, part: str, made: Any, place: Place) -> Trainable:
         return AudioVAEObjective(made, place, self._pieces(part))
@@ -162,8 +169,10 @@ class PartObjectives:
         settings = self.recipe.parts[part]
         return spread(_moving(self.footage.trained) if moving else self.footage.trained, min(most, settings.steps * settings.batch))
 
-    def _crops(self, part: str, crop: Crop, *, half_share: float = 0.0, rows: int | None = None) -> CropSource:
-        return CropSource(self.reader, self.footage.trained, self.footage.held_out, crop, rows or self.recipe.parts[part].rows, half_share)
+    def _crops(self, part: str, crop: Crop, *, seed: int, half_share: float = 0.0) -> CropSource:
+        trained, rows = self.footage.trained, self.recipe.parts[part].rows
+        first = random.Random(seed).randrange(len(trained))
+        return CropSource(self.reader, trained, self.footage.held_out, crop, rows, half_share, first_span=first)
 
     def _source(
         self, part: str, place: Place, view: str, spans: Sequence[Span], unseen: Sequence[Span], *, dropout: float = CAPTION_DROPOUT
@@ -181,7 +190,7 @@ class PartObjectives:
         unseen = spread(unseen, HELD_OUT_SPANS)
         if missing := self._sounds.missing(_own_clips([*trained, *unseen])):
             with self._watcher.counted("reading sounds", len(missing)) as watch:
-                self._sounds.add(missing, watch=watch, warn=self._watcher.say)
+                self._sounds.add(missing, watch=watch, warn=self._watcher.say, threads=torch.get_num_threads())
         wait_for_all()
         return trained, unseen
 

@@ -23,6 +23,7 @@ from aiprod_components.training.whole.recipe import ModelRecipe
 GIVEN = Given(first=0.15, beginning=0.15, stills=0.2)
 ALL_LAYERS = "attention|feed_forward|convolution|leave"
 FITTED_WINDOWS = 4096  # from which a linear code is computed, unless the part's steps see fewer
+STATISTICS_WINDOWS = 256
 TEACHER_PACE = 3
 ROUND_SEEDS = 1_000_000  # from one round of a part to the next, which draws other clips and noise
 # The specification's 0.1 would pull a linear code towards zero, and the encoder would learn to cancel it.
@@ -36,7 +37,7 @@ def vae_recipe(recipe: ModelRecipe, part: str) -> VAERecipe:
         start_from=None,
         l1_weight=0.05,
         kl_weight=KL_WEIGHT,
-        statistics_clips=min(256, _clips_seen(recipe, part)),
+        statistics_clips=min(STATISTICS_WINDOWS, _clips_seen(recipe, part)),
         fitted_batches=_fitted_batches(recipe, part),
         **_common(recipe, part),
     )

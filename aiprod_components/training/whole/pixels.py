@@ -2,9 +2,11 @@
 
 import random
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from functools import cached_property
+from threading import Lock
 
 import torch
 import torch.nn.functional as F
@@ -14,40 +16,77 @@ from torch import Tensor
 
 from aiprod_components.byte_cache import ByteCache
 from aiprod_components.media.films import read_film
-from aiprod_components.training.data.cache import default_cache
+from aiprod_components.training.data.cache import default_facts
 from aiprod_components.training.data.looking import checked_again_on_failure
 from aiprod_components.training.objectives.sources import Pixels
-from aiprod_components.training.whole.footage import Span, names_of, spread
+from aiprod_components.training.whole.footage import MOST_SPANS, Span, names_of, spread
 from aiprod_components.training.whole.sizes import Crop
 
 KEPT_BYTES = 4 * 2**30  # of decoded frames
-WINDOWS_A_SPAN = 4  # where not all spans fit: decoding a clip for each window would take longer than the step
+# Where not all spans fit, each gives so many windows before it leaves: decoding it takes as long as 50 steps of the VAE on an H100.
+WINDOWS_A_SPAN = 128
+FITTED_WINDOWS_A_SPAN = 16  # for least squares, which see few windows
 HELD_OUT_SPANS = 16
 MARGIN = 32  # pixels that a latent covers at half the sides
 
 Frames = UInt8[Tensor, "T H W 3"]
 
 
-class FrameReader:
-    """Decodes all spans of a clip together, and keeps those that were used last."""
+def spans_at_once(pixels: int) -> int:
+    """Return how many spans of this size are in use at a time. The rest of the kept frames are those that come next."""
+    return max(KEPT_BYTES // 2 // (3 * pixels), 1)
 
-    def __init__(self, spans: Sequence[Span]) -> None:
+
+class FrameReader:
+    """Decodes all spans of a clip together, up to `threads` clips at a time, and keeps those that were used last. Threads may share it."""
+
+    def __init__(self, spans: Sequence[Span], *, threads: int = 1) -> None:
         self._kept = ByteCache[str, Frames](KEPT_BYTES)
         self._siblings = defaultdict[str, list[Span]](list)
         for span in spans:
             self._siblings[span.digest].append(span)
+        self.threads = min(threads, spans_at_once(max(span.video.pixels for span in spans)))
+        self._decoders = ThreadPoolExecutor(self.threads, thread_name_prefix="decoder")
+        self._decoding: dict[str, Future[dict[str, Frames]]] = {}  # one that has failed stays, and is not tried for each batch
+        self._needed = set[str]()
+        self._lock = Lock()
 
     def frames(self, span: Span) -> Frames:
-        if (known := self._kept.get(span.name)) is not None:
-            return known
+        found = self._find(span)
+        return found.result()[span.name] if isinstance(found, Future) else found
+
+    def decode_ahead(self, spans: Iterable[Span]) -> None:
+        for span in spans:
+            self._find(span)
+
+    def keep(self, spans: Iterable[Span]) -> None:
+        """Let no other frames push these spans out, until the next call."""
+        self._needed = {span.name for span in spans}
+
+    def close(self) -> None:
+        self._decoders.shutdown(cancel_futures=True)
+
+    def _find(self, span: Span) -> Frames | Future[dict[str, Frames]]:
+        with self._lock:
+            if (known := self._kept.get(span.name)) is not None:
+                return known
+            if span.digest not in self._decoding:
+                self._decoding[span.digest] = self._decoders.submit(self._decode, span)
+            return self._decoding[span.digest]
+
+    def _decode(self, span: Span) -> dict[str, Frames]:
         siblings, length = self._siblings[span.digest], span.video.num_frames
         video = replace(span.video, num_frames=max(each.start for each in siblings) + length)
-        with checked_again_on_failure(span.digest, default_cache() / "facts"):
-            whole = torch.from_numpy(read_film(span.file, video))
+        with checked_again_on_failure(span.digest, default_facts()):
+            whole = read_film(span.file, video)
+        decoded: dict[str, Frames] = {}
         for each in siblings:
-            frames = whole[each.start : each.start + length].clone()
-            self._kept.put(each.name, frames, nbytes=frames.nbytes)
-        return whole[span.start : span.start + length]
+            own = whole if len(whole) == length else whole[each.start : each.start + length].copy()
+            decoded[each.name] = torch.from_numpy(own)
+            self._kept.put(each.name, decoded[each.name], nbytes=own.nbytes, needed=self._needed)
+        with self._lock:
+            del self._decoding[span.digest]
+        return decoded
 
 
 def resized(frames: Frames, *, height: int, width: int) -> Frames:
@@ -75,9 +114,15 @@ class CropSource:
     rows: int
     half_share: float = 0.0
     filling_share: float = 0.0
+    windows_a_span: int = WINDOWS_A_SPAN
+    first_span: int = 0  # of the first pool, so that each round sees other clips of a large archive
 
     def draw(self, number: int, rng: random.Random) -> Pixels:
         is_half, margin, spans = self._choose(number, rng)
+        following = self._following(number)
+        if following:  # with the rest of the last one's clip
+            self.reader.keep(self._in_turn(number, range(self._pool_size + len(following) + MOST_SPANS - 1)))
+        self.reader.decode_ahead([*spans, *following])
         return torch.stack([self._window(span, rng, is_half=is_half, margin=margin) for span in spans])
 
     def name_clips(self, number: int, rng: random.Random) -> tuple[str, ...]:
@@ -89,8 +134,14 @@ class CropSource:
         return is_half, margin, rng.choices(self._pool(number), k=self.rows)
 
     def held_out(self) -> list[Pixels]:
+        return self._held_out
+
+    @cached_property
+    def _held_out(self) -> list[Pixels]:
+        """Copies, so that no checkpoint decodes their clips again."""
         spans = spread([span for span in self.unseen if span.video.num_frames >= self._length], HELD_OUT_SPANS)
-        return [self._window(span, random.Random(number), is_half=False, margin=0)[None] for number, span in enumerate(spans)]
+        self.reader.decode_ahead(spans)
+        return [self._window(span, random.Random(number), is_half=False, margin=0)[None].clone() for number, span in enumerate(spans)]
 
     @cached_property
     def _length(self) -> int:
@@ -104,12 +155,20 @@ class CropSource:
 
     def _pool(self, number: int) -> list[Span]:
         """Return the spans from which a batch is cut: all, or as many as stay decoded, which move on with each batch."""
-        spans, first = self._shuffled, number * self.rows // WINDOWS_A_SPAN
-        return spans if len(spans) <= self._pool_size else [spans[(first + index) % len(spans)] for index in range(self._pool_size)]
+        return self._shuffled if len(self._shuffled) <= self._pool_size else self._in_turn(number, range(self._pool_size))
+
+    def _following(self, number: int) -> list[Span]:
+        """Return the spans that enter the pool next."""
+        ahead = min(self.reader.threads, self._pool_size // 2, len(self._shuffled) - self._pool_size)
+        return self._in_turn(number, range(self._pool_size, self._pool_size + ahead))
+
+    def _in_turn(self, number: int, places: range) -> list[Span]:
+        first = self.first_span + number * self.rows // self.windows_a_span
+        return [self._shuffled[(first + place) % len(self._shuffled)] for place in places]
 
     @cached_property
     def _pool_size(self) -> int:
-        return max(KEPT_BYTES // 2 // (3 * max(span.video.pixels for span in self._shuffled)), 1)
+        return spans_at_once(max(span.video.pixels for span in self._shuffled))
 
     def _window(self, span: Span, rng: random.Random, *, is_half: bool, margin: int) -> Frames:
         scale = 2 if is_half else 1

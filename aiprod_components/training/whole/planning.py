@@ -105,7 +105,7 @@ def plan_model(
         wishes = {name: wish for name, wish in wishes.items() if name != "time"}
     rows = read_noted_clips(folder) if has_begun else []
     recipe, footage = _with_footage(recipe, wishes, named=named, noted=rows, watcher=watcher, fit=fit)
-    recipe = _with_workers(recipe, workers)
+    recipe = with_workers(recipe, workers)
     if anew and progress.is_beginning_anew(named):
         watcher.say(f"{', '.join(named)} began anew before, and will resume; to begin once more, delete the checkpoints")
         anew = False
@@ -147,7 +147,7 @@ def _first_fields(wishes: Mapping[str, Any]) -> dict[str, Any]:
     return fields | fields_of_model(Path(str(wishes["weights"])))
 
 
-def _with_workers(recipe: ModelRecipe, workers: int) -> ModelRecipe:
+def with_workers(recipe: ModelRecipe, workers: int) -> ModelRecipe:
     """Compute so few clips at once that each worker has some of every step."""
     parts: dict[str, PartSettings] = {}
     for part, settings in recipe.parts.items():

@@ -3,9 +3,11 @@
 A model's folder that is finished stays as it is until all parts of its successor have ended.
 """
 
-import gc
 import shutil
 import time
+from collections.abc import Generator
+from contextlib import closing
+from functools import partial
 from math import isfinite
 from pathlib import Path
 
@@ -13,16 +15,15 @@ import torch
 
 from aiprod_components.errors import NumericalError
 from aiprod_components.families.model_file import FAMILY, MODEL_FILE
-from aiprod_components.training.devices import check_device
-from aiprod_components.training.disk import full_disk_errors
 from aiprod_components.training.model_upload import CARD
 from aiprod_components.training.objectives.base import Place
 from aiprod_components.training.objectives.flow import FlowObjective
-from aiprod_components.training.tuning.checkpoints import list_checkpoints, saved_step
+from aiprod_components.training.runs import PartToTrain, ProgressBar, Training
+from aiprod_components.training.tuning.checkpoints import list_checkpoints
 from aiprod_components.training.tuning.dataset import Watcher
 from aiprod_components.training.tuning.estimate import duration
+from aiprod_components.training.tuning.loop import Observer
 from aiprod_components.training.tuning.ranks import is_first, wait_for_all
-from aiprod_components.training.tuning.trackers import Trackers
 from aiprod_components.training.whole.card import write_card
 from aiprod_components.training.whole.first_weights import copy_model
 from aiprod_components.training.whole.model_folder import files_in, install, link_all
@@ -40,57 +41,52 @@ CACHE = "cache"
 
 def train_model(run: ModelRun, *, watcher: Watcher) -> bool:
     """Train the parts that are left, each from where it was. Return whether the model is whole."""
-    check_device(run.recipe.device)  # the plan may be one for another machine
-    begin_run(run, watcher=watcher)
-    return train_parts(run, watcher=watcher)
+    training_of(run).train_alone(watcher)
+    return not run.progress.rounds_left(run.recipe)
 
 
-def begin_run(run: ModelRun, *, watcher: Watcher) -> None:
-    """Set outdated parts aside, and note the settings. One process does this, once for a plan."""
+def training_of(run: ModelRun) -> Training:
+    return Training(run.output.name, run.folder, run.recipe, partial(_note, run), partial(_parts, run), is_elastic=True)
+
+
+def _note(run: ModelRun, watcher: Watcher) -> None:
+    """Set outdated parts aside, and note the settings."""
     progress = run.progress
-    with full_disk_errors(run.folder):
-        if not any(map(progress.has_begun, PARTS)):  # its settings may have changed
-            for name in (CACHE, UNTRAINED):
-                shutil.rmtree(run.folder / name, ignore_errors=True)
-        known = files_in(progress.latest_weights())
-        if run.outdated:
-            place = progress.set_aside(run.outdated, named=run.named)
-            watcher.say(f"set aside in {place}, to begin anew: {', '.join(run.outdated)}")
-        for change in note_run(run):
-            watcher.say(change)
-        _write_first_weights(run)
-        for name in () if _is_finished(run.output) else known.keys() - files_in(progress.latest_weights()).keys():
-            (run.output / name).unlink(missing_ok=True)
-        _gather_weights(run)
+    if not any(map(progress.has_begun, PARTS)):  # its settings may have changed
+        for name in (CACHE, UNTRAINED):
+            shutil.rmtree(run.folder / name, ignore_errors=True)
+    known = files_in(progress.latest_weights())
+    if run.outdated:
+        place = progress.set_aside(run.outdated, named=run.named)
+        watcher.say(f"set aside in {place}, to begin anew: {', '.join(run.outdated)}")
+    for change in note_run(run):
+        watcher.say(change)
+    _write_first_weights(run)
+    for name in () if _is_finished(run.output) else known.keys() - files_in(progress.latest_weights()).keys():
+        (run.output / name).unlink(missing_ok=True)
 
 
-def train_parts(run: ModelRun, *, watcher: Watcher) -> bool:
-    """Train those of a begun run's parts that are still left. Several ranks all call this; the first returns whether the model is whole."""
+def _parts(run: ModelRun, watcher: Watcher) -> Generator[PartToTrain]:
     recipe, progress = run.recipe, run.progress
-    check_device(recipe.device)
-    with full_disk_errors(run.folder):
-        if is_first():
-            _gather_weights(run)  # a worker may have been lost just after a part's end
-        wait_for_all()
-        settings = recipe.model_dump(mode="json")
-        trackers = Trackers(recipe.report_to, name=run.output.name, settings=settings, folder=run.folder, say=watcher.say)
-        objectives = PartObjectives(recipe, run.footage, cache=run.folder / CACHE, encoder=_first_vae(run), watcher=watcher)
+    if is_first():
+        _gather_weights(run)
+    wait_for_all()
+    objectives = PartObjectives(recipe, run.footage, cache=run.folder / CACHE, encoder=_first_vae(run), watcher=watcher)
+    with closing(objectives.reader):
         # A round with a checkpoint comes first: it would not see what an earlier part learns now.
         for only_begun in (True, False):
             rounds = [left for part, left in progress.rounds_left(recipe).items() if part in run.left]
             rounds = [left for left in rounds if list_checkpoints(left.folder) or not only_begun]
             wait_for_all()
             for left in rounds:
-                _train_round(run, left, objectives, trackers=trackers, watcher=watcher)
-                gc.collect()  # hooks hold their networks in cycles
-                wait_for_all()
-        if not is_first() or progress.rounds_left(recipe):
-            return False
-        install(progress.model, run.output)
-        quality = measure_quality(run, objectives.reader, watcher)
-        write_report(run, quality)
-        write_card(run, quality)
-        return True
+                earlier = sum(progress.result_of(each).steps for each in filter(progress.has_ended, recipe.trained_parts))
+                train = partial(_train_round, run, left, objectives, watcher)
+                yield PartToTrain(left.part, PARTS[left.part].title, left.folder, objectives.count_steps(left), earlier, train)
+        if is_first() and not progress.rounds_left(recipe):
+            install(progress.model, run.output)
+            quality = measure_quality(run, objectives.reader, watcher)
+            write_report(run, quality)
+            write_card(run, quality)
 
 
 def _is_finished(output: Path) -> bool:
@@ -125,12 +121,9 @@ def _gather_weights(run: ModelRun) -> None:
         install(run.progress.model, run.output)
 
 
-def _train_round(run: ModelRun, left: Round, objectives: PartObjectives, *, trackers: Trackers, watcher: Watcher) -> None:
+def _train_round(run: ModelRun, left: Round, objectives: PartObjectives, watcher: Watcher, observer: Observer, bar: ProgressBar) -> None:
     recipe, part, folder = run.recipe, left.part, left.folder
     title = PARTS[part].title
-    folder.mkdir(exist_ok=True)
-    if done := saved_step(folder):
-        watcher.say(f"{title} resumes from step {done} of {left.steps}")
     began = reported = time.monotonic()
     objective = objectives.objective(left, Place(FAMILY, weights=run.progress.model, output=folder / WEIGHTS))
     if part in PHASES and isinstance(objective, FlowObjective):
@@ -143,14 +136,14 @@ def _train_round(run: ModelRun, left: Round, objectives: PartObjectives, *, trac
             write_report(run)
             reported = time.monotonic()
 
-    earlier = sum(run.progress.result_of(each).steps for each in filter(run.progress.has_ended, recipe.trained_parts))
-    with watcher.counted(title, objectives.count_steps(left)) as show:
+    with bar as show:
         try:
-            held_out = objective.train(folder, watch=watch, observer=trackers.observer(part, earlier_steps=earlier))
+            held_out = objective.train(folder, watch=watch, observer=observer)
         except NumericalError as error:
             rate = f"{part}.learning_rate is {recipe.parts[part].learning_rate:g}"
             raise NumericalError(f"{title}: {error.message}. {rate}", field=error.field) from error
     del objective
+    objectives.reader.keep(())
     if not is_first():
         return
     finite = {name: loss for name, loss in held_out.items() if isfinite(loss)}  # JSON has no others

@@ -28,8 +28,8 @@ class Measures(NamedTuple):
 
 
 def measure(frames: Frames, decoded: Float[Tensor, "1 3 t H W"]) -> Measures:
-    """Measure a span. `decoded` is what the VAE has made of its first frames."""
-    pixels = to_unit(frames[None])
+    """Measure a span, on the device of `decoded`. That is what the VAE has made of its first frames."""
+    pixels = to_unit(frames[None].to(decoded.device))
     brightness = pixels[0].mean(dim=0)
     cells = F.adaptive_avg_pool2d(brightness, CELLS)
     return Measures(

@@ -1,8 +1,10 @@
 """Read the sound of spans at a model's sample rate, keep it in files, and draw pieces of it."""
 
+import logging
 import random
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import groupby
 from pathlib import Path
 
@@ -17,8 +19,11 @@ from aiprod_components.errors import InvalidMediaError
 from aiprod_components.media.films import SAMPLE_RATE, stream_film_sound
 from aiprod_components.training.data.entries import is_cached, read_entry, save_whole
 from aiprod_components.training.objectives.sources import Samples
+from aiprod_components.training.prefetching import prefetching
 from aiprod_components.training.whole.footage import Span, names_of, spread
 from aiprod_components.training.whole.pixels import HELD_OUT_SPANS
+
+logger = logging.getLogger(__name__)
 
 GAINS = (0.25, 2.0)  # between which a piece is made quieter or louder, so that uploads of any level are encoded
 
@@ -37,15 +42,21 @@ class SoundStore:
     def missing(self, spans: Sequence[Span]) -> list[Span]:
         return [span for span in spans if not is_cached(self._file(span))]
 
-    def add(self, spans: Sequence[Span], *, watch: Callable[[int], None], warn: Callable[[str], None]) -> None:
+    def add(
+        self, spans: Sequence[Span], *, watch: Callable[[int], None], warn: Callable[[str], None] = logger.warning, threads: int = 1
+    ) -> None:
+        clips = (sorted(group, key=lambda span: span.start) for _, group in groupby(spans, key=lambda span: span.file))
         done = 0
-        for file, group in groupby(spans, key=lambda span: span.file):
-            own = sorted(group, key=lambda span: span.start)
-            times = [(span.start / span.video.frame_rate, span.start / span.video.frame_rate + span.video.seconds) for span in own]
-            for span, samples in zip(own, _sound_or_silence(file, times, warn), strict=True):
-                resampled = torch.as_tensor(resample_poly(samples, self.rate, SAMPLE_RATE, axis=1))
-                save_whole({"samples": resampled.half().contiguous()}, self._file(span))
-                watch(done := done + 1)
+        with prefetching(partial(self._add_clip, warn=warn), clips, threads=threads) as coming:
+            for own, added in coming:
+                added.result()
+                watch(done := done + len(own))
+
+    def _add_clip(self, spans: Sequence[Span], *, warn: Callable[[str], None]) -> None:
+        times = [(span.start / span.video.frame_rate, span.start / span.video.frame_rate + span.video.seconds) for span in spans]
+        for span, samples in zip(spans, _sound_or_silence(spans[0].file, times, warn), strict=True):
+            resampled = torch.as_tensor(resample_poly(samples, self.rate, SAMPLE_RATE, axis=1))
+            save_whole({"samples": resampled.half().contiguous()}, self._file(span))
 
     def _file(self, span: Span) -> Path:
         return self.folder / span.digest[:2] / f"{span.name}.safetensors"

@@ -96,15 +96,20 @@ class Pool:
 
 @dataclass(frozen=True)
 class SpanSource:
-    """Draws each batch from one of the `pools`, by their weights. Held-out spans are in the view of the first."""
+    """Draws each batch from one of the `pools`, by their weights. Held-out spans are in the view of the first.
+
+    The `accumulation` batches of a step share their pool, or all workers would wait for the one that has drawn the full size.
+    """
 
     stores: Stores
     pools: Sequence[tuple[Pool, float]]
     unseen: Sequence[Span]
     dropout: float
+    accumulation: int = 1
 
     def draw(self, number: int, rng: random.Random) -> SpanBatch:
-        pool, _ = rng.choices(self.pools, weights=[weight for _, weight in self.pools])[0]
+        of_step = rng if self.accumulation == 1 or len(self.pools) == 1 else random.Random(f"pool {number // self.accumulation}")
+        pool, _ = of_step.choices(self.pools, weights=[weight for _, weight in self.pools])[0]
         return SpanBatch(self.stores, pool.view, pool.draw(rng), self.dropout)
 
     def name_clips(self, number: int, rng: random.Random) -> tuple[str, ...]:

@@ -24,7 +24,7 @@ from aiprod_components.training.whole import sizes
 from aiprod_components.training.whole.parts import PARTS, built_on
 from aiprod_components.training.whole.planning import note_run, plan_model
 from aiprod_components.training.whole.report import write_report
-from aiprod_components.training.whole.run import begin_run, train_model, train_parts
+from aiprod_components.training.whole.run import train_model, training_of
 from aiprod_components.training.whole.text import StateStore, StoredPrompts
 from aiprod_components.values import VideoShape
 from tests.support.commands import refused, run
@@ -257,11 +257,11 @@ def test_two_ranks_train_every_part_as_one_process_does(footage, t5, tmp_path):
         wishes = quick_wishes(t5, tmp_path / name) | {part: {"batch": 2, "learning_rate": 1e-3} for part in PARTS}
         made = plan_model(footage, wishes, parts=(), folder=tmp_path / f"{name}-run", watcher=Watching(), workers=2)
         made.folder.mkdir()
-        begin_run(made, watcher=Watching())
-        return made
+        training_of(made).begin(Watching())
+        return training_of(made)
 
-    train_parts(planned("one"), watcher=Watching())
-    on_ranks(partial(train_parts, planned("two"), watcher=Watching()), meeting=tmp_path / "meeting")
+    planned("one").train_parts(Watching())
+    on_ranks(partial(planned("two").train_parts, Watching()), meeting=tmp_path / "meeting")
     assert (tmp_path / "two/README.md").is_file()
     for part in PARTS:
         alone, together = (json.loads((tmp_path / name / part / "result.json").read_text()) for name in ("one-run", "two-run"))

@@ -14,7 +14,6 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.media.frames import to_unit
 from aiprod_components.training.objectives.base import Place
 from aiprod_components.training.objectives.vae import VAEObjective
-from aiprod_components.training.whole import pixels
 from aiprod_components.training.whole.footage import Span, check_footage, warnings_of
 from aiprod_components.training.whole.part_recipes import RECIPES
 from aiprod_components.training.whole.parts import PHASES
@@ -122,22 +121,6 @@ def test_a_long_scene_does_not_crowd_out_a_short_one():
     assert drawn["short"] / 4000 == pytest.approx(1 / (1 + 81**0.5), abs=0.02)
 
 
-def test_more_footage_than_memory_holds_is_seen_a_few_spans_at_a_time(monkeypatch):
-    spans, asked = some_spans(200), []
-    monkeypatch.setattr(pixels, "KEPT_BYTES", 8 * 3 * spans[0].video.pixels)
-
-    class Reader:
-        def frames(self, span):
-            asked.append(span.digest)
-            return torch.zeros(17, 64, 64, 3, dtype=torch.uint8)
-
-    source = CropSource(Reader(), spans, [], Crop(5, 32), rows=8)
-    for number in range(50):
-        source.draw(number, random.Random(number))
-    assert len(set(asked[:8])) <= 4
-    assert len(set(asked)) > 90, "each batch goes on by two spans"
-
-
 @pytest.mark.slow
 def test_a_new_vae_begins_above_the_best_linear_code_of_blocks_on_an_unseen_film(tmp_path):
     films = [torch.from_numpy(real_frames(name, width=128, height=96)) for name in ("bikes", "bigbuckbunny")]
@@ -145,6 +128,11 @@ def test_a_new_vae_begins_above_the_best_linear_code_of_blocks_on_an_unseen_film
     spans = [replace(span, video=VideoShape(len(film), 96, 128, 16.0)) for span, film in zip(some_spans(2), films, strict=True)]
 
     class Reader:
+        threads = 1
+
+        def decode_ahead(self, spans):
+            pass
+
         def frames(self, span):
             return films[spans.index(span)]
 

@@ -1,0 +1,16 @@
+"""The interface by which clips are prepared on a cluster."""
+
+from collections.abc import Callable, Generator, Sequence
+from typing import Protocol, TypeVar
+
+T = TypeVar("T")
+R = TypeVar("R")
+
+
+class MapShares(Protocol):
+    def __call__(self, work: Callable[[Sequence[T]], R], items: Sequence[T]) -> Generator[tuple[Sequence[T], R]]:
+        """Call `work` with a few items at a time, in other processes. Yield each share with its result, as they end.
+
+        A share whose worker was lost is done again, so `work` must resume. An AiprodError that it raises is raised here.
+        """
+        ...

@@ -1,0 +1,56 @@
+"""Read and decode ahead of the device, in threads.
+
+Decoders are processes already, and torch releases the GIL. A `DataLoader` would add a process for each, and pass all frames through
+/dev/shm, of which a container has 64 MB. Its forked workers would also keep a second copy of an offloaded optimizer.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager
+from typing import Generic, TypeVar
+
+T = TypeVar("T")
+R = TypeVar("R")
+
+
+@contextmanager
+def prefetching(read: Callable[[T], R], items: Iterable[T], *, threads: int) -> Iterator[Iterator[tuple[T, Future[R]]]]:
+    """Give the items in their order, each with the future of its result. Each thread reads one item ahead, and no more."""
+    pool = ThreadPoolExecutor(threads, thread_name_prefix="prefetch")
+
+    def in_order() -> Iterator[tuple[T, Future[R]]]:
+        begun = deque[tuple[T, Future[R]]]()
+        for item in items:
+            begun.append((item, pool.submit(read, item)))
+            if len(begun) > threads:
+                yield begun.popleft()
+        while begun:
+            yield begun.popleft()
+
+    try:
+        yield in_order()
+    finally:
+        pool.shutdown(cancel_futures=True)
+
+
+class Prefetcher(Generic[R]):
+    """Gives batches by their numbers. `draw` may run in any thread, so it must not use the device or the trained weights."""
+
+    def __init__(self, draw: Callable[[int], R]) -> None:
+        self._draw = draw
+        self._coming: Iterator[tuple[int, Future[R]]] = iter(())
+
+    @contextmanager
+    def ahead(self, numbers: Iterable[int], *, threads: int) -> Iterator[None]:
+        """Draw these batches early. The block takes them in this order."""
+        try:
+            with prefetching(self._draw, numbers, threads=threads) as self._coming:
+                yield
+        finally:
+            self._coming = iter(())
+
+    def take(self, number: int) -> R:
+        """Return a batch, or raise what drawing it has raised."""
+        drawn = next((future for each, future in self._coming if each == number), None)
+        return self._draw(number) if drawn is None else drawn.result()
