@@ -64,6 +64,7 @@ nav:
           - own-model.md
           - splitting.md
           - training-cards.md
+          - training-workers.md
           - long-runs.md
           - The folder of a trained model: model-folder.md
   - Operating:

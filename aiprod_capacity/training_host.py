@@ -44,7 +44,7 @@ class HostCosts(Strict):
 
 
 # At the specified size, for the clips that `aiprod data split` makes of 1080p: benchmarks/results/training_host.json.
-USUAL = HostCosts(checking=0.006, decoding=0.013, halving=0.0006, edges=0.008, sound=0.0013, storing=5e-5, drawing=3e-4, clip_bytes=42_000)
+USUAL = HostCosts(checking=0.007, decoding=0.02, halving=0.0006, edges=0.009, sound=0.002, storing=4e-5, drawing=1.3e-4, clip_bytes=27_000)
 
 
 def host_costs(recipe: ModelRecipe, footage: Footage | None) -> HostCosts:

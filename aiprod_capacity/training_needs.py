@@ -14,6 +14,7 @@ from aiprod_capacity.training_steps import StepNeeds, forward_flops, latents_of,
 from aiprod_components.models.specified import TEXT_ENCODER
 from aiprod_components.training.objectives.backbones import GRID
 from aiprod_components.training.objectives.flow import HELD_OUT_LEVELS
+from aiprod_components.training.objectives.vae import STATISTICS_STRIDE
 from aiprod_components.training.tuning.checkpoints import KEPT
 from aiprod_components.training.whole.encoded import KEYFRAMES, MEASURED
 from aiprod_components.training.whole.footage import Footage
@@ -27,6 +28,7 @@ from aiprod_components.training.whole.recipe import ModelRecipe
 LAYER_SECONDS = 80e-6  # in which the host starts the kernels of one pass through a layer; a card that is faster waits
 HOST_UPDATE_SECONDS = 3e-9  # for the optimizer and the average of one number in main memory
 DISK_SPEED = 300e6  # bytes a second
+EXCHANGE_SPEED = 100e9  # bytes a second between the GPUs of one machine, as by NVLink
 CAPTION_SECONDS = 0.015  # for the T5's pass over one caption, and its file
 PROCESS_BYTES = 3e9  # of Python, torch and the clips of a step
 TEXT_BYTES = 1.1e9  # of mT5 base in float32
@@ -158,7 +160,7 @@ class RunNeeds:
     def main_memory(self) -> float:
         """The most bytes, with a GPU. A network passes through main memory twice while it is loaded or written."""
         loading = 2 * FLOAT * self.steps["simple"].trained + TEXT_BYTES
-        frames = min(KEPT_BYTES, 3 * self._mean.video.pixels * self.amount.spans)
+        frames = min(1.5 * KEPT_BYTES, 3 * self._mean.video.pixels * self.amount.spans)  # with those that are being decoded
         rows = max(self.recipe.parts["simple"].rows, FULL_TOKENS * self.recipe.parts["refiner"].rows)
         prefetched = 3 * (PREFETCHED + 1) * rows * self._latent_bytes  # as read, stacked, and their noise
         return self.workers * (PROCESS_BYTES + frames + prefetched + max(loading, *(step.on_host for step in self.steps.values())))
@@ -234,13 +236,15 @@ class RunNeeds:
     def _step(self, part: str) -> Time:
         step, settings = self.mean_steps[part], self.recipe.parts[part]
         batches = settings.batch // settings.rows
-        share = ceil(batches / self.workers) / batches  # of the slowest worker
+        workers = 1 if part == "preview" else self.workers
+        share = ceil(batches / workers) / batches  # of the slowest worker
         busy = share * max(step.flops / self.speed, step.layers * LAYER_SECONDS)
         unused = busy * (1 - 1 / share / self.workers)  # by those with fewer batches, on average
         waiting = Time(share * step.copied / COPY_SPEED + step.trained * HOST_UPDATE_SECONDS * self.recipe.offloaded, busy=-unused)
+        waiting += Time(2 * (1 - 1 / workers) * FLOAT * step.trained / EXCHANGE_SPEED)
         if part in ON_WINDOWS:  # each worker decodes the same spans
             decoded = self._decoded(settings.steps * settings.batch, FITTED_WINDOWS_A_SPAN if part == "preview" else WINDOWS_A_SPAN)
-            return self._decoding(self.workers * decoded / settings.steps, busy=busy) + waiting
+            return self._decoding(workers * decoded / settings.steps, busy=busy) + waiting
         read = self._latents_read(part)
         uploading = Time(share * 2 * read * self._latent_bytes / COPY_SPEED)  # with their noise
         return self._overlapped(busy, ahead=read * self.amount.num_frames * self.host.drawing, threads=PREFETCHED) + uploading + waiting
@@ -265,7 +269,8 @@ class RunNeeds:
     def _preparing(self, part: str) -> Time:
         size, settings = self.recipe.sized, self.recipe.parts[part]
         if part == "vae":  # two passes fit its linear code, and one finds its statistics
-            windows = (min(most, settings.steps * settings.batch) for most in (FITTED_WINDOWS, FITTED_WINDOWS, STATISTICS_WINDOWS))
+            fitted, measured = (min(most, settings.steps * settings.batch) for most in (FITTED_WINDOWS, STATISTICS_WINDOWS))
+            windows = (fitted, fitted, STATISTICS_STRIDE * measured)
             once = self.amount.spans if self._all_stay_decoded else 0
             return self._decoding(once + sum(self._decoded(each, FITTED_WINDOWS_A_SPAN) for each in windows))
         if part in CONTROLS:

@@ -204,6 +204,8 @@ class _Planner:
         )
 
     def _way_out(self, recipe: ModelRecipe) -> str:
+        if self.target.workers > 1 and replace(self, target=replace(self.target, workers=1))._fitted(recipe) is not None:
+            return "leave out --workers, whose exchange of gradients takes GPU memory"
         free = _Planner(self.target, self.footage, {"card": recipe.card})
         wished = [name for name in ("checkpointing", "offloaded") if name in self.wishes and not getattr(recipe, name)]
         wished += [f"{part}.at_once" for part in recipe.parts if self._is_wished(part, "at_once")]

@@ -1,5 +1,6 @@
 """what a new model's run needs -> the lines of its plan"""
 
+import os
 import shutil
 from collections.abc import Sequence
 from math import isnan
@@ -61,7 +62,8 @@ def lacks_of_machine(needs: RunNeeds, *, folder: Path) -> list[str]:
     """Return warnings for the main memory and the disk that this machine lacks for a run that begins in `folder`."""
     lacks = list[str]()
     memory = _on_cpu(needs) if needs.recipe.device == "cpu" else needs.main_memory
-    if memory > total_bytes():
+    is_elsewhere = needs.workers > 1 and "RAY_ADDRESS" in os.environ
+    if memory > total_bytes() and not is_elsewhere:
         lacks.append(
             f"the run needs about {format_bytes(memory)} of main memory, and this machine has {format_bytes(total_bytes())}; under WSL, "
             "raise `memory` in .wslconfig"
@@ -94,7 +96,7 @@ def _time(needs: RunNeeds, target: Target, parts: Sequence[str]) -> str:
     if not parts:
         return "no part is left"
     encoding = f", of which {duration(needs.encoding_seconds)} encode the clips" if "simple" in parts else ""
-    devices = target.name if target.workers == 1 or needs.is_on_cpu else f"{target.workers} x {target.name}"
+    devices = target.name if target.workers == 1 or needs.is_on_cpu else f"{target.workers} x {target.name} in one machine"
     source = "its data sheet" if target.sheet else "a short measurement"
     return f"{duration(needs.left_seconds(parts))} on {devices}{encoding} (computed from {source})"
 

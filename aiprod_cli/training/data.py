@@ -136,7 +136,7 @@ def cache(
         if workers is None:
             examples = kept.encode_clips(used, watch=watch)
         else:
-            examples = [example for share in _on_workers(workers, encode, used, watch=watch) for example in share]
+            examples = [example for share in _on_workers(workers, encode, used, runs_model=True, watch=watch) for example in share]
     err.say(f"{len(examples)} of {len(rows)} clips are in {folder}; `aiprod data check` says why others are left out")
     if decode is not None:
         before = set(decode.glob("*.mp4"))
@@ -177,7 +177,7 @@ def caption(
 
     if workers is not None:
         with counted("describing", len(wordless)) as watch:
-            for more in _on_workers(workers, describe, with_caption_files(wordless), watch=watch):
+            for more in _on_workers(workers, describe, with_caption_files(wordless), runs_model=url is None, watch=watch):
                 remarks.faults.update(more.faults)
                 remarks.unheeded.update(more.unheeded)
     elif wordless:
@@ -195,11 +195,13 @@ def caption(
         raise typer.Exit(FAILED)
 
 
-def _on_workers(workers: int, work: Callable[[Sequence[T]], R], clips: Sequence[T], *, watch: Callable[[int], None]) -> list[R]:
+def _on_workers(
+    workers: int, work: Callable[[Sequence[T]], R], clips: Sequence[T], *, runs_model: bool, watch: Callable[[int], None]
+) -> list[R]:
     """Return the result of each share of the clips."""
     results = list[R]()
     done = 0
-    with interruptible(), closing(data_workers(workers, runs_model=True)(work, clips)) as coming:
+    with interruptible(), closing(data_workers(workers, runs_model=runs_model)(work, clips)) as coming:
         for share, result in coming:
             results.append(result)
             watch(done := done + len(share))

@@ -10,6 +10,10 @@ metadata:
 spec:
   # The head has no GPU, so the command names the device and the memory of each card.
   # The model is fetched to /data/cache. For weights of your own, put them below /data, and name them with --weights.
+  # To train a new model from an archive instead:
+  #   aiprod data split /data/archive -o /data/clips --workers 16 && aiprod data caption /data/clips --workers 2 &&
+  #   aiprod train /data/clips --folder /data/runs/mine --new-model specified --output /data/mine --workers 2
+  #   device=cuda card=h100 threads=8
   entrypoint: >-
     aiprod train /data/clips --folder /data/runs/zorb --trigger zorb --model wan2.2-5b --workers 2
     device=cuda memory=80
@@ -55,6 +59,9 @@ spec:
                 - {name: XDG_CACHE_HOME, value: /data/cache}
                 - {name: AIPROD_DATA, value: /data}
                 - {name: RAY_USAGE_STATS_ENABLED, value: "0"}
+                # With Ray's defaults, the task of a node that has vanished is not repeated for many minutes.
+                - {name: RAY_grpc_client_keepalive_time_ms, value: "10000"}
+                - {name: RAY_grpc_client_keepalive_timeout_ms, value: "5000"}
                 - {name: HF_TOKEN, valueFrom: {secretKeyRef: {name: aiprod, key: HF_TOKEN, optional: true}}}
               resources:
                 requests: {cpu: "4", memory: 16Gi}

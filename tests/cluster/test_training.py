@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from aiprod_components.training.whole.parts import REQUIRED
-from tests.support.cluster.network import BOOT, Network, until
+from tests.support.cluster.network import BOOT, ROOT, Network, until
 from tests.support.cluster.nodes import NO_CLOUD, ONE_MACHINE, SMALL
 from tests.support.models.t5 import write_mt5
 from tests.support.training.awkward import tone, write
@@ -18,6 +18,7 @@ pytestmark = [pytest.mark.hosts, pytest.mark.timeout(1800)]
 
 ENVIRONMENT = ONE_MACHINE | {
     "RAY_ADDRESS": "head:6379",
+    **dict(re.findall(r"(RAY_grpc\w+)=(\d+)", (ROOT / "docs/training-workers.md").read_text())),
     "RAY_AUTH_MODE": "disabled",
     "RAY_USAGE_STATS_ENABLED": "0",
     "XDG_CACHE_HOME": "/mnt/cache",

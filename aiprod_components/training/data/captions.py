@@ -102,11 +102,13 @@ def with_caption_files(rows: Sequence[Row]) -> list[tuple[Row, Path]]:
 
 
 def caption_into(targets: Sequence[tuple[Row, Path]], captioner: Captioner, *, hint: str, watch: Callable[[int], None]) -> Remarks:
-    """Write each clip's caption into its file. Other cores decode the next clips while the model answers."""
+    """Write each clip's caption into its file, unless that has one. Other cores decode the next clips while the model answers."""
     remarks = Remarks()
 
     def write(decoded: tuple[tuple[Row, Path], Future[list[Image.Image]]]) -> None:
         (row, file), frames = decoded
+        if _has_text(file):  # by the user meanwhile, or by a worker that was lost
+            return
         try:
             pictures = frames.result()
             instruction = VIDEO if len(pictures) > 1 else PICTURE
@@ -117,7 +119,8 @@ def caption_into(targets: Sequence[tuple[Row, Path]], captioner: Captioner, *, h
                 )
                 return
             caption = with_names(description, hint)
-            file.write_text(f"{caption}\n", encoding="utf-8")
+            if not _has_text(file):
+                file.write_text(f"{caption}\n", encoding="utf-8")
             if lacking := unheeded(caption, hint):
                 remarks.unheeded[row.name] = lacking
         except (AiprodError, OSError) as error:

@@ -150,7 +150,7 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
             batch, rng, generator = self._draw_clips(step)
             return {"loss": self.walk(batch, generator, rng=rng)[0]}
         batch, first, noise, levels, halves, appended, rng = self._batches.take(step)
-        noise = self.add_draft_error(batch, noise, halves, first=first, levels=levels)
+        noise = self._with_draft_error(batch, noise, halves, first=first, levels=levels)
         stress = self.recipe.stress
         return {"loss": self.velocity_error(batch, noise=noise, levels=levels, appended=appended, rng=rng, stress=stress)}
 
@@ -163,9 +163,8 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         if self.recipe.control is not None and self.recipe.control.own_steps:
             return {"held_out": (self.walk(batch, generator)[1] - batch.latents).square().mean()}
         first = torch.full((len(batch.latents), 1, 1, 1, 1), 1.0 if drafts is None else drafts.highest)
-        noise = torch.randn(batch.latents.shape, generator=generator)
+        noise = self.add_draft_error(batch, torch.randn(batch.latents.shape, generator=generator), generator, first=first)
         highest = first.expand_as(noise[:, :1])
-        noise = self.add_draft_error(batch, noise, self.draw_halves(batch, generator), first=first, levels=highest)
         appended = self.append_reference(batch)
         return {
             f"held_out_{level}": self.velocity_error(batch, noise=noise, levels=level * highest, appended=appended, rng=random.Random(0))
@@ -227,8 +226,11 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         halves = batch.halved()
         return halves + self.recipe.drafts.blur * torch.randn(halves.shape, generator=generator)
 
-    def add_draft_error(self, batch: Clips, plain: Latents, halves: Latents | None, *, first: ByClip, levels: Levels) -> Latents:
-        """Add the draft's error to the noise of a refiner."""
+    def add_draft_error(self, batch: Clips, plain: Latents, generator: torch.Generator, *, first: ByClip) -> Latents:
+        """Add the draft's error to the noise of a refiner, where no frame is given."""
+        return self._with_draft_error(batch, plain, self.draw_halves(batch, generator), first=first, levels=first.expand_as(plain[:, :1]))
+
+    def _with_draft_error(self, batch: Clips, plain: Latents, halves: Latents | None, *, first: ByClip, levels: Levels) -> Latents:
         if halves is None or self.upsampler is None:
             return plain
         plain, first, levels, clean = (each.to(self.device) for each in (plain, first, levels, batch.latents))

@@ -78,12 +78,12 @@ class SoundStreamObjective(Objective[SoundStreamRecipe, SoundStream]):
         return self._with_noise(self.source.draw(step, rng), rng)
 
     def loss(self, step: int) -> dict[str, Tensor]:
-        return {"loss": self.velocity_error(self._batches.take(step))}
+        return {"loss": self._error(self._batches.take(step))}
 
     def held_out(self) -> dict[str, Tensor]:
         """Return the error on held-out clips, with the same noise every time."""
-        batches = (self._with_noise(batch, random.Random(number)) for number, batch in enumerate(self.source.held_out()))
-        return mean_figures({"held_out": self.velocity_error(batch)} for batch in batches)
+        batches = enumerate(self.source.held_out())
+        return mean_figures({"held_out": self.velocity_error(batch, rng=random.Random(number))} for number, batch in batches)
 
     def _with_noise(self, batch: Clips, rng: random.Random) -> HeardClips:
         recipe, config, generator = self.recipe, self.vae.config, generator_of(rng.getrandbits(62))
@@ -97,8 +97,11 @@ class SoundStreamObjective(Objective[SoundStreamRecipe, SoundStream]):
         samples = batch.sounds(rng, seconds=seconds, rate=config.sample_rate)
         return HeardClips(batch, captions, samples, noise, levels, sound_levels, generator)
 
-    def velocity_error(self, drawn: HeardClips) -> Float[Tensor, ""]:
+    def velocity_error(self, batch: Clips, *, rng: random.Random) -> Float[Tensor, ""]:
         """Return the mean squared error of the velocity that is learned: the sound's, or with `listening` the pictures'."""
+        return self._error(self._with_noise(batch, rng))
+
+    def _error(self, drawn: HeardClips) -> Float[Tensor, ""]:
         model, recipe = self.model, self.recipe
         batch, captions, samples, noise, levels, sound_levels, generator = drawn
         context = self.prompts.encode(captions, video=batch.video)

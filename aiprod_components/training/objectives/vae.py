@@ -17,6 +17,7 @@ from aiprod_components.training.objectives.least_squares import fit_map, princip
 from aiprod_components.training.objectives.sources import Pixels, Source
 
 RIDGE = 1e-4
+STATISTICS_STRIDE = 4  # batches: neighbouring ones are cut from the same clips
 FAINTEST = 1e-2  # standard deviation that a component counts as having at least: plain clips have few
 
 
@@ -79,9 +80,10 @@ class VAEObjective(Objective[VAERecipe, VideoVAE]):
 
     def _latents_for_statistics(self) -> Tensor:
         """Encode clips that follow those of the last step."""
+        source, stride = (self.source, 1) if self.varied is None else (self.varied, STATISTICS_STRIDE)
         latents, clips = list[Tensor](), 0
         while clips < self.recipe.statistics_clips:
-            frames = self._batch(self.varied or self.source, self.recipe.batches + len(latents))
+            frames = self._batch(source, self.recipe.batches + stride * len(latents))
             latents.append(rearrange(self.model.posterior(frames).mu.float(), "b c t h w -> c (b t h w)").cpu())
             clips += len(frames)
         return torch.cat(latents, dim=1)

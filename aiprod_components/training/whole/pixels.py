@@ -2,12 +2,14 @@
 
 import random
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import cached_property
-from threading import Lock
+from threading import Condition
 
+import numpy as np
 import torch
 import torch.nn.functional as F
 from einops import rearrange
@@ -49,7 +51,8 @@ class FrameReader:
         self._decoders = ThreadPoolExecutor(self.threads, thread_name_prefix="decoder")
         self._decoding: dict[str, Future[dict[str, Frames]]] = {}  # one that has failed stays, and is not tried for each batch
         self._needed = set[str]()
-        self._lock = Lock()
+        self._bytes_in_work = 0
+        self._lock = Condition()
 
     def frames(self, span: Span) -> Frames:
         found = self._find(span)
@@ -77,16 +80,32 @@ class FrameReader:
     def _decode(self, span: Span) -> dict[str, Frames]:
         siblings, length = self._siblings[span.digest], span.video.num_frames
         video = replace(span.video, num_frames=max(each.start for each in siblings) + length)
-        with checked_again_on_failure(span.digest, default_facts()):
-            whole = read_film(span.file, video)
-        decoded: dict[str, Frames] = {}
-        for each in siblings:
-            own = whole if len(whole) == length else whole[each.start : each.start + length].copy()
-            decoded[each.name] = torch.from_numpy(own)
-            self._kept.put(each.name, decoded[each.name], nbytes=own.nbytes, needed=self._needed)
+        with self._room_for(3 * video.pixels), checked_again_on_failure(span.digest, default_facts()):
+            decoded = _cut_spans(read_film(span.file, video), siblings)
+            for name, frames in decoded.items():
+                self._kept.put(name, frames, nbytes=frames.nbytes, needed=self._needed)
         with self._lock:
             del self._decoding[span.digest]
         return decoded
+
+    @contextmanager
+    def _room_for(self, nbytes: int) -> Iterator[None]:
+        """Let fewer threads decode long clips: a minute takes 1.8 GB at the specified size."""
+        with self._lock:
+            self._lock.wait_for(lambda: not self._bytes_in_work or self._bytes_in_work + nbytes <= KEPT_BYTES // 2)
+            self._bytes_in_work += nbytes
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._bytes_in_work -= nbytes
+                self._lock.notify_all()
+
+
+def _cut_spans(whole: UInt8[np.ndarray, "T H W 3"], spans: Sequence[Span]) -> dict[str, Frames]:
+    """Copy the spans of a longer clip, so that each can be freed alone."""
+    views = {span.name: whole[span.start : span.start + span.video.num_frames] for span in spans}
+    return {name: torch.from_numpy(view if len(view) == len(whole) else view.copy()) for name, view in views.items()}
 
 
 def resized(frames: Frames, *, height: int, width: int) -> Frames:

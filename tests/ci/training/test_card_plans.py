@@ -1,15 +1,19 @@
 """A card and a time decide the settings of a new model, and the plan says what they buy."""
 
+import itertools
 import json
 import re
+import shutil
 from pathlib import Path
 
 import pytest
 
+from aiprod_capacity import training_host
 from aiprod_capacity.training_cards import target_of
 from aiprod_capacity.training_plan import fit_recipe, needs_of
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.training.tuning.checkpoints import CHECKPOINT
+from aiprod_components.training.whole.footage import check_footage
 from aiprod_components.training.whole.planning import note_run, plan_model
 from aiprod_components.training.whole.times import seconds_in
 from tests.support.commands import refused, run
@@ -22,7 +26,7 @@ OWNER = {"card": "gtx1070", "time": "6 weeks"}
 
 
 def fitted(**wishes):
-    recipe = fit_recipe(new_recipe("specified", hours=150, **wishes), None, wishes)
+    recipe = fit_recipe(new_recipe("specified", hours=150, threads=8, **wishes), None, wishes)
     return recipe, needs_of(recipe, None, target_of(recipe))
 
 
@@ -93,6 +97,7 @@ def test_a_size_that_cannot_fit_is_refused_with_one_that_does():
         (("card=gtx1070", "precision=bfloat16"), "which the GTX 1070 lacks; leave it out"),
         (("card=gtx1070", "offloaded=false"), "; leave out offloaded"),
         (("card=gtx1070", "refiner.at_once=4"), "; leave out refiner.at_once"),
+        (("card=gtx1070", "--workers", "2"), "; leave out --workers"),
         (("memory=3",), "--new-model small"),
         (("memory=0.4",), "no size of model fits"),
         (("card=voodoo",), "it is one of .* GTX 1070"),
@@ -109,7 +114,7 @@ def test_a_plan_that_cannot_be_made_is_refused_with_a_way_out(settings, said, tm
 
 
 def test_the_manual_shows_the_plan_of_the_owners_card(tmp_path):
-    result = plan_for_hours("card=gtx1070", "time=6 weeks", place=tmp_path)
+    result = plan_for_hours("card=gtx1070", "time=6 weeks", "threads=8", place=tmp_path)
     assert result.exit_code == 0, result.output
     lines = [line.rstrip() for line in result.stdout.replace(str(tmp_path / "clips"), "clips").splitlines()]
     assert "\n".join(lines) in PAGE.read_text()
@@ -139,3 +144,28 @@ def test_a_plan_is_one_json_document(tmp_path):
     (planned,) = json.loads(plan_for_hours("card=gtx1070", "--json", place=tmp_path).stdout)["runs"]
     assert planned["results"] == [] and planned["recipe"]["card"] == "gtx1070"
     assert "vae" in [row["part"] for row in planned["plan"]]
+
+
+def time_on_h100s(workers, *, threads):
+    wishes = {"card": "h100", "threads": threads}
+    recipe = fit_recipe(new_recipe("specified", hours=150, **wishes), None, wishes, workers=workers)
+    return needs_of(recipe, None, target_of(recipe, workers=workers)).time_left(recipe.trained_parts)
+
+
+def test_the_plan_counts_cores_and_workers():
+    starved, fed, eight = time_on_h100s(1, threads=1), time_on_h100s(1, threads=16), time_on_h100s(8, threads=128)
+    assert starved.busy == pytest.approx(fed.busy, rel=0.01)
+    assert starved.seconds > starved.host > 2 * fed.seconds
+    assert fed.seconds / 8 < eight.seconds < fed.seconds / 3
+
+
+def test_the_plan_times_the_users_clips_once(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    clock = itertools.count(step=60.0)  # each timed piece of work takes a minute
+    monkeypatch.setattr(training_host, "cpu_seconds", lambda: next(clock))
+    recipe = new_recipe("tiny", data=str(write_footage(tmp_path / "clips")), size=SIZE, card="h100", threads=1)
+    footage = check_footage(recipe, Watching())
+    first = needs_of(recipe, footage, target_of(recipe))
+    assert first.time_of("vae").host == pytest.approx(3 * 60, rel=0.15)  # three clips; their mean length is rounded
+    shutil.rmtree(tmp_path / "clips")
+    assert needs_of(recipe, footage, target_of(recipe)).seconds == first.seconds

@@ -3,6 +3,7 @@
 import hashlib
 import random
 import threading
+import time
 from collections import Counter
 from pathlib import Path
 
@@ -10,6 +11,8 @@ import numpy as np
 import pytest
 
 from aiprod_components.errors import InvalidMediaError
+from aiprod_components.training.data.captions import write_captions
+from aiprod_components.training.data.rows import read_rows
 from aiprod_components.training.prefetching import Prefetcher, prefetching
 from aiprod_components.training.tuning.skipped_steps import Fault, SkippedSteps
 from aiprod_components.training.tuning.supervision import outlast_damage
@@ -19,6 +22,7 @@ from aiprod_components.training.whole.pixels import CropSource, FrameReader
 from aiprod_components.training.whole.sizes import Crop
 from aiprod_components.training.whole.sources import Pool, SpanSource
 from aiprod_components.values import VideoShape
+from tests.support.training.awkward import moving, write
 from tests.support.training.runs import Quiet
 
 VIDEO = VideoShape(5, 40, 40, 16.0)
@@ -124,3 +128,32 @@ def test_a_clip_that_spoils_many_batches_is_checked_again_but_not_for_ever():
     with pytest.raises(InvalidMediaError):
         outlast_damage(train, Quiet())
     assert starts == ["0.mp4", "1.mp4", "0.mp4"]
+
+
+def test_clips_that_fill_the_memory_are_decoded_one_at_a_time(decoded, monkeypatch):
+    decoder, read_film = threading.Lock(), pixels.read_film
+
+    def read_alone(file, video):
+        assert decoder.acquire(blocking=False)
+        time.sleep(0.05)
+        decoder.release()
+        return read_film(file, video)
+
+    monkeypatch.setattr(pixels, "read_film", read_alone)
+    spans = archive(4, spans=16)
+    with prefetching(FrameReader(spans, threads=4).frames, spans[::16], threads=4) as coming:
+        assert [len(frames.result()) for _, frames in coming] == [5] * 4
+
+
+def test_a_caption_that_is_written_by_hand_meanwhile_stays(tmp_path):
+    class Captioner:
+        at_once = 1
+
+        def describe(self, pictures, instruction):
+            (tmp_path / "b.txt").write_text("mine")
+            return "A square."
+
+    for name in "ab":
+        write(tmp_path / f"{name}.mp4", moving(9), caption=None, heard=False)
+    write_captions(read_rows(tmp_path), Captioner(), watch=lambda done: None)
+    assert [row.caption for row in read_rows(tmp_path)] == ["A square.", "mine"]
