@@ -163,6 +163,7 @@ def _train(
         _try_largest(recipe, flow, watcher)
         loop.optimizer.zero_grad()
         result.trained.zero_grad()
+        loop.connect()  # or DDP would expect the first step to use all layers that this pass has used
     elif is_first():
         result.set_aside(run.folder / CHECKPOINTS / name_of_step(loop.step, label))
     with bar as show:
