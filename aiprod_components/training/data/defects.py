@@ -43,10 +43,14 @@ def find_bars(brightest: UInt8[np.ndarray, "H W"], *, black: int = 0) -> Bars:
     is_lit = brightest > black + BLACK
     top, bottom = _black_borders(is_lit)
     left, right = _black_borders(is_lit.T)
-    inside = is_lit[top : len(is_lit) - bottom, left : is_lit.shape[1] - right]
-    rows = (top, bottom) if _are_bars(top, bottom, inside) else (0, 0)
-    columns = (left, right) if _are_bars(left, right, inside.T) else (0, 0)
-    return Bars(*rows, *columns)
+    rows = slice(top, len(is_lit) - bottom)
+    columns = slice(left, is_lit.shape[1] - right)
+    if _are_bars(top, bottom, is_lit[rows, columns]) and _are_bars(left, right, is_lit[rows, columns].T):
+        return Bars(top, bottom, left, right)
+    # The edge of one pair alone runs along the whole frame.
+    if _are_bars(top, bottom, is_lit[rows]):
+        return Bars(top=top, bottom=bottom)
+    return Bars(left=left, right=right) if _are_bars(left, right, is_lit[:, columns].T) else Bars()
 
 
 def is_blank(picture: UInt8[np.ndarray, "h w 3"]) -> bool:
