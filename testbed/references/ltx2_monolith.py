@@ -80,7 +80,11 @@ class Monolith:
         return other
 
     def _load(self, folder: str) -> LTX2VideoTransformer3DModel:
-        return LTX2VideoTransformer3DModel.from_pretrained(self._family.folder / folder, dtype=self._family.dtype)
+        transformer: Any = LTX2VideoTransformer3DModel.from_pretrained(self._family.folder / folder, dtype=self._family.dtype)
+        # Weights that are mapped from a file lie at any address, by which some CPUs round a product of one row.
+        for weight in transformer.parameters():
+            weight.data = weight.data.clone()
+        return transformer
 
     def text_to_video(self, sampling: Sampling, generator: torch.Generator, **request: Any) -> Made:
         return self._run(self.pipe, sampling, generator, request)
