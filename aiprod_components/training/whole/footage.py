@@ -197,7 +197,8 @@ def _set_apart(clips: Sequence[Clip], place: str) -> list[Clip]:
     videos = list({clip.digest: clip for clip in clips if _is_video(clip)}.values())
     if len(videos) < 2:
         raise InvalidRequestError(
-            f"{place} has fewer than two videos that can be used, and one is held out; add more, or divide a film with `aiprod data split`",
+            f"{place} has fewer than two videos that can be used, and one is held out; add more, or divide a film with "
+            "`aiprod data split`, a short one with --longest 2",
             field="data",
         )
     count = min(max(round(HELD_OUT_SHARE * len(videos)), 1), MOST_HELD_OUT)

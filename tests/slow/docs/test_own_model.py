@@ -5,8 +5,8 @@ The captioner and the text encoder are the published ones. Only the number of st
 
 import pytest
 
+from testbed.footage import phone_clip
 from tests.support.docs.reader import Reader, runs
-from tests.support.footage import footage
 from tests.support.published import published
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.timeout(3600)]
@@ -25,7 +25,8 @@ STAGES = {"text_encoder", "optical_flow", "denoiser", "upsampler", "refiner", "v
 def owner(tmp_path):
     published("google/flan-t5-small", with_weights=False)
     with Reader(tmp_path / "home", real_hub=True) as reader:
-        reader.copy(footage("bigbuckbunny"), "film.mp4")
+        # Eight seconds give two clips, of which one is held out.
+        (reader.folder / "film.mp4").write_bytes(phone_clip(200, width=1280, height=720, frame_rate=25, has_sound=True))
         frames = reader.frames("film.mp4")
         frames[0].to_image().save(reader.folder / "first.png")
         frames[50].to_image().save(reader.folder / "last.png")
