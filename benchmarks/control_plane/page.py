@@ -47,6 +47,7 @@ def parts() -> dict[str, str]:
         "control_plane queue": _queue(queue),
         "control_plane tenants": _tenants(read("control_plane_tenants")),
         "control_plane load": _load(read("control_plane_load")),
+        "control_plane soak": _soak(read("control_plane_soak")),
         "control_plane routing": _routing(read("control_plane_routing")),
         "control_plane overload": _overload(read("control_plane_overload")),
         "control_plane needs": _needs(costs, queue),
@@ -90,6 +91,14 @@ def _load(result: Mapping[str, Any]) -> str:
     rows = [(kind, *(each[kind] for each in samples)) for kind in samples[0]]
     text = LOAD.format(**result, saw=result["watchers_saw"].get("completed", 0), measured=measured(result))
     return text + table(("", *(str(number + 1) for number in range(len(samples)))), rows)
+
+
+def _soak(result: Mapping[str, Any]) -> str:
+    outcomes = ", ".join(f"{count:,} {name}" for name, count in sorted(result["outcomes"].items()))
+    *_, last = result["bytes"].values()
+    rows = [(kind, f"{last[kind] / 1e6:.0f} MB", f"{growth / 1000:.2f} kB") for kind, growth in result["bytes a job"].items()]
+    text = f"{result['jobs']:,} jobs on {result['database']}: {outcomes}. {measured(result)}\n\n"
+    return text + table(("", "memory at the end (USS)", "growth a job, over the second half"), rows)
 
 
 def _routing(result: Mapping[str, Any]) -> str:
