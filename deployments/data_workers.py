@@ -1,6 +1,8 @@
 """films or clips -> shares of them -> tasks of Ray Data, which read and write a disk that all nodes see"""
 
 import logging
+import pickle
+import warnings
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -32,7 +34,6 @@ class DataWorkers:
             import ray.data
         except ImportError as error:
             raise ConfigError(f"--workers needs Ray Data; install it with: {install_command('train')}") from error
-        from ray.cloudpickle import dumps, loads
         from ray.exceptions import RayError
 
         size = min(ceil(len(items) / self.workers), LARGEST_SHARE) if self.runs_model else 1
@@ -40,17 +41,19 @@ class DataWorkers:
         with worker_cluster(self.workers, uses_gpu=False):
             ray.data.DataContext.get_current().enable_progress_bars = False
             logging.getLogger("ray.data").setLevel(logging.ERROR)
-            rows = [{"number": number, "share": dumps(share)} for number, share in enumerate(shares)]
+            # Without `max_retries`, a share that kills its worker would be tried for ever. Ray Data takes it until 2.63.
+            warnings.filterwarnings("ignore", message="`ray_remote_args` is deprecated")
+            rows = [{"number": number, "share": pickle.dumps(share)} for number, share in enumerate(shares)]
             results = ray.data.from_items(rows, override_num_blocks=len(rows)).map(
                 partial(_do_share, work, Path.cwd()),
-                compute=ray.data.TaskPoolStrategy(size=self.workers),
+                compute=ray.data.TaskPoolStrategy(size=min(self.workers, len(rows))),
                 num_cpus=1,
                 num_gpus=int(self.runs_model and "GPU" in ray.cluster_resources()),
                 max_retries=LOSSES,
             )
             try:
                 for row in results.iter_rows():
-                    if isinstance(result := loads(row["result"]), AiprodError):
+                    if isinstance(result := pickle.loads(row["result"]), AiprodError):
                         raise result
                     yield shares[row["number"]], result
             except RayError as error:
@@ -59,11 +62,10 @@ class DataWorkers:
 
 
 def _do_share(work: Callable[[Any], object], directory: Path, row: dict[str, Any]) -> dict[str, Any]:
-    from ray.cloudpickle import dumps, loads
 
     try:
         enter_directory(directory)
-        result = work(loads(row["share"]))
+        result = work(pickle.loads(row["share"]))
     except AiprodError as error:
         result = error
-    return {"number": row["number"], "result": dumps(result)}
+    return {"number": row["number"], "result": pickle.dumps(result)}

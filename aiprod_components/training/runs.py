@@ -13,7 +13,7 @@ from aiprod_components.training.tuning.dataset import Watcher
 from aiprod_components.training.tuning.loop import Observer
 from aiprod_components.training.tuning.ranks import set_threads, wait_for_all
 from aiprod_components.training.tuning.recipe import TuningRecipe
-from aiprod_components.training.tuning.trackers import Trackers
+from aiprod_components.training.tuning.trackers import Trackers, load_tracker
 from aiprod_components.training.whole.recipe import ModelRecipe
 
 ProgressBar = AbstractContextManager[Callable[[int], None]]
@@ -54,6 +54,8 @@ class Training:
         self.train_parts(watcher)
 
     def begin(self, watcher: Watcher) -> None:
+        for kind in self.recipe.report_to:  # once it is noted, one that is missing would fail every later start
+            load_tracker(kind)
         with full_disk_errors(self.folder):
             self.note(watcher)
 

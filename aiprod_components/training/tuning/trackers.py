@@ -3,6 +3,7 @@
 from collections.abc import Callable, Mapping, Sequence
 from importlib import import_module
 from pathlib import Path
+from types import ModuleType
 from typing import Any, Literal, Protocol
 
 from aiprod_components.errors import InvalidRequestError
@@ -39,6 +40,14 @@ class _Project:
         self._library.log(dict(figures), step=step)
 
 
+def load_tracker(kind: TrackerName) -> ModuleType:
+    """Import a tracker's library. Raises InvalidRequestError if it is not installed."""
+    try:
+        return import_module("torch.utils.tensorboard" if kind == "tensorboard" else kind)
+    except ImportError as error:
+        raise InvalidRequestError(f"report_to names {kind}, which is not installed; run: pip install {kind}", field="report_to") from error
+
+
 class Trackers:
     """The trackers of the run with this `name`, on the first rank. Raises InvalidRequestError for one that is not installed."""
 
@@ -48,12 +57,8 @@ class Trackers:
         self._say = say
         self._trackers: list[Tracker] = []
         for kind in report_to if is_first() else ():
-            try:
-                tracker = TensorBoard(folder) if kind == "tensorboard" else _Project(import_module(kind), name=name, settings=settings)
-            except ImportError as error:
-                message = f"report_to names {kind}, which is not installed; run: pip install {kind}"
-                raise InvalidRequestError(message, field="report_to") from error
-            self._trackers.append(tracker)
+            library = load_tracker(kind)
+            self._trackers.append(TensorBoard(folder) if kind == "tensorboard" else _Project(library, name=name, settings=settings))
 
     def observer(self, part: str, *, earlier_steps: int) -> Observer:
         """Return the observer of a part. Its steps follow the `earlier_steps` of other parts, since trackers take no step twice."""

@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+import sys
 from pathlib import Path
 
 import pytest
@@ -74,6 +75,14 @@ def test_a_cache_entry_that_is_damaged_during_a_run_is_made_again(kind, clips, t
     result = run_train(str(tmp_path / "run"))
     assert "the cache entry for" in result.stderr and "resumes from step 2" in result.stderr, result.output
     assert (tmp_path / "run/zorb.safetensors").read_bytes() == whole.read_bytes()
+
+
+def test_a_tracker_that_is_missing_does_not_stay_in_the_recipe(clips, tmp_path, monkeypatch):
+    monkeypatch.setitem(sys.modules, "wandb", None)
+    with pytest.raises(Killed):
+        carry_out(planned(clips, tmp_path / "run", steps=2, save_every_seconds=0.001), watcher=Quiet(1))
+    assert "pip install wandb" in run_train(str(tmp_path / "run"), "report_to=[wandb]").stderr
+    assert run_train(str(tmp_path / "run")).exit_code == 0
 
 
 def test_a_later_start_hashes_only_the_clips_that_have_changed(clips, tmp_path, monkeypatch):
