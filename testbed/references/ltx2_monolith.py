@@ -23,6 +23,7 @@ from torch import Tensor
 from aiprod_components.architectures.ltx2 import text_encoder
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.calls import Guidance, Sampling
+from testbed.references.aligned import align_weights
 
 # What a call of the few predefined steps must say, or it asks the network three times a step.
 UNGUIDED = {
@@ -81,9 +82,7 @@ class Monolith:
 
     def _load(self, folder: str) -> LTX2VideoTransformer3DModel:
         transformer: Any = LTX2VideoTransformer3DModel.from_pretrained(self._family.folder / folder, dtype=self._family.dtype)
-        # Weights that are mapped from a file lie at any address, by which some CPUs round a product of one row.
-        for weight in transformer.parameters():
-            weight.data = weight.data.clone()
+        align_weights(transformer)
         return transformer
 
     def text_to_video(self, sampling: Sampling, generator: torch.Generator, **request: Any) -> Made:

@@ -23,6 +23,7 @@ from aiprod_components.local import run_plan
 from aiprod_components.pipelines import parse_request
 from aiprod_components.stages import make_stage, stages_of
 from aiprod_components.values import Picture
+from testbed.references.aligned import align_weights
 
 CPU = torch.device("cpu")
 NO_LORAS: Mapping[str, float] = {}
@@ -49,6 +50,7 @@ class Apart:
     @cached_property
     def whole(self) -> Any:
         pipeline = diffusers.DiffusionPipeline.from_pretrained(self.family.folder)
+        align_weights(*pipeline.components.values())
         pipeline.set_progress_bar_config(disable=True)
         # torch multiplies a strided input in another order if the weight could be trained, as in Mochi's decoder.
         pipeline.vae.requires_grad_(False)

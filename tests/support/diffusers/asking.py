@@ -15,6 +15,7 @@ from aiprod_components.local import LocalStages, run_plan
 from aiprod_components.media.encode import encode_chunks
 from deployments.service.reading.body import parse_json
 from deployments.service.reading.request_reader import RequestReader
+from testbed.references.aligned import align_weights
 from tests.support.bodies import image_url
 from tests.support.small_videos import run_steps
 
@@ -45,6 +46,7 @@ class Served:
 
     def whole(self, kind=diffusers.DiffusionPipeline):
         pipeline = kind.from_pretrained(self.family.folder)
+        align_weights(*pipeline.components.values())
         pipeline.set_progress_bar_config(disable=True)
         return pipeline
 
