@@ -23,6 +23,7 @@ log = logger(__name__)
 BUSY_SECONDS = 30.0  # how long a writer waits for another one
 SQLITE_NEEDED = (3, 35)  # has RETURNING
 PAGE_BYTES = 4096
+CACHED_PAGES = 64
 LOG_PAGES = 1000  # after which SQLite reuses its log by default
 LOG_SHARE = 0.05  # of a disk that is too small for those
 MOUNTS = Path("/proc/self/mounts")
@@ -79,6 +80,9 @@ def _set_up(log_pages: int, connection: sqlite3.Connection, record: object) -> N
     connection.execute("PRAGMA foreign_keys = ON")
     connection.execute("PRAGMA secure_delete = ON")  # overwrites deleted prompts; only some builds do so by default
     connection.execute(f"PRAGMA wal_autocheckpoint = {log_pages}")
+    # Each connection has a cache, which any other's commit empties. The next thread fills it again from its own arena of malloc,
+    # so with the default of 2 MB a process grows in steps for hours. The system caches the file anyway.
+    connection.execute(f"PRAGMA cache_size = {CACHED_PAGES}")
 
 
 def _use_write_ahead_log(connection: sqlite3.Connection) -> None:
