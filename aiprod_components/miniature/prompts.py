@@ -53,6 +53,8 @@ def language_of(prompt: str) -> str:
     foreign, unknown = {word for word in words if not vocabularies()["en"].has(word)}, dict[str, int]()
     for language in dict.fromkeys((*SMALL_WORDS, *lexicons())):  # the most spoken ones first
         known = vocabularies()[language]
+        if not letters and language not in head_start and foreign and not runs and not any(map(known.has, foreign)):
+            continue  # it knows no word that English lacks
         parts = [*(word for word in words if not known.has(word)), *(part for run in runs for _, part in known.rest(run))]
         # Among a hundred lexicons some have an English word by chance: "a bird", "a cat playing piano".
         may_be_english = not letters and language not in head_start and (parts or text.casefold().startswith("a "))
