@@ -4,7 +4,7 @@ import hashlib
 import json
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, fields, is_dataclass, replace
-from functools import cached_property
+from functools import cache, cached_property
 from typing import Any, ClassVar, Generic, TypeVar
 
 from aiprod_components.values import LatentGrid, Upload
@@ -144,13 +144,19 @@ def begin_with(plan: Plan, first: Plan, *, name: str, instead_of: Upload) -> Pla
 
 def parts_of(value: object) -> Iterator[object]:
     """Yield a value and everything inside its tuples and dataclasses."""
-    yield value
-    if isinstance(value, tuple):
-        for item in value:
-            yield from parts_of(item)
-    elif is_dataclass(value):
-        for field in fields(value):
-            yield from parts_of(getattr(value, field.name))
+    waiting = [value]
+    while waiting:
+        yield (part := waiting.pop())
+        if isinstance(part, tuple):
+            waiting += reversed(part)
+        elif names := _field_names(type(part)):
+            waiting += [getattr(part, name) for name in reversed(names)]
+
+
+@cache
+def _field_names(kind: type) -> tuple[str, ...]:
+    """Return the fields of a dataclass, and none of another class. A job asks this for thousands of parts."""
+    return tuple(field.name for field in fields(kind)) if is_dataclass(kind) else ()
 
 
 def refs_in(value: object) -> Iterator[Ref[Any]]:
@@ -169,8 +175,8 @@ def _map_parts(value: Any, kind: type[Any], resolve: Callable[[Any], object]) ->
         return resolve(value)
     if isinstance(value, tuple):
         return tuple(_map_parts(item, kind, resolve) for item in value)
-    if is_dataclass(value) and not isinstance(value, type) and any(isinstance(part, kind) for part in parts_of(value)):
-        return replace(value, **{field.name: _map_parts(getattr(value, field.name), kind, resolve) for field in fields(value)})
+    if (names := _field_names(type(value))) and any(isinstance(part, kind) for part in parts_of(value)):
+        return replace(value, **{name: _map_parts(getattr(value, name), kind, resolve) for name in names})
     return value
 
 

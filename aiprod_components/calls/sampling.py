@@ -1,6 +1,7 @@
 """What calls say about sampling: noise levels and guidance, and the latents, LoRAs and sounds that take part in it."""
 
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import TYPE_CHECKING, Literal
 
 from aiprod_components.calls.partial_guidance import PartialGuidance
@@ -98,7 +99,7 @@ class Sampling:
         """Return the passes that a step from noise level `sigma` needs. Each predicts video and audio together."""
         return tuple(dict.fromkeys(self.guidance.passes_at(sigma) + self.audio_guidance.passes_at(sigma)))
 
-    @property
+    @cached_property
     def network_calls(self) -> int:
         *starts, last = (len(self.passes_at(sigma)) for sigma in self.sigmas[:-1])
         return sum(starts) * EVALUATIONS[self.sampler] + last - self.skipped_in(self.num_inference_steps)
