@@ -5,6 +5,7 @@ import time
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 
+from aiprod_components.kernels.freed_memory import return_freed_memory
 from deployments.autoscaling.publisher import LiveWorkPublisher
 from deployments.config.settings import ApiArgs, DispatcherConfig
 from deployments.dispatcher.known_stages import KnownStages
@@ -88,6 +89,7 @@ class Maintenance:
         self._storage.database.run_deletion(self._storage.ended.purge, self._args.analytics.kept_days)
         self._storage.database.run_deletion(self._storage.acts.purge, self._args.analytics.kept_days)
         self.empty_database_log()
+        return_freed_memory()  # or each thread's arena of malloc would keep the most that it has ever held
 
     def empty_database_log(self) -> None:
         """Clear what any process has deleted from SQLite's write-ahead log."""

@@ -24,6 +24,8 @@ BUSY_SECONDS = 30.0  # how long a writer waits for another one
 SQLITE_NEEDED = (3, 35)  # has RETURNING
 PAGE_BYTES = 4096
 CACHED_PAGES = 64
+# Of each connection. A list of ids makes another statement for each length, and at some 20 kB each the default of 128 fills for hours.
+CACHED_STATEMENTS = 32
 LOG_PAGES = 1000  # after which SQLite reuses its log by default
 LOG_SHARE = 0.05  # of a disk that is too small for those
 MOUNTS = Path("/proc/self/mounts")
@@ -51,7 +53,8 @@ def make_sqlite_engine(url: URL, to_json: Callable[[Any], str]) -> Engine:
             kind,
         )
     # Without an isolation level the driver starts no transactions by itself; `_begin` does.
-    engine = create_engine(url, connect_args={"isolation_level": None, "timeout": BUSY_SECONDS}, json_serializer=to_json, **POOL)
+    options = {"isolation_level": None, "timeout": BUSY_SECONDS, "cached_statements": CACHED_STATEMENTS}
+    engine = create_engine(url, connect_args=options, json_serializer=to_json, **POOL)
     event.listen(engine, "connect", partial(_set_up, _log_pages(file)))
     event.listen(engine, "begin", partial(_begin, Turnstile(file)))
     return engine
