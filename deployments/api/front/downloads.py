@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import ExitStack
 from contextvars import Context
 from typing import Any
+from weakref import WeakValueDictionary
 
 from ray.exceptions import RayError
 from ray.serve.exceptions import RayServeException
@@ -53,13 +54,15 @@ class Downloads:
     def __init__(self, read: ReadRange) -> None:
         self._read = read
         self._reading = asyncio.Semaphore(READS_AT_ONCE)
+        self._next_of = WeakValueDictionary[str, asyncio.Lock]()  # one download of each tenant waits to read, so tenants take turns
         self._held = Counter[str]()
 
     async def send(self, file: FileRange, write: WriteChunk, *, tenant: str) -> None:
         """Write a range in chunks. Raises UnavailableError if it cannot be read to its end."""
         start, wanted = file.start, FIRST_PART_BYTES
         while start < file.end:
-            await self._reading.acquire()
+            async with self._next_of.setdefault(tenant, asyncio.Lock()):
+                await self._reading.acquire()
             turn = Turn(self._reading.release, TURN_SECONDS)  # reads that hang must not hold up the others
             room = min(BUDGET_BYTES // 2 - self._held[tenant], BUDGET_BYTES - self._held.total())
             size = max(min(wanted, room), CHUNK_BYTES)
@@ -75,7 +78,7 @@ class Downloads:
             held.callback(part.drop)
             part.data = await self._fetch(file, turn)
             if len(part.data) != file.end - file.start:
-                raise UnavailableError(f"the file has changed at byte {file.start}; download it again")
+                raise UnavailableError(f"the file has changed or is gone at byte {file.start}; download it again")
             held.callback(asyncio.get_running_loop().call_later(HOLD_SECONDS, part.drop).cancel)
             while chunk := part.data[sent : sent + CHUNK_BYTES]:
                 await write(chunk, file.start + sent)
