@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 from functools import partial
 
+from aiprod_components.errors import MissingArtifactError
 from deployments.api.request_metrics import count_overload
 from deployments.jobs.threads import in_database_thread
 from deployments.service.auth import LOCAL_TENANT
@@ -24,7 +25,11 @@ class FrontCalls:
         return await in_database_thread(self._storage.keys.find_tenants, keys)
 
     async def read_file(self, part: FileRange) -> bytes:
-        return await in_store_thread(partial(self._storage.artifacts.get_range, part.key, start=part.start, end=part.end))
+        """Return no bytes of a file that was deleted meanwhile: Serve would log an exception as an error."""
+        try:
+            return await in_store_thread(partial(self._storage.artifacts.get_range, part.key, start=part.start, end=part.end))
+        except MissingArtifactError:
+            return b""
 
     async def count_overload(self, refusals: Mapping[str, int]) -> None:
         for protocol, count in refusals.items():

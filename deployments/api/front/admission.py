@@ -6,8 +6,9 @@ A long backlog that goes on growing is cut to what can be answered soon.
 
 import asyncio
 import time
-from collections import deque
-from collections.abc import Callable
+from collections import Counter, deque
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -16,6 +17,7 @@ from aiprod_components.errors import OverloadedError
 MOST_TURNS = 16  # enough to keep an ingress busy, and few enough that it answers soon
 MOST_TURNS_OF_TENANT = 8
 MOST_WAITING = 3000  # of one tenant
+MOST_WAITING_BYTES = 2 * 10**9  # of one tenant
 TURN_SECONDS = 1.0  # after which a request is taken to wait for something else than the ingress's CPU
 # A request that is known to wait, as for its video, keeps its turn twice as long as quick answers take now, within these seconds.
 SHORTEST_WAITING_TURN, LONGEST_WAITING_TURN = 0.03, 0.25
@@ -95,26 +97,40 @@ class Admission:
         self._answer_seconds = 0.0
         self._inside: dict[str, int] = {}
         self._backlogs: dict[str, _Backlog] = {}  # that of the latest turn is last
+        self._waiting_bytes = Counter[str]()
 
     def has_room(self, tenant: str) -> bool:
         """Return whether a request of the tenant would get its turn at once."""
         return tenant not in self._backlogs and self._may_enter(tenant)
 
-    async def enter(self, tenant: str, *, may_wait: bool = False) -> Turn:
+    async def enter(self, tenant: str, *, may_wait: bool = False, nbytes: int = 0) -> Turn:
         """Wait for a turn, and end it when the answer begins. Raises OverloadedError.
 
-        `may_wait`: the answer may take long without any work.
+        `may_wait`: the answer may take long without any work. `nbytes`: the memory that the request holds while it waits.
         """
         if self.has_room(tenant):
             self._count(tenant, 1)
         else:
-            await self._wait(tenant)
+            with self._holding(tenant, nbytes):
+                await self._wait(tenant)
         seconds = min(max(2 * self._answer_seconds, SHORTEST_WAITING_TURN), LONGEST_WAITING_TURN) if may_wait else TURN_SECONDS
         return Turn(partial(self._leave, tenant), seconds, partial(self._note_answer, self._clock()))
 
     def _note_answer(self, admitted_at: float) -> None:
         if (seconds := self._clock() - admitted_at) < TURN_SECONDS:
             self._answer_seconds += SMOOTHING * (seconds - self._answer_seconds)
+
+    @contextmanager
+    def _holding(self, tenant: str, nbytes: int) -> Iterator[None]:
+        if self._waiting_bytes[tenant] + nbytes > MOST_WAITING_BYTES:
+            raise OverloadedError(REFUSAL)
+        self._waiting_bytes[tenant] += nbytes
+        try:
+            yield
+        finally:
+            self._waiting_bytes[tenant] -= nbytes
+            if not self._waiting_bytes[tenant]:
+                del self._waiting_bytes[tenant]
 
     async def _wait(self, tenant: str) -> None:
         now = self._clock()

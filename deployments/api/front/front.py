@@ -25,7 +25,7 @@ TELLING_SECONDS = 1.0  # between two reports of refusals
 
 
 class Front:
-    """`ingress` returns a handle to the ingresses. Health checks have turns of their own, in `probes`."""
+    """`ingress` returns a handle to the ingresses. Health checks take turns in `probes`, by their address and kind."""
 
     def __init__(self, ingress: Callable[[], Awaitable[Any]]) -> None:
         self._ingress = ingress

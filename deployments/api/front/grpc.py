@@ -1,12 +1,16 @@
 """The front for gRPC: `add_video_service` stands in `grpc_servicer_functions`, in the place of the generated function."""
 
+import asyncio
+import logging
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import Any
 
 import grpc
 from google.protobuf.descriptor import MethodDescriptor
+from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
+from ray.serve.exceptions import RequestCancelledError
 
 from aiprod_components.errors import AiprodError, OverloadedError, UnavailableError
 from deployments import ray_internals
@@ -42,12 +46,18 @@ def add_video_service(servicer: object, server: grpc.aio.Server) -> None:
         add_VideoServiceServicer_to_server(servicer, server)
         return
     getattr(server, ray_internals.keep_handlers)(SERVICE.full_name)
+    logging.getLogger("asyncio").addFilter(_is_worth_a_line)
 
     def forward_of(rpc: MethodDescriptor) -> Forward:
         kind = ray_internals.grpc_kind.load()(_kind_of(rpc))
         return getattr(server, ray_internals.make_handler)(f"/{SERVICE.full_name}/{rpc.name}", kind)
 
     server.add_generic_rpc_handlers([front_handlers(own_front(), forward_of)])
+
+
+def _is_worth_a_line(record: logging.LogRecord) -> bool:
+    """Drop the traceback of a task that Serve leaves waiting for the next message when a client cancels its call."""
+    return not (record.exc_info and isinstance(record.exc_info[1], RequestCancelledError | StopAsyncIteration))
 
 
 def front_handlers(front: Front, forward_of: Callable[[MethodDescriptor], Forward]) -> grpc.GenericRpcHandler:
@@ -74,27 +84,29 @@ class _Rpc:
         self._front = front
 
     async def answer(self, request: Any, context: Any) -> bytes:
-        async with self._turn(context):
+        async with self._turn(request, context):
             return await self._forward(request, context)
 
     async def stream(self, request: Any, context: Any) -> None:
-        async with self._turn(context) as (turn, tenant):
-            async for message in self._forward(request, _Marked(context)):
+        async with self._turn(request, context) as (turn, tenant), _cancelling(self._forward(request, _Marked(context))) as messages:
+            async for message in messages:
                 turn.end()
-                if (chunks := FileChunks.parse(message)) is None:
-                    await context.write(message)
-                else:
+                only_brings_status = not message and context.code()
+                if (chunks := FileChunks.parse(message)) is not None:
                     await self._send(chunks, context, tenant)
+                elif not only_brings_status:
+                    await context.write(message)
 
     @asynccontextmanager
-    async def _turn(self, context: Any) -> AsyncIterator[tuple[Turn, str]]:
+    async def _turn(self, request: Any, context: Any) -> AsyncIterator[tuple[Turn, str]]:
         if self._name == PROBE:
-            admission, tenant = self._front.probes, ""
+            admission, tenant = self._front.probes, context.peer().rpartition(":")[0]
         else:
             key = bearer_key(dict(context.invocation_metadata()).get("authorization"))
             admission, tenant = self._front.requests, await self._front.tenant_of(key)
+        nbytes = request.ByteSize() if isinstance(request, Message) else 0
         try:
-            turn = await admission.enter(tenant, may_wait=self._name in WAITS)
+            turn = await admission.enter(tenant, may_wait=self._name in WAITS, nbytes=nbytes)
         except OverloadedError as error:
             self._front.count_refusal("grpc")
             await _abort(context, error)
@@ -118,8 +130,23 @@ class _Rpc:
             await _abort(context, error)
 
 
+@asynccontextmanager
+async def _cancelling(messages: AsyncIterator[bytes]) -> AsyncIterator[AsyncIterator[bytes]]:
+    """Cancel the ingress's call if the block ends before Serve's messages do.
+
+    Serve does that only if it is cancelled while it waits for a message. Closing its generator would leave the call running.
+    """
+    try:
+        yield messages
+    finally:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(0):
+                async for _ in messages:
+                    pass
+
+
 class _Marked:
-    """A call's context, whose metadata tells the ingress that the front sends files."""
+    """A call's context, whose metadata tells the ingress that it is behind the front."""
 
     def __init__(self, context: Any) -> None:
         self._context = context

@@ -71,8 +71,9 @@ class HttpFront:
         query = QueryParams(scope["query_string"])
         key = bearer_key(Headers(scope=scope).get("authorization"))
         admission = self._front.requests
-        if PROBE.fullmatch(scope["path"]):
-            admission, tenant = self._front.probes, ""
+        if probe := PROBE.fullmatch(scope["path"]):
+            address, _ = scope.get("client") or ("", 0)
+            admission, tenant = self._front.probes, f"{address} {probe[1]}"
         elif scope["method"] == "OPTIONS":  # browsers send no key with a preflight
             tenant = PREFLIGHTS
         else:

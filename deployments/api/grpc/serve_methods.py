@@ -2,9 +2,11 @@
 
 Each calls `self.grpc_service`, and gives every exception a status, since Serve would send the
 traceback. Serve sends trailers only together with a message. So a failed call with a single answer
-returns an empty one, which gRPC discards. A failed stream raises, and has no standard details.
+returns an empty one, which gRPC discards, and a failed stream ends with one, which the front discards.
+Without the front a failed stream raises, and has no standard details.
 """
 
+import asyncio
 import re
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
 from contextlib import aclosing, contextmanager, nullcontext
@@ -14,6 +16,7 @@ from typing import Any, TypeVar
 import grpc
 from google.protobuf.empty_pb2 import Empty
 from google.protobuf.message import Message
+from ray.exceptions import TaskCancelledError
 from ray.serve.grpc_util import RayServegRPCContext
 
 from deployments.api.failed_requests import report_error
@@ -23,6 +26,7 @@ from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.api.request_metrics import CountedRequest, counting
 from deployments.api.tracing import RPCS as RPCS_TRACED
 from deployments.api.tracing import TRACEPARENT
+from deployments.service.file_ranges import FRONT
 from deployments.service.problems import Problem, problem_of
 from deployments.telemetry.span_names import RPC_METHOD, RPC_STATUS, RPC_SYSTEM
 from deployments.telemetry.traces import answering
@@ -92,9 +96,12 @@ def _streaming(rpc: str, find: FindMethod) -> Callable[..., AsyncGenerator[Messa
                 async for message in messages:
                     counted.answer(200)
                     yield message
-        if counted.status != 200:
+        if counted.status == 200:
+            return
+        if read_metadata(grpc_context, FRONT) is None:
             # A class of this package would make the proxy import the package, which takes seconds.
             raise RuntimeError(f"{rpc} has ended with status {counted.status}")
+        yield Empty()
 
     return answer
 
@@ -105,7 +112,10 @@ def _answering(context: RayServegRPCContext, *, rpc: str) -> Iterator[CountedReq
     with counting("grpc", method_of(rpc)) as counted:
         try:
             with traced(context, rpc=rpc) if rpc in RPCS_TRACED else nullcontext():
-                yield counted
+                try:
+                    yield counted
+                except TaskCancelledError as error:  # the client has left while Serve read its stream
+                    raise asyncio.CancelledError from error
             counted.answer(200)
         except EndedJobError as ended:
             _set_status(context, ended.problem)

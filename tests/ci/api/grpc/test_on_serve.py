@@ -16,6 +16,7 @@ from aiprod_client.grpc_client import GrpcClient, ask_for
 from aiprod_client.settings import VideoSettings
 from deployments.api.grpc.serve_methods import RPCS
 from deployments.api.proto.aiprod.v1.video_pb2 import GetVideoRequest, Video, WatchVideoRequest
+from deployments.api.proto.aiprod.v1.video_pb2_grpc import VideoServiceStub
 from tests.support.api.asking import eventually
 from tests.support.api.grpc.fuzzing import call
 from tests.support.graph import PATIENCE, Graph
@@ -57,8 +58,7 @@ def test_an_error_is_a_status_and_a_document(target: str, rpc: str, request_: An
         answer = call(channel, rpc, request_, metadata=[("request_id", "mine")])
     document = json.loads(answer.details)
     assert (answer.code, document["error"]["code"], document["request_id"]) == ("NOT_FOUND", "not_found", "mine")
-    if rpc == "GetVideo":
-        assert [each.TypeName() for each in answer.status.details] == ["google.rpc.ErrorInfo", "google.rpc.RequestInfo"]
+    assert [each.TypeName() for each in answer.status.details] == ["google.rpc.ErrorInfo", "google.rpc.RequestInfo"]
 
 
 def test_who_stops_generating_cancels_the_video(client: GrpcClient) -> None:
@@ -67,6 +67,22 @@ def test_who_stops_generating_cancels_the_video(client: GrpcClient) -> None:
     assert client.get(video_id).status != Video.CANCELLED
     events.close()
     eventually(lambda: client.get(video_id).status == Video.CANCELLED)
+
+
+def test_who_leaves_without_reading_cancels_the_video(target, http):
+    """With so small a window, the proxy is still writing the first event."""
+    options = [("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 16)]
+    request = ask_for("an unread ball", VideoSettings(size="256x256", pipeline="ti2vid_one_stage", num_inference_steps=100))
+
+    def statuses():
+        return [video["status"] for video in http.get("/v1/videos?limit=1").json()["data"] if video["prompt"] == request.prompt]
+
+    with grpc.insecure_channel(target, options) as channel:
+        unread = VideoServiceStub(channel).GenerateVideo(request, metadata=[("application", "api")])
+        eventually(lambda: statuses() == ["in_progress"])
+        unread.cancel()
+    eventually(lambda: statuses() != ["in_progress"])
+    assert statuses() == ["cancelled"]
 
 
 def test_a_standard_probe_needs_no_metadata(target):

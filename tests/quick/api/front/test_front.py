@@ -86,7 +86,9 @@ class Server:
                 return (await method(request, grpc_context=RayServegRPCContext(context))).SerializeToString()
 
             async def stream(request, context):
-                async for message in method(request, grpc_context=RayServegRPCContext(context)):
+                ours = RayServegRPCContext(context)
+                async for message in method(request, grpc_context=ours):
+                    ours._set_on_grpc_context(context)
                     yield message.SerializeToString()
 
             return stream if rpc.server_streaming else answer
@@ -197,12 +199,63 @@ def test_downloads_keep_to_the_budget_and_leave_other_tenants_large_parts(monkey
         sender = downloads.Downloads(read)
         files = [FileRange(tenant, 0, 30_000_000) for tenant in ["a"] * 100 + ["b"]]
         paused = asyncio.gather(*(sender.send(file, lambda *_: never(), tenant=file.key) for file in files))
-        while not sizes["b"]:
+        while len(sizes["a"]) + len(sizes["b"]) < len(files):
             await asyncio.sleep(0)
         assert not paused.done()
 
     asyncio.run(run())
     assert sizes == {"a": [2 * 2**20] * 32 + [CHUNK_BYTES] * 68, "b": [2 * 2**20]}
+
+
+def test_one_download_does_not_wait_behind_another_tenants_hundred():
+    read_for = []
+
+    async def read(part):
+        read_for.append(part.key)
+        await asyncio.sleep(0)
+        return bytes(part.end - part.start)
+
+    async def run():
+        sender = downloads.Downloads(read)
+        files = [FileRange(tenant, 0, 1000) for tenant in ["a"] * 100 + ["b"]]
+        await asyncio.gather(*(sender.send(file, lambda *_: asyncio.sleep(0), tenant=file.key) for file in files))
+
+    asyncio.run(run())
+    assert read_for.index("b") <= 2 * downloads.READS_AT_ONCE
+
+
+def test_a_flood_of_health_checks_gets_only_its_own_refused(server, monkeypatch):
+    monkeypatch.setattr(admission, "MOST_WAITING", 0)
+    statuses = []
+
+    async def send(message):
+        statuses.append(message.get("status"))
+
+    async def run():
+        flooded = HttpFront(lambda *_: never(), server.front)
+        scope = server.scope("/healthz") | {"client": ("127.0.0.2", 1)}
+        flood = [asyncio.create_task(flooded(scope, never, send)) for _ in range(2 * admission.MOST_TURNS)]
+        await asyncio.wait(flood, return_when=asyncio.FIRST_COMPLETED)
+        return await server.get("/healthz", server.key)
+
+    assert asyncio.run(run()).status_code == 200
+    assert set(statuses) == {429, None}
+
+
+def test_a_tenants_waiting_messages_have_a_budget_of_bytes(server, monkeypatch):
+    monkeypatch.setattr(admission, "MOST_WAITING_BYTES", 250_000)
+    request = pb.CreateVideoRequest(prompt="a red ball", files={"image": bytes(100_000)})
+
+    async def run():
+        turns = await server.take_all_turns()
+        async with server.stub() as stub:
+            calls = [asyncio.create_task(stub.CreateVideo(request, metadata=bearer(server.key)).code()) for _ in range(3)]
+            await asyncio.wait(calls, timeout=10, return_when=asyncio.FIRST_COMPLETED)
+            for turn in turns:
+                turn.end()
+            return await asyncio.gather(*calls)
+
+    assert asyncio.run(run()).count(grpc.StatusCode.RESOURCE_EXHAUSTED) == 1
 
 
 def test_a_client_that_pauses_loses_its_part_and_still_gets_every_byte(monkeypatch):

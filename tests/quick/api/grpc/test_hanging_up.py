@@ -2,17 +2,21 @@
 
 import asyncio
 import time
+from types import SimpleNamespace
 from typing import Any
 
 import grpc
 import pytest
+from ray.exceptions import TaskCancelledError
 
 from aiprod_client.errors import AiprodClientError
 from aiprod_client.grpc_client import GrpcClient, ask_for
+from deployments.api.grpc.servicer import GrpcService
 from deployments.api.proto.aiprod.v1.video_pb2 import Video
 from deployments.api.proto.aiprod.v1.video_pb2_grpc import VideoServiceStub
 from testbed.servers.api import Api
 from tests.support.api.asking import eventually
+from tests.support.api.grpc.serving import Ingress, health
 
 BALL, SLOW = ask_for("a red ball"), ask_for("wait for a red ball")
 
@@ -34,6 +38,21 @@ def test_who_stops_watching_leaves_the_video_to_go_on(client: GrpcClient) -> Non
     time.sleep(0.2)
     assert status_of(client, video_id) == Video.IN_PROGRESS
     client.cancel(video_id)
+
+
+def test_a_stream_that_ray_cancels_while_it_is_read_is_no_error(api, caplog):
+    async def requests():
+        raise TaskCancelledError
+        yield
+
+    async def follow():
+        ingress = Ingress(GrpcService(api.service, health=health, local_only=False))
+        context = SimpleNamespace(invocation_metadata=list, peer=lambda: "ipv4:127.0.0.1:1")
+        return [answer async for answer in ingress.FollowVideos(requests(), grpc_context=context)]
+
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(follow())
+    assert "FollowVideos failed" not in caplog.text
 
 
 def test_who_stops_generating_cancels_the_video(client: GrpcClient) -> None:
