@@ -86,6 +86,8 @@ ESTIMATED_DOWNLOADS = {"wan2.2-i2v": 126, "wan2.2-5b": 34, "ltx2.3-distilled": 9
 DEFAULT_PARTS = {
     "prompt_enhancer": "Qwen/Qwen3-1.7B",  # 4 GB; writes over a hundred languages, and has room beside a video model
     "pretrained": "google/mt5-base",  # 2.3 GB; as large as the text encoder of AIPROD v2, and reads 101 languages
+    "depth_estimator": "depth-anything/Depth-Anything-V2-Small-hf",  # 0.1 GB; its larger sizes are not for commercial use
+    "pose_estimator": "usyd-community/vitpose-base-simple",  # 0.3 GB
     "dinov2": "facebook/dinov2-large",  # 1.2 GB; papers compute their Fréchet distances with ViT-L/14
 }
 

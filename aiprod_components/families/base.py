@@ -253,7 +253,7 @@ class Family(LoraLookup):
         return False
 
     def shipped_magnitudes(self, call: Denoise | Sample) -> tuple[Magnitudes, ...]:
-        """Return the tables of magnitudes that this package has for a call to the model."""
+        """Return the tables of magnitudes that come with the model or this package, for a call."""
         return ()
 
     def sharing_fault(self, stage: str) -> str | None:

@@ -11,6 +11,7 @@ from aiprod_components.errors import CheckpointError, InvalidRequestError
 from aiprod_components.written_values import Strict, describe
 
 MODEL_FILE = "model.json"
+MAGNITUDES_FILE = "magnitudes.json"  # the table by which `acceleration: regular` skips passes
 FAMILY = "aiprod"  # the default name of such a model, and the family in the headers of its LoRAs
 # What the folder's subfolders hold of the model.
 LORA_FILES = ("loras/*.safetensors",)

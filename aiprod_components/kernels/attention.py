@@ -1,7 +1,9 @@
 """Compute attention with the fastest backend that works on the device."""
 
 from collections.abc import Callable, Mapping
-from functools import cache
+from functools import cache, partial
+from importlib import import_module
+from importlib.util import find_spec
 from time import perf_counter
 
 import torch
@@ -10,9 +12,13 @@ from einops import rearrange
 from jaxtyping import Bool, Float
 from torch import Tensor
 
+from aiprod_components.errors import ConfigError, UnsupportedOptionError
+from aiprod_components.kernels.attention_backends import ATTENTIONS, NATIVE
+
 SHORT = 1024  # keys: up to this length two plain matrix products beat PyTorch's fused kernel on a CPU (by a quarter at 144, in bfloat16)
-# Type of device -> its backends. The first one always works.
-BACKENDS = {"cpu": ("matmul",), "cuda": ("sdpa", "xformers")}
+PACKAGES = tuple(name for name in ATTENTIONS if name != NATIVE)
+# Type of device -> the backends that are timed. The first one is PyTorch's, and always works.
+BACKENDS = {"cpu": ("matmul",), "cuda": ("sdpa", *(name for name in PACKAGES if not ATTENTIONS[name].lossy))}
 PROBE = (1, 64, 2, 128)  # batch, tokens, heads, width of LTX-2's heads
 TIMED = (1, 8192, 16, 128)  # enough to fill a large card
 ROUNDS = 5
@@ -24,10 +30,34 @@ Attend = Callable[[Tensor, Tensor, Tensor], Tensor]  # over B x tokens x heads x
 
 
 @cache
-def backend_for(device: torch.device, dtype: torch.dtype) -> str:
-    """Return the fastest of the device's backends: `matmul`, `xformers`, or PyTorch's own `sdpa`."""
-    names = BACKENDS.get(device.type, ("sdpa",))
-    return fastest({name: _xformers_attention if name == "xformers" else _own_attention for name in names}, device, dtype=dtype)
+def backend_for(device: torch.device, dtype: torch.dtype, head_width: int = PROBE[-1]) -> str:
+    """Return the fastest of the device's backends for such heads: PyTorch's own `matmul` or `sdpa`, or one of `PACKAGES`."""
+    own, *others = _backends_of(device)
+    packages = {name: partial(attend_with, name) for name in others}
+    fitting = {name: attend for name, attend in packages.items() if attends(attend, device, dtype=dtype, head_width=head_width)}
+    return fastest({own: _own_attention, **fitting}, device, dtype=dtype)
+
+
+def named_backend(option: str, device: torch.device, *, dtype: torch.dtype, head_width: int) -> str:
+    """Return the `backend` of `attention` for a key of `ATTENTIONS`. Raises ConfigError where it does not work."""
+    if option == NATIVE:
+        return _backends_of(device)[0]
+    if not attends(partial(attend_with, option), device, dtype=dtype, head_width=head_width):
+        raise unusable_backend(option, device)
+    return option
+
+
+def _backends_of(device: torch.device) -> tuple[str, ...]:
+    return BACKENDS.get(device.type, ("sdpa",))
+
+
+def unusable_backend(option: str, device: torch.device) -> ConfigError:
+    """Return the error for a backend that has failed its trial."""
+    backend = ATTENTIONS[option]
+    if find_spec(backend.module.partition(".")[0]) is None or find_spec(backend.module) is None:
+        return UnsupportedOptionError(f"attention {option} is not installed; install {backend.package}, or leave attention out")
+    way_out = f"install a build of {backend.package} for this GPU and torch {torch.__version__}, or leave attention out"
+    return ConfigError(f"attention {option} is installed, but does not work on {device}; {way_out}")
 
 
 def fastest(backends: Mapping[str, Attend], device: torch.device, *, dtype: torch.dtype) -> str:
@@ -56,9 +86,9 @@ def time_backends(backends: Mapping[str, Attend], device: torch.device, *, dtype
     return {name: min(each[name] for each in rounds) for name in backends}
 
 
-def attends(attend: Attend, device: torch.device, *, dtype: torch.dtype) -> bool:
+def attends(attend: Attend, device: torch.device, *, dtype: torch.dtype, head_width: int = PROBE[-1]) -> bool:
     """Try a backend on a few tokens: a package that is installed may lack kernels for this GPU, dtype or version of CUDA."""
-    q, k, v = torch.randn(3, *PROBE, generator=torch.Generator().manual_seed(0)).to(device, dtype)
+    q, k, v = torch.randn(3, *PROBE[:-1], head_width, generator=torch.Generator().manual_seed(0)).to(device, dtype)
     try:
         with torch.inference_mode():
             attended = attend(q, k, v)
@@ -69,14 +99,23 @@ def attends(attend: Attend, device: torch.device, *, dtype: torch.dtype) -> bool
 
 
 def attention(
-    q: Float[Tensor, "B Q N D"], k: Float[Tensor, "B K N D"], v: Float[Tensor, "B K N D"], *, mask: Bool[Tensor, "B K"] | None = None
+    q: Float[Tensor, "B Q N D"],
+    k: Float[Tensor, "B K N D"],
+    v: Float[Tensor, "B K N D"],
+    *,
+    mask: Bool[Tensor, "B K"] | None = None,
+    backend: str | None = None,
 ) -> Float[Tensor, "B Q N D"]:
-    """Compute scaled dot-product attention over B x tokens x heads x width. Keys where `mask` is False are ignored."""
+    """Compute scaled dot-product attention over B x tokens x heads x width. Keys where `mask` is False are ignored.
+
+    Without a `backend` it takes the fastest. Calls with a mask or with gradients are PyTorch's: only forward passes have been tried.
+    """
     q, k = q.to(v.dtype), k.to(v.dtype)  # autocast leaves them in float32 after their norms
-    backend = "sdpa" if torch.compiler.is_compiling() else backend_for(v.device, v.dtype)  # the compiler would trace the probe
-    # Only its forward pass has been tried.
-    if backend == "xformers" and mask is None and not torch.is_grad_enabled():
-        return _xformers_attention(q, k, v)
+    if backend is None:  # the compiler would trace the probe
+        backend = "sdpa" if torch.compiler.is_compiling() else backend_for(v.device, v.dtype, v.shape[-1])
+    if backend in PACKAGES and mask is None and not torch.is_grad_enabled():
+        attend = torch.compiler.disable(attend_with) if torch.compiler.is_compiling() else attend_with
+        return attend(backend, q, k, v)
     q, k, v = (rearrange(part, "b s n d -> b n s d") for part in (q, k, v))
     seen = None if mask is None else rearrange(mask, "b k -> b 1 1 k")
     attended = _matmul_attention(q, k, v, seen) if backend == "matmul" and k.shape[2] <= SHORT else _fused_attention(q, k, v, seen)
@@ -88,10 +127,14 @@ def _own_attention(q: Tensor, k: Tensor, v: Tensor) -> Tensor:
     return rearrange(_fused_attention(q, k, v, seen=None), "b n s d -> b s n d")
 
 
-def _xformers_attention(q: Tensor, k: Tensor, v: Tensor) -> Tensor:
-    from xformers.ops import memory_efficient_attention  # pyright: ignore[reportMissingImports]  # optional
-
-    return memory_efficient_attention(q, k, v)
+def attend_with(name: str, q: Tensor, k: Tensor, v: Tensor) -> Tensor:
+    """Call one of `PACKAGES` itself, since diffusers may not be installed. Raises ImportError where the package is missing."""
+    if name == "xformers":
+        return import_module("xformers.ops").memory_efficient_attention(q, k, v)
+    package = import_module(ATTENTIONS[name].module)
+    q, k, v = (part.contiguous() for part in (q, k, v))
+    made = package.sageattn(q, k, v, tensor_layout="NHD") if name == "sage" else package.flash_attn_func(q, k, v)
+    return made[0] if isinstance(made, tuple) else made
 
 
 def _matmul_attention(q: Tensor, k: Tensor, v: Tensor, seen: Tensor | None) -> Tensor:

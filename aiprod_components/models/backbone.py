@@ -132,6 +132,8 @@ class Rotary(nn.Module):
 
 
 class SelfAttention(nn.Module):
+    backend: str | None = None  # None: the fastest
+
     def __init__(self, width: int, heads: int) -> None:
         super().__init__()
         self.heads = heads
@@ -141,7 +143,7 @@ class SelfAttention(nn.Module):
     def forward(self, x: Tensor, rope: Rotation) -> Tensor:
         qkv = rearrange(self.qkv(x), "b s (three n d) -> three b n s d", three=3, n=self.heads)
         q, k = rotated(qkv[:2], torch.stack([self.q_norm.weight, self.k_norm.weight]), rope)
-        attended = attention(*(rearrange(part, "b n s d -> b s n d") for part in (q, k, qkv[2])))
+        attended = attention(*(rearrange(part, "b n s d -> b s n d") for part in (q, k, qkv[2])), backend=self.backend)
         return self.out(rearrange(attended, "b s n d -> b s (n d)"))
 
 
@@ -220,6 +222,7 @@ class AttentionBlock(nn.Module):
         self.modulation = Modulation(config.width)
         self.self_attention = SelfAttention(config.width, config.heads)
         self.cross_attention = CrossAttention(config.width, config.heads)
+        self.cross_gate = nn.Parameter(torch.zeros(config.width)) if config.cross_gate else None
         self.feed_forward = FeedForward(config.width, config.feed_forward)
 
     def forward(self, x: Tensor, time: Tensor, rope: Rotation, prompt: Prompt, kept: Tensor | None) -> Tensor:
@@ -230,7 +233,8 @@ class AttentionBlock(nn.Module):
         update = self.self_attention(modulated(x, shift1, scale1, dtype), rope)
         h, normal = added_and_normed(x, gate1, update, norm.weight, norm.bias, dtype)
         update = self.cross_attention(normal, prompt.embeds, prompt.mask)
-        h, normal = added_and_modulated(h, None, update, shift2, scale2, dtype)
+        cross_gate = None if self.cross_gate is None else self.cross_gate.expand_as(gate2)
+        h, normal = added_and_modulated(h, cross_gate, update, shift2, scale2, dtype)
         del update  # the feed-forward takes the most memory
         return ended(x, h, gate2, self.feed_forward(normal), self.skip)
 
@@ -308,7 +312,7 @@ class HybridBackbone(nn.Module):
         self.leave_modulation = nn.Linear(width, 2 * width)
         self.leave = nn.Linear(width, numbers)
         self.passed = nn.Linear(width, numbers) if config.passes_latents else None
-        # At first each block passes its input through and the prediction is zero, which keeps early training stable.
+        # At first the prediction is zero, which keeps early training stable.
         for layer in filter(None, (self.time.to_modulation, self.leave_modulation, self.leave, self.passed)):
             nn.init.zeros_(layer.weight)
             nn.init.zeros_(layer.bias)
@@ -329,7 +333,8 @@ class HybridBackbone(nn.Module):
         embedded, time = self.time(sigmas, context.size)
         prompt = Prompt(self.text(context.prompt_embeds), context.mask)
         latents = None if self.passed is None else tokens.values[:, : math.prod(tokens.grid)]
-        return self.enter(tokens.values), Shared(embedded, time, self.rotary(tokens.positions), prompt, tokens.grid, columns, latents)
+        x = self.enter(tokens.values) * self.config.input_scale
+        return x, Shared(embedded, time, self.rotary(tokens.positions), prompt, tokens.grid, columns, latents)
 
     def relate(self, index: int, x: Tensor, shared: Shared, kept_self_attention: Float[Tensor, "B K"] | None = None) -> Tensor:
         """Apply one attention block."""

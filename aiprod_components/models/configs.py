@@ -4,7 +4,7 @@ Planning reads these, so nothing here imports torch.
 """
 
 import json
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from math import gcd
 from pathlib import Path
 from typing import Any, ClassVar
@@ -22,6 +22,8 @@ class BackboneConfig:
     """Sizes of a backbone.
 
     `patch` latents side by side share a token. With `passes_latents`, the noisy latents also reach the velocity beside the blocks.
+    Each block weights its input by `skip`. With `cross_gate`, cross-attention has a learnt gate too, which begins at zero.
+    Tokens enter the first block times `input_scale`. All blocks are pre-norm, so that divides every update by it.
     """
 
     network: ClassVar[str] = "HybridBackbone"
@@ -38,6 +40,8 @@ class BackboneConfig:
     pixel_periods: tuple[float, float] = (32.0, 4096.0)
     patch: int = 1
     passes_latents: bool = False
+    cross_gate: bool = False
+    input_scale: float = 1.0
 
 
 @dataclass(frozen=True)
@@ -70,6 +74,7 @@ class VideoVAEConfig:
     strides: tuple[Stride, ...] = ((1, 2, 2), (1, 2, 2), (2, 2, 2), (2, 2, 2))
     residual_blocks: tuple[int, ...] = (1, 1, 1, 1)  # at each level; coarse levels are cheap and see the largest area
     linear_code: bool = False  # whether the networks add to a `LinearCode`
+    pixel_filter: bool = False  # whether a `PixelFilter` follows that code
 
 
 @dataclass(frozen=True)
@@ -88,12 +93,12 @@ class UpsamplerConfig:
     def size_of(self, frames: int, height: int, width: int) -> tuple[int, int, int]:
         """Return latent frames, height and width of the result. Raises InvalidRequestError when a side would not be whole."""
         multiple = self.denominator // gcd(self.numerator, self.denominator)
-        for field, side in (("height", height), ("width", width)):
+        for name, side in (("height", height), ("width", width)):
             if side % multiple:
                 raise InvalidRequestError(
                     f"latents of height {height} and width {width} have no whole size at {self.numerator}/{self.denominator}; "
-                    f"the latent {field} must be a multiple of {multiple}, got {side}",
-                    field=field,
+                    f"the latent {name} must be a multiple of {multiple}, got {side}",
+                    field=name,
                 )
         new_height, new_width = (side * self.numerator // self.denominator for side in (height, width))
         return 2 * frames - 1 if self.temporal else frames, new_height, new_width
@@ -106,6 +111,7 @@ class TextEncoderConfig:
     `neighbours` is the kernel width of a convolution before the transformer. Bytes need it to form words; subwords do not (0).
     `known_words` is the number of words that have an embedding of their own, `word_width` its size.
     With `late_terms`, the embeddings of video terms are added after the transformer, so they can be trained without running it.
+    `published` is the `config.json` of another model of `transformers`, which then takes the T5's place, and needs `late_terms`.
     """
 
     network: ClassVar[str] = "TextEncoder"
@@ -122,6 +128,7 @@ class TextEncoderConfig:
     known_words: int = 0
     word_width: int = 64
     late_terms: bool = False
+    published: dict[str, Any] | None = field(default=None, hash=False)
 
 
 @dataclass(frozen=True)

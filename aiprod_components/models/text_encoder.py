@@ -1,9 +1,11 @@
 """Encode prompts: text -> tokens and video terms -> hidden states -> prompt embeds.
 
 A T5 encoder (mt5 for `aiprod`, a small byte-level one for `miniature`) with embeddings for 500 terms of filming: each is added to the
-tokens of the prompt that name it. The byte-level one also has embeddings for the words that it has learnt.
+tokens of the prompt that name it. The byte-level one also has embeddings for the words that it has learnt. A new model may have
+another encoder (`published_encoder.py`).
 """
 
+from dataclasses import replace
 from itertools import accumulate
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol, runtime_checkable
@@ -19,10 +21,12 @@ from aiprod_components.hub import fetch_folder, is_named
 from aiprod_components.models.configs import TextEncoderConfig
 from aiprod_components.models.known_words import KnownWords, words_in
 from aiprod_components.models.pretrained import FAULTS, first_sentence, load_pretrained
+from aiprod_components.models.published_encoder import PublishedEncoder, describe_published
 from aiprod_components.models.t5 import T5Encoder
 from aiprod_components.models.token_counts import can_count, locate_tokenizer
 from aiprod_components.models.video_vocabulary import NUM_TERMS, match_terms
 
+OWN_KINDS = ("t5", "mt5")  # that `t5.py` computes. UMT5's weights would load, without the position biases of its later layers
 ANOTHER_T5 = "name one such as google/flan-t5-small, or `default`"
 
 
@@ -78,10 +82,14 @@ class FolderTokenizer:
 
         self._tokenizer = AutoTokenizer.from_pretrained(folder, use_fast=True, local_files_only=True, trust_remote_code=False)
         self.max_tokens = max_tokens
+        # A language model's tokenizer may lack padding, and gives no token for the empty prompt, to which nothing could attend.
+        self._tokenizer.pad_token = self._tokenizer.pad_token or self._tokenizer.eos_token
+        self._tokenizer.padding_side = "right"
 
     def __call__(self, prompts: list[str]) -> Tokens:
+        texts = [prompt if self._tokenizer.encode(prompt, verbose=False) else str(self._tokenizer.pad_token) for prompt in prompts]
         batch = self._tokenizer(
-            prompts, padding=True, truncation=True, max_length=self.max_tokens, return_offsets_mapping=True, return_tensors="pt"
+            texts, padding=True, truncation=True, max_length=self.max_tokens, return_offsets_mapping=True, return_tensors="pt"
         )
         terms = torch.zeros_like(batch["input_ids"])
         for row, prompt in enumerate(prompts):
@@ -108,19 +116,35 @@ def make_tokenizer(config: TextEncoderConfig, *, beside: Path | None = None) -> 
 
 def published_config(name: str, *, max_tokens: int = 512) -> TextEncoderConfig:
     """Return the config of an encoder that begins with a T5: a folder, or a name on the hub. Raises CheckpointError for another model."""
+    found = _read_published(name)
+    _check_kind(found, name)
+    sizes = found.vocab_size, found.d_model, found.num_layers, found.num_heads, found.d_kv, found.d_ff
+    return TextEncoderConfig(_absolute(name), *sizes, max_tokens)
+
+
+def frozen_config(name: str, *, max_tokens: int = 512) -> TextEncoderConfig:
+    """Return the config of an encoder whose transformer stays as it was published, and can be of any kind. Raises CheckpointError."""
+    found = _read_published(name)
+    if found.model_type in OWN_KINDS and found.is_gated_act:
+        return replace(published_config(name, max_tokens=max_tokens), late_terms=True)
+    return describe_published(found, name=_absolute(name), max_tokens=max_tokens)
+
+
+def _absolute(name: str) -> str:
+    return name if is_named(name) else str(Path(name).absolute())
+
+
+def _read_published(name: str) -> Any:
     from transformers import AutoConfig
 
     try:
-        found = AutoConfig.from_pretrained(fetch_folder(name, with_weights=False), local_files_only=True, trust_remote_code=False)
+        return AutoConfig.from_pretrained(fetch_folder(name, with_weights=False), local_files_only=True, trust_remote_code=False)
     except FAULTS as error:
         raise CheckpointError(f"pretrained {name} is no folder of a model ({first_sentence(error)}); {ANOTHER_T5}") from error
-    _check_kind(found, name)
-    sizes = found.vocab_size, found.d_model, found.num_layers, found.num_heads, found.d_kv, found.d_ff
-    return TextEncoderConfig(name if is_named(name) else str(Path(name).absolute()), *sizes, max_tokens)
 
 
 def _check_kind(config: Any, name: str | Path) -> None:
-    if config.model_type not in ("t5", "mt5"):  # the weights of UMT5 would load, without the position biases of its later layers
+    if config.model_type not in OWN_KINDS:
         raise CheckpointError(f"pretrained {name} is a {config.model_type}, not a T5 or mT5; {ANOTHER_T5}")
     if not config.is_gated_act:
         raise CheckpointError(f"{name} is a T5 of 2019, whose feed-forwards have no gate; fetch a later one, such as google/flan-t5-small")
@@ -132,7 +156,7 @@ class TextEncoder(nn.Module):
     def __init__(self, config: TextEncoderConfig) -> None:
         super().__init__()
         self.config = config
-        self.transformer = T5Encoder(config)
+        self.transformer = T5Encoder(config) if config.published is None else PublishedEncoder(config.published)
         self.terms = nn.Embedding(NUM_TERMS + 1, config.hidden, padding_idx=0)
         self.words = KnownWords(config.known_words, config.word_width, config.hidden) if config.known_words else None
         self.spell = nn.Conv1d(config.hidden, config.hidden, config.neighbours, padding="same") if config.neighbours else None
@@ -145,6 +169,8 @@ class TextEncoder(nn.Module):
 
     def states(self, tokens: Tokens) -> Float[Tensor, "B S H"]:
         """Return what the transformer makes of the tokens."""
+        if isinstance(self.transformer, PublishedEncoder):
+            return self.transformer(tokens.ids, tokens.mask)
         embeds = self.transformer.shared(tokens.ids)
         if not self.config.late_terms:
             embeds = _with_terms(embeds, tokens.terms, self.terms)
@@ -157,12 +183,15 @@ class TextEncoder(nn.Module):
         return self.transformer(embeds, tokens.mask)
 
     def load_published(self, folder: Path) -> None:
-        """Replace the transformer's weights by those of the T5 or mT5 in a `transformers` folder.
+        """Replace the transformer's weights by those in a `transformers` folder.
 
         Raises CheckpointError when there are none, or they are of another size.
         """
         from transformers import AutoConfig, AutoModelForTextEncoding
 
+        if isinstance(self.transformer, PublishedEncoder):
+            self.transformer.load_published(folder)
+            return
         reader, network = AutoConfig.from_pretrained, AutoModelForTextEncoding
         config, published = load_pretrained(folder, reader=reader, network=network, what="a T5 or mT5", option="pretrained")
         _check_kind(config, folder)

@@ -219,6 +219,37 @@ def _reaching(x: Tensor, layers: Sequence[nn.Module], *, last: int | None) -> Te
     return x[:, :, -last:]
 
 
+class PixelFilter(nn.Module):
+    """Sharpens the frames of a linear code, and removes their ringing, in cells of a latent frame and 4x4 pixels.
+
+    The decoder cannot do that in a short run: it gets only the latents, and would have to draw those frames once more to find their edges.
+    There are no norms, since a correction must grow with the contrast.
+    """
+
+    SIDE = 4
+    BLOCKS = 2
+
+    def __init__(self, width: int, *, time: int) -> None:
+        super().__init__()
+        self.cell = {"i": time, "j": self.SIDE, "k": self.SIDE}
+        numbers = 3 * math.prod(self.cell.values())
+        self.enter = CausalConv3d(numbers, width, kernel=(1, 1, 1))
+        self.firsts = nn.ModuleList(CausalConv3d(width, width, kernel=(1, 3, 3)) for _ in range(self.BLOCKS))
+        seconds = [CausalConv3d(width, width, kernel=(2, 3, 3)) for _ in range(self.BLOCKS)]
+        self.seconds = nn.ModuleList(seconds)
+        self.leave = CausalConv3d(width, numbers, kernel=(1, 1, 1))
+        for layer in (*seconds, self.leave):
+            nn.init.zeros_(layer.weight)
+
+    def forward(self, frames: Float[Tensor, "B 3 T H W"], history: History) -> Float[Tensor, "B 3 T H W"]:
+        cells = rearrange(frames, "b c (t i) (h j) (w k) -> b t h w (i j k c)", **self.cell)
+        x = self.enter(rearrange(cells, "b t h w n -> b n t h w"), history)
+        for first, second in zip(self.firsts, self.seconds, strict=True):
+            x = x + second(F.relu(first(x, history)), history)
+        correction = rearrange(self.leave(x, history), "b (i j k c) t h w -> b c (t i) (h j) (w k)", **self.cell)
+        return frames.add(correction, alpha=0.5)
+
+
 class VideoVAE(nn.Module):
     """Encodes frames in [0, 1] to latents and back. Outside the VAE, latents are normalized per channel: (mean - `mean`) / `std`."""
 
@@ -232,9 +263,11 @@ class VideoVAE(nn.Module):
         self.register_buffer("mean", torch.zeros(config.latent_channels))
         self.register_buffer("std", torch.ones(config.latent_channels))
         self.linear = None
+        self.filter = None
         if config.linear_code:
             time, space, _ = (math.prod(strides) for strides in zip(*config.strides, strict=True))
             self.linear = LinearCode(config.latent_channels, time=time, space=space)
+            self.filter = PixelFilter(config.latent_channels // 2, time=time) if config.pixel_filter else None
             # The networks add nothing at first.
             nn.init.zeros_(self.encoder.mu.weight)
             nn.init.zeros_(self.decoder.to_pixels.weight)
@@ -269,7 +302,9 @@ class VideoVAE(nn.Module):
         learnt = self.decoder(z, history, last=last)
         if self.linear is None:
             return learnt
-        coded = self.linear.decode(z, is_first=history.is_first(self.decoder, z))
+        coded = self.linear.decode(z, is_first=False)  # with the copies of a first frame, which are cut off below
+        if self.filter is not None:
+            coded = self.filter(coded, history)
         return learnt.add(coded[:, :, -learnt.shape[2] :], alpha=0.5)  # the sigmoid's middle is the code's zero
 
     @staticmethod

@@ -16,6 +16,7 @@ from aiprod_components.families.fingerprint import files_below, files_in, finger
 from aiprod_components.families.loras import Shapes, layers_in
 from aiprod_components.families.magnitudes import Magnitudes, shipped_tables
 from aiprod_components.families.model_file import FAMILY
+from aiprod_components.families.options import AUTO
 from aiprod_components.families.outlined import OutlinedLoras
 from aiprod_components.families.trained_loras import key_of_weights
 from aiprod_components.hub import fetch_folder
@@ -41,6 +42,7 @@ class AiprodFamily(Family):
     options: BackboneOptions
     components: Mapping[str, Component]
     is_miniature: bool = False
+    own_magnitudes: tuple[Magnitudes, ...] = ()  # that training has left in its folder
 
     @property
     def absent_fields(self) -> Mapping[str, str]:
@@ -67,7 +69,7 @@ class AiprodFamily(Family):
         return (key_of_weights(sample_of_file(denoiser)),)
 
     def shipped_magnitudes(self, call: Denoise | Sample) -> tuple[Magnitudes, ...]:
-        return shipped_tables(SHIPPED_WEIGHTS.with_name("magnitudes.json")) if self.weights == SHIPPED_WEIGHTS else ()
+        return shipped_tables(SHIPPED_WEIGHTS.with_name("magnitudes.json")) if self.weights == SHIPPED_WEIGHTS else self.own_magnitudes
 
     def without_reward(self) -> Family:
         return replace(self, reward=None, components={name: part for name, part in self.components.items() if name != "reward"})
@@ -151,4 +153,4 @@ class OutlinedFamily(OutlinedLoras, AiprodFamily):
 
 
 def outline(family: AiprodFamily) -> Family:
-    return family.recast(OutlinedFamily, options=replace(family.options, compile=False))
+    return family.recast(OutlinedFamily, options=replace(family.options, compile=False, attention=AUTO))

@@ -9,7 +9,8 @@ from aiprod_components.calls import Guidance
 from aiprod_components.diffusion.schedulers import TokenShift
 from aiprod_components.errors import CheckpointError, InvalidRequestError
 from aiprod_components.families.base import Limits, SamplingDefaults
-from aiprod_components.families.model_file import LORA_FILES, MODEL_FILE, TOKENIZER_FILES, ModelFile, damaged
+from aiprod_components.families.magnitudes import read_tables
+from aiprod_components.families.model_file import LORA_FILES, MAGNITUDES_FILE, MODEL_FILE, TOKENIZER_FILES, ModelFile, damaged
 from aiprod_components.hub import fetch_model, find_name
 from aiprod_components.models.configs import BackboneConfig, VideoVAEConfig, read_config
 from aiprod_components.models.tiny_decoder_file import OWN_FILE
@@ -52,6 +53,7 @@ def with_folder(family: AiprodFamily, folder: Path) -> AiprodFamily:
         video=video,
         limits=_widened(family.limits, model, draft=draft),
         sampling=_sampling_of(model),
+        own_magnitudes=read_tables(folder / MAGNITUDES_FILE) if (folder / MAGNITUDES_FILE).is_file() else (),
         chaining=replace(family.chaining, window=video.num_frames, has_equal_chunks=True),
     )
 

@@ -7,6 +7,7 @@ from pydantic import Field
 
 from aiprod_components.errors import ConfigError
 from aiprod_components.families.options import AUTO, FLOAT8, CacheThreshold, Options, Saving, check_cache_threshold, word_lack_of_bfloat16
+from aiprod_components.kernels.attention_backends import ATTENTION, ATTENTIONS, check_precision
 
 PRECISION = (
     "Of the blocks: float32, bfloat16 or float8. auto is bfloat16 for `aiprod` on a CUDA GPU that multiplies it, and else float32. "
@@ -23,6 +24,7 @@ class BackboneOptions(Options):
     compile: Annotated[bool, Field(description="Compile the blocks, at the first request of every shape.")] = False
     cache: CacheThreshold = 0.0
     reference: Annotated[bool, Field(description=REFERENCE)] = field(default=False, kw_only=True)
+    attention: Annotated[str, Field(description=ATTENTION)] = field(default=AUTO, kw_only=True)
 
     def __post_init__(self) -> None:
         if self.precision not in (AUTO, "float32", "bfloat16", FLOAT8):
@@ -30,6 +32,9 @@ class BackboneOptions(Options):
         if self.compile and self.precision == FLOAT8:
             # Compiled blocks see only the LoRAs that are fused, and float8 would round those away.
             raise ConfigError("compile and precision: float8 do not go together; leave out one of them")
+        if self.attention not in (AUTO, *ATTENTIONS):
+            raise ConfigError(f"attention {self.attention!r} is unknown to this family; it is {', '.join(ATTENTIONS)}, or auto")
+        check_precision(self.attention, self.precision)
         check_cache_threshold(self.cache)
 
     def savings(self) -> list[Saving]:

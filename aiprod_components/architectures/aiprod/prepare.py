@@ -9,8 +9,9 @@ from aiprod_components.architectures.aiprod.family import AiprodFamily
 from aiprod_components.architectures.aiprod.options import BackboneOptions
 from aiprod_components.devices import check_float8, lacks_bfloat16
 from aiprod_components.families.options import AUTO, FLOAT8
+from aiprod_components.kernels.attention import named_backend
 from aiprod_components.kernels.float8 import WidenedConv3d, WidenedLinear
-from aiprod_components.models.backbone import AttentionBlock, ConvolutionBlock, HybridBackbone
+from aiprod_components.models.backbone import AttentionBlock, ConvolutionBlock, HybridBackbone, SelfAttention
 
 VARIANTS = 64  # of a compiled block; beyond PyTorch's default of 8, blocks would silently run uncompiled
 
@@ -38,6 +39,12 @@ def prepare_backbone(backbone: HybridBackbone, options: BackboneOptions, *, devi
         for layer in blocks.modules():
             if isinstance(layer, AttentionBlock | ConvolutionBlock):
                 layer.layer_dtype = torch.bfloat16
+    if options.attention != AUTO:
+        head_width = backbone.config.width // backbone.config.heads
+        backend = named_backend(options.attention, device, dtype=dtype, head_width=head_width)
+        for layer in blocks.modules():
+            if isinstance(layer, SelfAttention):
+                layer.backend = backend
     if options.compile:
         torch.compiler.config.recompile_limit = max(torch.compiler.config.recompile_limit, VARIANTS)
         for block in blocks:

@@ -4,7 +4,6 @@ A transformer's own `set_attention_backend` is not used: it also sets the backen
 """
 
 from functools import cache, partial
-from importlib.util import find_spec
 from typing import Any
 
 import torch
@@ -13,11 +12,10 @@ from diffusers.models.attention_dispatch import AttentionBackendName, dispatch_a
 from torch import Tensor, nn
 
 from aiprod_components.architectures.hf.flash4 import attend_flash4, use_flash4
-from aiprod_components.architectures.hf.options import ATTENTIONS, FLASH4, NATIVE
 from aiprod_components.architectures.hf.processors import own_processor
-from aiprod_components.errors import ConfigError, UnsupportedOptionError
 from aiprod_components.families.options import AUTO
-from aiprod_components.kernels.attention import attends, fastest
+from aiprod_components.kernels.attention import attends, fastest, unusable_backend
+from aiprod_components.kernels.attention_backends import ATTENTIONS, FLASH4, NATIVE
 
 MASKS = ("attention_mask", "encoder_hidden_states_mask")  # the arguments of layers; without a name, a mask is the third
 
@@ -27,11 +25,7 @@ def choose_attention(option: str, device: torch.device, *, dtype: torch.dtype) -
     if option == AUTO:
         return _fastest(device, dtype)
     if option != NATIVE and not attends(partial(attend, option), device, dtype=dtype):
-        backend = ATTENTIONS[option]
-        if find_spec(backend.module.partition(".")[0]) is None or find_spec(backend.module) is None:
-            raise UnsupportedOptionError(f"attention {option} is not installed; install {backend.package}, or leave attention out")
-        way_out = f"install a build of {backend.package} for this GPU and torch {torch.__version__}, or leave attention out"
-        raise ConfigError(f"attention {option} is installed, but does not work on {device}; {way_out}")
+        raise unusable_backend(option, device)
     return option
 
 

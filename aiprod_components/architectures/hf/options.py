@@ -17,6 +17,9 @@ from aiprod_components.families.options import (
     check_cache_threshold,
     word_lack_of_bfloat16,
 )
+from aiprod_components.kernels.attention_backends import ATTENTION, ATTENTIONS, NATIVE, check_precision
+from aiprod_components.kernels.attention_backends import FLASH4 as FLASH4
+from aiprod_components.kernels.attention_backends import Backend as Backend
 
 if TYPE_CHECKING:
     import torch
@@ -30,31 +33,7 @@ PRECISION = (
 FILE = "A single file for this part's weights, here or as ORG/NAME/FILE: safetensors in the original names, scaled float8, int8 or NVFP4."
 REPLACEABLE = ("transformer", "transformer_2", "text_encoder", "vae")
 OFFLOAD = "none; group keeps the transformer and the text encoder in main memory, and moves each block to the GPU when it is needed."
-ATTENTION = "native (PyTorch's), flash3, flash4, flash, xformers, sage (rounds to 8 bits), or auto, which times all but sage at start."
 REFERENCE = "Compute with diffusers' plain networks, to get its frames bit for bit: no fused kernels, no shared work, fixed VAE tiles."
-
-
-@dataclass(frozen=True)
-class Backend:
-    """One of diffusers' attention backends, by its name there. Those named `*_hub` are left out, since they download code."""
-
-    name: str
-    package: str
-    module: str
-    float32: bool = False  # whether it computes in that too
-    lossy: bool = False
-
-
-NATIVE, FLASH4 = "native", "flash4"
-# Of those that are about equally fast, auto takes the first.
-ATTENTIONS = {
-    NATIVE: Backend("native", "torch", "torch", float32=True),
-    "flash3": Backend("_flash_3", "flash-attn-3", "flash_attn_interface"),
-    FLASH4: Backend("native", "flash-attn-4", "flash_attn.cute"),  # `flash4.py` answers its calls
-    "flash": Backend("flash", "flash-attn", "flash_attn"),
-    "xformers": Backend("xformers", "xformers", "xformers", float32=True),
-    "sage": Backend("sage", "sageattention 2.1.1 or later", "sageattention", lossy=True),
-}
 
 
 @dataclass(frozen=True)
@@ -96,8 +75,7 @@ class ComputeOptions(Options):
         if self.compile and self.precision == FLOAT8:
             # Compiled code reads float8 only on the cards that also multiply it, where float8_products is faster.
             raise ConfigError("compile and precision: float8 do not go together; leave out one of them")
-        if self.precision == "float32" and self.attention != AUTO and not ATTENTIONS[self.attention].float32:
-            raise ConfigError(f"attention {self.attention} computes in half precision only; with precision: float32 leave it out")
+        check_precision(self.attention, self.precision)
 
     @property
     def files(self) -> dict[str, str]:

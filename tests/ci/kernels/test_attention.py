@@ -10,6 +10,9 @@ import pytest
 import torch
 from torch import nn
 
+from aiprod_components.architectures import make_family
+from aiprod_components.architectures.aiprod.prepare import read_backbone
+from aiprod_components.errors import ConfigError
 from aiprod_components.kernels import attention as kernel
 
 
@@ -43,7 +46,9 @@ def install_xformers(monkeypatch: pytest.MonkeyPatch) -> Iterator[InstallXformer
         monkeypatch.setitem(sys.modules, "xformers.ops", ops)
 
     monkeypatch.setitem(kernel.BACKENDS, "cpu", kernel.BACKENDS["cuda"])
-    monkeypatch.setattr(kernel, "time_backends", lambda backends, device, dtype: {"sdpa": 2.0, "xformers": 1.0})
+    monkeypatch.setattr(
+        kernel, "time_backends", lambda backends, device, dtype: {name: 2.0 if name == "sdpa" else 1.0 for name in backends}
+    )
     kernel.backend_for.cache_clear()
     yield install
     kernel.backend_for.cache_clear()
@@ -74,6 +79,41 @@ def test_norms_under_autocast_give_attention_equal_dtypes(install_xformers: Inst
         q = v.float()  # as on CUDA, whose autocast computes norms in float32
         assert kernel.attention(q, q, v).dtype == torch.bfloat16
     assert kernel.backend_for(v.device, v.dtype) == "xformers"
+
+
+def test_a_backend_without_kernels_for_these_heads_is_not_used(install_xformers: InstallXformers):
+    install_xformers(lambda q, k, v: by_definition(q, k, v, None) if q.shape[-1] == 128 else lacks_kernels(q, k, v))
+    assert [kernel.backend_for(torch.device("cpu"), torch.float32, width) for width in (128, 48)] == ["xformers", "sdpa"]
+
+
+@pytest.mark.parametrize(("option", "called"), [("auto", ["flash3"]), ("sage", ["sage"]), ("native", [])])
+def test_aiprod_takes_the_backends_of_the_common_table(option, called, install_xformers, monkeypatch):
+    """The packages are stand-ins with their functions' signatures."""
+    calls = []
+
+    def attend(name, q, k, v):
+        calls.append(name)
+        return by_definition(q, k, v, None)
+
+    flash, sage = ModuleType("flash_attn_interface"), ModuleType("sageattention")
+    flash.flash_attn_func = lambda q, k, v: (attend("flash3", q, k, v), None)
+    sage.sageattn = lambda q, k, v, tensor_layout="HND": attend("sage", q, k, v) if tensor_layout == "NHD" else v
+    for package in (flash, sage):
+        monkeypatch.setitem(sys.modules, package.__name__, package)
+    backbone = read_backbone(make_family("miniature", precision="bfloat16", attention=option), "denoiser", device=torch.device("cpu"))
+    x, rope = torch.randn(1, 4, backbone.config.width), backbone.rotary(torch.rand(1, 4, 3))
+    with torch.inference_mode():
+        for _ in range(2):  # the first tries the backends
+            calls.clear()
+            backbone.attention_blocks[0].self_attention(x, rope)
+    assert calls == called
+
+
+def test_aiprod_refuses_a_backend_that_cannot_run():
+    with pytest.raises(ConfigError, match="half precision only"):
+        make_family("miniature", attention="flash")
+    with pytest.raises(ConfigError, match="install flash-attn,"):
+        read_backbone(make_family("miniature", precision="bfloat16", attention="flash"), "denoiser", device=torch.device("cpu"))
 
 
 def test_gradients_are_pytorchs_own(install_xformers: InstallXformers):

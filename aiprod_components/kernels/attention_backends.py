@@ -1,0 +1,36 @@
+"""The attention backends of all families. Planning reads this table, so nothing here imports torch."""
+
+from dataclasses import dataclass
+
+from aiprod_components.errors import ConfigError
+
+ATTENTION = "native (PyTorch's), flash3, flash4, flash, xformers, sage (rounds to 8 bits), or auto, which times all but sage at start."
+
+
+@dataclass(frozen=True)
+class Backend:
+    """A backend, by its `name` in diffusers. Those named `*_hub` there are left out, since they download code."""
+
+    name: str
+    package: str
+    module: str
+    float32: bool = False  # whether it computes in that too
+    lossy: bool = False
+
+
+NATIVE, FLASH4 = "native", "flash4"
+# Of those that are about equally fast, auto takes the first.
+ATTENTIONS = {
+    NATIVE: Backend("native", "torch", "torch", float32=True),
+    "flash3": Backend("_flash_3", "flash-attn-3", "flash_attn_interface"),
+    FLASH4: Backend("native", "flash-attn-4", "flash_attn.cute"),  # `flash4.py` answers its calls
+    "flash": Backend("flash", "flash-attn", "flash_attn"),
+    "xformers": Backend("xformers", "xformers", "xformers", float32=True),
+    "sage": Backend("sage", "sageattention 2.1.1 or later", "sageattention", lossy=True),
+}
+
+
+def check_precision(attention: str, precision: str) -> None:
+    """Raise ConfigError where the named backend cannot compute in this precision."""
+    if precision == "float32" and attention in ATTENTIONS and not ATTENTIONS[attention].float32:
+        raise ConfigError(f"attention {attention} computes in half precision only; with precision: float32 leave it out")
