@@ -2,10 +2,11 @@
 
 import os
 import shlex
-from collections import Counter
+from collections import ChainMap, Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import asdict
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 
@@ -163,17 +164,23 @@ def caption(
     hint: Annotated[str, typer.Option(help="What the model cannot see, such as: The pink cross is called zorb.")] = "",
     workers: Workers = None,
     as_json: AsJson = False,
+    languages: Annotated[str, typer.Option(help="Also translate every caption into these languages, such as de,ja,Swahili.")] = "",
 ) -> None:
     """Let a vision-language model describe the clips that have no caption. It is written beside the clip, as NAME.txt."""
     with err.status("reading the clips"):
         from aiprod_components.training.data.captions import Remarks, caption_into, with_caption_files, write_captions
         from aiprod_components.training.data.rows import ON_PURPOSE, read_rows
+        from aiprod_components.training.data.translating import name_languages, untranslated
 
+        wanted = name_languages(languages)
         rows = read_rows(clips)
+    open_captioner = partial(_open_captioner, model, url=url, translates=bool(wanted))
+    if workers is None:
+        open_captioner = lru_cache(open_captioner)
     wordless, remarks = [row for row in rows if not row.caption and not row.fault], Remarks()
 
     def describe(share: "Sequence[tuple[Row, Path]]") -> "Remarks":
-        return caption_into(share, _open_captioner(model, url=url), hint=hint, watch=lambda done: None)
+        return caption_into(share, open_captioner(), hint=hint, watch=lambda done: None)
 
     if workers is not None:
         with counted("describing", len(wordless)) as watch:
@@ -181,18 +188,41 @@ def caption(
                 remarks.faults.update(more.faults)
                 remarks.unheeded.update(more.unheeded)
     elif wordless:
-        captioner = _open_captioner(model, url=url)
+        captioner = open_captioner()
         with counted("describing", len(wordless)) as watch:
             remarks = write_captions(wordless, captioner, hint=hint, watch=watch)
     faults = {row.name: row.fault for row in rows if row.fault} | remarks.faults
-    for line in together(faults | remarks.unheeded):
-        warn(line)
     had, written = sum(bool(row.caption) for row in rows), len(wordless) - len(remarks.faults)
     missing = len(rows) - had - written
     record = {"had": had, "written": written, "missing": missing, "faults": faults}
-    print_result(f"{had} had captions, {written} were written, {missing} are missing", record, as_json=as_json)
+    summary = f"{had} had captions, {written} were written, {missing} are missing"
+    if wanted:
+        lacking = untranslated(read_rows(clips) if written else rows, wanted)
+        failed = _translate(lacking, wanted, open_captioner, workers=workers, runs_model=url is None)
+        faults.update(failed)
+        record["translated"] = len(lacking) - len(failed)
+        summary += f"; {record['translated']} were translated, {len(failed)} lack a language"
+    for line in together(remarks.unheeded | faults):
+        warn(line)
+    print_result(summary, record, as_json=as_json)
     if set(faults.values()) - ON_PURPOSE:
         raise typer.Exit(FAILED)
+
+
+def _translate(
+    rows: "Sequence[Row]", wanted: Sequence[str], open_captioner: "Callable[[], Captioner]", *, workers: int | None, runs_model: bool
+) -> dict[str, str]:
+    """Return why some of these clips still lack a language."""
+    from aiprod_components.training.data.translating import translate_captions
+
+    def translate(share: "Sequence[Row]") -> dict[str, str]:
+        return translate_captions(share, open_captioner(), wanted=wanted, watch=lambda done: None)
+
+    captioner = open_captioner() if rows and workers is None else None
+    with counted("translating", len(rows)) as watch:
+        if workers is not None:
+            return dict(ChainMap(*_on_workers(workers, translate, rows, runs_model=runs_model, watch=watch)))
+        return {} if captioner is None else translate_captions(rows, captioner, wanted=wanted, watch=watch)
 
 
 def _on_workers(
@@ -208,7 +238,7 @@ def _on_workers(
     return results
 
 
-def _open_captioner(model: str | None, *, url: str | None) -> "Captioner":
+def _open_captioner(model: str | None, *, url: str | None, translates: bool) -> "Captioner":
     """Fetching and loading show bars of their own."""
     from aiprod_cli.training.caption_server import ServerCaptioner
     from aiprod_components.local import best_device
@@ -221,6 +251,11 @@ def _open_captioner(model: str | None, *, url: str | None) -> "Captioner":
     device = best_device()
     if model is None:
         model = default_model(device)
+        if model == SMALL and translates:
+            way_out = f"add --model {LARGE}, or the --url and --model of any chat model"
+            raise InvalidRequestError(
+                f"--languages needs a model that translates, and {SMALL} writes only English; {way_out}", field="model"
+            )
         if model == SMALL:
             err.say(f"{SMALL} describes the clips. It is quick, but invents details and misses motion; --model {LARGE} is better")
         else:

@@ -24,6 +24,7 @@ from aiprod_components.training.prefetching import prefetching
 PICTURES = 8  # of a clip, evenly spaced
 SIDE = 448  # pixels
 MOST_TOKENS, MOST_SENTENCES = 300, 5  # of a caption
+MOST_TRANSLATED_TOKENS = 1200  # other scripts take several times those of English
 # Options of image processors that cut a picture into enlarged parts, to read small print. Eight pictures would then fill a context.
 CUTTING = ("do_image_splitting", "crop_to_patches", "split_image")
 # Both are under Apache-2.0. The first is made for sequences of frames and follows instructions, but takes minutes for a clip on a CPU.
@@ -61,7 +62,7 @@ THINKING, THOUGHT = "<think>", "</think>"
 
 
 class Captioner(Protocol):
-    """Describes a clip by some pictures of it. `at_once` is how many clips it may be asked about at a time."""
+    """Describes a clip by some pictures of it, or answers without any. `at_once` is how many clips it may be asked about at a time."""
 
     at_once: int
 
@@ -223,11 +224,12 @@ class LocalCaptioner:
         asked = self._processor.apply_chat_template(
             [{"role": "user", "content": content}], add_generation_prompt=True, tokenize=True, return_dict=True, return_tensors="pt"
         ).to(self._model.device, self._model.dtype)
+        most = MOST_TOKENS if pictures else MOST_TRANSLATED_TOKENS
         # Without the penalty small models end up in a circle.
-        answer = self._model.generate(**asked, max_new_tokens=MOST_TOKENS, do_sample=False, repetition_penalty=1.1)
+        answer = self._model.generate(**asked, max_new_tokens=most, do_sample=False, repetition_penalty=1.1)
         ids = answer[0, asked["input_ids"].shape[1] :]
         text = self._processor.decode(ids, skip_special_tokens=True)
         is_thinking = self._processor.decode(asked["input_ids"][0, -4:]).rstrip().endswith(THINKING)
         if is_thinking and THOUGHT not in text:
             return ""
-        return text if len(ids) < MOST_TOKENS else text[: text.rfind(".") + 1] or text  # without the sentence that was cut off
+        return text if len(ids) < most else text[: text.rfind(".") + 1] or text  # without the sentence that was cut off

@@ -35,6 +35,7 @@ from aiprod_components.training.data.layout import (
     find_places,
     find_set_aside,
 )
+from aiprod_components.training.data.translations import ENDING, read_translations
 
 # What people call the columns of such tables; other columns are theirs.
 COLUMNS: dict[str, tuple[str, ...]] = {
@@ -60,6 +61,7 @@ TEXT_TABLES = tuple(f"{name}.txt" for name in TABLES)
 VIDEO_LISTS, PROMPT_LISTS = ("videos.txt", "images.txt"), ("prompts.txt", "prompt.txt")  # with a line for each clip
 BESIDE = tuple(kind.name for kind in COMPANIONS)  # subfolders whose files belong to the clip of the same name
 GENERATED = "was made by `aiprod generate`; to train on it, give it a .txt, or name this file to `aiprod data caption`"
+UNTRANSLATED = "its translations are left out"
 ON_PURPOSE = {GENERATED, HELD_OUT, OF_CLASS}  # faults that need no repair
 # Colours of a terminal, control characters, and halves of emoji.
 UNPRINTED = re.compile(r"\x1b\[[\d;]*m|[\x00-\x08\x0e-\x1b\x7f-\x84\x86-\x9f\ud800-\udfff]")
@@ -82,6 +84,7 @@ class Row:
     fault: str = ""
     notes: tuple[str, ...] = ()
     first_frame: Path | None = None
+    languages: tuple[str, ...] = ()  # into which `other_captions` translate the caption
 
     @property
     def captions(self) -> tuple[str, ...]:
@@ -103,7 +106,7 @@ def read_rows(source: Path) -> list[Row]:
         rows = [Row(readable(source.name), source)] if source.suffix.lower() in MEDIA_ENDINGS else _in_table(source, folders)
         rows, root = _with_captions_beside(rows, folders), source.parent
         way_out = "it only names its columns, so add a row for each clip"
-    rows = _with_other_captions(rows, root, folders)
+    rows = [_with_translations(row, folders) for row in _with_other_captions(rows, root, folders)]
     for kind in COMPANIONS:
         rows = _with_companions(rows, kind, root, folders)
     if not rows:
@@ -193,7 +196,8 @@ def _may_be_table(file: Path, folders: Folders) -> bool:
     """Return whether a file is named like a table, and not after a clip."""
     if file.suffix.lower() not in (*TABLE_ENDINGS, *UNREAD_TABLES) and file.name.lower() not in TEXT_TABLES:
         return False
-    return not any(clip.suffix.lower() in MEDIA_ENDINGS for clip in folders.namesakes(file.parent, file.stem))
+    has_clip = any(clip.suffix.lower() in MEDIA_ENDINGS for clip in folders.namesakes(file.parent, file.stem))
+    return not has_clip and not file.name.endswith(ENDING)
 
 
 def _describes_its_folder(file: Path) -> bool:
@@ -250,6 +254,21 @@ def _with_other_captions(rows: Sequence[Row], root: Path, folders: Folders) -> l
     places = find_places([row.video for row in rows], root, CAPTION_FOLDERS, folders)
     rows = _with_texts([_find_text(row, list(places[row.video]), folders) for row in rows])
     return [row if row.caption or row.fault else _with_json_beside(row, folders) for row in rows]
+
+
+def _with_translations(row: Row, folders: Folders) -> Row:
+    """Give a row the translations beside its clip, unless its caption has changed since."""
+    if not row.caption or (file := folders.find(row.video.parent, row.video.name + ENDING)) is None:
+        return row
+    try:
+        found = read_translations(file)
+    except InvalidRequestError as error:
+        return replace(row, notes=(*row.notes, f"{UNTRANSLATED}: {error.message}"))
+    if found.caption != row.caption:
+        return replace(row, notes=(*row.notes, f"{UNTRANSLATED}: they are of another caption; repeat `aiprod data caption --languages`"))
+    texts = {language: plain for language, text in found.languages.items() if (plain := plain_caption(text))}
+    _, *others = dict.fromkeys((*row.captions, *texts.values()))
+    return replace(row, other_captions=tuple(others), languages=tuple(texts))
 
 
 def _with_json_beside(row: Row, folders: Folders) -> Row:

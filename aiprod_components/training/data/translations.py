@@ -1,0 +1,32 @@
+"""The translations of a clip's caption, in NAME.mp4.translations.json beside it. Training draws them like any other caption."""
+
+from pathlib import Path
+
+from pydantic import ValidationError
+
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.text_files import read_json
+from aiprod_components.training.data.files import readable
+from aiprod_components.written_values import Strict
+
+ENDING = ".translations.json"
+
+
+class Translations(Strict):
+    """The `caption` that was translated, by which a later correction of it is noticed, and its text in each of some `languages`."""
+
+    caption: str
+    languages: dict[str, str]
+
+
+def translations_file(video: Path) -> Path:
+    return video.with_name(video.name + ENDING)
+
+
+def read_translations(file: Path) -> Translations:
+    """Read a file. Raises InvalidRequestError where it is damaged."""
+    try:
+        return Translations.model_validate(read_json(file, refuse=InvalidRequestError))
+    except (ValidationError, InvalidRequestError) as error:
+        form = '{"caption": "a text", "languages": {"German": "ein Text"}}'
+        raise InvalidRequestError(f"{readable(file.name)} cannot be read; delete it, or write it as {form}", field="data") from error
