@@ -20,7 +20,7 @@ from aiprod_components.training.whole.encoded import KEYFRAMES, MEASURED
 from aiprod_components.training.whole.footage import Footage
 from aiprod_components.training.whole.part_objectives import FULL_TOKENS, PREFETCHED
 from aiprod_components.training.whole.part_recipes import FITTED_WINDOWS, STATISTICS_WINDOWS, TEACHER_PACE
-from aiprod_components.training.whole.parts import PHASES
+from aiprod_components.training.whole.parts import CAMERAS, OPTIONAL_CONTROLS, PHASES
 from aiprod_components.training.whole.pixels import FITTED_WINDOWS_A_SPAN, HELD_OUT_SPANS, KEPT_BYTES, WINDOWS_A_SPAN, spans_at_once
 from aiprod_components.training.whole.recipe import ModelRecipe
 
@@ -35,8 +35,9 @@ TEXT_BYTES = 1.1e9  # of mT5 base in float32
 
 SPLITTING = 1.8  # CPU seconds for a second of 1080p, on a 2 GHz Xeon: benchmarks/results/splitting.json
 
-CONTROLS = ("canny", "flow")
-ON_LATENTS = (*PHASES, "refiner", "distilled", *CONTROLS, "sound", "listening")
+CONTROLS = ("canny", "flow", *OPTIONAL_CONTROLS)
+WITH_OWN_VIEW = (*CONTROLS, *CAMERAS)
+ON_LATENTS = (*PHASES, "refiner", "distilled", *WITH_OWN_VIEW, "sound", "listening")
 ON_WINDOWS = ("vae", "upsampler", "preview", "tiny_decoder")
 HALF_NUMBER = 2  # bytes in the cache
 
@@ -140,7 +141,7 @@ class RunNeeds:
         """The time in which all spans and captions are read and encoded, some spans at both sizes."""
         half = self._seen * self._encoding(is_half=True, view=self.host.halving)
         full = self._subset("refiner", self.recipe.sized.full_spans) * self._encoding(is_half=False, view=0.0)
-        return half + full + Time(min(self.amount.captions, self._seen) * CAPTION_SECONDS / self.workers)
+        return half + full + Time(self.amount.captions * self._seen / self.amount.spans * CAPTION_SECONDS / self.workers)
 
     @property
     def checking(self) -> Time:
@@ -172,7 +173,7 @@ class RunNeeds:
         frames, height, width = latents_of(recipe, is_half=True)
         frame = HALF_NUMBER * size.vae.latent_channels * height * width
         with_stills = amount.spans + 4 * self._subset("refiner", size.full_spans)
-        controls = sum(self._subset(part, size.control_spans) for part in CONTROLS)
+        controls = sum(self._subset(part, size.control_spans) for part in WITH_OWN_VIEW if part in recipe.parts)
         lessons = self._trajectories * len(size.model.distilled_sigmas)
         sounds = amount.heard * recipe.video.seconds * size.audio_vae.sample_rate * 2 * HALF_NUMBER
         denoiser = FLOAT * self.steps["simple"].trained
@@ -273,7 +274,7 @@ class RunNeeds:
             windows = (fitted, fitted, STATISTICS_STRIDE * measured)
             once = self.amount.spans if self._all_stay_decoded else 0
             return self._decoding(once + sum(self._decoded(each, FITTED_WINDOWS_A_SPAN) for each in windows))
-        if part in CONTROLS:
+        if part in WITH_OWN_VIEW:
             view = self.host.edges if part == "canny" else self.host.halving
             return self._subset(part, size.control_spans) * self._encoding(is_half=True, view=view)
         if part == "distilled":

@@ -18,6 +18,7 @@ from aiprod_components.models.configs import (
 from aiprod_components.models.linear_code import AROUND
 from aiprod_components.models.sound_stream import RASTER
 from aiprod_components.models.tiny_decoder_file import BLOCKS, TinyDecoderConfig
+from aiprod_components.models.video_vae import PixelFilter
 
 CAPTION_TOKENS = 128  # assumed
 FLOAT = 4  # bytes
@@ -87,9 +88,18 @@ def vae_layers(config: VideoVAEConfig, clip: Grid, *, number: int) -> tuple[Laye
     positions, latents = frames * height * width, config.latent_channels
     encoder += _product(2 * channels * latents, positions=positions, kept=FLOAT * positions * (3 * channels + 4 * latents))
     decoder += _product(27 * latents * channels + 4 * latents**2, positions=positions, kept=8 * FLOAT * latents * positions)
+    if config.pixel_filter:
+        decoder += _pixel_filter(config, cells=frames * clip[1] * clip[2] // PixelFilter.SIDE**2, number=number)
     code = 3 * prod(map(prod, config.strides)) * latents if config.linear_code else 0
     encoder += Layers(buffers=code, flops=2 * code * positions)
     return encoder, decoder + Layers(buffers=AROUND * code, flops=2 * AROUND * code * positions)
+
+
+def _pixel_filter(config: VideoVAEConfig, *, cells: int, number: int) -> Layers:
+    wide = config.latent_channels // 2
+    numbers = 3 * prod(stride[0] for stride in config.strides) * PixelFilter.SIDE**2
+    block = _product(27 * wide**2, positions=cells, kept=3 * number * wide * cells) + Layers(count=1)
+    return block * PixelFilter.BLOCKS + _product(2 * numbers * wide, positions=cells, kept=number * (numbers + wide) * cells)
 
 
 def tiny_decoder_layers(config: TinyDecoderConfig, latents: Grid, *, number: int) -> Layers:

@@ -19,7 +19,7 @@ from aiprod_components.training.tuning.estimate import duration
 from aiprod_components.training.whole.footage import Footage
 from aiprod_components.training.whole.parts import PHASES
 from aiprod_components.training.whole.planning import with_workers
-from aiprod_components.training.whole.recipe import FEWEST_FRAMES, SIDE, ModelRecipe
+from aiprod_components.training.whole.recipe import FEWEST_FRAMES, SIDE, ModelRecipe, spread_cameras
 from aiprod_components.training.whole.sizes import SIZES
 from aiprod_components.training.whole.times import seconds_in
 
@@ -42,7 +42,7 @@ def fit_recipe(recipe: ModelRecipe, footage: Footage | None, wishes: Mapping[str
 
     Raises InvalidRequestError, with a way out, where the wishes fit neither the card nor the time.
     """
-    planner = _Planner(target_of(recipe, workers=workers), footage, wishes)
+    planner = _Planner(target_of(recipe, workers=workers), footage, spread_cameras(wishes))
     recipe = planner.with_precision(recipe)
     if "time" in wishes and recipe.time is not None:
         return planner.with_time(recipe, seconds_in(recipe.time))

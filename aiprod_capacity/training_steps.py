@@ -26,7 +26,7 @@ from aiprod_components.training.objectives.flow import MOST_STILLS
 from aiprod_components.training.objectives.sound_stream import SOUNDS_PER_CLIP
 from aiprod_components.training.whole.part_objectives import FULL_TOKENS, SOUND_LATENTS
 from aiprod_components.training.whole.part_recipes import GIVEN, tiny_decoder_config
-from aiprod_components.training.whole.parts import PHASES
+from aiprod_components.training.whole.parts import CAMERAS, OPTIONAL_CONTROLS, PHASES
 from aiprod_components.training.whole.recipe import ModelRecipe
 from aiprod_components.training.whole.sizes import Crop
 
@@ -277,6 +277,11 @@ def _control(recipe: ModelRecipe, part: str) -> Work:
     return Work(batch, lora, _denoiser_weights(recipe))
 
 
+def _camera(recipe: ModelRecipe, part: str) -> Work:
+    lora = _lora(recipe, with_convolutions=True)
+    return Work(_with_stills(recipe, is_half=True, rows=recipe.parts[part].rows, lora=lora), lora, _denoiser_weights(recipe))
+
+
 def _sound(recipe: ModelRecipe, part: str) -> Work:
     """The sound learns beside a pass of the pictures without gradients. Listening needs gradients through both."""
     size, rows, stream = recipe.sized, recipe.parts[part].rows, recipe.sized.sound_stream
@@ -318,4 +323,6 @@ WORK: Mapping[str, Callable[[ModelRecipe, str], Work]] = {
     "sound": _sound,
     "listening": _sound,
     "tiny_decoder": _tiny_decoder,
+    **dict.fromkeys(OPTIONAL_CONTROLS, _control),
+    **dict.fromkeys(CAMERAS, _camera),
 }

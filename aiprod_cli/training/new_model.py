@@ -119,6 +119,7 @@ def _show(run: "ModelRun", *, workers: int, is_here: bool) -> dict[str, Any]:
         *(("left out", line) for line in together({clip.row.name: clip.reason for clip in footage.clips if clip.bucket is None})),
         ("sound", f"of {heard} clips" if recipe.sound else "none"),
         ("text", f"{recipe.text_encoder.partition('@')[0]}; the captions have {terms} of {NUM_TERMS} terms of filming"),
+        ("captions", f"in {', '.join(footage.languages) or 'no language that is recognized'}"),
         ("phases", "by their folders" if has_folders(footage.folders) else "by measured motion, light and error"),
         *([("ended", ", ".join(ended))] if ended else []),
         *([("go on", ", ".join(going_on))] if going_on else []),

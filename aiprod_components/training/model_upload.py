@@ -9,14 +9,14 @@ from pathlib import Path
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
-from aiprod_components.families.model_file import FAMILY, LORA_FILES, MODEL_FILE, TOKENIZER_FILES
+from aiprod_components.families.model_file import FAMILY, LORA_FILES, MAGNITUDES_FILE, MODEL_FILE, TOKENIZER_FILES
 from aiprod_components.hub import is_named
 from aiprod_components.models.tiny_decoder_file import OWN_FILE
 from aiprod_components.models.token_counts import BYTES
 
 CARD = "README.md"  # training writes it last
 PLACEHOLDER = b"USER/NAME"  # for the repository, in the card
-BESIDE_NETWORKS = (MODEL_FILE, OWN_FILE, *LORA_FILES, *TOKENIZER_FILES, "samples/*.mp4")
+BESIDE_NETWORKS = (MODEL_FILE, MAGNITUDES_FILE, OWN_FILE, *LORA_FILES, *TOKENIZER_FILES, "samples/*.mp4")
 REQUIRED = ("vae", "text_encoder", "denoiser")  # no video is made without them
 OWN_TOKENIZER = "./tokenizer"
 

@@ -37,7 +37,7 @@ from aiprod_components.training.objectives.upsampler import UpsamplerObjective
 from aiprod_components.training.objectives.vae import VAEObjective
 from aiprod_components.training.whole.part_objectives import FULL_TOKENS, SOUND_LATENTS
 from aiprod_components.training.whole.part_recipes import RECIPES
-from aiprod_components.training.whole.parts import PHASES
+from aiprod_components.training.whole.parts import CAMERAS, OPTIONAL_CONTROLS, PHASES
 from aiprod_components.training.whole.recipe import ModelRecipe
 from aiprod_components.training.whole.sizes import Crop
 from aiprod_components.training.whole.sources import PairSource
@@ -261,7 +261,7 @@ def _objective(recipe: ModelRecipe, part: str, place: Place, *, is_half: bool) -
         "distilled": lambda: DistillationObjective(
             own.model_copy(update={"count": 1, "pace": 1}), place, halves, prompts, sigmas=(1.0, 0.0), guidance_scale=2, kept=place.output
         ),
-        **dict.fromkeys(("canny", "flow"), lambda: flow(half)),
+        **dict.fromkeys(("canny", "flow", *OPTIONAL_CONTROLS, *CAMERAS), lambda: flow(half)),
         "audio_vae": lambda: AudioVAEObjective(own, place, pieces),
         "vocoder": lambda: VocoderObjective(own, place, pieces),
         **dict.fromkeys(("sound", "listening"), lambda: SoundStreamObjective(own, place, halves, prompts)),

@@ -5,13 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from aiprod_components.training.whole.parts import PARTS
 from tests.support.commands import run
 from tests.support.kuberay.clients import PIPELINES, make_videos_of
 from tests.support.kuberay.node import add_storage_class, create
 from tests.support.kuberay.site import IMAGE, SMALL_PODS
 from tests.support.models.t5 import write_mt5
-from tests.support.training.new_models import SIZE, write_footage
+from tests.support.training.new_models import SIZE, TRAINED, write_footage
 
 pytestmark = [pytest.mark.kuberay, pytest.mark.timeout(3600)]
 
@@ -35,7 +34,7 @@ def models(site):
 
 def test_a_new_model_serves_its_five_pipelines(site, models, tmp_path_factory):
     t5, footage = write_mt5(tmp_path_factory.mktemp("mt5")), write_footage(tmp_path_factory.mktemp("footage"))
-    settings = [f"text_encoder={t5}", "threads=1", "precision=float32", "device=cpu", *(f"{part}.batch=2" for part in PARTS)]
+    settings = [f"text_encoder={t5}", "threads=1", "precision=float32", "device=cpu", *(f"{part}.batch=2" for part in TRAINED)]
     settings += [f"size.{name}={value}" for name, value in SIZE.items()]
     options = ["--new-model", "tiny", "--output", models / "own", "--folder", tmp_path_factory.mktemp("run") / "run", "--steps", 2]
     trained = run("train", *map(str, (footage, *options, *settings)))

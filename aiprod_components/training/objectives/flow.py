@@ -79,14 +79,22 @@ class Control(Factors):
     own_steps: bool = False  # whether they learn beside the distilled LoRA, in the steps of a request, and not at single noise levels
 
 
+class Camera(Factors):
+    """A LoRA that learns the one `move` of the camera that all its clips have."""
+
+    move: str
+    start_from: str | None = None  # LoRA whose factors are the initial ones
+
+
 class FlowRecipe(BaseRecipe):
-    component: Literal["denoiser", "refiner", "canny", "controls", "flow", "depth", "detail", "pose"]
+    component: Literal["denoiser", "refiner", "canny", "controls", "flow", "depth", "detail", "pose", "camera"]
     model: BackboneConfig
     start_from: str | None  # component whose weights are the initial ones
     sigmas: NoiseLevels
     given: Given
     drafts: Drafts | None = None
     control: Control | None = None
+    camera: Camera | None = None
     stress: Stress = Stress()
     merged: Factors | None = None  # only these are trained, and then added to the weights
     stored_as: Literal["float16", "float32"] = "float16"  # float16 would round away what a next round at a low rate learns
@@ -119,10 +127,10 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
             recompute_blocks(self.model, offloaded=recipe.offloaded)
         if recipe.control is not None and recipe.control.own_steps:
             LoraFuser(self.model).fuse([(read_lora(place.weights / "loras" / "distilled.safetensors"), 1.0)])
-        if (factors := recipe.control or recipe.merged) is not None:
+        if (factors := recipe.control or recipe.camera or recipe.merged) is not None:
             self.model.lora = self.lora = Adapters(self.model, rank=factors.rank, modules=factors.modules)
-        if recipe.control is not None and recipe.control.start_from is not None:
-            self.lora.set_lora(read_lora(place.weights / "loras" / f"{recipe.control.start_from}.safetensors"))
+        if (own := recipe.control or recipe.camera) is not None and own.start_from is not None:
+            self.lora.set_lora(read_lora(place.weights / "loras" / f"{own.start_from}.safetensors"))
         if prompts.learnt is not None:
             self.model.add_module("prompts", prompts.learnt)
         self.prefetcher = self._batches = Prefetcher(self.draw)
@@ -176,6 +184,9 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         if control is not None:
             lora = self.lora.as_lora(recipe.component)
             self.write_lora(lora, component=str(recipe.start_from), control=control.name, downscale=str(control.downscale))
+            return
+        if recipe.camera is not None:
+            self.write_lora(self.lora.as_lora(f"camera_{recipe.camera.move}"), component=str(recipe.start_from), camera=recipe.camera.move)
             return
         if recipe.merged is not None:
             del self.model.lora

@@ -9,9 +9,11 @@ from aiprod_components.models.video_vocabulary import NUM_TERMS
 from aiprod_components.training.markdown import as_block, as_code, as_text
 from aiprod_components.training.model_upload import CARD, PLACEHOLDER
 from aiprod_components.training.tuning.estimate import duration
+from aiprod_components.training.whole.parts import CAMERAS, OPTIONAL_CONTROLS
 from aiprod_components.training.whole.planning import ModelRun
 from aiprod_components.training.whole.progress import SAMPLES
 from aiprod_components.training.whole.quality import Quality
+from aiprod_components.training.whole.recipe import ESTIMATORS, ModelRecipe
 from aiprod_components.training.whole.tables import Table, parts_table, quality_table
 from aiprod_components.training.whole.text import count_terms
 
@@ -22,7 +24,7 @@ def write_card(run: ModelRun, quality: Quality) -> None:
     recipe, size, name = run.recipe, run.recipe.sized, PLACEHOLDER.decode()
     backbone, spans = size.backbone, run.footage.trained
     terms = count_terms(caption for span in spans for caption in span.captions)
-    t5 = as_code(recipe.text_encoder.partition("@")[0]) if is_named(recipe.text_encoder) else "a T5 from a folder"
+    encoder = as_code(recipe.text_encoder.partition("@")[0]) if is_named(recipe.text_encoder) else "one from a folder"
     beginning = "" if recipe.weights is None else ", beginning with an earlier model"
     prompt = shlex.quote(recipe.prompts[0] if recipe.prompts else "a prompt")
     samples = [
@@ -40,25 +42,44 @@ def write_card(run: ModelRun, quality: Quality) -> None:
         ),
         (
             f"Its denoiser and its refiner have {backbone.attention_blocks} attention and {backbone.convolution_blocks} convolution blocks "
-            f"of width {backbone.width}, on latents of {backbone.latent_channels} channels. Its text encoder is {t5}, frozen; "
+            f"of width {backbone.width}, on latents of {backbone.latent_channels} channels. Its text encoder is {encoder}, frozen; "
             f"the captions have taught it {terms} of AIPROD's {NUM_TERMS} terms of filming."
         ),
+        _languages(run),
         *samples,
         "## Use",
         as_block(f"aiprod generate {prompt} --model {name}\naiprod serve {name}"),
-        (
-            "It offers the pipelines `ti2vid_two_stages`, `ti2vid_one_stage`, `distilled`, `keyframe_interpolation`, "
-            "and `ic_lora` with the controls `canny` and `flow`."
-        ),
+        _abilities(recipe),
         "## Quality",
         _markdown(quality_table(quality)),
         "## Training",
         _markdown(parts_table(run)),
         "## Licence",
-        "The model's owner has not named one yet. The text encoder keeps the licence of its T5.",
+        "The model's owner has not named one yet. The text encoder keeps its own licence.",
     ]
     (partial := run.output / f".{CARD}.partial").write_text("\n\n".join(paragraphs) + "\n", encoding="utf-8")
     partial.replace(run.output / CARD)
+
+
+def _languages(run: ModelRun) -> str:
+    named = ", ".join(map(as_text, run.footage.languages)) or "not recognized"
+    return f"The languages of its captions: {named}. It has not been tested in others, even if its text encoder reads them."
+
+
+def _abilities(recipe: ModelRecipe) -> str:
+    controls = ", ".join(f"`{part}`" for part in ("canny", "flow", *OPTIONAL_CONTROLS) if part in recipe.parts)
+    sentences = [
+        (
+            "It offers the pipelines `ti2vid_two_stages`, `ti2vid_one_stage`, `distilled`, `keyframe_interpolation`, "
+            f"and `ic_lora` with the controls {controls}."
+        )
+    ]
+    for part, estimator in recipe.estimators.items():
+        arg = f"--arg {ESTIMATORS[part]}={estimator if is_named(estimator) else 'FOLDER'}"
+        sentences.append(f"To find the {part} in a reference video, serve it with {as_code(arg)}.")
+    if moves := [f"`{move}`" for part, move in CAMERAS.items() if part in recipe.parts]:
+        sentences.append(f"A request's `camera` can be {', '.join(moves)}.")
+    return " ".join(sentences)
 
 
 def _markdown(table: Table) -> str:

@@ -1,8 +1,11 @@
 """Refuse at the start what would harm a user's folder, or fail only after weeks of training."""
 
 import filecmp
+from collections.abc import Collection
 from importlib.util import find_spec
 from pathlib import Path
+
+import torch
 
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import ConfigError, InvalidRequestError
@@ -10,7 +13,10 @@ from aiprod_components.evaluation import motion_features
 from aiprod_components.extras import install_command
 from aiprod_components.families.base import RANDOM
 from aiprod_components.families.model_file import FAMILY, MODEL_FILE
+from aiprod_components.hub import fetch_folder
+from aiprod_components.models.depth_model import load_depth_model
 from aiprod_components.models.lpips import load_lpips
+from aiprod_components.models.pose_model import load_pose_model
 from aiprod_components.pipelines import parse_request
 from aiprod_components.training.whole.progress import SET_ASIDE, UNTRAINED, WEIGHTS, Progress
 from aiprod_components.training.whole.recipe import ModelRecipe
@@ -40,6 +46,13 @@ def _has_model_of(output: Path, progress: Progress) -> bool:
     parts = (folder for part in ("vae", UNTRAINED) for place in (part, f"{SET_ASIDE}/*/{part}") for folder in progress.folder.glob(place))
     own = (file for folder in parts for file in folder.glob(f"**/{WEIGHTS}/vae.safetensors"))
     return not there.is_file() or any(filecmp.cmp(there, file) for file in own)
+
+
+def check_estimators(recipe: ModelRecipe, parts: Collection[str]) -> None:
+    """Fetch and load the models that make the references of these parts. Raises CheckpointError."""
+    for part, load in (("depth", load_depth_model), ("pose", load_pose_model)):
+        if part in parts:
+            load(fetch_folder(recipe.estimators[part]), torch.device("cpu"))
 
 
 def check_report(recipe: ModelRecipe) -> None:

@@ -1,7 +1,10 @@
 """spans -> their latents at two sizes and through controls, each encoded once and kept in a file"""
 
+import hashlib
+import os
 import shutil
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -14,9 +17,10 @@ from torch import Tensor
 
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families.base import FLOW
+from aiprod_components.families.base import FLOW, Family
 from aiprod_components.families.fingerprint import digest_of_file
 from aiprod_components.families.model_file import FAMILY
+from aiprod_components.hub import fetch_folder
 from aiprod_components.local import NoProgress
 from aiprod_components.media.controls import CONTROLS
 from aiprod_components.media.flow_pictures import draw_flow
@@ -25,16 +29,22 @@ from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.tiling import decode_stream, encode_stream, fit_tiling
 from aiprod_components.models.video_vae import VideoVAE, VideoVAEConfig
 from aiprod_components.stages import make_stage
+from aiprod_components.stages.reference import PreparedFrames, apply_estimators
 from aiprod_components.training.data.entries import are_finite, is_cached, read_entry, save_whole
 from aiprod_components.training.prefetching import prefetching
 from aiprod_components.training.tuning.ranks import is_first
+from aiprod_components.training.whole.camera_moves import CameraMotion, camera_motion, with_move
 from aiprod_components.training.whole.footage import Span
+from aiprod_components.training.whole.parts import CAMERAS
 from aiprod_components.training.whole.pixels import FrameReader, Frames, halved, resized
+from aiprod_components.training.whole.recipe import ESTIMATORS
 from aiprod_components.training.whole.sorting import Measures, measure
 from aiprod_components.values import VideoShape
 
 HALF = "half"
 FULL = "full"
+CAMERA_MOTION = "camera motion"  # a view with `measures` alone
+FLOW_STRIDE = 4  # frames between those from which that is measured
 KEYFRAMES = 4  # of each span, encoded as pictures
 MEASURED = 3  # latent frames that are decoded again, to measure the VAE's error
 
@@ -70,18 +80,32 @@ def decode(vae: VideoVAE, latents: Float[Tensor, "1 C T H W"]) -> Float[Tensor, 
 
 def seen_as(view: str, frames: Frames) -> Frames:
     """Return the frames of a view, as far as the host computes them. Optical flow needs the device, and sides of 128 pixels."""
+    if view == CAMERA_MOTION:
+        return seen_as("flow", frames[::FLOW_STRIDE])
+    if view in CAMERAS:
+        return with_move(frames, CAMERAS[view])
     if view == FULL or (view == "flow" and min(frames.shape[1:3]) < 256):
         return frames
-    return halved(frames) if view in (HALF, "flow") else CONTROLS[view](halved(frames)[None])[0]
+    return halved(frames) if view in (HALF, "flow", *ESTIMATORS) else CONTROLS[view](halved(frames)[None])[0]
 
 
 class LatentStore:
-    """The latents of the VAE in `weights`. A view is `HALF`, `FULL`, or the name of a control, which is seen at half the sides.
+    """The latents of the VAE in `weights`. A view is `HALF`, `FULL`, or the part of a control or a camera, which has half the sides.
 
-    They are kept by the file `encoder`, which has the same encoder as that VAE.
+    They are kept by the file `encoder`, which has the same encoder as that VAE, and by the name of a view's model in `estimators`.
     """
 
-    def __init__(self, folder: Path, reader: FrameReader, *, weights: Path, encoder: Path, device: torch.device) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        reader: FrameReader,
+        *,
+        weights: Path,
+        encoder: Path,
+        device: torch.device,
+        estimators: Mapping[str, str] | None = None,
+    ) -> None:
+        self._estimators = estimators or {}
         self._folder = folder / digest_of_file(encoder)[:16]
         self._reader = reader
         self._weights = weights
@@ -98,13 +122,16 @@ class LatentStore:
         with safe_open(self._file(HALF, span), "pt") as file:
             return Measures(*file.get_tensor("measures").tolist())
 
+    def camera_motion(self, span: Span) -> CameraMotion:
+        return CameraMotion(*read_entry(self._file(CAMERA_MOTION, span), name=span.file.name)["measures"].tolist())
+
     def missing(self, view: str, spans: Sequence[Span]) -> list[Span]:
         return [span for span in spans if not is_cached(self._file(view, span))]
 
     @torch.no_grad()
     def add(self, view: str, spans: Sequence[Span], *, watch: Callable[[int], None]) -> None:
         """Encode spans. Raises InvalidRequestError naming a clip whose latents are not finite."""
-        encoder = _Encoder(self._weights, self._device)
+        encoder = _Encoder(self._weights, self._device, self._estimators.get(view))
         with prefetching(lambda span: seen_as(view, self._reader.frames(span)), spans, threads=self._reader.threads) as coming:
             for done, (span, frames) in enumerate(coming, 1):
                 self._save(encoder.encode(view, frames.result(), video=span.video), view, span)
@@ -118,24 +145,32 @@ class LatentStore:
         save_whole(tensors, self._file(view, span))
 
     def _file(self, view: str, span: Span) -> Path:
+        if view in self._estimators:
+            view = f"{view}-{hashlib.sha256(os.fsencode(self._estimators[view])).hexdigest()[:16]}"
         return self._folder / view / span.digest[:2] / f"{span.name}.safetensors"
 
 
 class _Encoder:
-    def __init__(self, weights: Path, device: torch.device) -> None:
+    def __init__(self, weights: Path, device: torch.device, estimator: str | None) -> None:
         self._weights = weights
+        self._estimator = estimator
         self._device = device
         self._vae = load_model(VideoVAE, VideoVAEConfig, weights / "vae").to(device)
 
     def encode(self, view: str, frames: Frames, *, video: VideoShape) -> Encoded:
         """Encode what `seen_as` has made of a span of this shape."""
+        if view == CAMERA_MOTION:
+            flow = self._flow_stage.flow_of(frames[None], both_ways=False, progress=NoProgress())
+            return Encoded(torch.empty(0), measures=torch.tensor(camera_motion(flow.forward[0])))
+        if view in ESTIMATORS:
+            frames = apply_estimators(PreparedFrames(frames[None], (view,)), NoProgress(), family=self._estimating, device=self._device)[0]
         if view == "flow":
             frames = CONTROLS[view](self._motion(frames, video)[None])[0]
         latents = self._latents(frames)
-        if view in CONTROLS:
+        if view in (*CONTROLS, *ESTIMATORS):
             return Encoded(latents[0])
         stills = [self._latents(frames[number : number + 1]) for number in keyframe_numbers(len(frames))]
-        measures = None if view == FULL else torch.tensor(measure(frames, decode(self._vae, latents[:, :, :MEASURED]).to(self._device)))
+        measures = None if view != HALF else torch.tensor(measure(frames, decode(self._vae, latents[:, :, :MEASURED]).to(self._device)))
         return Encoded(latents[0], torch.cat(stills) if stills else None, measures)
 
     def _latents(self, frames: Frames) -> Tensor:
@@ -146,6 +181,12 @@ class _Encoder:
         flow = self._flow_stage.flow_of(frames[None], both_ways=False, progress=NoProgress())
         pictures = draw_flow(flow.forward.to(self._device), frame_rate=video.frame_rate)[0].cpu()
         return resized(torch.cat([pictures, pictures[-1:]]), height=video.height // 2, width=video.width // 2)
+
+    @cached_property
+    def _estimating(self) -> Family:
+        """The family as it is served with this estimator."""
+        folder = fetch_folder(str(self._estimator))
+        return replace(make_family(FAMILY, weights=str(self._weights)), depth_estimator=folder, pose_estimator=folder)
 
     @cached_property
     def _flow_stage(self) -> Any:

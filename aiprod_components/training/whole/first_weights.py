@@ -6,7 +6,8 @@ from typing import Any
 
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.model_file import TOKENIZER_FILES, ModelFile
-from aiprod_components.models.configs import BackboneConfig, read_config
+from aiprod_components.models.configs import BackboneConfig, VideoVAEConfig, read_config
+from aiprod_components.training.whole.design import Design
 from aiprod_components.training.whole.parts import PARTS
 from aiprod_components.training.whole.recipe import ModelRecipe
 from aiprod_components.training.whole.sizes import SIZES
@@ -19,11 +20,16 @@ def fields_of_model(folder: Path) -> dict[str, Any]:
     if model is None or not all((folder / f"{name}.safetensors").is_file() for name in ("vae", "denoiser", TEXT_ENCODER)):
         message = f"--weights {folder} is no model that --new-model has trained; name the --output of such a run"
         raise InvalidRequestError(message, field="weights")
-    return {"size": model.video.model_dump(), "patch": _backbone_of(folder).patch, "text_encoder": str(folder.absolute())}
+    design = _design_of(folder).model_dump()
+    return {"size": model.video.model_dump(), "design": design, "patch": _backbone_of(folder).patch, "text_encoder": str(folder.absolute())}
 
 
 def check_fits(recipe: ModelRecipe, folder: Path) -> None:
     """Raise InvalidRequestError unless the model in a folder has the recipe's networks."""
+    if recipe.design != _design_of(folder):
+        raise InvalidRequestError(
+            f"a run with --weights keeps that model's design ({_design_of(folder)}); leave design out", field="design"
+        )
     backbone = _backbone_of(folder)
     if backbone == recipe.sized.backbone:
         return
@@ -43,6 +49,10 @@ def copy_model(folder: Path, weights: Path, *, with_sound: bool) -> None:
         target = weights / file.relative_to(folder)
         target.parent.mkdir(parents=True, exist_ok=True)
         shutil.copyfile(file, target)
+
+
+def _design_of(folder: Path) -> Design:
+    return Design.of(_backbone_of(folder), read_config(VideoVAEConfig, folder / "vae.json"))
 
 
 def _backbone_of(folder: Path) -> BackboneConfig:

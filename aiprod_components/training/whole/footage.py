@@ -13,12 +13,13 @@ from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import RANDOM
 from aiprod_components.families.model_file import FAMILY
+from aiprod_components.models.languages import find_language
 from aiprod_components.training.data.buckets import frames_at, make_buckets
 from aiprod_components.training.data.cache import default_facts
 from aiprod_components.training.data.check import Clip, check_clips, has_note, warn_of
 from aiprod_components.training.data.files import readable
 from aiprod_components.training.data.prompts import as_prompt
-from aiprod_components.training.data.rows import Row, read_rows
+from aiprod_components.training.data.rows import UNTRANSLATED, Row, read_rows
 from aiprod_components.training.data.triggers import PLACEHOLDER
 from aiprod_components.training.tuning.dataset import Watcher, check_captions
 from aiprod_components.training.whole.parts import PHASES
@@ -30,6 +31,8 @@ LEFT_OVER = 0.25  # of a span; for fewer frames at a clip's end, another span wo
 LEAST_KEPT = 2 / 3  # of a frame after cropping, below which there is a warning
 HELD_OUT_SHARE = 0.1
 MOST_HELD_OUT = 64  # clips
+LANGUAGE_SHARE = 0.1
+LANGUAGE_SAMPLE = 1000  # clips
 NUMBERED = re.compile(r"^\d+[-_ .]*")
 SHORTENED = "its caption is too long"
 OTHER_NAMES = {"best": "refinement"}  # of the folders of phases
@@ -75,8 +78,21 @@ class Footage:
         return sum({span.digest: (span.start + span.video.num_frames) / span.video.frame_rate for span in self.trained}.values())
 
     @property
+    def languages(self) -> list[str]:
+        """The languages in which a tenth of the trained clips or more have a caption, as far as they are named or can be recognized."""
+        rows = [clip.row for clip in self.clips if clip.bucket is not None and clip.digest not in self.unseen]
+        some = rows[:: ceil(len(rows) / LANGUAGE_SAMPLE)]
+        counts = Counter(language for row in some for language in _languages_of(row))
+        return sorted(language for language, count in counts.items() if count >= LANGUAGE_SHARE * len(some))
+
+    @property
     def has_sound(self) -> bool:
         return any(span.has_sound for span in self.trained)
+
+
+def _languages_of(row: Row) -> set[str]:
+    written = row.captions[:1] if row.languages else row.captions
+    return {*row.languages, *(found.name for caption in written if (found := find_language(caption)))}
 
 
 def check_footage(recipe: ModelRecipe, watcher: Watcher, *, noted: Sequence[Mapping[str, Any]] = ()) -> Footage:
@@ -123,6 +139,7 @@ def warnings_of(footage: Footage) -> list[str]:
         f"are trained only up to {MOST_SPANS} times the model's length; divide them with `aiprod data split`": _is_too_long,
         "lose over a third of each frame to cropping; size.width and size.height choose another shape": _is_cropped,
         "have a caption of which only the beginning is trained; shorten it": partial(has_note, beginning=SHORTENED),
+        "have translations that are left out; `aiprod data check` says why": partial(has_note, beginning=UNTRANSLATED),
     }
     return warn_of(footage.clips, losses)
 

@@ -22,10 +22,11 @@ from aiprod_components.training.objectives.vae import VAEObjective
 from aiprod_components.training.tuning.dataset import Watcher
 from aiprod_components.training.tuning.loop import Figures, Observer
 from aiprod_components.training.tuning.ranks import count_ranks, from_all_ranks, own_rank, own_share, wait_for_all
-from aiprod_components.training.whole.encoded import FULL, HALF, LatentStore
+from aiprod_components.training.whole.camera_moves import still_spans
+from aiprod_components.training.whole.encoded import CAMERA_MOTION, FULL, HALF, LatentStore
 from aiprod_components.training.whole.footage import Footage, Span, spread
 from aiprod_components.training.whole.part_recipes import recipe_of_round
-from aiprod_components.training.whole.parts import PARTS, PHASES
+from aiprod_components.training.whole.parts import CAMERAS, OPTIONAL_CONTROLS, PARTS, PHASES
 from aiprod_components.training.whole.pixels import FITTED_WINDOWS_A_SPAN, HELD_OUT_SPANS, CropSource, FrameReader
 from aiprod_components.training.whole.progress import Round
 from aiprod_components.training.whole.recipe import ModelRecipe
@@ -89,6 +90,8 @@ class PartObjectives:
             "sound": self._sound,
             "listening": self._sound,
             "tiny_decoder": self._tiny_decoder,
+            **dict.fromkeys(OPTIONAL_CONTROLS, self._control),
+            **dict.fromkeys(CAMERAS, self._camera),
         }
         goes_on = (place.weights / f"{PARTS[left.part].network}.safetensors").is_file()
         objective = makers[left.part](left.part, recipe_of_round(self.recipe, left, goes_on=goes_on), place)
@@ -145,6 +148,15 @@ class PartObjectives:
         source = self._source(part, place, HALF, spans, unseen, dropout=CONTROL_DROPOUT)
         return FlowObjective(made, place, source, self._prompts(place, spans))
 
+    def _camera(self, part: str, made: Any, place: Place) -> Trainable:
+        spans = self._subset(part=part, most=self._size.control_spans, moving=True)
+        unseen = spread(_moving(self._unseen), max(len(spans) // 8, 1))
+        motion_of = self._encoded(place, CAMERA_MOTION, [*spans, *unseen]).latents.camera_motion
+        still = still_spans(spans, motion_of)
+        return FlowObjective(
+            made, place, self._source(part, place, part, still, still_spans(unseen, motion_of)), self._prompts(place, still)
+        )
+
     def _preview(self, part: str, made: Any, place: Place) -> Trainable:
         crops = self._crops(part, self._size.vae_crop, seed=0, half_share=0.5)
         source = replace(crops, rows=self.recipe.parts[part].batch, windows_a_span=FITTED_WINDOWS_A_SPAN)
@@ -195,7 +207,14 @@ class PartObjectives:
         return trained, unseen
 
     def _encoded(self, place: Place, view: str, spans: Sequence[Span]) -> Stores:
-        store = LatentStore(self._cache / "latents", self.reader, weights=place.weights, encoder=self._encoder, device=self._device)
+        store = LatentStore(
+            self._cache / "latents",
+            self.reader,
+            weights=place.weights,
+            encoder=self._encoder,
+            device=self._device,
+            estimators=self.recipe.estimators,
+        )
         missing = store.missing(view, _own_clips(spans))
         if most := max(from_all_ranks([len(missing)])):
             with self._watcher.counted(f"encoding clips ({view})", len(missing)) as watch:

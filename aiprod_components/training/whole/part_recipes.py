@@ -2,21 +2,21 @@
 
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import Any
+from typing import Any, cast
 
 from aiprod_components.models.configs import PreviewConfig
 from aiprod_components.models.tiny_decoder_file import TinyDecoderConfig
 from aiprod_components.training.objectives.backbones import GRID, Factors, NoiseLevels
 from aiprod_components.training.objectives.base import BaseRecipe, RecipeSchedule
 from aiprod_components.training.objectives.distillation import DistillationRecipe
-from aiprod_components.training.objectives.flow import Control, FlowRecipe, Given
+from aiprod_components.training.objectives.flow import Camera, Control, FlowRecipe, Given
 from aiprod_components.training.objectives.preview import PreviewRecipe
 from aiprod_components.training.objectives.sound import AudioVAERecipe, VocoderRecipe
 from aiprod_components.training.objectives.sound_stream import SoundStreamRecipe
 from aiprod_components.training.objectives.tiny_decoder import TinyDecoderRecipe
 from aiprod_components.training.objectives.upsampler import UpsamplerRecipe
 from aiprod_components.training.objectives.vae import VAERecipe
-from aiprod_components.training.whole.parts import PHASES, REQUIRED
+from aiprod_components.training.whole.parts import CAMERAS, OPTIONAL_CONTROLS, PHASES, REQUIRED
 from aiprod_components.training.whole.progress import Round
 from aiprod_components.training.whole.recipe import ModelRecipe
 
@@ -91,12 +91,24 @@ def distillation_recipe(recipe: ModelRecipe, part: str) -> DistillationRecipe:
 
 def control_recipe(recipe: ModelRecipe, part: str) -> FlowRecipe:
     return FlowRecipe(
-        component="canny" if part == "canny" else "flow",
+        component=cast(Any, part),
         model=recipe.sized.backbone,
         start_from="denoiser",
         sigmas=recipe.sized.sigmas,
         given=GIVEN,
         control=Control(name=part, rank=recipe.sized.rank, modules="attention_blocks", noisy=0.1),
+        **_common(recipe, part),
+    )
+
+
+def camera_recipe(recipe: ModelRecipe, part: str) -> FlowRecipe:
+    return FlowRecipe(
+        component="camera",
+        model=recipe.sized.backbone,
+        start_from="denoiser",
+        sigmas=recipe.sized.sigmas,
+        given=GIVEN,
+        camera=Camera(move=CAMERAS[part], rank=recipe.sized.rank, modules=ALL_LAYERS),
         **_common(recipe, part),
     )
 
@@ -154,6 +166,8 @@ RECIPES: Mapping[str, Callable[[ModelRecipe, str], Any]] = {
     "sound": sound_recipe,
     "listening": sound_recipe,
     "tiny_decoder": tiny_decoder_recipe,
+    **dict.fromkeys(OPTIONAL_CONTROLS, control_recipe),
+    **dict.fromkeys(CAMERAS, camera_recipe),
 }
 
 
@@ -167,8 +181,9 @@ def recipe_of_round(recipe: ModelRecipe, left: Round, *, goes_on: bool) -> Any:
 
 
 def _going_on(made: BaseRecipe, part: str) -> dict[str, Any]:
-    if isinstance(made, FlowRecipe) and made.control is not None:
-        return {"control": made.control.model_copy(update={"start_from": part})}
+    for field in ("control", "camera"):
+        if (lora := getattr(made, field, None)) is not None:
+            return {field: lora.model_copy(update={"start_from": part})}
     # The other networks were trained on the two VAEs' latents, so these stay as they are.
     steady = {"vae": {"frozen_encoder": True}, "audio_vae": {"kept": 1.0}}
     return {"start_from": made.component, **steady.get(part, {})}

@@ -3,9 +3,12 @@
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
+from aiprod_components.families.cameras import MOVES
 from aiprod_components.training.stress import Stress
 
 DENOISER = ("simple", "compound", "complex", "edge_cases", "refinement")
+OPTIONAL_CONTROLS = ("depth", "pose", "detail")
+CAMERAS = {f"camera_{move}": move for move in MOVES}  # part -> its move
 
 
 @dataclass(frozen=True)
@@ -24,6 +27,10 @@ class Part:
     runs_with: tuple[str, ...] = ()
     is_sound: bool = False
     is_optional: bool = False
+
+
+def _optional_lora(name: str, title: str) -> Part:
+    return Part(title, f"loras/{name}", ("refinement",), 8, 1e-4, runs_with=DENOISER, is_optional=True)
 
 
 PARTS: Mapping[str, Part] = {
@@ -46,6 +53,8 @@ PARTS: Mapping[str, Part] = {
     "sound": Part("the sound", "sound_stream", ("refinement", "audio_vae"), 8, 1e-4, runs_with=(*DENOISER, "audio_vae"), is_sound=True),
     "listening": Part("following a given sound", "sound_stream", ("sound",), 8, 5e-5, runs_with=("sound",), is_sound=True),
     "tiny_decoder": Part("the tiny decoder", "tiny_decoder", ("vae",), 8, 3e-4, runs_with=("vae",), is_optional=True),
+    **{name: _optional_lora(name, f"the control for {name}") for name in OPTIONAL_CONTROLS},
+    **{name: _optional_lora(name, f"the camera LoRA for {move.replace('_', ' ')}") for name, move in CAMERAS.items()},
 }
 REQUIRED = tuple(name for name, part in PARTS.items() if not part.is_optional)
 # What counts more in each phase: where things are, then their motion, then light, then hard clips, and at last detail.
@@ -56,7 +65,7 @@ PHASES: Mapping[str, Stress] = {
     "edge_cases": Stress(hard_clips=0.5),
     "refinement": Stress(composition=-0.5),
 }
-GROUPS: Mapping[str, tuple[str, ...]] = {"denoiser": DENOISER}  # other names for `--part`
+GROUPS: Mapping[str, tuple[str, ...]] = {"denoiser": DENOISER, "cameras": tuple(CAMERAS)}  # other names for `--part`
 
 
 def built_on(parts: Collection[str]) -> list[str]:

@@ -16,7 +16,7 @@ from aiprod_components.training.tuning.checkpoints import list_checkpoints
 from aiprod_components.training.tuning.dataset import Watcher
 from aiprod_components.training.tuning.recipe import is_run
 from aiprod_components.training.tuning.starts import RECIPE, Row, note_start, read_noted_clips
-from aiprod_components.training.whole.checks import check_output, check_report
+from aiprod_components.training.whole.checks import check_estimators, check_output, check_report
 from aiprod_components.training.whole.first_weights import check_fits, fields_of_model
 from aiprod_components.training.whole.footage import Footage, check_footage, warnings_of
 from aiprod_components.training.whole.parts import GROUPS, PARTS, built_on
@@ -26,7 +26,7 @@ from aiprod_components.training.whole.text import config_of
 from aiprod_components.written_values import meant_or_all, read_model
 
 # The fields that all parts depend on. The others are about the machine, the report, or one part.
-FIXED = ("new_model", "weights", "text_encoder", "size", "patch", "seed", "sound", "time")
+FIXED = ("new_model", "weights", "text_encoder", "size", "patch", "design", "seed", "sound", "time")
 GONE = "is gone"
 ANEW = "begin another model with another --output"
 
@@ -113,6 +113,7 @@ def plan_model(
     left = [part for part in progress.rounds_left(recipe, anew=outdated) if part in (named or PARTS)]
     _check_needs(left, outdated, progress)
     _check_begun(left, outdated, progress)
+    check_estimators(recipe, left)
     return ModelRun(recipe, footage, folder, left, outdated, named)
 
 
@@ -171,7 +172,7 @@ def _noted_in(folder: Path) -> ModelRecipe | None:
 
 
 def _with_text_encoder(recipe: ModelRecipe, begun: ModelRecipe | None, *, is_wished: bool) -> ModelRecipe:
-    """Name the T5 by its commit, and check that it is one. A run that goes on has its own copy, and asks no hub."""
+    """Name the text encoder by its commit, and check that it is one. A run that goes on has its own copy, and asks no hub."""
     if begun is not None and (not is_wished or recipe.text_encoder == begun.text_encoder.partition("@")[0]):
         return recipe.model_copy(update={"text_encoder": begun.text_encoder})
     name = pinned(or_default(recipe.text_encoder, part="pretrained"))

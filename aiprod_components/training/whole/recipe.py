@@ -8,14 +8,15 @@ from typing import Any, Literal, Self
 import torch
 from pydantic import Field, PositiveFloat, PositiveInt, model_validator
 
-from aiprod_components.catalogue import DEFAULT_PARTS
+from aiprod_components.catalogue import DEFAULT_PARTS, or_default
 from aiprod_components.cores import usable_cores
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.families.model_file import VideoSize
+from aiprod_components.families.model_file import Sigmas, VideoSize
 from aiprod_components.training.devices import check_device
 from aiprod_components.training.precision import fastest_dtype
 from aiprod_components.training.tuning.trackers import TrackerName
-from aiprod_components.training.whole.parts import PARTS, REQUIRED
+from aiprod_components.training.whole.design import RECOMMENDED, Design
+from aiprod_components.training.whole.parts import CAMERAS, PARTS, REQUIRED
 from aiprod_components.training.whole.sizes import SIZES, Size, SizeName
 from aiprod_components.training.whole.times import seconds_in
 from aiprod_components.values import VideoShape
@@ -25,6 +26,8 @@ SIDE = 32  # of which sides are multiples: stage 1 has half of them, in latents 
 SHORTEST_SIDE = 64
 FEWEST_FRAMES = 17  # a chunk of a long video begins with nine frames of the one before
 OPTIONAL = tuple(name for name in PARTS if name not in REQUIRED)
+FIRST_SIGMAS = (0.75, 1.25)  # times the first of `refinement_sigmas`, between which the refiner learns to begin
+ESTIMATORS = {"depth": "depth_estimator", "pose": "pose_estimator"}  # part -> the field, and the arg of a family, that names its model
 PATHS = ("data", "output", "weights", "held_out", "i3d", "alexnet")
 
 
@@ -55,8 +58,12 @@ class ModelRecipe(Strict):
     held_out: str | None = None  # clips that are only measured (None: some of `data`)
     caption: str | None = None  # of clips that have none
     text_encoder: str = DEFAULT_PARTS["pretrained"]
+    depth_estimator: str = DEFAULT_PARTS["depth_estimator"]
+    pose_estimator: str = DEFAULT_PARTS["pose_estimator"]
     size: VideoSize
     patch: Literal[1, 2] = 2
+    design: Design = Design()
+    refinement_sigmas: Sigmas | None = None  # the noise levels of stage 2 (None: those of the size's `model`)
     sound: bool = True
     phase_share: float = Field(default=0.5, ge=0, le=1)
     seed: int = 0
@@ -98,9 +105,13 @@ class ModelRecipe(Strict):
 
     @property
     def sized(self) -> Size:
-        """The size, with this run's video and patch."""
-        size = SIZES[self.new_model]
-        return replace(size, model=size.model.model_copy(update={"video": self.size}), backbone=replace(size.backbone, patch=self.patch))
+        """The size, with this run's video, networks and stage 2."""
+        return _sized(self.new_model, self.size, self.patch, self.design, self.refinement_sigmas)
+
+    @property
+    def estimators(self) -> dict[str, str]:
+        """The model that makes the references of a part, for those of this run that need one."""
+        return {part: or_default(getattr(self, field), part=field) for part, field in ESTIMATORS.items() if part in self.parts}
 
     @property
     def video(self) -> VideoShape:
@@ -109,6 +120,20 @@ class ModelRecipe(Strict):
     @property
     def trained_parts(self) -> list[str]:
         return [name for name, part in PARTS.items() if name in self.parts and (self.sound or not part.is_sound)]
+
+
+def _sized(name: SizeName, video: VideoSize, patch: int, design: Design, sigmas: tuple[float, ...] | None) -> Size:
+    size = SIZES[name]
+    if sigmas is not None:
+        lowest, highest = (min(factor * sigmas[0], 1.0) for factor in FIRST_SIGMAS)
+        size = replace(size, drafts=size.drafts.model_copy(update={"lowest": lowest, "highest": highest}))
+    return replace(
+        size,
+        model=size.model.model_copy(update={"video": video, "refinement_sigmas": sigmas or size.model.refinement_sigmas}),
+        vae=design.vae(size.vae),
+        backbone=design.backbone(replace(size.backbone, patch=patch)),
+        sound_stream=replace(size.sound_stream, sound=design.backbone(size.sound_stream.sound)),
+    )
 
 
 def default_fields(name: object, wishes: Mapping[str, Any]) -> dict[str, Any]:
@@ -120,7 +145,15 @@ def default_fields(name: object, wishes: Mapping[str, Any]) -> dict[str, Any]:
     device = wishes.get("device", "cuda" if torch.cuda.is_available() else "cpu")
     check_device(device, gpu_is_elsewhere=True)
     precision = str(fastest_dtype(device)).removeprefix("torch.")
-    return {"size": size.model.video.model_dump(), "parts": parts, "device": device, "threads": usable_cores(), "precision": precision}
+    return {
+        "size": size.model.video.model_dump(),
+        "design": RECOMMENDED.model_dump(),
+        "refinement_sigmas": list(size.refinement_sigmas),
+        "parts": parts,
+        "device": device,
+        "threads": usable_cores(),
+        "precision": precision,
+    }
 
 
 def _default_settings(name: str, size: Size) -> dict[str, Any]:
@@ -134,9 +167,11 @@ def with_wishes(fields: Mapping[str, Any], wishes: Mapping[str, Any], *, chosen:
     A wish may name a part, as in `vae.steps`. The wish `steps` is for each `chosen` part; none stands for all that the run has.
     An optional part joins the run when it is chosen or wished.
     """
+    wishes = spread_cameras(wishes)
     changes = {name: wish for name, wish in wishes.items() if name != "steps" and not _is_part(name, wish)}
     changes |= {name: str(Path(changes[name]).absolute()) for name in PATHS if isinstance(changes.get(name), str)}
-    content = _merged(fields, changes)
+    folders = (name for name in ESTIMATORS.values() if isinstance(changes.get(name), str) and Path(changes[name]).is_dir())
+    content = _merged(fields, changes | {name: str(Path(changes[name]).absolute()) for name in folders})
     content = _with_optional(content, {*chosen, *wishes})
     if "steps" in wishes:
         content = _merged(content, {"parts": {name: {"steps": wishes["steps"]} for name in chosen or _parts_in(content)}})
@@ -145,6 +180,12 @@ def with_wishes(fields: Mapping[str, Any], wishes: Mapping[str, Any], *, chosen:
         field, message = describe(content, faults[0], ModelRecipe)
         raise InvalidRequestError(message.removeprefix("the file: ").removeprefix("parts."), field=field.removeprefix("parts."))
     return ModelRecipe.model_validate(content)
+
+
+def spread_cameras(wishes: Mapping[str, Any]) -> dict[str, Any]:
+    """Turn a wish such as `cameras.steps` into one for each camera's part. Their own wishes win."""
+    others = {name: wish for name, wish in wishes.items() if name != "cameras"}
+    return _merged(dict.fromkeys(CAMERAS, wishes["cameras"]), others) if "cameras" in wishes else others
 
 
 def _with_optional(content: dict[str, Any], named: Collection[str]) -> dict[str, Any]:

@@ -26,6 +26,7 @@ from aiprod_components.training.tuning.loop import Observer
 from aiprod_components.training.tuning.ranks import is_first, wait_for_all
 from aiprod_components.training.whole.card import write_card
 from aiprod_components.training.whole.first_weights import copy_model
+from aiprod_components.training.whole.magnitudes import write_magnitudes
 from aiprod_components.training.whole.model_folder import files_in, install, link_all
 from aiprod_components.training.whole.part_objectives import PartObjectives
 from aiprod_components.training.whole.parts import PARTS, PHASES
@@ -83,6 +84,7 @@ def _parts(run: ModelRun, watcher: Watcher) -> Generator[PartToTrain]:
                 train = partial(_train_round, run, left, objectives, watcher)
                 yield PartToTrain(left.part, PARTS[left.part].title, left.folder, objectives.count_steps(left), earlier, train)
         if is_first() and not progress.rounds_left(recipe):
+            write_magnitudes(run, watcher)
             install(progress.model, run.output)
             quality = measure_quality(run, objectives.reader, watcher)
             write_report(run, quality)
@@ -99,7 +101,7 @@ def _first_vae(run: ModelRun) -> Path:
 
 
 def _write_first_weights(run: ModelRun) -> None:
-    """Fetch the T5 or copy the given model before the first part, so that a run fails for it now or not at all."""
+    """Fetch the text encoder or copy the given model before the first part, so that a run fails for it now or not at all."""
     recipe, progress = run.recipe, run.progress
     if progress.has_ended(UNTRAINED):
         return

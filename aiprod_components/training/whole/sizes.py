@@ -17,6 +17,7 @@ from aiprod_components.models.configs import (
 )
 from aiprod_components.training.objectives.backbones import NoiseLevels
 from aiprod_components.training.objectives.flow import Drafts
+from aiprod_components.training.whole.parts import CAMERAS, OPTIONAL_CONTROLS
 
 SizeName = Literal["tiny", "small", "specified"]
 
@@ -36,6 +37,7 @@ class Size:
     `rate_factor` multiplies the learning rates of the parts, which are those of the specified size. The refiner learns from at most
     `full_spans` spans of the clips and each control from `control_spans`, since their latents are costly to keep or to make.
     `full_share` of a phase's batches have the full size, at which pipeline `ti2vid_one_stage` asks the denoiser.
+    A recipe's `design` changes the networks. `refinement_sigmas` are those of a new run, and replace the `model`'s and its `drafts`'.
     """
 
     model: ModelFile
@@ -57,6 +59,7 @@ class Size:
     full_share: float
     full_spans: int
     control_spans: int
+    refinement_sigmas: tuple[float, ...] = (0.4, 0.3, 0.21, 0.13, 0.06, 0.0)
 
 
 TINY = Size(
@@ -100,6 +103,8 @@ TINY = Size(
         "sound": 200,
         "listening": 30,
         "tiny_decoder": 1000,
+        **dict.fromkeys(OPTIONAL_CONTROLS, 300),
+        **dict.fromkeys(CAMERAS, 200),
     },
     vae_crop=Crop(num_frames=9, side=64),
     upsampler_crop=Crop(num_frames=5, side=128),
@@ -148,6 +153,8 @@ SPECIFIED = Size(
         "sound": 15_000,
         "listening": 2_000,
         "tiny_decoder": 20_000,
+        **dict.fromkeys(OPTIONAL_CONTROLS, 3_000),
+        **dict.fromkeys(CAMERAS, 1_000),
     },
     vae_crop=Crop(num_frames=17, side=128),
     upsampler_crop=Crop(num_frames=9, side=256),

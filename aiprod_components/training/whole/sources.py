@@ -14,7 +14,7 @@ from torch import Tensor
 from aiprod_components.media.frames import to_unit
 from aiprod_components.models.video_vae import VideoVAE
 from aiprod_components.training.objectives.sources import Pair, Pixels, Samples
-from aiprod_components.training.whole.encoded import HALF, Encoded, LatentStore, keyframe_numbers
+from aiprod_components.training.whole.encoded import FULL, HALF, Encoded, LatentStore, keyframe_numbers
 from aiprod_components.training.whole.footage import Span, names_of
 from aiprod_components.training.whole.pixels import CropSource, halved
 from aiprod_components.training.whole.sounds import SoundStore
@@ -29,7 +29,7 @@ class Stores:
 
 @dataclass(frozen=True)
 class SpanBatch:
-    """Spans of one length, in the view `HALF` or `FULL`. `dropout` is the share that is shown without its caption."""
+    """Spans of one length, in the view `HALF`, `FULL` or that of a camera. `dropout` is the share that is shown without its caption."""
 
     stores: Stores
     view: str
@@ -38,7 +38,7 @@ class SpanBatch:
 
     @property
     def video(self) -> VideoShape:
-        video, scale = self.spans[0].video, 2 if self.view == HALF else 1
+        video, scale = self.spans[0].video, 1 if self.view == FULL else 2
         return replace(video, height=video.height // scale, width=video.width // scale)
 
     @cached_property

@@ -1,4 +1,4 @@
-"""The text encoder of a new model: a frozen T5, whose states are kept for each caption, and the layers after it, which are learnt."""
+"""The text encoder of a new model: a frozen transformer, whose states are kept for each caption, and the learnt layers after it."""
 
 import hashlib
 import shutil
@@ -18,7 +18,7 @@ from aiprod_components.models.backbone import Context
 from aiprod_components.models.checkpoint import load_model, save_model
 from aiprod_components.models.configs import TextEncoderConfig, read_config
 from aiprod_components.models.tensor_file import TensorFile
-from aiprod_components.models.text_encoder import TextEncoder, make_tokenizer, project_states, published_config
+from aiprod_components.models.text_encoder import TextEncoder, frozen_config, make_tokenizer, project_states
 from aiprod_components.models.video_vocabulary import NUM_TERMS, match_terms
 from aiprod_components.training.data.entries import is_cached, read_entry, save_whole
 from aiprod_components.training.objectives.prompts import context_of
@@ -29,15 +29,15 @@ TOKENIZER = "tokenizer"  # the folder beside the weights
 
 
 def config_of(name: str) -> TextEncoderConfig:
-    """Return the config of an encoder that begins with this T5, without fetching its weights. Raises CheckpointError."""
+    """Return the config of an encoder that begins with this model, without fetching its weights. Raises CheckpointError."""
     try:
-        return replace(published_config(name), late_terms=True)
+        return frozen_config(name)
     except CheckpointError as error:
         raise CheckpointError(error.message.replace("pretrained ", "text_encoder ")) from error
 
 
 def write_untrained(name: str, folder: Path, *, seed: int) -> None:
-    """Write a T5 with a random projection, and its tokenizer. Terms begin at zero, so those that no caption has add nothing."""
+    """Write the encoder with a random projection, and its tokenizer. Terms begin at zero, so those that no caption has add nothing."""
     from transformers import AutoTokenizer, logging
 
     logging.set_verbosity_error()  # it would report the T5's decoder, which is not needed, as unexpected
@@ -57,7 +57,7 @@ def count_terms(captions: Iterable[str]) -> int:
 
 
 class StateStore:
-    """What the frozen T5 makes of each caption."""
+    """What the frozen transformer makes of each caption."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -92,7 +92,7 @@ class Projection(nn.Module):
 
 
 class StoredPrompts:
-    """Projects the stored states of captions with the text encoder in `weights`. The T5 itself is never on the card."""
+    """Projects the stored states of captions with the text encoder in `weights`. Its transformer is never on the GPU."""
 
     def __init__(self, states: StateStore, weights: Path, *, learns: bool, device: torch.device) -> None:
         self._states = states

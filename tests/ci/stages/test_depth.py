@@ -9,9 +9,6 @@ from transformers import (
     DPTConfig,
     DPTForDepthEstimation,
     DPTImageProcessorPil,
-    GLPNConfig,
-    GLPNForDepthEstimation,
-    GLPNImageProcessorPil,
 )
 
 from aiprod_components.architectures import make_family
@@ -27,6 +24,7 @@ from aiprod_components.pipelines import parse_request
 from aiprod_components.tensors import Frames
 from aiprod_components.values import Footage, VideoShape
 from tests.support.bodies import footage
+from tests.support.models.estimators import write_depth_estimator
 from tests.support.pipelines.planning import needed
 from tests.support.stages.controls import read_control
 
@@ -36,13 +34,7 @@ CPU = torch.device("cpu")
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    torch.manual_seed(0)
-    sizes = {"num_encoder_blocks": 2, "depths": [1, 1], "hidden_sizes": [8, 16], "num_attention_heads": [1, 2]}
-    sizes |= {"sr_ratios": [2, 1], "patch_sizes": [7, 3], "strides": [4, 2], "mlp_ratios": [2, 2], "decoder_hidden_size": 8}
-    place = tmp_path_factory.mktemp("glpn")
-    GLPNForDepthEstimation(GLPNConfig(**sizes)).save_pretrained(place)
-    GLPNImageProcessorPil(size_divisor=32).save_pretrained(place)
-    return place
+    return write_depth_estimator(tmp_path_factory.mktemp("glpn"))
 
 
 @pytest.fixture(scope="module")

@@ -4,7 +4,6 @@ from dataclasses import replace
 
 import pytest
 import torch
-from transformers import VitPoseBackboneConfig, VitPoseConfig, VitPoseForPoseEstimation, VitPoseImageProcessorPil
 
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import CheckpointError
@@ -18,18 +17,9 @@ from aiprod_components.pipelines import parse_request
 from aiprod_components.tensors import Frames
 from aiprod_components.values import Footage
 from tests.support.bodies import footage
+from tests.support.models.estimators import write_pose_estimator
 from tests.support.pipelines.planning import calls_of
 from tests.support.stages.controls import read_control
-
-
-def estimator(folder, *, score, joints=17, experts=1):
-    torch.manual_seed(0)
-    sizes = {"hidden_size": 16, "num_hidden_layers": 1, "num_attention_heads": 2, "num_experts": experts, "part_features": 4}
-    model = VitPoseForPoseEstimation(VitPoseConfig(backbone_config=VitPoseBackboneConfig(**sizes, out_indices=[1]), num_labels=joints))
-    torch.nn.init.constant_(model.head.conv.bias, score)
-    model.save_pretrained(folder)
-    VitPoseImageProcessorPil().save_pretrained(folder)
-    return str(folder)
 
 
 @pytest.fixture
@@ -47,11 +37,11 @@ def shown():
 
 @pytest.mark.parametrize("experts", [1, 2])
 def test_a_person_is_shown_as_lines_on_black(shown, tmp_path, experts):
-    assert 0 < (shown(estimator(tmp_path, score=1, experts=experts)) > 0).float().mean() < 0.3
+    assert 0 < (shown(write_pose_estimator(tmp_path, score=1, experts=experts)) > 0).float().mean() < 0.3
 
 
 def test_frames_without_a_person_are_black(shown, tmp_path):
-    assert not shown(estimator(tmp_path, score=-5)).any()
+    assert not shown(write_pose_estimator(tmp_path, score=-5)).any()
 
 
 def test_without_a_model_the_video_is_taken_for_poses(shown):
@@ -92,7 +82,7 @@ def test_frames_without_a_thing_have_no_pose():
 
 def test_a_model_of_other_joints_is_refused(shown, tmp_path):
     with pytest.raises(CheckpointError, match="finds 5 joints"):
-        shown(estimator(tmp_path, score=1, joints=5))
+        shown(write_pose_estimator(tmp_path, score=1, joints=5))
 
 
 def test_shoulders_are_joined_at_a_neck_in_the_colours_of_openpose():

@@ -16,13 +16,12 @@ from aiprod_components.training.tuning.flow import Flow
 from aiprod_components.training.tuning.loop import read_log
 from aiprod_components.training.tuning.planning import plan_run
 from aiprod_components.training.tuning.run import carry_out
-from aiprod_components.training.whole.parts import PARTS
 from aiprod_components.training.whole.planning import note_run
 from aiprod_components.training.whole.run import train_model
 from tests.support.commands import run
 from tests.support.models.t5 import write_mt5
 from tests.support.training.awkward import moving, write
-from tests.support.training.new_models import STREET, Watching, plan, quick_wishes, real_frames, train, write_footage
+from tests.support.training.new_models import STREET, TRAINED, Watching, plan, quick_wishes, real_frames, train, write_footage
 from tests.support.training.runs import Killed, Quiet, planned, run_train
 
 
@@ -127,7 +126,7 @@ def test_a_held_out_clip_is_never_trained_whatever_else_changes(t5, tmp_path):
 @pytest.mark.slow
 def test_a_new_model_outlasts_a_lost_clip_a_bad_batch_a_damaged_checkpoint_and_other_settings(t5, tmp_path, monkeypatch):
     clips, folder = write_footage(tmp_path / "clips"), tmp_path / "run"
-    steps = {part: {"steps": 6 if part == "simple" else 1, "batch": 2} for part in PARTS}
+    steps = {part: {"steps": 6 if part == "simple" else 1, "batch": 2} for part in TRAINED}
     wishes = quick_wishes(t5, tmp_path / "model") | steps | {"save_every_seconds": 1e-9, "sound": False}
     train(clips, wishes, folder=folder, parts=("vae",))
     loss = FlowObjective.loss

@@ -25,7 +25,7 @@ from testbed.instruments.training_meter import TrainingMeter, as_on_a_card, coun
 from tests.support.parameters import slow_but
 from tests.support.training.cards import new_recipe
 
-# One of each kind: the other phases and the other control differ only in their clips.
+# One of each kind: the other phases, controls and cameras differ only in their clips.
 PARTS = (
     "vae",
     "simple",
@@ -40,6 +40,7 @@ PARTS = (
     "sound",
     "listening",
     "tiny_decoder",
+    "camera_static",
 )
 WAYS = {
     "whole": {"precision": "float32"},

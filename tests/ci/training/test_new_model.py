@@ -16,21 +16,29 @@ from safetensors.torch import load_file
 from aiprod import Keyframe, VideoGenerator, VideoSettings
 from aiprod_components.architectures import make_family
 from aiprod_components.calls import EncodePrompt
-from aiprod_components.errors import InvalidRequestError
+from aiprod_components.errors import CheckpointError, InvalidRequestError
+from aiprod_components.families.cameras import MOVES
 from aiprod_components.local import LocalStages, NoProgress
+from aiprod_components.media.frames import to_unit
 from aiprod_components.models.video_vocabulary import match_terms
+from aiprod_components.pipelines import parse_request
+from aiprod_components.stages.reference import PreparedFrames, apply_estimators
 from aiprod_components.training.model_upload import model_files
 from aiprod_components.training.whole import sizes
 from aiprod_components.training.whole.parts import PARTS, built_on
+from aiprod_components.training.whole.pixels import FrameReader, halved
 from aiprod_components.training.whole.planning import note_run, plan_model
 from aiprod_components.training.whole.report import write_report
 from aiprod_components.training.whole.run import train_model, training_of
 from aiprod_components.training.whole.text import StateStore, StoredPrompts
 from aiprod_components.values import VideoShape
+from deployments.messages.receipts import applied_loras
 from tests.support.commands import refused, run
+from tests.support.models.estimators import write_depth_estimator, write_pose_estimator
 from tests.support.models.t5 import write_mt5
+from tests.support.parameters import slow_but
 from tests.support.training.awkward import write
-from tests.support.training.new_models import RABBIT, SIZE, STREET, Watching, plan, quick_wishes, real_frames, train, write_footage
+from tests.support.training.new_models import RABBIT, SIZE, STREET, TRAINED, Watching, plan, quick_wishes, real_frames, train, write_footage
 from tests.support.training.ranks import on_ranks
 from tests.support.training.runs import Killed
 
@@ -51,7 +59,7 @@ def footage(tmp_path_factory):
 def made(footage, t5, tmp_path_factory):
     """The whole road, as a user types it."""
     place = tmp_path_factory.mktemp("made")
-    settings = [f"text_encoder={t5}", "threads=1", "precision=float32", "device=cpu", *(f"{part}.batch=2" for part in PARTS)]
+    settings = [f"text_encoder={t5}", "threads=1", "precision=float32", "device=cpu", *(f"{part}.batch=2" for part in TRAINED)]
     settings += [f"size.{name}={value}" for name, value in SIZE.items()]
     options = ["--new-model", "tiny", "--output", place / "model", "--folder", place / "run", "--steps", 2, "--prompt", "a shown street"]
     result = run("train", *map(str, (footage, *options, *settings)))
@@ -73,10 +81,10 @@ def weights_in(model):
 
 
 def test_every_part_reports_a_loss_on_held_out_clips(made):
-    for part in PARTS:
+    for part in TRAINED:
         losses = json.loads((made.run / part / "result.json").read_text())["held_out"]
         assert losses and all(map(math.isfinite, losses.values())), part
-    assert made.said.count("held-out loss") == len(PARTS)
+    assert made.said.count("held-out loss") == len(TRAINED)
 
 
 def test_the_folder_makes_videos_with_sound_in_all_five_pipelines(made, footage, tmp_path):
@@ -95,6 +103,51 @@ def test_the_folder_makes_videos_with_sound_in_all_five_pipelines(made, footage,
             generator.generate(STREET, VideoSettings(model=f"aiprod/{pipeline}", **fields)).save(tmp_path / "video.mp4")
             with av.open(tmp_path / "video.mp4") as video:
                 assert (video.streams.video[0].frames, len(video.streams.audio)) == (fields["num_frames"], 1), pipeline
+
+
+def test_accelerated_requests_skip_passes_by_the_models_own_table(made):
+    with VideoGenerator.from_pretrained(made.model, device="cpu") as generator:
+        assert not generator.generate(STREET, VideoSettings(acceleration="regular")).warnings
+    (table,) = json.loads((made.model / "magnitudes.json").read_text())
+    assert len(table["unconditional"]) == json.loads((made.model / "model.json").read_text())["num_inference_steps"]
+
+
+@pytest.mark.parametrize("cameras", slow_but(["camera_jib_up", "cameras"], "camera_jib_up"))
+def test_a_finished_model_gets_the_optional_loras(cameras, copied, footage, tmp_path):
+    args = {"depth_estimator": str(write_depth_estimator(tmp_path / "d")), "pose_estimator": write_pose_estimator(tmp_path / "p", score=1)}
+    settings = [f"{part}.{name}=2" for part in (cameras, "depth", "pose", "detail") for name in ("steps", "batch")]
+    result = run("train", str(copied.run), *settings, *(f"{name}={folder}" for name, folder in args.items()))
+    assert result.exit_code == 0, result.output
+    family = make_family("aiprod", weights=str(copied.model), **args)
+    assert {lora.camera for lora in family.loras.values()} - {None} == (set(MOVES) if cameras == "cameras" else {"jib_up"})
+    assert all(family.lora(name).control == name for name in ("depth", "pose", "detail"))
+    (call,) = (
+        step.call for step in parse_request({"prompt": "a street, jib up"}, family=family).plan(family).steps if step.place == "denoiser"
+    )
+    assert [lora["name"] for lora in applied_loras(call)] == ["camera_jib_up"]
+    card = (copied.model / "README.md").read_text()
+    assert all(words in card for words in ("`jib_up`", "--arg depth_estimator=FOLDER", "captions: English.")) and str(tmp_path) not in card
+
+    # The references of training are what serving makes of the same frames.
+    span = plan(copied.run, {}, folder=None).footage.held_out[0]
+    frames = halved(FrameReader([span]).frames(span))[None]
+    for control in ("depth", "pose", "detail"):
+        seen = apply_estimators(PreparedFrames(frames.clone(), (control,)), NoProgress(), family=family, device=CPU)
+        (file,) = copied.run.glob(f"cache/latents/*/{control}*/*/{span.name}.safetensors")
+        torch.testing.assert_close(load_file(file)["latents"], family.load("vae").encode(to_unit(seen))[0].half(), rtol=0.01, atol=0.01)
+
+
+def test_a_missing_estimator_is_refused_before_any_part_is_trained(footage, t5, tmp_path):
+    with pytest.raises(CheckpointError, match="depth_estimator /absent is not"):
+        plan(footage, quick_wishes(t5, tmp_path / "model") | {"depth": {"steps": 1}, "depth_estimator": "/absent"}, folder=tmp_path / "run")
+
+
+def test_the_design_of_a_begun_run_or_of_its_first_weights_cannot_change(made, footage, tmp_path):
+    with pytest.raises(InvalidRequestError, match="was begun with design"):
+        plan(made.run, {"design": {"skip": 0.9}}, folder=None)
+    wishes = {"new_model": "tiny", "output": str(tmp_path / "model"), "weights": str(made.model), "design": {"pixel_filter": False}}
+    with pytest.raises(InvalidRequestError, match="leave design out"):
+        plan(footage, wishes, folder=tmp_path / "run")
 
 
 def test_the_terms_of_the_captions_are_learnt_and_the_t5_is_not(made):
@@ -125,7 +178,7 @@ def test_what_is_published_has_figures_but_no_caption_path_or_optimizer_state(ma
 
 
 def test_the_report_shows_the_vae_and_videos_of_each_phase_while_the_run_goes_on(made, copied):
-    for part in ("refinement", *built_on(["refinement"])):
+    for part in {"refinement", *built_on(["refinement"])}.intersection(TRAINED):
         shutil.rmtree(copied.run / part)
     write_report(plan(copied.run, {}, folder=None))
     page = (copied.run / "report.html").read_text()
@@ -142,7 +195,7 @@ def test_the_report_shows_held_out_clips_beside_videos_for_their_captions(made):
     assert all(f"samples/{kind}/0.mp4" in page and (made.run / f"samples/{kind}/0.mp4").is_file() for kind in ("true", "decoded", "made"))
 
 
-@pytest.mark.parametrize("parts", [("compound",), pytest.param(tuple(PARTS), marks=pytest.mark.slow)], ids=["once", "in every part"])
+@pytest.mark.parametrize("parts", [("compound",), pytest.param(tuple(TRAINED), marks=pytest.mark.slow)], ids=["once", "in every part"])
 def test_a_killed_run_goes_on_to_the_same_weights(parts, made, footage, t5, tmp_path):
     wishes = quick_wishes(t5, tmp_path / "model") | {"save_every_seconds": 1e-9}
     chosen = ("vae", "denoiser") if len(parts) == 1 else ()
@@ -234,7 +287,7 @@ def test_a_finished_model_goes_on_with_new_footage_from_all_of_its_weights(road,
     more = shutil.copytree(footage, tmp_path / "more")
     write(more / "street-3.mp4", real_frames("bikes")[80:110], caption="Another street", heard=False)
     # At this rate two steps of Muon move no weight by 0.01. Networks that began anew, with another seed, would differ by far more.
-    settings = [f"{part}.{name}" for part in PARTS for name in ("batch=2", "learning_rate=1e-3")]
+    settings = [f"{part}.{name}" for part in TRAINED for name in ("batch=2", "learning_rate=1e-3")]
     if road == "weights":
         model = tmp_path / "second"
         options = ["--new-model", "tiny", "--weights", made.model, "--output", model, "--folder", tmp_path / "second-run", "--steps", 2]
@@ -254,7 +307,7 @@ def test_a_finished_model_goes_on_with_new_footage_from_all_of_its_weights(road,
 @pytest.mark.slow
 def test_two_ranks_train_every_part_as_one_process_does(footage, t5, tmp_path):
     def planned(name):
-        wishes = quick_wishes(t5, tmp_path / name) | {part: {"batch": 2, "learning_rate": 1e-3} for part in PARTS}
+        wishes = quick_wishes(t5, tmp_path / name) | {part: {"batch": 2, "learning_rate": 1e-3} for part in TRAINED}
         made = plan_model(footage, wishes, parts=(), folder=tmp_path / f"{name}-run", watcher=Watching(), workers=2)
         made.folder.mkdir()
         training_of(made).begin(Watching())
@@ -263,7 +316,7 @@ def test_two_ranks_train_every_part_as_one_process_does(footage, t5, tmp_path):
     planned("one").train_parts(Watching())
     on_ranks(partial(planned("two").train_parts, Watching()), meeting=tmp_path / "meeting")
     assert (tmp_path / "two/README.md").is_file()
-    for part in PARTS:
+    for part in TRAINED:
         alone, together = (json.loads((tmp_path / name / part / "result.json").read_text()) for name in ("one-run", "two-run"))
         assert together["held_out"] == pytest.approx(alone["held_out"], rel=1e-3), part  # gradients are added in another order
 
@@ -346,7 +399,7 @@ def test_every_part_takes_steps_at_the_specified_widths_and_256_channels(footage
     shallow = replace(whole, backbone=replace(whole.backbone, attention_blocks=2, convolution_blocks=1), sound_stream=stream)
     monkeypatch.setitem(sizes.SIZES, "specified", shallow)
     wishes = quick_wishes(t5, tmp_path / "model") | {"new_model": "specified", "size": SIZE | {"frame_rate": 16}}
-    wishes |= {"checkpointing": True, "offloaded": True} | {part: {"batch": 2, "at_once": 1} for part in PARTS}
+    wishes |= {"checkpointing": True, "offloaded": True} | {part: {"batch": 2, "at_once": 1} for part in TRAINED}
     train(footage, wishes, folder=tmp_path / "run")
     config = json.loads((tmp_path / "model/refiner.json").read_text())["config"]
     assert (config["width"], config["latent_channels"], config["patch"]) == (768, 256, 2)

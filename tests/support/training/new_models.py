@@ -6,13 +6,14 @@ from itertools import islice
 import av
 import numpy as np
 
-from aiprod_components.training.whole.parts import PARTS
+from aiprod_components.training.whole.parts import REQUIRED
 from aiprod_components.training.whole.planning import plan_model
 from aiprod_components.training.whole.run import train_model
 from tests.support.footage import footage
 from tests.support.training.awkward import tone, write
 from tests.support.training.runs import Killed
 
+TRAINED = (*REQUIRED, "tiny_decoder")
 SIZE = {"width": 64, "height": 64, "num_frames": 17}
 STREET = "A secret street, in a tracking shot"
 RABBIT = "A secret rabbit at golden hour"
@@ -34,7 +35,7 @@ def write_footage(folder):
 
 
 def quick_wishes(t5, output):
-    batches = {part: {"batch": 2} for part in PARTS}
+    batches = {part: {"batch": 2} for part in TRAINED}
     machine = {"device": "cpu", "threads": 1, "precision": "float32"}
     return {"new_model": "tiny", "output": str(output), "text_encoder": str(t5), "size": SIZE, "steps": 2, **machine, **batches}
 

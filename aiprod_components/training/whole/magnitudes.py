@@ -1,0 +1,29 @@
+"""a finished model -> the table by which its requests with `acceleration: regular` skip passes"""
+
+import torch
+
+from aiprod_components.architectures import make_family
+from aiprod_components.calibration import calibrate
+from aiprod_components.errors import NumericalError
+from aiprod_components.families.magnitudes import format_tables
+from aiprod_components.families.model_file import FAMILY, MAGNITUDES_FILE
+from aiprod_components.pipelines import parse_request
+from aiprod_components.training.disk import write_text
+from aiprod_components.training.tuning.dataset import Watcher
+from aiprod_components.training.whole.footage import spread
+from aiprod_components.training.whole.planning import ModelRun
+
+PROMPTS = 2  # magnitudes hardly depend on the prompt
+
+
+def write_magnitudes(run: ModelRun, watcher: Watcher) -> None:
+    """Sample held-out captions with the model's defaults, and write the table beside the run's latest weights."""
+    family = make_family(FAMILY, weights=str(run.progress.model))
+    records = [{"prompt": span.captions[0], "seed": seed} for seed, span in enumerate(spread(run.footage.held_out, PROMPTS))]
+    plans = [parse_request(record, family=family).plan(family) for record in records]
+    try:
+        tables = [calibrate(plans, family, device=torch.device(run.recipe.device))]
+    except NumericalError as error:
+        watcher.say(f"warning: acceleration regular will skip no pass: {error.message}")
+        tables = []
+    write_text(format_tables(tables), run.progress.model / MAGNITUDES_FILE)
