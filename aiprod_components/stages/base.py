@@ -201,11 +201,6 @@ class NotedStage(Stage[C, R], Protocol[C, R]):
     def run_noted(self, call: C, progress: Progress, *, notes: Notes) -> R: ...
 
 
-def implements(stage: object, interface: type) -> bool:
-    """Return whether a stage's class has the methods of a protocol. Python caches that, but not `isinstance`, which each call would ask."""
-    return issubclass(type(stage), interface)
-
-
 def run_steps(
     stage: SteppedStage[Any, S, R], call: object, progress: Progress, *, watch: Callable[[S, S], None] = lambda before, after: None
 ) -> R:

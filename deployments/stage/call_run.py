@@ -18,7 +18,7 @@ from typing import Any, TypeVar
 from aiprod_components.calls import DenoiseAgain, RequestVideo
 from aiprod_components.errors import WeightsChangedError
 from aiprod_components.plan import Call, call_cost, fill
-from aiprod_components.stages.base import FinishingStage, NotedStage, implements
+from aiprod_components.stages.base import FinishingStage, NotedStage
 from aiprod_components.values import KeptPrompt, Video
 from deployments.head.peer import Peer
 from deployments.jobs.records import StepReceipt
@@ -187,7 +187,7 @@ class CallRun:
             other_cost=0.0 if job is None else job.other_cost,
             deadline_seconds=math.inf if job is None or job.due_at is None else job.due_at - time.time(),
             kept=self._state,
-            host=self._host if implements(self._stage.stage, FinishingStage) else None,
+            host=self._host if isinstance(self._stage.stage, FinishingStage) else None,
         )
         turn.in_the_way = self._in_the_way
         if job is not None and (reporter := self._reporter) is not None:
@@ -222,7 +222,7 @@ class CallRun:
 
     def _compute(self, turn: Turn) -> Future[Any]:
         """Begin a call, or let it wait for the thread. Calls of a stage that itself only waits do not wait for each other."""
-        if not implements(self._stage.stage, NotedStage):
+        if not isinstance(self._stage.stage, NotedStage):
             return self._resources.thread.answer(turn)
         self._resources.waiting.submit(lambda: turn.answer.set_running_or_notify_cancel() and turn.begin())
         return turn.answer

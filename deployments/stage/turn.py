@@ -26,7 +26,6 @@ from aiprod_components.stages.base import (
     Unfinished,
     end_steps,
     finish_here,
-    implements,
     last_step,
     start_steps,
 )
@@ -131,7 +130,7 @@ class Turn:
 
     def prepared_bytes(self, stage: Any) -> int:
         """Return how much main memory `prepare` takes; 0: there is nothing to prepare."""
-        if not implements(stage, PreparingStage) or self._known_answer() is not None:
+        if not isinstance(stage, PreparingStage) or self._known_answer() is not None:
             return 0
         return stage.prepared_bytes(self._whole_call)
 
@@ -179,13 +178,13 @@ class Turn:
 
     def _compute(self, progress: _Pausing) -> Any:
         call = self.call if self._prepared is None else self._prepared
-        if self.can_step and implements(self.stage, SteppedStage):
+        if self.can_step and isinstance(self.stage, SteppedStage):
             self.state = start_steps(self.stage, call)
             if self._kept is not None and self._kept.found is not None:
                 self.state = self.stage.resume(self.state, self._kept.found)
                 self.progress.go_on_after(self.state.done)
             return self._finish_if_done(self.state)
-        if implements(self.stage, NotedStage) and self.notes is not None:
+        if isinstance(self.stage, NotedStage) and self.notes is not None:
             return self.stage.run_noted(call, self.progress, notes=self.notes)
         if self.host is None:
             return self.stage.run(call, progress)
