@@ -104,7 +104,8 @@ class _Rpc:
         else:
             key = bearer_key(dict(context.invocation_metadata()).get("authorization"))
             admission, tenant = self._front.requests, await self._front.tenant_of(key)
-        nbytes = request.ByteSize() if isinstance(request, Message) else 0
+        waits_with_message = isinstance(request, Message) and not admission.has_room(tenant)
+        nbytes = request.ByteSize() if waits_with_message else 0  # which copies it
         try:
             turn = await admission.enter(tenant, may_wait=self._name in WAITS, nbytes=nbytes)
         except OverloadedError as error:
