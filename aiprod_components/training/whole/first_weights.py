@@ -1,6 +1,7 @@
 """Let a run begin with a finished model, instead of untrained networks."""
 
 import shutil
+from collections.abc import Collection
 from pathlib import Path
 from typing import Any
 
@@ -8,7 +9,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.model_file import TOKENIZER_FILES, ModelFile
 from aiprod_components.models.configs import BackboneConfig, VideoVAEConfig, read_config
 from aiprod_components.training.whole.design import Design
-from aiprod_components.training.whole.parts import PARTS
+from aiprod_components.training.whole.parts import CAMERAS, OPTIONAL_CONTROLS, PARTS
 from aiprod_components.training.whole.recipe import ModelRecipe
 from aiprod_components.training.whole.sizes import SIZES
 from aiprod_components.training.whole.text import NAME as TEXT_ENCODER
@@ -20,8 +21,13 @@ def fields_of_model(folder: Path) -> dict[str, Any]:
     if model is None or not all((folder / f"{name}.safetensors").is_file() for name in ("vae", "denoiser", TEXT_ENCODER)):
         message = f"--weights {folder} is no model that --new-model has trained; name the --output of such a run"
         raise InvalidRequestError(message, field="weights")
-    design = _design_of(folder).model_dump()
-    return {"size": model.video.model_dump(), "design": design, "patch": _backbone_of(folder).patch, "text_encoder": str(folder.absolute())}
+    return {
+        "size": model.video.model_dump(),
+        "design": _design_of(folder).model_dump(),
+        "refinement_sigmas": list(model.refinement_sigmas),
+        "patch": _backbone_of(folder).patch,
+        "text_encoder": str(folder.absolute()),
+    }
 
 
 def check_fits(recipe: ModelRecipe, folder: Path) -> None:
@@ -41,9 +47,11 @@ def check_fits(recipe: ModelRecipe, folder: Path) -> None:
     )
 
 
-def copy_model(folder: Path, weights: Path, *, with_sound: bool) -> None:
-    """Copy the networks that a run trains, and the tokenizer."""
-    networks = (TEXT_ENCODER, *(part.network for part in PARTS.values() if with_sound or not part.is_sound))
+def copy_model(folder: Path, weights: Path, *, with_sound: bool, parts: Collection[str] = ()) -> None:
+    """Copy the networks that a run trains, and the tokenizer. An optional LoRA that is not among its `parts` would go out of date."""
+    outdated = {*OPTIONAL_CONTROLS, *CAMERAS}.difference(parts)
+    copied = (part for name, part in PARTS.items() if name not in outdated and (with_sound or not part.is_sound))
+    networks = (TEXT_ENCODER, *(part.network for part in copied))
     patterns = (*TOKENIZER_FILES, *(f"{network}.{ending}" for network in networks for ending in ("safetensors", "json")))
     for file in {file for pattern in patterns for file in folder.glob(pattern)}:
         target = weights / file.relative_to(folder)

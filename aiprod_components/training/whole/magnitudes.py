@@ -23,7 +23,7 @@ def write_magnitudes(run: ModelRun, watcher: Watcher) -> None:
     plans = [parse_request(record, family=family).plan(family) for record in records]
     try:
         tables = [calibrate(plans, family, device=torch.device(run.recipe.device))]
-    except NumericalError as error:
-        watcher.say(f"warning: acceleration regular will skip no pass: {error.message}")
+    except (NumericalError, torch.OutOfMemoryError) as error:  # the model is whole without it
+        watcher.say(f"warning: acceleration regular will skip no pass: {error}")
         tables = []
     write_text(format_tables(tables), run.progress.model / MAGNITUDES_FILE)

@@ -220,6 +220,8 @@ def _outdated(recipe: ModelRecipe, begun: ModelRecipe, progress: Progress, *, na
         if (now := getattr(recipe, name)) != (then := getattr(begun, name)):
             raise InvalidRequestError(f"{folder} was begun with {name} {then}, and not {now}; leave it out, or {ANEW}", field=name)
     changed = [part for part in started if anew and part in named]
+    if "refiner" in started and "refiner" not in (*changed, *built_on(changed)):
+        _check_first_sigma(recipe, begun)
     for part in filter(progress.has_ended, started):
         if part not in changed and (field := _contradicted(recipe, begun, part, progress)):
             if list(named) != [part]:  # of several, as by `--part denoiser --steps N`, it may have been meant for the others
@@ -231,6 +233,13 @@ def _outdated(recipe: ModelRecipe, begun: ModelRecipe, progress: Progress, *, na
                 )
             changed.append(part)
     return [part for part in started if part in (*changed, *built_on(changed))]
+
+
+def _check_first_sigma(recipe: ModelRecipe, begun: ModelRecipe) -> None:
+    then, now = (each.sized.model.refinement_sigmas[0] for each in (begun, recipe))
+    if now != then:
+        way_out = "keep that first level, or add --part refiner --anew"
+        raise InvalidRequestError(f"the refiner learns refinement_sigmas from {then}, and not {now}; {way_out}", field="refinement_sigmas")
 
 
 def _contradicted(recipe: ModelRecipe, begun: ModelRecipe, part: str, progress: Progress) -> str | None:

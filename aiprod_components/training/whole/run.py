@@ -108,7 +108,7 @@ def _write_first_weights(run: ModelRun) -> None:
     if recipe.weights is None:
         write_untrained(recipe.text_encoder, progress.weights_of(UNTRAINED), seed=recipe.seed)
     else:
-        copy_model(Path(recipe.weights), progress.weights_of(UNTRAINED), with_sound=recipe.sound)
+        copy_model(Path(recipe.weights), progress.weights_of(UNTRAINED), with_sound=recipe.sound, parts=recipe.parts)
     progress.end(run.folder / UNTRAINED, Result(steps=0, held_out={}))
 
 

@@ -150,6 +150,25 @@ def test_the_design_of_a_begun_run_or_of_its_first_weights_cannot_change(made, f
         plan(footage, wishes, folder=tmp_path / "run")
 
 
+def test_stage_2_may_change_its_steps_but_not_the_level_that_the_refiner_has_learnt(made):
+    assert plan(made.run, {"refinement_sigmas": [0.4, 0.2, 0]}, folder=None).left == []
+    with pytest.raises(InvalidRequestError, match="--part refiner --anew"):
+        plan(made.run, {"refinement_sigmas": [0.8, 0.2, 0]}, folder=None)
+
+
+def test_a_run_from_first_weights_keeps_their_stage_2_and_only_the_optional_loras_that_it_trains(copied, footage, tmp_path):
+    for name in ("camera_static", "detail"):
+        shutil.copy(copied.model / "loras/canny.safetensors", copied.model / f"loras/{name}.safetensors")
+    file = copied.model / "model.json"
+    file.write_text(json.dumps(json.loads(file.read_text()) | {"refinement_sigmas": [0.7, 0.3, 0]}))
+    wishes = {"new_model": "tiny", "output": str(tmp_path / "second"), "weights": str(copied.model), "detail": {"steps": 1}}
+    second = plan(footage, wishes, folder=tmp_path / "second-run")
+    second.folder.mkdir()
+    training_of(second).begin(Watching())
+    assert second.recipe.refinement_sigmas == (0.7, 0.3, 0)
+    assert {lora.stem for lora in second.folder.glob("text/weights/loras/*")} == {"distilled", "canny", "flow", "detail"}
+
+
 def test_the_terms_of_the_captions_are_learnt_and_the_t5_is_not(made):
     before, after = (load_file(folder / "text_encoder.safetensors") for folder in (made.run / "text/weights", made.model))
     changed = {name for name in before if not torch.equal(before[name].float(), after[name].float())}
