@@ -5,6 +5,7 @@ from functools import cache, partial
 from importlib import import_module
 from importlib.util import find_spec
 from time import perf_counter
+from typing import Any
 
 import torch
 import torch.nn.functional as F
@@ -114,7 +115,7 @@ def attention(
     if backend is None:  # the compiler would trace the probe
         backend = "sdpa" if torch.compiler.is_compiling() else backend_for(v.device, v.dtype, v.shape[-1])
     if backend in PACKAGES and mask is None and not torch.is_grad_enabled():
-        attend = torch.compiler.disable(attend_with) if torch.compiler.is_compiling() else attend_with
+        attend: Any = torch.compiler.disable(attend_with) if torch.compiler.is_compiling() else attend_with
         return attend(backend, q, k, v)
     q, k, v = (rearrange(part, "b s n d -> b n s d") for part in (q, k, v))
     seen = None if mask is None else rearrange(mask, "b k -> b 1 1 k")
