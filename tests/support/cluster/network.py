@@ -135,3 +135,8 @@ class Network:
             host.process.kill()
             host.process.wait()
         sh("ip link delete hosts")
+        # The next network of this process uses the same names.
+        for number in range(2, next(self._numbers)):
+            sh(f"ip link delete host{number}")
+            sh(f"ip netns delete host{number}")
+        sh("nft flush ruleset bridge")
