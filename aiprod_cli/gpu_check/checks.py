@@ -42,6 +42,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.options import AUTO, FLOAT8, GROUP, PRODUCTS
 from aiprod_components.kernels import fused
 from aiprod_components.kernels.attention import attention
+from aiprod_components.kernels.attention_backends import ATTENTIONS
 from aiprod_components.kernels.float8 import Float8Linear, multiplies
 from aiprod_components.local import NoProgress
 from aiprod_components.models.lora_hooks import LayerHooks
@@ -170,7 +171,7 @@ PROMPT = "a big red ball bounces on a navy background"
 GUIDED = {"num_inference_steps": 2, "guidance_scale": 2.0, "negative_prompt": "blurred"}
 ONE_STAGE = GUIDED | {"pipeline": "ti2vid_one_stage", "skip_guidance": {"scale": 0.0}}
 MODELS = {
-    "miniature": Model("aiprod", {"precision": "float32"}, {"pipeline": "distilled"}, small=(9, 64, 64), large=(33, 128, 128)),
+    "miniature": Model("aiprod", PLAIN, {"pipeline": "distilled"}, small=(9, 64, 64), large=(33, 128, 128)),
     "wan": Model("diffusers", PLAIN, GUIDED, small=(5, 64, 64), large=(17, 512, 512), tiled=(5, 64, 320)),
     "ltx2": Model("ltx2", PLAIN | {"variant": "dev"}, ONE_STAGE, small=(9, 64, 128), large=(33, 1024, 1024), tiled=(9, 64, 1024)),
 }
@@ -298,7 +299,7 @@ def _checks_of(name: str) -> Iterator[tuple[str, Check]]:
             yield f"precision {precision}", served(NARROW if precision in (FLOAT8, PRODUCTS) else BFLOAT16, {"precision": precision})
     for saving, asked in SAVINGS[name].items():
         yield f"reference beside {saving}", served(BFLOAT16, {"reference": False}, half | {"reference": True}, **asked)
-    for backend in choices.get("attention", ()):
+    for backend in (AUTO, *ATTENTIONS):
         if backend != PLAIN["attention"]:
             yield f"attention {backend}", served(NARROW if backend == "sage" else BFLOAT16, {"attention": backend}, half)
     if "offload" in choices:

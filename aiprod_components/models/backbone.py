@@ -333,7 +333,9 @@ class HybridBackbone(nn.Module):
         embedded, time = self.time(sigmas, context.size)
         prompt = Prompt(self.text(context.prompt_embeds), context.mask)
         latents = None if self.passed is None else tokens.values[:, : math.prod(tokens.grid)]
-        x = self.enter(tokens.values) * self.config.input_scale
+        x = self.enter(tokens.values)
+        if self.config.input_scale != 1:
+            x = x * self.config.input_scale
         return x, Shared(embedded, time, self.rotary(tokens.positions), prompt, tokens.grid, columns, latents)
 
     def relate(self, index: int, x: Tensor, shared: Shared, kept_self_attention: Float[Tensor, "B K"] | None = None) -> Tensor:

@@ -4,6 +4,7 @@ import sys
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
@@ -31,12 +32,20 @@ def pretend_backends(seconds: Mapping[str, float] = EQUAL) -> Iterator[Counter[s
         assert mask is None, "diffusers expands it to tokens x tokens"
         return attend("xformers", q, k, v)
 
-    def flash4(q: Tensor, k: Tensor, v: Tensor, *, softmax_scale: float | None) -> tuple[Tensor, None]:
+    def flash4(q: Tensor, k: Tensor, v: Tensor, *, softmax_scale: float | None = None) -> tuple[Tensor, None]:
         assert softmax_scale is None
         return attend("flash4", q, k, v), None
 
+    packages = {  # as AIPROD v2 calls them, without diffusers
+        "flash_attn": SimpleNamespace(flash_attn_func=partial(attend, "flash")),
+        "flash_attn_interface": SimpleNamespace(flash_attn_func=partial(attend, "flash3")),
+        "flash_attn.cute": SimpleNamespace(flash_attn_func=flash4),
+        "sageattention": SimpleNamespace(sageattn=lambda q, k, v, tensor_layout: attend("sage", q, k, v)),
+        "xformers.ops": SimpleNamespace(memory_efficient_attention=partial(attend, "xformers")),
+    }
     with pytest.MonkeyPatch.context() as patch:
-        patch.setitem(sys.modules, "flash_attn.cute", SimpleNamespace(flash_attn_func=flash4))
+        patch.setattr(kernel, "import_module", packages.__getitem__)
+        patch.setitem(sys.modules, "flash_attn.cute", packages["flash_attn.cute"])
         patch.setattr(attention_dispatch, "flash_attn_func", lambda q, k, v, **_: attend("flash", q, k, v))
         patch.setattr(attention_dispatch, "_wrapped_flash_attn_3", lambda q, k, v, **_: (attend("flash3", q, k, v), None))
         patch.setattr(attention_dispatch, "sageattn", lambda q, k, v, **_: attend("sage", q, k, v))

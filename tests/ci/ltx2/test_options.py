@@ -93,7 +93,7 @@ def test_what_does_not_go_together_is_refused_when_the_config_is_read(options: d
         FamilyArgs(name="ltx2", weights=str(folder_of("2.3")), **options).make()
 
 
-@pytest.mark.parametrize("option", [{"attention": "native"}, {"offload": "group"}, {"tiling": "never"}])
+@pytest.mark.parametrize("option", [{"offload": "group"}, {"tiling": "never"}])
 def test_other_families_have_no_such_options(option: dict[str, Any]):
     with pytest.raises(ConfigError, match=rf"{next(iter(option))}.*miniature.*precision, compile, cache"):
         make_family("miniature", **option)
