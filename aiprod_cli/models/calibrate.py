@@ -19,13 +19,14 @@ from aiprod_components.errors import InvalidRequestError
 if TYPE_CHECKING:
     from aiprod_components.families.base import Family
 
+OUTPUT = "The JSON file. It keeps one table for each number of steps with guidance, and one without."
 OF_SERVERS = ("split", "magnitudes")  # one process holds both transformers, and the file of tables may not exist yet
 
 
 @with_settings
 def calibrate(
     prompts: Annotated[list[str], typer.Argument(help="One or more typical prompts. Each takes an exact sampling.", show_default=False)],
-    output: Annotated[Path, typer.Option("--output", "-o", help="The JSON file. Its tables for other samplings stay.", show_default=False)],
+    output: Annotated[Path, typer.Option("--output", "-o", help=OUTPUT, show_default=False)],
     weights: Annotated[str | None, typer.Option(help="A folder of weights for --model, or ORG/NAME on the hub.")] = None,
     arg: FamilyArg = None,
     threshold: Annotated[float, typer.Option(min=0, help="The estimated error up to which passes are skipped.")] = 0.06,
@@ -70,6 +71,8 @@ def calibrate(
     table = measured.model_copy(update={"threshold": threshold, "most_in_a_row": most_in_a_row, "retention": (retention, retention)})
     others = [each for each in earlier if (each.steps, each.is_guided) != (table.steps, table.is_guided)]
     output.write_text(format_tables([*others, table]))
+    if len(others) < len(earlier):
+        err.say(f"{output}: its earlier table for {table.steps} steps is replaced; one table serves text-to-video and image-to-video")
     left_out = set_skips(call, choose_skips(call, family, table)).left_out
     err.say(f"{output}: the table for {table.steps} steps skips {left_out or 'no pass; raise its threshold'}")
     err.say(f"use it with: --arg magnitudes={output.absolute()}")

@@ -137,6 +137,15 @@ class Family(LoraLookup):
     def check_pictures(self, pictures: Pictures) -> None:
         """Raise InvalidRequestError for pictures that the model cannot read."""
 
+    def warn_of_pictures(self, pictures: Pictures) -> list[str]:
+        """Say which references the model can read, but was not made for."""
+        return []
+
+    @property
+    def prompt_form(self) -> str | None:
+        """The name of the sections that its prompts should have (`models/prompt_sections.py`). None: it reads plain sentences."""
+        return None
+
     def picture_tokens(self, pictures: Pictures) -> int:
         """Estimate the tokens that the VAEs make of pictures, where they encode each by itself. Otherwise return 0."""
         return 0

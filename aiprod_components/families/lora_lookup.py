@@ -124,6 +124,10 @@ class LoraLookup:
         """Return the defaults of requests that name a LoRA. `is_guided`: the request asks for guidance, or for many steps."""
         return lora.settings
 
+    def warn_of_lora(self, lora: LoraFile) -> str | None:
+        """Say why a LoRA that fits may be meant for another model, or return None."""
+        return None
+
     def lora(self, name: str) -> LoraFile:
         """Return a LoRA that fits. Raises InvalidRequestError when there is none of that name, or it does not belong to this family."""
         loras = self.loras

@@ -18,6 +18,7 @@ from torch import Tensor
 
 from aiprod_components.media.encoders import Encoder, Target, as_yuv
 from aiprod_components.media.encoding import Encoding
+from aiprod_components.media.frame_threads import threads_for
 from aiprod_components.tensors import Frames, Waveform
 from aiprod_components.values import exact_rate
 
@@ -52,6 +53,7 @@ def encode_chunks(
     """
     encoder = encoder or Encoder(FOR_MODELS)
     chunks, height, width = peek_size(chunks)
+    threads = threads_for(height=height, width=width)
     with tempfile.TemporaryDirectory() as folder:
         # A real file, since FFmpeg reads the output again to move the index to the front (faststart).
         path = Path(folder) / "video.mp4"
@@ -60,8 +62,8 @@ def encode_chunks(
             track = None if sound is None else _Track(container, sound)
             count = 0
             for chunk in chunks:
-                for pixels in chunk[0].numpy():
-                    container.mux(encoder.encode(stream, as_yuv(pixels)))
+                for frame in threads.map(as_yuv, chunk[0].numpy()):
+                    container.mux(encoder.encode(stream, frame))
                 count += chunk.shape[1]
                 if track is not None:
                     track.write(until=count / frame_rate)

@@ -34,13 +34,12 @@ SMALL_PIXELS = 256 * 256  # up to here `auto` means `medium`, which costs little
 # Without cpu-independent, x264's result depends on what its memory held before.
 X264 = "cpu-independent=1"
 # Chosen on real footage (docs/encoding.md). At this quality, a finer search for motion gains less
-# than half a step of CRF does. Four threads keep up with the one that hashes and converts frames.
+# than half a step of CRF does.
 X264_AUTO = {
     "preset": "veryfast",
     "crf": "13.5",
     "x264-params": f"{X264}:partitions=i8x8:me=dia:weightp=0",
     "thread_type": "frame",
-    "threads": "4",
 }
 # `info` would write the processor's features into the header.
 X265 = f"info=0:log-level=error:frame-threads=2:pools={MOST_THREADS}"

@@ -14,6 +14,7 @@ from torch import Tensor
 
 from aiprod_components.media.encode import AUDIO_BITS_PER_SECOND, LAYOUTS, peek_size
 from aiprod_components.media.encoders import Encoder, Target, as_yuv
+from aiprod_components.media.frame_threads import threads_for
 from aiprod_components.tensors import Waveform
 from aiprod_components.values import exact_rate
 
@@ -38,13 +39,13 @@ def encode_fragment(
     """Return a header and the fragment `number`, whose frames are the video's from `start` on. `sound` begins at second `sound_start`."""
     file, rate, end = io.BytesIO(), exact_rate(frame_rate), start
     chunks, height, width = peek_size(chunks)
+    threads = threads_for(height=height, width=width)
     muxing = {**MUXING, "fragment_index": str(number + 1)}
     with encoder.open(Target(file, muxing, width, height, rate, is_fragment=True)) as (container, stream):
         track = None if sound is None else container.add_stream("aac", rate=sound.sample_rate, options={"b": AUDIO_BITS_PER_SECOND})
         packets: list[Any] = []
         for chunk in chunks:
-            for pixels in chunk[0].numpy():
-                frame = as_yuv(pixels)
+            for frame in threads.map(as_yuv, chunk[0].numpy()):
                 frame.pts, frame.time_base = end, 1 / rate
                 packets += encoder.encode(stream, frame)
                 end += 1

@@ -11,7 +11,7 @@ from safetensors.torch import save
 from torch import Tensor, nn
 
 from aiprod_components.errors import CheckpointError
-from aiprod_components.models.lora_headers import Alphas, Layout, layout_of, read_alphas
+from aiprod_components.models.lora_headers import Alphas, Layout, Rows, layout_of, read_alphas
 from aiprod_components.models.lora_layers import LayerNames
 from aiprod_components.models.tensor_file import TensorFile
 from aiprod_components.models.weight_changes import Bias, Change, Decomposed, Difference, Kronecker, KroneckerRows, LowRank
@@ -80,7 +80,7 @@ def _checked(tensor: Tensor, key: str, path: Path) -> Tensor:
     return own
 
 
-def _changes(parts: Mapping[str, Tensor], strength: Callable[..., float], rows: slice | None) -> Iterator[Change]:
+def _changes(parts: Mapping[str, Tensor], strength: Callable[..., float], rows: Rows | None) -> Iterator[Change]:
     if rows is not None:
         parts = {role: tensor[rows] if role in BY_OUTPUT else tensor for role, tensor in parts.items()}
     if set(parts) != {"bias"}:

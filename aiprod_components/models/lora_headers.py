@@ -38,6 +38,8 @@ KEY = re.compile(rf"(?P<layer>.+)\.(?P<role>{'|'.join(map(re.escape, ROLES))}){A
 ALPHA_FIELDS = ("lora_alpha", "alpha", "network_alpha")
 CONFIG_KEY = "lora_adapter_metadata"  # diffusers' name for it
 
+Rows = slice | list[int]
+
 
 @dataclass(frozen=True)
 class Layer:
@@ -46,7 +48,7 @@ class Layer:
     name: str
     shape: Shape
     keys: Mapping[str, str]
-    rows: slice | None = None  # of the file's layer, where that is several of the network's joined
+    rows: Rows | None = None  # of the file's layer, where that joins several of the network's, or has another order
 
 
 @dataclass(frozen=True)

@@ -3,6 +3,7 @@
 These files have no config: the sizes follow from the shapes of their tensors. Nothing here imports torch.
 """
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from math import isqrt
@@ -27,6 +28,7 @@ PUBLISHED: Mapping[str, tuple[str, ...]] = {
 }
 # For other models, and LightX2V's, some of which read latents that are not normalized.
 UNSUPPORTED = ("taehv", "taehv1_5", "taehv1_5_super", "taecvx", "taeos1_3", "lighttaew2_1", "lighttaew2_2", "lighttaehy1_5")
+COPY_SUFFIX = re.compile(r"([ ._-]+(b?fp?\d+|float\d+|comfy(ui)?|copy|v\d+|\(\d+\)))+$")  # what converters and browsers add to a name
 
 
 class _Places(NamedTuple):
@@ -84,7 +86,7 @@ class TinyLatents:
     def check_name(self, file: Path) -> None:
         """Raise CheckpointError for a published file that is for other latents."""
         others = (stem for name, stems in PUBLISHED.items() if name != self.name for stem in stems)
-        if file.stem in (*others, *UNSUPPORTED):
+        if COPY_SUFFIX.sub("", file.stem.lower()) in (*others, *UNSUPPORTED):
             raise CheckpointError(f"tiny_decoder {file} is, by its name, for other latents than this model's; {self.way_out}")
 
     def config_in(self, shapes: Mapping[str, tuple[int, ...]], file: Path) -> TinyDecoderConfig:

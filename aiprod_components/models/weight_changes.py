@@ -83,7 +83,7 @@ class KroneckerRows:
     """Some rows of a Kronecker product, which need not be such a product themselves."""
 
     whole: Kronecker
-    rows: slice
+    rows: slice | list[int]
 
     def placed(self, layer: nn.Module, place: Place) -> "KroneckerRows":
         return KroneckerRows(self.whole.placed(layer, place), self.rows)

@@ -121,9 +121,17 @@ def _carried_defaults(given: Mapping[str, Any], family: Family) -> dict[str, Any
     carried = [family.lora_settings(file, is_guided=is_guided) for file in files]
     found: dict[str, Any] = {}
     for settings in (family.published_settings(pixels), *carried, given):
-        found = {name: value for name, value in found.items() if YIELDS_TO.get(name, set()).isdisjoint(settings)}
+        found = {name: value for name, value in found.items() if not _yields(name, value, settings)}
         found |= {} if settings is given else settings
     return found
+
+
+def _yields(name: str, default: Any, settings: Mapping[str, Any]) -> bool:
+    """Return whether later settings displace a default. Trained noise levels stay beside their own number of steps."""
+    displacing = YIELDS_TO.get(name, set()) & settings.keys()
+    if name == "sigmas" and default and settings.get("num_inference_steps") == len(default) - 1:
+        displacing.discard("num_inference_steps")
+    return bool(displacing)
 
 
 def choose_pipeline(
@@ -189,6 +197,7 @@ def _halves_of(lora: Any, family: Family) -> list[Any]:
 def with_defaults(pipeline: str, given: Mapping[str, Any], *, family: Family) -> VideoRequest:
     """Construct a request, new or stored, from its fields and the defaults of the others. Raises InvalidRequestError for their values."""
     defaults = defaults_of(family, pipeline, given)
-    if family.is_distilled and "sigmas" in fields_of(pipeline, family) and SCHEDULE.isdisjoint(given):
-        defaults.setdefault("sigmas", family.sampling.distilled_sigmas)
+    trained = family.sampling.distilled_sigmas
+    if family.is_distilled and "sigmas" in fields_of(pipeline, family) and not _yields("sigmas", trained, given):
+        defaults.setdefault("sigmas", trained)
     return validated(PIPELINES[pipeline], {**defaults, **given, "pipeline": pipeline})

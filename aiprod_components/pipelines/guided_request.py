@@ -13,7 +13,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.field_types import AudioGuidance, OneOf, ProjectedGuidance, SkipGuidance
 from aiprod_components.pipelines.mixins import Chunked, Prompted
-from aiprod_components.pipelines.video_request import check_interval, check_steps, check_text
+from aiprod_components.pipelines.video_request import check_interval, check_steps, check_text, warn_of_untrained_levels
 from aiprod_components.values import VideoShape
 
 ROUNDS_TO_ONE = 1 - 2**-25  # the least noise level that is 1 in float32, in which samplers compute
@@ -116,6 +116,10 @@ class GuidedRequest(Prompted, frozen=True):
             return Sampling(sigmas, self.guidance, seed, self.sampler, audio)
 
         return sampling
+
+    def warnings_for(self, family: Family) -> list[str]:
+        trained = family.sampling.distilled_sigmas if family.is_distilled else None
+        return [*super().warnings_for(family), *warn_of_untrained_levels(self.sigmas, trained=trained, family=family)]
 
     @property
     def negative(self) -> str | None:

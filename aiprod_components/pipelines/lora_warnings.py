@@ -14,6 +14,8 @@ def warn_of_loras(names: Sequence[str], family: Family, *, refines: bool) -> Ite
     for name, lora in loras.items():
         if other := family.other_lora(name):
             yield f"lora {name!r} is the one that {family.name} was started with{other}"
+        if warning := family.warn_of_lora(lora):
+            yield warning
         if lora.skipped:
             yield f"lora {name!r} is applied without {len(lora.skipped)} of its layers, such as {lora.skipped[0]}"
         if refines and lora.taken_for is not None and name != DISTILLED:

@@ -22,7 +22,7 @@ from aiprod_components.media.sounds import probe_sound
 from aiprod_components.pipelines.field_types import FootageField, OneOf, PictureField, Reference, SoundField
 from aiprod_components.pipelines.mixins import FromPicture, Prompted, WithCamera, WithDraft, WithFormat
 from aiprod_components.pipelines.source_clip import has_readable_sound, sound_warnings
-from aiprod_components.pipelines.video_request import MediaByField, check_interval, check_steps, check_text
+from aiprod_components.pipelines.video_request import MediaByField, check_interval, check_steps, check_text, warn_of_untrained_levels
 from aiprod_components.plan import PlanBuilder, Ref
 from aiprod_components.values import Footage
 
@@ -148,7 +148,13 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
 
     def warnings_for(self, family: Family) -> list[str]:
         """Decode the mask, too. Raises InvalidMediaError if it is damaged."""
-        said = [*super().warnings_for(family), *self._reference_warnings(family)]
+        trained = family.published_settings(self.height * self.width).get("sigmas")
+        said = [
+            *super().warnings_for(family),
+            *warn_of_untrained_levels(self.sigmas, trained=trained, family=family),
+            *self._reference_warnings(family),
+            *family.warn_of_pictures(self._pictures),
+        ]
         if self.reference_video is None:
             return said
         for field, mask in (("mask", self.mask), ("mask_video", self.mask_video)):
@@ -223,7 +229,8 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
         if tokens := family.picture_tokens(self._pictures):
             call = replace(call, references=0, picture_tokens=tokens + family.seen_tokens(self._pictures))
         partial = PartialGuidance(self.guidance_interval, self.guidance_reuse_after)
-        if partial != PartialGuidance():
+        has_unguided_transformer = call.passes > 1 and second is not None and min(call.scales) <= 1
+        if partial != PartialGuidance() or has_unguided_transformer:
             priced = replace(partial, passes=family.step_passes(call, partial))
             call = replace(call, schedule=replace(call.schedule, partial_guidance=priced))
         if (high_steps := family.high_steps(call.schedule, steps=call.num_inference_steps)) is not None:

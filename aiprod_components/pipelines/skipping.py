@@ -3,7 +3,7 @@
 from dataclasses import replace
 from typing import Any
 
-from aiprod_components.calls import Denoise, Sample
+from aiprod_components.calls import DecodeVideo, Denoise, Sample
 from aiprod_components.calls.partial_guidance import PartialGuidance
 from aiprod_components.calls.skips import Skips
 from aiprod_components.families.base import Family
@@ -74,6 +74,8 @@ def warn_of_acceleration(plan: Plan, family: Family) -> list[str]:
     own = (part for step in plan.steps if step.other is None for part in parts_of(step.call))
     sampled = next((part for part in own if isinstance(part, Denoise | Sample)), None)
     reason = f"pipeline {plan.pipeline} has no work that could be left out" if sampled is None else _why_exact(sampled, family)
+    if family.tiny_decoder is None and (latents := family.tiny_latents) is not None and isinstance(calls[-1], DecodeVideo):
+        reason += f". To decode faster, it needs the arg tiny_decoder; {latents.way_out}"
     return [f"acceleration regular changes nothing: {reason}"]
 
 

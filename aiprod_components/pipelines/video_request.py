@@ -3,7 +3,7 @@
 import math
 import random
 from abc import abstractmethod
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, ClassVar, Self
 
 from pydantic import BaseModel, ConfigDict, Field, TypeAdapter, ValidationError
@@ -235,6 +235,14 @@ def check_interval(interval: tuple[float, float]) -> None:
             f"guidance_interval must be two noise levels from 0 to 1, the lower one first, got {low:g} and {high:g}",
             field="guidance_interval",
         )
+
+
+def warn_of_untrained_levels(sigmas: Sequence[float] | None, *, trained: Sequence[float] | None, family: Family) -> list[str]:
+    """Warn where a few-step model samples at levels that follow from a schedule, instead of its `trained` ones."""
+    if sigmas is not None or not trained:
+        return []
+    way_out = "leave out num_inference_steps and the other settings of the schedule"
+    return [f"{family.name} is trained for {len(trained) - 1} steps at fixed noise levels, and this request samples at others; {way_out}"]
 
 
 def check_steps(steps: int, *, family: Family, field: str = "num_inference_steps") -> None:

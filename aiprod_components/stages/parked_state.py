@@ -1,7 +1,9 @@
 """the state of a request that waits for its next step <-> the same in main memory, which leaves the device's to the one that runs"""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, nullcontext
 from dataclasses import fields, is_dataclass, replace
+from functools import cache
 from typing import Any
 
 import torch
@@ -28,6 +30,21 @@ class ParkedState:
         """Return the state with each tensor on its device."""
         devices = iter(self._devices)
         return _with_tensors(self.state, lambda tensor: tensor.to(next(devices)))
+
+    @contextmanager
+    def restored_aside(self) -> Iterator[Any]:
+        """Restore the state for a short computation whose result goes to the host.
+
+        On a GPU that has a stream of its own, so its copies do not wait for another video's step.
+        """
+        gpu = next((device for device in self._devices if device.type == "cuda"), None)
+        with nullcontext() if gpu is None else torch.cuda.stream(_side_stream(gpu)):
+            yield self.restore()
+
+
+@cache  # each stream keeps the memory that it has used
+def _side_stream(device: torch.device) -> Any:
+    return torch.cuda.Stream(device)
 
 
 def _with_tensors(value: Any, change: Callable[[Tensor], Tensor]) -> Any:

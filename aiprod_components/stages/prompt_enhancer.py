@@ -11,6 +11,7 @@ from aiprod_components.calls import ENHANCED_TOKENS, EnhancePrompt
 from aiprod_components.families.base import Family
 from aiprod_components.full_memory import is_out_of_memory
 from aiprod_components.models.language_model import load_language_model
+from aiprod_components.models.prompt_sections import FORMS
 from aiprod_components.models.prompt_style import as_plain_text, fault_in, make_instruction, read_answer, repair_answer, shorter_forms
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.shared_networks import HelperModel, load_once
@@ -26,6 +27,7 @@ class PromptEnhancer:
         folder = family.language_model()
         self._model = load_once(HelperModel(folder), lambda: load_language_model(folder).to(device), device=device)
         self._family, self._max_bytes = family, family.limits.max_prompt_bytes
+        self._form = None if family.prompt_form is None else FORMS[family.prompt_form]
 
     def run(self, call: EnhancePrompt, progress: Progress) -> str:
         """Return the enhanced prompt, or the original one when the model fails, so that the video is made all the same."""
@@ -46,12 +48,17 @@ class PromptEnhancer:
 
     def _enhance(self, prompt: str, before: tuple[str, ...], progress: Progress) -> tuple[str, str | None]:
         """Return the model's prompt, and why it cannot be used (None: it can)."""
+        if self._form is not None and self._form.is_met_by(prompt):
+            return prompt, None
         tokens, room = self._instruction(prompt, before)
         if room == 0:
             return prompt, f"the instruction of {tokens.shape[1]} tokens leaves no room for an answer"
         answer = self._model.answer(tokens, max_tokens=room, watch=lambda written: progress.advance(written, ENHANCED_TOKENS))
         if not answer.ended:
             return prompt, "the answer repeats itself" if answer.loops else f"the answer did not end within {room} tokens"
+        if self._form is not None:
+            enhanced = self._form.read_answer(answer.text, prompt=prompt)
+            return enhanced, None if enhanced else "it describes no scene"
         whole = read_answer(answer.text, prompt=prompt) or repair_answer(answer.text, prompt=prompt)
         fitting = (text for text in shorter_forms(whole) if len(text.encode()) <= self._max_bytes and not self._family.truncation(text))
         enhanced = next(fitting, whole)
@@ -60,7 +67,10 @@ class PromptEnhancer:
     def _instruction(self, prompt: str, before: tuple[str, ...]) -> tuple[Int[Tensor, "1 S"], int]:
         """Return the instruction's tokens and how many the answer can have. The oldest earlier prompts are dropped to make room."""
         while True:
-            instruction = make_instruction(prompt, before=before, max_bytes=self._max_bytes)
+            if self._form is None:
+                instruction = make_instruction(prompt, before=before, max_bytes=self._max_bytes)
+            else:
+                instruction = self._form.make_instruction(prompt)
             tokens = self._model.encode(instruction if self._model.chats else as_plain_text(instruction))
             context = self._model.room_after(tokens)
             room = ENHANCED_TOKENS if context is None else min(context, ENHANCED_TOKENS)

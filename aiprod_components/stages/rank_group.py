@@ -37,6 +37,7 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 LEAVE_TIMEOUT = 10.0  # seconds
+NO_PEER_ACCESS = "peer access is not supported"  # CUDA's error 217
 LOCAL = "127.0.0.1"  # all ranks are on one node: they exchange too much in every block for a network between nodes
 
 _is_eager = ContextVar("is_eager", default=False)
@@ -219,7 +220,9 @@ class RankGroup:
         with self._holding(range(self.count)):
             order, tensors = self._pack(method, arguments, options)
             own = partial(self._work, tensors, partial(getattr(self.local, method), *arguments, **options))
-            return self._call(method, own, send=partial(self._send, "execute", order), others=self._others)
+            answer = self._call(method, own, send=partial(self._send, "execute", order), others=self._others)
+            self._confirm(method, uses_device=True)
+            return answer
 
     def step_on(self, ranks: range, state: ParkedState | None, *, needs_values: bool = True) -> Stepped:
         """Take a sampler step on a subgroup, from a state or else from the one that it holds. Raises as `call` does.
@@ -262,8 +265,18 @@ class RankGroup:
             for rank in ranks:
                 held.enter_context(self._asking[rank])
             if self._failure is not None or self._closed:
-                raise UnavailableError(f"{self._failure or 'the ranks have ended'}; the stage is being restarted, try again")
+                raise lost_rank_error(self._failure or "the ranks have ended")
             yield
+
+    def _confirm(self, method: str, *, uses_device: bool) -> None:
+        """Wait for a call's last exchanges, and raise UnavailableError if a rank was lost before they ended.
+
+        The last vote does not wait for the GPU, and NCCL ends an aborted exchange without its data and without an error.
+        """
+        if uses_device and self._device.type == "cuda":
+            self._reach(method, torch.cuda.current_stream(self._device).synchronize)
+        if self._failure is not None:
+            raise lost_rank_error(self._failure)
 
     def _pack(self, method: str, arguments: tuple[Any, ...], options: dict[str, Any]) -> tuple[Order, list[Tensor]]:
         packed = io.BytesIO()
@@ -296,7 +309,9 @@ class RankGroup:
         own = partial(getattr(self._member, method), *arguments)
         first = own if ranks[0] == 0 else partial(self._ask_rank, ranks[0], method, to_first)
         with self._holding(ranks):
-            return self._call(method, first, send=send, others=others)
+            answer = self._call(method, first, send=send, others=others)
+            self._confirm(method, uses_device=0 in ranks)
+            return answer
 
     def _ask_rank(self, rank: int, method: str, message: Any) -> Any:
         """Wait without limit, since a step may take long: the replica's watchdog ends a hang."""
@@ -339,8 +354,8 @@ class RankGroup:
             raise self._lose(method, error) from error
 
     def _lose(self, method: str, error: Exception) -> UnavailableError:
-        self._fail(f"a rank was lost in {method}: {error}")
-        return UnavailableError(f"{self._failure}; the stage is being restarted, try again")
+        way_out = " (these GPUs lack peer access; set NCCL_CUMEM_HOST_ENABLE=0 for the server)" if NO_PEER_ACCESS in str(error) else ""
+        return lost_rank_error(self._fail(f"a rank was lost in {method}: {error}{way_out}"))
 
     def _leave(self) -> None:
         if self._failure is None:
@@ -362,13 +377,18 @@ class RankGroup:
         if not self._closed:
             self._fail(f"rank {rank} has ended")
 
-    def _fail(self, why: str) -> None:
-        self._failure = self._failure or why
+    def _fail(self, why: str) -> str:
+        """End the group, and return the first reason for that."""
+        self._failure = failure = self._failure or why
         for rank_handle in self._others:
             rank_handle.end()
         if self._whole is not None and self._device.type == "cuda":
-            for subgroup in self._whole.descend():
-                subgroup.group.abort()  # with NCCL this rank would wait for the lost one for ever; with sockets it notices the loss
+            self._whole.abort()  # with NCCL this rank would wait for the lost one for ever; with sockets it notices the loss
+        return failure
+
+
+def lost_rank_error(failure: str) -> UnavailableError:
+    return UnavailableError(f"{failure}; the stage is being restarted, try again")
 
 
 class RankHolder:

@@ -1,6 +1,7 @@
 """Make the process groups of a rank, and say which of them computes at the moment."""
 
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -30,6 +31,13 @@ class Subgroup:
 
     def of_size(self, size: int) -> "Subgroup":
         return next(each for each in self.descend() if each.group.size() == size)
+
+    def abort(self) -> None:
+        """Abort this subgroup and all smaller ones at the same time. One alone may wait for a kernel that is stuck in another."""
+        groups = [each.group for each in self.descend()]
+        with ThreadPoolExecutor(len(groups), "abort") as threads:
+            for aborted in [threads.submit(group.abort) for group in groups]:
+                aborted.result()
 
 
 _computing = ContextVar[Subgroup | None]("computing", default=None)

@@ -1,7 +1,7 @@
 """Watermark frames, hash them, look at them, and encode them with their sound."""
 
 import hashlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Literal, cast
 
 import torch
@@ -13,18 +13,20 @@ from aiprod_components.calls.stream import EncodePart, StreamPart
 from aiprod_components.media.encode import STILL_TYPES, encode_chunks, encode_still
 from aiprod_components.media.encoders import Encoder
 from aiprod_components.media.fragments import encode_fragment, header_bytes
+from aiprod_components.media.frame_threads import threads_for
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.media.sounds import PLAYED_RATE, read_sound
 from aiprod_components.media.technical_check import TechnicalCheck
 from aiprod_components.media.thumbnails import Thumbnails
-from aiprod_components.stages.frame_memory import to_host
+from aiprod_components.stages.frame_memory import borrow, to_host
 from aiprod_components.tensors import Latents, Waveform
 from aiprod_components.values import Finding, Footage, Video
 from aiprod_components.watermarks import Watermark
 
 Pixels = UInt8[Tensor, "1 t H W 3"]
 CHUNK = 16  # frames that are copied from the device at a time
-PIECE_BYTES = 4_000_000  # so much stays in the processor's cache from watermark to encoder
+PIECE_BYTES = 100_000_000  # that threads work on at a time: a chunk of 1080p
+CACHED_BYTES = 4_000_000  # so much stays in the processor's cache while it is watermarked
 
 
 def make_video(chunks: Iterator[Pixels], call: DecodeVideo, *, watermark: Watermark | None, encoder: Encoder) -> Video:
@@ -32,15 +34,21 @@ def make_video(chunks: Iterator[Pixels], call: DecodeVideo, *, watermark: Waterm
     digest = hashlib.sha256()
     check = TechnicalCheck(call.video.frame_rate)
     thumbnails = Thumbnails(call.video.num_frames)
+    threads = threads_for(height=call.video.height, width=call.video.width)
+    readers: tuple[Callable[[Pixels], None], ...] = (
+        lambda frames: digest.update(frames.contiguous().numpy().data),
+        lambda frames: thumbnails.see(frames[0].numpy()),
+        check.see,
+    )
 
     def finished() -> Iterator[Pixels]:
         start = 0
         for chunk in _in_pieces(chunks):
-            marked = chunk if watermark is None else watermark.apply(chunk, start=start)
-            digest.update(marked.contiguous().numpy().data)
-            thumbnails.see(marked[0].numpy())
-            check.see(marked)
-            yield marked
+            marked = _with_watermark(chunk, watermark, start=start)
+            readings = [threads.submit(read, marked) for read in readers]
+            yield marked  # the encoder reads them meanwhile
+            for reading in readings:
+                reading.result()
             start += chunk.shape[1]
 
     sound = _sound_of(call, seconds=call.video.seconds)
@@ -61,7 +69,7 @@ def make_part(chunks: Iterator[Pixels], call: EncodePart, *, watermark: Watermar
         at = call.start - call.repeated
         for chunk in _in_pieces(chunks):
             if (new := chunk[:, max(call.start - at, 0) :]).shape[1]:
-                yield new if watermark is None else watermark.apply(new, start=max(at, call.start))
+                yield _with_watermark(new, watermark, start=max(at, call.start))
             at += chunk.shape[1]
 
     shape = call.chunk.video
@@ -88,6 +96,25 @@ def _in_pieces(chunks: Iterator[Pixels]) -> Iterator[Pixels]:
     for chunk in chunks:
         if chunk.shape[1]:
             yield from chunk.split(max(PIECE_BYTES // chunk[:, 0].nbytes, 1), dim=1)
+
+
+def _with_watermark(frames: Pixels, watermark: Watermark | None, *, start: int) -> Pixels:
+    """Return the frames with their watermark. `start` is the number of the first."""
+    if watermark is None:
+        return frames
+    at_once = max(CACHED_BYTES // frames[:, 0].nbytes, 1)
+    if frames.shape[1] <= at_once:
+        return watermark.apply(frames, start=start)
+
+    @torch.inference_mode()
+    def mark(first: int) -> None:
+        own = slice(first, first + at_once)
+        marked[:, own] = watermark.apply(frames[:, own], start=start + first)
+
+    marked = borrow(frames.nbytes).view(frames.shape)
+    threads = threads_for(height=frames.shape[2], width=frames.shape[3])
+    list(threads.map(mark, range(0, frames.shape[1], at_once)))
+    return marked
 
 
 def _sound_of(call: DecodeVideo, *, seconds: float) -> Waveform | None:

@@ -7,9 +7,8 @@ from concurrent.futures import Future, InvalidStateError, ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any, TypeVar
 
-import torch
-
 from aiprod_components.errors import NotReadyError, UnavailableError
+from aiprod_components.plain_threads import take_one_core
 from deployments.config.settings import StageConfig
 from deployments.messages.threads import refuse
 from deployments.stage.core_share import lower_priority
@@ -17,7 +16,6 @@ from deployments.stage.watchdog import Watchdog
 
 T = TypeVar("T")
 
-_starting = threading.Lock()
 _watchdog = contextvars.ContextVar[Watchdog | None]("watchdog", default=None)
 
 
@@ -96,22 +94,7 @@ def plain_threads(name: str, count: int, *, niceness: int = 0) -> ThreadPoolExec
     """Return threads in which PyTorch starts no OpenMP pool, which would compete with that of the thread that computes."""
 
     def set_up() -> None:
-        _take_one_core()
+        take_one_core()
         lower_priority(niceness)
 
     return ThreadPoolExecutor(count, name, initializer=set_up)
-
-
-def _take_one_core() -> None:
-    """Set PyTorch's threads to one, for this thread alone.
-
-    `set_num_threads` also sets the count with which new threads begin. So a thread that ends at once sets that back.
-    """
-    with _starting:
-        usual = torch.get_num_threads()
-        if usual == 1:
-            return
-        torch.set_num_threads(1)
-        restoring = threading.Thread(target=torch.set_num_threads, args=(usual,))
-        restoring.start()
-        restoring.join()

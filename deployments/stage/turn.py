@@ -22,6 +22,7 @@ from aiprod_components.stages.base import (
     NotedStage,
     Notes,
     PreparingStage,
+    SharedStage,
     SteppedStage,
     Unfinished,
     end_steps,
@@ -30,6 +31,7 @@ from aiprod_components.stages.base import (
     start_steps,
 )
 from aiprod_components.stages.parked_state import ParkedState
+from aiprod_components.stages.rank_group import lost_rank_error
 from aiprod_components.tensors import TensorTree
 from deployments.messages.threads import refuse
 from deployments.scheduling.standing import Standing
@@ -278,6 +280,8 @@ class Turn:
 
     def _note(self, before: Any, state: Any, together: int) -> Any:
         """Report a step, and answer after the last. `before` is None if that state had no values."""
+        if isinstance(self.stage, SharedStage) and self.stage.failure is not None:
+            raise lost_rank_error(self.stage.failure)
         self.state = state
         self.progress.watch(partial(self._preview, before), together=together, ranks=len(self.ranks))
         self.progress.advance(state.done, self.steps)
@@ -294,7 +298,10 @@ class Turn:
     def _preview(self, before: Any) -> Any:
         if before is None or not self._has_values:  # it was not watched when these steps began
             return None
-        return self.stage.preview(before, self.state if self._parked is None else self._parked.restore())
+        if self._parked is None:
+            return self.stage.preview(before, self.state)
+        with self._parked.restored_aside() as state:
+            return self.stage.preview(before, state)
 
     @property
     def _must_leave(self) -> bool:

@@ -21,7 +21,7 @@ from aiprod_components.architectures.diffusers.kinds import (
     Kind,
     find_kind,
 )
-from aiprod_components.architectures.diffusers.loras import LoraReader
+from aiprod_components.architectures.diffusers.loras import LoraReader, make_lora_reader
 from aiprod_components.architectures.diffusers.options import DiffusersOptions
 from aiprod_components.architectures.diffusers.schedule import noise_levels
 from aiprod_components.architectures.diffusers.sparsity import VSA, Sparse
@@ -262,7 +262,7 @@ class DiffusersFamily(FolderFamily):
     def _lora_reader(self) -> LoraReader:
         shapes = self._with_added_names(self.shapes(self.networks_of("denoiser")[0]))
         known = {key.removesuffix(".weight"): shape for key, shape in shapes.items() if not key.endswith(".bias")}
-        return LoraReader(known, self.kind.pipeline.lora_loader)
+        return make_lora_reader(known, self.kind.pipeline.lora_loader)
 
     def read_lora(self, file: Path) -> Layout:
         return self._lora_reader.layout(file)

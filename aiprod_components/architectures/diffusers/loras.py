@@ -4,22 +4,14 @@ Files in other names are translated by diffusers' loader for the model. Importin
 """
 
 import re
-from collections.abc import Mapping
-from contextlib import suppress
 from functools import cached_property
-from itertools import accumulate
 from pathlib import Path
 
 from aiprod_components.architectures.diffusers.sparsity import SLA, VSA
 from aiprod_components.architectures.hf.lora_reader import LibraryLoraReader
-from aiprod_components.errors import CheckpointError
-from aiprod_components.models.lora_headers import (
-    Layer,
-    Layout,
-    read_layout,
-)
-from aiprod_components.models.lora_layers import LayerNames, rename
-from aiprod_components.models.tensor_file import TensorFile
+from aiprod_components.architectures.hf.original_names import OriginalNames
+from aiprod_components.models.lora_headers import Layout, read_layout
+from aiprod_components.models.lora_layers import LayerNames, Shapes, rename
 
 WAN_LOADERS = ("WanLoraLoaderMixin", "SkyReelsV2LoraLoaderMixin")
 # The layers in which the versions of Wan differ. People use the LoRAs of one with another.
@@ -49,7 +41,7 @@ WAN_NAMES = {
     r"proj_out": "after_proj",
 }
 FLUX_LOADER = "FluxLoraLoaderMixin"
-# The same for FLUX.1. Layers that get one name are one there, whose rows are theirs in the order of `JOINED`.
+# The same for FLUX.1.
 FLUX_NAMES = {
     r"^(single_.*)\.(attn\.to_[qkv]|proj_mlp)$": r"\1.linear1",
     r"^(single_.*)\.proj_out$": r"\1.linear2",
@@ -73,7 +65,6 @@ FLUX_NAMES = {
     r"^context_embedder": "txt_in",
     r"^proj_out": "final_layer.linear",
 }
-JOINED = (r"_q(_proj)?$", r"_k(_proj)?$", r"_v(_proj)?$", "")
 
 
 def wan_name(name: str) -> str:
@@ -88,35 +79,7 @@ class LoraReader(LibraryLoraReader):
         """Return the layout of a file that needs no translation by diffusers."""
         if self.loader in (None, *WAN_LOADERS):
             return read_layout(file, self._names)
-        with suppress(CheckpointError):
-            layout = self._split(read_layout(file, self._names), file)
-            return layout if layout.layers.keys() <= self.known.keys() else None
-        return None
-
-    def _split(self, layout: Layout, file: Path) -> Layout:
-        """Give each of FLUX.1's layers its rows of the one that it is a part of in the model's own names."""
-        shapes = TensorFile(file).shapes
-        layers, skipped = dict[str, Layer](), [*layout.skipped]
-        for name, layer in layout.layers.items():
-            parts = self._flux_layers.get(name, [name])
-            ends = [*accumulate(self.known.get(part, (0,))[0] for part in parts)]
-            if len(parts) == 1 or ends[-1] != layer.shape[0]:  # the latter is refused by its shape
-                layers[parts[0]] = layer
-                continue
-            keys = dict(layer.keys)
-            if "magnitude" in keys and shapes[keys["magnitude"]][0] == 1:  # lengths of columns, which span all the parts
-                skipped.append(keys.pop("magnitude"))
-            for part, begin, end in zip(parts, (0, *ends), ends, strict=False):
-                layers[part] = Layer(layer.name, (end - begin, *layer.shape[1:]), keys, slice(begin, end))
-        return Layout(layers, tuple(skipped))
-
-    @cached_property
-    def _flux_layers(self) -> Mapping[str, list[str]]:
-        found = dict[str, list[str]]()
-        for name in dict.fromkeys(name for end in JOINED for name in self.known if self.loader == FLUX_LOADER and re.search(end, name)):
-            if (own := rename(name, FLUX_NAMES)) != name:
-                found.setdefault(own, []).append(name)
-        return found
+        return super()._direct(file)
 
     @cached_property
     def _names(self) -> LayerNames:
@@ -124,4 +87,8 @@ class LoraReader(LibraryLoraReader):
             aliases = {wan_name(name): name for name in self.known} | VSA.aliases(self.known) | SLA.aliases(self.known)
             return LayerNames(self.known, aliases, optional=OF_SOME_WANS)
         of_z_image = {name.replace("attention.to_out.0", "attention.out"): name for name in self.known}
-        return LayerNames(self.known, of_z_image | {own: own for own in self._flux_layers})  # `_split` translates FLUX.1's
+        return LayerNames(self.known, of_z_image | {own: own for own in self.original.layers(self.known)})
+
+
+def make_lora_reader(known: Shapes, loader: str | None) -> LoraReader:
+    return LoraReader(known, loader, OriginalNames(FLUX_NAMES if loader == FLUX_LOADER else {}))

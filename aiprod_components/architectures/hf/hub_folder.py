@@ -18,14 +18,21 @@ VARIANTS = ("bf16", None, "fp16")  # the first that is published is fetched: a f
 
 
 def fetch_index(weights: str) -> Path | None:
-    """Return a model's standard index, else its modular one, else None. Raises CheckpointError."""
-    name = find_name(weights)
-    for file in (INDEX, MODULAR_INDEX):
-        if name is None and os.path.lexists(Path(weights, file)):
-            return Path(weights, file)
-        if name is not None and file in name.sizes:
-            return name.fetch([file]) / file
-    return None
+    """Return a model's standard index, else its modular one, else None. Raises CheckpointError.
+
+    Some modular models also have a standard index without parts, which only tells other engines their name.
+    """
+    standard = fetch_beside(weights, INDEX)
+    if standard is not None and (not standard.is_file() or any(map(_is_part, read_json(standard).values()))):
+        return standard
+    return fetch_beside(weights, MODULAR_INDEX) or standard
+
+
+def fetch_beside(weights: str, file: str) -> Path | None:
+    """Return a file beside a model's parts, or None if it has none of this name. Raises CheckpointError."""
+    if (name := find_name(weights)) is None:
+        return Path(weights, file) if os.path.lexists(Path(weights, file)) else None
+    return name.fetch([file]) / file if file in name.sizes else None
 
 
 def is_modular(weights: str) -> bool:

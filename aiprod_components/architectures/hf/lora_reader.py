@@ -1,4 +1,7 @@
-"""Read LoRAs in diffusers' names layer by layer. diffusers' loader for the model translates others; importing it takes seconds."""
+"""Read LoRAs in diffusers' and the model's original names layer by layer.
+
+diffusers' loader for the model translates others; importing it takes seconds.
+"""
 
 import re
 from collections.abc import Mapping
@@ -9,6 +12,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from aiprod_components.architectures.hf.original_names import NO_OTHER_NAMES, OriginalNames
 from aiprod_components.errors import CheckpointError
 from aiprod_components.models.lora_headers import (
     KEY,
@@ -37,6 +41,7 @@ class LibraryLoraReader:
 
     known: Shapes
     loader: str | None
+    original: OriginalNames = NO_OTHER_NAMES
 
     def layout(self, file: Path) -> Layout:
         if (direct := self._direct(file)) is not None:
@@ -70,13 +75,13 @@ class LibraryLoraReader:
     def _direct(self, file: Path) -> Layout | None:
         """Return the layout of a file that needs no translation by diffusers."""
         with suppress(CheckpointError):
-            layout = read_layout(file, self._names)
+            layout = self.original.translate(read_layout(file, self._names), known=self.known, stored=TensorFile(file).shapes)
             return layout if layout.layers.keys() <= self.known.keys() else None
         return None
 
     @cached_property
     def _names(self) -> LayerNames:
-        return LayerNames(self.known)
+        return LayerNames(self.known, {own: own for own in self.original.layers(self.known)})
 
     def _converted(self, file: Path, tensors: "Mapping[str, Tensor]") -> "tuple[Layout, Mapping[str, Tensor]]":
         convert: Any = getattr(import_module("diffusers.loaders.lora_pipeline"), str(self.loader)).lora_state_dict

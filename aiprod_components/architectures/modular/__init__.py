@@ -23,7 +23,7 @@ ARCHITECTURE = Architecture[Family](
         "vae_encoder": StageCode(f"{__name__}.encoders:ModularVAEEncoder"),
         "denoiser": StageCode(f"{__name__}.denoiser:ModularDenoiser", shards=True),
         "audio_decoder": StageCode(f"{__name__}.decoders:ModularAudioDecoder", exists=lambda family: family.makes_sound),
-        "vae_decoder": StageCode(f"{__name__}.decoders:ModularVAEDecoder"),
+        "vae_decoder": StageCode(f"{__name__}.decoders:ModularVAEDecoder", shards=True),
     },
     pipelines=("native",),
     preloads=("diffusers.modular_pipelines.modular_pipeline",),

@@ -1,30 +1,55 @@
 """latents -> the decoders' blocks -> frames and sound"""
 
 from collections.abc import Iterator
+from functools import partial
 from typing import cast
 
 import torch
+import torch.distributed as dist
 from jaxtyping import Float
 from torch import Tensor
 
+from aiprod_components.architectures.hf.vae_ranks import SharedDecoder, gather_tiles
 from aiprod_components.architectures.modular.blocks import StageBlocks
 from aiprod_components.architectures.modular.family import ModularFamily
+from aiprod_components.architectures.modular.h3_tiles import TILES_AT_ONCE, decode_in_batches
 from aiprod_components.architectures.modular.networks import load_networks
 from aiprod_components.calls import DecodeAudio, DecodeVideo
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.models.tile_choice import WORKSPACE
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.frame_memory import to_host
-from aiprod_components.stages.vae_decoder import VideoDecoder
+from aiprod_components.stages.rank_group import Ranks
 from aiprod_components.stages.video_file import CHUNK, Pixels
 from aiprod_components.tensors import TensorTree, Waveform
 
 
-class ModularVAEDecoder(VideoDecoder):
-    def __init__(self, family: ModularFamily, *, device: torch.device) -> None:
-        super().__init__(family, device=device)
+class TileDecoder:
+    """The VAE on one rank."""
+
+    def __init__(self, family: ModularFamily, device: torch.device) -> None:
+        self.networks = load_networks(family, "vae_decoder", device=device)
+        self._at_once = 1 if family.options.reference else TILES_AT_ONCE
+        self._group: dist.ProcessGroup | None = None
+
+    def share(self, group: dist.ProcessGroup) -> None:
+        self._group = group
+
+    def decode_share(self, tiles: Float[Tensor, "N C T h w"]) -> list[Tensor]:
+        """Decode this rank's tiles. Rank 0 returns those of all ranks."""
+        if (group := self._group) is None:
+            return decode_in_batches(self.networks["vae"], tiles, at_once=self._at_once)
+        own = decode_in_batches(self.networks["vae"], tiles[group.rank() :: group.size()], at_once=self._at_once)
+        owners = [number % group.size() for number in range(len(tiles))]
+        return gather_tiles(own, owners, like=own[0] if own else tiles, group=group)
+
+
+class ModularVAEDecoder(SharedDecoder):
+    def __init__(self, family: ModularFamily, *, device: torch.device, ranks: Ranks | None = None) -> None:
+        """With `ranks`, other processes decode a share of each clip's tiles."""
+        super().__init__(family, partial(TileDecoder, family), device=device, ranks=ranks)
         self._decoding = family.kind.decoding.load()
-        self._blocks = StageBlocks(family, "vae_decoder", load_networks(family, "vae_decoder", device=device))
+        self._blocks = StageBlocks(family, "vae_decoder", self._local.networks)
 
     def decoding_bytes(self, call: DecodeVideo) -> float:
         return WORKSPACE * self._decoding.working_bytes(self._blocks.pipeline.vae, call.video)
@@ -39,7 +64,7 @@ class ModularVAEDecoder(VideoDecoder):
         def report() -> None:
             progress.advance(done, call.video.num_frames)
 
-        for piece in self._decoding.frames(self._blocks, latents, report):
+        for piece in self._decoding.frames(self._blocks, latents, report, partial(self._call_ranks, "decode_share")):
             for part in piece.split(CHUNK, dim=2):
                 yield to_host(to_bytes(part))
             done += piece.shape[2]

@@ -8,6 +8,7 @@ import torch
 from jaxtyping import Float
 from torch import Tensor, nn
 
+from aiprod_components.architectures.modular.h3_tiles import TILES_AT_ONCE, DecodeTiles, decode_clip, fade_in, lay_tiles
 from aiprod_components.architectures.modular.inputs import Blocks
 from aiprod_components.calls import FLOAT
 from aiprod_components.values import VideoShape
@@ -20,8 +21,11 @@ class Decoding(Protocol):
         """Estimate the most bytes that `frames` takes on the device."""
         ...
 
-    def frames(self, blocks: Blocks, latents: Tensor, watch: Watch) -> Iterator[Float[Tensor, "1 3 t H W"]]:
-        """Yield the frames of the decoder's block in pieces, with values from 0 to 1. `watch` is called while a piece takes long."""
+    def frames(self, blocks: Blocks, latents: Tensor, watch: Watch, decode_tiles: DecodeTiles) -> Iterator[Float[Tensor, "1 3 t H W"]]:
+        """Yield the frames of the decoder's block in pieces, with values from 0 to 1. `watch` is called while a piece takes long.
+
+        `decode_tiles` serves a decoding that cuts its own tiles.
+        """
         ...
 
 
@@ -35,7 +39,7 @@ class ByBlock:
         tile = video.num_frames * min(video.height, vae.tile_sample_min_height) * min(video.width, vae.tile_sample_min_width)
         return vae.dtype.itemsize * max(self.TILE_NUMBERS * tile + 3 * video.pixels, 3 * self.COPIES * video.pixels)
 
-    def frames(self, blocks: Blocks, latents: Tensor, watch: Watch) -> Iterator[Float[Tensor, "1 3 t H W"]]:
+    def frames(self, blocks: Blocks, latents: Tensor, watch: Watch, decode_tiles: DecodeTiles) -> Iterator[Float[Tensor, "1 3 t H W"]]:
         with _watching(blocks.pipeline.vae.decoder, watch):
             made = blocks.run({"latents": latents, "output_type": "pt"})
         yield made["videos"].transpose(1, 2)
@@ -45,30 +49,35 @@ class ByClips:
     """MiniMax-H3's VAE decodes clips apart, and fades each into the next. Its block would keep them all in float32."""
 
     COPIES = 4  # of a clip in float32, while its tiles are joined
+    TOKEN_NUMBERS = 24  # times the decoder's width, that a block holds for each latent of a batch
 
     def working_bytes(self, vae: Any, video: VideoShape) -> float:
         frames = vae.config.clip_length + vae.token_overlap * vae.temporal_compression_ratio + vae.frame_pre_padding
-        return self.COPIES * 3 * FLOAT * frames * video.height * video.width
+        clip = 3 * FLOAT * frames * video.height * video.width
+        rows, columns = lay_tiles(vae, height=video.height, width=video.width)
+        latents = frames // vae.temporal_compression_ratio * rows.size * columns.size // vae.spatial_compression_ratio**2
+        at_once = min(len(rows.starts) * len(columns.starts), TILES_AT_ONCE)
+        weight = vae.decoder.proj_out.weight
+        batch = at_once * latents * self.TOKEN_NUMBERS * weight.shape[1] * weight.itemsize
+        return max(self.COPIES * clip, batch + 2 * clip)
 
-    def frames(self, blocks: Blocks, latents: Tensor, watch: Watch) -> Iterator[Float[Tensor, "1 3 t H W"]]:
+    def frames(self, blocks: Blocks, latents: Tensor, watch: Watch, decode_tiles: DecodeTiles) -> Iterator[Float[Tensor, "1 3 t H W"]]:
         pipeline = blocks.pipeline
         vae = pipeline.vae
         latents = latents * _by_channel(vae.config.latents_std, latents) + _by_channel(vae.config.latents_mean, latents)
         mean = _by_channel(pipeline.pixel_mean, latents)
         deviation = _by_channel(pipeline.pixel_std, latents)
-        for clip in self._clips(vae, latents):
+        for clip in self._clips(vae, latents, decode_tiles):
             yield (clip.float() * deviation + mean).clamp_(0, 1)
 
-    def _clips(self, vae: Any, latents: Tensor) -> Iterator[Tensor]:
+    def _clips(self, vae: Any, latents: Tensor, decode_tiles: DecodeTiles) -> Iterator[Tensor]:
         """Yield the VAE's pixels. A clip's latents also give the first frames of the next clip."""
         length = vae.config.clip_length
         rest: Tensor | None = None
         for window in latents.unfold(2, vae.tokens_chunk_size + vae.token_overlap, vae.tokens_chunk_size).unbind(2):
-            decoded = vae.decode(window.movedim(-1, 2), return_dict=False)[0]
+            decoded = decode_clip(vae, window.movedim(-1, 2), decode_tiles)
             if rest is not None:
-                shared = rest.shape[2]
-                weights = torch.arange(shared, device=rest.device, dtype=rest.dtype).view(shared, 1, 1) / shared
-                decoded[:, :, :shared] = rest * (1 - weights) + decoded[:, :, :shared] * weights  # `lerp` rounds differently
+                fade_in(decoded, rest, length=rest.shape[2], dim=2)
             rest = decoded[:, :, length:].clone()
             yield decoded[:, :, :length]
         assert rest is not None, "a video has a clip"

@@ -2,32 +2,37 @@
 
 import math
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from aiprod_components.architectures.hf.family import FolderFamily
-from aiprod_components.architectures.hf.folder import HASHED_ENDINGS, describe_config
+from aiprod_components.architectures.hf.folder import HASHED_ENDINGS, describe_config, shapes_of
 from aiprod_components.architectures.hf.lora_reader import LibraryLoraReader
 from aiprod_components.architectures.hf.single_header import FileForm
 from aiprod_components.architectures.modular import ARCHITECTURE
+from aiprod_components.architectures.modular.distillation import GATE, UNDISTILLED, Distillation
 from aiprod_components.architectures.modular.kinds import Kind, Workflow
-from aiprod_components.architectures.modular.options import ModularOptions
+from aiprod_components.architectures.modular.options import INTERLEAVED, ModularOptions
 from aiprod_components.architectures.modular.references import IMAGES, SOUNDS, VIDEOS, References
 from aiprod_components.calls.pictures import Pictures
 from aiprod_components.errors import CheckpointError, InvalidRequestError
 from aiprod_components.families.components import Description
 from aiprod_components.families.division import Division
-from aiprod_components.families.fingerprint import Files, files_below
+from aiprod_components.families.fingerprint import Files, files_below, fingerprint_of
+from aiprod_components.families.loras import LoraFile
 from aiprod_components.hub import HubName, fetch_model
 from aiprod_components.models.lora_headers import Layout, Shapes, misfit
 from aiprod_components.models.tiny_decoder_file import TinyLatents
 
 if TYPE_CHECKING:
     import torch
+    from torch import nn
 
+    from aiprod_components.architectures.modular.h3_gates import Gates
     from aiprod_components.models.lora import Lora
 
 GUIDANCE = ("negative_prompt", "guidance_scale", "guidance_scale_2", "guidance_interval", "guidance_reuse_after")
@@ -47,6 +52,7 @@ class ModularFamily(FolderFamily):
     """`settings` are the numbers in the folder's index, which blocks read as their config.
 
     `text_folder` is that of the option `text_model`, and `text_hub` its name if it comes from the hub.
+    With a `sparsity` of 0 attention is dense.
     """
 
     architecture = ARCHITECTURE
@@ -57,6 +63,32 @@ class ModularFamily(FolderFamily):
     settings: Mapping[str, float]
     text_folder: Path | None = None
     text_hub: HubName | None = None
+    distillation: Distillation = UNDISTILLED
+    sparsity: float = 0.0
+
+    @property
+    def prompt_form(self) -> str | None:
+        return self.kind.prompt_form
+
+    def published_settings(self, pixels: float) -> Mapping[str, Any]:
+        return self.distillation.settings
+
+    def lora_settings(self, lora: LoraFile, *, is_guided: bool = False) -> Mapping[str, Any]:
+        """Add the few steps that a LoRA's name promises."""
+        if lora.few_steps is None or not self.limits.min_steps <= lora.few_steps <= self.limits.max_steps:
+            return lora.settings
+        return {"num_inference_steps": lora.few_steps, **lora.settings}
+
+    def other_workflow(self, file: Path) -> str | None:
+        """Return the workflow that a file's name is for, if that is not the served one."""
+        patterns = {name: rf"(?<![a-z])({each.named})(?![a-z])" for name, each in self.kind.workflows.items() if each.named}
+        named = [name for name, pattern in patterns.items() if re.search(pattern, file.name.lower())]
+        return named[0] if len(named) == 1 and self.kind.workflows[named[0]] != self.workflow else None
+
+    def warn_of_lora(self, lora: LoraFile) -> str | None:
+        if (other := self.other_workflow(lora.path)) is None:
+            return None
+        return f"lora {lora.name!r} is, by its name, for the transformer of workflow {other}; name a model that is served with that"
 
     @property
     def absent_fields(self) -> Mapping[str, str]:
@@ -92,6 +124,10 @@ class ModularFamily(FolderFamily):
         if references := self.references_of(pictures):
             references.check(most_tokens=self.options.max_reference_tokens)
 
+    def warn_of_pictures(self, pictures: Pictures) -> list[str]:
+        references = self.references_of(pictures)
+        return [] if references is None else list(references.warnings())
+
     def picture_tokens(self, pictures: Pictures) -> int:
         references = self.references_of(pictures)
         if references is None:
@@ -120,8 +156,9 @@ class ModularFamily(FolderFamily):
         return Division(heads=describe_config(self.part(transformer)).get("num_attention_heads", 0))
 
     def sharing_fault(self, stage: str) -> str | None:
-        if stage == "denoiser" and self.kind.tuning is None:
-            return f"ranks cannot divide the tokens of {self.kind.title}; leave placement_group_bundles out"
+        if stage in ("denoiser", "vae_decoder") and self.kind.tuning is None:
+            work = "tokens" if stage == "denoiser" else "tiles"
+            return f"ranks cannot divide the {work} of {self.kind.title}; leave placement_group_bundles out"
         return super().sharing_fault(stage)
 
     @property
@@ -168,11 +205,39 @@ class ModularFamily(FolderFamily):
 
     def form_of(self, name: str) -> FileForm | None:
         forms = self.kind.file_forms
-        return None if forms is None else forms.load().get(name)
+        if forms is None:
+            return None
+        return forms.load()(name, is_interleaved=self.options.qkv_layout == INTERLEAVED, is_sparse=self.sparsity > 0)
+
+    def has_gates(self) -> bool:
+        """Return whether the transformer's weights have the gates of sparse attention, as far as their names are at hand."""
+        (name,) = self.networks_of("denoiser")
+        keys: Collection[str] = self._header_of(name)
+        if self.single_file(name) is None:
+            with suppress(CheckpointError):
+                keys = shapes_of(self.part(name))
+        return any(GATE in key for key in keys)
+
+    def extension_of(self, name: str) -> "Gates | None":
+        if not self.kind.has_sparse_versions or name not in self.networks_of("denoiser"):
+            return None
+        from aiprod_components.architectures.modular.h3_gates import Gates
+
+        return Gates(str(self.single_file(name) or self.part(name)), is_sparse=self.sparsity > 0)
+
+    def outline(self, name: str) -> "nn.Module":
+        network = super().outline(name)
+        if (gates := self.extension_of(name)) is not None:
+            gates.add_to(network)
+        return network
+
+    def origin_of(self, name: str) -> str:
+        read_as = {"qkv_layout": self.options.qkv_layout, "is_sparse": self.sparsity > 0} if name in self.networks_of("denoiser") else {}
+        return fingerprint_of({"weights": super().origin_of(name), **read_as}, ())
 
     @cached_property
     def fingerprint(self) -> str:
-        return self.fingerprint_with({"text_model": str(self.text_hub)})
+        return self.fingerprint_with({"text_model": str(self.text_hub), "sparsity": self.sparsity})
 
     def networks_of(self, stage: str) -> tuple[str, ...]:
         return self.workflow.networks.get(stage, ())
@@ -202,7 +267,7 @@ class ModularFamily(FolderFamily):
     def _lora_reader(self) -> LibraryLoraReader:
         shapes = self.shapes(self.networks_of("denoiser")[0])
         known = {key.removesuffix(".weight"): shape for key, shape in shapes.items() if not key.endswith(".bias")}
-        return LibraryLoraReader(known, self.kind.lora_loader)
+        return LibraryLoraReader(known, self.kind.lora_loader, self.kind.original_names)
 
     def read_lora(self, file: Path) -> Layout:
         layout = self._lora_reader.layout(file)

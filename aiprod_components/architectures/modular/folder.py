@@ -4,17 +4,21 @@ The index may name other repositories and classes for the parts.
 Only the folder's own parts and `text_model` are read, with the row's classes.
 """
 
+from dataclasses import replace
+from pathlib import Path
+
 from aiprod_components.architectures.hf.family import check_packages, check_single_files
 from aiprod_components.architectures.hf.folder import check_tokenizer, check_weights, read_json
-from aiprod_components.architectures.hf.hub_folder import fetch_index, open_folder, title_of
+from aiprod_components.architectures.hf.hub_folder import fetch_beside, fetch_index, open_folder, title_of
 from aiprod_components.architectures.hf.unserved import MODULAR_INDEX, modular_error, names_modular
+from aiprod_components.architectures.modular.distillation import CONTRACT, UNDISTILLED, USUAL_SPARSITY, read_contract, read_name
 from aiprod_components.architectures.modular.family import ModularFamily
 from aiprod_components.architectures.modular.kinds import KINDS
-from aiprod_components.architectures.modular.options import ModularOptions
+from aiprod_components.architectures.modular.options import STACKED, ModularOptions
 from aiprod_components.calls import Guidance
 from aiprod_components.errors import CheckpointError, ConfigError, checkpoint_errors
 from aiprod_components.families.base import SamplingDefaults
-from aiprod_components.hub import fetch_folder, find_name
+from aiprod_components.hub import fetch_folder, find_name, is_named
 
 
 def make(name: str, weights: str, options: ModularOptions) -> ModularFamily:
@@ -64,7 +68,30 @@ def make(name: str, weights: str, options: ModularOptions) -> ModularFamily:
             _check_config(family, network, "config.json")
             if not family.is_deferred(network):
                 check_weights(family.part(network))
-    return family
+        return _as_trained(family, weights)
+
+
+def _as_trained(family: ModularFamily, weights: str) -> ModularFamily:
+    """Return the family with its transformer's own steps and attention. Raises ConfigError for options that contradict it."""
+    options = family.options
+    if not family.kind.has_sparse_versions:
+        if options.sparsity or options.qkv_layout != STACKED:
+            raise ConfigError(f"sparsity and qkv_layout are for MiniMax H3, and {family.name} is {family.kind.title}; leave them out")
+        return family
+    if options.transformer is not None:
+        file = Path(options.transformer.partition("@")[0] if is_named(options.transformer) else options.transformer)
+        if options.workflow is None and (other := family.other_workflow(file)):
+            raise ConfigError(f"transformer {file} is, by its name, for workflow {other}; add workflow: {other}")
+        distillation = read_name(file)
+    else:
+        contract = fetch_beside(weights, CONTRACT)
+        distillation = UNDISTILLED if contract is None else read_contract(contract)
+    sparsity = options.sparsity
+    if sparsity is None and family.has_gates():
+        sparsity = USUAL_SPARSITY if distillation.sparsity is None else distillation.sparsity
+    elif sparsity is None:
+        sparsity = distillation.sparsity if options.transformer is None else None  # a contract tells before the weights are fetched
+    return replace(family, distillation=distillation, sparsity=sparsity or 0.0)
 
 
 def _check_config(family: ModularFamily, name: str, file_name: str) -> None:

@@ -1,5 +1,8 @@
 """Compute the blocks of MiniMax-H3 with fused kernels, on diffusers' own layers, and let ranks divide their tokens."""
 
+import math
+from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from diffusers.models.attention_dispatch import dispatch_attention_fn
@@ -7,7 +10,9 @@ from jaxtyping import Float
 from torch import Tensor, nn
 
 from aiprod_components.architectures.hf.fused_blocks import FusedBlock, Residual
+from aiprod_components.architectures.hf.tiled_attention import TiledAttention
 from aiprod_components.architectures.hf.token_shares import Rotation, Shares
+from aiprod_components.architectures.modular.inputs import Values
 from aiprod_components.architectures.modular.passes import Tuning
 from aiprod_components.kernels.tokens import Norm, normalize_heads_and_rotate, swiglu
 
@@ -17,6 +22,21 @@ class H3Tuning:
         for block in transformer.transformer_blocks:
             block.attn.set_processor(H3Attention())
         transformer.transformer_blocks = nn.ModuleList(map(H3Block, transformer.transformer_blocks))
+
+    def attend_sparsely(self, transformer: Any, sparsity: float) -> None:
+        transformer.sparse = TiledAttention(sparsity)
+        for block in transformer.transformer_blocks:
+            block.attn.sparse = transformer.sparse
+            block.attn.set_processor(H3Attention())
+
+    def begin_pass(self, transformer: Any, values: Values, *, grid: tuple[int, ...]) -> None:
+        """The tokens are the text, then given frames or references, then the new audio, and the new video last."""
+        if (sparse := getattr(transformer, "sparse", None)) is None:
+            return
+        text = len(values["text_indices"])
+        audio = len(values["audio_indices"]) - values["num_condition_audio_rows"]
+        given = len(values["position_ids"]) - text - audio - math.prod(grid)
+        sparse.begin(grid, values["position_ids"].device, before=(text, given, audio))
 
     def share_attention(self, block: Any, shares: Shares) -> None:
         block.attn.set_processor(H3Attention(shares, backend=block.attn.processor._attention_backend))
@@ -54,8 +74,12 @@ class H3Attention:
 
         query = normalize_heads_and_rotate(heads(attn.to_q), attn.norm_q.weight, attn.norm_q.eps, cos, sin)
         key = normalize_heads_and_rotate(heads(attn.to_k), attn.norm_k.weight, attn.norm_k.eps, cos, sin)
-        parts = query, key, heads(attn.to_v)
-        attended = self._attend(*parts) if self._shares is None else self._shares.over_all_tokens(self._attend, *parts)
+        parts = [query, key, heads(attn.to_v)]
+        attend: Callable[..., Tensor] = self._attend
+        if (sparse := getattr(attn, "sparse", None)) is not None:
+            parts += sparse.project(attn, tokens)
+            attend = partial(sparse.attend, attn)
+        attended = attend(*parts) if self._shares is None else self._shares.over_all_tokens(attend, *parts)
         return attn.to_out[0](attended.flatten(2))
 
     def _attend(self, query: Float[Tensor, "B N H D"], key: Tensor, value: Tensor) -> Float[Tensor, "B N H D"]:

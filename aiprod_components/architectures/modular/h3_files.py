@@ -1,6 +1,5 @@
 """ComfyUI's single files for MiniMax-H3 -> the networks of diffusers and transformers, and their names"""
 
-import re
 from pathlib import Path
 from typing import Any
 
@@ -9,6 +8,7 @@ from einops import rearrange
 from torch import Tensor, nn
 
 from aiprod_components.architectures.hf.single_header import FileForm, Shapes
+from aiprod_components.architectures.modular.distillation import GATE
 from aiprod_components.architectures.modular.h3_pruned import prune
 from aiprod_components.errors import CheckpointError
 from aiprod_components.models.lora_layers import rename
@@ -42,6 +42,16 @@ def _name_table(transformer: Any, tensors: Tensors, file: Path) -> Tensors:
     return {OWN_TABLE if key == TABLE else key: tensor for key, tensor in tensors.items()}
 
 
+def _stack_heads(transformer: Any, tensors: Tensors, file: Path) -> Tensors:
+    """Also bring the rows of queries, keys and values, which alternate head by head, into ComfyUI's order."""
+    heads = transformer.config.num_attention_heads
+    named = _name_table(transformer, tensors, file)
+    for key, tensor in named.items():
+        if key.endswith(".qkv_proj.weight") and tensor.ndim and len(tensor) % (3 * heads) == 0:
+            named[key] = tensor.index_select(0, _rows_by_kind(len(tensor), heads).flatten())
+    return named
+
+
 def _truncate_encoder(encoder: Any, shapes: Shapes) -> None:
     """End the language model where ComfyUI's files do. Without its norm, its last state is the one that H3 reads."""
     language_model = encoder.model.language_model
@@ -70,9 +80,12 @@ def _name_vae(vae: Any, tensors: Tensors, file: Path) -> Tensors:
 
 
 def _split_heads(joined: Tensor, heads: int) -> list[Tensor]:
-    """Return the rows of queries, keys and values. Unlike in the transformer, they alternate head by head."""
-    rows = rearrange(torch.arange(len(joined)), "(head kind row) -> kind (head row)", head=heads, kind=3)
-    return [joined.index_select(0, each) for each in rows]
+    """Return the rows of queries, keys and values, which alternate head by head."""
+    return [joined.index_select(0, each) for each in _rows_by_kind(len(joined), heads)]
+
+
+def _rows_by_kind(count: int, heads: int) -> Tensor:
+    return rearrange(torch.arange(count), "(head kind row) -> kind (head row)", head=heads, kind=3)
 
 
 def _fold_weight_norms(vae: nn.Module, shapes: Shapes) -> None:
@@ -94,10 +107,7 @@ def _drop_statistics(vae: Any, tensors: Tensors, file: Path) -> Tensors:
 
 
 _LATER_LAYERS = "|".join(map(str, range(READ_LAYERS, 64)))
-_TRANSFORMER = FileForm(_prune_by_table, _name_table, unused=re.escape(".to_gate_compress."))  # FastH3's gates for sparse attention
 FORMS = {
-    "transformer": _TRANSFORMER,
-    "transformer_ref": _TRANSFORMER,
     "text_encoder": FileForm(
         _truncate_encoder,
         _name_encoder,
@@ -106,3 +116,10 @@ FORMS = {
     "vae": FileForm(rename=_name_vae, unused=r"^decoder\.mask_token$"),
     "audio_vae": FileForm(_fold_weight_norms, _drop_statistics),
 }
+
+
+def form_of(name: str, *, is_interleaved: bool, is_sparse: bool) -> FileForm | None:
+    """Return the form of a network's single files."""
+    if not name.startswith("transformer"):
+        return FORMS.get(name)
+    return FileForm(_prune_by_table, _stack_heads if is_interleaved else _name_table, unused=None if is_sparse else GATE)

@@ -1,9 +1,10 @@
 """The modular pipelines that are served, a row for each. Rows are read without torch."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
+from aiprod_components.architectures.hf.original_names import NO_OTHER_NAMES, OriginalNames
 from aiprod_components.architectures.modular.loops import EulerLoop, Loop, RenoisingLoop
 from aiprod_components.architectures.modular.references import IMAGES, SOUNDS, VIDEOS, ReferenceRules
 from aiprod_components.families.architecture import Lazy
@@ -23,11 +24,15 @@ PREPARING = "preparing"  # in place of a stage: the blocks that scale a call's m
 
 @dataclass(frozen=True)
 class Workflow:
-    """The tasks of one transformer: each stage's networks, and the fields with pictures that requests may or must have."""
+    """The tasks of one transformer: each stage's networks, and the fields with pictures that requests may or must have.
+
+    `named` is a pattern for the names of its published files. Other workflows' have the same shapes.
+    """
 
     networks: Mapping[str, tuple[str, ...]]
     takes: tuple[str, ...]
     needs: tuple[str, ...] = ()
+    named: str | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -51,7 +56,10 @@ class Kind:
     unsent            the outputs of encoders that no later stage reads
     absent            the fields that it refuses beside those that all rows do, each with the reason
     text_tokens       how many tokens of a prompt it reads, if not all
-    file_forms        network -> how its single files differ from its class
+    prompt_form       the name of the sections that its prompts should have
+    original_names    how its makers' code, and so most LoRAs, name the transformer's layers
+    file_forms        returns how a network's single files differ from its class
+    has_sparse_versions  whether its transformer may be trained for sparse attention
     memory_factor     a pass's memory by `aiprod fit`, over that by `count_token_bytes`
     """
 
@@ -69,7 +77,8 @@ class Kind:
     workflows: Mapping[str, Workflow]
     configs: Mapping[str, Mapping[str, Any]]
     unused: Mapping[str, str]
-    file_forms: "Lazy[Mapping[str, FileForm]] | None" = None
+    file_forms: "Lazy[Callable[..., FileForm | None]] | None" = None
+    has_sparse_versions: bool = False
     grid: LatentGrid
     limits: Limits
     video: VideoShape
@@ -79,6 +88,8 @@ class Kind:
     unsent: tuple[str, ...] = ()
     absent: Mapping[str, str] = field(default_factory=dict[str, str])
     text_tokens: int | None = None
+    prompt_form: str | None = None
+    original_names: OriginalNames = NO_OTHER_NAMES
     memory_factor: float
     float8_shares: Mapping[str, float]
     offload_shares: Mapping[str, float] = field(default_factory=dict[str, float])
@@ -86,6 +97,26 @@ class Kind:
     tiny_latents: TinyLatents | None = None
 
 
+H3_NAMES = OriginalNames(
+    {
+        r"^transformer_blocks": "blocks",
+        r"refiner_blocks": "blocks",
+        r"attn\.to_[qkv]$": "attn.qkv_proj",
+        r"attn\.to_out\.0": "attn.out_proj",
+        r"ff\.net\.0\.proj": "mlp.fc1",
+        r"ff\.net\.2": "mlp.fc2",
+        r"^proj_in": "video_patch_proj",
+        r"^audio_proj_in": "audio_patch_proj",
+        r"^context_embedder": "condition_proj",
+        r"^time_embedder\.linear_1": "time_embedder.proj_in",
+        r"^time_embedder\.linear_2": "time_embedder.proj_out",
+        r"^norm_out\.linear": "final_layer.adaln_proj.linear",
+        r"^proj_out": "final_layer.video_out",
+        r"^audio_proj_out": "final_layer.audio_out",
+    },
+    swapped=r"mlp\.fc1$",
+    by_head=r"^(?!base_model\.).*\.default\.weight$",  # DiffSynth's
+)
 H3_STAGES = {"text_encoder": ("text_encoder",), "audio_decoder": ("audio_vae",), "vae_decoder": ("vae",)}
 H3_TRANSFORMERS = ("transformer", "transformer_ref")
 H3 = Kind(
@@ -120,11 +151,13 @@ H3 = Kind(
         "fl2va": Workflow(
             H3_STAGES | {"vae_encoder": ("vae",), "denoiser": ("transformer",)},
             takes=("image", "first_frame_model", "last_frame"),
+            named=r"fl2va?",
         ),
         "ref2va": Workflow(
             H3_STAGES | {"vae_encoder": ("vae", "audio_vae"), "denoiser": ("transformer_ref",)},
             takes=(IMAGES, VIDEOS, SOUNDS),
             needs=(IMAGES,),  # or videos
+            named=r"ref2va?|omni[ _-]?ref",
         ),
     },
     configs={
@@ -141,7 +174,8 @@ H3 = Kind(
     },
     # H3 reads what enters layer 50 of 64. That layer stays, since the last state is normalized.
     unused={"text_encoder": r"lm_head|model\.language_model\.layers\.(5[1-9]|6\d)"},
-    file_forms=Lazy(f"{__package__}.h3_files:FORMS"),
+    file_forms=Lazy(f"{__package__}.h3_files:form_of"),
+    has_sparse_versions=True,
     grid=ClipGrid(time=17, space=32, channels=96, audio_rate=80.0, clip_latents=5, rest_frames=5, rest_latents=2),
     limits=Limits(
         min_frames=124,
@@ -163,7 +197,10 @@ H3 = Kind(
         canvas_max_pixels=768 * 1344,
         seen_every=12,
         sample_rate=32_000,
+        trained_seconds=(2.0, 15.0),
     ),
+    prompt_form="h3",
+    original_names=H3_NAMES,
     memory_factor=1.7,  # with `reference`; fused blocks take a quarter less
     float8_shares={"text_encoder": 0.52, "denoiser": 0.51},
     tuning=Lazy(f"{__package__}.h3_blocks:TUNING"),

@@ -41,6 +41,8 @@ def load_transformer(family: ModularFamily, name: str, *, device: torch.device) 
         transformer = family.load(name, conversion=Conversion(family.options.precision))
         if family.kind.tuning is not None and not family.options.reference:
             family.kind.tuning.load().fuse_blocks(transformer)
+        if family.kind.tuning is not None and family.sparsity:
+            family.kind.tuning.load().attend_sparsely(transformer, family.sparsity)
         prepare_transformer(transformer, family.options, device=device)
         return make_fuser(transformer, family, device=device)
 

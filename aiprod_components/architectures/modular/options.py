@@ -13,23 +13,37 @@ WORKFLOW = "Which transformer of MiniMax-H3 is served: fl2va (text, first and la
 REFERENCE_TOKENS = "The most tokens that a request's reference pictures, videos and sounds may add to its video."
 TEXT_MODEL = "A folder or ORG/NAME with the text encoder and its tokenizer, for a model whose folder has none, such as JoyAI-Echo."
 AUDIO_VAE = "A single file for the weights of the VAE for sound, here or as ORG/NAME/FILE."
+SPARSITY = "For FastH3: the share of the video's keys that attention skips, instead of the published one. 0 is dense."
+QKV_LAYOUT = "The order of the rows of qkv_proj in a single file of H3: stacked (ComfyUI's) or interleaved by head (the official one)."
+STACKED, INTERLEAVED = "stacked", "interleaved"
 NOT_OFFERED = ("tiling", "compile", "cache", "transformer_2")
 
 
 @dataclass(frozen=True)
 class ModularOptions(ComputeOptions):
     on_the_hub: ClassVar[tuple[str, ...]] = (*ComputeOptions.on_the_hub, "audio_vae", "text_model")
+    choices: ClassVar[dict[str, tuple[str, ...]]] = {**ComputeOptions.choices, "qkv_layout": (STACKED, INTERLEAVED)}
 
     workflow: Annotated[str | None, Field(description=WORKFLOW)] = None
     audio_vae: Annotated[str | None, Field(description=AUDIO_VAE)] = None
     # The default admits any twelve references of 16:9 for a video of the default length.
     max_reference_tokens: Annotated[int, Field(description=REFERENCE_TOKENS, ge=1)] = field(default=270_000, kw_only=True)
     text_model: Annotated[str | None, Field(description=TEXT_MODEL)] = field(default=None, kw_only=True)
+    sparsity: Annotated[float | None, Field(description=SPARSITY)] = field(default=None, kw_only=True)
+    qkv_layout: Annotated[str, Field(description=QKV_LAYOUT)] = field(default=STACKED, kw_only=True)
 
     def __post_init__(self) -> None:
         super().__post_init__()
         if type(most := self.max_reference_tokens) is not int or most < 1:
             raise ConfigError(f"max_reference_tokens must be a whole number from 1 on, got {most!r}")
+        if self.sparsity is not None and not 0 <= self.sparsity < 1:
+            raise ConfigError(f"sparsity {self.sparsity!r} is no share of keys to skip; take one from 0 to below 1, such as 0.8")
+        if self.qkv_layout != STACKED and self.transformer is None:
+            raise ConfigError(f"qkv_layout {self.qkv_layout} is for a single file; name one as transformer, or leave qkv_layout out")
+
+    def of_network(self, name: str) -> object:
+        own = super().of_network(name)
+        return (own, self.sparsity, self.qkv_layout) if name.startswith("transformer") else own
 
     @property
     def files(self) -> dict[str, str]:

@@ -15,6 +15,7 @@ from torch import Tensor
 
 from aiprod_components.architectures.hf.routed_blocks import RoutedBlocks
 from aiprod_components.architectures.hf.token_shares import Shares, check_heads
+from aiprod_components.architectures.modular.inputs import Values
 
 
 class Tuning(Protocol):
@@ -22,6 +23,14 @@ class Tuning(Protocol):
 
     def fuse_blocks(self, transformer: Any) -> None:
         """Replace the blocks of a transformer that has not been placed yet."""
+        ...
+
+    def attend_sparsely(self, transformer: Any, sparsity: float) -> None:
+        """Let the blocks, fused or not, compute with the gates that they have."""
+        ...
+
+    def begin_pass(self, transformer: Any, values: Values, *, grid: tuple[int, ...]) -> None:
+        """Tell the blocks of the next pass what its tokens are, from the loop's values and the video's frames x height x width."""
         ...
 
     def share_attention(self, block: Any, shares: Shares) -> None:
@@ -45,6 +54,7 @@ class Passes:
     """The passes of a transformer that has been placed."""
 
     def __init__(self, transformer: Any, tuning: Tuning) -> None:
+        self._transformer = transformer
         self._tuning = tuning
         self._heads: int = transformer.config.num_attention_heads
         self._shares: Shares | None = None
@@ -60,8 +70,9 @@ class Passes:
             self._tuning.share_attention(block, self._shares)
 
     @contextmanager
-    def making(self, block_pass: BlockPass) -> Iterator[None]:
+    def making(self, block_pass: BlockPass, values: Values, *, grid: tuple[int, ...]) -> Iterator[None]:
         """Make this pass in the transformer's call inside."""
+        self._tuning.begin_pass(self._transformer, values, grid=grid)
         with self._blocks.routed(lambda blocks: iter([partial(self._take, block_pass, blocks)])):
             yield
 

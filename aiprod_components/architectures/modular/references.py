@@ -4,7 +4,7 @@ This needs no torch, since requests are checked and priced with it.
 """
 
 import math
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from aiprod_components.calls.pictures import Pictures
@@ -27,6 +27,7 @@ class ReferenceRules:
     picture_tokens     how many tokens each encoder makes of a picture of 16:9. Narrower ones count as many, and wider ones more
     canvas_short_edge  a video is scaled to this short side, or to `canvas_max_pixels` if that is smaller
     seen_every         the text encoder sees one of so many frames
+    trained_seconds    the shortest video or sound that its makers support, and the most of each kind together
     """
 
     most: Mapping[str, int]
@@ -37,6 +38,7 @@ class ReferenceRules:
     canvas_max_pixels: int
     seen_every: int
     sample_rate: int
+    trained_seconds: tuple[float, float]
 
     def with_settings(self, settings: Mapping[str, float]) -> "ReferenceRules":
         return replace(self, **{name: int(settings[name]) for name in ("canvas_short_edge", "canvas_max_pixels") if name in settings})
@@ -129,6 +131,17 @@ class References:
             way_out = "leave some out, shorten the videos, or ask for fewer seconds" if self.videos else "leave some out"
             message = f"{field}: the references have {tokens} tokens, and this model's max_reference_tokens is {most_tokens}; {way_out}"
             raise InvalidRequestError(message, field=field)
+
+    def warnings(self) -> Iterator[str]:
+        """Say which videos and sounds are shorter, or together longer, than the model's makers support."""
+        shortest, most = self.rules.trained_seconds
+        lengths = {VIDEOS: [probe_footage(each).seconds for each in self.videos], SOUNDS: [*map(probe_sound, self.sounds)]}
+        for field, seconds in lengths.items():
+            for index, own in enumerate(seconds):
+                if round(own, 1) < shortest:
+                    yield f"{field}.{index} lasts {own:.2f} s, and the model is made for {shortest:g} s or more; send a longer one"
+            if (total := sum(min(own, self.pictures.video.seconds) for own in seconds)) > most:
+                yield f"{field}: {total:.1f} s are used in all, and the model is made for {most:g} s at most; shorten them"
 
     def _check_aspect(self, aspect: float | None, *, field: str, index: int) -> None:
         widest = self.rules.widest

@@ -94,11 +94,12 @@ class Stepper:
         skips = state.call.schedule.skips or Skips()
         is_skipped = skips.has(state.done, PASS) and state.added is not None
         block_pass = BlockPass(state.added if is_skipped else None, remembers=skips.remembers(state.done, PASS))
+        grid = self._family.grid.shape_of(state.call.video)[1:]
         self._loras.load(state.call.loras)
         with (
             plain_forms(self._family.options.reference),
             self._loras.beside([state.call.loras]),
-            nullcontext() if self._passes is None else self._passes.making(block_pass),
+            nullcontext() if self._passes is None else self._passes.making(block_pass, state.fixed, grid=grid),
         ):
             after = self._run_loop_step(state)
         if not block_pass.remembers:

@@ -15,7 +15,7 @@ from peft import LoKrConfig, LoraConfig, inject_adapter_in_model
 from safetensors.torch import save_file
 
 from aiprod_components.architectures import make_family
-from aiprod_components.architectures.diffusers.loras import FLUX_LOADER, LoraReader, wan_name
+from aiprod_components.architectures.diffusers.loras import FLUX_LOADER, make_lora_reader, wan_name
 from aiprod_components.calls import LoraUse
 from aiprod_components.errors import InvalidRequestError, WeightsChangedError
 from aiprod_components.families.lora_names import find_halves, steps_in_name
@@ -148,7 +148,7 @@ def test_kohya_s_names_for_flux_are_read_as_diffusers_converts_them(tmp_path):
         tensors[f"lora_unet_{name}.lora_down.weight"] = torch.randn(1, inputs, generator=generator)
         tensors[f"lora_unet_{name}.lora_up.weight"] = torch.randn(outputs, 1, generator=generator)
     save_file(tensors, file := tmp_path / "x.safetensors")
-    reader = LoraReader(known, FLUX_LOADER)
+    reader = make_lora_reader(known, FLUX_LOADER)
     made = {(name, factor): getattr(pair, factor) for name, pair in reader.load(file).factors.items() for factor in ("down", "up")}
     expected = {key.removeprefix("transformer."): tensor for key, tensor in FluxPipeline.lora_state_dict(tensors).items()}
     assert all(layer.name.startswith("lora_unet_") for layer in reader.layout(file).layers.values()) and len(made) == len(expected)

@@ -1,5 +1,7 @@
 """JoyAI-Echo in stages makes the frames and the sound of diffusers' own pipeline, and refuses what it cannot follow."""
 
+import shutil
+
 import pytest
 import torch
 
@@ -196,3 +198,9 @@ def test_by_its_name_gemma_is_fetched_for_the_text_encoder_alone(echo_apart, ser
         family.pull()
         assert fetched() == {"model.safetensors", "connectors", "transformer", "vae", "audio_vae", "vocoder"}
     assert torch.equal(made.data, served_echo.stages["text_encoder"].run(call, NoProgress()).data)
+
+
+def test_a_standard_index_that_only_names_it_is_passed_over(echo, served_echo, tmp_path):
+    folder = shutil.copytree(echo, tmp_path / echo.name)
+    (folder / "model_index.json").write_text('{"_class_name": "JoyAIEchoPipeline"}')
+    assert Served(folder).family.title == served_echo.family.title

@@ -10,7 +10,7 @@ from aiprod_capacity.rehearsal import Rehearsal
 from aiprod_components.architectures.hf.conversion import Conversion
 from aiprod_components.architectures.modular.networks import load_networks, load_transformer
 from aiprod_components.devices import CPU
-from aiprod_components.errors import CheckpointError, InvalidRequestError
+from aiprod_components.errors import CheckpointError, ConfigError, InvalidRequestError
 from aiprod_components.families.weight_sizes import resident_bytes
 from aiprod_components.local import NoProgress
 from aiprod_components.plan import fill
@@ -250,14 +250,23 @@ def test_a_second_start_finds_the_same_weights_in_the_start_cache(h3, files, tmp
     assert len(list(tmp_path.glob("*.entry"))) == len(expected)
 
 
-@slow
-def test_the_gates_of_fasth3_are_neither_loaded_nor_counted(h3, files, tmp_path):
-    weights = comfy.pruned_weights(h3 / "transformer") | {"blocks.0.attn.to_gate_compress.weight": torch.ones(64, 32)}
-    gated, plain = (
-        Served(h3, transformer=each).family for each in (write_int8(tmp_path, weights, comfy.is_in_int8)[0], files[0]["transformer"])
-    )
-    torch.testing.assert_close(gated.load("transformer").state_dict(), plain.load("transformer").state_dict(), rtol=0, atol=0)
-    assert resident_bytes(gated, "denoiser") == resident_bytes(plain, "denoiser")
+def test_rows_that_alternate_head_by_head_are_read_by_their_option(h3, tmp_path):
+    stacked = comfy.transformer_weights(h3 / "transformer")
+    by_head = {key: each.view(3, 2, 32, 32).transpose(0, 1).reshape(192, 32) if "qkv" in key else each for key, each in stacked.items()}
+    files = [write_int8(tmp_path / name, weights, comfy.is_in_int8)[0] for name, weights in (("a", stacked), ("b", by_head))]
+    expected = Served(h3, transformer=files[0]).family
+    stated, unstated = (Served(h3, transformer=files[1], qkv_layout=layout).family for layout in ("interleaved", "stacked"))
+    loaded = [each.load("transformer", conversion=Conversion()).state_dict() for each in (stated, expected)]
+    torch.testing.assert_close(*loaded, rtol=0, atol=0)
+    assert stated.origin_of("transformer") != unstated.origin_of("transformer")
+
+
+@pytest.mark.parametrize("name", ["minimax_h3_ref2va_pruned_bf16", "fasth3_omniref_8step"])
+def test_a_file_that_is_named_for_the_other_workflow_needs_that_option(name, h3, tmp_path):
+    file = saved(tmp_path / f"{name}.safetensors", comfy.transformer_weights(h3 / "transformer_ref"))
+    with pytest.raises(ConfigError, match="add workflow: ref2va"):
+        Served(h3, transformer=file)
+    assert Served(h3, transformer=file, workflow="ref2va").family.single_file("transformer_ref") == file
 
 
 @slow

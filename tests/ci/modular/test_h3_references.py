@@ -263,7 +263,7 @@ def test_moderation_sees_every_picture_and_video(model):
 
 
 def test_what_is_longer_than_the_video_is_cut_with_a_warning(model):
-    files = {VIDEOS: [clip(moving(12), fps=Fraction(3, 2))], SOUNDS: [voice(1), voice(6)]}
+    files = {VIDEOS: [clip(moving(12), fps=Fraction(3, 2))], SOUNDS: [voice(2), voice(6)]}
     assert {each.partition(":")[0] for each in planned(model, files).warnings} == {f"{VIDEOS}.0", f"{SOUNDS}.1"}
     assert not planned(model, files, num_frames=192).warnings
 
@@ -301,3 +301,9 @@ def test_the_other_workflow_names_the_way_out(field, listed, served):
     with pytest.raises(InvalidRequestError, match="workflow: ref2va") as raised:
         served().read(**{field: as_fields(mixed())[listed][0]})
     assert raised.value.field == field
+
+
+@pytest.mark.parametrize(("seconds", "said"), [((1.0,), "made for 2 s or more"), ((5.0, 5.0, 5.1), "15 s at most"), ((2.0, 5.0), None)])
+def test_lengths_that_its_makers_do_not_support_get_a_warning(seconds, said, served):
+    fields = as_fields({IMAGES: [still()], SOUNDS: [voice(each) for each in seconds]})
+    assert [said in warning for warning in served("ref2va").read(**BODY | fields).warnings] == ([] if said is None else [True])

@@ -112,8 +112,10 @@ def test_a_pth_that_holds_no_weights_is_refused(content, tmp_path):
 
 def test_a_config_is_refused_for_a_file_that_is_absent_or_for_other_latents(tmp_path):
     other = Path(write_taehv(tmp_path, "taew2_2"))
-    with pytest.raises(CheckpointError, match="by its name, for other latents"):
-        make_family("miniature", tiny_decoder=str(other))
+    for name in ("LightTAEW2_1_fp16 (1)", "taew2_2"):
+        other = other.rename(other.with_stem(name))
+        with pytest.raises(CheckpointError, match="by its name, for other latents"):
+            make_family("miniature", tiny_decoder=str(other))
     with pytest.raises(CheckpointError, match=r"48 channels for 16x16 pixels, and this model's have 64.*--part tiny_decoder"):
         make_family("miniature", tiny_decoder=str(other.rename(tmp_path / "renamed.safetensors")))
     for absent in (str(other), "https://example.org/taew2_1.pth"):

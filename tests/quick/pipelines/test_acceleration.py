@@ -40,7 +40,8 @@ PUBLISHED = [
 
 def wan(title, boundary=None):
     names = ("transformer",) if boundary is None else ("transformer", "transformer_2")
-    family = describe_model("wan", next(kind for kind in KINDS if kind.title == title), parts=dict.fromkeys(names, TRANSFORMER))
+    parts = dict.fromkeys(names, TRANSFORMER) | {"vae": ("diffusers", "AutoencoderKLWan")}
+    family = describe_model("wan", next(kind for kind in KINDS if kind.title == title), parts=parts)
     return replace(family, boundary=boundary, own_shift=3.0)
 
 
@@ -83,6 +84,12 @@ def test_the_models_default_yields_to_the_request_and_changes_no_stored_job():
     assert load_request(record, media=media.__getitem__, family=family).acceleration == "none"
 
 
+def test_a_transformer_without_guidance_is_priced_with_one_pass_a_step():
+    plan = plan_of(wan("Wan 2.2 A14B", 0.875), num_inference_steps=30, guidance_scale=3.5, guidance_scale_2=1, **FAST)
+    assert draft_of(plan).call.left_out == "18 of 49 passes"  # 19 of the 30 levels are above the boundary
+    assert plan.work_of(draft_of(plan)).network_calls == 31
+
+
 def test_grpc_carries_the_setting():
     family = wan("Wan 2.2 5B")
     assert RequestReader({"wan": family}).read(read_body(ask_for("a fox", VideoSettings(**FAST)))).request.acceleration == "regular"
@@ -92,6 +99,7 @@ def test_grpc_carries_the_setting():
     ("family", "fields", "said"),
     [
         (wan("FastWan 2.1"), {}, "sampler lcm needs all of its passes"),
+        (wan("FastWan 2.1"), {}, "needs the arg tiny_decoder; take taew2_1.pth"),
         (wan("Wan 2.2 5B"), {"num_inference_steps": 29}, "wan has no table of magnitudes for 29 steps with guidance"),
         (wan("Wan 2.2 5B"), {"guidance_scale": 1}, "no table of magnitudes for 50 steps without guidance"),
         (wan("SkyReels V2"), {}, "aiprod calibrate"),

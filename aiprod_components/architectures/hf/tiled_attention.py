@@ -1,0 +1,102 @@
+"""Video sparse attention (VSA, https://arxiv.org/abs/2505.13389): exact over the tiles of keys whose means fit best.
+
+Its estimate of the rest is an attention between the means of all tiles, which a layer gates for each token.
+Each head is computed by itself, so ranks can divide heads.
+"""
+
+import math
+from functools import lru_cache
+from typing import Any, NamedTuple
+
+import torch
+import torch.nn.functional as F
+from jaxtyping import Float, Int
+from torch import Tensor
+
+from aiprod_components.kernels.block_attention import KEYS, Heads, attend_blocks
+from aiprod_components.kernels.tiles import add_coarse, gather_tiles
+
+Means = Float[Tensor, "B H _ D"]
+
+SIDE = 4  # tokens along a tile, in time, height and width; a tile is one block
+
+
+class Tiles(NamedTuple):
+    """The place of each token when tiles follow each other as blocks, the token of each place (0 if empty), and the size of each tile."""
+
+    places: Int[Tensor, " N"]
+    members: Int[Tensor, " P"]
+    sizes: Int[Tensor, " M"]
+
+
+class TiledAttention:
+    """Tokens before the video's, such as text and audio, stay dense: they see all tokens, and all see them."""
+
+    def __init__(self, sparsity: float) -> None:
+        self._sparsity = sparsity
+        self._tiles: Tiles | None = None
+        self._before: tuple[int, ...] = ()
+
+    def begin(self, grid: tuple[int, ...], device: torch.device, *, before: tuple[int, ...] = ()) -> None:
+        """Prepare for a pass over frames x height x width tokens. `before` are the lengths of the runs of other tokens."""
+        self._tiles = Tiles(*(each.to(device) for each in _lay_tiles(grid, before)))
+        self._before = before
+
+    def project(self, attn: Any, tokens: Float[Tensor, "B N W"]) -> tuple[Heads, ...]:
+        """Return what `attend` takes after the values."""
+        return (attn.to_gate_compress(tokens).unflatten(2, (attn.heads, -1)),)
+
+    @torch.compiler.disable  # compiled code would take the kernel's plain form
+    def attend(self, attn: Any, q: Heads, k: Heads, v: Heads, gate: Heads) -> Heads:
+        assert self._tiles is not None, "each pass is begun"
+        places, members, sizes = self._tiles
+        dense = self._attend_densely(q, k, v)
+        (q, k, v), means = zip(*(gather_tiles(x, members, sizes) for x in (q, k, v)), strict=True)
+        exact = attend_blocks(q, k, v, self._choose(*means[:2]), sizes, KEYS)
+        if dense is not None:
+            exact.index_copy_(1, places[: dense.shape[1]], dense)
+        q, k, v = (each.to(gate.dtype) for each in means)  # which frees the tiles: 3 GB in Wan 14B at 720p
+        return add_coarse(exact, F.scaled_dot_product_attention(q, k, v), gate, places)
+
+    def _attend_densely(self, q: Heads, k: Heads, v: Heads) -> Heads | None:
+        """Return the result of the tokens before the video's, if there are any."""
+        if not (count := sum(self._before)):
+            return None
+        return F.scaled_dot_product_attention(*(each.transpose(1, 2) for each in (q[:, :count], k, v))).transpose(1, 2)
+
+    def _choose(self, queries: Means, keys: Means) -> Int[Tensor, "B H _ _"]:
+        dense = sum(math.ceil(length / KEYS) for length in self._before)
+        chosen = choose_blocks(queries, keys[:, :, dense:], count=math.ceil((1 - self._sparsity) * (keys.shape[2] - dense)))
+        if not dense:
+            return chosen
+        always = torch.arange(dense, device=chosen.device).expand(*chosen.shape[:3], -1)
+        return torch.cat([always, chosen + dense], dim=3)
+
+
+def choose_blocks(queries: Means, keys: Means, *, count: int) -> Int[Tensor, "B H _ _"]:
+    return (queries @ keys.mT).topk(max(count, 1), sorted=False).indices
+
+
+@lru_cache(maxsize=8)
+def _lay_tiles(grid: tuple[int, ...], before: tuple[int, ...]) -> Tiles:
+    """Each run of other tokens begins a new tile. The tokens of a tile that is not full take the first places of its block."""
+    runs: list[Tensor] = []
+    first = 0
+    for length in before:
+        runs.append(torch.arange(first, first + length, device="cpu"))
+        first += math.ceil(length / KEYS) * KEYS
+    places = torch.cat([*runs, first + _places_of_video(grid)])
+    sizes = (places // KEYS).bincount()
+    members = places.new_zeros(KEYS * len(sizes)).index_copy_(0, places, torch.arange(len(places), device="cpu"))
+    return Tiles(places, members, sizes)
+
+
+def _places_of_video(grid: tuple[int, ...]) -> Int[Tensor, " N"]:
+    """Tiles at the far edges are smaller."""
+    tile = within = torch.zeros((), dtype=torch.long, device="cpu")
+    for length in grid:
+        at = torch.arange(length, device="cpu")
+        extent = (length - at // SIDE * SIDE).clamp(max=SIDE)
+        tile = tile[..., None] * math.ceil(length / SIDE) + at // SIDE
+        within = within[..., None] * extent + at % SIDE
+    return (tile * KEYS + within).flatten()

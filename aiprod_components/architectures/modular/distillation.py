@@ -1,0 +1,46 @@
+"""a few-step transformer's contract or name -> the steps, the shift and the sparsity that it was trained with"""
+
+import re
+from pathlib import Path
+
+from pydantic import BaseModel, Field, ValidationError
+
+from aiprod_components.architectures.hf.folder import read_json
+from aiprod_components.errors import CheckpointError, shown
+from aiprod_components.families.lora_names import steps_in_name
+
+CONTRACT = "fastvideo_inference.json"  # beside the parts of FastVideo's folders
+GATE = "to_gate_compress"  # the layer that sparse attention adds to each block
+USUAL_SPARSITY = 0.9
+
+
+class Distillation(BaseModel, frozen=True, populate_by_name=True):
+    """What is known of a transformer's training. The aliases are the names in a contract."""
+
+    num_inference_steps: int | None = Field(default=None, ge=1, validation_alias="transformer_forwards")
+    flow_shift: float | None = Field(default=None, gt=0, allow_inf_nan=False, validation_alias="video_scheduler_shift")
+    sparsity: float | None = Field(default=None, ge=0, lt=1, validation_alias="vsa_sparsity")
+
+    @property
+    def settings(self) -> dict[str, float]:
+        """The defaults of requests."""
+        return self.model_dump(exclude={"sparsity"}, exclude_none=True)
+
+
+UNDISTILLED = Distillation()
+FAST_H3_V2 = Distillation(num_inference_steps=8, flow_shift=10.0, sparsity=0.8)
+FAST_H3_V2_NAME = re.compile(r"fasth3.*8[ _-]?step[ _-]?v2", re.IGNORECASE)
+
+
+def read_contract(file: Path) -> Distillation:
+    """Read what FastVideo says of a folder's transformer. Raises CheckpointError."""
+    try:
+        return Distillation.model_validate(read_json(file))
+    except ValidationError as error:
+        fault = error.errors()[0]
+        raise CheckpointError(f"{file} has {fault['loc'][0]} {shown(fault['input'])}: {fault['msg']}; fetch it again") from error
+
+
+def read_name(file: Path) -> Distillation:
+    """Return what the name of a single file says."""
+    return FAST_H3_V2 if FAST_H3_V2_NAME.search(file.name) else Distillation(num_inference_steps=steps_in_name(file))

@@ -1,0 +1,41 @@
+"""Give diffusers' H3 the gates that FastH3's sparse attention is trained with. Its own class has no place for them."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+from torch import Tensor, nn
+
+from aiprod_components.architectures.modular.distillation import GATE
+from aiprod_components.errors import CheckpointError
+
+T = TypeVar("T", bound=Tensor)
+
+
+@dataclass(frozen=True)
+class Gates:
+    """Extends a transformer by its gates if it `is_sparse`, and otherwise leaves them unread. `source` names its weights in errors."""
+
+    source: str
+    is_sparse: bool
+
+    def add_to(self, network: Any) -> dict[str, tuple[int, ...]]:
+        """Add the gates on the meta device, and return the shapes of their weights."""
+        shapes: dict[str, tuple[int, ...]] = {}
+        for number, block in enumerate(network.transformer_blocks if self.is_sparse else ()):
+            like = block.attn.to_q
+            gate = nn.Linear(like.in_features, like.out_features, bias=False, device="meta", dtype=like.weight.dtype)
+            block.attn.add_module(GATE, gate.eval().requires_grad_(False))
+            shapes[f"transformer_blocks.{number}.attn.{GATE}.weight"] = tuple(gate.weight.shape)
+        return shapes
+
+    def fit(self, network: nn.Module, stored: Mapping[str, T]) -> dict[str, T]:
+        """Add the gates, and return the tensors to load. Raises CheckpointError if one is missing."""
+        added = self.add_to(network)
+        for key, shape in added.items():
+            if key not in stored or tuple(stored[key].shape) != shape:
+                raise CheckpointError(
+                    f"sparse attention needs {key} of {shape[0]}x{shape[1]}, which {self.source} lacks; "
+                    "name the weights of a FastH3, or set sparsity: 0"
+                )
+        return {key: tensor for key, tensor in stored.items() if key in added or GATE not in key}

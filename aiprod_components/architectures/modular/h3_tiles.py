@@ -1,0 +1,85 @@
+"""a clip's latents -> the tiles in which MiniMax-H3 is published -> their pixels, in batches and on all ranks -> the clip
+
+diffusers decodes one tile at a time, and a fast GPU then waits for the host's launches. The tiles and their blending here are the same.
+"""
+
+import copy
+import math
+from collections.abc import Callable, Sequence
+from itertools import accumulate, product
+from typing import Any, NamedTuple
+
+import torch
+from jaxtyping import Float
+from torch import Tensor
+
+TILES_AT_ONCE = 7  # a row at 1344x768; they keep a B200 busy for longer than their launches take
+
+Clip = Float[Tensor, "1 C T H W"]
+DecodeTiles = Callable[[Float[Tensor, "N C T h w"]], Sequence[Clip]]
+
+
+class Axis(NamedTuple):
+    """The tiles along one side, in pixels: their common size, and by how much each overlaps the next."""
+
+    size: int
+    overlaps: list[int]
+
+    @property
+    def starts(self) -> list[int]:
+        return list(accumulate((self.size - overlap for overlap in self.overlaps), initial=0))
+
+
+def lay_tiles(vae: Any, *, height: int, width: int) -> tuple[Axis, Axis]:
+    """Return the rows and the columns of tiles for frames of this size."""
+    unit = vae.spatial_compression_ratio
+    return (
+        _lay_axis(height, size=vae.tile_sample_min_height, least_overlap=vae.tile_sample_min_overlap_height, unit=unit),
+        _lay_axis(width, size=vae.tile_sample_min_width, least_overlap=vae.tile_sample_min_overlap_width, unit=unit),
+    )
+
+
+def _lay_axis(length: int, *, size: int, least_overlap: int, unit: int) -> Axis:
+    """Take the fewest tiles. What they cover beyond the length widens their overlaps by whole latents, the first ones first."""
+    if length <= size:
+        return Axis(length, [])
+    seams = math.ceil((length - size) / (size - least_overlap))
+    each, wider = divmod((size + seams * (size - least_overlap) - length) // unit, seams)
+    return Axis(size, [least_overlap + unit * (each + (seam < wider)) for seam in range(seams)])
+
+
+def decode_in_batches(vae: Any, tiles: Float[Tensor, "N C T h w"], *, at_once: int) -> list[Clip]:
+    """Decode tiles in the fewest batches of about equal size."""
+    untiled = copy.copy(vae)  # the same weights
+    untiled.disable_tiling()
+    batches = tiles.tensor_split(math.ceil(len(tiles) / at_once)) if len(tiles) else ()
+    return [tile for batch in batches for tile in untiled.decode(batch, return_dict=False)[0].split(1)]
+
+
+def decode_clip(vae: Any, latents: Clip, decode_tiles: DecodeTiles) -> Clip:
+    unit = vae.spatial_compression_ratio
+    rows, columns = lay_tiles(vae, height=unit * latents.shape[3], width=unit * latents.shape[4])
+    windows = ([slice(start // unit, (start + axis.size) // unit) for start in axis.starts] for axis in (rows, columns))
+    tiles = decode_tiles(torch.cat([latents[..., down, across] for down, across in product(*windows)]))
+    return _join(tiles, rows, columns)
+
+
+def _join(tiles: Sequence[Clip], rows: Axis, columns: Axis) -> Clip:
+    """Fade each tile in from the one above it, and then from the one to its left. It covers the ends of both."""
+    tops, lefts = rows.starts, columns.starts
+    clip = tiles[0].new_empty(*tiles[0].shape[:3], tops[-1] + rows.size, lefts[-1] + columns.size)
+    for number, tile in enumerate(tiles):
+        row, column = divmod(number, len(lefts))
+        place = clip[..., tops[row] : tops[row] + rows.size, lefts[column] : lefts[column] + columns.size].copy_(tile)
+        if row:
+            fade_in(place, tiles[number - len(lefts)], length=rows.overlaps[row - 1], dim=3)
+        if column:
+            fade_in(place, tiles[number - 1], length=columns.overlaps[column - 1], dim=4)
+    return clip
+
+
+def fade_in(later: Clip, earlier: Clip, *, length: int, dim: int) -> None:
+    """Blend the end of one piece into the beginning of the next, in place."""
+    weights = torch.arange(length, device=later.device, dtype=later.dtype).view(length, *[1] * (later.ndim - 1 - dim)) / length
+    beginning = later.narrow(dim, 0, length)
+    beginning.copy_(earlier.narrow(dim, -length, length) * (1 - weights) + beginning * weights)  # `lerp` rounds differently
