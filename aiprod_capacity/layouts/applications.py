@@ -161,6 +161,7 @@ def _options(deployment: Deployment, layout: Layout, *, threads: int, is_single:
     if deployment.ranks > 1:
         options["placement_group_bundles"] = [{"CPU": CPUS, "GPU": 1}] * deployment.ranks
         options["placement_group_strategy"] = ONE_NODE
+    if deployment.ranks > 1 and layout.form == "pools":
         options["user_config"]["min_ranks"] = MIN_RANKS
     if deployment.room is not None:
         _variables(options)[ROOM] = f"{deployment.room / 1e9:.3f}"

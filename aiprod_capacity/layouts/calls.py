@@ -3,10 +3,11 @@
 from collections.abc import Sequence
 
 from aiprod_capacity.cards import CardKind
-from aiprod_capacity.exchanges import Sharing
+from aiprod_capacity.exchanges import Sharing, decoding_seconds
 from aiprod_capacity.graph import sampling_of
 from aiprod_capacity.layouts.costs import USUAL_BATCH, CallCost
 from aiprod_capacity.rehearsal import Rehearsal, StageNeeds
+from aiprod_components.calls import DecodeVideo
 from aiprod_components.families.base import Family
 from aiprod_components.stage_table import SAMPLING
 from aiprod_components.stages.subgroup_sizes import subgroup_sizes
@@ -29,8 +30,12 @@ def calls_of(family: Family, rehearsal: Rehearsal, cards: Sequence[CardKind], sh
     for task, step in zip(graph_of(plan).tasks, plan.steps, strict=True):
         needs = rehearsal.steps[step.name]
         on_ranks: dict[str, dict[int, float]] = {}
-        for card in cards if sizes and task.stage in SAMPLING else ():
-            seconds = {size: sharing.seconds(step.call, plan.work_of(step), needs, card, ranks=size) for size in sizes}
+        takes_ranks = task.stage in SAMPLING or (type(step.call) is DecodeVideo and family.sharing_fault(task.stage) is None)
+        for card in cards if sizes and takes_ranks else ():
+            if isinstance(step.call, DecodeVideo):
+                seconds = {size: decoding_seconds(step.call.video, needs, card, ranks=size) for size in sizes}
+            else:
+                seconds = {size: sharing.seconds(step.call, plan.work_of(step), needs, card, ranks=size) for size in sizes}
             on_ranks[card.sheet] = {size: each / (needs.seconds(card) or each) for size, each in seconds.items()}
         cost = CallCost(
             stage=task.stage,

@@ -115,6 +115,10 @@ class CallCost(Strict):
     hop: float = 0.0
     spread: float = 0.0
 
+    def seconds_on(self, card: CardKind, *, ranks: int) -> float:
+        """Return its seconds in a group of ranks. A stage that takes none computes on the first."""
+        return self.seconds[card.sheet] * self.on_ranks.get(card.sheet, {}).get(ranks, 1.0)
+
 
 class RequestCost(Strict):
     """The calls of the requests with this `body`, which have a `share` of the whole traffic."""

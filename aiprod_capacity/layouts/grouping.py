@@ -2,6 +2,7 @@
 
 Groups are made of the fastest cards, and each has a node. The other stages get the cards that are left,
 or stay beside the ranks: under load each rank has a video of its own, so they slow only that one.
+Or all stages of a model share one group (`shared_group.py`).
 """
 
 import math
@@ -10,9 +11,11 @@ from dataclasses import replace
 
 from aiprod_capacity.cards import CardKind
 from aiprod_capacity.layouts.arranging import apportion, arrangements, pack
-from aiprod_capacity.layouts.costs import ModelCost
+from aiprod_capacity.layouts.costs import ModelCost, Variant
 from aiprod_capacity.layouts.processes import Process, fit_together
+from aiprod_capacity.layouts.shared_group import shared_group
 from aiprod_capacity.layouts.throughput import LEAST_SECONDS, Load, Supply
+from aiprod_components.stage_table import SAMPLING
 
 WORTH = 0.9  # of a call's seconds on one card; ranks that need more are not planned
 
@@ -50,6 +53,26 @@ def group_arrangements(
             for loads in arrangements(others, spare) if spare else ():
                 if not is_one_machine or _is_placed_by_shares(loads):
                     yield [*sampling, *loads]
+
+
+def shared_groups(
+    model: ModelCost, supply: Supply, *, sacrifice: int, node_cards: int, is_one_machine: bool
+) -> Iterator[tuple[Variant, Load]]:
+    """Yield for each size of group, the largest first, the plainest variant that fits one shared process, and its GPUs.
+
+    No variant gives up more than `sacrifice`.
+    """
+    card = supply.card
+    calls = [call for request in model.requests for call in request.calls if call.stage in SAMPLING]
+    variants = [each for each in model.variants if each.sacrifice <= sacrifice and "split" not in each.options]
+    for size in sorted(model.ranks, reverse=True):
+        is_possible = size <= supply.count and (is_one_machine or node_cards % size == 0)
+        if not is_possible or all(call.on_ranks[card.sheet][size] > WORTH for call in calls):
+            continue
+        groups = ((variant, shared_group(model, variant, card, ranks=size)) for variant in variants)
+        if fitting := next(((variant, group) for variant, group in groups if group.fits(card)), None):
+            variant, group = fitting
+            yield variant, Load(supply, supply.count // size * size, (group,), f"{supply.pool.name}-x{size}", tuple(range(size)))
 
 
 def _sizes_of(sampler: Process, models: Mapping[str, ModelCost], card: CardKind) -> list[int]:

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from aiprod_capacity.cards import format_bytes
 from aiprod_capacity.layouts.arranging import arrangements
 from aiprod_capacity.layouts.costs import Costs, ModelCost, StageCost, Variant
-from aiprod_capacity.layouts.grouping import group_arrangements
+from aiprod_capacity.layouts.grouping import group_arrangements, shared_groups
 from aiprod_capacity.layouts.layout import GOAL, Choice, Form, Layout, Machine, Place
 from aiprod_capacity.layouts.processes import Process, shared_process, stage_processes
 from aiprod_capacity.layouts.sizing import size_layout
@@ -69,7 +69,7 @@ def plan_groups(
     machine: Machine | None = None,
     node_cards: int | None = None,
 ) -> list[Layout]:
-    """Return the layout with the most videos for each size of the groups of ranks, the largest first.
+    """Return the layout with the most videos for each size of the groups of ranks, the largest first; then those in which all stages share a group.
 
     A cluster's machines have `node_cards`; by default the `gpus` of their pool. The options are those of the best pools.
     """
@@ -84,7 +84,18 @@ def plan_groups(
         ranks = {each.name: each.ranks for load in loads for each in load.processes if each.samples}
         by_size[tuple(ranks[name] for name in sorted(ranks))].append(Candidate(best.variants, find_flow(loads)))
     chosen = [_choose(by_size[sizes], shifts=False) for sizes in sorted(by_size, key=sum, reverse=True)]
+    if len(costs.models) == 1:
+        chosen += _shared_groups(costs.models[0], supplies, machine, sacrifice=best.variants[0].sacrifice, node_cards=cards)
     return [size_layout(costs.models, each.variants, each.flow, supplies, machine) for each in chosen]
+
+
+def _shared_groups(
+    model: ModelCost, supplies: Sequence[Supply], machine: Machine | None, *, sacrifice: int, node_cards: int
+) -> list[Candidate]:
+    fastest = max(supplies, key=lambda each: each.speed)
+    groups = shared_groups(model, fastest, sacrifice=sacrifice, node_cards=node_cards, is_one_machine=machine is not None)
+    main_memory = math.inf if machine is None else machine.main_memory
+    return [Candidate([variant], find_flow([load])) for variant, load in groups if _beside([load]) <= main_memory]
 
 
 def _supply_of(pool: Pool, costs: Costs) -> Supply:

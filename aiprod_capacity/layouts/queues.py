@@ -7,6 +7,7 @@ from aiprod_capacity.layouts.applications import MIN_RANKS, accepted_calls
 from aiprod_capacity.layouts.costs import USUAL_BATCH, CallCost, Costs, ModelCost, RequestCost
 from aiprod_capacity.layouts.layout import Deployment, Layout, Place
 from aiprod_capacity.layouts.processes import Process, divide_room
+from aiprod_capacity.layouts.shared_group import shared_group
 from aiprod_capacity.layouts.throughput import LEAST_SECONDS
 from aiprod_capacity.model import Line, Model, Seat, Visit
 from deployments.config.defaults import MOST_TOGETHER
@@ -44,6 +45,10 @@ class _Server:
         self._deployment = deployment
         self._layout = layout
         self._card = layout.cards[deployment.cards[0]]
+        self._is_shared_group = self.process.is_shared and deployment.ranks > 1
+        if self._is_shared_group:
+            (model,) = costs.models
+            self.process = shared_group(model, variants[model.name], self._card, ranks=deployment.ranks)
 
     @property
     def line(self) -> Line:
@@ -55,10 +60,10 @@ class _Server:
             deployment.name,
             deployment.count,
             accepts=accepted_calls(deployment, self._layout, is_single=self._layout.is_fixed and deployment.count == 1),
-            batch=deployment.batch or MOST_TOGETHER,
+            batch=1 if self._is_shared_group else deployment.batch or MOST_TOGETHER,
             seats=tuple(Seat(cards, speeds[self._layout.cards[cards[0]]]) for cards in groups),
             is_shared=self.process.is_shared,
-            min_ranks=MIN_RANKS if ranks > 1 else None,
+            min_ranks=MIN_RANKS if ranks > 1 and not self._is_shared_group else None,
         )
 
     def visit(self, line: int, place: Place, call: CallCost) -> Visit:
@@ -66,6 +71,8 @@ class _Server:
         cost = self.process.stages[place]
         alone = call.seconds[card.sheet]
         batched = call.batched.get(card.sheet, alone)
+        if self._is_shared_group:
+            alone = batched = call.seconds_on(card, ranks=self._deployment.ranks)
         if mean := cost.ways[0].seconds[card.sheet]:
             streaming = card.copy_seconds(cost.streamed) * batched / mean
             slower = self.process.way_of(cost, card, self._room_on(card)).seconds[card.sheet] / mean

@@ -20,6 +20,7 @@ RAY_UNITS = 10_000  # into which Ray divides a GPU
 TURN = 0.6  # of a GPU: more than half, so that Ray puts no two of those that take turns on one card
 BATCH_SLOTS = MOST_TOGETHER + 2  # a full batch, while one job is encoded and one decoded
 GROUPS_LIMIT = "the groups of ranks, which divide the cards in larger parts than single replicas"
+SHARED_GROUP_LIMIT = "the ranks' exchanges, and the work of the first rank alone"
 
 
 def size_layout(
@@ -38,7 +39,8 @@ def size_layout(
     use = card_use * flow.period / period
     needed_cores = host_seconds / flow.period
     has_groups = any(each.ranks > 1 for each in flow.seconds)
-    limits = [GROUPS_LIMIT if has_groups else _memory_limit(flow, supplies, machine)] if card_use < GOAL else []
+    of_groups = SHARED_GROUP_LIMIT if flow.bottleneck.is_shared else GROUPS_LIMIT
+    limits = [of_groups if has_groups else _memory_limit(flow, supplies, machine)] if card_use < GOAL else []
     if use < min(GOAL, card_use) and period > flow.period:
         limits.append(f"the host: encoding needs {needed_cores:.1f} cores, and has {cores:g}")
 

@@ -3,6 +3,7 @@
 Importing this package does not load torch; `make_stage` imports the stage that it makes.
 """
 
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 from aiprod_components.errors import CheckpointError, ConfigError
@@ -25,6 +26,11 @@ def stages_of(family: Family) -> tuple[str, ...]:
     """Return the stages that a family has, in the order of the work."""
     own = family.architecture.stages
     return tuple(stage for stage in STAGES if stage in own and own[stage].exists(family))
+
+
+def stages_on_ranks(family: Family, stages: Iterable[str]) -> list[str]:
+    """Return those stages of a shared process that use all of its ranks. The others compute on the first."""
+    return [stage for stage in stages if family.sharing_fault(stage) is None]
 
 
 class IdleStage:

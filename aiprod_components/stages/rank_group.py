@@ -4,6 +4,7 @@ Rank 0 is the stage's process. It starts the others and sends them every call, w
 without limit, within a call at most `timeout`. If a rank runs out of device memory or refuses the call, only that call fails
 (`rank_votes.py`). Any other error on one rank alone ends the whole group, so that no rank waits for ever.
 Subgroups can take the sampler steps of different videos at once (`subgroup_steps.py`).
+The stages of a shared process have one group, which they use in turn (`OneGroup`).
 """
 
 import gc
@@ -29,6 +30,7 @@ from aiprod_components.models.lora_placement import drop_loras
 from aiprod_components.stages.activity import Activity, ActivityBoard
 from aiprod_components.stages.parked_state import ParkedState
 from aiprod_components.stages.rank_votes import RankMemoryError, agree, together
+from aiprod_components.stages.shared_networks import Resident, SharedNetworks
 from aiprod_components.stages.subgroup_steps import Message, Stepped, SubgroupMember, dump_message, load_message
 from aiprod_components.stages.subgroups import Subgroup, make_subgroups
 
@@ -102,6 +104,13 @@ Launch = Callable[[Factory, RankSetup], RankHandle]
 """Starts a rank's process without waiting for it."""
 
 
+@dataclass(eq=False)
+class OneGroup:
+    """Lets several stages have the same ranks. The first one to load starts them."""
+
+    group: "RankGroup | None" = None
+
+
 @dataclass(frozen=True)
 class Ranks:
     """The number of ranks, how to start them, and how many seconds they wait for each other within a call.
@@ -113,6 +122,15 @@ class Ranks:
     launch: Launch
     timeout: float = 300.0
     share: Callable[[Message], Any] = lambda message: message
+    joint: OneGroup | None = None
+
+
+@dataclass(frozen=True)
+class Held:
+    """One of the shared objects of a group: its number on every rank, and rank 0's."""
+
+    number: int
+    local: Any
 
 
 @dataclass(frozen=True)
@@ -123,6 +141,7 @@ class Order:
     arguments: bytes
     tensors: tuple[tuple[torch.Size, torch.dtype], ...]
     is_eager: bool = False
+    number: int = 0  # of the shared object
 
 
 class RankWorker:
@@ -130,14 +149,28 @@ class RankWorker:
 
     def __init__(self, factory: Factory, setup: RankSetup, *, device: torch.device) -> None:
         self._setup, self._device = setup, device
-        self._made: Any = factory(device)
+        self._networks = SharedNetworks()
+        self._made: dict[int, Any] = {}
+        self._make(0, factory)
+
+    def _make(self, number: int, factory: Factory) -> None:
+        with self._networks.loading(Resident()):
+            self._made[number] = factory(self._device)
+
+    def _share(self, number: int) -> None:
+        with suppress(AiprodError):  # rank 0 raises the same one
+            self._made[number].share(self._whole.group)
 
     def join(self) -> None:
         self._whole = _meet(self._setup, self._device)
         self._board = ActivityBoard(LOCAL, self._setup.port)
-        self._member = SubgroupMember(self._made, self._whole)
-        with suppress(AiprodError):  # rank 0 raises the same one
-            self._made.share(self._whole.group)
+        self._member = SubgroupMember(self._made[0], self._whole)
+        self._share(0)
+
+    def add(self, number: int, factory: Factory) -> None:
+        """Make the shared object of a further stage. Equal networks are loaded once, as on rank 0."""
+        self._make(number, factory)
+        self._share(number)
 
     @torch.inference_mode()
     def execute(self, order: Order) -> None:
@@ -146,7 +179,7 @@ class RankWorker:
             _broadcast(tensors)
             arguments, options = _Unpickler(io.BytesIO(order.arguments), tensors).load()
             with without_compiling() if order.is_eager else nullcontext():
-                getattr(self._made, order.method)(*arguments, **options)
+                getattr(self._made[order.number], order.method)(*arguments, **options)
 
         try:
             together(self._whole, work)
@@ -185,6 +218,7 @@ class RankGroup:
         self._share = ranks.share
         self._failure: str | None = None
         self._closed = False
+        self._objects = 1
         self.count = ranks.count
         self._asking = [threading.Lock() for _ in range(ranks.count)]  # each is held while its rank has a call
         self._whole: Subgroup | None = None
@@ -212,14 +246,31 @@ class RankGroup:
         """Why the group has ended (None: it works)."""
         return self._failure
 
+    def add(self, factory: Factory) -> Held:
+        """Make a further shared object on all ranks at the same time. Raises AiprodError as making the group does."""
+        assert self._whole is not None, "the ranks have met"
+        with self._holding(range(self.count)):
+            self._reach("add", partial(self._send, "add", self._objects, factory))
+            try:
+                local = factory(self._device)
+            finally:
+                self._reach("add", partial(self._wait, timeout=None))
+            local.share(self._whole.group)
+            self._objects += 1
+            return Held(self._objects - 1, local)
+
     def call(self, method: str, *arguments: Any, **options: Any) -> Any:
+        """Call a method of the first shared object. Raises as `call_on` does."""
+        return self.call_on(Held(0, self.local), method, *arguments, **options)
+
+    def call_on(self, held: Held, method: str, /, *arguments: Any, **options: Any) -> Any:
         """Call a method on all ranks and return rank 0's result.
 
         Raises torch.OutOfMemoryError when any rank runs out of device memory, and UnavailableError when one is lost, which ends the group.
         """
         with self._holding(range(self.count)):
-            order, tensors = self._pack(method, arguments, options)
-            own = partial(self._work, tensors, partial(getattr(self.local, method), *arguments, **options))
+            order, tensors = self._pack(held.number, method, arguments, options)
+            own = partial(self._work, tensors, partial(getattr(held.local, method), *arguments, **options))
             answer = self._call(method, own, send=partial(self._send, "execute", order), others=self._others)
             self._confirm(method, uses_device=True)
             return answer
@@ -278,14 +329,14 @@ class RankGroup:
         if self._failure is not None:
             raise lost_rank_error(self._failure)
 
-    def _pack(self, method: str, arguments: tuple[Any, ...], options: dict[str, Any]) -> tuple[Order, list[Tensor]]:
+    def _pack(self, number: int, method: str, arguments: tuple[Any, ...], options: dict[str, Any]) -> tuple[Order, list[Tensor]]:
         packed = io.BytesIO()
         pickler = _Pickler(packed)
         pickler.dump((arguments, options))
         # Copies: a single number that was expanded counts as contiguous, and still has no view as bytes.
         tensors = [tensor.to(self._device, memory_format=torch.contiguous_format, copy=True) for tensor in pickler.tensors]
         outlines = tuple((tensor.shape, tensor.dtype) for tensor in tensors)
-        return Order(method, packed.getvalue(), outlines, _is_eager.get()), tensors
+        return Order(method, packed.getvalue(), outlines, _is_eager.get(), number), tensors
 
     def _work(self, tensors: list[Tensor], own: Callable[[], T]) -> T:
         def work() -> T:
@@ -395,17 +446,30 @@ class RankHolder:
     """The base of stages whose network is on every rank, or without ranks in this process alone. It makes them a `SharedStage`."""
 
     _ranks: RankGroup | None
-    _local: Any
+    _held: Held
 
     def _hold(self, factory: Callable[[torch.device], Any], ranks: Ranks | None, *, device: torch.device) -> Any:
         """Make the shared object on each rank, and return this process's."""
-        self._ranks = None if ranks is None else RankGroup(factory, ranks, device=device)
-        self._local = factory(device) if self._ranks is None else self._ranks.local
+        if ranks is None:
+            self._ranks = None
+            self._held = Held(0, factory(device))
+        elif ranks.joint is not None and ranks.joint.group is not None:
+            self._ranks = ranks.joint.group
+            self._held = self._ranks.add(factory)
+        else:
+            self._ranks = RankGroup(factory, ranks, device=device)
+            self._held = Held(0, self._ranks.local)
+            if ranks.joint is not None:
+                ranks.joint.group = self._ranks
         return self._local
+
+    @property
+    def _local(self) -> Any:
+        return self._held.local
 
     def _call_ranks(self, method: str, *arguments: Any, **options: Any) -> Any:
         """Call a method of the shared object wherever it is. Raises as `RankGroup.call` does."""
-        call = getattr(self._local, method) if self._ranks is None else partial(self._ranks.call, method)
+        call = getattr(self._local, method) if self._ranks is None else partial(self._ranks.call_on, self._held, method)
         return call(*arguments, **options)
 
     @property
@@ -460,7 +524,7 @@ def _broadcast(tensors: Sequence[Tensor]) -> None:
 
 
 def _meet(setup: RankSetup, device: torch.device, listening: socket.socket | None = None) -> Subgroup:
-    """Join the process group, where rank 0 listens. It is the process's default group, so a process can share only one network."""
+    """Join the process group, where rank 0 listens. It is the process's default group, so a process is in one group only."""
     limit = timedelta(seconds=setup.timeout)
     store = dist.TCPStore(  # pyright: ignore[reportPrivateImportUsage]  # public by PyTorch's documentation
         LOCAL,

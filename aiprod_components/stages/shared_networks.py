@@ -48,6 +48,16 @@ class Holder(Protocol):
         ...
 
 
+class Resident:
+    """The holder of a device from which no weights leave."""
+
+    def expect(self, source: Source) -> None:
+        pass
+
+    def hold(self, network: object) -> None:
+        pass
+
+
 class SharedNetworks:
     """The networks on one device, each for as long as a stage has it."""
 

@@ -34,7 +34,7 @@ from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY, FA
 from deployments.config.placement import placement_faults
 from deployments.config.policies import policy_faults, slot_faults
 from deployments.config.settings import ApiArgs, DispatcherConfig, FamilyArgs, NoConfig, SharedArgs, SharedConfig, StageConfig
-from deployments.config.shared import coverage_faults, shared_faults
+from deployments.config.shared import coverage_faults, group_faults, shared_faults
 from deployments.config.view import Application, Deployment, ServeConfig, name_of
 
 LOOPBACK = ("127.0.0.1", "localhost", "::1")
@@ -244,7 +244,9 @@ def _sharing_faults(config: ServeConfig, built: Mapping[str, Family | AiprodErro
             elif family is not None:
                 yield from _folder_faults(family, at=at)
                 stages = application.args.stages_of(family)
-                if Sample.stage in stages and (fault := family.unshared_fault):
+                if process.ranks > 1:
+                    yield from group_faults(family, stages, at=process.place)
+                elif Sample.stage in stages and (fault := family.unshared_fault):
                     yield f"{at}.{fault}"
                 for stage in stages:
                     if process.most_replicas > 1 and (fault := family.replicas_fault(stage)):

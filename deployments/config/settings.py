@@ -122,7 +122,7 @@ class FamilyArgs(WithOptions):
 
 
 class SharedArgs(_Strict):
-    """A shared process: stages of one or more families on one device.
+    """A shared process: stages of one or more families on one device, or of one family on a group of ranks.
 
     families  args of the families, as the API has them
     stages    those of their stages that it serves; default: all. The others belong to other applications

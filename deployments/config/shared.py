@@ -1,15 +1,13 @@
 """Checks of the applications in which several stages share a process."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 
 from aiprod_components.calls import EncodePrompt
 from aiprod_components.families.base import Family
-from aiprod_components.stages import stages_of
-from deployments.config.defaults import FAMILY_BUILDER
+from aiprod_components.stage_table import SAMPLING
+from aiprod_components.stages import stages_of, stages_on_ranks
 from deployments.config.settings import FamilyArgs, SharedArgs
 from deployments.config.view import Application
-
-POOLS = f"serve the family in pools (import_path {FAMILY_BUILDER})"
 
 
 def shared_faults(application: Application[SharedArgs]) -> Iterator[str]:
@@ -18,10 +16,18 @@ def shared_faults(application: Application[SharedArgs]) -> Iterator[str]:
         place = deployment.place
         if deployment.stage_config.prompts and EncodePrompt.stage not in (application.args.stages or [EncodePrompt.stage]):
             yield f"{place}.user_config.prompts: these stages encode no prompts; move them to the process with {EncodePrompt.stage}"
-        if (ranks := deployment.ranks) > 1:
-            yield f"{place}.placement_group_bundles has {ranks} ranks, but a shared process has one device; remove them, or {POOLS}"
+        if (ranks := deployment.ranks) > 1 and len(application.args.families) > 1:
+            problem = f"{place}.placement_group_bundles has {ranks} ranks, which serve one family only"
+            yield f"{problem}; remove them, or give each family a shared process of its own"
         if (gpus := deployment.ray_actor_options.num_gpus) > 1:
-            yield f"{place}.ray_actor_options.num_gpus is {gpus:g}, but a shared process has one device; set 1, and raise num_replicas"
+            yield f"{place}.ray_actor_options.num_gpus is {gpus:g}, but a process has one device; set 1, and add replicas or ranks"
+
+
+def group_faults(family: Family, stages: Sequence[str], *, at: str) -> Iterator[str]:
+    """Check that the ranks of a shared process have work: its samplers must take them, and without one another stage."""
+    needed = [stage for stage in stages if stage in SAMPLING] or stages_on_ranks(family, stages) or stages[:1]
+    for fault in dict.fromkeys(filter(None, map(family.sharing_fault, needed))):
+        yield f"{at}: {fault}"
 
 
 def coverage_faults(

@@ -8,6 +8,7 @@ import os
 import pickle
 import threading
 import traceback
+from contextlib import nullcontext
 from functools import partial
 from typing import Any
 
@@ -50,7 +51,8 @@ class RankActor:
     def send(self, method: str, *arguments: Any) -> Any:
         is_well = False
         try:
-            answer = getattr(self._following, method)(*arguments)
+            with reporting_progress() if method == "add" else nullcontext():  # which loads weights
+                answer = getattr(self._following, method)(*arguments)
             is_well = True
         finally:
             if not is_well:  # an actor outlives its errors, and the other ranks would wait for it

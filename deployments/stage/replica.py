@@ -5,7 +5,7 @@ import threading
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -17,7 +17,9 @@ from aiprod_components.errors import CancelledError, ConfigError, InvalidRequest
 from aiprod_components.families.base import Family
 from aiprod_components.full_memory import is_out_of_memory
 from aiprod_components.kernels.freed_memory import keep_freed_memory
+from aiprod_components.stages import stages_on_ranks
 from aiprod_components.stages.base import NotedStage
+from aiprod_components.stages.rank_group import OneGroup, Ranks
 from deployments.config.defaults import DISPATCHER, MOST_TOGETHER, SHARED
 from deployments.config.placement import min_ranks_fault
 from deployments.config.settings import FamilyArgs, SharedArgs, SharedConfig, StageConfig
@@ -76,7 +78,10 @@ class Replica:
         if not self._gpus:
             keep_freed_memory()
         room = partial(granted_room, process=stages, device=device)
-        self._stages = [SwappableStage(family, stage, device=device, ranks=ranks, room=room(family, stage)) for family, stage in stages]
+        self._stages = [
+            SwappableStage(family, stage, device=device, ranks=own, room=room(family, stage))
+            for (family, stage), own in zip(stages, self._ranks_by_stage(stages, ranks), strict=True)
+        ]
         self._presets = {stage: PresetPrompts(stage) for stage in self._stages}
         configured = _read_user_config(self._config)
         load_stages(self._stages, configured, thread=self._thread, card=self._card)
@@ -93,6 +98,9 @@ class Replica:
         self._waiting_stages = {stage for stage in self._stages if isinstance(stage.stage, NotedStage)}
         self._is_configured = configured is None  # then Serve does not call `reconfigure` before the replica serves
         self._publish_weights(None if configured is None else configured.weights)
+
+    def _ranks_by_stage(self, stages: Sequence[tuple[Family, str]], ranks: Ranks | None) -> list[Ranks | None]:
+        return [ranks] * len(stages)
 
     def _find(self, family: str | None, name: str | None = None) -> SwappableStage:
         """Return the stage that a call means. One that names no family can only mean the process's only one."""
@@ -258,6 +266,11 @@ class SharedReplica(Replica):
     def __init__(self, args: SharedArgs, cluster: Cluster = RAY) -> None:
         families = [patiently(each.make) for each in args.families]
         super().__init__(SHARED, [(family, stage) for family in families for stage in args.stages_of(family)], cluster)
+
+    def _ranks_by_stage(self, stages: Sequence[tuple[Family, str]], ranks: Ranks | None) -> list[Ranks | None]:
+        """Let the stages that take ranks use one group in turn."""
+        joint = ranks and replace(ranks, joint=OneGroup())
+        return [joint if stages_on_ranks(family, [stage]) else None for family, stage in stages]
 
     async def swaps(self) -> int:
         """Return how often the device has changed its model since the start."""

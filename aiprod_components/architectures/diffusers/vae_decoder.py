@@ -89,7 +89,7 @@ class DiffusersVAEDecoder(SharedDecoder):
 
     def _decode_fixed(self, clip: TensorTree, video: VideoShape, progress: Progress) -> Iterator[Tensor]:
         tiled = self._is_tiled(video)
-        yield self._ranks.call("decode_share", clip) if tiled and self._ranks is not None else self._local.decode(clip, tiled=tiled)
+        yield self._call_ranks("decode_share", clip) if tiled and self._ranks is not None else self._local.decode(clip, tiled=tiled)
         progress.advance(1, 1)
 
     def _decode_chosen(self, clip: TensorTree, video: VideoShape, progress: Progress) -> Iterator[Tensor]:

@@ -47,7 +47,9 @@ def share_tokens(transformer: nn.Module, group: dist.ProcessGroup) -> Shares:
     model: Any = transformer
     for heads in (model.config.num_attention_heads, model.config.audio_num_attention_heads):
         check_heads(heads, ranks=group.size())
-    shares = Shares(group)
+    if (known := getattr(model, "token_shares", None)) is not None:  # denoiser and refiner may have one transformer
+        return known
+    model.token_shares = shares = Shares(group)
     for block in model.transformer_blocks:
         for attention in (block.attn1, block.video_to_audio_attn):
             backend = attention.processor._attention_backend

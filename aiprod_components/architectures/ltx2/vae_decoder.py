@@ -49,7 +49,7 @@ class LTX2VAEDecoder(SharedDecoder):
     def _decode(self, tiles: list[Tensor]) -> Iterable[Tensor]:
         if self._ranks is None or len(tiles) == 1:
             return decode_each(self._local.vae, tiles)
-        return self._ranks.call("decode_share", tiles)
+        return self._call_ranks("decode_share", tiles)
 
 
 class TileDecoder:

@@ -156,7 +156,7 @@ def test_each_half_of_a_split_denoiser_takes_its_share_of_the_time():
 
 def test_groups_are_no_larger_than_the_nodes_of_a_pool():
     pools = [Pool(name="big", accelerator="H100", gpus=4, max=2)]
-    assert [(each.pools[0].gpus, each.pools[0].max) for each in plan_groups(WAN, pools)] == [(4, 2), (2, 4)]
+    assert [(each.pools[0].gpus, each.pools[0].max) for each in plan_groups(WAN, pools)] == [(4, 2), (2, 4)] * 2
 
 
 def test_a_node_has_the_main_memory_of_all_its_ranks():
@@ -189,3 +189,31 @@ def test_groups_take_each_card_once_and_no_card_gets_more_than_it_holds(costs, m
             assert sum(stages[each.places[0].stage].weights for each in here) < 80e9
             assert sum(each.gpus for each in here) <= 1
         assert layout.videos_per_hour <= 1.001 * count * 3600 / sum(each.ways[0].seconds["H100"] for each in stages.values())
+
+
+def shared_groups(costs, **more):
+    return [each for each in plan_groups(costs, EIGHT, node_cards=8, **more) if each.form == "shared"]
+
+
+def test_stages_that_would_divide_the_gpus_share_one_group_under_a_goal():
+    costs = with_requests(costs_by_hand(text_encoder=(10, 0.1), denoiser=(25, 40), refiner=(25, 40), vae_decoder=(5, 1)), on_ranks=EVEN)
+    choice = plan_for_goal(costs, EIGHT, parse_slo("p50=12s"), node_cards=8)
+    assert (choice.layout.form, choice.goal.faults, choice.layout.unused) == ("shared", (), {})
+    assert choice.latencies[0].seconds[0.5] == pytest.approx(0.1 + 5 + 5 + 1, rel=0.01)
+    assert choice.layout.videos_per_hour == pytest.approx(3600 / 11.1)
+    assert plan_for_goal(costs, EIGHT, parse_slo("p50=12s"), node_cards=8, form="pools").layout.form == "pools"
+    for (application,) in (machine_applications(choice.layout, range(8), threads=1), cluster_applications(choice.layout)):
+        (group,) = application["deployments"]
+        assert (application["import_path"], group["num_replicas"]) == ("deployments.graph:shared", 1)
+        assert Deployment.of(group).ranks == 8 and not list(placement_faults(Deployment.of(group)))
+
+
+def test_the_first_rank_makes_room_for_the_encoder_and_the_others_hold_all_their_weights():
+    fitting, too_large = (
+        with_requests(costs_by_hand(text_encoder=(50, 0.1), denoiser=(size, 80), vae_decoder=(5, 1)), on_ranks=EVEN) for size in (60, 69)
+    )
+    largest, *_ = shared_groups(fitting)
+    moving = EIGHT[0].card.copy_seconds(110e9)
+    assert largest.moves and latency.simulate_rate(fitting, largest, 0.001).seconds[0.5] == pytest.approx(11.1 + moving, rel=0.01)
+    assert [each.deployments[0].ranks for each in shared_groups(too_large)] == [4, 2]  # eight have no room for NCCL's buffers
+    assert not shared_groups(fitting, machine=Machine(main_memory=100e9))

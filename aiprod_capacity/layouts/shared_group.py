@@ -1,0 +1,82 @@
+"""a model's stages and a number of ranks -> one shared process, whose samplers and decoder use all ranks in turn
+
+The other stages compute on the first rank, which moves weights as any shared process does. No weights leave the other ranks.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cached_property
+
+from aiprod_capacity.cards import CardKind
+from aiprod_capacity.exchanges import buffer_bytes
+from aiprod_capacity.layouts.costs import ModelCost, StageCost, Variant, Way
+from aiprod_capacity.layouts.layout import Place
+from aiprod_capacity.layouts.processes import Process, Time
+from aiprod_components.stage_table import SAMPLING
+
+ON_RANKS = (*SAMPLING, "vae_decoder")
+
+
+@dataclass(frozen=True, eq=False)
+class SharedGroup(Process):
+    """Stands for one of the ranks. Its `stages` have the seconds of the whole group, and `one_card` are those of all without ranks."""
+
+    one_card: float = 0.0
+
+    @cached_property
+    def follower(self) -> Process:
+        """What each rank but the first holds."""
+        return Process(self.name, {place: cost for place, cost in self.stages.items() if place.stage in ON_RANKS})
+
+    def fits(self, card: CardKind) -> bool:
+        return card.fits(self.least) and card.fits(self.follower.weights + self.follower.working)
+
+    def time_on(self, card: CardKind, room: float) -> Time:
+        """A video holds all ranks. What they take beyond one GPU's work counts as waiting."""
+        held = self.ranks * super().time_on(card, room).total
+        return Time(min(self.one_card, held), max(held - self.one_card, 0.0))
+
+    def waiting_on(self, card: CardKind) -> float:
+        return self._mean(super().waiting_on(card), self.follower.waiting_on(card))
+
+    def loading_on(self, card: CardKind) -> float:
+        return self._mean(super().loading_on(card), self.follower.loading_on(card))
+
+    def _mean(self, first: float, other: float) -> float:
+        return (first + (self.ranks - 1) * other) / self.ranks
+
+
+def shared_group(model: ModelCost, variant: Variant, card: CardKind, *, ranks: int) -> SharedGroup:
+    """Return the process of a model on so many of these GPUs."""
+    shares = _shares_of_seconds(model, card, ranks=ranks)
+    stages = {
+        Place(model.name, stage): _on_ranks(cost, card, ranks=ranks, share=shares.get(stage, 1.0), divides_tokens=stage in SAMPLING)
+        for stage, cost in variant.stages.items()
+    }
+    one_card = sum(cost.ways[0].seconds[card.sheet] for cost in variant.stages.values())
+    return SharedGroup(model.name, stages, is_shared=True, ranks=ranks, one_card=one_card)
+
+
+def _shares_of_seconds(model: ModelCost, card: CardKind, *, ranks: int) -> Mapping[str, float]:
+    """Return each stage's seconds on the ranks, over its seconds on one GPU while a queue lets it batch. Ranks take no batches."""
+    alone: dict[str, float] = {}
+    together: dict[str, float] = {}
+    for request in model.requests:
+        for call in request.calls:
+            seconds = call.seconds[card.sheet]
+            alone[call.stage] = alone.get(call.stage, 0.0) + request.share * call.batched.get(card.sheet, seconds)
+            together[call.stage] = together.get(call.stage, 0.0) + request.share * call.seconds_on(card, ranks=ranks)
+    return {stage: together[stage] / seconds for stage, seconds in alone.items() if seconds}
+
+
+def _on_ranks(cost: StageCost, card: CardKind, *, ranks: int, share: float, divides_tokens: bool) -> StageCost:
+    # Where halves of the ranks take a pass each, only half of them divide its tokens.
+    parts = max(ranks // 2, 1) if divides_tokens else 1
+    ways = [
+        Way(
+            working=way.working / parts + buffer_bytes(card, ranks=ranks),
+            seconds={sheet: share * seconds for sheet, seconds in way.seconds.items()},
+        )
+        for way in cost.ways
+    ]
+    return cost.model_copy(update={"ways": tuple(ways)})
