@@ -26,8 +26,6 @@ OF_LINK = 0.8  # of NVLink's bandwidth, which collectives reach
 VOTE_SECONDS = 300e-6  # of the hosts before each exchange; assumed
 ORDER_SECONDS = 5e-3  # to send the ranks a step and to collect it; assumed
 TILE_WORK = 1.5  # of a decoder's ranks together, beside one GPU: their tiles overlap, and do not divide evenly; assumed
-PEER_BYTES = 12 * 2**20  # of NCCL's buffers for each channel to another rank
-CHANNELS = {True: 32, False: 2}  # by whether the GPUs have NVLink
 
 
 @dataclass(frozen=True)
@@ -74,11 +72,6 @@ def decoding_seconds(video: VideoShape, needs: StageNeeds, card: CardKind, *, ra
     """Return how long a decoder's ranks take. Each is taken to launch as many kernels as one GPU, and sends its pixels in 16 bits."""
     sending = _sending_seconds(TILE_WORK * 3 * 2 * video.pixels * (1 - 1 / ranks), card)
     return max(TILE_WORK * needs.card_seconds(card) / ranks + sending, needs.launch_seconds(card)) + ORDER_SECONDS
-
-
-def buffer_bytes(card: CardKind, *, ranks: int) -> float:
-    """Return the GPU memory that NCCL takes on each rank for its all-to-all exchanges, outside of PyTorch's allocator."""
-    return (ranks - 1) * CHANNELS[card.nvlink is not None] * PEER_BYTES
 
 
 def sharing_of(family: Family) -> Sharing:

@@ -11,7 +11,7 @@ from aiprod_capacity.layouts.layout import Place
 from aiprod_capacity.layouts.processes import Process
 from aiprod_components.families.base import Family
 from aiprod_components.families.weight_sizes import added_shares, resident_shares, stored_shares, weight_bytes
-from aiprod_components.stages import stages_of
+from aiprod_components.stages import stages_of, stages_on_ranks
 from deployments.config.view import Deployment, ServeConfig
 from deployments.stage.card_choice import CARDS, ROOM, read_room
 
@@ -24,7 +24,7 @@ class PlacedStage:
     `is_certain`: whether it starts with the server and keeps all its weights on the card while it computes. `shared` names its shared
     process, in which one stage computes at a time and the others' weights make room. `added` is the share of its weights
     that no earlier stage of that process has. `cards` and `room` are what its deployment states, if it does.
-    `processes` counts the ranks of all replicas that it starts with.
+    `processes` counts the ranks of all replicas that it starts with. `is_in_group`: it uses the ranks of a shared process.
     """
 
     family: str
@@ -40,6 +40,7 @@ class PlacedStage:
     cards: str = ""
     room: float | None = None
     processes: int = 1
+    is_in_group: bool = False
 
     @property
     def name(self) -> str:
@@ -104,7 +105,8 @@ def _place(family: Family, stages: Sequence[str], deployment: Deployment, *, sha
             shared=shared,
             cards=cards,
             room=room and room.planned,
-            processes=deployment.first_replicas * ranks,
+            processes=deployment.first_replicas * (ranks if stages_on_ranks(family, [stage]) else 1),
+            is_in_group=shared is not None and ranks > 1 and bool(stages_on_ranks(family, [stage])),
         )
         for stage in stages
         if (gpus or cards) and stage in stages_of(family) and stage not in family.missing_weights
@@ -122,6 +124,14 @@ def certain_groups(placed: Sequence[PlacedStage], *, cards: int) -> list[list[Pl
     """Return the stages that are on a card together wherever Ray puts them: all on a single card, and each by itself on several."""
     certain = [each for each in placed if each.is_certain]
     return _at_once(certain) if cards == 1 else [[each] for each in certain]
+
+
+def rank_groups(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
+    """Return for each shared process with ranks the stages that stay together on all ranks but the first. Equal networks count once."""
+    groups = ([each for each in stages if each.is_in_group] for stages in _by_process(placed))
+    return [
+        [replace(each, weights=each.weights * (each.added if number else 1)) for number, each in enumerate(own)] for own in groups if own
+    ]
 
 
 def likely_groups(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
@@ -163,12 +173,20 @@ def main_memory_of(placed: Sequence[PlacedStage], card: CardKind) -> MainMemory:
     waiting = 0.0
     loading = 0.0
     for stages in _by_process(placed):
-        alone = [each.process(weights=each.added * each.weights) for each in stages]
-        costs = {place: cost for each in alone for place, cost in each.stages.items()}
-        process = Process(stages[0].name, costs, is_shared=stages[0].shared is not None)
+        process = _process_of(stages, is_shared=stages[0].shared is not None)
         staying = sum(each.added * each.weights for each in stages if each.resident == 1)
         least += sum(each.replicas * each.added * each.weights for each in stages if each.resident < 1)
         least += max(staying - card.memory_gb * 1e9, 0) if process.is_shared else 0
-        waiting += max(stages[0].processes, 1) * process.waiting_on(card)
-        loading += stages[0].processes * process.loading_on(card)
+        whole = min(each.processes for each in stages)
+        waiting += max(whole, 1) * process.waiting_on(card)
+        loading += whole * process.loading_on(card)
+        if on_ranks := [each for each in stages if each.processes > whole]:
+            follower = _process_of(on_ranks, is_shared=False)
+            waiting += (on_ranks[0].processes - whole) * follower.waiting_on(card)
+            loading += (on_ranks[0].processes - whole) * follower.loading_on(card)
     return MainMemory(least, waiting, loading)
+
+
+def _process_of(stages: Sequence[PlacedStage], *, is_shared: bool) -> Process:
+    alone = [each.process(weights=each.added * each.weights) for each in stages]
+    return Process(stages[0].name, {place: cost for each in alone for place, cost in each.stages.items()}, is_shared=is_shared)

@@ -12,6 +12,7 @@ from pathlib import Path
 PROCESS_GB = 0.5  # that CUDA takes for each process
 MARGIN = 1.05  # memory that an allocator holds for each byte in use
 LEAST_ROOM = 2e9  # bytes; with less beside all of its weights, a shared process has to move some for any large video
+CHANNEL_BYTES = 12 * 2**20  # of NCCL's buffers for one channel to another rank
 CONTAINER_LIMITS = (Path("/sys/fs/cgroup/memory.max"), Path("/sys/fs/cgroup/memory/memory.limit_in_bytes"))
 
 
@@ -21,6 +22,12 @@ class Room:
 
     planned: float
     most: float
+
+
+def exchange_bytes(ranks: int, *, has_nvlink: bool = True) -> float:
+    """Return the GPU memory that NCCL takes on each rank for its exchanges, outside of PyTorch's allocator."""
+    channels = 32 if has_nvlink else 2
+    return (ranks - 1) * channels * CHANNEL_BYTES
 
 
 NO_ROOM = Room(0.0, 0.0)  # for the smallest tiles

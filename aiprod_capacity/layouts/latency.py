@@ -49,9 +49,11 @@ def plan_for_goal(
     form: Form | None = None,
     machine: Machine | None = None,
     node_cards: int | None = None,
+    only_pools: bool = False,
 ) -> Choice:
     """Choose between the layout of `plan_layout` and those with groups of ranks. If none keeps the goal, the fastest is taken.
 
+    `form` is that of the former. With `only_pools`, no group is shared by several stages.
     Raises ConfigError if nothing fits, and InvalidRequestError if latencies cannot be computed.
     """
     if not slo.latency:
@@ -60,7 +62,7 @@ def plan_for_goal(
     if plain.source is None or not requests_of(costs):
         way_out = "name the report of `aiprod doctor --gpu` as the card of `aiprod capacity`, or leave --slo out"
         raise InvalidRequestError(f"slo: {slo} needs the seconds of these cards, which are not known; {way_out}", field="slo")
-    groups = [each for each in plan_groups(costs, pools, machine=machine, node_cards=node_cards) if form in (None, each.form)]
+    groups = [each for each in plan_groups(costs, pools, machine=machine, node_cards=node_cards) if each.form == "pools" or not only_pools]
     layouts = [_fixed(each) for each in (plain.layout, *groups)]
     layout, goal = _keeping_most(costs, layouts, slo) if traffic is None else _keeping_traffic(costs, layouts, slo, traffic)
     other = layouts[0] if layout.has_groups else plain.other

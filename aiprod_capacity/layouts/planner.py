@@ -69,8 +69,9 @@ def plan_groups(
     machine: Machine | None = None,
     node_cards: int | None = None,
 ) -> list[Layout]:
-    """Return the layout with the most videos for each size of the groups of ranks, the largest first; then those in which all stages share a group.
+    """Return the layout with the most videos for each size of the groups of ranks, the largest first.
 
+    Those in which all stages of a single model share one group follow.
     A cluster's machines have `node_cards`; by default the `gpus` of their pool. The options are those of the best pools.
     """
     supplies = [_supply_of(pool, costs) for pool in with_gpus(pools)]

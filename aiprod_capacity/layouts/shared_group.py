@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from aiprod_capacity.cards import CardKind
-from aiprod_capacity.exchanges import buffer_bytes
 from aiprod_capacity.layouts.costs import ModelCost, StageCost, Variant, Way
 from aiprod_capacity.layouts.layout import Place
 from aiprod_capacity.layouts.processes import Process, Time
+from aiprod_components.room import exchange_bytes, room_in_shared_process
 from aiprod_components.stage_table import SAMPLING
 
 ON_RANKS = (*SAMPLING, "vae_decoder")
@@ -41,6 +41,9 @@ class SharedGroup(Process):
 
     def loading_on(self, card: CardKind) -> float:
         return self._mean(super().loading_on(card), self.follower.loading_on(card))
+
+    def _room_of(self, cost: StageCost, card: CardKind) -> float:
+        return room_in_shared_process(card.memory_gb * 1e9, weights=self.weights, own=max(cost.weights, self.follower.weights)).planned
 
     def _mean(self, first: float, other: float) -> float:
         return (first + (self.ranks - 1) * other) / self.ranks
@@ -74,7 +77,7 @@ def _on_ranks(cost: StageCost, card: CardKind, *, ranks: int, share: float, divi
     parts = max(ranks // 2, 1) if divides_tokens else 1
     ways = [
         Way(
-            working=way.working / parts + buffer_bytes(card, ranks=ranks),
+            working=way.working / parts + exchange_bytes(ranks, has_nvlink=card.nvlink is not None),
             seconds={sheet: share * seconds for sheet, seconds in way.seconds.items()},
         )
         for way in cost.ways

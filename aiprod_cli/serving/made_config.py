@@ -142,7 +142,7 @@ def make_config(
         else:
             from aiprod_capacity.layouts.latency import plan_for_goal  # other starts need no simulator
 
-            choice = plan_for_goal(costs, pools_of(used), goal, form=form, machine=machine)
+            choice = plan_for_goal(costs, pools_of(used), goal, form=form, machine=machine, only_pools=pools)
     except ConfigError as error:
         raise ServerError(f"{error.message}; AIPROD_DEVICE=cpu uses the CPU instead") from error
     check_goal(choice)

@@ -18,6 +18,7 @@ from aiprod_capacity.placed_stages import (
     find_placed_stages,
     likely_groups,
     main_memory_of,
+    rank_groups,
 )
 from aiprod_cli.serving import made_config
 from aiprod_cli.serving.rehearsing import REFUSALS, WARNINGS, asking
@@ -45,7 +46,8 @@ def check_memory(config: ServeConfig, families: Sequence[Family]) -> CardKind | 
         if family.name in sampling:
             made_config.check_bfloat16(family, cards)
     card, groups = max(cards, key=lambda card: card.memory_gb), certain_groups(placed, cards=len(cards))
-    fullest = max(groups, key=lambda group: sum(each.weights for each in group), default=())
+    resident = [group for group in rank_groups(placed) if all(each.is_certain for each in group)]
+    fullest = max([*groups, *resident], key=lambda group: sum(each.weights for each in group), default=())
     if (size := sum(each.weights for each in fullest)) > card.memory_gb * 1e9:
         raise ServerError(
             f"{describe_group(fullest)}: {size / 1e9:.0f} GB of weights do not fit on {card.name} with {card.memory_gb:.0f} GB; "

@@ -241,7 +241,7 @@ def warn_of_untrained_levels(sigmas: Sequence[float] | None, *, trained: Sequenc
     """Warn where a few-step model samples at levels that follow from a schedule, instead of its `trained` ones."""
     if sigmas is not None or not trained:
         return []
-    way_out = "leave out num_inference_steps and the other settings of the schedule"
+    way_out = "leave out the settings or LoRAs that change the schedule, such as num_inference_steps"
     return [f"{family.name} is trained for {len(trained) - 1} steps at fixed noise levels, and this request samples at others; {way_out}"]
 
 

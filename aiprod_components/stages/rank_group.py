@@ -167,10 +167,14 @@ class RankWorker:
         self._member = SubgroupMember(self._made[0], self._whole)
         self._share(0)
 
-    def add(self, number: int, factory: Factory) -> None:
-        """Make the shared object of a further stage. Equal networks are loaded once, as on rank 0."""
-        self._make(number, factory)
+    def add(self, number: int, factory: Factory) -> AiprodError | None:
+        """Make the shared object of a further stage, and return why that failed. Equal networks are loaded once, as on rank 0."""
+        try:
+            self._make(number, factory)
+        except AiprodError as error:
+            return error
         self._share(number)
+        return None
 
     @torch.inference_mode()
     def execute(self, order: Order) -> None:
@@ -246,6 +250,10 @@ class RankGroup:
         """Why the group has ended (None: it works)."""
         return self._failure
 
+    @property
+    def is_closed(self) -> bool:
+        return self._closed
+
     def add(self, factory: Factory) -> Held:
         """Make a further shared object on all ranks at the same time. Raises AiprodError as making the group does."""
         assert self._whole is not None, "the ranks have met"
@@ -253,8 +261,12 @@ class RankGroup:
             self._reach("add", partial(self._send, "add", self._objects, factory))
             try:
                 local = factory(self._device)
-            finally:
-                self._reach("add", partial(self._wait, timeout=None))
+            except Exception:
+                with suppress(UnavailableError):  # this rank's own error says more
+                    self._reach("add", partial(self._wait, timeout=None))
+                raise
+            for error in filter(None, self._reach("add", partial(self._wait, timeout=None))):
+                raise error
             local.share(self._whole.group)
             self._objects += 1
             return Held(self._objects - 1, local)
@@ -419,9 +431,8 @@ class RankGroup:
         for rank_handle in self._others:
             rank_handle.send(method, *arguments)
 
-    def _wait(self, *, timeout: float | None) -> None:
-        for rank_handle in self._others:
-            rank_handle.wait(timeout)
+    def _wait(self, *, timeout: float | None) -> list[Any]:
+        return [rank_handle.wait(timeout) for rank_handle in self._others]
 
     def _watch(self, rank: int, rank_handle: RankHandle) -> None:
         rank_handle.wait_for_end()
@@ -453,7 +464,7 @@ class RankHolder:
         if ranks is None:
             self._ranks = None
             self._held = Held(0, factory(device))
-        elif ranks.joint is not None and ranks.joint.group is not None:
+        elif ranks.joint is not None and ranks.joint.group is not None and not ranks.joint.group.is_closed:
             self._ranks = ranks.joint.group
             self._held = self._ranks.add(factory)
         else:
@@ -478,7 +489,8 @@ class RankHolder:
         return None if self._ranks is None else self._ranks.failure
 
     def close(self) -> None:
-        if self._ranks is not None:
+        """End the ranks, if this stage has started them."""
+        if self._ranks is not None and self._held.number == 0:
             self._ranks.close()
 
 

@@ -6,9 +6,9 @@ import torch
 
 from aiprod_components.families.base import Family
 from aiprod_components.families.weight_sizes import added_shares, resident_bytes
-from aiprod_components.room import Room, room_in_pool, room_in_shared_process, total_bytes
+from aiprod_components.room import Room, exchange_bytes, room_in_pool, room_in_shared_process, total_bytes
 from aiprod_components.stage_table import SAMPLING
-from aiprod_components.stages import stages_of
+from aiprod_components.stages import stages_of, stages_on_ranks
 
 REHEARSED = 80e9  # bytes of the card that the meta device stands for, where none is named
 OF_MAIN_MEMORY = 0.25  # the rest is for weights, other processes, and the copies that a CPU's convolutions make
@@ -47,6 +47,16 @@ def room_among_pools(family: Family, stage: str, *, memory: float, share: float,
     return room_in_pool(memory, weights=own + sum(sizes), share=share, processes=1 + len(sizes) if share < 1 else 1)
 
 
+def room_in_group(process: Sequence[tuple[Family, str]], *, memory: float, ranks: int) -> Room:
+    """Return the room of a decoder that shares its ranks with the samplers, whose weights stay on all ranks but the first."""
+    on_ranks = [(family, stage) for family, stage in process if stages_on_ranks(family, [stage])]
+    return room_in_shared_process(memory - exchange_bytes(ranks), weights=_weights_of(process), own=_weights_of(on_ranks))
+
+
+def _weights_of(process: Sequence[tuple[Family, str]]) -> float:
+    return sum(added * resident_bytes(*each) for each, added in zip(process, added_shares(process), strict=True))
+
+
 def room_of_replica(
     family: Family, stage: str, *, process: Sequence[tuple[Family, str]], memory: float, share: float = 1.0, cards: float = 1.0
 ) -> Room:
@@ -56,7 +66,6 @@ def room_of_replica(
     have cards of their own where there are several.
     """
     if len(process) > 1 or share >= 1:
-        weights = sum(added * resident_bytes(*each) for each, added in zip(process, added_shares(process), strict=True))
-        return room_in_shared_process(min(share, 1) * memory, weights=weights, own=resident_bytes(family, stage))
+        return room_in_shared_process(min(share, 1) * memory, weights=_weights_of(process), own=resident_bytes(family, stage))
     beside = [other for other in stages_of(family) if cards <= 1 or other not in SAMPLING]
     return room_among_pools(family, stage, memory=memory, share=share, beside=beside)

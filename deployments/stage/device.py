@@ -14,7 +14,8 @@ from aiprod_components.families.base import Family
 from aiprod_components.local import best_device
 from aiprod_components.room import Room
 from aiprod_components.stage_table import WITH_VAE
-from aiprod_components.stages.vae_room import room_of_replica, total_memory
+from aiprod_components.stages import stages_on_ranks
+from aiprod_components.stages.vae_room import room_in_group, room_of_replica, total_memory
 from deployments.machine import has_gpu
 from deployments.stage.card_choice import ROOM, read_room, take_card
 from deployments.stage.card_identity import named_card, own_card
@@ -66,12 +67,14 @@ def check_given_card() -> None:
     )
 
 
-def granted_room(family: Family, stage: str, *, process: Sequence[tuple[Family, str]], device: torch.device) -> Room | None:
+def granted_room(family: Family, stage: str, *, process: Sequence[tuple[Family, str]], device: torch.device, ranks: int = 1) -> Room | None:
     """Return the room on the GPU for the tiles of one of this process's stages. None: it has no VAE, or no GPU."""
     if device.type == "cpu" or stage not in WITH_VAE:
         return None
     if (stated := read_room(os.environ.get(ROOM))) is not None:
         return stated
+    if ranks > 1 and len(process) > 1 and stages_on_ranks(family, [stage]):
+        return room_in_group(process, memory=total_memory(device), ranks=ranks)
     share, cards = _granted_cards()
     return room_of_replica(family, stage, process=process, memory=total_memory(device), share=share, cards=cards)
 

@@ -71,13 +71,15 @@ class Replica:
         self._cluster = cluster
         self._name, self._replica = name, replica_id()
         device, ranks = granted_device(), ranks_here()
-        self._card = Card(device, has_neighbours=has_neighbours(), host_share=granted_host_share(device))
-        self._thread = StageThread(name, self._card, ranks=1 if ranks is None else ranks.count)
-        self._gpus = 0 if device.type == "cpu" else 1 if ranks is None else ranks.count
+        count = 1 if ranks is None else ranks.count
+        host_share = min(count * granted_host_share(device), 1.0)  # no other rank moves weights
+        self._card = Card(device, has_neighbours=has_neighbours(), host_share=host_share)
+        self._thread = StageThread(name, self._card, ranks=count)
+        self._gpus = 0 if device.type == "cpu" else count
         self._usual_batch = self._thread.sizes.most = MOST_TOGETHER if self._gpus == 1 else 1
         if not self._gpus:
             keep_freed_memory()
-        room = partial(granted_room, process=stages, device=device)
+        room = partial(granted_room, process=stages, device=device, ranks=count)
         self._stages = [
             SwappableStage(family, stage, device=device, ranks=own, room=room(family, stage))
             for (family, stage), own in zip(stages, self._ranks_by_stage(stages, ranks), strict=True)

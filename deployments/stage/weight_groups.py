@@ -18,9 +18,21 @@ from torch.utils.weak import WeakTensorKeyDictionary
 from aiprod_components.byte_cache import ByteCache
 from aiprod_components.models.lora import Lora
 from aiprod_components.models.lora_fuser import LoraFuser
+from aiprod_components.stages.rank_group import RankGroup
 
 OWNERS = (nn.Module, LoraFuser)  # of weights; other tensors may come from a cache that all stages use
-WITHOUT_WEIGHTS = (str, int, float, NoneType, type, ModuleType, FunctionType, ByteCache, Lora)
+WITHOUT_WEIGHTS = (
+    str,
+    int,
+    float,
+    NoneType,
+    type,
+    ModuleType,
+    FunctionType,
+    ByteCache,
+    Lora,
+    RankGroup,
+)  # a group may serve other stages too
 
 Users = frozenset[str]
 Storages = dict[UntypedStorage, Tensor]  # each with one of its tensors

@@ -33,13 +33,16 @@ def gather_tiles(own: Sequence[Tensor], owners: Sequence[int], *, like: Tensor, 
     if rank > 0:
         tiles = [tile.contiguous() for tile in own]
         agree(group)
-        for tile in tiles:
-            dist.send(tile, dst=0, group=group)
+        _exchange([dist.P2POp(dist.isend, tile, 0, group) for tile in tiles])
         return []
     mine = iter(own)
     tiles = [like.new_empty(shape) if owner else next(mine) for owner, shape in zip(owners, shapes.tolist(), strict=True)]
     agree(group)
-    for owner, tile in zip(owners, tiles, strict=True):
-        if owner:
-            dist.recv(tile, src=owner, group=group)
+    _exchange([dist.P2POp(dist.irecv, tile, owner, group) for owner, tile in zip(owners, tiles, strict=True) if owner])
     return tiles
+
+
+def _exchange(transfers: list[dist.P2POp]) -> None:
+    """As a batch they use the group's communicator. For single ones NCCL would make further ones, when the GPU is fullest."""
+    for work in dist.batch_isend_irecv(transfers) if transfers else ():
+        work.wait()

@@ -29,6 +29,7 @@ class Distillation(BaseModel, frozen=True, populate_by_name=True):
 
 UNDISTILLED = Distillation()
 FAST_H3_V2 = Distillation(num_inference_steps=8, flow_shift=10.0, sparsity=0.8)
+FAST_H3_NAME = re.compile(r"^(?!.*dense).*fasth3", re.IGNORECASE)  # some previews are published as dense
 FAST_H3_V2_NAME = re.compile(r"fasth3.*8[ _-]?step[ _-]?v2", re.IGNORECASE)
 
 
@@ -43,4 +44,6 @@ def read_contract(file: Path) -> Distillation:
 
 def read_name(file: Path) -> Distillation:
     """Return what the name of a single file says."""
-    return FAST_H3_V2 if FAST_H3_V2_NAME.search(file.name) else Distillation(num_inference_steps=steps_in_name(file))
+    if FAST_H3_V2_NAME.search(file.name):
+        return FAST_H3_V2
+    return Distillation(num_inference_steps=steps_in_name(file), sparsity=USUAL_SPARSITY if FAST_H3_NAME.search(file.name) else None)

@@ -2,19 +2,18 @@
 
 import math
 import re
-from collections.abc import Collection, Mapping
-from contextlib import suppress
+from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from aiprod_components.architectures.hf.family import FolderFamily
-from aiprod_components.architectures.hf.folder import HASHED_ENDINGS, describe_config, shapes_of
+from aiprod_components.architectures.hf.folder import HASHED_ENDINGS, describe_config
 from aiprod_components.architectures.hf.lora_reader import LibraryLoraReader
 from aiprod_components.architectures.hf.single_header import FileForm
 from aiprod_components.architectures.modular import ARCHITECTURE
-from aiprod_components.architectures.modular.distillation import GATE, UNDISTILLED, Distillation
+from aiprod_components.architectures.modular.distillation import UNDISTILLED, Distillation
 from aiprod_components.architectures.modular.kinds import Kind, Workflow
 from aiprod_components.architectures.modular.options import INTERLEAVED, ModularOptions
 from aiprod_components.architectures.modular.references import IMAGES, SOUNDS, VIDEOS, References
@@ -207,23 +206,14 @@ class ModularFamily(FolderFamily):
         forms = self.kind.file_forms
         if forms is None:
             return None
-        return forms.load()(name, is_interleaved=self.options.qkv_layout == INTERLEAVED, is_sparse=self.sparsity > 0)
-
-    def has_gates(self) -> bool:
-        """Return whether the transformer's weights have the gates of sparse attention, as far as their names are at hand."""
-        (name,) = self.networks_of("denoiser")
-        keys: Collection[str] = self._header_of(name)
-        if self.single_file(name) is None:
-            with suppress(CheckpointError):
-                keys = shapes_of(self.part(name))
-        return any(GATE in key for key in keys)
+        return forms.load()(name, is_interleaved=self.options.qkv_layout == INTERLEAVED, drops_gates=self.options.sparsity == 0)
 
     def extension_of(self, name: str) -> "Gates | None":
         if not self.kind.has_sparse_versions or name not in self.networks_of("denoiser"):
             return None
         from aiprod_components.architectures.modular.h3_gates import Gates
 
-        return Gates(str(self.single_file(name) or self.part(name)), is_sparse=self.sparsity > 0)
+        return Gates(str(self.single_file(name) or self.part(name)), is_sparse=self.sparsity > 0, may_drop=self.options.sparsity == 0)
 
     def outline(self, name: str) -> "nn.Module":
         network = super().outline(name)
@@ -232,7 +222,7 @@ class ModularFamily(FolderFamily):
         return network
 
     def origin_of(self, name: str) -> str:
-        read_as = {"qkv_layout": self.options.qkv_layout, "is_sparse": self.sparsity > 0} if name in self.networks_of("denoiser") else {}
+        read_as = {"qkv_layout": self.options.qkv_layout, "sparsity": self.sparsity} if name in self.networks_of("denoiser") else {}
         return fingerprint_of({"weights": super().origin_of(name), **read_as}, ())
 
     @cached_property

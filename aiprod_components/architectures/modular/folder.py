@@ -8,10 +8,10 @@ from dataclasses import replace
 from pathlib import Path
 
 from aiprod_components.architectures.hf.family import check_packages, check_single_files
-from aiprod_components.architectures.hf.folder import check_tokenizer, check_weights, read_json
+from aiprod_components.architectures.hf.folder import check_tokenizer, check_weights, open_weights, read_json, shapes_of
 from aiprod_components.architectures.hf.hub_folder import fetch_beside, fetch_index, open_folder, title_of
 from aiprod_components.architectures.hf.unserved import MODULAR_INDEX, modular_error, names_modular
-from aiprod_components.architectures.modular.distillation import CONTRACT, UNDISTILLED, USUAL_SPARSITY, read_contract, read_name
+from aiprod_components.architectures.modular.distillation import CONTRACT, GATE, UNDISTILLED, USUAL_SPARSITY, read_contract, read_name
 from aiprod_components.architectures.modular.family import ModularFamily
 from aiprod_components.architectures.modular.kinds import KINDS
 from aiprod_components.architectures.modular.options import STACKED, ModularOptions
@@ -86,12 +86,21 @@ def _as_trained(family: ModularFamily, weights: str) -> ModularFamily:
     else:
         contract = fetch_beside(weights, CONTRACT)
         distillation = UNDISTILLED if contract is None else read_contract(contract)
-    sparsity = options.sparsity
-    if sparsity is None and family.has_gates():
-        sparsity = USUAL_SPARSITY if distillation.sparsity is None else distillation.sparsity
-    elif sparsity is None:
-        sparsity = distillation.sparsity if options.transformer is None else None  # a contract tells before the weights are fetched
-    return replace(family, distillation=distillation, sparsity=sparsity or 0.0)
+    return replace(family, distillation=distillation, sparsity=_sparsity_of(family, trained=distillation.sparsity))
+
+
+def _sparsity_of(family: ModularFamily, *, trained: float | None) -> float:
+    """Weights on the hub are known by their contract or name alone: all nodes must agree, whatever they have fetched."""
+    if family.options.sparsity is not None:
+        return family.options.sparsity
+    (name,) = family.networks_of("denoiser")
+    file = family.single_file(name)
+    if family.hub_of(name) is not None if file is None else is_named(file):
+        return trained or 0.0
+    keys = shapes_of(family.part(name)) if file is None else open_weights(Path(file)).entries
+    if not any(GATE in key for key in keys):
+        return 0.0
+    return USUAL_SPARSITY if trained is None else trained
 
 
 def _check_config(family: ModularFamily, name: str, file_name: str) -> None:

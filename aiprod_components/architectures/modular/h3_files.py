@@ -118,8 +118,8 @@ FORMS = {
 }
 
 
-def form_of(name: str, *, is_interleaved: bool, is_sparse: bool) -> FileForm | None:
+def form_of(name: str, *, is_interleaved: bool, drops_gates: bool) -> FileForm | None:
     """Return the form of a network's single files."""
     if not name.startswith("transformer"):
         return FORMS.get(name)
-    return FileForm(_prune_by_table, _stack_heads if is_interleaved else _name_table, unused=None if is_sparse else GATE)
+    return FileForm(_prune_by_table, _stack_heads if is_interleaved else _name_table, unused=GATE if drops_gates else None)

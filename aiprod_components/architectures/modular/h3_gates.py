@@ -14,10 +14,14 @@ T = TypeVar("T", bound=Tensor)
 
 @dataclass(frozen=True)
 class Gates:
-    """Extends a transformer by its gates if it `is_sparse`, and otherwise leaves them unread. `source` names its weights in errors."""
+    """Extends a transformer by its gates if it `is_sparse`. It `may_drop` them where dense attention was asked for.
+
+    `source` names its weights in errors.
+    """
 
     source: str
     is_sparse: bool
+    may_drop: bool
 
     def add_to(self, network: Any) -> dict[str, tuple[int, ...]]:
         """Add the gates on the meta device, and return the shapes of their weights."""
@@ -30,7 +34,9 @@ class Gates:
         return shapes
 
     def fit(self, network: nn.Module, stored: Mapping[str, T]) -> dict[str, T]:
-        """Add the gates, and return the tensors to load. Raises CheckpointError if one is missing."""
+        """Add the gates, and return the tensors to load. Raises CheckpointError if one is missing, or would be dropped unasked."""
+        if not self.is_sparse and not self.may_drop and any(GATE in key for key in stored):
+            raise CheckpointError(f"{self.source} is trained for sparse attention; set its published sparsity, such as 0.9, or 0 for dense")
         added = self.add_to(network)
         for key, shape in added.items():
             if key not in stored or tuple(stored[key].shape) != shape:

@@ -12,7 +12,15 @@ import pytest
 from aiprod_capacity import main_memory
 from aiprod_capacity.card_loads import find_refusals, find_warnings
 from aiprod_capacity.cards import MARGIN, PROCESS_GB, CardKind
-from aiprod_capacity.placed_stages import PlacedStage, certain_groups, find_placed_stages, likely_groups, weight_bytes
+from aiprod_capacity.placed_stages import (
+    PlacedStage,
+    certain_groups,
+    find_placed_stages,
+    likely_groups,
+    main_memory_of,
+    rank_groups,
+    weight_bytes,
+)
 from aiprod_cli.serving import made_config
 from aiprod_cli.serving.local_server import ServerError, free_port, running_server
 from aiprod_cli.serving.memory_check import check_memory, warning_of_memory
@@ -178,3 +186,13 @@ def test_each_replica_reads_its_own_weights_while_it_loads(replicas: int, warns:
     warnings = list[str]()
     with warning_of_memory(ServeConfig(config), [MINIATURE], H100, warnings.append):
         assert [mentions(each, "load together ... main memory") for each in warnings] == [True] * warns
+
+
+def test_the_other_ranks_of_a_shared_group_hold_its_heavy_stages_together_and_no_encoder():
+    def stage(name, gigabytes, ranks):
+        (placed,) = alone(name, weights=gigabytes * 1e9, shared="group", processes=ranks, is_in_group=ranks > 1)[0]
+        return placed
+
+    placed = [stage("text_encoder", 50, 1), stage("denoiser", 66, 8), stage("vae_decoder", 6, 8)]
+    assert [[each.stage for each in group] for group in rank_groups(placed)] == [["denoiser", "vae_decoder"]]
+    assert main_memory_of(placed, H100).waiting == (50 + 66 + 6) * 1e9

@@ -2,6 +2,7 @@
 
 import json
 import shutil
+from dataclasses import replace
 
 import pytest
 import torch
@@ -104,6 +105,13 @@ def test_a_single_file_gets_the_settings_of_its_name(name, steps, shift, sparsit
 def test_a_folder_gets_the_settings_of_its_contract(folder):
     model = Served(folder)
     assert (model.call().num_inference_steps, model.call().schedule.flow_shift, model.family.sparsity) == (8, 12.0, 0.8)
+
+
+@pytest.mark.slow
+def test_gates_that_nothing_has_announced_are_not_dropped_in_silence(folder):
+    unaware = replace(Served(folder).family, sparsity=0.0)  # as for weights on the hub without a contract
+    with pytest.raises(CheckpointError, match="trained for sparse attention; set its published sparsity"):
+        unaware.load("transformer")
 
 
 def test_sparsity_without_gates_is_refused(h3, echo):

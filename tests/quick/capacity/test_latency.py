@@ -105,8 +105,8 @@ def test_one_card_has_the_waits_of_queueing_theory(monkeypatch):
     assert medium.seconds[0.5] == pytest.approx(13.72, rel=0.08)
 
 
-def test_a_tight_goal_gives_a_video_all_cards_and_keeps_the_throughput():
-    choice = plan_for_goal(WAN, EIGHT, parse_slo("p95=100s"), node_cards=8)
+def test_in_pools_a_tight_goal_gives_a_video_all_cards_and_keeps_the_throughput():
+    choice = plan_for_goal(WAN, EIGHT, parse_slo("p95=100s"), node_cards=8, only_pools=True)
     report = describe_choice(choice)
     light, beside = (each["latencies"][0]["latency_seconds"]["p50"] for each in (report, report["alternative"]))
     assert report["holds"] and [each["ranks"] for each in report["deployments"]] == [1, 8, 1]
@@ -201,7 +201,7 @@ def test_stages_that_would_divide_the_gpus_share_one_group_under_a_goal():
     assert (choice.layout.form, choice.goal.faults, choice.layout.unused) == ("shared", (), {})
     assert choice.latencies[0].seconds[0.5] == pytest.approx(0.1 + 5 + 5 + 1, rel=0.01)
     assert choice.layout.videos_per_hour == pytest.approx(3600 / 11.1)
-    assert plan_for_goal(costs, EIGHT, parse_slo("p50=12s"), node_cards=8, form="pools").layout.form == "pools"
+    assert plan_for_goal(costs, EIGHT, parse_slo("p50=12s"), node_cards=8, only_pools=True).layout.form == "pools"
     for (application,) in (machine_applications(choice.layout, range(8), threads=1), cluster_applications(choice.layout)):
         (group,) = application["deployments"]
         assert (application["import_path"], group["num_replicas"]) == ("deployments.graph:shared", 1)

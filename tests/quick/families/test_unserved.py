@@ -10,7 +10,7 @@ from tests.support.hub import running_hub
 
 MODULAR, STANDARD = "modular_model_index.json", "model_index.json"
 HELIOS = {"_class_name": "HeliosModularPipeline", "_blocks_class_name": "HeliosBlocks"}
-SANA = {"_class_name": "SanaPipeline"}
+SANA = {"_class_name": "SanaPipeline", "transformer": ["diffusers", "SanaTransformer2DModel"]}
 
 
 def write(folder, indexes):

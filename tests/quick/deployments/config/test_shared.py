@@ -73,7 +73,16 @@ def test_a_family_and_its_shared_pool_divide_fixed_cards(tmp_path):
         ([process(stages=SAMPLING, user_config={"prompts": ["a"]})], "these stages encode no prompts"),
         ([process(ray_actor_options={"num_gpus": 2})], "num_gpus is 2 ... one device"),
         ([process(placement_group_bundles=[{"CPU": 1}] * 2, placement_group_strategy="STRICT_PACK")], "denoiser ... works in one process"),
-        ([process(families=[MINIATURE, {"name": "aiprod"}], placement_group_bundles=[{"CPU": 1}] * 2)], "has 2 ranks ... one family"),
+        (
+            [
+                process(
+                    families=[MINIATURE, {"name": "aiprod"}],
+                    placement_group_bundles=[{"CPU": 1}] * 2,
+                    placement_group_strategy="STRICT_PACK",
+                )
+            ],
+            "has 2 ranks ... one family",
+        ),
         ([process(more=POLICY)], "card.stages.autoscaling_config is missing"),
         ([process(more=POLICY, autoscaling_config={"max_replicas": 5})], "max_replicas is 5 ... slots"),
         ([SHARING], "miniature.args.shared_stages has text_encoder"),
