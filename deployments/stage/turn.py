@@ -280,8 +280,7 @@ class Turn:
 
     def _note(self, before: Any, state: Any, together: int) -> Any:
         """Report a step, and answer after the last. `before` is None if that state had no values."""
-        if isinstance(self.stage, SharedStage) and self.stage.failure is not None:
-            raise lost_rank_error(self.stage.failure)
+        self._check_ranks()
         self.state = state
         self.progress.watch(partial(self._preview, before), together=together, ranks=len(self.ranks))
         self.progress.advance(state.done, self.steps)
@@ -294,6 +293,11 @@ class Turn:
             if must_leave:
                 raise NotReadyError(GAVE_WAY)
         return self._finish_if_done(before)
+
+    def _check_ranks(self) -> None:
+        """Raise if a rank is lost: on GPUs an aborted exchange returns without an error, and with wrong values."""
+        if isinstance(self.stage, SharedStage) and self.stage.failure is not None:
+            raise lost_rank_error(self.stage.failure)
 
     def _preview(self, before: Any) -> Any:
         if before is None or not self._has_values:  # it was not watched when these steps began

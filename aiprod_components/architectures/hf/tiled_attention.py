@@ -62,7 +62,8 @@ class TiledAttention:
         """Return the result of the tokens before the video's, if there are any."""
         if not (count := sum(self._before)):
             return None
-        return F.scaled_dot_product_attention(*(each.transpose(1, 2) for each in (q[:, :count], k, v))).transpose(1, 2)
+        q, k, v = (each.transpose(1, 2) for each in (q[:, :count], k, v))
+        return F.scaled_dot_product_attention(q, k, v).transpose(1, 2)
 
     def _choose(self, queries: Means, keys: Means) -> Int[Tensor, "B H _ _"]:
         dense = sum(math.ceil(length / KEYS) for length in self._before)

@@ -121,16 +121,25 @@ def test_a_servers_receipts_replace_the_computed_seconds(monkeypatch, tmp_path):
     assert report["latencies"][0]["latency_seconds"]["p50"] == pytest.approx(20, rel=0.02)
 
 
-@pytest.mark.parametrize("command", ["capacity", "serve"])
-def test_a_latency_goal_writes_a_config_with_a_group_of_ranks(command, waited, monkeypatch, tmp_path):
+def plan_for_40_seconds(*command, monkeypatch, folder):
+    """Return what a command says, and the config that it writes to its last option."""
     take_100_seconds_to_sample(monkeypatch)
     monkeypatch.setattr(made_config, "find_cards", lambda: [H100] * 4)
-    folder, file = write_model("wan-2.1", tmp_path / "wan"), tmp_path / "made.yaml"
-    asked = ["--model", folder, "--request", "size=32x32", "--request", "num_frames=1", "--slo", "p50=40s"]
-    ended = aiprod(command, *asked, *(["--save", file] if command == "serve" else ["--gpus", "H100:4", "-o", file]))
+    asked = ["--model", write_model("wan-2.1", folder / "wan"), "--request", "size=32x32", "--request", "num_frames=1"]
+    said = " ".join(aiprod(*command, folder / "made.yaml", *asked, "--slo", "p50=40s").output.split())
     # Two ranks divide the two heads, and two such pairs the passes of guidance.
-    assert mentions(" ".join(ended.output.split()), "4 ranks each ... 144 videos an hour ... p50=40s holds up to ... p50 100 s")
-    config, families = read_config(file)
+    assert mentions(said, "4 ranks each ... p50=40s holds up to ... 144 videos an hour ... p50 100 s")
+    return said, *read_config(folder / "made.yaml")
+
+
+def test_a_latency_goal_writes_a_config_with_one_group_for_all_stages(monkeypatch, tmp_path):
+    said, config, _ = plan_for_40_seconds("capacity", "--gpus", "H100:4", "-o", monkeypatch=monkeypatch, folder=tmp_path)
+    (process,) = config.content["applications"][0]["deployments"]
+    assert "shared processes, with groups of ranks" in said and len(process["placement_group_bundles"]) == 4
+
+
+def test_a_latency_goal_with_pools_gives_the_denoiser_a_group_of_ranks(waited, monkeypatch, tmp_path):
+    _, config, families = plan_for_40_seconds("serve", "--pools", "--save", monkeypatch=monkeypatch, folder=tmp_path)
     (denoiser,) = [each for each in config.content["applications"][0]["deployments"] if each["name"] == "denoiser"]
     assert (len(denoiser["placement_group_bundles"]), denoiser["user_config"]["min_ranks"]) == (4, 1)
     assert {"text_encoder", "vae_decoder"} < {each.stage for each in find_placed_stages(config, families)}

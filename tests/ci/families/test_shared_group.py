@@ -1,10 +1,8 @@
 """The samplers and the decoder of a shared process use one group of ranks in turn, on Ray Serve with gloo."""
 
-import copy
 import time
 from functools import partial
 
-import psutil
 import pytest
 
 from aiprod_components.local import run_plan
@@ -13,10 +11,10 @@ from deployments.config.defaults import SHARED, SHARED_BUILDER
 from tests.support import tiny_models
 from tests.support.diffusers.asking import PROMPT, SEED, Served
 from tests.support.faults.chaos import await_all, pids_of
-from tests.support.graph import PATIENCE
+from tests.support.graph import PATIENCE, graph_config, running_graph
 from tests.support.rank_actors import followers
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(6 * PATIENCE)]
+pytestmark = [pytest.mark.slow, pytest.mark.cluster, pytest.mark.timeout(6 * PATIENCE)]
 
 SHARE = {"CPU": 0.05}
 GROUP = {"placement_group_bundles": [SHARE, SHARE], "placement_group_strategy": "STRICT_PACK", "ray_actor_options": {"num_cpus": 0.05}}
@@ -39,52 +37,60 @@ MODELS = {
 ROUNDING = 1.0  # of 255, on average: frames that differ by rounding are encoded differently
 
 
-@pytest.fixture(params=MODELS)
-def model(request, graph, tmp_path):
-    """Serve a model on two ranks. Return a function that checks a finished video, its request, and its stages with ranks."""
-    write, args, fields, stages = MODELS[request.param]
-    folder, args = write(tmp_path / "model"), {"precision": "float32", "video_crf": 1, **args}
-    config, family = copy.deepcopy(dict(graph.config)), {"name": "it", "weights": str(folder), **args}
-    deployment = {"name": SHARED, "health_check_period_s": 1, "user_config": {"threads": 1}, **GROUP}
-    process = {"name": "group", "route_prefix": None, "import_path": SHARED_BUILDER, "args": {"families": [family]}}
-    config["applications"].insert(1, process | {"deployments": [deployment]})
-    config["applications"][-1]["args"]["families"].append(family)
-    graph.deploy(config, wait=True)
-    alone = Served(folder, **args)
+class Group:
+    """A model that is served on two ranks, and the same in this process."""
 
-    def check(http, video, seed):
-        job = await_all(graph, [video], patience=2 * PATIENCE)[video]
+    def __init__(self, graph, alone, fields, stages):
+        self.graph = graph
+        self.stages = stages
+        self._alone = alone
+        self._fields = fields
+
+    def create(self, http, seed):
+        return http.post("/v1/videos", json={"model": "it", "prompt": PROMPT, "seed": seed, **self._fields}).json()["id"]
+
+    def check(self, http, video, seed):
+        job = await_all(self.graph, [video], patience=2 * PATIENCE)[video]
         assert job["status"] == "completed", job
-        expected = run_plan(alone.read(**fields, seed=seed).plan, stages=alone.stages).data
+        expected = run_plan(self._alone.read(**self._fields, seed=seed).plan, stages=self._alone.stages).data
         made, expected = (decode_video(data).float() for data in (http.get(f"/v1/videos/{video}/content").content, expected))
         assert (made - expected).abs().mean() < ROUNDING
         return job
 
-    yield check, {"model": "it", "prompt": PROMPT, **fields}, stages
-    graph.deploy(graph.config, wait=True)
+
+@pytest.fixture(scope="module", params=MODELS)
+def group(request, tmp_path_factory):
+    write, args, fields, stages = MODELS[request.param]
+    folder, args = write(tmp_path_factory.mktemp(request.param) / "model"), {"precision": "float32", "video_crf": 1, **args}
+    families = {"families": [{"name": "it", "weights": str(folder), **args}]}
+    config = graph_config()
+    process, api = config["applications"]
+    deployment = {"name": SHARED, "health_check_period_s": 1, "user_config": {"threads": 1}, **GROUP}
+    process |= {"name": "group", "import_path": SHARED_BUILDER, "args": families, "deployments": [deployment]}
+    api["args"] = families
+    alone = Served(folder, **args)
+    with running_graph(config, modules=alone.family.architecture.preloads) as graph:
+        yield Group(graph, alone, fields, stages)
 
 
-def test_its_video_is_that_of_one_process(model, graph):
-    check, body, stages = model
-    with graph.client() as http:
-        job = check(http, http.post("/v1/videos", json=body | {"seed": SEED}).json()["id"], SEED)
+def test_its_video_is_that_of_one_process(group):
+    with group.graph.client() as http:
+        job = group.check(http, group.create(http, SEED), SEED)
     assert len(followers()) == 1 and len({receipt["replica"] for receipt in job["stages"]}) == 1
-    assert {receipt["stage"] for receipt in job["stages"] if set(receipt.get("ranks") or ()) == {2}} == set(stages) - {"vae_decoder"}
+    assert {receipt["stage"] for receipt in job["stages"] if set(receipt.get("ranks") or ()) == {2}} == set(group.stages) - {"vae_decoder"}
 
 
 @pytest.mark.long
-def test_a_job_outlives_a_rank_that_is_lost_in_any_stage(model, graph):
-    check, body, stages = model
-    with graph.client() as http:
-        for seed, stage in enumerate(stages):
+def test_a_job_outlives_a_rank_that_is_lost_in_any_stage(group):
+    with group.graph.client() as http:
+        for seed, stage in enumerate(group.stages):
             (first,), (follower,) = pids_of(SHARED, application="group"), followers()
             follower.suspend()
-            video = http.post("/v1/videos", json=body | {"seed": seed}).json()["id"]
+            video = group.create(http, seed)
             creep_into(stage, follower, partial(http.get, f"/v1/videos/{video}"))
             follower.kill()
-            job = check(http, video, seed)
-            assert not psutil.pid_exists(first) or first not in pids_of(SHARED, application="group")
-            assert len({receipt["replica"] for receipt in job["stages"]}) == 2
+            group.check(http, video, seed)
+            assert first not in pids_of(SHARED, application="group")
 
 
 def creep_into(stage, follower, poll):

@@ -315,8 +315,8 @@ def test_a_latency_goal_gives_a_pod_the_cards_of_a_group_of_ranks(hub, tmp_path,
     assert result.exit_code == 0, result.output
     group = groups(read(tmp_path / "rayservice.yaml"))["h100-x4"]
     assert (group["minReplicas"], group["template"]["spec"]["containers"][0]["resources"]["limits"]["nvidia.com/gpu"]) == (1, "4")
-    denoiser = deployment(read(tmp_path / "serve_config.yaml")[0], "denoiser")
-    assert (denoiser["num_replicas"], denoiser["placement_group_bundle_label_selector"]) == (1, [{"aiprod-pool": "h100-x4"}])
+    process = deployment(read(tmp_path / "serve_config.yaml")[0], "stages")
+    assert (process["num_replicas"], process["placement_group_bundle_label_selector"]) == (1, [{"aiprod-pool": "h100-x4"}])
 
 
 def test_init_keeps_an_overlay_and_refuses_weights_that_pods_lack(written, tiny, tmp_path):
