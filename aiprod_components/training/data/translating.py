@@ -17,7 +17,7 @@ INSTRUCTION = (
     "Translate this description of a video into {language}. Keep names and words in square brackets as they are. "
     "Answer with the translation alone.\n\n{caption}"
 )
-CODE = re.compile(r"[a-z]{2}([-_]\w+)?", re.IGNORECASE)
+CODE = re.compile(r"(?!lao$|ewe$|twi$)[a-z]{2,3}([-_]\w+)?", re.IGNORECASE)  # those three are names
 ANNOUNCEMENT = re.compile(r"^[^:\n]*\btranslat(ion|ed)\b[^:\n]*:\**", re.IGNORECASE)
 QUOTED = re.compile(r'["“„«「]([^"“”„«»「」]*)["”“»」]')
 
@@ -25,7 +25,9 @@ QUOTED = re.compile(r'["“„«「]([^"“”„«»「」]*)["”“»」]')
 def name_languages(listed: str) -> list[str]:
     """Return the English names for a list such as "de, Swahili". Raises InvalidRequestError for a code that is not known here."""
     known = {key.casefold(): each.name for each in languages().values() for key in (each.code, each.name)}
-    words = [word.strip() for word in listed.split(",") if word.strip()]
+    entries = [entry.split() for entry in re.split("[,;]", listed)]
+    # "de ja" is two languages, and "Swiss German" is one.
+    words = [word for entry in entries for word in (entry if all(map(CODE.fullmatch, entry)) else [" ".join(entry)])]
     for word in words:
         if CODE.fullmatch(word) and word.casefold() not in known:
             way_out = f"write the language's English name, such as Dutch, or one of {', '.join(languages())}"

@@ -7,6 +7,7 @@ from aiprod_components.calibration import calibrate
 from aiprod_components.errors import NumericalError
 from aiprod_components.families.magnitudes import format_tables
 from aiprod_components.families.model_file import FAMILY, MAGNITUDES_FILE
+from aiprod_components.full_memory import is_out_of_memory
 from aiprod_components.pipelines import parse_request
 from aiprod_components.training.disk import write_text
 from aiprod_components.training.tuning.dataset import Watcher
@@ -23,7 +24,9 @@ def write_magnitudes(run: ModelRun, watcher: Watcher) -> None:
     plans = [parse_request(record, family=family).plan(family) for record in records]
     try:
         tables = [calibrate(plans, family, device=torch.device(run.recipe.device))]
-    except (NumericalError, torch.OutOfMemoryError) as error:  # the model is whole without it
+    except (NumericalError, RuntimeError) as error:  # the model is whole without it
+        if not isinstance(error, NumericalError) and not is_out_of_memory(error):
+            raise
         watcher.say(f"warning: acceleration regular will skip no pass: {error}")
         tables = []
     write_text(format_tables(tables), run.progress.model / MAGNITUDES_FILE)

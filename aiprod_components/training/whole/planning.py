@@ -21,7 +21,7 @@ from aiprod_components.training.whole.first_weights import check_fits, fields_of
 from aiprod_components.training.whole.footage import Footage, check_footage, warnings_of
 from aiprod_components.training.whole.parts import GROUPS, PARTS, built_on
 from aiprod_components.training.whole.progress import Progress, Round
-from aiprod_components.training.whole.recipe import SHORTEST_SIDE, ModelRecipe, PartSettings, default_fields, with_wishes
+from aiprod_components.training.whole.recipe import ESTIMATORS, SHORTEST_SIDE, ModelRecipe, PartSettings, default_fields, with_wishes
 from aiprod_components.training.whole.text import config_of
 from aiprod_components.written_values import meant_or_all, read_model
 
@@ -220,8 +220,11 @@ def _outdated(recipe: ModelRecipe, begun: ModelRecipe, progress: Progress, *, na
         if (now := getattr(recipe, name)) != (then := getattr(begun, name)):
             raise InvalidRequestError(f"{folder} was begun with {name} {then}, and not {now}; leave it out, or {ANEW}", field=name)
     changed = [part for part in started if anew and part in named]
-    if "refiner" in started and "refiner" not in (*changed, *built_on(changed)):
+    kept = set(started).difference(changed, built_on(changed))
+    if "refiner" in kept:
         _check_first_sigma(recipe, begun)
+    for part in sorted(kept & recipe.estimators.keys() & begun.estimators.keys()):
+        _check_estimator(part, then=begun.estimators[part], now=recipe.estimators[part])
     for part in filter(progress.has_ended, started):
         if part not in changed and (field := _contradicted(recipe, begun, part, progress)):
             if list(named) != [part]:  # of several, as by `--part denoiser --steps N`, it may have been meant for the others
@@ -240,6 +243,12 @@ def _check_first_sigma(recipe: ModelRecipe, begun: ModelRecipe) -> None:
     if now != then:
         way_out = "keep that first level, or add --part refiner --anew"
         raise InvalidRequestError(f"the refiner learns refinement_sigmas from {then}, and not {now}; {way_out}", field="refinement_sigmas")
+
+
+def _check_estimator(part: str, *, then: str, now: str) -> None:
+    if now != then:
+        field, way_out = ESTIMATORS[part], f"leave it out, or add --part {part} --anew"
+        raise InvalidRequestError(f"{part} learns from {field} {then}, and not {now}; {way_out}", field=field)
 
 
 def _contradicted(recipe: ModelRecipe, begun: ModelRecipe, part: str, progress: Progress) -> str | None:

@@ -17,6 +17,8 @@ from aiprod_components.hub import fetch_folder
 from aiprod_components.models.backbone import Context
 from aiprod_components.models.checkpoint import load_model, save_model
 from aiprod_components.models.configs import TextEncoderConfig, read_config
+from aiprod_components.models.pretrained import FAULTS, LOCAL, first_sentence
+from aiprod_components.models.published_encoder import ALIGNED
 from aiprod_components.models.tensor_file import TensorFile
 from aiprod_components.models.text_encoder import TextEncoder, frozen_config, make_tokenizer, project_states
 from aiprod_components.models.video_vocabulary import NUM_TERMS, match_terms
@@ -38,7 +40,7 @@ def config_of(name: str) -> TextEncoderConfig:
 
 def write_untrained(name: str, folder: Path, *, seed: int) -> None:
     """Write the encoder with a random projection, and its tokenizer. Terms begin at zero, so those that no caption has add nothing."""
-    from transformers import AutoTokenizer, logging
+    from transformers import logging
 
     logging.set_verbosity_error()  # it would report the T5's decoder, which is not needed, as unexpected
     logging.disable_progress_bar()
@@ -46,9 +48,23 @@ def write_untrained(name: str, folder: Path, *, seed: int) -> None:
     encoder = TextEncoder(replace(config_of(name), tokenizer=f"./{TOKENIZER}"))
     encoder.load_published(published := fetch_folder(name))
     nn.init.zeros_(encoder.terms.weight)
-    tokenizer: Any = AutoTokenizer.from_pretrained(published, use_fast=True, local_files_only=True, trust_remote_code=False)
-    tokenizer.save_pretrained(folder / TOKENIZER)
+    _read_tokenizer(published, name=name).save_pretrained(folder / TOKENIZER)
     save_model(encoder, folder / NAME, dtype=torch.float16)
+
+
+def _read_tokenizer(published: Path, *, name: str) -> Any:
+    from transformers import AutoTokenizer
+
+    way_out = f"name a model with a tokenizer.json, such as {ALIGNED}"
+    try:
+        tokenizer: Any = AutoTokenizer.from_pretrained(published, use_fast=True, **LOCAL)
+    except FAULTS as error:
+        raise CheckpointError(f"text_encoder {name} has no readable tokenizer ({first_sentence(error)}); {way_out}") from error
+    if not tokenizer.is_fast:
+        raise CheckpointError(f"text_encoder {name} has no fast tokenizer; {way_out}")
+    if len(tokenizer) <= len(tokenizer.all_special_ids):  # what the library makes up for a folder without a vocabulary
+        raise CheckpointError(f"text_encoder {name} has no vocabulary; {way_out}")
+    return tokenizer
 
 
 def count_terms(captions: Iterable[str]) -> int:

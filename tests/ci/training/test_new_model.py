@@ -127,6 +127,8 @@ def test_a_finished_model_gets_the_optional_loras(cameras, copied, footage, tmp_
     assert [lora["name"] for lora in applied_loras(call)] == ["camera_jib_up"]
     card = (copied.model / "README.md").read_text()
     assert all(words in card for words in ("`jib_up`", "--arg depth_estimator=FOLDER", "captions: English.")) and str(tmp_path) not in card
+    with pytest.raises(InvalidRequestError, match="--part depth --anew"):
+        plan(copied.run, {"depth_estimator": "another/estimator"}, folder=None)
 
     # The references of training are what serving makes of the same frames.
     span = plan(copied.run, {}, folder=None).footage.held_out[0]
