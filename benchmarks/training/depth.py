@@ -41,7 +41,6 @@ DEEP = replace(SPECIFIED.backbone, latent_channels=16, width=64, heads=2)
 SHALLOW = replace(DEEP, attention_blocks=4, convolution_blocks=1)
 CASES: Mapping[str, BackboneConfig] = {
     "5 blocks, as specified": SHALLOW,
-    "48 blocks, as specified": DEEP,
     "5 blocks": RECOMMENDED.backbone(SHALLOW),
     "48 blocks": RECOMMENDED.backbone(DEEP),
 }
