@@ -15,6 +15,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.options import GROUP
 from aiprod_components.families.weight_sizes import (
     StageNetwork,
+    is_streamed,
     loras_on_card,
     loras_on_host,
     networks_in,
@@ -204,7 +205,7 @@ def _network_shares(family: Family, stage: str) -> dict[str, float]:
 
 def streamed_bytes(family: Family, stage: str, *, weights: float, passes: float) -> float:
     """Return the bytes that offloading brings to the card in so many passes of a stage."""
-    if stage not in resident_shares(family):
+    if not is_streamed(family, stage):
         return 0.0
     has_several = stage in SAMPLING and family.has_two_transformers
     return passes * weights / (len(family.networks_of(stage)) if has_several else 1)

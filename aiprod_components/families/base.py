@@ -235,6 +235,11 @@ class Family(LoraLookup):
         """The share of its weights that each stage has on the card at a time with `offload: group`."""
         return OFFLOADED
 
+    @property
+    def precomputed_share(self) -> float:
+        """The share of the denoiser's weights that `offload: conditioning` leaves in main memory."""
+        return 0.0
+
     def replicas_fault(self, stage: str) -> str | None:
         """Return why a stage cannot have several replicas, or None."""
         return None

@@ -13,6 +13,7 @@ from aiprod_components.written_values import SWITCHES
 FLOAT8 = "float8"  # weights are stored as float8 with a scale for each row, and widened for each call
 PRODUCTS = "float8_products"  # the transformer's are multiplied as float8 too
 AUTO, GROUP = "auto", "group"
+CONDITIONING = "conditioning"  # offloads what a video needs once: its text encoder, and the layers that read only noise levels
 # Stage -> the share of its bytes in bfloat16 that float8 leaves, unless the family knows better. Stages that keep all are left out.
 IN_FLOAT8: Mapping[str, float] = {"text_encoder": 0.65, "denoiser": 0.5, "refiner": 0.5}
 

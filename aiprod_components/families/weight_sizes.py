@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from aiprod_components.families.base import Family
-from aiprod_components.families.options import FLOAT8, GROUP, PRODUCTS
+from aiprod_components.families.options import CONDITIONING, FLOAT8, GROUP, PRODUCTS
 from aiprod_components.stage_table import SAMPLING
 
 BYTES = 2  # of a weight in bfloat16
@@ -105,7 +105,15 @@ def stored_shares(family: Family) -> Mapping[str, float]:
 
 def resident_shares(family: Family) -> Mapping[str, float]:
     """Return the share of its weights that each offloaded stage has on the card at a time."""
-    return family.offload_shares if getattr(family.options, "offload", None) == GROUP else {}
+    offload = getattr(family.options, "offload", None)
+    if offload == CONDITIONING:
+        return {"text_encoder": family.offload_shares["text_encoder"], "denoiser": 1 - family.precomputed_share}
+    return family.offload_shares if offload == GROUP else {}
+
+
+def is_streamed(family: Family, stage: str) -> bool:
+    """Return whether a stage's weights travel to the card in every pass."""
+    return stage in resident_shares(family) and (stage == "text_encoder" or getattr(family.options, "offload", None) == GROUP)
 
 
 def resident_bytes(family: Family, stage: str) -> float:
@@ -118,7 +126,7 @@ def resident_bytes(family: Family, stage: str) -> float:
 
 def arriving_bytes(family: Family, stage: str) -> float:
     """Return about how many bytes of an offloaded stage's weights are on its card only while it computes; of any other stage 0."""
-    return resident_bytes(family, stage) if stage in resident_shares(family) else 0.0
+    return resident_bytes(family, stage) if is_streamed(family, stage) else 0.0
 
 
 def _resident_factor(family: Family, stage: str) -> float:

@@ -38,8 +38,9 @@ def without_cuda(patch: pytest.MonkeyPatch) -> None:
     """Let any device take `offload: group`, without streams."""
     offload_blocks, check_device = placement.offload_blocks, placement.check_device
     patch.setattr(placement, "offload_blocks", lambda network, device, in_stream: offload_blocks(network, device, in_stream=False))
-    patch.setattr(placement, "check_device", lambda options, device: options.offload == "group" or check_device(options, device))
-    patch.setattr("aiprod_components.architectures.ltx2.loading.check_device", placement.check_device)
+    patch.setattr(placement, "check_device", lambda options, device: options.offload != "none" or check_device(options, device))
+    for module in ("ltx2.loading", "modular.networks"):
+        patch.setattr(f"aiprod_components.architectures.{module}.check_device", placement.check_device)
 
 
 def _weights_of(group: Any) -> set[Tensor]:

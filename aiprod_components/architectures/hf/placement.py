@@ -9,7 +9,7 @@ from torch import nn
 from aiprod_components.architectures.hf.options import ComputeOptions
 from aiprod_components.devices import check_float8
 from aiprod_components.errors import UnsupportedOptionError
-from aiprod_components.families.options import FLOAT8, GROUP, PRODUCTS
+from aiprod_components.families.options import CONDITIONING, FLOAT8, GROUP, PRODUCTS
 from aiprod_components.kernels.float8 import MULTIPLE, Float8Linear, WidenedLinear, multiplies
 from aiprod_components.kernels.quantized import QuantizedLinear
 
@@ -19,9 +19,9 @@ def check_device(options: ComputeOptions, device: torch.device) -> None:
 
     `float8` needs no card that computes with it: weights are only kept so, and widened before use. A CPU widens for `float8_products` too.
     """
-    if options.offload == GROUP and device.type != "cuda":
+    if options.offload in (GROUP, CONDITIONING) and device.type != "cuda":
         raise UnsupportedOptionError(
-            f"offload: group spares a CUDA card, and the device is {device.type}; leave offload out, or give the stage num_gpus"
+            f"offload: {options.offload} spares a CUDA card, and the device is {device.type}; leave offload out, or give the stage num_gpus"
         )
     if options.precision == PRODUCTS and device.type == "cuda" and not multiplies(device):
         raise UnsupportedOptionError(
@@ -142,7 +142,7 @@ def prepare_encoder(encoder: Any, options: ComputeOptions, *, device: torch.devi
 
     check_device(options, device)
     narrow_layers(encoder, options.precision)
-    if options.offload == GROUP:
+    if options.offload in (GROUP, CONDITIONING):
         # Without a CUDA stream: that learns the order of layers from a pass through all of them, and prompts without images skip some.
         apply_group_offloading(encoder, onload_device=device, offload_type="leaf_level")
         return encoder

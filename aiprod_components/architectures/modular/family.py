@@ -170,6 +170,14 @@ class ModularFamily(FolderFamily):
         return {**super().offload_shares, **self.kind.offload_shares}
 
     @cached_property
+    def precomputed_share(self) -> float:
+        (name,) = self.networks_of("denoiser")
+        if self.kind.precomputed is None or not self.has(name):
+            return 0.0
+        counts = {key: math.prod(shape) for key, shape in self.shapes(name).items()}
+        return sum(count for key, count in counts.items() if self.kind.precomputed in key) / sum(counts.values())
+
+    @cached_property
     def text_window(self) -> tuple[str, int] | None:
         return None if self.kind.text_tokens is None else (str(self.part("tokenizer")), self.kind.text_tokens)
 

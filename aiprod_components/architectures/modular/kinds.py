@@ -93,6 +93,7 @@ class Kind:
     memory_factor: float
     float8_shares: Mapping[str, float]
     offload_shares: Mapping[str, float] = field(default_factory=dict[str, float])
+    precomputed: str | None = None  # in the names of the weights that `offload: conditioning` leaves in main memory
     tuning: "Lazy[Tuning] | None" = None
     tiny_latents: TinyLatents | None = None
 
@@ -203,6 +204,7 @@ H3 = Kind(
     original_names=H3_NAMES,
     memory_factor=1.7,  # with `reference`; fused blocks take a quarter less
     float8_shares={"text_encoder": 0.52, "denoiser": 0.51},
+    precomputed=".adaln_proj.",
     tuning=Lazy(f"{__package__}.h3_blocks:TUNING"),
     tiny_latents=TinyLatents(LatentGrid(time=4, space=16, channels=24), "taeh3", clip_latents=5),
 )

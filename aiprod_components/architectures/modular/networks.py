@@ -9,9 +9,11 @@ from torch import nn
 
 from aiprod_components.architectures.hf.conversion import Conversion
 from aiprod_components.architectures.hf.fuser import make_fuser
-from aiprod_components.architectures.hf.placement import prepare_encoder
+from aiprod_components.architectures.hf.placement import check_device, prepare_encoder
 from aiprod_components.architectures.hf.prepare import prepare_transformer
 from aiprod_components.architectures.modular.family import ModularFamily
+from aiprod_components.architectures.modular.h3_modulations import Modulations
+from aiprod_components.families.options import CONDITIONING
 from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.models.lora_fuser import LoraFuser
 from aiprod_components.stages.shared_networks import load_once
@@ -38,12 +40,17 @@ def load_transformer(family: ModularFamily, name: str, *, device: torch.device) 
     """Load a transformer, ready for LoRAs. Raises CheckpointError."""
 
     def load() -> LoraFuser:
-        transformer = family.load(name, conversion=Conversion(family.options.precision))
+        transformer: Any = family.load(name, conversion=Conversion(family.options.precision))
         if family.kind.tuning is not None and not family.options.reference:
             family.kind.tuning.load().fuse_blocks(transformer)
         if family.kind.tuning is not None and family.sparsity:
             family.kind.tuning.load().attend_sparsely(transformer, family.sparsity)
-        prepare_transformer(transformer, family.options, device=device)
+        if family.options.offload == CONDITIONING and family.kind.precomputed is not None:
+            check_device(family.options, device)
+            prepare_transformer(transformer, family.options.changed(offload="none"), device=device, moved=False)
+            transformer.modulations = Modulations(transformer, device)
+        else:
+            prepare_transformer(transformer, family.options, device=device)
         return make_fuser(transformer, family, device=device)
 
     return load_once(StageNetwork(family, "denoiser", name), load, device=device)

@@ -5,9 +5,9 @@ from typing import Annotated, ClassVar
 
 from pydantic import Field
 
-from aiprod_components.architectures.hf.options import ComputeOptions
+from aiprod_components.architectures.hf.options import OFFLOAD, ComputeOptions
 from aiprod_components.errors import ConfigError
-from aiprod_components.families.options import Saving
+from aiprod_components.families.options import CONDITIONING, GROUP, Saving
 
 WORKFLOW = "Which transformer of MiniMax-H3 is served: fl2va (text, first and last frames; the default) or ref2va (references)."
 REFERENCE_TOKENS = "The most tokens that a request's reference pictures, videos and sounds may add to its video."
@@ -15,6 +15,7 @@ TEXT_MODEL = "A folder or ORG/NAME with the text encoder and its tokenizer, for 
 AUDIO_VAE = "A single file for the weights of the VAE for sound, here or as ORG/NAME/FILE."
 SPARSITY = "For FastH3: the share of the video's keys that attention skips, instead of the published one. 0 is dense."
 QKV_LAYOUT = "The order of the rows of qkv_proj in a single file of H3: stacked (ComfyUI's) or interleaved by head (the official one)."
+OFFLOAD_CONDITIONING = "conditioning does so only with the text encoder, and with the layers that make H3's modulations."
 STACKED, INTERLEAVED = "stacked", "interleaved"
 NOT_OFFERED = ("tiling", "compile", "cache", "transformer_2")
 
@@ -22,8 +23,13 @@ NOT_OFFERED = ("tiling", "compile", "cache", "transformer_2")
 @dataclass(frozen=True)
 class ModularOptions(ComputeOptions):
     on_the_hub: ClassVar[tuple[str, ...]] = (*ComputeOptions.on_the_hub, "audio_vae", "text_model")
-    choices: ClassVar[dict[str, tuple[str, ...]]] = {**ComputeOptions.choices, "qkv_layout": (STACKED, INTERLEAVED)}
+    choices: ClassVar[dict[str, tuple[str, ...]]] = {
+        **ComputeOptions.choices,
+        "offload": ("none", GROUP, CONDITIONING),
+        "qkv_layout": (STACKED, INTERLEAVED),
+    }
 
+    offload: Annotated[str, Field(description=f"{OFFLOAD} {OFFLOAD_CONDITIONING}")] = "none"
     workflow: Annotated[str | None, Field(description=WORKFLOW)] = None
     audio_vae: Annotated[str | None, Field(description=AUDIO_VAE)] = None
     # The default admits any twelve references of 16:9 for a video of the default length.

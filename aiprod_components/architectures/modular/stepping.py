@@ -1,7 +1,7 @@
 """a request's state -> its pipeline's `loop_step`, with this rank's transformer -> the next state"""
 
 from collections.abc import Mapping, Sequence
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -99,12 +99,17 @@ class Stepper:
         with (
             plain_forms(self._family.options.reference),
             self._loras.beside([state.call.loras]),
+            self._modulated(state),
             nullcontext() if self._passes is None else self._passes.making(block_pass, state.fixed, grid=grid),
         ):
             after = self._run_loop_step(state)
         if not block_pass.remembers:
             return replace(after, added=None, added_at=None)
         return after if is_skipped else replace(after, added=block_pass.added, added_at=state.point)
+
+    def _modulated(self, state: LoopState) -> AbstractContextManager[None]:
+        modulations = getattr(self.transformer, "modulations", None)
+        return nullcontext() if modulations is None else modulations.given(state.fixed, step=state.done, loras=state.call.loras)
 
     def _run_loop_step(self, state: LoopState) -> LoopState:
         # The blocks change schedulers, latents and the generator in place, and a step that fails may be taken again.

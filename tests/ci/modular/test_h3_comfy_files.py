@@ -12,14 +12,13 @@ from aiprod_components.architectures.modular.networks import load_networks, load
 from aiprod_components.devices import CPU
 from aiprod_components.errors import CheckpointError, ConfigError, InvalidRequestError
 from aiprod_components.families.weight_sizes import resident_bytes
-from aiprod_components.local import NoProgress
-from aiprod_components.plan import fill
 from aiprod_components.stages.prepared_sampling import count_token_bytes
 from tests.support.diffusers.asking import Served, pattern, sent
 from tests.support.diffusers.drafts import distance
 from tests.support.hub import running_hub
 from tests.support.modular import comfy_files as comfy
 from tests.support.modular.original import BODY
+from tests.support.modular.stage_results import latents_of, run
 from tests.support.pretend_offloading import offloading_on_the_cpu
 from tests.support.single_files import write_int8, write_nvfp4, write_scaled
 
@@ -33,20 +32,6 @@ slow = pytest.mark.slow
 def saved(file, weights):
     save_file(weights, file)
     return str(file)
-
-
-def run(served, stage, *, given, **fields):
-    """Return the result of one of a model's stages. The model `given` makes its inputs."""
-    results = {}
-    for step in served.read(**BODY | fields).plan.steps:
-        if step.place == stage:
-            return served.stages[stage].run(fill(step.call, results), NoProgress())
-        results[step.name] = given.stages[step.place].run(fill(step.call, results), NoProgress())
-    raise AssertionError(f"no step for {stage}")
-
-
-def latents_of(served, *, given, **fields):
-    return torch.cat([each.flatten() for each in run(served, "denoiser", given=given, **fields).open(CPU).values()])
 
 
 def embeddings_of(served, **fields):

@@ -1,0 +1,86 @@
+"""a request's noise levels -> the modulations of all its steps, once -> those of the next pass
+
+Two fifths of H3's weights are each block's `adaln_proj`, whose input is the noise level alone. With
+`offload: conditioning` they stay in main memory, and visit the GPU once for each schedule and set of LoRAs.
+"""
+
+from collections.abc import Hashable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any
+
+import torch
+from jaxtyping import Float
+from torch import Tensor, nn
+from torch.func import functional_call
+
+from aiprod_components.architectures.modular.inputs import Values
+from aiprod_components.byte_cache import ByteCache
+
+KEPT_BYTES = 4e9  # of main memory; the default schedule takes 1 GB
+
+Modulation = Float[Tensor, "6 G D"]  # shift, scale and gate twice, for each group of tokens
+Table = Sequence[Sequence[Modulation]]  # by block and step
+
+
+class PrecomputedProjection(nn.Module):
+    """Replaces a block's `adaln_proj`, and answers with the `modulation` that it was given."""
+
+    def __init__(self, projection: Any) -> None:
+        super().__init__()
+        self.linear: nn.Module = projection.linear  # under the name that LoRAs know
+        self._projection = (projection,)  # no submodule, which would list the weights twice
+        self.modulation: Modulation | None = None
+
+    def forward(self, _: Tensor) -> tuple[Tensor, ...]:
+        assert self.modulation is not None, "a pass runs inside of Modulations.given"
+        return self.modulation.unbind()
+
+    def compute(self, embeddings: Sequence[Float[Tensor, "T E"]]) -> list[Modulation]:
+        """Return each step's modulation in main memory. One product for all steps would round differently."""
+        (projection,) = self._projection
+        own = (*projection.named_parameters(), *projection.named_buffers())
+        weights = {name: each.to(embeddings[0].device) for name, each in own}
+        return [torch.stack(functional_call(projection, weights, (each,))).cpu() for each in embeddings]
+
+
+class Modulations:
+    """The modulations of a transformer's blocks, for the schedules that were used last."""
+
+    def __init__(self, transformer: Any, device: torch.device) -> None:
+        """Move all other weights of the transformer from main memory to the device."""
+        blocks = list(transformer.transformer_blocks)
+        self._projections = [PrecomputedProjection(block.adaln_proj) for block in blocks]
+        for block in blocks:
+            block.adaln_proj = None
+        transformer.to(device)
+        for block, projection in zip(blocks, self._projections, strict=True):
+            block.adaln_proj = projection
+        self._embedding: tuple[Any, Any] = transformer.time_proj, transformer.time_embedder
+        self._tables = ByteCache[Hashable, Table](KEPT_BYTES)
+
+    @contextmanager
+    def given(self, values: Values, *, step: int, loras: Hashable) -> Iterator[None]:
+        """Give the blocks the modulations of a step. The `loras` must be active."""
+        times = [each for each, _ in values["row_timestep_plan"]]
+        table = self._table_of(times, loras)
+        try:
+            for projection, by_step in zip(self._projections, table, strict=True):
+                projection.modulation = by_step[step].to(times[step].device)
+            yield
+        finally:
+            for projection in self._projections:
+                projection.modulation = None
+
+    def _table_of(self, times: Sequence[Tensor], loras: Hashable) -> Table:
+        key = tuple(map(len, times)), tuple(torch.cat(list(times)).tolist()), loras
+        if (table := self._tables.get(key)) is None:
+            table = self._compute(times)
+            size = sum(each.nbytes for by_step in table for each in by_step)
+            self._tables.put(key, table, nbytes=size, needed=[key])
+        return table
+
+    def _compute(self, times: Sequence[Tensor]) -> Table:
+        project, embed = self._embedding
+        dtype = next(embed.parameters()).dtype
+        embeddings = [embed(project(each).to(dtype)) for each in times]
+        return [projection.compute(embeddings) for projection in self._projections]
