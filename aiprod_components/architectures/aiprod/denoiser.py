@@ -27,7 +27,7 @@ from aiprod_components.matmul_precision import TF32, matmul_precision
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.models.backbone import HybridBackbone
 from aiprod_components.stages.base import Progress, run_steps, take_steps
-from aiprod_components.stages.block_cache import Computed
+from aiprod_components.stages.block_cache import BlockRunner, Computed
 from aiprod_components.stages.draft_scores import choose_draft
 from aiprod_components.stages.kept_state import keep, resume
 from aiprod_components.stages.prepared_sampling import PreparedSampling, PreparesSampling, count_token_bytes
@@ -100,9 +100,10 @@ class FlowStage(PreparesSampling):
         def loras_of(numbers: Sequence[int]) -> AbstractContextManager[None]:
             return self._loras.beside([[use for use in rows[number].loras if use not in fused] for number in numbers])
 
-        threshold = self._family.options.cache
-        if threshold or any(row.remembers or row.computed is not None for row in rows):
-            return self._network.predict_cached(rows, video=video, threshold=threshold, loras_of=loras_of)
+        remembers = any(row.remembers for row in rows)
+        runner = BlockRunner([row.computed for row in rows], threshold=self._family.options.cache, remembers=remembers)
+        if not runner.is_plain:
+            return self._network.predict_cached(rows, runner, video=video, loras_of=loras_of)
         with loras_of(range(len(rows))):
             return self._network.predict(rows, video=video)
 

@@ -4,7 +4,6 @@ import math
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import replace
-from itertools import compress
 from typing import NamedTuple, cast
 
 import torch
@@ -23,7 +22,7 @@ from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.models.backbone import Context, HybridBackbone, Shared, Tokens, tokens_of
 from aiprod_components.models.lora_fuser import LoraFuser
 from aiprod_components.models.sound_stream import Moments, SoundStream, sound_tokens_of
-from aiprod_components.stages.block_cache import Computed, Streams, add_known, may_skip, row_differences
+from aiprod_components.stages.block_cache import BlockRunner, Computed, Streams
 from aiprod_components.stages.shared_networks import load_once
 from aiprod_components.values import LatentGrid, VideoShape
 
@@ -74,11 +73,8 @@ class FlowNetwork:
         velocities = self._sound(self._backbone, pictures, sound, context, kept, self._joined(rows), _hears(rows))
         return [Predicted(*parts) for parts in zip(_clips(velocities.pictures, pictures.grid), _sounds(velocities.sound), strict=True)]
 
-    def predict_cached(self, rows: Sequence[Row], *, video: VideoShape, threshold: float, loras_of: LorasOf) -> list[Predicted]:
-        """Predict with the block cache. Each row decides for itself, and only those that cannot skip go through the later blocks.
-
-        With `threshold` 0 the plan has decided: a row with `computed` skips all blocks, and the others remember what these add.
-        """
+    def predict_cached(self, rows: Sequence[Row], runner: BlockRunner, *, video: VideoShape, loras_of: LorasOf) -> list[Predicted]:
+        """Predict rows that skip blocks or are remembered. Each row decides for itself, and only those that cannot skip are computed."""
         pictures, sound = self._picture_tokens(rows, video=video), self._sound_tokens(rows)
         context = self._context(rows, video=video)
         parts = [] if pictures is None else [(self._backbone, pictures)]
@@ -86,27 +82,21 @@ class FlowNetwork:
             parts.append((self._sound.sound, sound))
         with loras_of(range(len(rows))):
             entered, shared = zip(*(network.begin(tokens, context) for network, tokens in parts), strict=True)
-            first = self._first_block(rows, entered, shared) if threshold else entered
-        changed: Sequence[Streams] = row_differences(first, entered) if threshold else [()] * len(rows)
-        known = _skipping(rows, changed, threshold=threshold)
-        full, last = [number for number in range(len(rows)) if number not in known], ()
-        if full:
-            chosen = tuple(x[full] for x in first)
-            own_rows = [rows[number] for number in full]
-            own_shared = [own.select(full) for own in shared]
-            with loras_of(full):
-                opened = chosen if threshold else self._first_block(own_rows, chosen, own_shared)
-                last = self._after_first(own_rows, opened, own_shared, pictures, sound)
-            known |= {n: Computed(changed[n], added) for n, added in zip(full, row_differences(last, chosen), strict=True)}
-        computed = [known[number] for number in range(len(rows))]
-        streams = add_known(first, computed)
-        for stream, exact in zip(streams, last, strict=False):
-            stream[full] = exact  # taking the difference and adding it again would round
+            start = self._first_block(rows, entered, shared) if runner.threshold else entered
+        made: Streams = ()
+        if chosen := runner.choose_rows(entered, start, together=False):
+            own_rows = [rows[number] for number in chosen]
+            own_shared = [own.select(chosen) for own in shared]
+            made = tuple(x[chosen] for x in start)
+            with loras_of(chosen):
+                made = made if runner.threshold else self._first_block(own_rows, made, own_shared)
+                made = self._after_first(own_rows, made, own_shared, pictures, sound)
+        streams = runner.finish(made)
         with loras_of(range(len(rows))):
             velocities = [network.end(x, own) for (network, _), x, own in zip(parts, streams, shared, strict=True)]
         clips = [None] * len(rows) if pictures is None else _clips(velocities[0], pictures.grid)
         sounds = [None] * len(rows) if sound is None else _sounds(velocities[-1])
-        return [Predicted(*each) for each in zip(clips, sounds, computed, strict=True)]
+        return [Predicted(*each) for each in zip(clips, sounds, runner.computed, strict=True)]
 
     def _first_block(self, rows: Sequence[Row], entered: Streams, shared: Sequence[Shared]) -> Streams:
         """Apply the first block to the pictures and the sound of these rows."""
@@ -197,15 +187,6 @@ def load_sound_stream(family: AiprodFamily, name: str, *, device: torch.device) 
 def _hears(rows: Sequence[Row]) -> bool:
     """Return whether the pictures listen. They learned to follow a given sound; one that is made with them follows them."""
     return not any(row.sound.sigma.any() for row in rows if row.sound is not None)
-
-
-def _skipping(rows: Sequence[Row], changed: Sequence[Streams], *, threshold: float) -> dict[int, Computed]:
-    """Return what replaces the later blocks, by the number of each row that skips them. Synchronizes with the device once."""
-    known = {number: row.computed for number, row in enumerate(rows) if row.computed is not None}
-    if not known or not threshold:
-        return known
-    skips = may_skip([changed[number] for number in known], list(known.values()), threshold=threshold).cpu().tolist()
-    return dict(compress(known.items(), skips))
 
 
 def _clips(velocity: Float[Tensor, "B G C"], grid: tuple[int, int, int]) -> tuple[Float[Tensor, "1 C T H W"], ...]:

@@ -12,7 +12,7 @@ import torch.distributed as dist
 from torch import Tensor
 
 from aiprod_components.architectures.diffusers.builds import ROWS
-from aiprod_components.architectures.diffusers.cache import cached_pass, recorded_pass, route_blocks, skipped_pass
+from aiprod_components.architectures.diffusers.cache import route_blocks, running_blocks
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.architectures.diffusers.parts import load_part
 from aiprod_components.architectures.diffusers.sequence import share_tokens
@@ -27,7 +27,7 @@ from aiprod_components.families.division import BOTH, GUIDANCE
 from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.kernels.fused import plain_forms
 from aiprod_components.models.lora_fuser import LoraFuser
-from aiprod_components.stages.block_cache import Computed
+from aiprod_components.stages.block_cache import BlockRunner, Computed
 from aiprod_components.stages.rank_votes import agree, in_half
 from aiprod_components.stages.shared_networks import load_once
 from aiprod_components.stages.stage_loras import StageLoras
@@ -160,21 +160,11 @@ class Transformers:
         loras = self._loras[asked.transformer]
         uses = [use for use in asked.loras if family.lora_changes(use.name, asked.transformer)]
         loras.load(uses)
-        forward = partial(module, *asked.args, **asked.kwargs, return_dict=True)
-        shares = self._shares.get(asked.transformer)  # a request remembers all tokens, so that it can go on with other ranks
-        with loras.beside([uses]):
-            if family.options.cache:
-                with cached_pass(module, family.build, asked.computed, threshold=family.options.cache) as cached:
-                    return Predicted(forward().sample, cached.computed)
-            if asked.computed is not None:
-                (added,) = asked.computed.added
-                with skipped_pass(module, family.build, lambda: added if shares is None else shares.of(added, dim=1)):
-                    return Predicted(forward().sample)
-            if not asked.remembers:
-                return Predicted(forward().sample)
-            with recorded_pass(module, family.build) as recorded:
-                sample = forward().sample
-            return Predicted(sample, _as_computed(recorded.added if shares is None else shares.all_tokens(recorded.added)))
+        shares = self._shares.get(asked.transformer)
+        runner = BlockRunner([asked.computed], threshold=family.options.cache, remembers=asked.remembers, shares=shares)
+        with loras.beside([uses]), running_blocks(runner, module, family.build):
+            sample = module(*asked.args, **asked.kwargs, return_dict=True).sample
+        return Predicted(sample, None if runner.is_skipped else runner.computed[0])
 
 
 def _begin_alike(one: Asked, other: Asked) -> bool:

@@ -1,12 +1,17 @@
-"""Let a pass decide what its transformer calls as its blocks, so that it can skip some or keep their results."""
+"""Let a pass decide what a transformer of diffusers calls as its blocks, so that it can skip some or keep their results."""
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
+from functools import partial
 from typing import Any
 
-from torch import nn
+from torch import Tensor, nn
+
+from aiprod_components.stages.block_cache import BlockRunner, Streams
 
 Route = Callable[[Iterator[Any]], Iterator[Any]]  # the blocks -> what is called in their place
+# The arguments of a block that hold tokens. Given by place, the video's are the first and the prompt's the second.
+VIDEO, AUDIO, PROMPT = "hidden_states", "audio_hidden_states", "encoder_hidden_states"
 
 
 class RoutedBlocks(nn.ModuleList):
@@ -26,3 +31,54 @@ class RoutedBlocks(nn.ModuleList):
             yield
         finally:
             self._route = None
+
+
+@contextmanager
+def intercepted(lists: Sequence[RoutedBlocks], call: Callable[..., Any]) -> Iterator[None]:
+    """Replace each call of these blocks by `call(block, *args, **kwargs)` in the pass that is made inside."""
+    with ExitStack() as routes:
+        for each in lists:
+            routes.enter_context(each.routed(lambda blocks: (partial(call, block) for block in blocks)))
+        yield
+
+
+def running(
+    runner: BlockRunner, lists: Sequence[RoutedBlocks], *, returns: Sequence[str], entering: Callable[[Streams], Streams] = tuple
+) -> AbstractContextManager[None]:
+    """Let a runner skip or remember these blocks in the pass that is made inside.
+
+    `returns` names the arguments whose new values a block returns. `entering` may change what counts as the first block's input.
+    """
+    if runner.is_plain:
+        return nullcontext()
+    return intercepted(lists, _BlockCalls(runner, sum(map(len, lists)), returns, entering))
+
+
+class _BlockCalls:
+    """Answers a transformer's calls of its blocks. Skipped ones return their input, and only the last one's result counts."""
+
+    def __init__(self, runner: BlockRunner, count: int, returns: Sequence[str], entering: Callable[[Streams], Streams]) -> None:
+        self._runner = runner
+        self._count = count
+        self._returns = returns
+        self._entering = entering
+        self._streams = [name for name in returns if name != PROMPT]  # no layer after the blocks reads the prompt's tokens
+        self._called = 0
+        self._computes = not runner.is_skipped
+
+    def __call__(self, block: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+        tokens = given = dict(zip((VIDEO, PROMPT), args, strict=False)) | kwargs
+        if self._computes:
+            made = block(*args, **kwargs)
+            tokens = dict(zip(self._returns, (made,) if isinstance(made, Tensor) else made, strict=True))
+        self._called += 1
+        if self._called == 1:
+            entered = self._entering(self._streams_in(given))
+            self._computes = bool(self._runner.choose_rows(entered, self._streams_in(tokens) if self._runner.threshold else entered))
+        if self._called == self._count:
+            tokens |= zip(self._streams, self._runner.finish(self._streams_in(tokens)), strict=True)
+        results = tuple(tokens[name] for name in self._returns)
+        return results if len(results) > 1 else results[0]
+
+    def _streams_in(self, tokens: Mapping[str, Tensor]) -> Streams:
+        return tuple(tokens[name] for name in self._streams)

@@ -12,12 +12,12 @@ from jaxtyping import Float, UInt8
 from torch import Tensor
 
 from aiprod_components.architectures.hf.preview import fit_colours, load_colours
-from aiprod_components.architectures.ltx2.cache import Asked, BlockCache
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.latents import Normalization, audio_grid_of, grid_of
 from aiprod_components.architectures.ltx2.network import JointNetwork, Predicted, Row
 from aiprod_components.architectures.ltx2.state import (
     AUDIO_CHANNELS,
+    Asked,
     Drawn,
     JointState,
     Stream,
@@ -53,7 +53,7 @@ class _SteppingNetwork(JointNetwork):
         return take_steps(steps, partial(self.predict, video=states[0].video))
 
     def lighten(self, state: JointState) -> JointState:
-        return replace(state, block_cache=replace(state.block_cache, passes={})) if state.block_cache.passes else state
+        return replace(state, block_cache={}) if state.block_cache else state
 
 
 class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
@@ -129,7 +129,7 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
 
     def keep(self, state: JointState) -> TensorTree:
         """Keep what the cache's memory was computed from, and not the memory, which can have gigabytes."""
-        return keep(state, noise=state.noise_state, asked=state.block_cache.asked)
+        return keep(state, noise=state.noise_state, asked=state.asked)
 
     @torch.inference_mode()
     def resume(self, state: JointState, kept: TensorTree) -> JointState:
@@ -143,7 +143,7 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
             self._call_ranks("load_loras", state.loras)
             predicted = zip(rows, self._call_ranks("predict", rows, video=state.video), strict=True)
             passes |= {row.kind: each.computed for row, each in predicted if each.computed is not None}
-        return replace(resumed, noise_state=more["noise"].cpu(), block_cache=BlockCache(passes, asked))
+        return replace(resumed, noise_state=more["noise"].cpu(), block_cache=passes, asked=asked)
 
     @torch.inference_mode()
     def preview(self, before: JointState, after: JointState) -> UInt8[Tensor, "T h w 3"] | None:
@@ -210,8 +210,8 @@ class _RunningStep:
         self._points: list[Point] = []
         self._heading: Tensor | None = None
         self._momenta = [state.pictures.momentum, state.sound.momentum]
-        self._computed: dict[Pass, Computed] = dict(state.block_cache.passes)
-        self._asked: dict[Pass, Asked] = dict(state.block_cache.asked)
+        self._computed: dict[Pass, Computed] = dict(state.block_cache)
+        self._asked: dict[Pass, Asked] = dict(state.asked)
 
     @property
     def is_waiting(self) -> bool:
@@ -256,7 +256,8 @@ class _RunningStep:
             sound=sound,
             done=self._state.done + 1,
             noise_state=self._generator.get_state(),
-            block_cache=BlockCache(self._computed, self._asked),
+            block_cache=self._computed,
+            asked=self._asked,
             heading=self._heading,
         )
 

@@ -13,14 +13,13 @@ from torch import Tensor
 from torch.distributed import ProcessGroup
 
 from aiprod_components.architectures.hf.fuser import make_fuser
-from aiprod_components.architectures.hf.routed_blocks import RoutedBlocks
+from aiprod_components.architectures.hf.prepare import prepare_transformer
+from aiprod_components.architectures.hf.routed_blocks import AUDIO, VIDEO, RoutedBlocks, running
 from aiprod_components.architectures.hf.token_shares import Shares
 from aiprod_components.architectures.ltx2.blocks import fuse_blocks
-from aiprod_components.architectures.ltx2.cache import cached_pass, planned_pass
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.loading import load_transformer
 from aiprod_components.architectures.ltx2.parallel import share_tokens
-from aiprod_components.architectures.ltx2.prepare import prepare_transformer
 from aiprod_components.architectures.ltx2.rotations import fit_rotations
 from aiprod_components.architectures.ltx2.shared_blocks import SharedBlocks
 from aiprod_components.architectures.ltx2.state import Pinned
@@ -28,7 +27,7 @@ from aiprod_components.calls import LoraUse, Pass
 from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.kernels.fused import plain_forms
 from aiprod_components.models.lora_fuser import LoraFuser
-from aiprod_components.stages.block_cache import Computed
+from aiprod_components.stages.block_cache import BlockRunner, Computed
 from aiprod_components.stages.prepared_sampling import count_token_bytes
 from aiprod_components.stages.shared_networks import load_once
 from aiprod_components.stages.stage_loras import StageLoras
@@ -172,22 +171,22 @@ class JointNetwork:
             use_cross_timestep=self._family.version.cross_timestep,
             return_dict=False,
         )
-        computed = [row.computed for row in rows]
-        is_planned = any(row.remembers or self._is_skipped(row) for row in rows)
+        options, blocks = self._family.options, self._transformer.transformer_blocks
+        remembers = any(row.remembers for row in rows)
+        runner = BlockRunner([row.computed for row in rows], threshold=options.cache, remembers=remembers, shares=self._shares)
         with (
             self.loras.beside([(*self._always, *row.loras) for row in rows]),
             self._keeping(KEPT.get(rows[0].isolated)),
-            nullcontext() if is_planned else self._sharing(rows, shared),
-            plain_forms(self._family.options.reference),
-            planned_pass(self._transformer, computed, self._shares) if is_planned else cached_pass(self._transformer, computed) as cached,
+            plain_forms(options.reference),
+            self._sharing(rows, shared) if runner.is_plain else running(runner, [blocks], returns=(VIDEO, AUDIO)),
         ):
             pictures, sound = self._transformer(**arguments)
         velocities = zip(pictures.float().split(1), sound.float().split(1), strict=True)
-        return [Predicted(*each) for each in zip(velocities, cached.computed, strict=True)]
+        return [Predicted(*each) for each in zip(velocities, runner.computed, strict=True)]
 
     def _sharing(self, rows: list[Row], shared: SharedBlocks) -> AbstractContextManager[None]:
-        """Share blocks between passes, but not with `cache`: a resumed request computes each pass alone, and must get the same bits."""
-        if self._family.options.reference or self._family.options.cache:
+        """Share blocks between passes, unless they are remembered: a resumed request computes those alone, and must get the same bits."""
+        if self._family.options.reference:
             return nullcontext()
         if rows[0].kind == "perturbed":
             route = partial(shared.resuming, [row.request for row in rows])

@@ -1,13 +1,14 @@
 """Start a perturbed pass where it leaves the conditional one: the two are equal up to the first block that is perturbed."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
 import torch
 
-from aiprod_components.architectures.ltx2.cache import Block
 from aiprod_components.stages.block_cache import Streams
+
+Block = Callable[..., Streams]
 
 
 class SharedBlocks:

@@ -5,6 +5,7 @@ compared bit by bit: on the latent grid for drafts from text or a first frame (`
 included (`LTX2ConditionPipeline`, and stage 2). Stage 2 continues stage 1's random generator from `noise_state`.
 """
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import cast
 
@@ -13,14 +14,15 @@ from einops import repeat
 from jaxtyping import Float, UInt8
 from torch import Tensor
 
-from aiprod_components.architectures.ltx2.cache import BlockCache
 from aiprod_components.architectures.ltx2.latents import Normalization, audio_tokens_of, tokens_of
 from aiprod_components.calls import Denoise, DenoiseSound, Guide, LoraUse, Pass, Refine, Sampling, SoundPin
 from aiprod_components.diffusion.samplers import SAMPLERS, STOCHASTIC, Memory, Query, Step, advance
+from aiprod_components.stages.block_cache import Computed
 from aiprod_components.tensors import AudioLatents, Latents, PromptEmbeds
 from aiprod_components.values import LatentGrid, VideoShape
 
 AUDIO_CHANNELS, AUDIO_BINS = 8, 16  # of audio latents
+Asked = tuple[int, Tensor, Tensor, Tensor]  # the step in which a pass was asked for, and its pictures, sound and noise level
 
 
 @dataclass(frozen=True)
@@ -72,6 +74,8 @@ class JointState:
 
     Guides are tokens after those of the video. `positions` are each token's start and end in seconds and pixels. With `is_sound_alone`
     only the audio is wanted, and no pass lets it attend to the video. `heading` are the clean video tokens that the last step predicted.
+    `block_cache` has the last full pass of each kind, with the option `cache` or before a skipped pass. `asked` has what each was
+    computed from, which is small enough to be kept.
     """
 
     pictures: Stream
@@ -86,7 +90,8 @@ class JointState:
     video: VideoShape
     loras: tuple[LoraUse, ...]
     noise_state: UInt8[Tensor, "N"]
-    block_cache: BlockCache = field(default_factory=BlockCache)
+    block_cache: Mapping[Pass, Computed] = field(default_factory=dict[Pass, Computed])
+    asked: Mapping[Pass, Asked] = field(default_factory=dict[Pass, Asked])
     is_sound_alone: bool = False
     heading: Float[Tensor, "1 S C"] | None = None
 
@@ -106,7 +111,7 @@ class JointState:
     @property
     def remembered(self) -> dict[Pass, Tensor]:
         """What the blocks have added to the video's tokens in the passes that are remembered for skipping."""
-        return {kind: each.added[0] for kind, each in self.block_cache.passes.items()}
+        return {kind: each.added[0] for kind, each in self.block_cache.items()}
 
     @property
     def generator(self) -> torch.Generator:

@@ -14,11 +14,11 @@ from einops import rearrange
 from jaxtyping import Float
 from torch import Tensor, nn
 
+from aiprod_components.architectures.hf.prepare import prepare_transformer
 from aiprod_components.architectures.hf.training import check_in_diffusers, place_for_training, save_transformer
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.latents import Normalization, audio_grid_of, audio_tokens_of, tokens_of
 from aiprod_components.architectures.ltx2.network import TIMESTEPS
-from aiprod_components.architectures.ltx2.prepare import prepare_transformer
 from aiprod_components.architectures.ltx2.state import AUDIO_CHANNELS, guide_positions
 from aiprod_components.calls import Guide
 from aiprod_components.families.training import NOTHING_GIVEN, Placement, SoundTokens, Training

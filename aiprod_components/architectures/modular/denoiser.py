@@ -128,7 +128,7 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
         return TensorTree.of(kept if state.added_at is None else kept | {"added_at": vars(state.added_at)})
 
     def resume(self, state: LoopState, kept: TensorTree) -> LoopState:
-        """Return the kept state. Before a skipped pass this takes a step, to compute what was remembered."""
+        """Return the kept state. With `cache` or before a skipped pass this takes a step, to compute what was remembered."""
         values = kept.open(CPU)
         if "added_at" in values:
             (state,) = self.step([replace(state, point=self._open_point(values["added_at"]))])

@@ -158,6 +158,8 @@ class ModularFamily(FolderFamily):
         if stage in ("denoiser", "vae_decoder") and self.kind.tuning is None:
             work = "tokens" if stage == "denoiser" else "tiles"
             return f"ranks cannot divide the {work} of {self.kind.title}; leave placement_group_bundles out"
+        if stage == "denoiser" and self.options.cache:  # ranks that round differently could decide differently
+            return "cache and ranks do not go together; leave out cache or placement_group_bundles"
         return super().sharing_fault(stage)
 
     @property

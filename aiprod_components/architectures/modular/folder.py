@@ -32,6 +32,8 @@ def make(name: str, weights: str, options: ModularOptions) -> ModularFamily:
     workflow = options.workflow or next(iter(kind.workflows))
     if workflow not in kind.workflows:
         raise ConfigError(f"workflow {workflow!r} is unknown; it is one of {', '.join(kind.workflows)}")
+    if options.cache and kind.tuning is None:
+        raise ConfigError(f"cache cannot skip the blocks of {kind.title}; leave it out")
     folder, hub = open_folder(weights, takes_modular=True)
     text_folder = None if options.text_model is None else fetch_folder(options.text_model, with_weights=False)
     if text_folder is None and not (folder / "text_encoder").is_dir():

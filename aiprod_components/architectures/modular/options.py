@@ -17,7 +17,7 @@ SPARSITY = "For FastH3: the share of the video's keys that attention skips, inst
 QKV_LAYOUT = "The order of the rows of qkv_proj in a single file of H3: stacked (ComfyUI's) or interleaved by head (the official one)."
 OFFLOAD_CONDITIONING = "conditioning does so only with the text encoder, and with the layers that make H3's modulations."
 STACKED, INTERLEAVED = "stacked", "interleaved"
-NOT_OFFERED = ("tiling", "compile", "cache", "transformer_2")
+NOT_OFFERED = ("tiling", "compile", "transformer_2")
 
 
 @dataclass(frozen=True)

@@ -1,13 +1,13 @@
 """the tokens before a transformer's first block -> this rank's share through all blocks, or through none -> the tokens after the last
 
-All ranks compute the few layers around the blocks for all tokens. So what a request remembers for a skipped pass (`calls/skips.py`) is
+All ranks compute the few layers around the blocks for all tokens. So what a request remembers (`stages/block_cache.py`) is
 whole on each, and it can go on with other ranks.
 """
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
 from functools import partial
+from itertools import islice
 from typing import Any, Protocol
 
 import torch.distributed as dist
@@ -16,6 +16,7 @@ from torch import Tensor
 from aiprod_components.architectures.hf.routed_blocks import RoutedBlocks
 from aiprod_components.architectures.hf.token_shares import Shares, check_heads
 from aiprod_components.architectures.modular.inputs import Values
+from aiprod_components.stages.block_cache import BlockRunner
 
 
 class Tuning(Protocol):
@@ -42,14 +43,6 @@ class Tuning(Protocol):
         ...
 
 
-@dataclass
-class BlockPass:
-    """A pass that is given what its blocks have `added` skips them. Another that `remembers` has that afterwards."""
-
-    added: Tensor | None = None
-    remembers: bool = False
-
-
 class Passes:
     """The passes of a transformer that has been placed."""
 
@@ -70,19 +63,16 @@ class Passes:
             self._tuning.share_attention(block, self._shares)
 
     @contextmanager
-    def making(self, block_pass: BlockPass, values: Values, *, grid: tuple[int, ...]) -> Iterator[None]:
+    def making(self, runner: BlockRunner, values: Values, *, grid: tuple[int, ...]) -> Iterator[None]:
         """Make this pass in the transformer's call inside."""
         self._tuning.begin_pass(self._transformer, values, grid=grid)
-        with self._blocks.routed(lambda blocks: iter([partial(self._take, block_pass, blocks)])):
+        with self._blocks.routed(lambda blocks: iter([partial(self._take, runner, blocks)])):
             yield
 
-    def _take(self, block_pass: BlockPass, blocks: Iterator[Any], tokens: Tensor, *arguments: Any) -> Tensor:
-        if block_pass.added is not None:
-            return tokens + block_pass.added
-        made = self._compute(blocks, tokens, arguments)
-        if block_pass.remembers:
-            block_pass.added = made - tokens
-        return made
+    def _take(self, runner: BlockRunner, blocks: Iterator[Any], tokens: Tensor, *arguments: Any) -> Tensor:
+        start = self._compute(islice(blocks, 1), tokens, arguments) if runner.threshold else tokens
+        made = (self._compute(blocks, start, arguments),) if runner.choose_rows((tokens,), (start,)) else ()
+        return runner.finish(made)[0]
 
     def _compute(self, blocks: Iterator[Any], tokens: Tensor, arguments: tuple[Any, ...]) -> Tensor:
         if (shares := self._shares) is not None:

@@ -16,10 +16,11 @@ from aiprod_components.architectures.modular.family import ModularFamily
 from aiprod_components.architectures.modular.inputs import Values
 from aiprod_components.architectures.modular.loops import Latents, Named
 from aiprod_components.architectures.modular.networks import load_transformer
-from aiprod_components.architectures.modular.passes import BlockPass, Passes
+from aiprod_components.architectures.modular.passes import Passes
 from aiprod_components.calls import Pass, Sample
 from aiprod_components.calls.skips import Skips
 from aiprod_components.kernels.fused import plain_forms
+from aiprod_components.stages.block_cache import BlockRunner, Computed
 from aiprod_components.stages.stage_loras import StageLoras
 
 PASS: Pass = "conditional"  # the only one of a step
@@ -40,7 +41,7 @@ class LoopState:
 
     fixed     the values that no step changes
     heading   the clean latents that the last step predicted
-    added     what the transformer's blocks have added to its tokens, if the next step needs that
+    computed  the last full pass, with the option `cache` or before a skipped pass
     added_at  the point from which a step computes that again
     """
 
@@ -53,7 +54,7 @@ class LoopState:
     total: int
     point: Point
     heading: Latents | None = None
-    added: Tensor | None = None
+    computed: Computed | None = None
     added_at: Point | None = None
     rows: int = 1
 
@@ -63,7 +64,7 @@ class LoopState:
 
     @property
     def remembered(self) -> Mapping[Pass, Tensor]:
-        return {} if self.added is None else {PASS: self.added}
+        return {} if self.computed is None else {PASS: self.computed.added[0]}
 
 
 class Stepper:
@@ -87,25 +88,28 @@ class Stepper:
         return [self._step(state) for state in states]
 
     def lighten(self, state: LoopState) -> LoopState:
-        return state if state.added is None else replace(state, added=None)
+        return state if state.computed is None else replace(state, computed=None)
 
     @torch.inference_mode()
     def _step(self, state: LoopState) -> LoopState:
         skips = state.call.schedule.skips or Skips()
-        is_skipped = skips.has(state.done, PASS) and state.added is not None
-        block_pass = BlockPass(state.added if is_skipped else None, remembers=skips.remembers(state.done, PASS))
+        threshold = self._family.options.cache
+        known = state.computed if threshold or skips.has(state.done, PASS) else None
+        remembers = bool(threshold) or skips.remembers(state.done, PASS)
+        runner = BlockRunner([known], threshold=threshold, remembers=remembers)
         grid = self._family.grid.shape_of(state.call.video)[1:]
         self._loras.load(state.call.loras)
         with (
             plain_forms(self._family.options.reference),
             self._loras.beside([state.call.loras]),
             self._modulated(state),
-            nullcontext() if self._passes is None else self._passes.making(block_pass, state.fixed, grid=grid),
+            nullcontext() if self._passes is None else self._passes.making(runner, state.fixed, grid=grid),
         ):
             after = self._run_loop_step(state)
-        if not block_pass.remembers:
-            return replace(after, added=None, added_at=None)
-        return after if is_skipped else replace(after, added=block_pass.added, added_at=state.point)
+        if not remembers:
+            return replace(after, computed=None, added_at=None)
+        (computed,) = runner.computed
+        return after if computed is known else replace(after, computed=computed, added_at=state.point)
 
     def _modulated(self, state: LoopState) -> AbstractContextManager[None]:
         modulations = getattr(self.transformer, "modulations", None)

@@ -70,7 +70,7 @@ def test_both_passes_of_a_wan_step_reach_the_transformers_at_once(folder_of, mon
 
 def test_a_batch_may_have_requests_on_both_sides_of_the_boundary(folder_of):
     served = Served(folder_of("wan-2.2-a14b"))
-    denoiser, calls = served.stages["denoiser"], [draft_of(served, boundary_ratio=ratio, guidance_scale_2=1) for ratio in (0, 1)]
+    denoiser, calls = served.stages["denoiser"], [draft_of(served, boundary_ratio=ratio, guidance_scale_2=2) for ratio in (0, 1)]
     states = [denoiser.start(call) for call in calls]
     for _ in range(4):
         states = denoiser.step(states)

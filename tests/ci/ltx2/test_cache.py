@@ -1,5 +1,6 @@
 """First-block caching: when blocks are skipped, what is remembered, and how close results stay."""
 
+import math
 import weakref
 from collections import Counter
 from collections.abc import Callable
@@ -11,17 +12,15 @@ from typing import Any, cast
 import pytest
 import torch
 import yaml
-from torch import Tensor
-from torch.utils._python_dispatch import TorchDispatchMode
+from torch.overrides import TorchFunctionMode
 
-from aiprod_components.architectures.ltx2.cache import BlockCache, CachedBlocks, CachedPass
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.options import LTX2Options
 from aiprod_components.architectures.ltx2.state import JointState
 from aiprod_components.calls import LoraUse, Pass
 from aiprod_components.errors import CancelledError, ConfigError
 from aiprod_components.stages.base import run_steps
-from aiprod_components.stages.block_cache import Computed, Streams
+from aiprod_components.stages.block_cache import BlockRunner, Computed, Streams
 from aiprod_components.tensors import Latents
 from deployments.config.serve_config import check_config
 from deployments.config.settings import FamilyArgs
@@ -99,7 +98,7 @@ def test_a_pass_that_skips_the_first_blocks_attention_is_held_against_its_own_ki
     assert same(plain.run(**fields), some.run(**fields))
     (state,) = some.step(some.start(**fields))
     assert state.sampling.guidance.stg_blocks == (0,)
-    first = {kind: computed.changed[0] for kind, computed in state.block_cache.passes.items()}
+    first = {kind: computed.changed[0] for kind, computed in state.block_cache.items()}
     assert first.keys() == {*KINDS} and not torch.equal(first["perturbed"], first["conditional"])
 
 
@@ -130,7 +129,7 @@ def test_members_of_a_batch_join_and_leave_with_their_own_memory(cached: Cached)
     assert here.runs - runs == Counter({0: 6}) and own_memory(first) and own_memory(second)
     alone = cached(ALL)
     (once,) = alone.step(alone.start(1))
-    (twice,) = alone.step(replace(once, block_cache=BlockCache()))
+    (twice,) = alone.step(replace(once, block_cache={}))
     assert near(first, *alone.step(twice))
     late = alone.start(2)
     for _ in range(3):
@@ -145,7 +144,7 @@ def near(one: JointState, other: JointState) -> bool:
 
 
 def own_memory(state: JointState) -> bool:
-    tensors = [tensor for computed in state.block_cache.passes.values() for part in (computed.changed, computed.added) for tensor in part]
+    tensors = [tensor for computed in state.block_cache.values() for part in (computed.changed, computed.added) for tensor in part]
     return all(tensor.untyped_storage().nbytes() == tensor.numel() * tensor.element_size() for tensor in tensors)
 
 
@@ -161,7 +160,7 @@ def test_what_was_remembered_ends_with_its_request(last: int, cached: Cached):
     here, kept = cached(SOME), list[weakref.ref[Computed]]()
 
     def watch(_before: JointState, after: JointState) -> None:
-        kept.extend(map(weakref.ref, after.block_cache.passes.values()))
+        kept.extend(map(weakref.ref, after.block_cache.values()))
 
     try:
         run_steps(here.stage, here.call(), Progress(stop_at=last), watch=watch)
@@ -173,7 +172,7 @@ def test_what_was_remembered_ends_with_its_request(last: int, cached: Cached):
 def test_a_state_without_its_memory_goes_on_cold(cached: Cached):
     here, plain = cached(ALL), cached(0)
     (state,) = here.step(here.start())
-    arrived = replace(state, block_cache=BlockCache())
+    arrived = replace(state, block_cache={})
     ((restored,), (computed,)) = cached(ALL).step(arrived), plain.step(arrived)
     assert torch.equal(restored.pictures.x, computed.pictures.x) and torch.equal(restored.sound.x, computed.sound.x)
     (warm,) = here.step(state)
@@ -188,60 +187,51 @@ def streams_of(*rows: float) -> Streams:
     return tokens.expand(-1, 3, 2).clone(), 10 * tokens.expand(-1, 2, 1)
 
 
-def through(course: CachedPass, given: Streams, threshold: float, factors: tuple[float, ...] = (2.0, 3.0, 4.0)) -> tuple[Streams, int]:
-    """What comes out of blocks that multiply, and how many were asked."""
-    computed: list[float] = []
-
-    def multiply(factor: float, hidden_states: Tensor, audio_hidden_states: Tensor) -> Streams:
-        computed.append(factor)
-        return factor * hidden_states, factor * audio_hidden_states
-
-    blocks = [lambda factor=factor, **tokens: multiply(factor, **tokens) for factor in factors]
-    for block in course.through(blocks, threshold=threshold):
-        given = block(hidden_states=given[0], audio_hidden_states=given[1])
-    return given, len(computed)
+def through(computed, given, factors=(2.0, 3.0, 4.0)):
+    """Return what blocks that multiply make, the rows for which all were computed, and what the rows remember."""
+    runner = BlockRunner(computed, threshold=0.5, remembers=False)
+    start = tuple(factors[0] * stream for stream in given)
+    rows = runner.choose_rows(given, start)
+    made = runner.finish(tuple(math.prod(factors[1:]) * stream[rows] for stream in start))
+    return made, rows, runner.computed
 
 
 def test_each_row_gets_what_its_own_blocks_added():
-    course = CachedPass([None, None])
-    (pictures, _), asked_for = through(course, streams_of(1.0, 5.0), threshold=0.5)
-    assert asked_for == 3 and pictures[:, 0, 0].tolist() == [24.0, 120.0]
-    again = CachedPass(course.computed)
-    (pictures, sound), asked_for = through(again, streams_of(1.1, 5.1), threshold=0.5)
-    assert asked_for == 1 and again.computed == course.computed
+    (pictures, _), rows, computed = through([None, None], streams_of(1.0, 5.0))
+    assert rows == [0, 1] and pictures[:, 0, 0].tolist() == [24.0, 120.0]
+    (pictures, sound), rows, again = through(computed, streams_of(1.1, 5.1))
+    assert rows == [] and again == computed
     # Twice what goes in, and 24 - 2 times of what went in before.
     assert pictures[:, 0, 0].tolist() == pytest.approx([2.2 + 22.0, 10.2 + 110.0])
     assert torch.allclose(sound[:, 0, 0], 10 * pictures[:, 0, 0])
-    swapped, asked_for = through(CachedPass(course.computed[::-1]), streams_of(5.0, 1.0), threshold=0.5)
-    assert asked_for == 1 and swapped[0][:, 0, 0].tolist() == [120.0, 24.0]
+    (pictures, _), rows, _ = through(computed[::-1], streams_of(5.0, 1.0))
+    assert rows == [] and pictures[:, 0, 0].tolist() == [120.0, 24.0]
 
 
-@pytest.mark.parametrize("rows", [(1.0, 9.0), (9.0, 5.0), (float("nan"), 5.0)])
-def test_all_are_computed_where_one_has_changed_too_much(rows: tuple[float, float]):
-    course = CachedPass([None, None])
-    through(course, streams_of(1.0, 5.0), threshold=0.5)
-    _, asked_for = through(course, streams_of(*rows), threshold=0.5)
-    assert asked_for == 3
+@pytest.mark.parametrize("values", [(1.0, 9.0), (9.0, 5.0), (float("nan"), 5.0)])
+def test_all_are_computed_where_one_has_changed_too_much(values: tuple[float, float]):
+    *_, computed = through([None, None], streams_of(1.0, 5.0))
+    _, rows, _ = through(computed, streams_of(*values))
+    assert rows == [0, 1]
 
 
 @pytest.mark.parametrize("stream", [0, 1])
 def test_both_streams_must_be_near(stream: int):
-    course = CachedPass([None])
-    through(course, streams_of(1.0), threshold=0.5)
+    *_, computed = through([None], streams_of(1.0))
     (pictures, sound) = streams_of(1.0)
-    _, asked_for = through(course, (3 * pictures, sound) if stream == 0 else (pictures, 3 * sound), threshold=0.5)
-    assert asked_for == 3
+    _, rows, _ = through(computed, (3 * pictures, sound) if stream == 0 else (pictures, 3 * sound))
+    assert rows == [0]
 
 
-class Looks(TorchDispatchMode):
-    """How often a number is fetched from the device."""
+class Looks(TorchFunctionMode):
+    """How often numbers are fetched from the device."""
 
     def __init__(self) -> None:
         super().__init__()
         self.count = 0
 
-    def __torch_dispatch__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
-        self.count += func in (torch.ops.aten._local_scalar_dense.default, torch.ops.aten.is_nonzero.default, torch.ops.aten.item.default)
+    def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        self.count += func in (torch.Tensor.item, torch.Tensor.tolist, torch.Tensor.__bool__)
         return func(*args, **(kwargs or {}))
 
 
@@ -280,12 +270,11 @@ def test_a_config_with_ranks_is_refused_as_well(folder_of: FolderOf, tmp_path: P
         check_config(tmp_path / "config.yaml")
 
 
-def test_without_a_cache_the_transformer_has_none(cached: Cached):
+def test_without_a_cache_nothing_is_remembered(cached: Cached):
     plain, other = cached(0, reference=True), cached(SOME)
-    assert not isinstance(plain.transformer.transformer_blocks, CachedBlocks)
     assert plain.transformer.state_dict().keys() == other.transformer.state_dict().keys()
     (state,) = plain.step(plain.start())
-    assert state.block_cache == BlockCache()
+    assert not state.block_cache and not state.asked
 
 
 @pytest.mark.slow

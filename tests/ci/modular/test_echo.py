@@ -10,7 +10,7 @@ from aiprod_components.architectures.hf import preview
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.catalogue import CATALOGUE
 from aiprod_components.devices import CPU
-from aiprod_components.errors import CancelledError, CheckpointError, InvalidRequestError
+from aiprod_components.errors import CancelledError, CheckpointError, ConfigError, InvalidRequestError
 from aiprod_components.local import NoProgress
 from aiprod_components.media.footage import probe_footage
 from aiprod_components.stages import make_stage
@@ -164,6 +164,11 @@ def test_a_refusal_names_the_limit_of_this_model(served_echo):
         served_echo.read(reference_images=[sent(ONE)] * 10)
     with pytest.raises(InvalidRequestError, match="must be 8 steps"):
         served_echo.read(num_inference_steps=4)
+
+
+def test_the_block_cache_is_refused(echo):
+    with pytest.raises(ConfigError, match="cache"):
+        make_family("it", weights=str(echo), cache=0.1)
 
 
 def test_a_folder_without_its_text_encoder_names_the_way_out(echo_apart):

@@ -63,9 +63,7 @@ def test_it_offers_no_stills_and_skips_passes_only_with_a_table(served):
     assert not makes_stills(family) and "aiprod calibrate" in warning
 
 
-@pytest.mark.parametrize(
-    "args", [{"cache": 0.1}, {"compile": True}, {"tiling": "never"}, {"transformer_2": "a.safetensors"}, {"workflow": "all"}]
-)
+@pytest.mark.parametrize("args", [{"compile": True}, {"tiling": "never"}, {"transformer_2": "a.safetensors"}, {"workflow": "all"}])
 def test_an_option_that_it_lacks_is_refused(args, h3):
     with pytest.raises(ConfigError, match=next(iter(args))):
         make_family("it", weights=str(h3), **args)

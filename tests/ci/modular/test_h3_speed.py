@@ -72,6 +72,28 @@ def test_a_skipped_pass_adds_what_the_blocks_added_last_also_after_resuming(fast
     assert torch.equal(denoiser.finish(state).data, whole.data)
 
 
+def test_the_block_cache_adds_what_the_later_blocks_added_also_after_resuming(h3, original):
+    _, second, *others = original.transformer.transformer_blocks
+    with replacing_results(second, (second, *others)[-1], ["c---"], streams={0: "hidden_states"}):
+        expected = run_original(original, num_inference_steps=5)
+    cached = Served(h3, cache=1e9)  # skips whenever it remembers
+    call, denoiser = draft_of(cached, **BODY | {"num_inference_steps": 4}), cached.stages["denoiser"]
+    assert_near(whole := denoiser.run(call, NoProgress()), expected)
+
+    state = denoiser.start(call)
+    while state.done < state.total:
+        (state,) = denoiser.step([state])
+        state = denoiser.resume(denoiser.start(call), denoiser.keep(state))
+    assert torch.equal(denoiser.finish(state).data, whole.data)
+    assert "cache" in cached.family.sharing_fault("denoiser")
+
+
+def test_a_threshold_below_every_change_changes_no_bit(h3, fast):
+    call = draft_of(fast, **BODY)
+    careful, plain = (each.stages["denoiser"].run(call, NoProgress()) for each in (Served(h3, cache=1e-9), fast))
+    assert torch.equal(careful.data, plain.data)
+
+
 @pytest.mark.slow
 def test_a_fast_video_and_its_last_preview_come_from_the_tiny_decoder(fast):
     denoiser = fast.stages["denoiser"]
