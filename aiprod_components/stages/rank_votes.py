@@ -1,6 +1,7 @@
 """Let ranks leave a call together when one of them cannot go on.
 
-A rank that runs out of device memory or refuses the call tells the others before their next exchange (`agree`).
+A rank that runs out of device memory or refuses the call tells the others at their next vote (`agree`).
+They vote before each exchange, or once for all those of a pass that they know (`promised_exchanges.py`).
 """
 
 from collections.abc import Callable
@@ -8,9 +9,11 @@ from typing import TypeVar
 
 import torch
 import torch.distributed as dist
+from torch import Tensor
 
 from aiprod_components.errors import AiprodError, HalfRefusalError, RankRefusalError
 from aiprod_components.full_memory import has_allocator_refused
+from aiprod_components.stages.promised_exchanges import Exchange
 from aiprod_components.stages.subgroups import Subgroup, computing_subgroup, computing_with
 
 T = TypeVar("T")
@@ -27,19 +30,48 @@ def agree(group: dist.ProcessGroup | None = None) -> None:
 
     Between this and the exchange no rank may take device memory. The vote goes from host to host, so it does not wait for the device.
     """
+    _settle()
     if (worst := _vote(group, WELL)) == FULL:
         raise RankMemoryError("another rank ran out of device memory")
     if worst == REFUSES:
         raise RankRefusalError("another rank refused the call, as when a LoRA is replaced while the ranks read it; try again")
 
 
+def all_to_all(group: dist.ProcessGroup, parts: Tensor, *, sent: list[int], received: list[int]) -> Tensor:
+    """Send so many rows to each rank, and return those received. Raises as `agree` does.
+
+    They may be meaningless until the ranks have agreed again.
+    """
+    exchange = Exchange(tuple(sent), tuple(received), tuple(parts.shape[1:]), parts.dtype)
+    parts = parts.contiguous()
+    out = parts.new_empty(sum(received), *exchange.row)
+    subgroup = computing_subgroup()
+    if subgroup is None or subgroup.group is not group:
+        agree(group)
+    elif not subgroup.exchanges.take(exchange):
+        following = subgroup.exchanges.foresee(parts.device)
+        agree(group)
+        subgroup.exchanges.promise(following)
+    exchange.run(group, parts, out)
+    return out
+
+
 def together(subgroup: Subgroup, work: Callable[[], T]) -> T:
     """Do this rank's part of a call. Its failure answers the others' next `agree`; the last one is at the call's end."""
-    group = subgroup.group
     try:
         with computing_with(subgroup):
-            _connect(subgroup)
-            answer = work()
+            answer = _work_and_agree(subgroup, work)
+        subgroup.exchanges.learn()
+        return answer
+    finally:
+        subgroup.exchanges.end_call()
+
+
+def _work_and_agree(subgroup: Subgroup, work: Callable[[], T]) -> T:
+    group = subgroup.group
+    try:
+        _connect(subgroup)
+        answer = work()
     except (RuntimeError, AiprodError) as error:
         if type(error) in (RankMemoryError, RankRefusalError):  # all know it
             raise
@@ -47,6 +79,7 @@ def together(subgroup: Subgroup, work: Callable[[], T]) -> T:
         is_full = has_allocator_refused(error)
         if not is_full and not isinstance(error, AiprodError):
             raise
+        _settle()
         if _vote(group, FULL if is_full else REFUSES) == FULL:
             raise RankMemoryError(str(error.__cause__ or error)) from error
         raise
@@ -58,12 +91,19 @@ def in_half(work: Callable[[], T]) -> T:
     """Do this rank's part of some work with its half of the computing ranks. The other half learns of a failure at its next `agree`."""
     whole = computing_subgroup()
     assert whole is not None, "only ranks divide work"
+    agree(whole.group)  # a rank that has failed before would never join its half
     try:
         return together(whole.of_size(whole.group.size() // 2), work)
     except RankMemoryError as error:
         raise torch.OutOfMemoryError(str(error)) from None
     except RankRefusalError as error:
         raise HalfRefusalError(error.message) from None
+
+
+def _settle() -> None:
+    """Make the exchanges that this rank has promised, for which the others may be waiting."""
+    if (subgroup := computing_subgroup()) is not None:
+        subgroup.exchanges.settle(subgroup.group)
 
 
 def _vote(group: dist.ProcessGroup | None, own: int) -> int:

@@ -4,13 +4,14 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import timedelta
 from typing import cast
 
 import torch
 import torch.distributed as dist
 
+from aiprod_components.stages.promised_exchanges import PromisedExchanges
 from aiprod_components.stages.subgroup_sizes import subgroup_sizes, subgroups_of
 
 
@@ -22,6 +23,7 @@ class Subgroup:
     device: torch.device
     smaller: "Subgroup | None"
     is_connected: bool = False
+    exchanges: PromisedExchanges = field(default_factory=PromisedExchanges)
 
     def descend(self) -> Iterator["Subgroup"]:
         """Yield this subgroup and all smaller ones."""

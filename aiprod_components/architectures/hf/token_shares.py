@@ -13,7 +13,7 @@ from jaxtyping import Float
 from torch import Tensor
 
 from aiprod_components.errors import ConfigError, InvalidRequestError
-from aiprod_components.stages.rank_votes import agree
+from aiprod_components.stages.rank_votes import all_to_all
 from aiprod_components.stages.subgroups import computing_subgroup
 
 Rotation = tuple[Tensor, Tensor]  # cosines and sines
@@ -35,9 +35,10 @@ class Shares:
         return self.sizes[self.group.rank()]
 
     def divide(self, tokens: int) -> None:
-        """Divide the tokens evenly. Raises InvalidRequestError when there are fewer tokens than ranks."""
+        """Begin a pass, and divide its tokens evenly. Raises InvalidRequestError when there are fewer tokens than ranks."""
         if (subgroup := computing_subgroup()) is not None:
             self.group = subgroup.group
+            subgroup.exchanges.begin_pass()
         if tokens < self.ranks:
             raise InvalidRequestError(f"{tokens} tokens are too few for {self.ranks} ranks to share; ask for a larger or a longer video")
         each, over = divmod(tokens, self.ranks)
@@ -82,12 +83,7 @@ class Shares:
 # Compiled code would take memory for the exchange after the ranks have agreed.
 @torch.compiler.disable()  # pyright: ignore[reportUntypedFunctionDecorator]
 def _exchange(group: dist.ProcessGroup, parts: Tensor, *, sent: list[int], received: list[int]) -> Tensor:
-    if group.size() == 1:
-        return parts
-    parts, out = parts.contiguous(), parts.new_empty(sum(received), *parts.shape[1:])
-    agree(group)
-    dist.all_to_all_single(out, parts, received, sent, group=group)
-    return out
+    return parts if group.size() == 1 else all_to_all(group, parts, sent=sent, received=received)
 
 
 def check_heads(heads: int, *, ranks: int) -> None:
