@@ -229,12 +229,3 @@ def last_step(call: object, state: StepState) -> int:
 def end_steps(stage: SteppedStage[Any, S, R], call: object, before: S, after: S) -> R:
     """Return the answer to a call, from the states before and after its last step."""
     return cast(PausingStage[Any, S, R], stage).foresee(before, after) if isinstance(call, Pause) else stage.finish(after)
-
-
-def take_steps(steps: Sequence[Any], predict: Callable[[list[Any]], Iterable[Any]]) -> list[Any]:
-    """Take the steps of several requests together: what their samplers ask goes through the network as rows of one batch."""
-    while waiting := [step for step in steps if step.is_waiting]:
-        predicted = iter(predict([row for step in waiting for row in step.rows()]))
-        for step in waiting:
-            step.answer({kind: next(predicted) for kind in step.passes})
-    return [step.result() for step in steps]

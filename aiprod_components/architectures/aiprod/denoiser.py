@@ -16,7 +16,7 @@ from jaxtyping import Float, UInt8
 from torch import Tensor
 
 from aiprod_components.architectures.aiprod.family import AiprodFamily
-from aiprod_components.architectures.aiprod.network import FlowNetwork, Predicted, Row, load_backbone, load_sound_stream
+from aiprod_components.architectures.aiprod.network import FlowNetwork, Row, load_backbone, load_sound_stream
 from aiprod_components.architectures.aiprod.state import FlowState, first_noise, start_flow
 from aiprod_components.architectures.aiprod.step import RunningStep
 from aiprod_components.calls import ChooseDraft, Denoise, DenoiseSound, LoraUse, Pause, Refine
@@ -26,9 +26,10 @@ from aiprod_components.kernels.fused import plain_forms
 from aiprod_components.matmul_precision import TF32, matmul_precision
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.models.backbone import HybridBackbone
-from aiprod_components.stages.base import Progress, run_steps, take_steps
+from aiprod_components.stages.base import Progress, run_steps
 from aiprod_components.stages.block_cache import BlockRunner, Computed
 from aiprod_components.stages.draft_scores import choose_draft
+from aiprod_components.stages.guided_step import Predicted, take_steps
 from aiprod_components.stages.kept_state import keep, resume
 from aiprod_components.stages.prepared_sampling import PreparedSampling, PreparesSampling, count_token_bytes
 from aiprod_components.stages.shared_networks import load_shared

@@ -23,6 +23,7 @@ from aiprod_components.models.backbone import Context, HybridBackbone, Shared, T
 from aiprod_components.models.lora_fuser import LoraFuser
 from aiprod_components.models.sound_stream import Moments, SoundStream, sound_tokens_of
 from aiprod_components.stages.block_cache import BlockRunner, Computed, Streams
+from aiprod_components.stages.guided_step import Predicted
 from aiprod_components.stages.shared_networks import load_once
 from aiprod_components.values import LatentGrid, VideoShape
 
@@ -45,14 +46,6 @@ class Row(NamedTuple):
     computed: Computed | None = None  # what the block cache remembers of this kind of pass; without that cache, the pass is skipped
     group: int = 1  # consecutive tokens of the pictures that share a noise level
     remembers: bool = False  # whether the next step skips this kind of pass
-
-
-class Predicted(NamedTuple):
-    """The velocities of a row, and what the block cache remembers of it afterwards."""
-
-    pictures: Float[Tensor, "1 C T H W"] | None
-    sound: Float[Tensor, "1 A L 1"] | None
-    computed: Computed | None = None
 
 
 class FlowNetwork:

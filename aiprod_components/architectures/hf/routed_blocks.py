@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from functools import partial
+from operator import itemgetter
 from typing import Any
 
 from torch import Tensor, nn
@@ -77,8 +78,7 @@ class _BlockCalls:
             self._computes = bool(self._runner.choose_rows(entered, self._streams_in(tokens) if self._runner.threshold else entered))
         if self._called == self._count:
             tokens |= zip(self._streams, self._runner.finish(self._streams_in(tokens)), strict=True)
-        results = tuple(tokens[name] for name in self._returns)
-        return results if len(results) > 1 else results[0]
+        return itemgetter(*self._returns)(tokens)  # a single one is no tuple
 
     def _streams_in(self, tokens: Mapping[str, Tensor]) -> Streams:
         return tuple(tokens[name] for name in self._streams)

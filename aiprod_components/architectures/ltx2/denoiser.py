@@ -8,13 +8,13 @@ from dataclasses import replace
 from functools import partial
 
 import torch
-from jaxtyping import Float, UInt8
+from jaxtyping import UInt8
 from torch import Tensor
 
 from aiprod_components.architectures.hf.preview import fit_colours, load_colours
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.latents import Normalization, audio_grid_of, grid_of
-from aiprod_components.architectures.ltx2.network import JointNetwork, Predicted, Row
+from aiprod_components.architectures.ltx2.network import JointNetwork
 from aiprod_components.architectures.ltx2.state import (
     AUDIO_CHANNELS,
     Asked,
@@ -26,15 +26,14 @@ from aiprod_components.architectures.ltx2.state import (
     start_joint,
     start_sound,
 )
-from aiprod_components.calls import ChooseDraft, Denoise, DenoiseSound, Pass, Pause, Refine, Sampling
-from aiprod_components.calls.skips import Skips
-from aiprod_components.diffusion.guiders import combine
-from aiprod_components.diffusion.samplers import Point, Query
+from aiprod_components.architectures.ltx2.step import RunningStep, row_of
+from aiprod_components.calls import ChooseDraft, Denoise, DenoiseSound, Pass, Pause, Refine
 from aiprod_components.errors import NumericalError
 from aiprod_components.families.weight_sizes import arriving_bytes
-from aiprod_components.stages.base import Progress, run_steps, take_steps
+from aiprod_components.stages.base import Progress, run_steps
 from aiprod_components.stages.block_cache import Computed
 from aiprod_components.stages.draft_scores import choose_draft
+from aiprod_components.stages.guided_step import take_steps
 from aiprod_components.stages.kept_state import keep, resume
 from aiprod_components.stages.prepared_sampling import PreparedSampling, PreparesSampling
 from aiprod_components.stages.rank_group import Ranks, SamplerOnRanks
@@ -49,7 +48,7 @@ class _SteppingNetwork(JointNetwork):
 
     def step(self, states: Sequence[JointState]) -> list[JointState]:
         self.load_loras(tuple(use for state in states for use in state.loras))
-        steps = [_RunningStep(state, is_cached=bool(self._family.options.cache)) for state in states]
+        steps = [RunningStep(state, is_cached=bool(self._family.options.cache)) for state in states]
         return take_steps(steps, partial(self.predict, video=states[0].video))
 
     def lighten(self, state: JointState) -> JointState:
@@ -108,7 +107,7 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
         if len({self.kind(state) for state in states}) != 1:
             raise ValueError("states of one step must have one video shape, as many guide tokens, and if compiled the same LoRAs")
         self._call_ranks("load_loras", tuple(use for state in states for use in state.loras))
-        steps = [_RunningStep(state, is_cached=bool(self._family.options.cache)) for state in states]
+        steps = [RunningStep(state, is_cached=bool(self._family.options.cache)) for state in states]
         return take_steps(steps, partial(self._call_ranks, "predict", video=states[0].video))
 
     @torch.inference_mode()
@@ -138,7 +137,7 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
         asked: dict[Pass, Asked] = more.get("asked", {})
         passes: dict[Pass, Computed] = {}
         for step in {each[0] for each in asked.values()}:  # in the batches of then, on which the last bits depend
-            rows = [_row(state, kind, *given) for kind, (then, *given) in asked.items() if then == step]
+            rows = [row_of(state, kind, *given) for kind, (then, *given) in asked.items() if then == step]
             rows = [replace(row, remembers=state.sampling.skips is not None) for row in rows]
             self._call_ranks("load_loras", state.loras)
             predicted = zip(rows, self._call_ranks("predict", rows, video=state.video), strict=True)
@@ -170,107 +169,3 @@ class LTX2Refiner(LTX2FlowStage):
     def __init__(self, family: LTX2Family, *, device: torch.device, ranks: Ranks | None = None) -> None:
         lora = family.refiner_lora
         super().__init__(family, transformer="transformer", device=device, fused=None if lora is None else lora.name, ranks=ranks)
-
-
-def _row(state: JointState, kind: Pass, pictures: Tensor, sound: Tensor, sigma: Tensor, *, computed: Computed | None = None) -> Row:
-    guidance = state.sampling.guidance
-    return Row(
-        kind=kind,
-        pictures=pictures,
-        sound=sound,
-        sigma=sigma,
-        pinned=state.pinned,
-        pinned_sound=state.pinned_sound,
-        prompt_embeds=state.prompt_embeds,
-        positions=state.positions,
-        audio_positions=state.audio_positions,
-        skipped_blocks=guidance.stg_blocks if kind == "perturbed" else (),
-        computed=computed,
-        is_sound_alone=state.is_sound_alone,
-        loras=state.loras,
-        isolated=guidance.isolated if kind == "isolated" else "both",
-        request=id(state),
-    )
-
-
-class _RunningStep:
-    """A sampler step of one state, for video and audio at once: they have the same sampler and noise levels, so they ask together."""
-
-    def __init__(self, state: JointState, *, is_cached: bool) -> None:
-        """`is_cached`: the family has the option `cache`, which remembers every pass."""
-        self._state = state
-        self._is_cached = is_cached
-        self._skips = state.sampling.skips or Skips()
-        self._generator = state.generator
-        sampling: Sampling = state.sampling
-        streams = ((state.pictures, state.pinned), (state.sound, state.pinned_sound))
-        self._samplers = [stream.start_step(sampling, state.done, pinned=pinned, generator=self._generator) for stream, pinned in streams]
-        self.passes: tuple[Pass, ...] = sampling.passes_at(state.sigma)
-        self._queries: list[Query] = [next(sampler) for sampler in self._samplers]
-        self._points: list[Point] = []
-        self._heading: Tensor | None = None
-        self._momenta = [state.pictures.momentum, state.sound.momentum]
-        self._computed: dict[Pass, Computed] = dict(state.block_cache)
-        self._asked: dict[Pass, Asked] = dict(state.asked)
-
-    @property
-    def is_waiting(self) -> bool:
-        return not self._points
-
-    def rows(self) -> list[Row]:
-        """Return one row for each pass that the samplers' question needs."""
-        return [self._row(kind) for kind in self.passes]
-
-    def _row(self, kind: Pass) -> Row:
-        pictures, sound = self._queries
-        step = self._state.done
-        computed = self._computed.get(kind) if self._is_cached or self._skips.has(step, kind) else None
-        row = _row(self._state, kind, pictures.x, sound.x, pictures.sigma, computed=computed)
-        return replace(row, remembers=self._skips.remembers(step, kind))
-
-    def answer(self, predicted: dict[Pass, Predicted]) -> None:
-        """Take a prediction for each pass, and continue to the next question or the end of the step."""
-        pictures, sound = self._queries
-        for kind, each in predicted.items():
-            if each.computed is not None and each.computed is not self._computed.get(kind):
-                self._computed[kind], self._asked[kind] = each.computed, (self._state.done, pictures.x, sound.x, pictures.sigma)
-        if not self._is_cached:
-            needed: list[Pass] = [kind for kind in predicted if self._skips.remembers(self._state.done, kind)]
-            self._computed = {kind: self._computed[kind] for kind in needed}
-            self._asked = {kind: self._asked[kind] for kind in needed}
-        velocities = [self._guided(predicted, part) for part in (0, 1)]
-        self._heading = pictures.x - pictures.sigma * velocities[0]
-        queries: list[Query] = []
-        for sampler, velocity in zip(self._samplers, velocities, strict=True):
-            try:
-                queries.append(sampler.send(velocity))
-            except StopIteration as end:
-                self._points.append(end.value)
-        self._queries = queries
-
-    def result(self) -> JointState:
-        pictures, sound = (Stream(point.x, point.memory, momentum) for point, momentum in zip(self._points, self._momenta, strict=True))
-        return replace(
-            self._state,
-            pictures=pictures,
-            sound=sound,
-            done=self._state.done + 1,
-            noise_state=self._generator.get_state(),
-            block_cache=self._computed,
-            asked=self._asked,
-            heading=self._heading,
-        )
-
-    def _guided(self, predicted: dict[Pass, Predicted], part: int) -> Float[Tensor, "1 S C"]:
-        """Return the guided velocity of the video (part 0) or audio (part 1). Pinned tokens move to their clean value."""
-        x, sigma = self._queries[part]
-        sampling = self._state.sampling
-        guidance = (sampling.guidance, sampling.audio_guidance)[part]
-        denoised: dict[Pass, Tensor] = {kind: x - each.velocities[part] * sigma for kind, each in predicted.items()}
-        stream = (self._state.pictures, self._state.sound)[part]
-        guided = combine(guidance, denoised, momentum=stream.momentum)
-        self._momenta[part] = guided.momentum
-        clean: Tensor = guided.denoised
-        if (pinned := (self._state.pinned, self._state.pinned_sound)[part]) is not None:
-            clean = clean * (1 - pinned.strength) + pinned.clean * pinned.strength
-        return (x - clean) / sigma

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any
 
 import torch
 from einops import rearrange
@@ -28,6 +28,7 @@ from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.kernels.fused import plain_forms
 from aiprod_components.models.lora_fuser import LoraFuser
 from aiprod_components.stages.block_cache import BlockRunner, Computed
+from aiprod_components.stages.guided_step import Predicted
 from aiprod_components.stages.prepared_sampling import count_token_bytes
 from aiprod_components.stages.shared_networks import load_once
 from aiprod_components.stages.stage_loras import StageLoras
@@ -37,13 +38,6 @@ from aiprod_components.values import VideoShape
 TIMESTEPS = 1000  # of noise level 1
 # The direction that is skipped -> the argument of a block for the other one.
 KEPT = {"sound_to_pictures": "use_v2a_cross_attention", "pictures_to_sound": "use_a2v_cross_attention"}
-
-
-class Predicted(NamedTuple):
-    """The velocities of video and audio, and what first-block caching remembers of the pass."""
-
-    velocities: tuple[Tensor, Tensor]
-    computed: Computed | None
 
 
 @dataclass(frozen=True)
@@ -181,8 +175,7 @@ class JointNetwork:
             self._sharing(rows, shared) if runner.is_plain else running(runner, [blocks], returns=(VIDEO, AUDIO)),
         ):
             pictures, sound = self._transformer(**arguments)
-        velocities = zip(pictures.float().split(1), sound.float().split(1), strict=True)
-        return [Predicted(*each) for each in zip(velocities, runner.computed, strict=True)]
+        return [Predicted(*each) for each in zip(pictures.float().split(1), sound.float().split(1), runner.computed, strict=True)]
 
     def _sharing(self, rows: list[Row], shared: SharedBlocks) -> AbstractContextManager[None]:
         """Share blocks between passes, unless they are remembered: a resumed request computes those alone, and must get the same bits."""

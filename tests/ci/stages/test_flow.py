@@ -11,7 +11,7 @@ import torch
 
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.aiprod.denoiser import PREVIEW_FRAMES, Denoiser, Refiner
-from aiprod_components.architectures.aiprod.network import Predicted, Row
+from aiprod_components.architectures.aiprod.network import Row
 from aiprod_components.architectures.aiprod.state import FlowState
 from aiprod_components.calls import EVALUATIONS, Denoise, Guidance, Guide, LoraUse, Pin, Projection, Refine, Sampling
 from aiprod_components.errors import ConfigError, NumericalError
@@ -19,6 +19,7 @@ from aiprod_components.local import NoProgress
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.models.lora import save_lora
 from aiprod_components.stages.base import SteppedStage, run_steps
+from aiprod_components.stages.guided_step import Predicted
 from aiprod_components.tensors import Latents
 from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.values import VideoShape

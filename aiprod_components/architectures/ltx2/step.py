@@ -1,0 +1,84 @@
+"""The rows and the guided velocities of LTX-2's sampler step (`stages/guided_step.py`)."""
+
+from collections.abc import Mapping
+from dataclasses import replace
+from functools import partial
+
+from torch import Tensor
+
+from aiprod_components.architectures.ltx2.network import Row
+from aiprod_components.architectures.ltx2.state import Asked, JointState, Pinned, Stream
+from aiprod_components.calls import Guidance, Pass
+from aiprod_components.stages.guided_step import GuidedStep, Predicted, StreamStep, Velocities
+
+
+class RunningStep(GuidedStep):
+    def __init__(self, state: JointState, *, is_cached: bool) -> None:
+        def start(stream: Stream, pinned: Pinned | None, guidance: Guidance) -> StreamStep:
+            sampler = stream.start_step(sampling, state.done, pinned=pinned, generator=self._generator)
+            return StreamStep(stream, sampler, guidance, partial(_guide, pinned))
+
+        sampling = state.sampling
+        self._state = state
+        self._asked: dict[Pass, Asked] = dict(state.asked)
+        self._generator = state.generator
+        self._pictures = start(state.pictures, state.pinned, sampling.guidance)
+        self._sound = start(state.sound, state.pinned_sound, sampling.audio_guidance)
+        super().__init__((self._pictures, self._sound), sampling, state.done, state.block_cache, is_cached=is_cached)
+
+    @property
+    def _question(self) -> tuple[Tensor, Tensor, Tensor]:
+        return self._pictures.query.x, self._sound.query.x, self._pictures.query.sigma
+
+    def rows(self) -> list[Row]:
+        rows = [row_of(self._state, kind, *self._question) for kind in self.passes]
+        return [replace(row, computed=self.known(row.kind), remembers=self.remembers(row.kind)) for row in rows]
+
+    def answer(self, predicted: Mapping[Pass, Predicted]) -> None:
+        for kind, each in predicted.items():
+            if each.computed and each.computed is not self.block_cache.get(kind):
+                self._asked[kind] = self._state.done, *self._question
+        super().answer(predicted)
+
+    def result(self) -> JointState:
+        x, sigma = self._pictures.query
+        return replace(
+            self._state,
+            pictures=self._pictures.result(),
+            sound=self._sound.result(),
+            done=self._state.done + 1,
+            noise_state=self._generator.get_state(),
+            block_cache=self.block_cache,
+            asked={kind: each for kind, each in self._asked.items() if kind in self.block_cache},
+            heading=x - sigma * self._pictures.answers[-1],
+        )
+
+
+def _guide(pinned: Pinned | None, stream: StreamStep, velocities: Velocities) -> Tensor:
+    """All tokens have one noise level, and pinned ones move to their clean value."""
+    x, sigma = stream.query
+    clean = stream.estimate(velocities)
+    if pinned is not None:
+        clean = clean * (1 - pinned.strength) + pinned.clean * pinned.strength
+    return (x - clean) / sigma
+
+
+def row_of(state: JointState, kind: Pass, pictures: Tensor, sound: Tensor, sigma: Tensor) -> Row:
+    guidance = state.sampling.guidance
+    return Row(
+        kind=kind,
+        pictures=pictures,
+        sound=sound,
+        sigma=sigma,
+        pinned=state.pinned,
+        pinned_sound=state.pinned_sound,
+        prompt_embeds=state.prompt_embeds,
+        positions=state.positions,
+        audio_positions=state.audio_positions,
+        skipped_blocks=guidance.stg_blocks if kind == "perturbed" else (),
+        computed=None,
+        is_sound_alone=state.is_sound_alone,
+        loras=state.loras,
+        isolated=guidance.isolated if kind == "isolated" else "both",
+        request=id(state),
+    )

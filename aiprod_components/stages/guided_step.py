@@ -1,0 +1,113 @@
+"""samplers' questions -> a row for each pass of guidance -> the network's velocities -> guided answers, until the step has ended"""
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+from torch import Tensor
+
+from aiprod_components.calls import Guidance, Pass, Sampling
+from aiprod_components.calls.skips import Skips
+from aiprod_components.diffusion.guiders import combine
+from aiprod_components.diffusion.samplers import Point, Query, Step
+from aiprod_components.stages.block_cache import Computed
+
+Velocities = Mapping[Pass, Tensor]
+
+
+class Predicted(NamedTuple):
+    """A row's velocities, and its last full pass through the blocks if that is remembered."""
+
+    pictures: Tensor | None
+    sound: Tensor | None
+    computed: Computed | None = None
+
+
+class StreamStep:
+    """The step of video or audio. `query` is the sampler's last question, and `point` its result once it has ended.
+
+    `stream` is a family's dataclass with `x`, `memory` and `momentum`. `guide` returns the one velocity that the sampler gets.
+    """
+
+    def __init__(self, stream: Any, sampler: Step, guidance: Guidance, guide: Callable[["StreamStep", Velocities], Tensor]) -> None:
+        self.stream = stream
+        self._sampler = sampler
+        self._guidance = guidance
+        self._guide = guide
+        self._momentum: Tensor | None = stream.momentum
+        self.query: Query = next(sampler)
+        self.answers: list[Tensor] = []
+        self.point: Point | None = None
+
+    def estimate(self, velocities: Velocities, *, free: Tensor | None = None) -> Tensor:
+        """Return the guided estimate of the clean latents."""
+        x, sigma = self.query
+        denoised: Velocities = {kind: x - sigma * velocity for kind, velocity in velocities.items()}
+        # Always the last step's momentum, however often this step asks: it accumulates over steps, not questions.
+        guided = combine(self._guidance, denoised, momentum=self.stream.momentum, free=free)
+        self._momentum = guided.momentum
+        return guided.denoised
+
+    def answer(self, velocities: Velocities) -> None:
+        self.answers.append(self._guide(self, velocities))
+        try:
+            self.query = self._sampler.send(self.answers[-1])
+        except StopIteration as end:
+            self.point = end.value
+
+    def result(self, **more: Tensor) -> Any:
+        assert self.point is not None, "the step has not ended"
+        return replace(self.stream, x=self.point.x, memory=self.point.memory, momentum=self._momentum, **more)
+
+
+class GuidedStep(ABC):
+    """One request's step. Video and audio have the same sampler, so they ask together. With `is_cached`, every pass is remembered."""
+
+    def __init__(
+        self, streams: Sequence[StreamStep | None], sampling: Sampling, step: int, block_cache: Mapping[Pass, Computed], *, is_cached: bool
+    ) -> None:
+        self._streams = streams
+        self._step = step
+        self._skips = sampling.skips or Skips()
+        self._is_cached = is_cached
+        self.passes = sampling.passes_at(sampling.sigmas[step])
+        self.block_cache = dict(block_cache)
+
+    @abstractmethod
+    def rows(self) -> list[Any]:
+        """Return a row of the network's batch for each of the `passes`."""
+
+    @abstractmethod
+    def result(self) -> Any:
+        """Return the request's state after the step."""
+
+    @property
+    def is_waiting(self) -> bool:
+        return any(stream and stream.point is None for stream in self._streams)
+
+    def known(self, kind: Pass) -> Computed | None:
+        """Return the last full pass of a kind, if it may replace this one."""
+        return self.block_cache.get(kind) if self._is_cached or self._skips.has(self._step, kind) else None
+
+    def remembers(self, kind: Pass) -> bool:
+        return self._skips.remembers(self._step, kind)
+
+    def answer(self, predicted: Mapping[Pass, Predicted]) -> None:
+        """Take a prediction for each pass, and continue to the next question or the end of the step."""
+        self.block_cache |= {kind: each.computed for kind, each in predicted.items() if each.computed}
+        if not self._is_cached:
+            self.block_cache = {kind: self.block_cache[kind] for kind in predicted if self.remembers(kind)}
+        pictures, sound, _ = zip(*predicted.values(), strict=True)
+        for stream, velocities in zip(self._streams, (pictures, sound), strict=True):
+            if stream and stream.point is None:
+                stream.answer(dict(zip(predicted, velocities, strict=True)))
+
+
+def take_steps(steps: Sequence[GuidedStep], predict: Callable[[list[Any]], Iterable[Predicted]]) -> list[Any]:
+    """Take the steps of several requests together: what their samplers ask goes through the network as rows of one batch."""
+    while waiting := [step for step in steps if step.is_waiting]:
+        predicted = iter(predict([row for step in waiting for row in step.rows()]))
+        for step in waiting:
+            step.answer({kind: next(predicted) for kind in step.passes})
+    return [step.result() for step in steps]
