@@ -22,6 +22,7 @@ from torch.utils._python_dispatch import TorchDispatchMode  # the only way to se
 from aiprod_capacity import onednn
 from aiprod_capacity.operations import (
     ATTENTION,
+    REPLAY,
     Operation,
     backend_of,
     count_bytes,
@@ -32,6 +33,7 @@ from aiprod_capacity.operations import (
     numbers_of,
 )
 from aiprod_components.kernels.fused import count_as_one
+from aiprod_components.kernels.graphs import count_as_replay
 from aiprod_components.matmul_precision import allows_tf32
 
 shapes.meta_nonzero_assume_all_nonzero = True  # a mask keeps all that it may keep
@@ -72,14 +74,16 @@ class Meter(TorchDispatchMode):
         self.peak = self._now = 0
         self._counted: dict[Hashable, Counted] = {}
         self._known = weakref.WeakSet[torch.UntypedStorage]()
-        self._entered: list[Token[Any]] = []
+        self._entered: list[tuple[Token[Any], Token[Any]]] = []
+        self._pool = 0  # bytes that CUDA graphs keep for their work
 
     def __enter__(self) -> Self:
-        self._entered.append(count_as_one.set(self._count_as_one))
+        self._entered.append((count_as_one.set(self._count_as_one), count_as_replay.set(self._count_as_replay)))
         return super().__enter__()
 
     def __exit__(self, exc_type: Any, exc_val: Any, exc_tb: Any) -> None:
-        count_as_one.reset(self._entered.pop())
+        for token in self._entered.pop():
+            token.var.reset(token)
         super().__exit__(exc_type, exc_val, exc_tb)
 
     @property
@@ -129,6 +133,21 @@ class Meter(TorchDispatchMode):
         made, counted = self._count(partial(self._run_as_one, plain))
         if any(each.flops for each in counted.operations):
             self._counted[key] = counted
+        return made
+
+    def _count_as_replay(self, work: Callable[[], Any]) -> Any:
+        """Count a block's kernels as one launch. Its graph keeps their memory, beside that of the eager call which a capture needs."""
+        operations = self.operations
+        self.operations = Counter()
+        try:
+            made, counted = self._count(work)
+        finally:
+            self.operations = operations
+        operations.update({each._replace(is_replayed=True): count for each, count in counted.operations.items()})
+        operations[REPLAY] += 1
+        self._now += max(counted.rise - self._pool, 0)
+        self._pool = max(counted.rise, self._pool)
+        self.peak = max(self.peak, self._now)
         return made
 
     def _run_as_one(self, plain: partial[Any]) -> Any:

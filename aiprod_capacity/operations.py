@@ -18,7 +18,7 @@ ATTENTION = "scaled_dot_product_attention"
 class Operation(NamedTuple):
     """One kernel: the FLOPs of its matrix products, in which numbers, and its bytes read and written.
 
-    `backend` is that of an attention. A kernel that `is_fused` is written in Triton.
+    `backend` is that of an attention. A kernel that `is_fused` is written in Triton. One that `is_replayed` is part of a CUDA graph.
     """
 
     flops: int
@@ -27,6 +27,7 @@ class Operation(NamedTuple):
     numbers: Numbers = "16 bits"
     backend: str = DEFAULT
     is_fused: bool = False
+    is_replayed: bool = False
 
     @property
     def kind(self) -> Kind:
@@ -44,7 +45,12 @@ class Operation(NamedTuple):
 
     def launch_seconds(self, card: CardKind) -> float:
         """Return how long the card's host takes to launch it."""
-        return math.nan if card.speeds is None else card.speeds.on_host(is_fused=self.is_fused)
+        if card.speeds is None:
+            return math.nan
+        return 0.0 if self.is_replayed else card.speeds.on_host(is_fused=self.is_fused)
+
+
+REPLAY = Operation(0, 0, "replay", is_fused=True)  # of a block's CUDA graph, whose Python is priced as that of a fused function
 
 
 def fuse_operations(plain: Mapping[Operation, int], name: str, *, moved: int) -> Operation:

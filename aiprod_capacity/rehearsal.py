@@ -64,7 +64,7 @@ class StageNeeds:
 
     @cached_property
     def launches(self) -> float:
-        return sum(self.operations.values())
+        return sum(count for each, count in self.operations.items() if not each.is_replayed)
 
     def card_seconds(self, card: CardKind) -> float:
         """Return how long a card computes."""

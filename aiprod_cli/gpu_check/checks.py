@@ -44,6 +44,7 @@ from aiprod_components.kernels import fused
 from aiprod_components.kernels.attention import attention
 from aiprod_components.kernels.attention_backends import ATTENTIONS
 from aiprod_components.kernels.float8 import Float8Linear, multiplies
+from aiprod_components.kernels.graphs import all_graphs
 from aiprod_components.local import NoProgress
 from aiprod_components.models.lora_hooks import LayerHooks
 from aiprod_components.models.weight_changes import LowRank
@@ -218,6 +219,8 @@ class Served:
             work = _load(own, plan, place, ranks={} if self.shared is None else {self.shared: Ranks(count, _start_rank)})
         except UnsupportedOptionError as error:  # any other refusal to start is a fault
             raise CannotRunError(error.message) from error
+        if self.own.get("cuda_graphs"):
+            work = partial(_replaying, work)
         return work, _load(plain, plan, replace(place, device=CPU) if self.on_cpu else place, ranks={})
 
 
@@ -239,6 +242,16 @@ def _load(family: Family, plan: Plan, place: Place, *, ranks: Mapping[str, Ranks
                 yield step.name, _numbers(results[step.name])
 
     return work
+
+
+def _replaying(work: Work) -> Results:
+    """Do some work, and raise ConfigError unless it has replayed CUDA graphs, and no block has fallen back."""
+    before = sum(graphs.replays for graphs in all_graphs())
+    yield from work()
+    if faults := [f"{block}: {fault}" for graphs in all_graphs() for block, fault in graphs.faults.items()]:
+        raise ConfigError(f"replicas fall back to eager calls of {faults[0]}")
+    if sum(graphs.replays for graphs in all_graphs()) == before:
+        raise ConfigError("no CUDA graph was replayed")
 
 
 def _numbers(result: Any) -> Tensor:
@@ -311,7 +324,9 @@ def _checks_of(name: str) -> Iterator[tuple[str, Check]]:
     yield "compile", served(BFLOAT16, {"compile": True}, half)
     if PRODUCTS in choices.get("precision", ()):
         yield f"compile in {PRODUCTS}", served(NARROW, {"compile": True, "precision": PRODUCTS})
+    yield "cuda_graphs", served(BFLOAT16, {"cuda_graphs": True}, half)
     if architecture.stages["denoiser"].shards:
+        yield "cuda_graphs on ranks", served(BFLOAT16, {"cuda_graphs": True}, half, shared="denoiser")
         for mode in [each for each in choices.get("parallel", ["sequence"]) if each != AUTO]:
             own = {"parallel": mode} if "parallel" in choices else {}
             yield f"parallel {mode}", served(BFLOAT16, own, half, shared="denoiser", most_ranks=2 if mode == "guidance" else 8)

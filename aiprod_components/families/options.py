@@ -92,6 +92,16 @@ CacheThreshold = Annotated[
     WrapValidator(_reword_switch),
     Field(description="Skip the other blocks when the first one's change differs from the last step's by less than this share; 0: never."),
 ]
+CudaGraphs = Annotated[
+    bool,
+    Field(description="Replay the transformer's blocks as CUDA graphs, which saves their launches. Untested on a GPU."),
+]
+
+
+def check_cuda_graphs(cuda_graphs: bool, *, compiles: bool) -> None:
+    """Raise ConfigError if blocks would be both captured and compiled."""
+    if cuda_graphs and compiles:
+        raise ConfigError("cuda_graphs and compile do not go together (each replaces the blocks' calls); leave out one of them")
 
 
 def check_cache_threshold(cache: float) -> None:

@@ -10,6 +10,7 @@ import torch
 from torch import Tensor, nn
 
 from aiprod_components.errors import CheckpointError
+from aiprod_components.kernels.graphs import eagerly
 from aiprod_components.models.lora import Lora, weight_shapes
 from aiprod_components.models.lora_headers import misfit
 from aiprod_components.models.lora_hooks import LayerHooks
@@ -90,6 +91,7 @@ class LoraFuser:
             for lora, by_row in loras:
                 if not any(by_row):
                     continue
+                undo.enter_context(eagerly(self.model))  # a graph would not notice the hooks
                 scales = tuple(by_row[:1] if len(set(by_row)) == 1 else by_row)
                 for name, change in self.placed.get(lora, self._place):
                     if isinstance(layer := self._owner(name)[0], LAYERS):

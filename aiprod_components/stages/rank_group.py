@@ -26,6 +26,7 @@ import torch.distributed as dist
 from torch import Tensor
 
 from aiprod_components.errors import AiprodError, RankRefusalError, UnavailableError
+from aiprod_components.kernels.graphs import pause_graphs
 from aiprod_components.models.lora_placement import drop_loras
 from aiprod_components.stages.activity import Activity, ActivityBoard
 from aiprod_components.stages.parked_state import ParkedState
@@ -190,6 +191,7 @@ class RankWorker:
             return
         except RankMemoryError:
             drop_loras()  # as rank 0 does before it tries again
+            pause_graphs()
         except RankRefusalError:
             pass  # rank 0 raises one too
         except AiprodError as error:  # rank 0 may know only that this rank refused; the message may quote the request
@@ -204,6 +206,7 @@ class RankWorker:
         except RankMemoryError as error:
             failure = dump_message(error)
             drop_loras()
+            pause_graphs()
         except AiprodError as error:
             failure = dump_message(error)
         gc.collect()

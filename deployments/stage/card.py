@@ -16,6 +16,7 @@ from typing import Any, TypeVar
 import torch
 
 from aiprod_components.full_memory import is_out_of_memory
+from aiprod_components.kernels.graphs import all_graphs, drop_graphs, pause_graphs
 from aiprod_components.models.lora_placement import drop_loras, spare_lora_bytes
 from aiprod_components.room import LEAST_ROOM, total_bytes
 from aiprod_components.stages.activity import count_allocations
@@ -118,7 +119,8 @@ class Card:
 
     def free_bytes(self) -> int:
         """Return what this process can still allocate."""
-        return self.memory.mem_get_info()[0] + self.memory.memory_reserved() - self.memory.memory_allocated()
+        cached = self.memory.memory_reserved() - self.memory.memory_allocated() - sum(each.pool_bytes for each in all_graphs())
+        return self.memory.mem_get_info()[0] + cached
 
     def count_operations(self) -> int | None:
         """Return a number that grows while the device is given work; None where nothing counts that.
@@ -143,7 +145,7 @@ class Card:
     def run(self, place: str, work: Callable[[], T], *, call: Any = None, is_step: bool = False) -> T:
         """Do a stage's work for a call, with its weights on the device and room beside them.
 
-        Work that runs out of memory all the same is done again without the LoRAs of other calls,
+        Work that runs out of memory all the same is done again without the LoRAs of other calls and without CUDA graphs,
         and then without the weights of other stages.
         """
         stage = self._stages[place]() if self._can_move and place in self._stages else None
@@ -168,7 +170,7 @@ class Card:
         try:
             return self._run(need, work)
         except Exception as error:
-            if not is_out_of_memory(error) or not drop_loras():
+            if not is_out_of_memory(error) or not (pause_graphs() | bool(drop_loras())):
                 raise
         self.recover()
         return self._run(need, work)
@@ -225,6 +227,7 @@ class Card:
         for fuser in {fuser for each in weights.values() for fuser in each.fusers} - weights[place].fusers:
             fuser.placed.drop()
             self.copies.forget(fuser.take_written())
+            drop_graphs(fuser.model)
         groups = group_by_users(weights)
         self._present = set(groups)
         sizes = {users: count_bytes(group) for users, group in groups.items() if place not in users}
@@ -253,14 +256,16 @@ class Card:
         self._module.synchronize()
 
     def rest(self) -> None:
-        """Give other processes on the device the room of LoRAs, and what the allocator has cached."""
+        """Give other processes on the device the room of LoRAs and CUDA graphs, and what the allocator has cached."""
         if self._has_neighbours and not self.is_cpu:
             drop_loras()
+            drop_graphs()
             self._empty_cache()
 
     def recover(self) -> None:
-        """Free all LoRAs, and what work has left behind that ran out of memory."""
+        """Free all LoRAs and CUDA graphs, and what work has left behind that ran out of memory."""
         drop_loras()
+        pause_graphs()
         gc.collect()
         self._empty_cache()
 

@@ -6,7 +6,17 @@ from typing import Annotated
 from pydantic import Field
 
 from aiprod_components.errors import ConfigError
-from aiprod_components.families.options import AUTO, FLOAT8, CacheThreshold, Options, Saving, check_cache_threshold, word_lack_of_bfloat16
+from aiprod_components.families.options import (
+    AUTO,
+    FLOAT8,
+    CacheThreshold,
+    CudaGraphs,
+    Options,
+    Saving,
+    check_cache_threshold,
+    check_cuda_graphs,
+    word_lack_of_bfloat16,
+)
 from aiprod_components.kernels.attention_backends import ATTENTION, ATTENTIONS, check_precision
 
 PRECISION = (
@@ -25,6 +35,7 @@ class BackboneOptions(Options):
     cache: CacheThreshold = 0.0
     reference: Annotated[bool, Field(description=REFERENCE)] = field(default=False, kw_only=True)
     attention: Annotated[str, Field(description=ATTENTION)] = field(default=AUTO, kw_only=True)
+    cuda_graphs: CudaGraphs = field(default=False, kw_only=True)
 
     def __post_init__(self) -> None:
         if self.precision not in (AUTO, "float32", "bfloat16", FLOAT8):
@@ -36,6 +47,7 @@ class BackboneOptions(Options):
             raise ConfigError(f"attention {self.attention!r} is unknown to this family; it is {', '.join(ATTENTIONS)}, or auto")
         check_precision(self.attention, self.precision)
         check_cache_threshold(self.cache)
+        check_cuda_graphs(self.cuda_graphs, compiles=self.compile)
 
     def savings(self) -> list[Saving]:
         if self.precision == FLOAT8 or self.compile:

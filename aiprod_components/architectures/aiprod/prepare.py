@@ -1,4 +1,4 @@
-"""Apply a family's precision and compilation to a backbone."""
+"""Apply a family's precision, compilation and CUDA graphs to a backbone."""
 
 from typing import cast
 
@@ -11,6 +11,7 @@ from aiprod_components.devices import check_float8, lacks_bfloat16
 from aiprod_components.families.options import AUTO, FLOAT8
 from aiprod_components.kernels.attention import named_backend
 from aiprod_components.kernels.float8 import WidenedConv3d, WidenedLinear
+from aiprod_components.kernels.graphs import graph_blocks
 from aiprod_components.models.backbone import AttentionBlock, ConvolutionBlock, HybridBackbone, SelfAttention
 
 VARIANTS = 64  # of a compiled block; beyond PyTorch's default of 8, blocks would silently run uncompiled
@@ -49,6 +50,8 @@ def prepare_backbone(backbone: HybridBackbone, options: BackboneOptions, *, devi
         torch.compiler.config.recompile_limit = max(torch.compiler.config.recompile_limit, VARIANTS)
         for block in blocks:
             block.compile()
+    if options.cuda_graphs:
+        graph_blocks(backbone, blocks, device=device)
     return backbone
 
 

@@ -87,7 +87,7 @@ class Transformers:
             attend_sparsely(transformer, self._family.sparse)
         if self._is_fused:
             fuse_blocks(transformer)
-            if not options.compile:  # a prompt of another length would be compiled anew
+            if not (options.compile or options.cuda_graphs):  # a prompt of another length would be compiled or captured anew
                 project_padding_once(transformer)
         fuser = make_fuser(prepare_transformer(transformer, options, device=device), self._family, device=device)
         route_blocks(transformer, self._family.build)

@@ -13,6 +13,7 @@ from torch import Tensor, nn
 from aiprod_components.architectures.hf.equal_timesteps import group_timesteps
 from aiprod_components.architectures.hf.fused_blocks import FusedBlock, Residual, normalized_heads
 from aiprod_components.architectures.hf.processors import Rotation
+from aiprod_components.kernels.graphs import eagerly
 from aiprod_components.kernels.tokens import Angles, Norm
 
 TEXT_TOKENS = 512  # a picture's tokens stand before them
@@ -57,7 +58,8 @@ def sharing_first_attention(transformer: Any) -> Iterator[None]:
     processor: WanAttention = transformer.blocks[0].attn1.processor
     processor.keeps = True
     try:
-        yield
+        with eagerly(transformer.blocks[0]):
+            yield
     finally:
         processor.keeps = False
         processor.kept = None

@@ -12,9 +12,11 @@ from aiprod_components.families.options import (
     GROUP,
     PRODUCTS,
     CacheThreshold,
+    CudaGraphs,
     Options,
     Saving,
     check_cache_threshold,
+    check_cuda_graphs,
     word_lack_of_bfloat16,
 )
 from aiprod_components.kernels.attention_backends import ATTENTION, ATTENTIONS, NATIVE, check_precision
@@ -61,6 +63,7 @@ class ComputeOptions(Options):
     text_encoder: Annotated[str | None, Field(description=FILE)] = None
     vae: Annotated[str | None, Field(description="The same for the VAE.")] = None
     reference: Annotated[bool, Field(description=REFERENCE)] = field(default=False, kw_only=True)
+    cuda_graphs: CudaGraphs = field(default=False, kw_only=True)
 
     def __post_init__(self) -> None:
         for option, values in self.choices.items():
@@ -75,6 +78,9 @@ class ComputeOptions(Options):
         if self.compile and self.precision == FLOAT8:
             # Compiled code reads float8 only on the cards that also multiply it, where float8_products is faster.
             raise ConfigError("compile and precision: float8 do not go together; leave out one of them")
+        if self.cuda_graphs and self.offload == GROUP:
+            raise ConfigError("cuda_graphs and offload: group do not go together (weights must stay in place); leave out one of them")
+        check_cuda_graphs(self.cuda_graphs, compiles=self.compile)
         check_precision(self.attention, self.precision)
 
     @property
@@ -100,7 +106,7 @@ class ComputeOptions(Options):
 
     def of_network(self, name: str) -> object:
         if name.startswith("transformer"):
-            return self.precision, self.offload, self.compile, self.attention, self.cache, self.reference
+            return self.precision, self.offload, self.compile, self.attention, self.cache, self.reference, self.cuda_graphs
         if name.startswith("text_encoder"):
             return self.precision, self.offload
         return self.dtype_name

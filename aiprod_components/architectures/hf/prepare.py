@@ -1,4 +1,4 @@
-"""Apply the options to any transformer of diffusers: placement, attention and compilation."""
+"""Apply the options to any transformer of diffusers: placement, attention, compilation and CUDA graphs."""
 
 from typing import Any
 
@@ -8,6 +8,7 @@ from torch import nn
 from aiprod_components.architectures.hf.attention import choose_attention, use_attention
 from aiprod_components.architectures.hf.options import ComputeOptions
 from aiprod_components.architectures.hf.placement import blocks_of, place_transformer
+from aiprod_components.kernels.graphs import graph_blocks
 
 # A block is compiled for each kind of pass, batch size, form of noise levels and set of LoRAs, then again for varying sizes.
 # Beyond PyTorch's default limit of 8, blocks would silently run uncompiled.
@@ -24,6 +25,8 @@ def prepare_transformer(transformer: Any, options: ComputeOptions, *, device: to
     use_attention(transformer, backend, device=device)
     if options.compile:
         compile_blocks(transformer)
+    if options.cuda_graphs:
+        graph_blocks(transformer, blocks_of(transformer).values(), device=device)
     return transformer
 
 

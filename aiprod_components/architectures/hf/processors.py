@@ -18,6 +18,7 @@ from jaxtyping import Bool, Float
 from torch import Tensor, nn
 
 from aiprod_components.architectures.hf.options import ATTENTIONS, NATIVE
+from aiprod_components.kernels.graphs import outside_graphs
 
 Rotation = tuple[Tensor, Tensor]  # cosines and sines
 Triple = tuple[Tensor, Tensor, Tensor]  # queries, keys and values, as B x tokens x heads x width
@@ -92,6 +93,7 @@ def _attend_with_mask(video: Triple, text: Triple, is_word: Bool[Tensor, "B L"],
 
 
 @torch.compiler.disable  # else each length of a prompt is another shape
+@outside_graphs
 def _attend_without_padding(video: Triple, text: Triple, is_word: Bool[Tensor, "B L"], backend: AttentionBackendName) -> Tensor:
     """Attend row by row, since each has its own number of keys."""
     rows: list[Tensor] = []

@@ -14,6 +14,7 @@ from jaxtyping import Float, Int
 from torch import Tensor
 
 from aiprod_components.kernels.block_attention import KEYS, Heads, attend_blocks
+from aiprod_components.kernels.graphs import outside_graphs
 from aiprod_components.kernels.tiles import add_coarse, gather_tiles
 
 Means = Float[Tensor, "B H _ D"]
@@ -47,6 +48,7 @@ class TiledAttention:
         return (attn.to_gate_compress(tokens).unflatten(2, (attn.heads, -1)),)
 
     @torch.compiler.disable  # compiled code would take the kernel's plain form
+    @outside_graphs  # each pass has its own tiles
     def attend(self, attn: Any, q: Heads, k: Heads, v: Heads, gate: Heads) -> Heads:
         assert self._tiles is not None, "each pass is begun"
         places, members, sizes = self._tiles

@@ -13,6 +13,7 @@ from jaxtyping import Float
 from torch import Tensor
 
 from aiprod_components.errors import ConfigError, InvalidRequestError
+from aiprod_components.kernels.graphs import depend_on, outside_graphs
 from aiprod_components.stages.rank_votes import all_to_all
 from aiprod_components.stages.subgroups import computing_subgroup
 
@@ -43,6 +44,7 @@ class Shares:
             raise InvalidRequestError(f"{tokens} tokens are too few for {self.ranks} ranks to share; ask for a larger or a longer video")
         each, over = divmod(tokens, self.ranks)
         self.sizes = [each + (rank < over) for rank in range(self.ranks)]
+        depend_on((id(self.group), *self.sizes))
 
     def of(self, whole: Tensor, *, dim: int) -> Tensor:
         """Return this rank's share of a tensor."""
@@ -82,6 +84,7 @@ class Shares:
 
 # Compiled code would take memory for the exchange after the ranks have agreed.
 @torch.compiler.disable()  # pyright: ignore[reportUntypedFunctionDecorator]
+@outside_graphs
 def _exchange(group: dist.ProcessGroup, parts: Tensor, *, sent: list[int], received: list[int]) -> Tensor:
     return parts if group.size() == 1 else all_to_all(group, parts, sent=sent, received=received)
 

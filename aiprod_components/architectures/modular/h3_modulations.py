@@ -15,6 +15,7 @@ from torch.func import functional_call
 
 from aiprod_components.architectures.modular.inputs import Values
 from aiprod_components.byte_cache import ByteCache
+from aiprod_components.kernels.graphs import outside_graphs
 
 KEPT_BYTES = 4e9  # of main memory; the default schedule takes 1 GB
 
@@ -31,6 +32,7 @@ class PrecomputedProjection(nn.Module):
         self._projection = (projection,)  # no submodule, which would list the weights twice
         self.modulation: Modulation | None = None
 
+    @outside_graphs
     def forward(self, _: Tensor) -> tuple[Tensor, ...]:
         assert self.modulation is not None, "a pass runs inside of Modulations.given"
         return self.modulation.unbind()

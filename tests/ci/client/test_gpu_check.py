@@ -63,7 +63,9 @@ def test_it_runs_whole_on_the_simulated_device(tmp_path: Path, monkeypatch: pyte
     assert [card["name"] for card in report["machine"]["cards"]] == ["pretend"] * 2
     assert [check["name"] for check in report["checks"]] == list(CHECKS)
     skipped = {check["name"]: check["reason"] for check in report["checks"] if check["verdict"] == "skipped"}
-    assert all(skipped.values()) and skipped.keys() == {name for name in CHECKS if "compile" in name or name in OF_CUDA}
+    assert all(skipped.values()) and skipped.keys() == {
+        name for name in CHECKS if "compile" in name or "cuda_graphs" in name or name in OF_CUDA
+    }
     assert all(check["seconds"] > 0 and check["errors"] for check in report["checks"] if check["name"] not in skipped)
 
 

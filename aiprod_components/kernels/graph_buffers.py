@@ -1,0 +1,104 @@
+"""Copy the tensors among a call's arguments or results to buffers whose addresses a graph can keep."""
+
+from collections.abc import Callable, Hashable, Iterable
+from types import NoneType
+from typing import Any
+from weakref import WeakValueDictionary, ref
+
+import torch
+from torch import Tensor
+
+CONSTANTS = (NoneType, bool, int, float, str, torch.dtype, torch.device)
+
+
+class Buffer:
+    """A tensor with another one's layout, since that decides the order of a kernel's sums."""
+
+    def __init__(self, like: Tensor) -> None:
+        self.tensor = like.new_empty_strided(like.shape, like.stride())
+        self._source: ref[Tensor] | None = None
+        self._readers: set[int] = set()
+
+    def fill(self, source: Tensor) -> None:
+        own = self.tensor
+        if 0 in own.stride():  # an expanded dimension is stored once
+            stored = tuple(slice(None if stride else 1) for stride in own.stride())
+            own, source = own[stored], source[stored]
+        own.copy_(source)
+
+    def hold(self, source: Tensor, *, reader: object) -> None:
+        """Fill it unless it has this tensor already: all blocks of a pass get the same prompt and positions.
+
+        A block that comes again begins another pass, before which the tensor may have been changed in place.
+        """
+        if self._source is None or self._source() is not source or id(reader) in self._readers:
+            self.fill(source)
+            self._source = ref(source)
+            self._readers.clear()
+        self._readers.add(id(reader))
+
+    def copy(self) -> Tensor:
+        made = Buffer(self.tensor)
+        made.fill(self.tensor)
+        return made.tensor
+
+
+class Buffers:
+    """The buffers of one network. Values are tensors and constants, in tuples, lists and dicts."""
+
+    def __init__(self, device: torch.device) -> None:
+        self._device = device
+        self._buffers = WeakValueDictionary[Hashable, Buffer]()
+
+    def get(self, role: Hashable, value: Any) -> list[Buffer]:
+        """Return a buffer for each tensor of a value. All blocks get the same ones for one role and layout."""
+        found: list[Buffer] = []
+        for place, tensor in enumerate(self.tensors_in(value)):
+            key = role, place, self.form_of(tensor)
+            found.append(self._buffers.get(key) or self._buffers.setdefault(key, Buffer(tensor)))
+        return found
+
+    def fill(self, buffers: Iterable[Buffer], value: Any) -> None:
+        for buffer, tensor in zip(buffers, self.tensors_in(value), strict=True):
+            buffer.fill(tensor)
+
+    def hold(self, buffers: Iterable[Buffer], value: Any, *, reader: object) -> None:
+        for buffer, tensor in zip(buffers, self.tensors_in(value), strict=True):
+            buffer.hold(tensor, reader=reader)
+
+    def tensors_in(self, value: Any) -> list[Tensor]:
+        found: list[Tensor] = []
+        self._map(value, found.append)
+        return found
+
+    def replace(self, value: Any, tensors: Iterable[Tensor]) -> Any:
+        """Return a value with these tensors in the places of its own."""
+        following = iter(tensors)
+        return self._map(value, lambda _: next(following))
+
+    def form_of(self, value: Any) -> Hashable:
+        """Return all of a value but the numbers on the device. Raises TypeError for an object that may hide tensors."""
+        if isinstance(value, Tensor):
+            if self._is_on_device(value):
+                return value.shape, value.stride(), value.dtype
+            return value.shape, value.dtype, tuple(value.flatten().tolist())
+        if isinstance(value, CONSTANTS):
+            return type(value), value
+        if isinstance(value, dict):
+            return tuple(value), tuple(map(self.form_of, value.values()))
+        if isinstance(value, list | tuple):
+            return tuple(map(self.form_of, value))
+        raise TypeError(f"a graph cannot take or return a {type(value).__name__}")
+
+    def _map(self, value: Any, change: Callable[[Tensor], Any]) -> Any:
+        if isinstance(value, Tensor):
+            return change(value) if self._is_on_device(value) else value
+        if isinstance(value, dict):
+            return {name: self._map(each, change) for name, each in value.items()}
+        if isinstance(value, list | tuple):
+            return getattr(value, "_make", type(value))([self._map(each, change) for each in value])
+        return value
+
+    def _is_on_device(self, tensor: Tensor) -> bool:
+        """Return whether kernels read a tensor. One of the host is a constant, and PyTorch passes a single number by value."""
+        return tensor.device.type == self._device.type and not (tensor.is_cpu and tensor.ndim == 0)
