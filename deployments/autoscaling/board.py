@@ -8,7 +8,7 @@ Deployments are named APPLICATION.DEPLOYMENT.
 import json
 import math
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from functools import cache
 
@@ -20,6 +20,7 @@ log = logger(__name__)
 
 GONE_SECONDS = 30.0  # without a post, after which a deployment counts as deleted
 OVERDUE_STARTS = 10  # without a first replica, after which some of the cards count as lost
+HOLD_SECONDS = 600.0  # at most, for which a new cluster's other applications wait for a deployment's first replicas
 BACKOFF = 8  # times as long a wait, after each freed card on which a deployment did not start
 
 
@@ -27,7 +28,7 @@ BACKOFF = 8  # times as long a wait, after each freed card on which a deployment
 class Post:
     """A deployment as its policy has last seen it. The numbers of replicas are as in `Bid`.
 
-    `work` has its pending seconds by their horizon; None: they are not known.
+    `work` has its pending seconds by their horizon; None: they are not known. It starts with `first` replicas.
     """
 
     at: float
@@ -38,6 +39,30 @@ class Post:
     useful: int
     is_needed: bool
     work: Mapping[float, float] | None
+    first: int = 1
+
+
+class Start:
+    """Knows which deployments wait for their first replicas.
+
+    Replicas that are added meanwhile compete with these, and Serve counts an application as running only when they run too.
+    So an upgrade under a backlog would need every GPU before it had proven that its stages load.
+    """
+
+    def __init__(self) -> None:
+        self._began_at = math.inf
+        self._have_started: set[str] = set()
+
+    def note(self, posts: Mapping[str, Post], *, now: float) -> None:
+        self._began_at = min(self._began_at, now)
+        self._have_started &= posts.keys()
+        self._have_started.update(name for name, post in posts.items() if post.ready >= min(post.first, post.target))
+
+    def holds(self, posts: Mapping[str, Post], own: Collection[str], *, now: float, patience: float) -> bool:
+        """Return whether the `own` deployments must not grow. Where jobs cannot end without a waiting one, that has no time limit."""
+        waiting = {name: post for name, post in posts.items() if name not in self._have_started}
+        stops_jobs = any(name in own and post.is_needed and not post.ready for name, post in waiting.items())
+        return stops_jobs or (bool(waiting) and now - self._began_at <= patience)
 
 
 class FixedCards:
@@ -51,10 +76,10 @@ class FixedCards:
         self._tries = Counter[str]()  # cards freed for a deployment since it last served
         self._proven = args.count
         self._doubted_until = -math.inf
-        self._began_at = math.inf
-        self._have_served: set[str] = set()
 
-    def update(self, posts: Mapping[str, Post], *, now: float) -> None:
+    def update(self, posts: Mapping[str, Post], start: Start, *, now: float) -> None:
+        # Its deployments belong to several models, so one that never starts must not hold the others for ever.
+        is_starting = start.holds(posts, (), now=now, patience=OVERDUE_STARTS * self.args.start_seconds)
         posts = {name: posts[name] for name in self.args.deployments if name in posts}
         before = {name: self.shares.get(name, post.target) for name, post in posts.items()}
         bids = {name: self._bid(name, post, before[name], now) for name, post in posts.items()}
@@ -62,23 +87,13 @@ class FixedCards:
         if cards < self.args.count:  # replicas that wait for a node would compete for a freed card
             bids = {name: replace(bid, most=max(bid.ready, bid.least)) for name, bid in bids.items()}
         is_incomplete = len(posts) < len(self.args.deployments)  # the others may be about to start on theirs
-        if self._is_starting(posts, now) or is_incomplete:
+        if is_starting or is_incomplete:
             cards = min(cards, sum(bid.cards * before[name] for name, bid in bids.items()))
         self.shares = divide(cards, bids, before, start=self.args.start_seconds)
         for name, count in self.shares.items():
             if count != before[name]:
                 message = "deployment %s goes from %d to %d replicas: %.0f s of work are due"
                 log.info(message, name, before[name], count, bids[name].seconds)
-
-    def _is_starting(self, posts: Mapping[str, Post], now: float) -> bool:
-        """Return whether a deployment waits for its first replica, and is not overdue.
-
-        Replicas that are added meanwhile compete with that one, and Serve counts an application as running only when they run too.
-        """
-        self._began_at = min(self._began_at, now)
-        self._have_served.update(name for name, post in posts.items() if post.ready)
-        is_waiting = any(post.target and name not in self._have_served for name, post in posts.items())
-        return is_waiting and now - self._began_at <= OVERDUE_STARTS * self.args.start_seconds
 
     def _bid(self, name: str, post: Post, share: int, now: float) -> Bid:
         payback = PAYBACK_STARTS * self.args.start_seconds
@@ -135,12 +150,14 @@ class Board:
         self._posts: dict[str, Post] = {}
         self._cards: dict[str, FixedCards] = {}  # by their args as text
         self._asked_at: dict[str, float] = {}
+        self._start = Start()
 
     def post(self, posts: Mapping[str, Post], *, now: float) -> None:
         """Take an application's posts, and forget what no policy has mentioned for long."""
         since = now - GONE_SECONDS
         self._posts = {name: post for name, post in self._posts.items() if post.at >= since}
         self._posts |= posts
+        self._start.note(self._posts, now=now)
         self._asked_at = {key: at for key, at in self._asked_at.items() if at >= since}
         self._cards = {key: self._cards[key] for key in self._asked_at}
 
@@ -148,8 +165,12 @@ class Board:
         """Divide a set of cards by the latest posts."""
         key = json.dumps(args.model_dump(), sort_keys=True)
         self._asked_at[key] = now
-        self._cards.setdefault(key, FixedCards(args)).update(self._posts, now=now)
+        self._cards.setdefault(key, FixedCards(args)).update(self._posts, self._start, now=now)
         return self._cards[key].shares
+
+    def holds(self, own: Collection[str], *, now: float) -> bool:
+        """Return whether an application's deployments must not grow, because first replicas are still starting."""
+        return self._start.holds(self._posts, own, now=now, patience=HOLD_SECONDS)
 
     @property
     def maxima(self) -> dict[str, int]:

@@ -7,7 +7,7 @@ through. Serve pickles this module by value for its controller.
 import math
 from collections import defaultdict
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from ray.serve.autoscaling_policy import default_autoscaling_policy
@@ -111,11 +111,16 @@ def _post(context: AutoscalingContext, work: LiveWork | None, *, useful: float) 
         useful=math.ceil(useful - EDGE),
         is_needed=bool(seconds) or context.total_num_requests > 0,
         work=None if work is None else seconds,
+        first=max(context.capacity_adjusted_min_replicas, (context.config and context.config.initial_replicas) or 1),
     )
 
 
 def _full_name(context: AutoscalingContext) -> str:
     return f"{context.app_name}.{context.deployment_name}"
+
+
+def _now(contexts: Contexts) -> float:
+    return max(context.current_time or 0.0 for context in contexts.values())
 
 
 def _bounded(need: float, stage: Stage, *, is_needed: bool) -> int:
@@ -163,6 +168,8 @@ class WorkPolicy:
         shares = self._divide_cards(contexts, stages, work)
         if work is None:
             return {name: (count, 0.0) for name, count in shares.items()}
+        if the_board().holds([_full_name(each) for each in contexts.values()], now=_now(contexts)):
+            stages = {name: replace(each, max_replicas=max(each.replicas, each.min_replicas, 1)) for name, each in stages.items()}
         stages |= {name: Stage(count, count, count) for name, count in shares.items()}
         neighbours = the_board().maxima | the_board().shares
         return replicas_for(work, stages, horizon=self._args.horizon_seconds, neighbours=neighbours)
@@ -175,7 +182,7 @@ class WorkPolicy:
     ) -> dict[str, int]:
         """Post the deployments on the board, and return the replicas of those on fixed cards."""
         board = the_board()
-        now = max(context.current_time or 0.0 for context in contexts.values())
+        now = _now(contexts)
         at_once = tuple(group._replace(horizon=0.0) for group in work or ())
         useful = needs_of(at_once, _limits(at_once, stages, board.maxima), horizon=READ_SECONDS)
         names = {_full_name(context): name for name, context in contexts.items()}

@@ -213,6 +213,35 @@ def test_a_deployment_that_never_starts_does_not_keep_the_cards_empty(serve):
     assert serve.run(11 * START)["a"] >= 7
 
 
+@pytest.fixture
+def new_cluster(serve):
+    """Two applications without fixed cards begin under a backlog, and `b` waits for its first replica."""
+    serve.policies = {name: _apply_app_level_autoscaling_config(WorkPolicy()) for name in serve.targets}
+    serve.targets, serve.ready, serve.broken = {"a": 1, "b": 1}, {"a": 0, "b": 0}, {"b"}
+    serve.work = {"a": jobs(100), "b": jobs(100)}
+    serve.nodes = 24
+    return serve
+
+
+def test_a_new_cluster_under_a_backlog_grows_only_when_its_first_replicas_run(new_cluster):
+    assert new_cluster.run(5 * START) == {"a": 1, "b": 1}
+    new_cluster.broken = set()
+    assert new_cluster.run(15) == {"a": 12, "b": 12}
+
+
+def test_after_ten_minutes_only_the_application_that_waits_is_held(new_cluster):
+    assert new_cluster.run(11 * START) == {"a": 12, "b": 1}
+
+
+def test_a_deployment_that_has_run_grows_while_it_has_no_replica(new_cluster):
+    new_cluster.broken, new_cluster.work = set(), {"a": (), "b": jobs(1)}
+    new_cluster.run(15)
+    new_cluster.broken = {"b"}
+    new_cluster.run(15)
+    new_cluster.work["b"] = jobs(100)
+    assert new_cluster.run(5)["b"] == 12
+
+
 def test_the_cards_of_an_application_that_has_not_posted_are_left_to_it(serve):
     del serve.policies["b"]
     serve.work["a"] = jobs(100)
