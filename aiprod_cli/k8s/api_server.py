@@ -6,6 +6,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future
+from decimal import Decimal
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -17,6 +18,7 @@ from aiprod_components.extras import install_command
 try:
     from kubernetes import client, config
     from kubernetes.stream import stream, ws_client
+    from kubernetes.utils import parse_quantity
     from urllib3 import Retry
     from urllib3.exceptions import HTTPError
     from websocket import WebSocketException
@@ -24,6 +26,7 @@ except ImportError as error:
     raise ImportError(f"aiprod k8s needs the package kubernetes ({error}); install it with: {install_command('k8s')}") from error
 
 REQUEST_SECONDS = 30.0
+WATCH_SECONDS = 300
 # Only an API server that says it is busy is asked again.
 RETRIES = Retry(total=3, connect=0, read=0, other=0, status_forcelist=[429], allowed_methods=None, raise_on_status=False, retry_after_max=5)
 APPLY, JSON_PATCH = "application/apply-patch+yaml", "application/json-patch+json"
@@ -108,6 +111,14 @@ class ApiServer:
         except HTTPError as error:
             raise self._no_answer(error) from error
 
+    def watch(self, path: str, **query: str) -> Iterator[bytes]:
+        """Yield a line for each object of a collection, and then one for each change, for some minutes."""
+        query |= {"watch": "true", "timeoutSeconds": str(WATCH_SECONDS)}
+        try:
+            yield from self._send("GET", path, query=query, seconds=WATCH_SECONDS + REQUEST_SECONDS)
+        except HTTPError as error:
+            raise self._no_answer(error) from error
+
     def execute(self, command: Sequence[str], *, namespace: str, pod: str, container: str, seconds: float) -> Iterator[str]:
         """Run a command in a container, and yield its output as it comes. Raises KubernetesError if it fails or takes too long."""
         what, deadline = f"`{' '.join(command)}` in pod {pod}", time.monotonic() + seconds
@@ -181,6 +192,11 @@ class ApiServer:
     def _no_answer(self, cause: object) -> UnavailableError:
         way_out = "check the network, or name another --context"
         return UnavailableError(f"the API server {self._configuration.host} does not answer ({getattr(cause, 'reason', cause)}); {way_out}")
+
+
+def read_quantity(text: object) -> Decimal:
+    """Return the number that Kubernetes writes as `500m` or `64Gi`."""
+    return parse_quantity(text)
 
 
 def _message(body: str) -> str:

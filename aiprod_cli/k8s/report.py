@@ -14,7 +14,7 @@ POD_FIELDS = ("name", "pool", "cluster", "phase", "is_ready", "restarts", "node"
 
 def word_for(service: Service, verdict: Verdict) -> str:
     """Return the verdict in one word."""
-    if verdict.outcome == "fails":
+    if verdict.outcome == "fails" or (service.active and service.active.is_lost):
         return "failed"
     if service.active is None:
         return "starting"

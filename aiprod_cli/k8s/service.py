@@ -2,6 +2,7 @@
 
 import json
 import re
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
@@ -10,7 +11,7 @@ from urllib.parse import quote
 import yaml
 
 from aiprod_capacity.pools import LABEL as POOL
-from aiprod_cli.k8s.api_server import ApiServer, KubernetesError, Object
+from aiprod_cli.k8s.api_server import ApiServer, KubernetesError, Object, read_quantity
 from aiprod_cli.k8s.causes import cause_in
 from aiprod_cli.k8s.pods import API_LABEL, DOWNLOAD, GPU
 from deployments.head.unplaced import matches
@@ -21,13 +22,20 @@ FAILING = ("DEPLOY_FAILED", "UNHEALTHY")
 DIGEST = "ray.io/hash-without-replicas-and-workers-to-delete"  # KubeRay's, of the spec that a cluster was made from
 DRAINED = "aiprod-drained"  # an annotation of a cluster that the supervisor has drained
 RECOVERING = "undone"  # its value while that cluster's stages load again
-HOPELESS = "aiprod-hopeless"  # of a cluster that got no room or no weights: the service's generation at that time
+HOPELESS = "aiprod-hopeless"  # of a cluster that got no weights, or made no progress: the service's `attempt` at that time
+LOST = "aiprod-lost"  # of a cluster that has lost Ray's state
+DEADLINE = "aiprod-progress-deadline-seconds"  # of the RayService, by its operator
+DEADLINE_SECONDS = 600  # as for a Deployment
+OWN_PODS = "app.kubernetes.io/part-of=aiprod,ray.io/cluster"
 TAKES_CALLS = "ray.io/serve"  # KubeRay gives every worker this label, by which the Service selects
 GATE = {"name": "aiprod-handover"}  # a scheduling gate, which keeps a cluster's new pods from taking cards
 STARTING = ("ContainerCreating", "PodInitializing")
 AFTERWORD = re.compile(r"\.? (no new claims to deallocate|preemption: ).*", re.DOTALL)  # of the scheduler
 LATE = timedelta(minutes=1)
 SIZES = ("replicas", "minReplicas", "maxReplicas", "tolerations")  # KubeRay starts no cluster for these
+UNITS = {GPU: 1, "memory": 1, "cpu": 1000}  # of the resources that are counted, in Kubernetes' own
+
+Resources = Counter[str]
 
 
 @dataclass(frozen=True)
@@ -40,6 +48,7 @@ class Pod:
     is_overdue   whether it outlives its grace period, as on a lost node
     takes_calls  whether the Service may send it any
     placement    equal for pods that select the same nodes
+    requests     the memory and CPUs that it holds of its node
     """
 
     name: str
@@ -60,6 +69,7 @@ class Pod:
     is_gated: bool = False
     takes_calls: bool = True
     is_overdue: bool = False
+    requests: Mapping[str, int] = field(default_factory=dict[str, int])
 
     @property
     def is_ending(self) -> bool:
@@ -70,8 +80,15 @@ class Pod:
         return bool(self.cards and self.node) and self.phase not in ("Succeeded", "Failed") and not self.is_overdue
 
     @property
-    def lacks_cards(self) -> bool:
-        return self.node is None and not self.is_ending and f"Insufficient {GPU}" in (self.waits_for or "")
+    def resources(self) -> Resources:
+        return Resources({**self.requests, GPU: self.cards})
+
+    @property
+    def lacks(self) -> Resources:
+        """What a pod with cards asks for, of the resources for which the scheduler lets it wait."""
+        if self.node or self.is_ending or not self.cards:
+            return Resources()
+        return Resources({name: max(self.resources[name], 1) for name in UNITS if f"Insufficient {name}" in (self.waits_for or "")})
 
     @property
     def problem(self) -> str | None:
@@ -133,6 +150,7 @@ class Cluster:
     is_recovering: bool = False
     is_hopeless: bool = False
     is_deleted: bool = False
+    is_lost: bool = False
 
     @property
     def has_failed(self) -> bool:
@@ -180,6 +198,8 @@ class Service:
     retiring  the clusters that were replaced or given up, and are not gone yet
     download  the Job that fetches its weights, named as in Events
     template  all of its spec whose change starts a new cluster
+    deadline  the seconds after which an upgrade without progress has failed
+    nodes     the resources of its nodes, as far as they have been read
     """
 
     name: str
@@ -197,6 +217,13 @@ class Service:
     pods: Sequence[Pod]
     download: str | None = None
     template: object = None
+    deadline: int = DEADLINE_SECONDS
+    nodes: Mapping[str, Resources] = field(default_factory=dict[str, Resources])
+
+    @property
+    def attempt(self) -> str:
+        """Changes with the spec and with the deadline. A cluster that was given up then gets another chance."""
+        return _attempt(self.generation, self.deadline)
 
     @property
     def ready(self) -> Condition:
@@ -247,14 +274,14 @@ def read_service(server: ApiServer, *, namespace: str, name: str) -> Service:
 def find_service(server: ApiServer, *, namespace: str, name: str) -> Service | None:
     """Return a RayService with its clusters and their pods, or None."""
     # The clusters first: one that KubeRay made after the service was read would pass for a retiring one.
-    selector = f"ray.io/originated-from-crd=RayService,ray.io/originated-from-cr-name={name}"
-    stored = {each["metadata"]["name"]: each for each in server.items(ray_path(namespace, "rayclusters"), labelSelector=selector)}
+    stored = {each["metadata"]["name"]: each for each in server.items(ray_path(namespace, "rayclusters"), labelSelector=clusters_of(name))}
     found = server.find(ray_path(namespace, "rayservices", name))
     if found is None:
         return None
     spec, status = found.get("spec") or {}, found.get("status") or {}
     active, pending = (_in_role(status.get(f"{role}ServiceStatus") or {}, stored) for role in ("active", "pending"))
-    if pending and annotations_of(stored.get(pending.name, {})).get(HOPELESS) == str(found["metadata"]["generation"]):
+    deadline = _deadline_of(found)
+    if pending and annotations_of(stored.get(pending.name, {})).get(HOPELESS) == _attempt(found["metadata"]["generation"], deadline):
         pending = replace(pending, is_hopeless=True)
     current = {cluster.name for cluster in (active, pending) if cluster}
     return Service(
@@ -273,12 +300,29 @@ def find_service(server: ApiServer, *, namespace: str, name: str) -> Service | N
         pods=[pod for pod in read_pods(server, namespace=namespace) if pod.cluster in current or pod.cluster in stored],
         download=annotations_of(found).get(DOWNLOAD),
         template=_without_sizes(spec.get("rayClusterConfig")),
+        deadline=deadline,
     )
+
+
+def clusters_of(name: str) -> str:
+    """Return the label selector for a RayService's clusters."""
+    return f"ray.io/originated-from-crd=RayService,ray.io/originated-from-cr-name={name}"
+
+
+def read_node(server: ApiServer, name: str) -> Resources | None:
+    """Return what a node has for pods, or None to who may not read it."""
+    try:
+        node = server.find(f"/api/v1/nodes/{quote(name)}")
+    except KubernetesError as error:
+        if error.status == 403:
+            return None
+        raise
+    return None if node is None else _resources(node["status"]["allocatable"])
 
 
 def read_pods(server: ApiServer, *, namespace: str) -> list[Pod]:
     """Return the pods of all of AIPROD's Ray clusters in a namespace, the head of each first."""
-    found = server.items(f"/api/v1/namespaces/{quote(namespace)}/pods", labelSelector="app.kubernetes.io/part-of=aiprod,ray.io/cluster")
+    found = server.items(f"/api/v1/namespaces/{quote(namespace)}/pods", labelSelector=OWN_PODS)
     return sorted(map(parse_pod, found), key=lambda pod: (pod.cluster, pod.pool != HEAD, pod.pool, pod.name))
 
 
@@ -318,7 +362,21 @@ def parse_pod(pod: Object) -> Pod:
         is_overdue=due is not None and datetime.fromisoformat(due) + LATE < datetime.now(UTC),
         takes_calls=labels.get(TAKES_CALLS) == "true",
         is_gated=GATE in spec.get("schedulingGates", ()),
+        requests=sum((_resources(each.get("resources", {}).get("requests", {})) for each in spec["containers"]), Resources()),
     )
+
+
+def _resources(quantities: Object) -> Resources:
+    return Resources({name: int(read_quantity(quantities[name]) * unit) for name, unit in UNITS.items() if name in quantities})
+
+
+def _deadline_of(service: Object) -> int:
+    seconds = annotations_of(service).get(DEADLINE, "")
+    return int(seconds) if seconds.isdecimal() and int(seconds) else DEADLINE_SECONDS
+
+
+def _attempt(generation: int, deadline: int) -> str:
+    return str(generation) if deadline == DEADLINE_SECONDS else f"{generation}/{deadline}"
 
 
 def _in_role(status: Object, stored: Mapping[str, Object]) -> Cluster | None:
@@ -339,6 +397,7 @@ def _cluster(cluster: Object, applications: Object) -> Cluster:
         is_drained=annotations.get(DRAINED) == "true",
         is_recovering=annotations.get(DRAINED) == RECOVERING,
         is_deleted="deletionTimestamp" in metadata,
+        is_lost=LOST in annotations,
     )
 
 

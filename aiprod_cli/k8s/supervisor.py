@@ -1,29 +1,33 @@
-"""a RayService, every few seconds -> what KubeRay leaves undone
+"""a RayService, at every change and every few seconds of an upgrade -> what KubeRay leaves undone
 
 1. A head whose autoscaler has ended is replaced, pods with cards get no calls, and a deleted pod that has not started ends at once.
 2. Changed variables start a new cluster, and reach no other.
 3. An upgrade to what the active cluster runs already is ended. That is how going back looks to KubeRay.
 4. One cluster is favoured: the pending one from when it has proven itself until it fails, else the active one.
    The others hand it the cards that it waits for, and those that were replaced or given up are removed.
+5. An active cluster that has lost Ray's state is replaced.
 
 All that matters is kept in the cluster's objects, so another supervisor can go on at any point.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from time import sleep
 from typing import NoReturn
 
-from aiprod_cli.k8s import clusters
+from aiprod_cli.k8s import clusters, lost_state
 from aiprod_cli.k8s.api_server import ApiServer, KubernetesError
 from aiprod_cli.k8s.companions import read_companions
 from aiprod_cli.k8s.handover import has_proven_itself
 from aiprod_cli.k8s.replicas import read_replicas
-from aiprod_cli.k8s.service import HEAD, Cluster, Pod, Service, find_service
+from aiprod_cli.k8s.service import HEAD, Cluster, Pod, Resources, Service, find_service, read_node
 from aiprod_cli.k8s.variables import CONFIG_MAP, Variables, note_first_digests
+from aiprod_cli.k8s.watching import watch_service
 from aiprod_cli.k8s.yielding import Spell, Yielding
 
-POLL_SECONDS = 3.0
+POLL_SECONDS = 3.0  # while something is under way; Kubernetes announces nothing of jobs and replicas
+IDLE_SECONDS = 300.0
 APPLY_SECONDS = 10.0  # by which a ConfigMap may be ahead of the RayService that is applied with it
 
 
@@ -35,19 +39,28 @@ class Supervisor:
         self._say = say
         self._faults: dict[str, str] = {}
         self._changed_variables = Spell()
+        self._without_applications = Spell()
+        self._nodes: dict[str, Resources | None] = {}
+        self._is_downloading = False
+        self.is_idle = False  # whether nothing is to do until an object changes
         self._promising: str | None = None  # the pending cluster, if it is favoured
         self._yielding: dict[tuple[str, str, bool], Yielding] = {}
 
     def run(self, *, on_round: Callable[[], None]) -> NoReturn:
+        changed = watch_service(self._server, namespace=self._namespace, name=self._name)
         while True:
+            changed.clear()
             with self._trying(f"RayService {self._name}"):
                 self.look()
                 on_round()
             sleep(POLL_SECONDS)
+            if self.is_idle:
+                changed.wait(IDLE_SECONDS)
 
     def look(self) -> None:
         """Take the next steps. Raises KubernetesError if the service cannot be read."""
         service = find_service(self._server, namespace=self._namespace, name=self._name)
+        self.is_idle = service is None or service.is_suspended or _is_settled(service)
         if service is None or service.is_suspended:
             return
         for pod in service.pods:
@@ -55,6 +68,8 @@ class Supervisor:
                 self._tend(service, pod)
         with self._trying("variables"):
             self._follow_variables(service)
+        with self._trying("Ray's state"):
+            self._replace_lost(service)
         active, pending = service.active, service.pending
         if active and pending and pending.digest and pending.digest == active.digest:
             if clusters.give_up_pending(self._server, service, pending):
@@ -66,12 +81,14 @@ class Supervisor:
         with self._trying(f"cluster {favoured.name}"):
             self._favour(service, favoured)
         others = [each for each in (*service.retiring, *service.clusters.values()) if each is not favoured and not each.is_deleted]
+        with self._trying("nodes"):
+            service = replace(service, nodes=self._read_nodes(service, others))
         earlier, self._yielding = self._yielding, {}
         for cluster in others:
             situation = (cluster.name, favoured.name, cluster in service.retiring)
             self._yielding[situation] = earlier.get(situation) or Yielding(self._server, say=self._say)
             with self._trying(f"cluster {cluster.name}"):
-                self._yielding[situation].step(service, cluster, favoured)
+                self._yielding[situation].step(service, cluster, favoured, is_downloading=self._is_downloading)
 
     def _tend(self, service: Service, pod: Pod) -> None:
         if pod.is_ending:
@@ -88,6 +105,7 @@ class Supervisor:
     def _follow_variables(self, service: Service) -> None:
         note_first_digests(self._server, namespace=service.namespace, name=service.name, kinds=[CONFIG_MAP])  # it may not read Secrets
         variables = Variables(self._server, service)
+        self.is_idle &= not variables.is_changed
         if self._changed_variables.seconds(variables.is_changed) >= APPLY_SECONDS:
             variables.take_up()
             self._say("the changed variables are taken up")
@@ -95,15 +113,37 @@ class Supervisor:
             for line in variables.copy_for(cluster):
                 self._say(line)
 
+    def _replace_lost(self, service: Service) -> None:
+        seconds = self._without_applications.seconds(lost_state.seems_lost(service))
+        if (active := service.active) is None:
+            return
+        if active.is_lost and active.applications:
+            clusters.note_loss(self._server, service, active, is_lost=False)
+        elif seconds >= lost_state.LOST_SECONDS:
+            if not active.is_lost:
+                clusters.note_loss(self._server, service, active, is_lost=True)
+                self._say(f"cluster {active.name} has lost Ray's state: its head has had no application for {seconds:.0f} s")
+            if lost_state.start_replacement(self._server, service):
+                self._say(f"cluster {active.name} is replaced")
+            self._without_applications.seconds(False)
+
+    def _read_nodes(self, service: Service, others: Sequence[Cluster]) -> dict[str, Resources]:
+        """Return the resources of the nodes that these clusters could make room on. Each is read once."""
+        names = {pod.node for cluster in others for pod in service.pods_in(cluster) if pod.node and pod.cards}
+        self._nodes = {name: self._nodes[name] if name in self._nodes else read_node(self._server, name) for name in names}
+        return {name: resources for name, resources in self._nodes.items() if resources is not None}
+
     def _is_promising(self, service: Service, pending: Cluster) -> bool:
         """Return whether a pending cluster deserves cards. It keeps them while its head is away, and KubeRay tells nothing of it."""
         if pending.has_failed:
             self._promising = None
-        elif self._promising != pending.name and has_proven_itself(pending, service.pods_in(pending)):
+        elif self._promising != pending.name:
             companions = read_companions(self._server, namespace=service.namespace, download=service.download or "")
-            if companions.failed_jobs:  # Kubernetes deletes the Job after an hour
-                clusters.note_hopeless(self._server, service, pending)
-            self._promising = None if companions.downloads or companions.failed_jobs else pending.name
+            self._is_downloading = bool(companions.downloads)
+            if has_proven_itself(pending, service.pods_in(pending)):
+                if companions.failed_jobs:  # Kubernetes deletes the Job after an hour
+                    clusters.note_hopeless(self._server, service, pending)
+                self._promising = None if companions.downloads or companions.failed_jobs else pending.name
         return self._promising == pending.name
 
     def _favour(self, service: Service, cluster: Cluster) -> None:
@@ -125,8 +165,16 @@ class Supervisor:
         try:
             yield
         except KubernetesError as error:
+            self.is_idle = False
             if self._faults.get(subject) != str(error):
                 self._say(f"warning: {subject}: {error}")
             self._faults[subject] = str(error)
         else:
             self._faults.pop(subject, None)
+
+
+def _is_settled(service: Service) -> bool:
+    """Return whether one cluster serves, and no clock runs."""
+    active = service.active
+    is_alone = service.pending is None and not service.retiring
+    return is_alone and active is not None and bool(active.applications) and not (active.is_drained or active.is_recovering)

@@ -33,7 +33,7 @@ def note_first_digests(server: ApiServer, *, namespace: str, name: str, kinds: I
 def add_digests(server: ApiServer, service: Manifest) -> None:
     """Annotate the head of a RayService that is about to be applied. Who may not read the values leaves their digest as it is."""
     stored = server.find(ray_path(service.namespace, "rayservices", service.name))
-    head = _head_of(service.body)
+    head = head_of(service.body)
     if stored is None or not head:
         return
     for kind, annotation in ANNOTATIONS.items():
@@ -43,14 +43,14 @@ def add_digests(server: ApiServer, service: Manifest) -> None:
 
 def keep_digests(server: ApiServer, service: Manifest) -> None:
     """Give the applied digests a second owner, so that applying the same manifests with kubectl leaves them. Remove the others."""
-    applied = annotations_of(_head_of(service.body))
+    applied = annotations_of(head_of(service.body))
     digests = {annotation: applied.get(annotation) for annotation in ANNOTATIONS.values()}
     path = ray_path(service.namespace, "rayservices", service.name)
     if kept := {annotation: digest for annotation, digest in digests.items() if digest}:
-        body = {"apiVersion": service.api_version, "kind": service.kind, "metadata": {"name": service.name}, **_in_head(kept)}
+        body = {"apiVersion": service.api_version, "kind": service.kind, "metadata": {"name": service.name}, **in_head(kept)}
         server.patch(path, body, content_type=APPLY, fieldManager=DIGESTS_MANAGER, force="true")
-    if (digests.keys() - kept.keys()) & annotations_of(_head_of(server.find(path) or {})).keys():
-        server.patch(path, _in_head(digests), content_type=MERGE_PATCH, fieldManager=DIGESTS_MANAGER)
+    if (digests.keys() - kept.keys()) & annotations_of(head_of(server.find(path) or {})).keys():
+        server.patch(path, in_head(digests), content_type=MERGE_PATCH, fieldManager=DIGESTS_MANAGER)
 
 
 class Variables:
@@ -61,12 +61,12 @@ class Variables:
         self._path = ray_path(service.namespace, "rayservices", service.name)
         stored = server.find(self._path) or {}
         self.due = _due_digest(stored, CONFIG_MAP, _digest(server, stored, service.namespace, CONFIG_MAP))
-        self.is_changed = self.due != annotations_of(_head_of(stored)).get(ANNOTATIONS[CONFIG_MAP])
+        self.is_changed = self.due != annotations_of(head_of(stored)).get(ANNOTATIONS[CONFIG_MAP])
         self._names = {reference["name"] for _, reference in references(stored, CONFIG_MAP)}
 
     def take_up(self) -> None:
         """Let KubeRay start a cluster with the present values."""
-        patch = _in_head({ANNOTATIONS[CONFIG_MAP]: self.due})
+        patch = in_head({ANNOTATIONS[CONFIG_MAP]: self.due})
         self._server.patch(self._path, patch, content_type=MERGE_PATCH, fieldManager=DIGESTS_MANAGER)
 
     def copy_for(self, cluster: Cluster) -> Iterator[str]:
@@ -99,7 +99,7 @@ def _due_digest(stored: Object, kind: str, digest: str | None) -> str | None:
     annotation = ANNOTATIONS[kind]
     first = annotations_of(stored).get(annotation + FIRST)
     if first is None or digest is None:
-        return annotations_of(_head_of(stored)).get(annotation)
+        return annotations_of(head_of(stored)).get(annotation)
     return None if digest == first else digest
 
 
@@ -127,9 +127,9 @@ def _path(kind: str, namespace: str, name: str) -> str:
     return f"/api/v1/namespaces/{quote(namespace)}/{kind.lower()}s/{quote(name)}"
 
 
-def _head_of(service: Object) -> Object:
+def head_of(service: Object) -> Object:
     return service.get("spec", {}).get("rayClusterConfig", {}).get("headGroupSpec", {}).get("template", {})
 
 
-def _in_head(annotations: Object) -> Object:
+def in_head(annotations: Object) -> Object:
     return {"spec": {"rayClusterConfig": {"headGroupSpec": {"template": {"metadata": {"annotations": annotations}}}}}}

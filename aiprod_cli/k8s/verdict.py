@@ -6,7 +6,7 @@ from typing import Literal
 
 from aiprod_cli.k8s.causes import cause_in
 from aiprod_cli.k8s.companions import Companions
-from aiprod_cli.k8s.service import FAILING, HEAD, Cluster, Event, Service
+from aiprod_cli.k8s.service import DEADLINE, FAILING, HEAD, Cluster, Event, Service
 
 REFUSED = "UpdateDeployments fail: 400"  # in KubeRay's Event; with other statuses the head is still starting
 # Reasons of warnings that every start and end has, or that a pod's own status says better.
@@ -15,6 +15,8 @@ ROUTINE = (
     *("FailedToUpdateServeApplications", "FailedToGetServeApplicationStatus", "FailedToUpdateHeadPodServeLabel"),
 )
 DRAINED = "; it claims no more jobs, so videos wait for stages that have not loaded"
+LOST = "has lost Ray's state, as after Redis has lost its data, and its API is down"
+REPLACE_BY_HAND = "the supervisor replaces it at most three times a day; beyond that, delete the RayService and apply again"
 NO_COMPANIONS = Companions()
 
 
@@ -44,17 +46,19 @@ def judge(service: Service, warnings: Sequence[Event], *, stale: Service | None,
         return Verdict("waits", "KubeRay has not started a cluster", problems)
     if is_done:
         return Verdict("serves", f"cluster {cluster.name} serves", problems)
+    if cluster.is_lost:
+        return Verdict("fails", f"cluster {cluster.name} {LOST}; {REPLACE_BY_HAND}", problems)
     way_out = "mend that and apply again"
-    if service.pending and service.active:
+    if service.pending and service.active and not service.active.is_lost:
         way_out += f"; cluster {service.active.name} {'gets its cards back' if is_paused else 'goes on serving'}"
     if cluster.has_failed and not cluster.is_hopeless:
         return Verdict("fails", f"in cluster {cluster.name}, {'; '.join(_failures(cluster))}; {way_out}", problems)
     for job, cause in companions.failed_jobs.items():
         return Verdict("fails", f"{job} cannot fetch the weights: {cause}; {way_out}", problems)
     if cluster.is_hopeless:
-        waiting = "; ".join(dict.fromkeys(f"a pod of {pod.pool} {pod.problem}" for pod in service.pods_in(cluster) if pod.problem))
-        problem = f"cluster {cluster.name} has not got the room or the weights for its first replicas"
-        return Verdict("fails", f"{problem}{f' ({waiting})' * bool(waiting)}; {way_out}", problems)
+        causes = "; ".join(dict.fromkeys(_obstacles(service, cluster)))
+        problem = f"cluster {cluster.name} has got no weights, or has made no progress for {service.deadline} s ({causes})"
+        return Verdict("fails", f"{problem}; if it is only slow, raise the RayService's annotation {DEADLINE}; else {way_out}", problems)
     return Verdict("waits", f"in cluster {cluster.name}, {_phase(service, cluster, companions)}", problems)
 
 
@@ -75,6 +79,16 @@ def _refusal(service: Service, warnings: Sequence[Event], *, stale: Service | No
     if not is_observed and ready.reason == "ValidationFailed" and is_new:
         return f"KubeRay refuses it: {ready.message}; correct the manifests"
     return None
+
+
+def _obstacles(service: Service, cluster: Cluster) -> Iterator[str]:
+    """Name what a cluster waits for: its pods, or else its deployments."""
+    waiting = [pod for pod in service.pods_in(cluster) if not (pod.is_ending or pod.is_gated) and (pod.problem or not pod.has_started)]
+    for pod in waiting:
+        yield f"a pod of {pod.pool} {pod.problem or f'has not started on node {pod.node}'}"
+    if not waiting:
+        unready = [str(state) for state in cluster.states() if state.deployment and state.status != "HEALTHY"]
+        yield from unready or ["Serve has no deployment that waits"]
 
 
 def _phase(service: Service, cluster: Cluster, companions: Companions) -> str:
@@ -107,6 +121,8 @@ def _problems(service: Service, companions: Companions, warnings: Sequence[Event
     amiss = {subject: problem for subject, problem in companions.problems.items() if not (is_done and subject in companions.downloads)}
     for cluster in service.clusters.values():
         amiss |= {f"pod/{pod.name}": pod.problem for pod in service.pods_in(cluster) if pod.problem}
+    if service.active and service.active.is_lost and service.pending:
+        yield f"raycluster/{service.active.name}: {LOST}; cluster {service.pending.name} replaces it"
     yield from (f"{subject}: {problem}" for subject, problem in amiss.items())
     if (cluster := service.pending or service.active) and not cluster.has_failed:
         yield from _failures(cluster)

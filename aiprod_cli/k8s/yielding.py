@@ -1,17 +1,17 @@
 """a cluster that is not favoured -> its cards go to the one that is, and it is deleted if it was replaced or given up"""
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 from time import monotonic
 
 from aiprod_cli.k8s import clusters
 from aiprod_cli.k8s.api_server import ApiServer, KubernetesError
-from aiprod_cli.k8s.handover import cards_of, choose_givers, is_stuck
+from aiprod_cli.k8s.handover import Situation, choose_givers, count_milestones, decide, is_stuck
 from aiprod_cli.k8s.replicas import Replica, count_open_calls, read_replicas
-from aiprod_cli.k8s.service import HEAD, Cluster, Pod, Service
+from aiprod_cli.k8s.service import HEAD, Cluster, Pod, Resources, Service
 
 SETTLE_SECONDS = 15.0  # after a card is free; Kubernetes' scheduler tries a waiting pod again within 10
-STUCK_SECONDS = 30.0  # before videos are paused; a replica takes a while to appear in a pod that has started
-HOPELESS_SECONDS = 300.0  # after which a cluster that is stuck with all cards that it can get has failed
+JOB_DEADLINES = 6  # times as long as the deadline, for the next job of a drained cluster to end
 MUTE_SECONDS = 300.0  # after which a head that does not answer keeps no card; leases requeue its jobs
 ROUTING_SECONDS = 10.0  # until all nodes route new connections to the cluster that the Service has switched to
 MOVING_SECONDS = 15.0  # until kept connections have moved, and the proxies' metrics show it
@@ -40,12 +40,19 @@ class Yielding:
         self._is_empty = False  # drained, and seen without a job
         self._is_mute = False
         self._has_moved_connections = False
-        self._cards_due = 0  # that the favoured cluster holds once it has taken all that were freed for it
-        self._cards_taken = 0  # the most that it has held
+        self._jobs = 0  # that it held when it was last drained
+        self._pods_due = 0  # that the favoured cluster has on nodes once it has taken all the room that was made
+        self._lacked: set[str] = set()  # the resources for which that room was made
+        self._reached = Counter[str]()  # the most that the pending cluster has had of each milestone
+        self._idle = Spell()
         self._settled, self._stuck, self._faulty, self._retired, self._moved = (Spell() for _ in range(5))
 
-    def step(self, service: Service, cluster: Cluster, favoured: Cluster) -> None:
+    def step(self, service: Service, cluster: Cluster, favoured: Cluster, *, is_downloading: bool = False) -> None:
         """Take the next step. Raises KubernetesError."""
+        if cluster not in service.retiring and self._is_overdue(service, is_downloading=is_downloading) and service.pending:
+            clusters.note_hopeless(self._server, service, service.pending)
+            self._say(f"cluster {service.pending.name} is given up: it has made no progress for {service.deadline} s")
+            return
         act = self._retire if cluster in service.retiring else self._hand_over
         try:
             act(service, cluster, favoured)
@@ -56,8 +63,21 @@ class Yielding:
             raise
         self._faulty.seconds(False)
 
+    def _is_overdue(self, service: Service, *, is_downloading: bool) -> bool:
+        """Return whether an upgrade has passed its deadline. A download and an ending pod have limits of their own."""
+        active, pending = service.active, service.pending
+        if active is None or pending is None or pending.has_failed:
+            return False
+        milestones = count_milestones(pending, service.pods_in(pending))
+        has_advanced = not milestones <= self._reached
+        self._reached |= milestones
+        is_freeing = active.is_gated and any(pod.holds_cards and pod.is_ending for pod in service.pods_in(active))
+        # There is no going back to a cluster that has lost its state.
+        seconds = self._idle.seconds(not (has_advanced or is_freeing or is_downloading or active.is_lost))
+        return seconds >= service.deadline * (JOB_DEADLINES if self._jobs and active.is_drained else 1)
+
     def _hand_over(self, service: Service, cluster: Cluster, favoured: Cluster) -> None:
-        """Give up spare pods first. Give up the last replica of a stage only when nothing else lets the favoured cluster run."""
+        """Make room for the favoured cluster's pods."""
         is_active = cluster is service.active
         if not is_active and cluster.has_failed and not self._is_empty:
             self._drain(service, cluster, self._replicas(service, cluster))
@@ -74,21 +94,32 @@ class Yielding:
         if not is_active:
             givers = choose_givers(takers, pods, [], may_stop=True)  # no replica of it is needed, not even of the API
             if givers and self._drain(service, cluster, replicas):
-                self._release(service, givers, why)
+                self._release(service, cluster, givers, why)
             return
-        # Freed cards that nobody of ours took were of no use, or went to others. More would go the same way.
-        self._cards_taken = max(self._cards_taken, cards_of(service.pods_in(favoured)))
-        self._cards_due = max(self._cards_due, self._cards_taken)
-        untaken = self._cards_due - self._cards_taken
-        stuck_seconds = self._stuck.seconds(self._is_stuck(service, favoured))
-        if untaken <= max((pod.cards for pod in takers), default=0) and (spare := choose_givers(takers, pods, replicas, may_stop=False)):
-            self._release(service, spare, why)
-        elif not untaken and (last := choose_givers(takers, pods, replicas, may_stop=True)):
-            if stuck_seconds >= STUCK_SECONDS and self._drain(service, cluster, replicas):
-                self._release(service, last, why)
-        elif stuck_seconds >= HOPELESS_SECONDS:
-            clusters.note_hopeless(self._server, service, favoured)
-            self._say(f"cluster {favoured.name} does not start with the cards that it can get")
+        seen = Situation(
+            takers,
+            pods,
+            replicas,
+            nodes=_nodes_beside(service, favoured),
+            misses=self._count_misses(takers),
+            stuck_seconds=self._stuck.seconds(self._is_stuck(service, favoured)),
+            is_running=favoured.is_running,
+        )
+        decision = decide(seen)
+        if not decision.pauses or self._drain(service, cluster, replicas):
+            for offer in decision.offers:
+                self._release(service, cluster, offer.givers, why)
+                self._pods_due += len(offer.takers)
+
+    def _count_misses(self, takers: Sequence[Pod]) -> int:
+        """Count the pods that got no node, although room was made for them. It went to others, or was of no use."""
+        placed = self._reached["placed"]
+        lacked = {name for pod in takers for name in pod.lacks}
+        if not lacked <= self._lacked:  # the room was used up in another resource
+            self._pods_due = placed
+        self._lacked |= lacked
+        self._pods_due = max(self._pods_due, placed)
+        return self._pods_due - placed
 
     def _retire(self, service: Service, cluster: Cluster, favoured: Cluster) -> None:
         """Give up a cluster's cards when its jobs have ended, and the rest when its calls have."""
@@ -102,9 +133,13 @@ class Yielding:
             clusters.hurry(self._server, service, cluster, replicas)
             if not self._drain(service, cluster, replicas):
                 takers = _takers(service, cluster, favoured) if self._has_settled(service) else []
-                self._release(service, choose_givers(takers, pods, replicas, may_stop=False), f"hands its cards to cluster {favoured.name}")
+                self._release(
+                    service, cluster, choose_givers(takers, pods, replicas, may_stop=False), f"hands its cards to cluster {favoured.name}"
+                )
                 return
-            self._release(service, [pod for pod in pods if pod.holds_cards and not (pod.is_ending or pod.has_api)], "returns its cards")
+            self._release(
+                service, cluster, [pod for pod in pods if pod.holds_cards and not (pod.is_ending or pod.has_api)], "returns its cards"
+            )
             if moved_seconds < MOVING_SECONDS or count_open_calls(self._server, service, cluster):
                 return
             clusters.close_connections(self._server, service, cluster)
@@ -122,7 +157,7 @@ class Yielding:
         return self._settled.seconds(not any(pod.holds_cards and pod.is_ending for pod in service.pods)) >= SETTLE_SECONDS
 
     def _replicas(self, service: Service, cluster: Cluster) -> list[Replica]:
-        return [] if self._is_mute else self._replicas_of(service, cluster)
+        return [] if self._is_mute or cluster.is_lost else self._replicas_of(service, cluster)
 
     def _replicas_of(self, service: Service, cluster: Cluster) -> list[Replica]:
         """Ask a cluster's head, unless no worker has started: that head may never answer."""
@@ -132,22 +167,35 @@ class Yielding:
     def _drain(self, service: Service, cluster: Cluster, replicas: Sequence[Replica]) -> bool:
         """Drain a cluster, and return whether it holds no job."""
         if self._is_empty or not any(each.is_of_api and each.state != "STARTING" for each in replicas):
+            self._count_jobs(0)
             return True
         jobs = clusters.drain(self._server, service, cluster)
         if not cluster.is_drained:
             self._say(f"cluster {cluster.name} claims no more jobs, and holds {jobs}")
+        self._count_jobs(jobs)
         self._is_empty = not jobs
         return self._is_empty
 
-    def _release(self, service: Service, pods: Sequence[Pod], why: str) -> None:
+    def _count_jobs(self, jobs: int) -> None:
+        if jobs < self._jobs:
+            self._idle.seconds(False)
+        self._jobs = jobs
+
+    def _release(self, service: Service, cluster: Cluster, pods: Sequence[Pod], why: str) -> None:
         for pod in pods:
-            clusters.end_pod(self._server, service, pod, has_jobs=not (self._is_empty or self._is_mute))
-            self._cards_due += pod.cards
+            clusters.end_pod(self._server, service, pod, has_jobs=not (self._is_empty or self._is_mute or cluster.is_lost))
+            self._idle.seconds(False)
             self._settled.seconds(False)
             self._stuck.seconds(False)
             self._say(f"pod {pod.name} {why}")
 
 
 def _takers(service: Service, cluster: Cluster, favoured: Cluster) -> list[Pod]:
-    """Return the favoured cluster's pods that wait for cards of a kind that `cluster` may have."""
-    return [pod for pod in service.pods_in(favoured) if pod.lacks_cards and any(pool.suits(pod) for pool in cluster.pools)]
+    """Return the favoured cluster's pods that wait for room on nodes of a kind that `cluster` may have."""
+    return [pod for pod in service.pods_in(favoured) if pod.lacks and any(pool.suits(pod) for pool in cluster.pools)]
+
+
+def _nodes_beside(service: Service, cluster: Cluster) -> dict[str, Resources]:
+    """Return the resources of each known node, without what a cluster holds of them."""
+    pods = service.pods_in(cluster)
+    return {name: whole - sum((pod.resources for pod in pods if pod.node == name), Resources()) for name, whole in service.nodes.items()}

@@ -1,5 +1,6 @@
 # One small pod that does what KubeRay leaves undone: it hands cards to a new cluster, deletes replaced ones, ends an upgrade that was
-# taken back, takes up changed variables, and replaces a head whose autoscaler has ended. No call passes through it.
+# taken back, takes up changed variables, and replaces a head whose autoscaler has ended, or a cluster that has lost Ray's state.
+# No call passes through it.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -10,12 +11,12 @@ kind: Role
 metadata:
   name: aiprod-supervisor
 rules:
-  - {apiGroups: [ray.io], resources: [rayservices], verbs: [get, patch]}
+  - {apiGroups: [ray.io], resources: [rayservices], verbs: [get, watch, patch]}
   - {apiGroups: [ray.io], resources: [rayservices/status], verbs: [patch]}
-  - {apiGroups: [ray.io], resources: [rayclusters], verbs: [get, list, patch, delete]}
-  - {apiGroups: [""], resources: [pods], verbs: [list, patch, delete]}
+  - {apiGroups: [ray.io], resources: [rayclusters], verbs: [get, list, watch, patch, delete]}
+  - {apiGroups: [""], resources: [pods], verbs: [list, watch, patch, delete]}
   - {apiGroups: [""], resources: [pods/exec], verbs: [get, create]}
-  - {apiGroups: [""], resources: [configmaps], verbs: [get, create, patch]}
+  - {apiGroups: [""], resources: [configmaps], verbs: [get, watch, create, patch]}
   - {apiGroups: [batch], resources: [jobs], verbs: [list]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -4,11 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from aiprod_cli.k8s.handover import choose_givers, has_proven_itself, is_stuck
+from aiprod_cli.k8s.handover import choose_givers, has_proven_itself, is_stuck, make_offers
 from aiprod_cli.k8s.replicas import Replica
-from aiprod_cli.k8s.service import Cluster, Pod
+from aiprod_cli.k8s.service import Cluster, Pod, Resources
 
 TAKER = Pod("new", "h100", "b", "Pending", False, 0, None, "1 Insufficient nvidia.com/gpu", "ray", has_started=False, cards=1)
+WITH_MEMORY = {"requests": {"memory": 8}}
 HELD = {"a": "denoiser text_encoder", "b": "denoiser", "c": "denoiser"}
 
 
@@ -26,13 +27,15 @@ CASES = {
     "the API stays up even then": ("", [TAKER], {"may_stop": True, "held": {"a": "denoiser ingress"}}),
     "an idle pod goes first": ("d", [TAKER], {"held": HELD | {"d": ""}}),
     "a replica that ends is no reserve": ("", [TAKER], {"held": {"a": "denoiser", "b": "denoiser"}, "b": {"phase": "Terminating"}}),
-    "cards of another kind do not help": ("c", [TAKER], {"b": {"pool": "l4", "placement": "l4"}}),
+    "cards of another kind do not help": ("c", [TAKER], {"b": {"pool": "l4", "placement": "l4", "node": "other"}}),
     "ranks get cards of one node": ("bc", [replace(TAKER, cards=2)], {}),
     "that node may have the others free": ("b", [replace(TAKER, cards=2)], {"b": {"node": "other"}}),
     "the smallest pod that suffices": ("c", [TAKER], {"b": {"node": "other", "cards": 2}}),
     "the largest taker chooses first": ("bc", [TAKER, replace(TAKER, cards=2)], {"b": {"cards": 2}, "may_stop": True}),
     "a renamed pool on the same nodes helps": ("b", [TAKER], {"b": {"pool": "renamed"}}),
-    "a pod that can never fit stops nothing": ("", [replace(TAKER, cards=4)], {"may_stop": True}),
+    "a larger pod gets a whole node": ("bca", [replace(TAKER, cards=4)], {"may_stop": True}),
+    "but never a part that leaves it waiting": ("", [replace(TAKER, cards=8)], {}),
+    "memory is handed over too": ("b", [replace(TAKER, waits_for="1 Insufficient memory", requests={"memory": 8})], {"b": WITH_MEMORY}),
 }
 
 
@@ -40,6 +43,13 @@ CASES = {
 def test_the_old_cluster_gives_up(case):
     expected, takers, options = CASES[case]
     assert givers(takers, **options) == expected
+
+
+@pytest.mark.parametrize(("gpus", "offers"), [(3, 0), (4, 1)])
+def test_a_node_that_is_known_to_be_too_small_is_not_emptied(gpus, offers):
+    held = Pod("a", "h100", "a", "Running", True, 0, "node", None, "ray", cards=1)
+    nodes = {"node": Resources({"nvidia.com/gpu": gpus})}
+    assert len(make_offers([replace(TAKER, cards=4)], [held], [], may_stop=True, nodes=nodes)) == offers
 
 
 def cluster(**applications):

@@ -28,7 +28,7 @@ class Upgrade:
         self.holders = [replace(HOLDER, name=f"old-{number}", address=f"old-{number}") for number in range(cards)]
         self.takers = [replace(TAKER, name=f"new-{number}") for number in range(wanted)]
         self.steps = create_autospec(clusters)
-        self.steps.drain.side_effect = lambda *_: self.jobs
+        self.steps.drain.side_effect = self._drain
         self.steps.end_pod.side_effect = self._end
         monkeypatch.setattr(yielding, "clusters", self.steps)
         monkeypatch.setattr(yielding, "monotonic", lambda: self.now)
@@ -48,6 +48,10 @@ class Upgrade:
                 self._yielding.step(self.service(**options), self.old, self.new)
             except KubernetesError:
                 assert self.is_mute
+
+    def _drain(self, *_):
+        self.old = replace(self.old, is_drained=True)
+        return self.jobs
 
     def _end(self, server, service, pod, *, has_jobs):
         self.holders.remove(pod)
@@ -75,7 +79,7 @@ def test_the_last_replica_goes_only_when_the_new_cluster_has_been_stuck_and_the_
     both.jobs = 1
     both.go_on(45)
     assert len(both.holders) == 1 and not both.steps.drain.called
-    both.go_on(HOUR)
+    both.go_on(HOUR - 100)
     assert len(both.holders) == 1 and both.steps.drain.called and not both.steps.note_hopeless.called
     both.jobs = 0
     both.go_on(3)
@@ -102,10 +106,10 @@ def test_cards_that_go_to_others_end_the_handover_and_stop_no_video(upgrade):
 
 def test_a_cluster_that_needs_more_cards_than_there_are_fails_and_says_so(upgrade):
     both = upgrade(cards=1, wanted=2)
-    both.go_on(300)
-    assert both.holders == [] and not both.steps.note_hopeless.called
-    both.go_on(300)
-    assert both.steps.note_hopeless.called
+    both.go_on(590)
+    assert not both.steps.note_hopeless.called
+    both.go_on(30)
+    assert both.steps.note_hopeless.called and len(both.holders) == 1
     both.old, both.new = replace(both.old, is_drained=True), replace(both.new, is_hopeless=True)
     verdict = judge(both.service(), [], stale=None)
     assert verdict.outcome == "fails" and "Insufficient nvidia.com/gpu" in verdict.reason and "gets its cards back" in verdict.reason
@@ -116,7 +120,7 @@ def test_pods_that_wait_for_another_kind_of_card_take_nothing(upgrade):
     both.old = replace(both.old, pools=[replace(POOL, gates=[])])
     both.takers = [replace(TAKER, pool="l4", placement="l4")]
     both.go_on(HOUR)
-    assert both.steps.method_calls == []
+    assert {name for name, *_ in both.steps.method_calls} == {"note_hopeless"}
 
 
 def test_a_pod_on_a_lost_node_holds_nothing_up(upgrade):

@@ -57,11 +57,11 @@ class KubernetesStandIn:
             "metadata": {"name": name, "uid": name, "annotations": annotations},
             "spec": deepcopy(self.service["spec"]["rayClusterConfig"]),
         }
-        _start(self.add_pod(f"{name}-head", "head"))
-        _start(self.add_pod(f"{name}-api", "cpu"))
+        start_pod(self.add_pod(f"{name}-head", "head"))
+        start_pod(self.add_pod(f"{name}-api", "cpu"))
         pods = [self.add_pod(f"{name}-{number}") for number in range(holds + wants)]
         for pod in pods[:holds]:
-            _start(pod)
+            start_pod(pod)
 
     def add_pod(self, name, pool="h100"):
         """Add a waiting pod, from the present template of the cluster that its name begins with."""
@@ -109,7 +109,7 @@ class KubernetesStandIn:
         for pod in self.items(PODS):
             if self._free_gpus and NO_GPU in pod["status"]["conditions"]:
                 self._free_gpus -= 1
-                _start(pod)
+                start_pod(pod)
 
     @property
     def gpu_holders(self):
@@ -177,8 +177,8 @@ def _template(pool):
     return {"spec": {"containers": [container], "nodeSelector": {"pool": pool}}}
 
 
-def _start(pod):
-    pod["spec"]["nodeName"] = "node"
+def start_pod(pod, *, node="node"):
+    pod["spec"]["nodeName"] = node
     pod["status"] = {
         "phase": "Running",
         "podIP": pod["metadata"]["name"],
