@@ -73,7 +73,8 @@ def _processes(needs: Mapping[PlacedStage, StageNeeds]) -> list[Process]:
 
 
 def _fits(needs: Mapping[PlacedStage, StageNeeds], card: CardKind) -> bool:
-    return fit_together(_processes(needs), card)
+    buffers = sum(card.exchange_bytes(each.groups) for each in needs)
+    return fit_together(_processes(needs), replace(card, memory_gb=card.memory_gb - buffers / 1e9))
 
 
 def _way_out(group: Group, family: Family, rehearsal: Rehearsal, card: CardKind) -> str:
@@ -82,8 +83,8 @@ def _way_out(group: Group, family: Family, rehearsal: Rehearsal, card: CardKind)
     ways = [f"set {options} in the args of {family.name}"] if options else []
     if len(group) > 1 and all(_fits({placed: each}, card) for placed, each in needs.items()):
         ways.append("spread these stages over more GPUs")
-    larger = next((each for each in CARDS if each.memory_gb > card.memory_gb and _fits(needs, each)), None)
-    ways.append("see `aiprod fit` for what each stage needs" if larger is None else f"use a GPU with {larger.memory_gb:g} GB")
+    larger = next((each for each in CARDS if each.nominal_gb > card.memory_gb and _fits(needs, each)), None)
+    ways.append("see `aiprod fit` for what each stage needs" if larger is None else f"use a GPU with {larger.nominal_gb:g} GB")
     return ", or ".join(ways)
 
 

@@ -15,7 +15,7 @@ from aiprod_capacity.placed_stages import divides_tokens
 from aiprod_capacity.rehearsal import Rehearsal, StageNeeds
 from aiprod_components.calls import SampleRest
 from aiprod_components.families.base import Family
-from aiprod_components.families.options import GROUP, Saving
+from aiprod_components.families.options import CONDITIONING, GROUP, Saving
 from aiprod_components.families.weight_sizes import added_by_stage, loras_on_card, resident_shares, stored_shares
 from aiprod_components.room import NO_ROOM, room_in_shared_process
 from aiprod_components.stage_table import OFFLOADED
@@ -23,6 +23,7 @@ from aiprod_components.stages import stages_of
 
 RANKS = (2, 4, 8)
 SPLIT, OFFLOAD = Saving("split", "true", ("denoiser",)), Saving("offload", GROUP, tuple(OFFLOADED))
+PRECOMPUTE = Saving("offload", CONDITIONING, ("text_encoder", "denoiser"))
 
 
 def with_saving(family: Family, saving: Saving) -> Family:
@@ -164,7 +165,7 @@ def _ways_out(stage: str, needs: StageNeeds, rehearsal: Rehearsal, family: Famil
 
     def memory_with(chosen: Sequence[Saving]) -> tuple[float, float]:
         # A rehearsal is the same with and without offloading.
-        rehearsed = reduce(with_saving, (each for each in chosen if each is not OFFLOAD), family)
+        rehearsed = reduce(with_saving, (each for each in chosen if each.option != OFFLOAD.option), family)
         changed = needs if rehearsed is family else rehearsal.needs_of(stage, rehearsed)
         return memory_of(reduce(with_saving, chosen, family), stage, changed)
 
@@ -184,7 +185,8 @@ def _ways_out(stage: str, needs: StageNeeds, rehearsal: Rehearsal, family: Famil
 def _savings_of(family: Family) -> list[Saving]:
     """Return the options that the family takes beside those that it has, and that save memory."""
     can_split = family.can_split and SampleRest.stage not in stages_of(family)
-    return [*family.options.savings(), *[SPLIT] * can_split, *[OFFLOAD] * family.options.can_offload]
+    offloads = [PRECOMPUTE, OFFLOAD] if family.precomputed_share else [OFFLOAD]
+    return [*family.options.savings(), *[SPLIT] * can_split, *offloads * family.options.can_offload]
 
 
 def describe_together(together: ProcessFit) -> dict[str, Any]:

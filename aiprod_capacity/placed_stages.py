@@ -1,7 +1,7 @@
 """a serve config -> its stages on GPUs, with the weights that the headers of their files tell -> those that share a card"""
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from itertools import product
 from typing import NamedTuple
 
@@ -12,6 +12,7 @@ from aiprod_capacity.layouts.processes import Process
 from aiprod_components.families.base import Family
 from aiprod_components.families.weight_sizes import added_shares, resident_shares, stored_shares, weight_bytes
 from aiprod_components.stages import stages_of, stages_on_ranks
+from aiprod_components.stages.subgroup_sizes import subgroup_sizes
 from deployments.config.view import Deployment, ServeConfig
 from deployments.stage.card_choice import CARDS, ROOM, read_room
 
@@ -25,6 +26,7 @@ class PlacedStage:
     process, in which one stage computes at a time and the others' weights make room. `added` is the share of its weights
     that no earlier stage of that process has. `cards` and `room` are what its deployment states, if it does.
     `processes` counts the ranks of all replicas that it starts with. `is_in_group`: it uses the ranks of a shared process.
+    `groups` are the sizes of the groups of ranks in which it computes.
     """
 
     family: str
@@ -41,6 +43,7 @@ class PlacedStage:
     room: float | None = None
     processes: int = 1
     is_in_group: bool = False
+    groups: Sequence[int] = field(default=(), hash=False)
 
     @property
     def name(self) -> str:
@@ -92,6 +95,8 @@ def _place(family: Family, stages: Sequence[str], deployment: Deployment, *, sha
     offloaded = resident_shares(family)
     cards = deployment.variables.get(CARDS, "")
     room = read_room(deployment.variables.get(ROOM))
+    groups = (ranks,) if deployment.stage_config.min_ranks is None else subgroup_sizes(ranks)
+    fewest = deployment.stage_config.min_ranks or ranks
     return [
         PlacedStage(
             family.name,
@@ -100,13 +105,14 @@ def _place(family: Family, stages: Sequence[str], deployment: Deployment, *, sha
             resident=offloaded.get(stage, 1),
             gpus=gpus,
             replicas=1 if deployment.is_autoscaled or cards else max(min(deployment.first_replicas, int(1 / gpus)), 1),
-            ranks=ranks if divides_tokens(family, stage, ranks=ranks) else 1,
+            ranks=fewest if divides_tokens(family, stage, ranks=fewest) else 1,
             is_certain=not deployment.is_autoscaled and not offloaded,
             shared=shared,
             cards=cards,
             room=room and room.planned,
             processes=deployment.first_replicas * (ranks if stages_on_ranks(family, [stage]) else 1),
             is_in_group=shared is not None and ranks > 1 and bool(stages_on_ranks(family, [stage])),
+            groups=groups,
         )
         for stage in stages
         if (gpus or cards) and stage in stages_of(family) and stage not in family.missing_weights

@@ -10,7 +10,7 @@ from typing import Literal
 
 from aiprod_capacity.measured_card import Numbers
 
-Generation = Literal["Ampere", "Ada", "Hopper", "Blackwell"]
+Generation = Literal["Ampere", "Ada", "Hopper", "Blackwell", "GeForce 50", "RTX PRO"]  # the last two are Blackwell's small chips
 Kind = Literal["product", "attention", "convolution", "memory"]  # of a kernel; the last one has no products
 DEFAULT = "default"  # the backend of attention that torch chooses
 MASKED = "masked"  # the one that it chooses for a call with a mask
@@ -26,6 +26,8 @@ ATTENTION_SHARES: Mapping[Generation, Mapping[str, float]] = {
     "Ada": {DEFAULT: 0.9, "flash": 0.9, "efficient": 0.57, "sage": 1.9},
     "Hopper": {DEFAULT: 0.77, "cudnn": 0.77, "flash": 0.48, "flash3": 0.84, "sage": 0.84},
     "Blackwell": {DEFAULT: 1.02, "cudnn": 1.02, "flash": 0.3},
+    "GeForce 50": {DEFAULT: 0.83, "flash": 0.83, "efficient": 0.53, "sage": 2.5},
+    "RTX PRO": {DEFAULT: 0.83, "flash": 0.83, "efficient": 0.53, "sage": 1.6},
 }
 CONVOLUTION_SHARE = 0.875
 FLOAT8_SHARE = 0.9  # of the share of its peak that a card sustains in 16 bits

@@ -50,7 +50,7 @@ def _device_of(recipe: ModelRecipe) -> Target:
     if recipe.card is not None:
         card = find_card(recipe.card, also=OLDER_CARDS)
         sheet = card if card.tflops and card.measured is None else None
-        return Target(card.name, _room(recipe.memory or card.memory_gb), sheet, has_bfloat16=card.has_bfloat16)
+        return Target(card.name, _room(recipe.memory or card.nominal_gb), sheet, has_bfloat16=card.has_bfloat16)
     kind = torch.device(recipe.device).type
     if kind == "cpu" and wished is None:
         return Target("this CPU", None, measured="cpu")

@@ -14,6 +14,7 @@ from matplotlib.figure import Figure
 from aiprod_components.lab.quality.page import render_tables
 from benchmarks.control_plane.page import parts as control_plane_parts
 from benchmarks.idle_cards.page import describe as describe_idle_cards
+from benchmarks.layouts.computed import describe as describe_computed
 from benchmarks.layouts.page import describe as describe_layouts
 from benchmarks.measuring import PAGE, RESULTS, measured, read, table, write_part
 from benchmarks.rivals.figures import side_by_side
@@ -63,6 +64,7 @@ def main() -> None:
         "true_size published": true_size.comparison(read("true_size_published")),
         "idle_cards": describe_idle_cards(read("idle_cards")),
         "layouts": describe_layouts(read("layouts")),
+        "layouts computed": describe_computed(read("layouts_computed")),
         "scaling.ranks": describe_ranks(read("ranks")),
         "pools": describe_planner(read("pools")),
         "page quality": of_miniature(quality),

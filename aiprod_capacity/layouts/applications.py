@@ -161,7 +161,7 @@ def _options(deployment: Deployment, layout: Layout, *, threads: int, is_single:
     if deployment.ranks > 1:
         options["placement_group_bundles"] = [{"CPU": CPUS, "GPU": 1}] * deployment.ranks
         options["placement_group_strategy"] = ONE_NODE
-    if deployment.ranks > 1 and layout.form == "pools":
+    if deployment.ranks > 1 and not deployment.is_shared:
         options["user_config"]["min_ranks"] = MIN_RANKS
     if deployment.room is not None:
         _variables(options)[ROOM] = f"{deployment.room / 1e9:.3f}"
@@ -183,7 +183,7 @@ def accepted_calls(deployment: Deployment, layout: Layout, *, is_single: bool) -
     A single replica takes the calls of all jobs, to order and batch them. Several take few, since an
     accepted call cannot move to another one that becomes free.
     """
-    if layout.form == "shared":
+    if deployment.is_shared:
         has_rounds = len({place.family for place in deployment.places}) > 1
         return DEFAULTS[SHARED]["max_ongoing_requests"] if is_single or has_rounds else MOST_TOGETHER
     stage = deployment.places[0].stage
@@ -214,7 +214,7 @@ def _applications(layout: Layout, options: Mapping[str, Options], *, cpu_pool: s
         families = dict.fromkeys(place.family for place in each.places)
         process: Options = {"families": [args[family] for family in families]}
         if layout.form == "pools":
-            process["stages"] = [each.places[0].stage]
+            process["stages"] = list(dict.fromkeys(place.stage for place in each.places))
         shared.append(_application(application, SHARED_BUILDER, process, [deployment]))
         for place in each.places:
             elsewhere[place.family].append(place.stage)

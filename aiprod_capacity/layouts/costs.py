@@ -89,9 +89,13 @@ class Variant(Strict):
     stages: Mapping[str, StageCost]
 
     @property
+    def offloads_blocks(self) -> bool:
+        return self.options.get("offload") == GROUP
+
+    @property
     def sacrifice(self) -> int:
-        """What it gives up: 0 nothing, 1 the exact frames for float8, 2 speed for offloading."""
-        return 2 if "offload" in self.options else int("precision" in self.options)
+        """What it gives up: 0 nothing, 1 the exact frames for float8, 2 speed for offloading in every pass."""
+        return 2 if self.offloads_blocks else int("precision" in self.options)
 
 
 class CallCost(Strict):
@@ -133,7 +137,7 @@ class ModelCost(Strict):
 
     `video` is the largest one that the memory is for, as WIDTHxHEIGHTxFRAMES.
     `requests` are those of the plain variant; `split` moves the share `second` of their sampling.
-    Its samplers can have groups of so many `ranks`.
+    Its samplers can have groups of so many `ranks`. In the `halved` ones, each half takes a pass of guidance.
     """
 
     args: Mapping[str, Any]
@@ -143,6 +147,7 @@ class ModelCost(Strict):
     requests: tuple[RequestCost, ...] = ()
     second: float = 0.5
     ranks: tuple[int, ...] = ()
+    halved: tuple[int, ...] = ()
 
     @property
     def name(self) -> str:

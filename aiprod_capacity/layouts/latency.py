@@ -62,8 +62,8 @@ def plan_for_goal(
     if plain.source is None or not requests_of(costs):
         way_out = "name the report of `aiprod doctor --gpu` as the card of `aiprod capacity`, or leave --slo out"
         raise InvalidRequestError(f"slo: {slo} needs the seconds of these cards, which are not known; {way_out}", field="slo")
-    groups = [each for each in plan_groups(costs, pools, machine=machine, node_cards=node_cards) if each.form == "pools" or not only_pools]
-    layouts = [_fixed(each) for each in (plain.layout, *groups)]
+    groups = plan_groups(costs, pools, machine=machine, node_cards=node_cards)
+    layouts = [_fixed(each) for each in (plain.layout, *groups) if not (only_pools and each.has_shared_group)]
     layout, goal = _keeping_most(costs, layouts, slo) if traffic is None else _keeping_traffic(costs, layouts, slo, traffic)
     other = layouts[0] if layout.has_groups else plain.other
     return with_latencies(Choice(layout, other, plain.source, goal=goal), costs, traffic)

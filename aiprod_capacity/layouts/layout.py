@@ -37,7 +37,7 @@ class Place(NamedTuple):
 class Deployment:
     """Equal processes, at most one on a card.
 
-    places       what it serves: equal stages of some families, or all stages in a shared process
+    places       what it serves: equal stages of some families, or the stages of a shared process
     replicas     how many there are in each pool that it may use; none for a stage that lacks its weights
     gpus         what each asks of a card; nothing beside a rank, which has asked for all of it
     busy         the share of its card's time that a replica takes
@@ -48,6 +48,7 @@ class Deployment:
     loaded       bytes of weights that a replica reads when it starts
     ranks        the cards of a replica, which its videos divide at each step
     positions    the cards that it may take beside the ranks of a node
+    is_shared    whether its process has several stages of a model, which take turns
     """
 
     name: str
@@ -62,6 +63,7 @@ class Deployment:
     loaded: float = 0.0
     ranks: int = 1
     positions: tuple[int, ...] = ()
+    is_shared: bool = False
 
     @property
     def count(self) -> int:
@@ -105,6 +107,10 @@ class Layout:
     @property
     def has_groups(self) -> bool:
         return any(each.ranks > 1 for each in self.deployments)
+
+    @property
+    def has_shared_group(self) -> bool:
+        return any(each.ranks > 1 and each.is_shared for each in self.deployments)
 
     @property
     def cost_per_hour(self) -> float | None:

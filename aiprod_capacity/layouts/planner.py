@@ -71,32 +71,46 @@ def plan_groups(
 ) -> list[Layout]:
     """Return the layout with the most videos for each size of the groups of ranks, the largest first.
 
-    Those in which all stages of a single model share one group follow.
-    A cluster's machines have `node_cards`; by default the `gpus` of their pool. The options are those of the best pools.
+    Those in which the heavy stages of a single model share one group follow.
+    A cluster's machines have `node_cards`; by default the `gpus` of their pool. The precision is that of the best pools.
     """
     supplies = [_supply_of(pool, costs) for pool in with_gpus(pools)]
-    best = _best_within_main_memory(costs.models, supplies, "pools", machine)
-    if best is None or (machine is not None and len(supplies) > 1):  # Ray would give a rank any kind of card
+    if machine is not None and len(supplies) > 1:  # Ray would give a rank any kind of card
         return []
-    processes = stage_processes(_stages_of(costs.models, best.variants))
     cards = node_cards or max(supplies, key=lambda each: each.speed).pool.gpus or 1
-    by_size = defaultdict[tuple[int, ...], list[Candidate]](list)
-    for loads in group_arrangements(processes, costs.models, supplies, node_cards=cards, is_one_machine=machine is not None):
-        ranks = {each.name: each.ranks for load in loads for each in load.processes if each.samples}
-        by_size[tuple(ranks[name] for name in sorted(ranks))].append(Candidate(best.variants, find_flow(loads)))
-    chosen = [_choose(by_size[sizes], shifts=False) for sizes in sorted(by_size, key=sum, reverse=True)]
-    if len(costs.models) == 1:
-        chosen += _shared_groups(costs.models[0], supplies, machine, sacrifice=best.variants[0].sacrifice, node_cards=cards)
+    main_memory = math.inf if machine is None else machine.main_memory
+    pooled = _best_within_main_memory(costs.models, supplies, "pools", machine)
+    choices = [] if pooled is None else _pools_with_groups(costs.models, pooled.variants, supplies, machine, node_cards=cards)
+    if len(costs.models) == 1 and (best := pooled or _best_within_main_memory(costs.models, supplies, "shared", machine)):
+        sacrifice = best.variants[0].sacrifice
+        groups = shared_groups(costs.models[0], supplies, sacrifice=sacrifice, node_cards=cards, is_one_machine=machine is not None)
+        choices += [[Candidate([variant], find_flow(loads)) for loads in found] for variant, found in groups]
+    held = ([each for each in candidates if _beside(each) <= main_memory] for candidates in choices)
+    chosen = [_choose(candidates, shifts=False) for candidates in held if candidates]
     return [size_layout(costs.models, each.variants, each.flow, supplies, machine) for each in chosen]
 
 
-def _shared_groups(
-    model: ModelCost, supplies: Sequence[Supply], machine: Machine | None, *, sacrifice: int, node_cards: int
-) -> list[Candidate]:
-    fastest = max(supplies, key=lambda each: each.speed)
-    groups = shared_groups(model, fastest, sacrifice=sacrifice, node_cards=node_cards, is_one_machine=machine is not None)
-    main_memory = math.inf if machine is None else machine.main_memory
-    return [Candidate([variant], find_flow([load])) for variant, load in groups if _beside([load]) <= main_memory]
+def _pools_with_groups(
+    models: Sequence[ModelCost],
+    best: Sequence[Variant],
+    supplies: Sequence[Supply],
+    machine: Machine | None,
+    *,
+    node_cards: int,
+) -> list[list[Candidate]]:
+    """Return the candidates for each size of the groups, the largest first.
+
+    Other variants with the sacrifice of the `best` are tried too: a video of a `split` denoiser has only the ranks of one half at a time.
+    """
+    pairs = zip(models, best, strict=True)
+    tried = [[each for each in model.variants if each.sacrifice == variant.sacrifice] for model, variant in pairs]
+    by_size = defaultdict[tuple[int, ...], list[Candidate]](list)
+    for variants in _first_and_last(tried):
+        processes = stage_processes(_stages_of(models, variants))
+        for loads in group_arrangements(processes, models, supplies, node_cards=node_cards, is_one_machine=machine is not None):
+            ranks = {each.name: each.ranks for load in loads for each in load.processes if each.samples}
+            by_size[tuple(ranks[name] for name in sorted(ranks))].append(Candidate(variants, find_flow(loads)))
+    return [by_size[sizes] for sizes in sorted(by_size, key=sum, reverse=True)]
 
 
 def _supply_of(pool: Pool, costs: Costs) -> Supply:
@@ -139,7 +153,7 @@ def _best_within_main_memory(
         is_possible = False
         for candidates in _candidates_by_sacrifice(models, left, form):
             is_possible |= bool(candidates)
-            if held := [each for each in candidates if _beside(each.flow.loads) <= main_memory]:
+            if held := [each for each in candidates if _beside(each) <= main_memory]:
                 return _choose(held, shifts=machine is None and len(models) > 1)
         if not is_possible:
             break
@@ -149,16 +163,18 @@ def _best_within_main_memory(
     return None
 
 
-def _beside(loads: Sequence[Load]) -> float:
+def _beside(candidate: Candidate) -> float:
     """Return the bytes of weights in main memory.
 
-    Offloading on a single card is the last resort, which only the check at the start refuses.
+    Offloading all blocks on a single card is the last resort, which only the check at the start refuses.
     """
-    is_single = sum(load.count for load in loads) == 1
+    loads = candidate.flow.loads
+    is_chosen = any("offload" in each.options and not each.offloads_blocks for each in candidate.variants)
+    is_last_resort = sum(load.count for load in loads) == 1 and not is_chosen
     total = 0.0
     for load in loads:
         for each in load.processes:
-            total += load.count * (each.waiting_on(load.supply.card) - (each.offloaded if is_single else 0.0))
+            total += load.count * (each.waiting_on(load.supply.card) - (each.offloaded if is_last_resort else 0.0))
     return total
 
 
@@ -171,19 +187,24 @@ def _candidates_by_sacrifice(
     left = [list(model.variants) for model in models]
     while True:
         tried = [[each for each in own if each.sacrifice == own[0].sacrifice] for own in left]
-        whole = [own[0] for own in tried]
-        split = [own[-1] for own in tried]
         yield [
             Candidate(variants, find_flow(loads))
-            for variants in ([whole] if whole == split else [whole, split])
+            for variants in _first_and_last(tried)
             for processes in _process_sets(_stages_of(models, variants), form)
             for loads in arrangements(processes, supplies)
         ]
         able = [number for number, own in enumerate(left) if len(own) > len(tried[number])]
         if not able:
             return
-        largest = max(able, key=lambda number: max(cost.least for cost in split[number].stages.values()))
+        largest = max(able, key=lambda number: max(cost.least for cost in tried[number][-1].stages.values()))
         left[largest] = left[largest][len(tried[largest]) :]
+
+
+def _first_and_last(variants: Sequence[Sequence[Variant]]) -> list[list[Variant]]:
+    """Return the plainest of each model's variants, and if they differ the ones that need the least memory."""
+    first = [own[0] for own in variants]
+    last = [own[-1] for own in variants]
+    return [first] if first == last else [first, last]
 
 
 def _stages_of(models: Sequence[ModelCost], variants: Sequence[Variant]) -> dict[Place, StageCost]:
@@ -249,7 +270,7 @@ def _lack(
     processes = stage_processes(_stages_of(models, [model.variants[-1] for model in models]))
     largest = max(processes, key=lambda each: each.least)
     total = format_bytes(sum(each.least for each in processes))
-    size = f"{card.memory_gb:.0f} GB"
+    size = f"{card.memory_gb:.4g} GB"
     if not card.fits(largest.least):
         problem = f"{largest.name} needs {format_bytes(largest.least)}, for which a GPU of {size} is too small"
     elif machine is not None and _best_within_main_memory(models, supplies, form, None):

@@ -35,12 +35,14 @@ class Process:
     """A replica: of one stage, which several models may have, or with all stages of some models.
 
     With several `ranks` it stands for one of them. Under a full queue each has a video of its own.
+    `exchange` are the bytes of NCCL's buffers on each rank.
     """
 
     name: str
     stages: Mapping[Place, StageCost]
     is_shared: bool = False
     ranks: int = 1
+    exchange: float = 0.0
 
     @cached_property
     def weights(self) -> float:
@@ -54,7 +56,7 @@ class Process:
     @cached_property
     def least(self) -> float:
         """The least bytes that it needs of a card. One stage computes at a time."""
-        return max(cost.least for cost in self.stages.values())
+        return self.exchange + max(cost.least for cost in self.stages.values())
 
     @cached_property
     def loras(self) -> float:
@@ -110,7 +112,7 @@ class Process:
 
     def peak_on(self, card: CardKind) -> float:
         """Return the bytes that a shared process needs to keep all of its weights on a card."""
-        return self.weights + max(self._working_of(cost, card) for cost in self.stages.values())
+        return self.exchange + self.weights + max(self._working_of(cost, card) for cost in self.stages.values())
 
     def moves_on(self, card: CardKind) -> bool:
         return self.is_shared and not card.fits(self.peak_on(card))
@@ -144,7 +146,7 @@ class Process:
         for name, size in sorted(_networks(used).items(), key=lambda item: -item[1]):
             tried = kept | {name: size}
             peaks = (sum({**tried, **cost.networks}.values()) + self._working_of(cost, card) for cost in used)
-            if card.fits(max(peaks)):
+            if card.fits(self.exchange + max(peaks)):
                 kept = tried
             else:
                 moved[name] = size

@@ -41,14 +41,14 @@ class _Server:
     def __init__(self, deployment: Deployment, costs: Costs, layout: Layout) -> None:
         variants = {model.name: each for model in costs.models for each in model.variants if each.options == layout.options[model.name]}
         stages = {place: variants[place.family].stages[place.stage] for place in deployment.places}
-        self.process = Process(deployment.name, stages, is_shared=layout.form == "shared")
+        self.process = Process(deployment.name, stages, is_shared=deployment.is_shared)
         self._deployment = deployment
         self._layout = layout
         self._card = layout.cards[deployment.cards[0]]
         self._is_shared_group = self.process.is_shared and deployment.ranks > 1
         if self._is_shared_group:
             (model,) = costs.models
-            self.process = shared_group(model, variants[model.name], self._card, ranks=deployment.ranks)
+            self.process = shared_group(model, variants[model.name], self._card, ranks=deployment.ranks, is_whole=layout.form == "shared")
 
     @property
     def line(self) -> Line:
@@ -71,11 +71,14 @@ class _Server:
         cost = self.process.stages[place]
         alone = call.seconds[card.sheet]
         batched = call.batched.get(card.sheet, alone)
+        on_ranks = {1: 1.0, **call.on_ranks.get(card.sheet, {})}
         if self._is_shared_group:
             alone = batched = call.seconds_on(card, ranks=self._deployment.ranks)
         if mean := cost.ways[0].seconds[card.sheet]:
             streaming = card.copy_seconds(cost.streamed) * batched / mean
             slower = self.process.way_of(cost, card, self._room_on(card)).seconds[card.sheet] / mean
+            if streaming:  # each rank fetches all offloaded weights
+                on_ranks = {size: max(share * alone, streaming) / max(alone, streaming) for size, share in on_ranks.items()}
             alone = max(slower * alone, streaming)
             batched = max(slower * batched, streaming)
         leaving = self.process.leaving(card) if self.process.moves_on(card) else {}
@@ -90,7 +93,7 @@ class _Server:
             kind=(place, call.units),
             shared=(1 - batched / alone) / (1 - 1 / USUAL_BATCH) if alone else 0.0,
             host=call.host,
-            on_ranks={1: 1.0, **call.on_ranks.get(card.sheet, {})},
+            on_ranks=on_ranks,
             place=str(place),
             moving=moving,
             load=card.copy_seconds(sum(leaving[name] for name in moving)),

@@ -100,7 +100,7 @@ def work_of(
     sharing = sharing_of(family) if with_ranks else Sharing()
     timed = [card for card in _timed(cards) if any(card.sheet == each.sheet for each in cards)]
     costs = [RequestCost(body=each.body, share=each.share, calls=calls_of(family, each.rehearsal, timed, sharing)) for each in requests]
-    return ModelWork(args, family, stages, _second_share(family, requests), video, tuple(costs), sharing.sizes)
+    return ModelWork(args, family, stages, _second_share(family, requests), video, tuple(costs), sharing.sizes, sharing.halved)
 
 
 def _with_vae(family: Family, requests: Sequence[Rehearsed], cards: Sequence[CardKind]) -> Iterator[Rehearsed]:

@@ -74,7 +74,9 @@ def _describe(layout: Layout, *, is_timed: bool) -> dict[str, Any]:
 def summary_of(layout: Layout) -> str:
     """Say in one line what form a layout has, and which options."""
     parts = [TITLES[layout.form]]
-    if layout.has_groups:
+    if layout.form == "pools" and layout.has_shared_group:
+        parts = ["one group of ranks for the heavy stages, and a pool for each other stage"]
+    elif layout.has_groups:
         parts.append("with groups of ranks")
     if layout.moves:
         parts.append("idle weights wait in main memory")
@@ -107,7 +109,8 @@ def _line_of(deployment: Deployment, choice: Choice) -> str:
     if choice.source is not None:
         line += f", {deployment.busy:.0%} busy"
     if choice.layout.form == "pools" and len(deployment.places) > 1:
-        line += f", also for {', '.join(place.family for place in deployment.places[1:])}"
+        others = (place.stage if deployment.is_shared else place.family for place in deployment.places[1:])
+        line += f", also for {', '.join(others)}"
     return line
 
 

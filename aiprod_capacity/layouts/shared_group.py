@@ -1,6 +1,7 @@
 """a model's stages and a number of ranks -> one shared process, whose samplers and decoder use all ranks in turn
 
-The other stages compute on the first rank, which moves weights as any shared process does. No weights leave the other ranks.
+The other stages compute on the first rank, which moves weights as any shared process does, or in pools on other GPUs.
+No weights leave the other ranks.
 """
 
 from collections.abc import Mapping
@@ -29,7 +30,7 @@ class SharedGroup(Process):
         return Process(self.name, {place: cost for place, cost in self.stages.items() if place.stage in ON_RANKS})
 
     def fits(self, card: CardKind) -> bool:
-        return card.fits(self.least) and card.fits(self.follower.weights + self.follower.working)
+        return card.fits(self.least) and card.fits(self.exchange + self.follower.weights + self.follower.working)
 
     def time_on(self, card: CardKind, room: float) -> Time:
         """A video holds all ranks. What they take beyond one GPU's work counts as waiting."""
@@ -43,21 +44,32 @@ class SharedGroup(Process):
         return self._mean(super().loading_on(card), self.follower.loading_on(card))
 
     def _room_of(self, cost: StageCost, card: CardKind) -> float:
-        return room_in_shared_process(card.memory_gb * 1e9, weights=self.weights, own=max(cost.weights, self.follower.weights)).planned
+        memory = card.memory_gb * 1e9 - exchange_bytes(self.ranks)  # as a replica counts, which knows nothing of its link
+        return room_in_shared_process(memory, weights=self.weights, own=max(cost.weights, self.follower.weights)).planned
 
     def _mean(self, first: float, other: float) -> float:
         return (first + (self.ranks - 1) * other) / self.ranks
 
 
-def shared_group(model: ModelCost, variant: Variant, card: CardKind, *, ranks: int) -> SharedGroup:
-    """Return the process of a model on so many of these GPUs."""
+def shared_group(model: ModelCost, variant: Variant, card: CardKind, *, ranks: int, is_whole: bool = True) -> SharedGroup:
+    """Return the process of a model on so many of these GPUs. Unless it `is_whole`, it has only the stages that use all ranks."""
     shares = _shares_of_seconds(model, card, ranks=ranks)
+    own = {Place(model.name, stage): cost for stage, cost in variant.stages.items() if is_whole or stage in ON_RANKS}
+    # Halves of the ranks that take a pass each divide its tokens among fewer, and have NCCL's buffers of their own.
+    groups = [ranks, ranks // 2] if ranks in model.halved else [ranks]
+    parts = max(min(groups) // 2, 1)  # a rank's exchanges take about as much memory as its share of the tokens
     stages = {
-        Place(model.name, stage): _on_ranks(cost, card, ranks=ranks, share=shares.get(stage, 1.0), divides_tokens=stage in SAMPLING)
-        for stage, cost in variant.stages.items()
+        place: _on_ranks(cost, share=shares.get(place.stage, 1.0), parts=parts if place.stage in SAMPLING else 1)
+        for place, cost in own.items()
     }
-    one_card = sum(cost.ways[0].seconds[card.sheet] for cost in variant.stages.values())
-    return SharedGroup(model.name, stages, is_shared=True, ranks=ranks, one_card=one_card)
+    return SharedGroup(
+        model.name if is_whole else str(next(iter(own))),
+        stages,
+        is_shared=True,
+        ranks=ranks,
+        exchange=card.exchange_bytes(groups),
+        one_card=sum(cost.ways[0].seconds[card.sheet] for cost in own.values()),
+    )
 
 
 def _shares_of_seconds(model: ModelCost, card: CardKind, *, ranks: int) -> Mapping[str, float]:
@@ -72,14 +84,9 @@ def _shares_of_seconds(model: ModelCost, card: CardKind, *, ranks: int) -> Mappi
     return {stage: together[stage] / seconds for stage, seconds in alone.items() if seconds}
 
 
-def _on_ranks(cost: StageCost, card: CardKind, *, ranks: int, share: float, divides_tokens: bool) -> StageCost:
-    # Where halves of the ranks take a pass each, only half of them divide its tokens.
-    parts = max(ranks // 2, 1) if divides_tokens else 1
+def _on_ranks(cost: StageCost, *, share: float, parts: int) -> StageCost:
+    """Return a stage with this `share` of its seconds, and one of so many `parts` of its working memory."""
     ways = [
-        Way(
-            working=way.working / parts + exchange_bytes(ranks, has_nvlink=card.nvlink is not None),
-            seconds={sheet: share * seconds for sheet, seconds in way.seconds.items()},
-        )
-        for way in cost.ways
+        Way(working=way.working / parts, seconds={sheet: share * seconds for sheet, seconds in way.seconds.items()}) for way in cost.ways
     ]
     return cost.model_copy(update={"ways": tuple(ways)})

@@ -20,7 +20,7 @@ RAY_UNITS = 10_000  # into which Ray divides a GPU
 TURN = 0.6  # of a GPU: more than half, so that Ray puts no two of those that take turns on one card
 BATCH_SLOTS = MOST_TOGETHER + 2  # a full batch, while one job is encoded and one decoded
 GROUPS_LIMIT = "the groups of ranks, which divide the cards in larger parts than single replicas"
-SHARED_GROUP_LIMIT = "the ranks' exchanges, and the work of the first rank alone"
+SHARED_GROUP_LIMIT = "the ranks' exchanges, and the stages that use no ranks"
 
 
 def size_layout(
@@ -48,7 +48,7 @@ def size_layout(
     order = [Place(model.name, stage) for model, variant in pairs for stage in variant.stages]
     processes = sorted(flow.seconds, key=lambda each: order.index(next(iter(each.stages))))
     deployments = [_deployment(each, flow, full, supplies, period=period) for each in processes]
-    is_shared = flow.bottleneck.is_shared
+    is_shared = all(each.is_shared for each in processes)
     if not is_shared:
         unloaded = [Place(model.name, stage) for model in models for stage in model.unloaded]
         deployments += [Deployment(str(place), (place,), {}, gpus=0, busy=0) for place in unloaded]
@@ -120,7 +120,7 @@ def _memory_limit(flow: Flow, supplies: Sequence[Supply], machine: Machine | Non
         roomy = (each.weights + max(cost.ways[0].working for cost in each.stages.values()) for each in processes)
         peaks = list(roomy)
     needed = MARGIN * (sum(peaks) + offloaded) + len(processes) * PROCESS_GB * 1e9
-    sizes = f"all stages together need {format_bytes(needed)}, and a card has {card.memory_gb:.0f} GB"
+    sizes = f"all stages together need {format_bytes(needed)}, and a card has {card.memory_gb:.4g} GB"
     return f"GPU memory: {sizes}, {effect}"
 
 
@@ -156,6 +156,7 @@ def _deployment(
         loaded=max(process.weights, process.offloaded),
         ranks=process.ranks,
         positions=() if process.ranks > 1 else positions,
+        is_shared=process.is_shared,
     )
 
 

@@ -12,7 +12,7 @@ from aiprod_capacity.layouts.costs import Costs, ModelCost, RequestCost, StageCo
 from aiprod_capacity.main_memory import waiting_bytes
 from aiprod_components.errors import ConfigError
 from aiprod_components.families.base import Family
-from aiprod_components.families.options import GROUP
+from aiprod_components.families.options import CONDITIONING, GROUP
 from aiprod_components.families.weight_sizes import (
     StageNetwork,
     is_streamed,
@@ -59,6 +59,7 @@ class ModelWork:
     video: str | None = None
     requests: tuple[RequestCost, ...] = ()
     ranks: tuple[int, ...] = ()
+    halved: tuple[int, ...] = ()
 
 
 def make_family_for_layout(args: Mapping[str, Any]) -> Family:
@@ -119,6 +120,7 @@ def costs_of(models: Sequence[ModelWork], *, source: str | None, is_measured: bo
             requests=model.requests,
             second=model.second,
             ranks=model.ranks,
+            halved=model.halved,
         )
         costs.append(cost)
     return Costs(models=tuple(costs), source=source, is_measured=is_measured)
@@ -136,15 +138,18 @@ def with_options(family: Family, options: Mapping[str, Any]) -> Family:
 def _savings(model: ModelWork) -> Iterator[dict[str, Any]]:
     """Yield the options that the model has, and that its own args leave open."""
     own = model.family.options
-    splits: list[dict[str, Any]] = [{}]
+    exact: list[dict[str, Any]] = [{}]
     if model.family.can_split and "split" not in model.args:
-        splits.append({"split": True})
-    yield from splits
+        exact.append({"split": True})
+    can_offload = own.can_offload and "offload" not in model.args
+    if can_offload and model.family.precomputed_share:
+        exact.append({"offload": CONDITIONING})
+    yield from exact
     if "offload" in own.names() and "precision" not in model.args:
         for saving in own.savings():
             if saving.option == "precision":
-                yield from ({"precision": saving.value} | split for split in splits)
-    if own.can_offload and "offload" not in model.args:
+                yield from ({"precision": saving.value} | each for each in exact)
+    if can_offload:
         yield {"offload": GROUP}
 
 

@@ -14,6 +14,7 @@ REPORTED = 0.9  # of its nominal memory, at least: a card keeps some for error c
 LABELS: dict[str, dict[str, list[str]]] = {
     "L4": {DISCOVERY: ["NVIDIA-L4"], GKE: ["nvidia-l4"], KARPENTER: ["l4"], EKS: ["l4"]},
     "RTX 4090": {DISCOVERY: ["NVIDIA-GeForce-RTX-4090"]},
+    "RTX 5090": {DISCOVERY: ["NVIDIA-GeForce-RTX-5090"]},
     "L40S": {DISCOVERY: ["NVIDIA-L40S"], KARPENTER: ["l40s"], EKS: ["l40s"]},
     # AWS has one name for both sizes of the A100.
     "A100": {
@@ -29,6 +30,10 @@ LABELS: dict[str, dict[str, list[str]]] = {
         GKE: ["nvidia-h100-80gb", "nvidia-h100-mega-80gb"],
         KARPENTER: ["h100"],
         EKS: ["h100"],
+    },
+    "RTX PRO 6000": {
+        DISCOVERY: ["NVIDIA-RTX-PRO-6000-Blackwell-Server-Edition", "NVIDIA-RTX-PRO-6000-Blackwell-Workstation-Edition"],
+        GKE: ["nvidia-rtx-pro-6000"],
     },
     "H200": {
         DISCOVERY: ["NVIDIA-H200", "NVIDIA-H200-NVL"],
@@ -48,7 +53,7 @@ def node_affinity(accelerator: str) -> dict[str, Any]:
         labels = LABELS[card.name]
         choices = [{"key": key, "operator": "In", "values": labels[key]} for key in labels]
     else:
-        least = int(card.memory_gb * 1e9 * REPORTED / 2**20)
+        least = int(card.nominal_gb * 1e9 * REPORTED / 2**20)
         choices = [{"key": MEMORY, "operator": "Gt", "values": [str(least)]}]
     terms = {"nodeSelectorTerms": [{"matchExpressions": [choice]} for choice in choices]}
     return {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}}

@@ -12,7 +12,7 @@ from typing import Any
 
 import yaml
 
-from aiprod_capacity.cards import CardKind
+from aiprod_capacity.cards import CardKind, link_of
 from aiprod_capacity.layouts.applications import cpu_application, machine_applications
 from aiprod_capacity.layouts.costs import Costs, ModelCost
 from aiprod_capacity.layouts.layout import MOST_THREADS, Choice, Machine
@@ -72,7 +72,7 @@ def find_cards() -> list[CardKind]:
     if asked.returncode:
         raise ServerError(f"torch cannot say which GPUs there are: {(asked.stderr.strip().splitlines() or ['it ended'])[-1]}")
     found = json.loads(asked.stdout.splitlines()[-1])
-    return [CardKind(name, memory / 1e9, has_bfloat16=has_bfloat16) for name, memory, has_bfloat16 in found]
+    return [CardKind(name, memory / 1e9, has_bfloat16=has_bfloat16, nvlink=link_of(name)) for name, memory, has_bfloat16 in found]
 
 
 def cards_to_use(cards: Sequence[CardKind]) -> list[CardKind]:

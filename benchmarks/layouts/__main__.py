@@ -2,6 +2,7 @@
 
 python -m benchmarks.layouts               all cases, one after the other
 python -m benchmarks.layouts wans-pools    one of them
+python -m benchmarks.layouts computed      no cluster: the planner's figures for each form
 
 Each case writes its figures to results/layouts.json and docs/benchmarks.md when it ends.
 It needs two idle cores: where the table shows the machine over 80 % busy, lower --faster.
@@ -19,23 +20,28 @@ from aiprod_cli.serving.local_server import own_cluster
 from benchmarks.measuring import RESULTS, ROOT, circumstances, write_part
 
 RESULT = RESULTS / "layouts.json"
+COMPUTED = "computed"
 
 
 def main() -> None:
     os.environ.update(own_cluster(), PYTHONPATH=str(ROOT))  # before Ray is imported
+    from benchmarks.layouts import computed
     from benchmarks.layouts.cases import CASES, FORMS
     from benchmarks.layouts.page import describe
     from benchmarks.layouts.run import measure
     from benchmarks.layouts.workloads import WORKLOADS
 
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("case", nargs="?", choices=CASES)
+    parser.add_argument("case", nargs="?", choices=[*CASES, COMPUTED])
     parser.add_argument("--minutes", type=float, help="of traffic, on the cards' clock")
     parser.add_argument("--faster", type=float, help="how many times as fast that clock runs")
     options = vars(parser.parse_args())
     if (case := options.pop("case")) is None:
         for each in CASES:  # Serve's threads outlive their cluster
             subprocess.run([sys.executable, "-m", "benchmarks.layouts", each, *sys.argv[1:]], check=True)
+        return
+    if case == COMPUTED:
+        computed.main()
         return
     name, form = case.split("-")
     workload = replace(WORKLOADS[name], **{key: value for key, value in options.items() if value})

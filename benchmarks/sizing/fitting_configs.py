@@ -45,7 +45,8 @@ def table(by_model: Mapping[str, str]) -> str:
     for name in MODELS:
         if name in by_model:
             rows.setdefault(by_model[name], []).append(f"`{name}`")
-    head = [f"{HEAD} {' | '.join(card.name for card in CARDS)} |", "|---" * (2 + len(CARDS)) + "|"]
+    sizes = " | ".join(f"{card.nominal_gb:g} GB" for card in CARDS)
+    head = [f"{HEAD} {sizes} |", "|---" * (2 + len(CARDS)) + "|"]
     return "".join(f"{line}\n" for line in (*head, *(f"| {', '.join(names)} | {cells} |" for cells, names in rows.items())))
 
 

@@ -1,4 +1,4 @@
-"""Count the work of whole videos at true size, by default and with `reference: true`, and compute an H100's seconds.
+"""Count the work of whole videos at true size, by default, with `reference` and with `cuda_graphs`, and compute an H100's seconds.
 
 python -m benchmarks.true_size [NAME] [--only default] [--arg precision=float8_products | --write]
 python -m benchmarks.true_size published [--write]
@@ -30,7 +30,8 @@ from testbed.models.true_sizes import write_true_model
 RESULT = RESULTS / "true_size.json"
 COMPARISON = "published"
 COMPARISON_RESULT = RESULTS / "true_size_published.json"  # the computed seconds of each published time
-PATHS: Mapping[str, Mapping[str, Any]] = {"default": {}, "reference": {"reference": True}}
+PATHS: Mapping[str, Mapping[str, Any]] = {"default": {}, "reference": {"reference": True}, "graphs": {"cuda_graphs": True}}
+WITH_GRAPHS = {"seconds": "seconds", "on a host twice as fast": "fast_host_seconds", "launches": "launches", "peak GB": "peak_gb"}
 COSTLIEST = 12  # operations that are printed for a step
 
 
@@ -108,21 +109,27 @@ def section(results: Results) -> str:
     """Return the tables of all workloads, and that of AIPROD v2 beside its goals."""
 
     def cells(name: str, *figures: str) -> list[str]:
-        default, reference = (dict(results[name][path]) for path in PATHS)
+        default, reference = (dict(results[name][path]) for path in ("default", "reference"))
         return [f"{default[figure]:,} ({reference[figure]:,})" for figure in figures]
 
     times: list[tuple[str, ...]] = []
     works: list[tuple[str, ...]] = []
+    replays: list[tuple[str, ...]] = []
     for name, workload in WORKLOADS.items():
         size = "{width}x{height}x{num_frames}".format(**workload.fields)
         times.append((workload.title, size, *cells(name, "seconds", "card_seconds", "lone_seconds", "main_memory_gb")))
         works.append((workload.title, *cells(name, "tflop", "moved_gb", "launches", "peak_gb", "working_gb")))
+        eager, replayed = (dict(results[name][path]) for path in ("default", "graphs"))
+        replays.append((workload.title, *(f"{replayed[figure]:,} ({eager[figure]:,})" for figure in WITH_GRAPHS.values())))
     counts = table(("video", "size", "seconds", "the card computes", "a lone video", "main memory GB"), times)
     counts += "\n" + table(("video", "TFLOP", "GB moved", "launches", "peak GB", "working GB"), works)
+    counts += "\n" + table(("with CUDA graphs (and without)", *WITH_GRAPHS), replays)
     own = results["aiprod"]["default"]
     ltx = results["ltx-like"]["default"]
+    with_graphs = results["ltx-like"]["graphs"]["seconds"] / results["aiprod"]["graphs"]["seconds"]
     goals = [
         ("speed", f"{100 * ltx['seconds'] / own['seconds']:.0f} %", "120 to 150 %"),
+        ("speed, both with CUDA graphs", f"{100 * with_graphs:.0f} %", "120 to 150 %"),
         ("speed, if no card waits for its host", f"{100 * ltx['card_seconds'] / own['card_seconds']:.0f} %", "120 to 150 %"),
         ("peak memory", f"{100 * own['peak_gb'] / ltx['peak_gb']:.0f} %", "70 %"),
     ]

@@ -4,7 +4,7 @@ from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
-from aiprod_capacity.cards import MARGIN, CardKind
+from aiprod_capacity.cards import MARGIN, CardKind, find_card
 from aiprod_capacity.fit import memory_of
 from aiprod_capacity.layouts.costs import COMPUTED, Costs
 from aiprod_capacity.layouts.rehearsed import Rehearsed, work_of
@@ -20,7 +20,7 @@ from aiprod_components.stages.vae_room import room_of_replica
 from deployments.config.view import ServeConfig
 from testbed.models.true_sizes import NAMED, NAMED_ECHO, NAMED_H3, NAMED_LTX2
 
-CARDS = [CardKind(f"{size} GB", size) for size in (24, 48, 80, 141)]
+CARDS = [find_card(f"{size}GB") for size in (24, 48, 80, 141)]
 USUAL_CARDS = CARDS[:3]
 MODELS = (*NAMED, *NAMED_LTX2, NAMED_H3, NAMED_ECHO)
 

@@ -28,11 +28,13 @@ class Figures(TypedDict):
     """What a video takes. Memory is the most that any of its stages takes, with its weights and beside them.
 
     `seconds` are those with all weights on the card, of which it computes for `card_seconds`.
+    A host that is twice as fast gives `fast_host_seconds`.
     A lone video in a shared process takes `lone_seconds`, and that process `main_memory_gb`.
     """
 
     seconds: float
     card_seconds: float
+    fast_host_seconds: float
     lone_seconds: float
     main_memory_gb: float
     tflop: float
@@ -97,6 +99,7 @@ def figures_of(rehearsal: Rehearsal, family: Family) -> Figures:
     return Figures(
         seconds=round(sum(needs.seconds(CARD) for needs in steps.values()), 2),
         card_seconds=round(whole.card_seconds(CARD), 2),
+        fast_host_seconds=round(sum(max(each.card_seconds(CARD), each.launch_seconds(CARD) / 2) for each in steps.values()), 2),
         lone_seconds=round(time_lone_video(rehearsal, family, CARD).seconds, 2),
         main_memory_gb=round(fit_together(rehearsal, family, CARD).main_memory / 1e9),
         tflop=round(whole.flops / 1e12),

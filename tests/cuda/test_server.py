@@ -8,8 +8,11 @@ import psutil
 import pytest
 
 from aiprod_capacity.cards import CardKind
+from aiprod_capacity.pools import pools_of
+from aiprod_capacity.slo import parse_slo
 from aiprod_cli.serving.local_server import free_port
 from aiprod_cli.serving.made_config import make_config
+from aiprod_cli.sizing.layouts import find_costs
 from aiprod_client import Client, VideoSettings
 from testbed.instruments.stage_costs import recorded
 from testbed.null_card.ledger import read_ledger
@@ -20,6 +23,10 @@ from testbed.servers.programs import running_program
 pytestmark = [pytest.mark.timeout(1800), pytest.mark.cluster]
 
 AIPROD = Path(sys.executable).with_name("aiprod")
+
+
+def kind_of(card):
+    return CardKind(MODELS[card].name, (MODELS[card].mebibytes << 20) / 1e9)
 
 
 @contextmanager
@@ -57,13 +64,41 @@ def test_the_default_job_of_h3_completes_in_the_planners_layout(count, pools, tr
     (model,) = (costs := recorded("minimax-h3")).models
     args = {"name": "minimax-h3", "weights": str(true_model("minimax-h3", true_models))}
     costs = costs.model_copy(update={"models": (model.model_copy(update={"args": args}),)})
-    card = CardKind(MODELS["H100"].name, (MODELS["H100"].mebibytes << 20) / 1e9)
-    made = make_config(costs, [card] * count, pools=pools)
+    made = make_config(costs, [kind_of("H100")] * count, pools=pools)
     made.write(tmp_path / "layout.yaml")
     sys.stdout.write(f"{made.summary}\n")
     with serving("--config", tmp_path / "layout.yaml", card="H100", count=count, folder=tmp_path) as client:
         video = client.wait(client.create("a fox runs over crunching snow").id)
         assert (video.status, video.size, video.num_frames) == ("completed", "1344x768", 124)
+        counts = read_ledger(tmp_path / "ledger")
+    sys.stdout.write(f"{counts}\n")
+    assert all(counts.peaks[:count]) and (counts.out_of_memory, counts.fallbacks, counts.bad_grids) == (0, 0, 0)
+
+
+# The model, its request, the cards, a goal that takes all of them, and the ranks of each deployment with several.
+GOALS = {
+    "h3-beside-its-encoder": ("minimax-h3", {}, "H100", 8, "p50=60s", [7]),
+    "h3-offloaded": ("minimax-h3", {"num_inference_steps": 8}, "4090", 4, "p50=110s", [4]),
+    "a14b-720p": ("wan2.2-t2v", {"size": "1280x720"}, "H100", 4, "p50=290s", [4]),
+    "ltx-1080p": ("ltx2.3-distilled", {"size": "1920x1088"}, "H100", 2, "p50=19s", [2]),
+}
+
+
+@pytest.mark.parametrize("case", GOALS)
+def test_a_shared_group_that_is_planned_for_a_goal_has_room_on_every_rank(case, true_models, tmp_path):
+    """A stand-in takes the memory of NCCL's buffers. As above, the layout is that for enough main memory."""
+    model, request, card, count, goal, ranks = GOALS[case]
+    args = {"name": "ltx2" if model.startswith("ltx") else model, "weights": str(true_model(model, true_models))}
+    cards = [kind_of(card)] * count
+    costs = find_costs([args], pools_of(cards), request=request, with_ranks=True)
+    made = make_config(costs, cards, goal=parse_slo(goal))
+    sys.stdout.write(f"{made.summary}\n")
+    assert [each.ranks for each in made.choice.layout.deployments if each.is_shared] == ranks
+    made.write(tmp_path / "layout.yaml")
+    fewer = {} if model.endswith("distilled") else {"num_inference_steps": 3}  # further steps need the same memory
+    with serving("--config", tmp_path / "layout.yaml", card=card, count=count, folder=tmp_path) as client:
+        video = client.wait(client.create("a fox runs over crunching snow", VideoSettings(**request | fewer)).id)
+        assert video.status == "completed"
         counts = read_ledger(tmp_path / "ledger")
     sys.stdout.write(f"{counts}\n")
     assert all(counts.peaks[:count]) and (counts.out_of_memory, counts.fallbacks, counts.bad_grids) == (0, 0, 0)

@@ -32,7 +32,7 @@ metadata:
   labels:
     app.kubernetes.io/part-of: aiprod
 spec:
-  minAvailable: 2
+  minAvailable: 1
   selector:
     matchLabels:
       app.kubernetes.io/part-of: aiprod

@@ -41,7 +41,7 @@ spec:
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: aiprod-l4
+  name: aiprod-h100-part2
   labels:
     app.kubernetes.io/part-of: aiprod
 spec:
@@ -49,4 +49,4 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/part-of: aiprod
-      aiprod-pool: l4
+      aiprod-pool: h100-part2

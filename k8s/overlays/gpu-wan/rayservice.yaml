@@ -9,15 +9,17 @@ spec:
   serveConfigV2: |
     # Planned by `aiprod k8s init`. After a change, run `aiprod k8s render` on this folder.
     #
-    # a pool for each stage; on h100 (8 × H100), l4 (2 × L4)
-    #   wan.text_encoder: 1 on l4, 1% busy
-    #   wan.denoiser: 8 on h100, 100% busy
-    #   wan.vae_decoder: 2 on l4, 14% busy
-    #   wan.optical_flow: 1 on l4, 0% busy
+    # a pool for each stage, split: true; on h100 (7 × H100), h100-part2 (1 × H100)
+    #   wan.text_encoder: 1 on h100-part2, 0% busy
+    #   wan.denoiser: 7 on h100 and 1 on h100-part2, 65% busy
+    #   wan.denoiser_2: 7 on h100, 40% busy
+    #   wan.vae_decoder: 1 on h100-part2, 2% busy
+    #   wan.optical_flow: 1 on h100, 0% busy
+    #   left out: 2 of l4, which would add little
     # memory of wan: sized for 1280x720x81
-    # 115 videos an hour, using 98% of the cards; $33.20 an hour, $288.54 for 1,000 videos
+    # 115 videos an hour, using 98% of the cards; $31.60 an hour, $275.51 for 1,000 videos
     # bottleneck: wan.denoiser; encoding takes 0.1 cores
-    # not chosen: shared processes, idle weights wait in main memory; 114 videos an hour, using 98% of the cards; $31.60 an hour, $277.19 for 1,000 videos
+    # not chosen: shared processes; 115 videos an hour, using 98% of the cards; $31.60 an hour, $275.51 for 1,000 videos
     # times: computed from the cards' data sheets, not measured
 
     proxy_location: EveryNode
@@ -29,41 +31,50 @@ spec:
     - name: wan
       route_prefix: null
       import_path: deployments.graph:family
-      args: &id001 {name: wan, weights: /models/Wan2.2-T2V-A14B}
+      args: &id001 {name: wan, weights: /models/Wan2.2-T2V-A14B, split: true}
       deployments:
       - name: text_encoder
-        autoscaling_config: {min_replicas: 1, max_replicas: 2, upscale_delay_s: 10, downscale_delay_s: 600}
-        user_config: {threads: 4}
+        autoscaling_config: {min_replicas: 1, max_replicas: 1, upscale_delay_s: 10, downscale_delay_s: 600}
+        user_config: {threads: 5}
         ray_actor_options:
           num_cpus: 0.02
           num_gpus: 0.3333
-          label_selector: {aiprod-pool: l4}
+          label_selector: {aiprod-pool: h100-part2}
         max_replicas_per_node: 1
         graceful_shutdown_timeout_s: 300
       - name: denoiser
         autoscaling_config: {min_replicas: 1, max_replicas: 8, upscale_delay_s: 10, downscale_delay_s: 600}
-        user_config: {threads: 2}
+        user_config: {threads: 3, batch: 1}
         ray_actor_options:
           num_cpus: 0.02
-          num_gpus: 1
+          num_gpus: 0.3333
+          label_selector: {aiprod-pool: 'in(h100,h100-part2)'}
+        max_replicas_per_node: 1
+      - name: denoiser_2
+        autoscaling_config: {min_replicas: 1, max_replicas: 7, upscale_delay_s: 10, downscale_delay_s: 600}
+        user_config: {threads: 3, batch: 1}
+        ray_actor_options:
+          num_cpus: 0.02
+          num_gpus: 0.3333
           label_selector: {aiprod-pool: h100}
+        max_replicas_per_node: 1
       - name: vae_decoder
-        autoscaling_config: {min_replicas: 1, max_replicas: 2, upscale_delay_s: 10, downscale_delay_s: 600}
-        user_config: {threads: 4}
+        autoscaling_config: {min_replicas: 1, max_replicas: 1, upscale_delay_s: 10, downscale_delay_s: 600}
+        user_config: {threads: 5}
         ray_actor_options:
           num_cpus: 0.02
           num_gpus: 0.3333
           runtime_env:
-            env_vars: {AIPROD_VAE_ROOM_GB: '9.818'}
-          label_selector: {aiprod-pool: l4}
+            env_vars: {AIPROD_VAE_ROOM_GB: '19.633'}
+          label_selector: {aiprod-pool: h100-part2}
         max_replicas_per_node: 1
       - name: optical_flow
-        autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 2, upscale_delay_s: 10, downscale_delay_s: 600}
-        user_config: {threads: 4}
+        autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 7, upscale_delay_s: 10, downscale_delay_s: 600}
+        user_config: {threads: 3}
         ray_actor_options:
           num_cpus: 0.02
           num_gpus: 0.3333
-          label_selector: {aiprod-pool: l4}
+          label_selector: {aiprod-pool: h100}
         max_replicas_per_node: 1
       - name: family
         autoscaling_config: {min_replicas: 0, initial_replicas: 0, max_replicas: 1, target_ongoing_requests: 64}
@@ -92,7 +103,7 @@ spec:
       - name: dispatcher
         num_replicas: 2
         max_replicas_per_node: 1
-        user_config: {slots: 16}
+        user_config: {slots: 13}
         ray_actor_options:
           num_cpus: 1
           label_selector: {aiprod-pool: cpu}
@@ -257,7 +268,7 @@ spec:
     - groupName: h100
       replicas: 1
       minReplicas: 1
-      maxReplicas: 8
+      maxReplicas: 7
       idleTimeoutSeconds: 300
       labels:
         aiprod-pool: h100
@@ -377,12 +388,12 @@ spec:
               readOnly: true
             resources:
               requests:
-                cpu: '2'
-                memory: 68Gi
+                cpu: '3'
+                memory: 76Gi
                 nvidia.com/gpu: '1'
               limits:
-                cpu: '2'
-                memory: 68Gi
+                cpu: '3'
+                memory: 76Gi
                 nvidia.com/gpu: '1'
           volumes:
           - name: tmp
@@ -427,13 +438,13 @@ spec:
                     operator: In
                     values:
                     - h100
-    - groupName: l4
+    - groupName: h100-part2
       replicas: 1
       minReplicas: 1
-      maxReplicas: 2
+      maxReplicas: 1
       idleTimeoutSeconds: 300
       labels:
-        aiprod-pool: l4
+        aiprod-pool: h100-part2
       rayStartParams:
         metrics-export-port: '8080'
         dashboard-agent-listen-port: '52365'
@@ -443,7 +454,7 @@ spec:
           labels:
             app.kubernetes.io/part-of: aiprod
             app.kubernetes.io/component: ray
-            aiprod-pool: l4
+            aiprod-pool: h100-part2
         spec:
           automountServiceAccountToken: false
           enableServiceLinks: false
@@ -550,12 +561,12 @@ spec:
               readOnly: true
             resources:
               requests:
-                cpu: '4'
-                memory: 23Gi
+                cpu: '5'
+                memory: 57Gi
                 nvidia.com/gpu: '1'
               limits:
-                cpu: '4'
-                memory: 23Gi
+                cpu: '5'
+                memory: 57Gi
                 nvidia.com/gpu: '1'
           volumes:
           - name: tmp
@@ -571,7 +582,11 @@ spec:
             effect: NoSchedule
           - key: aiprod-pool
             operator: Equal
-            value: l4
+            value: h100-part2
+            effect: NoSchedule
+          - key: aiprod-pool
+            operator: Equal
+            value: h100
             effect: NoSchedule
           affinity:
             nodeAffinity:
@@ -581,24 +596,27 @@ spec:
                   - key: nvidia.com/gpu.product
                     operator: In
                     values:
-                    - NVIDIA-L4
+                    - NVIDIA-H100-80GB-HBM3
+                    - NVIDIA-H100-PCIe
+                    - NVIDIA-H100-NVL
                 - matchExpressions:
                   - key: cloud.google.com/gke-accelerator
                     operator: In
                     values:
-                    - nvidia-l4
+                    - nvidia-h100-80gb
+                    - nvidia-h100-mega-80gb
                 - matchExpressions:
                   - key: karpenter.k8s.aws/instance-gpu-name
                     operator: In
                     values:
-                    - l4
+                    - h100
                 - matchExpressions:
                   - key: eks.amazonaws.com/instance-gpu-name
                     operator: In
                     values:
-                    - l4
+                    - h100
     headGroupSpec:
       template:
         metadata:
           annotations:
-            aiprod-config: c7e59875c7eb228d
+            aiprod-config: e36a4109bad83919

@@ -13,7 +13,7 @@
 # memory of aiprod: sized for 1280x704x121
 # 10,773 videos an hour, using 99% of the cards; $33.20 an hour, $3.08 for 1,000 videos
 # bottleneck: aiprod.denoiser; encoding takes 6.8 cores
-# not chosen: shared processes; 10,541 videos an hour, using 98% of the cards; $31.60 an hour, $3.00 for 1,000 videos
+# not chosen: shared processes; 10,544 videos an hour, using 98% of the cards; $31.60 an hour, $3.00 for 1,000 videos
 # times: computed from the cards' data sheets, not measured
 
 proxy_location: EveryNode
@@ -43,7 +43,7 @@ applications:
       num_cpus: 0.02
       num_gpus: 0.25
       runtime_env:
-        env_vars: {AIPROD_VAE_ROOM_GB: '17.025'}
+        env_vars: {AIPROD_VAE_ROOM_GB: '18.216'}
       label_selector: {aiprod-pool: h100}
     max_replicas_per_node: 1
     graceful_shutdown_timeout_s: 300
@@ -101,7 +101,7 @@ applications:
       num_cpus: 0.02
       num_gpus: 0.25
       runtime_env:
-        env_vars: {AIPROD_VAE_ROOM_GB: '17.025'}
+        env_vars: {AIPROD_VAE_ROOM_GB: '18.216'}
       label_selector: {aiprod-pool: h100}
     max_queued_requests: 37
     max_replicas_per_node: 1

@@ -57,7 +57,7 @@ def test_a_layout_uses_95_percent_of_the_cards_or_names_the_memory(name, stride)
             assert layout.use < 1.001 and 0.999 * least < seconds < 1.001 * most, case
             if layout.use < 0.95:
                 needed, there = map(float, re.findall(r"([\d.]+) GB", layout.limit))
-                assert layout.limit.startswith("GPU memory") and needed >= there == size, case
+                assert layout.limit.startswith("GPU memory") and needed >= there == find_card(card).memory_gb, case
             if layout.form == "pools":
                 check_placement(costs, layout, count)
 

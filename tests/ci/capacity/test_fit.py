@@ -124,7 +124,11 @@ def test_the_saved_config_is_valid(tmp_path: Path, monkeypatch: pytest.MonkeyPat
         ("l40s", "L40S"),
         ("A100-SXM4-40GB", "A100 of 40 GB"),
         ("141 GB", "H200"),
-        ("32gb", "a card of 32 GB"),
+        ("32gb", "RTX 5090"),
+        ("16gb", "a card of 16 GB"),
+        ("NVIDIA GeForce RTX 5090", "RTX 5090"),
+        ("NVIDIA RTX PRO 6000 Blackwell Server Edition", "RTX PRO 6000"),
+        ("rtxpro6000", "RTX PRO 6000"),
         ("80", "H100"),
         ("48G", "L40S"),
         ("H100 80 GiB", "H100 of 85.9 GB"),
@@ -136,7 +140,16 @@ def test_a_card_is_known_by_its_name_or_its_memory(text: str, name: str):
     assert find_card(text).name == name
 
 
-@pytest.mark.parametrize("text", ["fast", "L40", "5090", "0", "NVIDIA A10G", "T4G", "1,5GB"])
+# The "total capacity" in published out-of-memory messages of PyTorch.
+REPORTED_GIB = {"L4": 22.03, "4090": 23.52, "5090": 31.36, "L40S": 44.39, "H100": 79.18, "PRO 6000": 94.97, "H200": 139.8, "B200": 178.35}
+
+
+@pytest.mark.parametrize("name", REPORTED_GIB)
+def test_a_known_card_has_the_memory_that_cuda_reports(name: str):
+    assert 0 <= REPORTED_GIB[name] * 2**30 / 1e9 - find_card(name).memory_gb < 0.15
+
+
+@pytest.mark.parametrize("text", ["fast", "L40", "RTX 6000 Ada", "A6000", "0", "NVIDIA A10G", "T4G", "1,5GB"])
 def test_an_unknown_card_is_refused_with_those_there_are(text: str):
     with pytest.raises(InvalidRequestError, match=rf"card '{text}' is unknown.*L4"):
         find_card(text)

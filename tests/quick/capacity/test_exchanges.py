@@ -3,7 +3,7 @@
 import pytest
 
 from aiprod_capacity.cards import find_card
-from aiprod_capacity.exchanges import Sharing, Transformer
+from aiprod_capacity.exchanges import Sharing, Transformer, vote_seconds
 from aiprod_capacity.operations import Operation
 from aiprod_capacity.rehearsal import StageNeeds
 from aiprod_components.calls import Sample
@@ -42,3 +42,16 @@ def test_two_ranks_that_divide_the_passes_exchange_no_tokens():
         return seconds(parallel, heads=40, ranks=2, passes=2, blocks=40) - seconds(parallel, heads=40, ranks=2, passes=2)
 
     assert exchanging("both") == 0 < exchanging("sequence") == exchanging("auto")
+
+
+@pytest.mark.parametrize(("ranks", "measured"), [(2, 0.9e-3), (4, 2.5e-3), (8, 7.2e-3)])
+def test_a_vote_takes_each_rank_its_share_of_the_measured_cpu_time(ranks, measured):
+    assert vote_seconds(ranks) == pytest.approx(measured / ranks, rel=0.1)
+
+
+@pytest.mark.parametrize(("audio_bytes", "has_graphs", "launches"), [(0, False, 97), (4096, False, 193), (4096, True, 2 * 193)])
+def test_a_small_pass_takes_one_vote_and_the_launches_of_its_exchanges(audio_bytes, has_graphs, launches):
+    call = Sample(Ref("prompt"), VideoShape(9, 64, 64, 16.0), num_inference_steps=10, guidance_scale=1, passes=1, seed=0)
+    sharing = Sharing(Division("sequence", 32), Transformer(48, 8192, audio_bytes), has_graphs)
+    once, twice = (sharing.seconds(call, Work(passes, 64, 0), StageNeeds(0, 0), CARD, ranks=8) for passes in (10, 20))
+    assert (twice - once) / 10 == pytest.approx(0.9e-3 + launches * 225e-6)

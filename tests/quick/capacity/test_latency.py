@@ -6,6 +6,7 @@ import pytest
 
 from aiprod_capacity.layouts import latency
 from aiprod_capacity.layouts.applications import cluster_applications, machine_applications
+from aiprod_capacity.layouts.costs import Variant
 from aiprod_capacity.layouts.latency import plan_for_goal, with_latencies
 from aiprod_capacity.layouts.layout import Machine
 from aiprod_capacity.layouts.planner import plan_groups, plan_layout
@@ -85,9 +86,9 @@ def test_a_neighbour_on_one_card_slows_the_whole_step():
 
 
 def test_a_lone_video_in_a_shared_process_waits_for_the_weights_that_move():
-    costs = with_requests(costs_by_hand(denoiser=(40, 2), refiner=(40, 3)))
+    costs = with_requests(costs_by_hand(denoiser=(45, 2), refiner=(45, 3)))
     model = model_of(costs, plan_layout(costs, parse_gpus("H100"), form="shared").layout)
-    assert ends(model, [0, 100]) == pytest.approx([13, 113])  # 80 GB at 10 GB/s
+    assert ends(model, [0, 100]) == pytest.approx([14, 114])  # 90 GB at 10 GB/s
 
 
 def test_a_slower_card_takes_longer():
@@ -186,7 +187,7 @@ def test_groups_take_each_card_once_and_no_card_gets_more_than_it_holds(costs, m
         assert all(len(set(each.cards)) == each.count * each.ranks > 0 for each in layout.deployments)
         for card in range(count):
             here = [each for each in layout.deployments if card in each.cards]
-            assert sum(stages[each.places[0].stage].weights for each in here) < 80e9
+            assert sum(stages[each.places[0].stage].weights for each in here) < 85e9
             assert sum(each.gpus for each in here) <= 1
         assert layout.videos_per_hour <= 1.001 * count * 3600 / sum(each.ways[0].seconds["H100"] for each in stages.values())
 
@@ -210,10 +211,92 @@ def test_stages_that_would_divide_the_gpus_share_one_group_under_a_goal():
 
 def test_the_first_rank_makes_room_for_the_encoder_and_the_others_hold_all_their_weights():
     fitting, too_large = (
-        with_requests(costs_by_hand(text_encoder=(50, 0.1), denoiser=(size, 80), vae_decoder=(5, 1)), on_ranks=EVEN) for size in (60, 69)
+        with_requests(costs_by_hand(text_encoder=(50, 0.1), denoiser=(size, 80), vae_decoder=(5, 1)), on_ranks=EVEN) for size in (60, 73)
     )
     largest, *_ = shared_groups(fitting)
     moving = EIGHT[0].card.copy_seconds(110e9)
     assert largest.moves and latency.simulate_rate(fitting, largest, 0.001).seconds[0.5] == pytest.approx(11.1 + moving, rel=0.01)
     assert [each.deployments[0].ranks for each in shared_groups(too_large)] == [4, 2]  # eight have no room for NCCL's buffers
     assert not shared_groups(fitting, machine=Machine(main_memory=100e9))
+
+
+# MiniMax H3 has 56 heads, and no GPU of 80 GB holds both its text encoder and its denoiser.
+H3_RANKS = {2: 1 / 2, 4: 1 / 4, 7: 1 / 7, 8: 1 / 8}
+H3 = with_requests(costs_by_hand(text_encoder=(52, 0.1), denoiser=(66, 280), vae_decoder=(6, 7)), on_ranks=H3_RANKS, has_tiles=True)
+
+
+def with_variant(costs, options, **changes):
+    """Add a variant in which the named stages have other costs."""
+    (model,) = costs.models
+    stages = {stage: cost.model_copy(update=changes.get(stage, {})) for stage, cost in model.variants[0].stages.items()}
+    model = model.model_copy(update={"variants": (*model.variants, Variant(options=options, stages=stages))})
+    return costs.model_copy(update={"models": (model,)})
+
+
+def lone_seconds(costs, layout):
+    return latency.simulate_rate(costs, layout, 0.001).seconds[0.5]
+
+
+@pytest.mark.parametrize("place", [{"node_cards": 8}, {"machine": Machine()}])
+def test_the_encoder_gets_the_eighth_gpu_where_moving_weights_would_take_longer(place):
+    choice = plan_for_goal(H3, EIGHT, parse_slo("p50=10s"), **place)
+    layout = choice.layout
+    assert [(each.ranks, len(each.cards)) for each in layout.deployments] == [(1, 1), (7, 7)] and not layout.moves
+    assert lone_seconds(H3, layout) == pytest.approx(0.1 + 287 / 7)  # eight ranks take 36 s, and 11.8 s to move weights
+    assert mentions(" ".join(lines_of(choice)), "one group ... 7 ranks each ... also for vae_decoder")
+    for pooled, shared in (machine_applications(layout, range(8), threads=1), cluster_applications(layout)):
+        assert pooled["args"]["shared_stages"] == shared["args"]["stages"] == ["denoiser", "vae_decoder"]
+        (group,) = shared["deployments"]
+        assert Deployment.of(group).ranks == 7 and not list(placement_faults(Deployment.of(group)))
+
+
+def test_pools_take_seven_ranks_of_one_machine():
+    layout = plan_for_goal(H3, EIGHT, parse_slo("p50=10s"), node_cards=8, only_pools=True).layout
+    assert (layout.unused, layout.has_shared_group, max(each.ranks for each in layout.deployments)) == ({}, False, 7)
+
+
+@pytest.mark.parametrize("count", [2, 4, 6, 9, 12, 16, 24])
+def test_groups_find_their_machines_wherever_the_single_gpus_land(count):
+    for layout in plan_groups(H3, parse_gpus(f"H100:{count}"), node_cards=8):
+        (group,) = [each for each in layout.deployments if each.ranks > 1]
+        singles = sum(pool.cards for pool in layout.pools if pool.gpus == 1)
+        machines = [min(8, count - first) for first in range(0, count, 8)]
+        assert sum(size // group.ranks for size in machines) >= group.count
+        if group.ranks == 7 and group.count > 1:
+            assert singles <= 1
+
+
+def test_a_goal_takes_offloading_where_that_lets_one_video_have_all_gpus():
+    halves = with_requests(costs_by_hand(denoiser=(57, 80), vae_decoder=(1, 1)), on_ranks=EVEN)
+    halves = with_variant(halves, {"precision": "float8"}, denoiser={"networks": {"narrow": 29e9}})
+    costs = with_variant(halves, {"offload": "group"}, denoiser={"networks": {"block": 6e9}, "offloaded": 66e9, "streamed": 900e9})
+    largest, *_ = (each for each in plan_groups(costs, parse_gpus("4090:8"), node_cards=8) if each.form == "shared")
+    # Computing takes 60 s on these ranks, and each of them fetches 900 GB at 10 GB/s.
+    assert largest.options == {"it": {"offload": "group"}}
+    assert lone_seconds(costs, largest) == pytest.approx(90 + 989 / 165.2, rel=0.01)
+
+
+def test_the_ranks_of_a_pool_each_wait_for_all_offloaded_weights():
+    costs = with_requests(costs_by_hand(denoiser=(90, 80)), on_ranks=EVEN)
+    costs = with_variant(costs, {"offload": "group"}, denoiser={"networks": {"block": 9e9}, "offloaded": 99e9, "streamed": 300e9})
+    pools = [each for each in plan_groups(costs, EIGHT, node_cards=8) if each.form == "pools"]
+    assert [lone_seconds(costs, each) for each in pools] == pytest.approx([30, 30, 40])
+
+
+@pytest.mark.parametrize(("gigabytes", "ranks"), [(76, 8), (77, 4), (79.5, 2)])
+def test_a_pool_has_room_for_the_buffers_of_all_its_subgroups(gigabytes, ranks):
+    # An H100 holds 80.5 GB within the margins. NCCL takes 0.4 GB for each other rank: 4.4 GB with the subgroups of eight, 1.6 of four.
+    costs = with_requests(costs_by_hand(denoiser=(gigabytes, 80)), on_ranks=EVEN)
+    largest, *_ = (each for each in plan_groups(costs, EIGHT, node_cards=8) if each.form == "pools")
+    assert largest.deployments[0].ranks == ranks
+
+
+def test_groups_are_tried_without_the_split_that_suits_the_throughput():
+    whole = with_requests(costs_by_hand(text_encoder=(30, 10), denoiser=(58, 80)), steps=10, on_ranks=EVEN)
+    halves = costs_by_hand(text_encoder=(30, 10), denoiser=(29, 40), denoiser_2=(29, 40))
+    split = halves.models[0].variants[0].model_copy(update={"options": {"split": True}})
+    costs = whole.model_copy(update={"models": (whole.models[0].model_copy(update={"variants": (*whole.models[0].variants, split)}),)})
+    six = parse_gpus("H100:6")
+    assert plan_layout(costs, six, form="pools").layout.options == {"it": {"split": True}}
+    layout = plan_for_goal(costs, six, parse_slo("p50=10s"), node_cards=8, only_pools=True).layout
+    assert layout.options == {"it": {}} and lone_seconds(costs, layout) == pytest.approx(10 + 80 / 4)

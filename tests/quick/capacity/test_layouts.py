@@ -44,12 +44,12 @@ def test_heavy_stages_share_all_cards_and_a_light_one_is_beside_them():
 
 @pytest.mark.parametrize(("first", "second"), [(1, 7), (3, 5), (6, 2)])
 def test_stages_that_exclude_each_other_divide_the_cards_by_their_seconds(first, second):
-    costs = costs_by_hand(denoiser=(40, 10 * first), refiner=(40, 10 * second))
+    costs = costs_by_hand(denoiser=(45, 10 * first), refiner=(45, 10 * second))
     assert counts(planned(costs, "H100:8", form="pools")) == {"denoiser": first, "refiner": second}
 
 
 def test_pools_win_where_a_shared_process_would_wait_for_its_weights():
-    choice = plan_layout(costs_by_hand(denoiser=(40, 2), refiner=(40, 2)), parse_gpus("H100:2"))
+    choice = plan_layout(costs_by_hand(denoiser=(45, 2), refiner=(45, 2)), parse_gpus("H100:2"))
     assert (choice.layout.form, choice.layout.limit) == ("pools", None)
     assert choice.other.moves and "GPU memory" in choice.other.limit
 
@@ -81,7 +81,7 @@ def test_a_card_of_unknown_speed_gets_a_layout_and_no_figures():
     ("gpus", "options", "said"),
     [
         ("8GB", {}, "it.text_encoder ... 11.0 GB ... 8 GB"),
-        ("L4", {"form": "pools"}, "29.0 GB ... 1 × 24 GB"),
+        ("L4", {"form": "pools"}, "29.0 GB ... 1 × 23.6 GB"),
         ("L4", {"machine": Machine(main_memory=16e9)}, "29.0 GB ... 16.0 GB of main memory"),
     ],
 )

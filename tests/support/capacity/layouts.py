@@ -23,13 +23,18 @@ def costs_by_hand(**stages):
     return Costs(models=[ModelCost(args={"name": "it"}, variants=[variant])], source="by hand")
 
 
-def with_requests(costs, *, steps=1, on_ranks=None):
-    """Give a model one request, which calls its stages in order. `on_ranks` has the share of a sampling's seconds on so many."""
+def with_requests(costs, *, steps=1, on_ranks=None, has_tiles=False):
+    """Give a model one request, which calls its stages in order.
+
+    `on_ranks` has the share of a sampling's seconds on so many, and if it `has_tiles` of the decoding's.
+    """
     (model,) = costs.models
     calls = []
     for stage, cost in model.variants[0].stages.items():
         seconds = cost.ways[0].seconds
         sampling = {"steps": steps, "on_ranks": dict.fromkeys(seconds, on_ranks or {})} if stage in SAMPLING else {}
+        if has_tiles and stage == "vae_decoder":
+            sampling = {"on_ranks": dict.fromkeys(seconds, on_ranks)}
         calls.append(CallCost(stage=stage, inputs=[len(calls) - 1] if calls else [], seconds=seconds, **sampling))
     changes = {"requests": (RequestCost(calls=calls),), "ranks": tuple(on_ranks or ())}
     return costs.model_copy(update={"models": (model.model_copy(update=changes),)})
