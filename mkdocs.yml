@@ -52,6 +52,7 @@ nav:
           - python-api.md
           - ComfyUI: comfyui.md
       - Serve models:
+          - features.md
           - LTX-2: ltx2.md
           - MiniMax-H3: minimax-h3.md
           - JoyAI-Echo: joyai-echo.md

@@ -32,7 +32,7 @@ SECTIONS = {
     },
     "Models and training": {
         "pull": Entry("models.named_models:pull", "Download a model."),
-        "fit": Entry("sizing.fit:fit", "Show the GPU memory and time that a model needs."),
+        "fit": Entry("sizing.fit:fit", "Show the GPU memory (VRAM) and time that a model needs."),
         "convert": Entry("models.convert:convert", "Convert a checkpoint of LTX-2 or RAFT."),
         "calibrate": Entry("models.calibrate:calibrate", "Measure a table for step skipping."),
         "data": Entry("training.data:data", "Split, caption and check clips for training."),

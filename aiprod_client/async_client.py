@@ -223,7 +223,7 @@ class Calls(OperatorCalls, BatchCalls):
                 yield job
 
     def stream(self, video: str | VideoJob) -> AsyncGenerator[Event, None]:
-        """Iterate over the events of a video until it has ended: VideoEvent at every change, PreviewEvent with small pictures.
+        """Iterate over the events of a video until it has ended: VideoEvent at every change, PreviewEvent with small images.
 
         A connection that breaks is opened again; no change is reported twice.
         """

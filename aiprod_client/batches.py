@@ -67,7 +67,7 @@ class BatchCalls:
         return await self._upload(bytes(content), name="requests.jsonl", purpose="batch")
 
     async def upload_media(self, media: Media) -> str:
-        """Upload a picture, a video or a sound once for many requests, and return the id of its file.
+        """Upload an image, a video or an audio file once for many requests, and return the id of its file.
 
         Args:
           media: The file's bytes or its path. Requests name it as in `{"input_reference": {"file_id": ID}}`.

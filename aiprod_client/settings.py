@@ -32,12 +32,12 @@ FILE_LISTS = {"reference_images": "image_url", "reference_videos": "video_url", 
 
 @dataclass(frozen=True)
 class Keyframe:
-    """A picture that the video shows at a frame.
+    """An image that the video shows at a frame.
 
     Args:
       picture: A PNG, JPEG, HEIC, WebP, AVIF or GIF file: its bytes or its path.
       frame: The number of the frame, from 0.
-      strength: How closely the frame follows the picture: above 0, at most 1.
+      strength: How closely the frame follows the image: above 0, at most 1.
     """
 
     picture: Media
@@ -52,8 +52,8 @@ class VideoSettings:
     Args:
       model: A model family, or `FAMILY/PIPELINE`.
       pipeline: How the video is made. By default the settings decide.
-      size: `WIDTHxHEIGHT` in pixels, such as `128x128`. By default, or with `auto`, a given picture or video keeps its shape.
-      num_frames: Length in frames; 1 makes a picture.
+      size: `WIDTHxHEIGHT` in pixels, such as `128x128`. By default, or with `auto`, a given image or video keeps its shape.
+      num_frames: Length in frames; 1 makes an image.
       seconds: Length in seconds, instead of `num_frames`.
       fps: Frames per second.
       num_inference_steps: Denoising steps of the first stage.
@@ -69,25 +69,25 @@ class VideoSettings:
       draft: Stop early with a rough video, at about a third of the cost. A server can finish it later.
       best_of: How many candidates to make; the best is finished.
       quality_threshold: Make one more candidate if none has this score, from 0 to 1.
-      image: A picture that the video begins with: a PNG, JPEG, HEIC, WebP, AVIF or GIF file.
+      image: An image that the video begins with: a PNG, JPEG, HEIC, WebP, AVIF or GIF file.
       image_strength: How closely the first frame follows `image`: above 0, at most 1.
       first_frame_model: Another model, which makes the first frame instead of a given `image`.
-      last_frame: A picture that the video ends with.
-      reference_images: Pictures of people or things that the video shows.
-      reference_videos: Videos whose subjects, motion or sound the video takes up, for a model that takes several.
-      reference_sounds: Voices or music that the video's sound takes up.
-      mask: A picture that selects where `reference_video` is made anew: white on black, strokes, or a transparent hole.
+      last_frame: An image that the video ends with.
+      reference_images: Images of people or things that the video shows.
+      reference_videos: Videos whose subjects, motion or audio the video takes up, for a model that takes several.
+      reference_sounds: Voices or music that the video's audio takes up.
+      mask: An image that selects where `reference_video` is made anew: white on black, strokes, or a transparent hole.
       mask_video: The same for each frame, as a video.
-      keyframes: Pictures for other frames.
+      keyframes: Images for other frames.
       reference_video: A video that the new one follows: an mp4, mov or webm file.
       reference_strength: How closely it follows it: above 0, at most 1.
       control: What it follows of that video, such as `flow`; `canny`, the edges, unless named.
       tracks: Paths that things follow, instead of `reference_video`: for each the points (frame, x, y), in pixels of the video.
       control_strength: How closely it follows the control, from 0 to 1.
-      sound: A sound that the pictures go with: a wav, mp3, aac, flac, ogg, aiff, caf, mp4 or webm file.
+      sound: Audio that the video goes with: a wav, mp3, aac, flac, ogg, aiff, caf, mp4 or webm file.
       camera: A move of the camera, such as `dolly_in` or `jib_up`. By default the prompt decides.
       loras: The scale of each LoRA, by its name.
-      output_format: `mp4`; `png`, `webp` or `jpeg` for a single frame; `m4a` or `wav` for sound alone.
+      output_format: `mp4`; `png`, `webp` or `jpeg` for a single frame; `m4a` or `wav` for audio alone.
       stream: Let a long video be played while it is made.
       more: Any other field of the API, by its name, such as `{"sampler": "heun"}`.
     """

@@ -156,7 +156,7 @@ class VideoEvent:
 
 @dataclass(frozen=True)
 class PreviewEvent:
-    """A small picture of the unfinished video."""
+    """A small image of the unfinished video."""
 
     image: bytes = field(repr=False)
     media_type: str = "image/webp"
@@ -208,9 +208,9 @@ def time_of(receipt: StageReceipt) -> StageTime:
 
 @dataclass(frozen=True)
 class GeneratedVideo:
-    """A finished video (mp4), still picture (PNG, WebP) or sound (m4a, wav).
+    """A finished video (mp4), still image (PNG, WebP) or audio (m4a, wav).
 
-    `data` is the file. `frames_sha256` is the hash of its frames (of a sound, its samples), which the same seed and settings reproduce.
+    `data` is the file. `frames_sha256` is the hash of its frames (of audio, its samples), which the same seed and settings reproduce.
     `seconds` is the time from the request to the file; `timings` has the steps alone, without waiting and transfers. `id` is None if this
     process made the video. `warnings` are sentences: what differs from the request, or was not understood.
     """

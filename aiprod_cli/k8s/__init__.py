@@ -215,7 +215,7 @@ def supervise(
     name: Name = "aiprod",
     ready_file: Annotated[Path | None, typer.Option(help="A file to create once the service can be read, for a probe.")] = None,
 ) -> None:
-    """Hand cards over in upgrades, remove replaced clusters, and replace a broken head. Every overlay runs this in a pod."""
+    """Hand GPUs over in upgrades, remove replaced clusters, and replace a broken head. Every overlay runs this in a pod."""
     from aiprod_cli.k8s.api_server import ApiServer
     from aiprod_cli.k8s.supervisor import Supervisor
 

@@ -19,7 +19,7 @@ from aiprod_components.errors import InvalidRequestError
 if TYPE_CHECKING:
     from aiprod_capacity.pools import Pools
 
-GPUS = "The cards to plan for, such as H100:8,L4:2. A price for an hour may follow: H100:8@3.20."
+GPUS = "The GPUs to plan for, such as H100:8,L4:2. A price for an hour may follow: H100:8@3.20."
 ENV = "A variable for all pods, such as AWS_REGION=eu-central-1. Can be repeated."
 
 

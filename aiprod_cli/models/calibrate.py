@@ -29,14 +29,14 @@ def calibrate(
     output: Annotated[Path, typer.Option("--output", "-o", help=OUTPUT, show_default=False)],
     weights: Annotated[str | None, typer.Option(help="A folder of weights for --model, or ORG/NAME on the hub.")] = None,
     arg: FamilyArg = None,
-    threshold: Annotated[float, typer.Option(min=0, help="The estimated error up to which passes are skipped.")] = 0.06,
+    threshold: Annotated[float, typer.Option(min=0, help="The estimated error up to which steps are skipped.")] = 0.06,
     most_in_a_row: Annotated[int, typer.Option(min=1, help="The most steps in a row that are skipped.")] = 2,
     retention: Annotated[float, typer.Option(min=0, max=1, help="The share of a transformer's first steps that is never skipped.")] = 0.2,
     as_json: AsJson = False,
     *,
     settings: VideoSettings,
 ) -> None:
-    """Measure a table by which `--acceleration regular` skips passes, for a model and a number of steps. This runs in this process."""
+    """Measure the step skipping table (MagCache) of `--acceleration regular`, for a model and a number of steps. Runs in this process."""
     from aiprod_cli.videos.inprocess import understand_for
     from aiprod_components.calls import Denoise, Sample
     from aiprod_components.families.base import EXACT

@@ -29,7 +29,7 @@ TIMES = EXAMPLES / "times.yaml"
 POOLS = EXAMPLES / "pools.yaml"
 SLO = "p95=60s"
 SLO_HELP = f"The latency to keep, such as p95=60s,p50=20s. [default: {SLO} for pools that name their stages]"
-GPUS_HELP = "The cards to lay out, such as H100:8,L4:2, or H100:8@2.50 with a price. A report of `doctor --gpu` can replace a name."
+GPUS_HELP = "The GPUs to lay out, such as H100:8,L4:2, or H100:8@2.50 with a price. A report of `doctor --gpu` can replace a name."
 
 capacity = group("capacity", help="Lay models out on GPUs, or plan the replicas that keep a latency.")
 

@@ -35,13 +35,13 @@ def fit(
     acceleration: Annotated[str | None, typer.Option(help="none (exact) or regular (fast). [default: the model's]")] = None,
     weights: Annotated[str | None, typer.Option(help="The folder of weights, or ORG/NAME, of which only configs are read.")] = None,
     arg: FamilyArg = None,
-    picture: Annotated[bool, typer.Option("--picture", help="Begin with a picture. Models that need one always do.")] = False,
+    picture: Annotated[bool, typer.Option("--picture", help="Plan image-to-video, as for every model that needs an image.")] = False,
     save: Annotated[Path | None, typer.Option(help="Write a serve config for the GPUs of this machine, or for --count of --card.")] = None,
-    count: Annotated[int, typer.Option(min=1, help="How many cards to plan a layout for; --save prefers this machine's.")] = 1,
+    count: Annotated[int, typer.Option(min=1, help="How many GPUs to plan a layout for; --save prefers this machine's.")] = 1,
     pools: AsPools = False,
     as_json: AsJson = False,
 ) -> None:
-    """Show what each stage of a video needs of a GPU. Exit code 1: one does not fit on the card, and no layout was planned."""
+    """Show what each stage of a video needs of a GPU. Exit code 1: one does not fit on the GPU, and no layout was planned."""
     from aiprod_components.pipelines import WITH_MEDIA
 
     name, pipeline = split_model(model, weights)

@@ -28,7 +28,7 @@ def split(
     workers: Workers = None,
     as_json: AsJson = False,
 ) -> None:
-    """Divide films at their cuts into clips, each with its sound. A command that was stopped goes on when it is repeated."""
+    """Divide films at their cuts into clips, each with its audio. A command that was stopped goes on when it is repeated."""
     refuse_dash(output)
     with err.status("loading"):
         from aiprod_components.training.data.archive import Split, list_films, split_films

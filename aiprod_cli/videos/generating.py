@@ -53,7 +53,7 @@ def generate(
         typer.Option(
             "--output",
             "-o",
-            help="The file to write: .mp4, .gif; .png, .jpg, .webp for a picture; .m4a, .wav for sound; - for stdout. "
+            help="The file to write: .mp4, .gif; .png, .jpg, .webp for an image; .m4a, .wav for audio; - for stdout. "
             "[default: named by the prompt]",
         ),
     ] = None,

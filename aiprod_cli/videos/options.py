@@ -34,10 +34,10 @@ NAMES = {name: flag for name, flag in FLAGS.items() if "_" in name or name in ("
 ALSO_BY_SET = {"seconds", "guidance_scale_2", "guidance_interval", "guidance_reuse_after", "boundary_ratio", "flow_shift"}
 # Settings with several values -> how one is written, and the help.
 REPEATED = {
-    "keyframes": ("FRAME=FILE", "A picture for a frame of the video."),
-    "reference_images": ("FILE", "A picture of a person or a thing that the video shows."),
+    "keyframes": ("FRAME=FILE", "An image for a frame of the video."),
+    "reference_images": ("FILE", "An image of a person or a thing that the video shows."),
     "reference_videos": ("FILE", "A video that the new one follows: an mp4, mov or webm file. MiniMax-H3 takes several."),
-    "reference_sounds": ("FILE", "A voice or music that the video's sound takes up."),
+    "reference_sounds": ("FILE", "A voice or music that the video's audio takes up."),
     "tracks": ("FRAME:X,Y…", 'A path that a thing follows, in pixels: "0:30,64 32:100,64".'),
     "loras": ("NAME[=SCALE]", "A LoRA of the family and its scale."),
     "more": ("FIELD=VALUE", "Any other field of the API; the value is JSON or text."),

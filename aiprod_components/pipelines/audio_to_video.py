@@ -23,11 +23,11 @@ if TYPE_CHECKING:  # so that planning does not load torch
 
 
 class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
-    """Sound and text (and a first frame) to video. The video carries the sound unchanged."""
+    """Audio and text (and a first frame) to video. The video carries the audio unchanged."""
 
     needs_sound: ClassVar[bool] = True
     pipeline: Literal["audio_to_video"] = "audio_to_video"
-    sound: GivenSound = Field(description="Sound to make the pictures for.")
+    sound: GivenSound = Field(description="Audio to make the video for.")
 
     @classmethod
     def derived_defaults(cls, given: Mapping[str, Any], family: Family) -> dict[str, Any]:

@@ -152,7 +152,7 @@ class SkipGuidance(Part):
 
 
 class AudioGuidance(Part):
-    """Guidance of the sound. Fields work as their namesakes for pictures; `skip_scale` uses the blocks of `skip_guidance`."""
+    """Guidance of the audio. Fields work as their namesakes for the video; `skip_scale` uses the blocks of `skip_guidance`."""
 
     scale: float = Field(default=1.0, ge=1, le=30, allow_inf_nan=False)
     skip_scale: float = Field(default=0.0, ge=0, le=10, allow_inf_nan=False)

@@ -130,12 +130,12 @@ class GuidedVideo(GuidedRequest, Chunked, frozen=True):
     """Pictures with guidance, and their sound with its own."""
 
     modality_guidance_scale: float = Field(
-        default=1.0, ge=1, le=30, allow_inf_nan=False, description="How closely the pictures follow the sound; 1 turns this off."
+        default=1.0, ge=1, le=30, allow_inf_nan=False, description="How closely the video follows the audio; 1 turns this off."
     )
     modality_direction: Annotated[str, OneOf(DIRECTIONS)] = Field(
-        default="both", description="The attention between sound and pictures that their guidance skips."
+        default="both", description="The attention between audio and video that their guidance skips."
     )
-    audio_guidance: AudioGuidance = Field(default=AudioGuidance(), description="Guidance of the sound, for models that make sound.")
+    audio_guidance: AudioGuidance = Field(default=AudioGuidance(), description="Guidance of the audio, for models that make audio.")
 
     def drop_unused_defaults(self, given: Collection[str]) -> Self:
         request = super().drop_unused_defaults(given)

@@ -25,11 +25,11 @@ MOST_KEYFRAMES = 16
 
 
 class KeyframeInterpolation(Upscaled, GuidedVideo, frozen=True):
-    """Pictures and text to video, in two stages: given frames show the pictures, the model fills in the rest."""
+    """Images and text to video, in two stages: given frames show the images, the model fills in the rest."""
 
     pipeline: Literal["keyframe_interpolation"] = "keyframe_interpolation"
     keyframes: tuple[Keyframe, ...] = Field(
-        min_length=1, max_length=MOST_KEYFRAMES, description="Pictures for single frames, each with the frame's number."
+        min_length=1, max_length=MOST_KEYFRAMES, description="Images for single frames, each with the frame's number."
     )
 
     def framed_media(self) -> MediaByField:

@@ -113,9 +113,9 @@ class Prompted(VideoRequest, frozen=True):
 class FromPicture(Sized, frozen=True):
     """The video can begin with a picture."""
 
-    image: FirstFrame | None = Field(default=None, description="Picture to use as the first frame.")
+    image: FirstFrame | None = Field(default=None, description="Image to use as the first frame.")
     first_frame_model: str | None = Field(
-        default=None, description="Another model that makes the first frame, from the same prompt, instead of a given picture."
+        default=None, description="Another model that makes the first frame, from the same prompt, instead of a given image."
     )
 
     def framed_media(self) -> MediaByField:

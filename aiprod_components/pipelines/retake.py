@@ -29,7 +29,7 @@ class Retake(GuidedVideo, frozen=True):
     reference_video: Reference = Field(description="The video. `strength` sets how closely the frames outside the span are kept.")
     from_seconds: float = Field(ge=0, allow_inf_nan=False, description="Start of the span, rounded to a latent frame.")
     to_seconds: float = Field(gt=0, allow_inf_nan=False, description="End of the span, rounded to a latent frame.")
-    keep_sound: bool = Field(default=False, description="Keep the video's sound in the span, too.")
+    keep_sound: bool = Field(default=False, description="Keep the video's audio in the span, too.")
 
     @classmethod
     def derived_defaults(cls, given: Mapping[str, Any], family: Family) -> dict[str, Any]:

@@ -18,7 +18,7 @@ from aiprod_components.values import SOUND_TYPES, VideoShape
 
 
 class TextToAudio(GuidedRequest, WithLoras, frozen=True):
-    """Text to sound only, in one stage. The guidance fields apply to the sound."""
+    """Text to audio only, in one stage. The guidance fields apply to the audio."""
 
     needs_sound: ClassVar[bool] = True
     refines: ClassVar[bool] = False

@@ -36,7 +36,8 @@ VIDEO_FIELDS = """# Fields of a video request
 The body of `POST /v1/videos`, `/v1/videos/sync` and `/v1/plans`, for the model `miniature`. `GET /v1/models` lists the fields, defaults and
 limits of every served model.
 
-A picture, video or sound is a file of a form or a URL: `{"image_url": …}`, the URL alone, or a part of a chat (`{"type": "image_url", …}`).
+An image, video or audio input is a file of a form or a URL: `{"image_url": …}`, the URL alone, or a part of a chat
+(`{"type": "image_url", …}`).
 The URL is `data:…;base64,…`, or `https://…` where the operator lets the server fetch (`outgoing`).
 
 A field that is null, blank or an empty file counts as not given, and a `seed` of -1 as any seed. But an empty or blank `negative_prompt`
@@ -44,12 +45,12 @@ means none, and `{}` as `projected_guidance` or `audio_guidance` means that obje
 The fields of SGLang, vLLM-Omni, LiteLLM and OpenRouter are [translated](moving.md#fields). Unknown fields are refused.
 Within the model's limits, a length or size that it cannot make becomes the nearest one, and `warnings` of the answer say so; `strict`
 refuses it instead. `num_frames` is exact, while `seconds` may differ by a frame without a warning: 5 at 16 fps become 81 frames, and the
-answer says `"seconds": "5.0625"`. OpenAI's sizes become the nearest even beyond the limits. Without `size`, or with `auto`, a picture
+answer says `"seconds": "5.0625"`. OpenAI's sizes become the nearest even beyond the limits. Without `size`, or with `auto`, an image
 or video gives its [shape](uploads.md#the-shape-of-the-video).
 
 """
-UPLOADS = f"""Uploads have at most {UPLOAD_LIMITS["picture_bytes"] / 1e6:g} MB (pictures) or {UPLOAD_LIMITS["video_bytes"] / 1e6:g} MB \
-(videos and sounds).
+UPLOADS = f"""Uploads have at most {UPLOAD_LIMITS["picture_bytes"] / 1e6:g} MB (images) or {UPLOAD_LIMITS["video_bytes"] / 1e6:g} MB \
+(videos and audio).
 See [uploads](uploads.md) for their other limits, and for the ways to send large files."""
 
 

@@ -11,11 +11,11 @@ POLICY = "deployments.autoscaling:WorkPolicy"
 
 
 class CardsArgs(BaseModel):
-    """A fixed number of interchangeable cards, which the policy divides by the pending work.
+    """A fixed number of interchangeable GPUs, which the policy divides by the pending work.
 
     count          how many there are
-    deployments    each APPLICATION.DEPLOYMENT on them, with the cards that one of its replicas takes
-    start_seconds  how long a replica takes to start; a card moves only when that is repaid
+    deployments    each APPLICATION.DEPLOYMENT on them, with the GPUs that one of its replicas takes
+    start_seconds  how long a replica takes to start; a GPU moves only when that is repaid
     """
 
     model_config = ConfigDict(extra="forbid", frozen=True)
@@ -31,7 +31,7 @@ class PolicyArgs(BaseModel):
     horizon_seconds    known work should be done within this time; not less than a replica takes to start
     smoothing_seconds  a falling need is followed this slowly; 0: at once
     stale_seconds      after so long without news from the dispatchers, Serve's count of ongoing requests decides
-    cards              sets of fixed cards; each stands in the policy of every application that it names
+    cards              sets of fixed GPUs; each stands in the policy of every application that it names
     """
 
     model_config = ConfigDict(extra="forbid", frozen=True)

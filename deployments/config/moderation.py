@@ -6,13 +6,13 @@ from pydantic import BaseModel, ConfigDict, Field, model_validator
 
 
 class ScorerArgs(BaseModel):
-    """What scores texts or pictures: a `transformers` classifier, or with `url` a server that answers as OpenAI's moderations do.
+    """What scores texts or images: a `transformers` classifier, or with `url` a server that answers as OpenAI's moderations do.
 
     model         the classifier's folder, or ORG/NAME on the hub; with `url`, the model's name there
     refuse        labels, each with the score from which it is refused; with `url`, in addition to what the server flags
     url           the server's address up to /v1
     key_variable  the environment variable with its API key
-    timeout_s     for its whole answer on one text or picture; a classifier counts as hung after ten times as long
+    timeout_s     for its whole answer on one text or image; a classifier counts as hung after ten times as long
     """
 
     model_config = ConfigDict(extra="forbid", frozen=True)
@@ -34,7 +34,7 @@ class ModerationArgs(BaseModel):
     """[Moderation](moderation.md) of all jobs. What is left out is not checked.
 
     text               scores prompts
-    pictures           scores uploaded pictures and videos, and all frames before they are shown
+    pictures           scores uploaded images and videos, and all frames before they are shown
     frames_per_second  how many frames of each second are scored, beside the last one
     """
 

@@ -64,13 +64,11 @@ class CommonArgs(_Strict):
     tiny_decoder: str | None = Field(
         default=None, description="A file of TAEHV, here or as ORG/NAME/FILE: the [tiny decoder](vae.md#the-tiny-decoder) of Wan or LTX-2."
     )
-    magnitudes: str | None = Field(default=None, description="A file of `aiprod calibrate`, by whose tables fast requests skip passes.")
+    magnitudes: str | None = Field(default=None, description="A file of `aiprod calibrate`, with the tables for step skipping (MagCache).")
     lora_gpu_bytes: int | None = Field(
         default=None, ge=0, description="Bytes of LoRAs that each transformer keeps on its GPU; default: 2 GB."
     )
-    lora_host_bytes: int | None = Field(
-        default=None, ge=0, description="Bytes of LoRAs that each process keeps in main memory; default: 4 GB."
-    )
+    lora_host_bytes: int | None = Field(default=None, ge=0, description="Bytes of LoRAs that each process keeps in RAM; default: 4 GB.")
     video_codec: Literal["h264", "h265"] | None = Field(default=None, description="The codec of mp4 files and streams; by default `h264`.")
     video_preset: str | None = Field(
         default=None, description="The encoder's speed: `auto`, or from `ultrafast` to `veryslow`; see [Encoding](encoding.md)."
@@ -153,7 +151,7 @@ class QueueArgs(_Strict):
 
 
 class CacheArgs(_Strict):
-    """The step cache: results of finished steps, kept for later requests in at most `max_bytes` of the artifact store.
+    """The result cache: results of finished steps, kept for later requests in at most `max_bytes` of the artifact store.
 
     Each tenant has its own. `share_prompts` lets tenants share results that depend on text only.
     """
@@ -323,11 +321,11 @@ class StageConfig(_Strict):
 
     `weights` is a folder laid out like the family's, with other weights for this stage. A replica that cannot load them keeps its own.
     `threads` is how many threads compute; `auto` divides the machine's cores among the stages that work at the moment.
-    `batch` is how many requests may take a sampler step together where that pays; default: 8 on a GPU, 1 otherwise. The last bits of a
-    video depend on both, so with a number of threads and `batch: 1` the same request gives the same frames, whatever else is going on.
+    `batch` is how many requests may take a sampler step together where that pays; default: 8 on a GPU, 1 otherwise. The rounding of a
+    video depends on both, so with a number of threads and `batch: 1` the same request gives the same frames, whatever else is going on.
     `min_ranks` lets videos divide the ranks of a denoiser or refiner, each with at least so many; by default every step takes all.
     `prompts` are encoded by each replica of `text_encoder` before it serves.
-    `host_bytes` limits the main memory of frames that wait for the encoder, and likewise that of a stage's prepared calls.
+    `host_bytes` limits the RAM of frames that wait for the encoder, and likewise that of a stage's prepared calls.
     A replica is replaced when its work shows no sign of advance for `hung_seconds`, or when a single step takes `max_step_seconds`.
     """
 
@@ -352,7 +350,7 @@ class StageConfig(_Strict):
 class SharedConfig(StageConfig):
     """The `user_config` of a shared process: that of a stage, for all of its stages, but without `weights`.
 
-    `jobs_per_round` is how many jobs of a model may go first because its weights are on the card, while a call waits for other weights.
+    `jobs_per_round` is how many jobs of a model may go first because its weights are on the GPU, while a call waits for other weights.
     More means fewer swaps, and a longer wait for the other model.
     """
 

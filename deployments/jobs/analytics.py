@@ -46,7 +46,7 @@ NONE = Spread(0, None, None)
 
 @dataclass(frozen=True)
 class StageTimes:
-    """How long a stage's steps ran and waited for it (waits without batches), and how many came from the step cache."""
+    """How long a stage's steps ran and waited for it (waits without batches), and how many came from the result cache."""
 
     stage: str
     ran: Spread

@@ -60,7 +60,7 @@ class LoraLine(TypedDict):
 
 
 class StageLine(TypedDict):
-    """The receipt of a finished step: where it ran, how long it waited and ran, or that its result came from the step cache."""
+    """The receipt of a finished step: where it ran, how long it waited and ran, or that its result came from the result cache."""
 
     step: str
     stage: str
@@ -102,7 +102,7 @@ class Requested(TypedDict):
 
     prompt: str
     seconds: Annotated[str, Field(description="Exact length: num_frames / fps.")]
-    size: Annotated[str | None, Field(description="WIDTHxHEIGHT in pixels; null for sound only.")]
+    size: Annotated[str | None, Field(description="WIDTHxHEIGHT in pixels; null for audio only.")]
     num_frames: int
     fps: float
     seed: int

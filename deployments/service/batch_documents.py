@@ -94,7 +94,7 @@ class Obstacle(TypedDict):
 
 
 class Batch(TypedDict):
-    """A batch of videos or pictures."""
+    """A batch of videos or images."""
 
     id: str
     object: Literal["batch"]

@@ -60,7 +60,7 @@ class ModelGrid(TypedDict):
     time: Annotated[int, Field(description="Frames per latent, or per clip of latents: the step between possible lengths.")]
     space: Annotated[int, Field(description="Pixels per latent, along a side.")]
     channels: int
-    audio_rate: Annotated[float, Field(description="Audio latents per second; 0 without sound.")]
+    audio_rate: Annotated[float, Field(description="Audio latents per second; 0 without audio.")]
 
 
 class Model(TypedDict):

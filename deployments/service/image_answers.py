@@ -10,7 +10,7 @@ from deployments.service.answers import requested_of
 
 
 class Image(TypedDict):
-    """A picture, as `b64_json` or as `url`."""
+    """An image, as `b64_json` or as `url`."""
 
     b64_json: NotRequired[str | None]
     url: NotRequired[str | None]
@@ -20,9 +20,9 @@ class Image(TypedDict):
 
 
 class Images(TypedDict):
-    """The pictures of one request."""
+    """The images of one request."""
 
-    id: Annotated[str, Field(description="That of the first picture.")]
+    id: Annotated[str, Field(description="That of the first image.")]
     created: int
     size: str
     output_format: str

@@ -39,7 +39,7 @@ class VideoLinks(TypedDict):
     object: Literal["video.links"]
     expires_at: Annotated[int, Field(description="Deleting the video or revoking the key ends them earlier.")]
     ends_with_key: Annotated[bool, Field(description="Whether `expires_at` is when the API key expires.")]
-    video: Annotated[str, Field(description="The finished file, also of a picture or a sound.")]
+    video: Annotated[str, Field(description="The finished file, also of an image or of audio.")]
     thumbnail: str
     spritesheet: str
     preview: str

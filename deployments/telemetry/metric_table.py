@@ -34,8 +34,8 @@ OLDEST_CLAIM = Metric(
 )
 QUEUE_LIMIT = Metric("aiprod_queue_limit_jobs", "gauge", "Largest number of queued jobs; more are refused.")
 WEBHOOKS = Metric("aiprod_webhooks", "gauge", "Webhook events by state: waiting for delivery, given_up.", ("state",))
-KEPT_BYTES = Metric("aiprod_kept_bytes", "gauge", "Bytes in the step cache.")
-KEPT_LIMIT = Metric("aiprod_kept_limit_bytes", "gauge", "Bytes that the step cache may take before old steps are deleted.")
+KEPT_BYTES = Metric("aiprod_kept_bytes", "gauge", "Bytes in the result cache.")
+KEPT_LIMIT = Metric("aiprod_kept_limit_bytes", "gauge", "Bytes that the result cache may take before old steps are deleted.")
 BATCH_LINES = Metric("aiprod_batch_lines", "gauge", "Lines of batches without a result. The queue's metrics leave their jobs out.")
 FILE_BYTES = Metric("aiprod_file_bytes", "gauge", "Bytes of the batches' files: requests and results.")
 DISK_FREE = Metric("aiprod_disk_free_bytes", "gauge", "Free bytes on the disk of a local store: database, artifacts.", ("store",))
@@ -93,7 +93,7 @@ BATCH_SIZE = Metric(
     SIZES,
 )
 GPU_SECONDS = Metric("aiprod_gpu_seconds_total", "counter", "Run seconds of steps times their GPUs.", ("family", "stage"))
-CACHE_HITS = Metric("aiprod_cache_hits_total", "counter", "Steps whose result came from the step cache.", ("family", "stage"))
+CACHE_HITS = Metric("aiprod_cache_hits_total", "counter", "Steps whose result came from the result cache.", ("family", "stage"))
 STORED_BYTES = Metric("aiprod_object_store_bytes_total", "counter", "Bytes that stages wrote to the artifact store.", ("family", "kind"))
 FINDINGS = Metric(
     "aiprod_findings_total",

@@ -21,7 +21,7 @@ from aiprod_components.kernels.attention_backends import ATTENTION, ATTENTIONS, 
 
 PRECISION = (
     "Of the blocks: float32, bfloat16 or float8. auto is bfloat16 for `aiprod` on a CUDA GPU that multiplies it, and else float32. "
-    "float8 stores their weights in one byte, and computes in bfloat16 on such a GPU, and else in float32."
+    "float8 stores their weights in FP8, and computes in bfloat16 on such a GPU, and else in float32."
 )
 REFERENCE = "Compute without fused kernels and shared noise levels, in fixed VAE tiles, and take precision auto as float32."
 

@@ -29,12 +29,12 @@ if TYPE_CHECKING:
 PRECISIONS = {"bfloat16": "bfloat16", "float32": "float32", FLOAT8: "bfloat16", PRODUCTS: "bfloat16"}  # option -> the dtype of computation
 
 PRECISION = (
-    "bfloat16, float32; float8 halves the memory of the transformer's and the text encoder's weights; float8_products also multiplies "
-    "them so in the transformer's blocks, on cards that can."
+    "bfloat16, float32; float8 stores the transformer's and the text encoder's weights in FP8, which halves their memory; "
+    "float8_products also multiplies in FP8 in the transformer's blocks, on GPUs that can."
 )
-FILE = "A single file for this part's weights, here or as ORG/NAME/FILE: safetensors in the original names, scaled float8, int8 or NVFP4."
+FILE = "A single file for this part's weights, here or as ORG/NAME/FILE: safetensors in the original names, scaled FP8, int8 or NVFP4."
 REPLACEABLE = ("transformer", "transformer_2", "text_encoder", "vae")
-OFFLOAD = "none; group keeps the transformer and the text encoder in main memory, and moves each block to the GPU when it is needed."
+OFFLOAD = "none; group keeps the transformer and the text encoder in RAM, and moves each block to the GPU when it is needed."
 REFERENCE = "Compute with diffusers' plain networks, to get its frames bit for bit: no fused kernels, no shared work, fixed VAE tiles."
 
 

@@ -10,9 +10,9 @@ from aiprod_components.errors import ConfigError
 from aiprod_components.families.options import CONDITIONING, GROUP, Saving
 
 WORKFLOW = "Which transformer of MiniMax-H3 is served: fl2va (text, first and last frames; the default) or ref2va (references)."
-REFERENCE_TOKENS = "The most tokens that a request's reference pictures, videos and sounds may add to its video."
+REFERENCE_TOKENS = "The most tokens that a request's reference images, videos and audio may add to its video."
 TEXT_MODEL = "A folder or ORG/NAME with the text encoder and its tokenizer, for a model whose folder has none, such as JoyAI-Echo."
-AUDIO_VAE = "A single file for the weights of the VAE for sound, here or as ORG/NAME/FILE."
+AUDIO_VAE = "A single file for the weights of the audio VAE, here or as ORG/NAME/FILE."
 SPARSITY = "For FastH3: the share of the video's keys that attention skips, instead of the published one. 0 is dense."
 QKV_LAYOUT = "The order of the rows of qkv_proj in a single file of H3: stacked (ComfyUI's) or interleaved by head (the official one)."
 OFFLOAD_CONDITIONING = "conditioning does so only with the text encoder, and with the layers that make H3's modulations."

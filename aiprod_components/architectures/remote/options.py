@@ -26,7 +26,7 @@ class Dialect(BaseModel):
     model_config = ConfigDict(extra="forbid", frozen=True, allow_inf_nan=False)
 
     add: dict[FieldName, JsonValue] = Field(default={}, description="More fields; a value `$NAME` is taken from the request.")
-    add_with_picture: dict[FieldName, JsonValue] = Field(default={}, description="More fields, for requests with a first picture.")
+    add_with_picture: dict[FieldName, JsonValue] = Field(default={}, description="More fields, for requests with a first frame.")
     rename: dict[str, FieldName] = Field(default={}, description="The server's names for AIPROD's fields.")
     omit: list[str] = Field(default=[], description="AIPROD's fields that are not sent.")
     body: Literal["form", "json"] = Field(default="form", description="How the fields are encoded.")

@@ -111,7 +111,7 @@ MEANINGS = {
     429: "A rate limit, queue limit or quota is reached. Retry after the time in `retry-after`.",
     500: "The server failed. Its log has the details under this request's id.",
     503: "A part of the server is unavailable. Retry after the time in `retry-after`.",
-    507: "The server's disk is nearly full, so it takes no new work. Deleting videos or files makes room.",
+    507: "The server's disk is nearly full, so it takes no new work. Deleting videos or files frees space.",
 }
 ALWAYS = (400, 401, 403, 429, 500, 503)
 OF_BODIES = (408, 413, 415)  # what any request with a body may be answered

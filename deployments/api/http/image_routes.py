@@ -19,7 +19,7 @@ from deployments.service.link_urls import file_url
 from deployments.service.reading.image_requests import read_images
 from deployments.service.videos import VideoService
 
-ImageId = Annotated[str, Path(description="The picture's id.")]
+ImageId = Annotated[str, Path(description="The image's id.")]
 
 
 class ImageRoutes:
@@ -37,9 +37,9 @@ class ImageRoutes:
         ]
 
     async def generate_images(self, request: Request, caller: Authorized, idempotency_key: IdempotencyKey = None) -> Response:
-        """Make pictures and wait for them, as OpenAI's images API does. Each is a job of one frame.
+        """Make images and wait for them, as OpenAI's images API does. Each is a job of one frame.
 
-        Disconnecting cancels the jobs, unless the request has an idempotency key: then they go on, and a retry gets their pictures.
+        Disconnecting cancels the jobs, unless the request has an idempotency key: then they go on, and a retry gets their images.
         """
         asked, bodies = read_images(await read_body(request))
         jobs = await make_images(self._service, bodies, caller=caller, idempotency_key=idempotency_key)
@@ -49,6 +49,6 @@ class ImageRoutes:
         return JSONResponse(await images_object(self._service, jobs, asked, url_of=url_of))
 
     async def download_image(self, request: Request, caller: Authorized, image_id: ImageId) -> Response:
-        """Download a picture at SGLang's path. The content route of videos sends it too."""
+        """Download an image at SGLang's path. The content route of videos sends it too."""
         content = await self._service.content(image_id, caller=caller)
         return file_response(content, None, tag=f'"{content.etag}"', is_head=request.method == "HEAD")

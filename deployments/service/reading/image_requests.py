@@ -26,13 +26,13 @@ def _read_format(value: object) -> object:
 
 
 class ImageFields(BaseModel, extra="allow"):
-    """The body of a request for pictures. It also takes the fields of a video request, but for its length."""
+    """The body of a request for images. It also takes the fields of a video request, but for its length."""
 
-    prompt: str = Field(min_length=1, description="What the pictures show.")
+    prompt: str = Field(min_length=1, description="What the images show.")
     model: str | None = Field(default=None, description="A model family, or FAMILY/PIPELINE.")
-    n: int = Field(default=1, ge=1, le=10, description="Number of pictures.")
-    size: str | None = Field(default=None, description="WIDTHxHEIGHT in pixels, or `auto`: a given picture's shape, else the model's own.")
-    seed: int = Field(default=-1, ge=-1, le=MAX_SEED, description="Seed of the first picture; the others count on from it. -1: any.")
+    n: int = Field(default=1, ge=1, le=10, description="Number of images.")
+    size: str | None = Field(default=None, description="WIDTHxHEIGHT in pixels, or `auto`: a given image's shape, else the model's own.")
+    seed: int = Field(default=-1, ge=-1, le=MAX_SEED, description="Seed of the first image; the others count on from it. -1: any.")
     output_format: Annotated[Literal["png", "webp", "jpeg"], BeforeValidator(_read_format)] = "png"
     response_format: Literal["b64_json", "url"] = Field(default="b64_json", description="A `url` opens without an API key for an hour.")
     quality: Quality = Field(default="auto", description="Has no effect; `num_inference_steps` has.")

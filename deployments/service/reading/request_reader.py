@@ -58,7 +58,7 @@ RENAMED = {"frame_rate": "fps", "image": "input_reference", "extends": "video"}
 PART_OF = {"height": "size", "width": "size"}
 INTERNAL = ("extends",)  # set by extensions, not by clients
 AUTO = "auto"  # as a size: the same as none
-SIZE_HELP = "WIDTHxHEIGHT in pixels. Left out or `auto`: the shape of a given picture or video, at the default's area."
+SIZE_HELP = "WIDTHxHEIGHT in pixels. Left out or `auto`: the shape of a given image or video, at the default's area."
 SIZE = re.compile(r"\s*(\d{1,5})(?:\.0+)?\s*[xX×*]\s*(\d{1,5})(?:\.0+)?\s*")
 
 

@@ -149,10 +149,10 @@ class SentSound(_Sent):
 
 
 class SentKeyframe(SentPicture):
-    """A picture for one frame of the video: as a data URL, or as a file of the same multipart body."""
+    """An image for one frame of the video: as a data URL, or as a file of the same multipart body."""
 
     frame: int = Field(ge=0, description="Number of the frame, counted from 0.")
-    strength: Strength = Field(default=1.0, description="How closely the frame matches the picture; 1 is as close as the model can.")
+    strength: Strength = Field(default=1.0, description="How closely the frame matches the image; 1 is as close as the model can.")
 
 
 UPLOAD = {"type": "string", "format": "binary", "description": "The file, in a multipart body."}
@@ -178,24 +178,24 @@ def _references(name: str, sent: type[_Sent], description: str) -> dict[str, Any
 # A request's media field -> the client's fields for it.
 MEDIA: dict[str, dict[str, Any]] = {
     "image": {
-        "input_reference": _medium(PictureReference, "image/png", "Picture to use as the first frame."),
-        "image_strength": Annotated[Strength, Field(1.0, description="How closely the first frame matches the picture; 1 is exact.")],
+        "input_reference": _medium(PictureReference, "image/png", "Image to use as the first frame."),
+        "image_strength": Annotated[Strength, Field(1.0, description="How closely the first frame matches the image; 1 is exact.")],
     },
     "keyframes": {
         "keyframes": Annotated[
             tuple[SentKeyframe, ...] | None,
-            Field(None, min_length=1, max_length=MOST_KEYFRAMES, description="Pictures for single frames, each with the frame's number."),
+            Field(None, min_length=1, max_length=MOST_KEYFRAMES, description="Images for single frames, each with the frame's number."),
         ],
     },
     "reference_video": {
         "reference_video": _medium(FootageReference, "video/mp4", "Video to follow."),
         "reference_strength": Annotated[Strength, Field(1.0, description="How closely to follow the video; 1 is closest.")],
     },
-    "sound": {"sound": _medium(SoundReference, "audio/wav", "Sound to make the pictures for.")},
+    "sound": {"sound": _medium(SoundReference, "audio/wav", "Audio to make the video for.")},
     "last_frame": {"last_frame": _medium(PictureReference, "image/png", "Picture to use as the last frame.")},
-    "reference_images": _references("reference_images", SentPicture, "Pictures of people or things that the video shows."),
+    "reference_images": _references("reference_images", SentPicture, "Images of people or things that the video shows."),
     "reference_videos": _references("reference_videos", SentFootage, "Videos whose subjects, motion or sound the video takes up."),
-    "reference_sounds": _references("reference_sounds", SentSound, "Voices or music that the video's sound takes up."),
+    "reference_sounds": _references("reference_sounds", SentSound, "Voices or music that the video's audio takes up."),
     "mask": {
         "mask": _medium(
             PictureReference, "image/png", "Where reference_video is made anew: white on black, strokes, or a transparent hole."

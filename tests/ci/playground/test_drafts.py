@@ -23,5 +23,5 @@ def test_one_of_four_drafts_is_finished(page: Any, server_url: str) -> None:
     page.get_by_role("link", name="a draft", exact=True).click()
     expect(page.locator(".panel").get_by_role("button", name="Finish the draft")).to_be_visible()
     expect(page.get_by_role("button", name="Extend", exact=True)).to_have_count(0)
-    choose(page, "Sound")
+    choose(page, "Audio")
     expect(page.get_by_role("button", name="4 drafts")).to_have_count(0)

@@ -80,7 +80,7 @@ def test_a_span_outlasts_other_tasks_and_its_open_end_follows_a_new_clip(page):
 def test_a_sound_has_its_own_length_after_a_short_clip_and_can_be_given_again(page):
     choose(page, "Follow a video")
     give_clip(page, frames=17, rate=16.0)
-    choose(page, "From sound")
+    choose(page, "From audio")
     for _ in range(2):
         page.locator("#field-sound").set_input_files(FOLDER / "orange-ball.mp4")
         expect(page.locator("#field-num_frames")).to_have_value("")

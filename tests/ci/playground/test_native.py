@@ -42,7 +42,7 @@ def test_text_becomes_a_video_and_a_picture(page: Any) -> None:
     page.get_by_label("Model").select_option("flux")
     expect(page.locator("#field-num_frames")).to_have_count(0)
     fill(page, "a blue ball", num_inference_steps=2)
-    page.get_by_role("button", name="Create picture").click()
+    page.get_by_role("button", name="Create image").click()
     expect(page.locator(".panel > .prompt")).to_have_text("a blue ball")
     expect(page.locator(".screen img[src^='blob:']")).to_be_visible()
 

@@ -227,8 +227,8 @@ def test_a_path_is_drawn_or_typed(page: Any) -> None:
     expect(page.locator(".code pre")).to_contain_text("input_reference")  # the panel may show an earlier video of this prompt
     drawn, typed = json.loads(re.search(r"tracks=(\[.*\])", page.locator(".code pre").inner_text())[1])
     assert (drawn[0], drawn[-1]) == ([0, 32, 64], [8, 96, 64]) and typed == [[0, 20, 30], [8, 20, 90]]
-    choose(page, "Sound")  # which has no size
-    expect(page.get_by_role("radio", name="Sound", exact=True)).to_be_checked()
+    choose(page, "Audio")  # which has no size
+    expect(page.get_by_role("radio", name="Audio", exact=True)).to_be_checked()
 
 
 def test_every_field_of_every_pipeline_has_a_control(page: Any, server_url: str) -> None:

@@ -12,7 +12,7 @@ from tests.support.playground.actions import PROMPT, choose, create, expect, fil
 
 LABELS = {
     "image": "Image", "keyframes": "Keyframes", "follow": "Follow a video", "draw": "Draw a path",
-    "retake": "Retake", "motion": "Optical flow", "hear": "From sound",
+    "retake": "Retake", "motion": "Optical flow", "hear": "From audio",
 }  # fmt: skip
 FRAME = """async () => {
   const canvas = new OffscreenCanvas(128, 128), shown = document.querySelector(".canvas img");
@@ -28,7 +28,7 @@ def test_the_table_of_the_page_is_the_one_that_is_judged():
 
 @pytest.mark.slow
 def test_each_task_makes_a_video_of_its_sample_without_a_warning(page):
-    assert page.locator("[name=task]").count() == len(LABELS) + len(("Text", "Sound"))
+    assert page.locator("[name=task]").count() == len(LABELS) + len(("Text", "Audio"))
     for task, label in LABELS.items():
         page.reload()
         choose(page, label)

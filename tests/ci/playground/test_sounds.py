@@ -23,7 +23,7 @@ def server() -> Iterator[Server]:
 @pytest.fixture
 def page(open_page: Open, server: Server) -> Any:
     page = open_page(server.url)
-    choose(page, "Sound")
+    choose(page, "Audio")
     return page
 
 

@@ -137,7 +137,7 @@ export function Composer({ families, draft, setDraft, made, graph, onMade }) {
         <${Expected} plan=${still && !isFrameFirst ? undefined : plan} graph=${graph} times=${count} />
         <div class="actions">
           <button class="primary" aria-busy=${String(busy)}>
-            ${busy ? "Creating…" : isFrameFirst ? "Create the first frame" : count > 1 ? `Create ${count} variations` : `Create ${makesStills(family) ? "picture" : "video"}`}</button>
+            ${busy ? "Creating…" : isFrameFirst ? "Create the first frame" : count > 1 ? `Create ${count} variations` : `Create ${makesStills(family) ? "image" : "video"}`}</button>
           ${"draft" in family.pipelines[pipeline].fields.properties && !isFrameFirst && html`
             <${Button} title="Rough versions, at about a third of the cost each. Finish the one that you like."
               onClick=${event => submit(event, { asDrafts: true })}>${DRAFTS} drafts<//>`}

@@ -114,7 +114,7 @@ function Length({ field, value, set, common, rate }) {
   const [typed, type] = useState(null), frames = value ?? field.initial, { minimum, maximum, every } = field.schema;
   const take = text => { type(text); set(isNaN(text) ? text : text.trim() ? snapped(field.schema, text * rate) : undefined); };
   const isGiven = field.asGiven && value === undefined;
-  const shown = isGiven ? "As given" : frames === 1 ? "Still picture" : duration(frames / rate);
+  const shown = isGiven ? "As given" : frames === 1 ? "Still image" : duration(frames / rate);
   return html`
     <${Label} field=${field} common=${common}>
       <input type="text" inputmode="decimal" autocomplete="off" ...${common} value=${typed ?? (isGiven ? "" : +(frames / rate).toFixed(2))}
@@ -230,7 +230,7 @@ function Rows({ field, path, value = [], faults, set, common }) {
   const put = rows => set(rows.length ? rows : undefined);
   const remove = place => { put(value.filter((_, at) => at !== place)); list.current.querySelector(".add").focus(); };
   const add = () => { grown.current = true; put([...value, {}]); };
-  const one = words(field.name).replace(/s$/, "");
+  const one = words(field.name).replace(/s$/, "").replace("sound", "audio");
   return html`
     <fieldset class="plain" ref=${list} data-path=${path} aria-describedby=${common["aria-describedby"]}>
       <legend>${field.label}</legend>
@@ -247,9 +247,9 @@ function Rows({ field, path, value = [], faults, set, common }) {
 }
 
 const MEDIA = {
-  picture: [PICTURE_TYPES, "picture", ({ url }) => html`<img src=${url} alt="" />`],
-  footage: ["video/mp4,video/quicktime,video/webm", "video", ({ url }) => html`<video src=${url} muted></video>`],
-  sound: ["audio/*,video/mp4,video/webm", "sound", ({ url }) => html`<audio src=${url}></audio>`],
+  picture: [PICTURE_TYPES, "an image", ({ url }) => html`<img src=${url} alt="" />`],
+  footage: ["video/mp4,video/quicktime,video/webm", "a video", ({ url }) => html`<video src=${url} muted></video>`],
+  sound: ["audio/*,video/mp4,video/webm", "an audio file", ({ url }) => html`<audio src=${url}></audio>`],
 };
 
 /** A file field: choose a file, or drop it on the control. */
@@ -270,7 +270,7 @@ function Medium({ field, value, set, common }) {
     <div class="drop" onDragOver=${e => e.preventDefault()} onDrop=${drop}>
       <label class="file">
         ${url ? html`<${Shown} url=${url} />` : html`<${Icon} name="picture" />`}
-        <span>${field.label}<small>${value ? value.name : `Choose or drop a ${what}`}</small></span>
+        <span>${field.label}<small>${value ? value.name : `Choose or drop ${what}`}</small></span>
         <input ref=${input} type="file" class="away" accept=${accept} ...${common}
           onChange=${e => { take(e.target.files); e.target.value = ""; }} />
       </label>

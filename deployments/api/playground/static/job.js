@@ -87,9 +87,9 @@ export function Screen({ video, preview, content: { value, error } }) {
       <video controls loop muted playsinline autoplay=${!reducesMotion()} src=${value.url} poster=${poster} aria-label=${video.prompt}></video>`;
   }
   if (preview && isLive(video)) return html`<img class="preview" src=${preview} alt="Preview of the video so far" />`;
-  const kind = isSound(video) ? "sound" : "video";
+  const kind = isSound(video) ? "audio" : "video";
   const texts = { queued: stateOf(video), completed: `Fetching the ${kind}…`, cancelled: "Cancelled", failed: `No ${kind}` };
-  return html`<p class="word">${texts[video.status] ?? (isSound(video) ? "No sound yet" : "No picture yet")}</p>`;
+  return html`<p class="word">${texts[video.status] ?? (isSound(video) ? "No audio yet" : "No image yet")}</p>`;
 }
 
 /** What a language model made of the prompt; of a long video, each part has its text. */
@@ -189,7 +189,7 @@ function checksOf({ stages = [] }) {
 function Facts({ video }) {
   const facts = {
     Id: html`<code class="id">${video.id}</code>`,
-    Length: video.num_frames === 1 ? "Still picture" : video.seconds && duration(Number(video.seconds)),
+    Length: video.num_frames === 1 ? "Still image" : video.seconds && duration(Number(video.seconds)),
     Size: video.size?.replace("x", " × "),
     Seed: video.seed,
     "Kept until": day(video.expires_at) ?? (video.status === "completed" ? "you delete it" : undefined),

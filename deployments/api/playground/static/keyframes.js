@@ -34,7 +34,7 @@ export function Keyframes({ field, path, value = [], faults, set, common, frames
         </ul>`}
       <label class="file">
         <${Icon} name="picture" />
-        <span>${rows.length ? "More pictures" : "Pictures"}<small>Choose or drop them, the first one first</small></span>
+        <span>${rows.length ? "More images" : "Images"}<small>Choose or drop them, the first one first</small></span>
         <input ref=${input} type="file" multiple class="away" accept=${PICTURE_TYPES} ...${common}
           onChange=${e => { add(e.target.files); e.target.value = ""; }} />
       </label>

@@ -5,8 +5,8 @@ import { words } from "./view.js";
 const ELSEWHERE = new Set(["model", "pipeline", "prompt", "seconds", "strict", "flow", "draft", "metadata"]); // num_frames replaces seconds; nobody types a flow; a button makes drafts
 const LABELS = {
   num_frames: "Length", num_inference_steps: "Steps", guidance_scale: "Guidance", fps: "Frames per second", loras: "LoRAs",
-  input_reference: "First frame", first_frame_model: "First frame made by", image_strength: "Hold on to the first frame", scale: "Scale", image_url: "Picture",
-  video_url: "Video", audio_url: "Sound",
+  input_reference: "First frame", first_frame_model: "First frame made by", image_strength: "Hold on to the first frame", scale: "Scale", image_url: "Image",
+  video_url: "Video", audio_url: "Audio", sound: "Audio", keep_sound: "Keep audio", reference_sounds: "Reference audio",
   tracks: "Paths of things", reference_shows: "The video shows", control: "What to follow",
   user: "End user", stream: "Play while it is made", double_frame_rate: "Double the frame rate", next_prompts: "Prompts of later chunks", guidance_rescale: "Rescale",
   best_of: "Candidates to choose from", quality_threshold: "One more below a score of",
@@ -143,7 +143,7 @@ const BOUNDS = {
   },
   keyframes(field) {
     const children = field.children.map(child => ({ ...child, required: child.required && child.name !== "frame" }));
-    return { ...field, kind: "keyframes", children, help: "Drag a picture along the timeline, or move it with the arrow keys." };
+    return { ...field, kind: "keyframes", children, help: "Drag an image along the timeline, or move it with the arrow keys." };
   },
   tracks: field => ({ ...field, initial: undefined, help: "Draw where a thing goes, from its middle. It moves evenly along its path." }),
 };

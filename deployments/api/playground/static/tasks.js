@@ -13,9 +13,9 @@ export const TASKS = {
   follow: { label: "Follow a video", ways: ["ic_lora"], needs: "reference_video", hides: ["tracks"] },
   draw: { label: "Draw a path", ways: ["ic_lora"], needs: "tracks", hides: ["reference_video", "reference_shows", "control"] },
   retake: { label: "Retake", ways: ["retake"] },
-  sound: { label: "Sound", ways: ["text_to_audio"] },
+  sound: { label: "Audio", ways: ["text_to_audio"] },
   motion: { label: "Optical flow", ways: ["optical_flow"] },
-  hear: { label: "From sound", ways: ["audio_to_video"] },
+  hear: { label: "From audio", ways: ["audio_to_video"] },
 };
 
 /** The family's pipelines for a task: they take what it needs, and can do without what it hides. */

@@ -114,8 +114,8 @@ export const words = name => written(name).replace(/^./, letter => letter.toUppe
 
 const STEPS = {
   prompt: "Prompt", prompt_alone: "Prompt", enhanced: "Enhanced prompt", first_frame: "First frame", keyframe: "Keyframe", reference: "Clip",
-  source: "Clip", source_sound: "Clip's sound", heard: "Given sound", draft: "Draft", draft_tail: "Last frames", refined_tail: "Last frames",
-  draft_again: "Another draft", best: "Best draft", doubled: "Enlarged", refined: "Refined", twice_as_many: "More frames", sound: "Sound", video: "Video file",
+  source: "Clip", source_sound: "Clip's audio", heard: "Given audio", draft: "Draft", draft_tail: "Last frames", refined_tail: "Last frames",
+  draft_again: "Another draft", best: "Best draft", doubled: "Enlarged", refined: "Refined", twice_as_many: "More frames", sound: "Audio", video: "Video file",
 };
 /** A plan's step in plain words: draft_2 is "Draft 2", that of the second part of a long video. */
 export function plain(step) {
