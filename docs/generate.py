@@ -40,7 +40,7 @@ VARIABLES = {
         "AIPROD_WATERMARK_KEY": "The key of the invisible watermark. The default is public, so its mark informs but proves nothing.",
         "AIPROD_ARCHITECTURE": "For benchmarks: the record of one more architecture, as `package.module:NAME`.",
         "AIPROD_DEVICE": "`cpu` takes the CPU [in the place of a GPU](installing.md#gpus), also of one that Ray has granted.",
-        "AIPROD_CARDS": "In a deployment's `runtime_env`: the [GPUs of its replicas](capacity.md#how-stages-meet-on-a-card).",
+        "AIPROD_CARDS": "In a deployment's `runtime_env`: the [GPUs of its replicas](capacity.md#how-stages-meet-on-a-gpu).",
         "AIPROD_VAE_ROOM_GB": "In a deployment's `runtime_env`: the [GPU memory (VRAM) for a VAE's tiles](vae.md).",
         "AIPROD_START_CACHE": "The folder of [converted weights](starting.md#the-start-cache); by default below `XDG_CACHE_HOME`.",
         "AIPROD_START_CACHE_GB": "The most that it holds: by default 100, and in a Kubernetes pod 0, which turns it off.",
