@@ -38,7 +38,7 @@ nav:
       - Status: status.md
   - Guides:
       - Make videos:
-          - videos.md
+          - Making videos: videos.md
           - uploads.md
           - edits.md
           - Controls: controls.md

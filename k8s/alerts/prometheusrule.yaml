@@ -126,7 +126,7 @@ spec:
       labels:
         severity: ticket
       annotations:
-        summary: 'The step cache takes {{ $value | humanize1024 }}B, far above its limit: old steps are not deleted.'
+        summary: 'The result cache takes {{ $value | humanize1024 }}B, far above its limit: old steps are not deleted.'
         runbook: docs/runbook.md#aiprodkeptstepsoverflow
     - alert: AiprodJobIsOld
       expr: max by (family) (aiprod_oldest_claimed_job_seconds) > 7200

@@ -151,7 +151,7 @@ STAGES = Dashboard(
         ),
         Panel("Replicas", "short", ((f"max by (family, stage) (aiprod_stage_replicas{{{FAMILY}}})", "{{family}} {{stage}}"),)),
         Panel("Steps", "ops", ((rate("aiprod_stage_run_seconds_count", "family, stage"), "{{family}} {{stage}}"),)),
-        Panel("Steps from the step cache", "ops", ((rate("aiprod_cache_hits_total", "family, stage"), "{{family}} {{stage}}"),)),
+        Panel("Steps from the result cache", "ops", ((rate("aiprod_cache_hits_total", "family, stage"), "{{family}} {{stage}}"),)),
         Panel(
             "Sampler steps",
             "ops",
@@ -164,7 +164,7 @@ STAGES = Dashboard(
         Panel("GPU utilization", "percent", (("ray_node_gpus_utilization", "{{instance}} {{GpuIndex}}"),)),
         Panel("GPU memory", "decmbytes", (("ray_node_gram_used", "{{instance}} {{GpuIndex}}"),)),
         Panel("Written to the artifact store", "Bps", ((rate("aiprod_object_store_bytes_total", "kind"), "{{kind}}"),)),
-        Panel("Step cache", "bytes", (("max(aiprod_kept_bytes)", "used"), ("max(aiprod_kept_limit_bytes)", "limit"))),
+        Panel("Result cache", "bytes", (("max(aiprod_kept_bytes)", "used"), ("max(aiprod_kept_limit_bytes)", "limit"))),
         Panel("Files of batches", "bytes", (("max(aiprod_file_bytes)", "used"),)),
         Panel("Ray's object store", "bytes", (("sum by (instance) (ray_object_store_memory)", "{{instance}}"),)),
         Panel("Memory by node", "bytes", (("ray_node_mem_used", "{{instance}}"),)),
