@@ -235,7 +235,7 @@ class Family(LoraLookup):
         """The share of its weights that each stage has on the card at a time with `offload: group`."""
         return OFFLOADED
 
-    @property
+    @cached_property
     def precomputed_share(self) -> float:
         """The share of the denoiser's weights that `offload: conditioning` leaves in main memory."""
         return 0.0
