@@ -185,8 +185,8 @@ def _ways_out(stage: str, needs: StageNeeds, rehearsal: Rehearsal, family: Famil
 def _savings_of(family: Family) -> list[Saving]:
     """Return the options that the family takes beside those that it has, and that save memory."""
     can_split = family.can_split and SampleRest.stage not in stages_of(family)
-    offloads = [PRECOMPUTE, OFFLOAD] if family.precomputed_share else [OFFLOAD]
-    return [*family.options.savings(), *[SPLIT] * can_split, *offloads * family.options.can_offload]
+    offloads = [PRECOMPUTE] * family.can_precompute + [OFFLOAD] * family.options.can_offload
+    return [*family.options.savings(), *[SPLIT] * can_split, *offloads]
 
 
 def describe_together(together: ProcessFit) -> dict[str, Any]:

@@ -141,15 +141,15 @@ def _savings(model: ModelWork) -> Iterator[dict[str, Any]]:
     exact: list[dict[str, Any]] = [{}]
     if model.family.can_split and "split" not in model.args:
         exact.append({"split": True})
-    can_offload = own.can_offload and "offload" not in model.args
-    if can_offload and model.family.precomputed_share:
+    may_offload = "offload" not in model.args
+    if may_offload and model.family.can_precompute:
         exact.append({"offload": CONDITIONING})
     yield from exact
     if "offload" in own.names() and "precision" not in model.args:
         for saving in own.savings():
             if saving.option == "precision":
                 yield from ({"precision": saving.value} | each for each in exact)
-    if can_offload:
+    if may_offload and own.can_offload:
         yield {"offload": GROUP}
 
 

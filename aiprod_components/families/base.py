@@ -158,6 +158,11 @@ class Family(LoraLookup):
         """Return defaults of requests beside those of `sampling`, for frames of this size."""
         return {}
 
+    @property
+    def trained_settings(self) -> Mapping[str, float]:
+        """The fields of a request that give a distilled model's schedule, where it has no fixed noise levels."""
+        return {}
+
     def pull(self) -> None:
         """Fetch all weights that stages would fetch when they start. Raises CheckpointError."""
         for stage in self.architecture.stages:
@@ -239,6 +244,11 @@ class Family(LoraLookup):
     def precomputed_share(self) -> float:
         """The share of the denoiser's weights that `offload: conditioning` leaves in main memory."""
         return 0.0
+
+    @property
+    def can_precompute(self) -> bool:
+        """Whether it has `offload: conditioning`, and offloads nothing yet."""
+        return self.precomputed_share > 0 and getattr(self.options, "offload", None) == "none"
 
     def replicas_fault(self, stage: str) -> str | None:
         """Return why a stage cannot have several replicas, or None."""

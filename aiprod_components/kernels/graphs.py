@@ -31,6 +31,7 @@ Arguments = tuple[tuple[Any, ...], dict[str, Any]]
 Replay = Callable[[], None]
 
 SHAPES = 16  # of a block's arguments, for which a network keeps graphs
+IDLE_SHAPES = 4  # that stay beside a new one. Each holds buffers, and each length of H3's prompt makes two
 IDLE_SECONDS = 60.0  # before a shape gives way to a new one, or requests that take turns would capture in every pass
 PAUSE_SECONDS = 300.0  # without graphs, after memory has run out
 
@@ -254,14 +255,19 @@ class BlockGraphs:
         except TypeError as error:
             self._fall_back(block, str(error))
             return None
-        if key not in self._shapes and len(self._shapes) >= SHAPES:
-            oldest = min(self._shapes, key=lambda each: self._shapes[each].used_at)
-            if now - self._shapes[oldest].used_at < IDLE_SECONDS:
+        if key not in self._shapes:
+            self._drop_idle_shapes(now)
+            if len(self._shapes) >= SHAPES:
                 return None
-            del self._shapes[oldest]
         shape = self._shapes.setdefault(key, _Shape())
         shape.used_at = now
         return shape
+
+    def _drop_idle_shapes(self, now: float) -> None:
+        oldest_first = sorted(self._shapes, key=lambda key: self._shapes[key].used_at)
+        for key in oldest_first[:-IDLE_SHAPES]:
+            if now - self._shapes[key].used_at >= IDLE_SECONDS:
+                del self._shapes[key]
 
     def _capture(self, block: nn.Module, forward: Callable[..., Any], given: Arguments, shape: _Shape) -> Any:
         """Make a call eagerly, which also compiles its kernels, and keep a graph of it if that has the same result."""

@@ -152,6 +152,7 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
         said = [
             *super().warnings_for(family),
             *warn_of_untrained_levels(self.sigmas, trained=trained, family=family),
+            *self._schedule_warnings(family),
             *self._reference_warnings(family),
             *family.warn_of_pictures(self._pictures),
         ]
@@ -160,6 +161,11 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
         for field, mask in (("mask", self.mask), ("mask_video", self.mask_video)):
             said += [] if mask is None else judge_mask(mask, self.video, field=field)
         return said + self._mask_rate_warnings(self.reference_video.footage) + sound_warnings(self.reference_video.footage, is_kept=True)
+
+    def _schedule_warnings(self, family: Family) -> Iterator[str]:
+        for field, trained in family.trained_settings.items():
+            if (asked := getattr(self, field)) not in (None, trained):
+                yield f"{family.name} is trained for {field} {trained:g}, and this request has {asked:g}; leave it out for the best quality"
 
     def _reference_warnings(self, family: Family) -> Iterator[str]:
         """Say what the model does not get of reference videos and sounds."""

@@ -32,7 +32,11 @@ def share_tokens(transformer: Any, group: dist.ProcessGroup) -> Shares:
 
     Their number must divide the attention heads.
     """
-    shares, patch = Shares(group), transformer.config.patch_size
+    if (known := getattr(transformer, "token_shares", None)) is not None:  # a stage that failed to load has left its hooks
+        known.group = group
+        return known
+    transformer.token_shares = shares = Shares(group)
+    patch = transformer.config.patch_size
 
     def divide(_: nn.Module, args: tuple[()], given: dict[str, Any]) -> tuple[tuple[()], dict[str, Any]]:
         shares.divide(given["hidden_states"].shape[2:].numel() // torch.Size(patch).numel())

@@ -48,6 +48,7 @@ def share_tokens(transformer: nn.Module, group: dist.ProcessGroup) -> Shares:
     for heads in (model.config.num_attention_heads, model.config.audio_num_attention_heads):
         check_heads(heads, ranks=group.size())
     if (known := getattr(model, "token_shares", None)) is not None:  # denoiser and refiner may have one transformer
+        known.group = group
         return known
     model.token_shares = shares = Shares(group)
     for block in model.transformer_blocks:

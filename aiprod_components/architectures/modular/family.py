@@ -72,6 +72,10 @@ class ModularFamily(FolderFamily):
     def published_settings(self, pixels: float) -> Mapping[str, Any]:
         return self.distillation.settings
 
+    @property
+    def trained_settings(self) -> Mapping[str, float]:
+        return self.distillation.settings
+
     def lora_settings(self, lora: LoraFile, *, is_guided: bool = False) -> Mapping[str, Any]:
         """Add the few steps that a LoRA's name promises."""
         if lora.few_steps is None or not self.limits.min_steps <= lora.few_steps <= self.limits.max_steps:

@@ -4,6 +4,7 @@ The index may name other repositories and classes for the parts.
 Only the folder's own parts and `text_model` are read, with the row's classes.
 """
 
+import logging
 from dataclasses import replace
 from pathlib import Path
 
@@ -19,6 +20,8 @@ from aiprod_components.calls import Guidance
 from aiprod_components.errors import CheckpointError, ConfigError, checkpoint_errors
 from aiprod_components.families.base import SamplingDefaults
 from aiprod_components.hub import fetch_folder, find_name, is_named
+
+log = logging.getLogger(__name__)
 
 
 def make(name: str, weights: str, options: ModularOptions) -> ModularFamily:
@@ -101,6 +104,10 @@ def _sparsity_of(family: ModularFamily, *, trained: float | None) -> float:
         return trained or 0.0
     keys = shapes_of(family.part(name)) if file is None else open_weights(Path(file)).entries
     if not any(GATE in key for key in keys):
+        if trained:
+            log.warning(
+                "%s looks like a FastH3, but lacks %s and runs dense; set sparsity: 0 if that is meant", file or family.part(name), GATE
+            )
         return 0.0
     return USUAL_SPARSITY if trained is None else trained
 

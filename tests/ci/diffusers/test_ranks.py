@@ -4,6 +4,8 @@ import jaxtyping
 import pytest
 import torch
 
+from aiprod_components.architectures.diffusers import network
+from aiprod_components.architectures.diffusers.sequence import share_tokens
 from aiprod_components.errors import ConfigError
 from deployments.stage.progress import CallProgress
 from deployments.stage.stage_thread import StageThread
@@ -30,6 +32,14 @@ def test_two_ranks_draw_what_one_process_draws(name, parallel, folder_of):
     with on_ranks(served.family) as shared:
         for call in (draft_of(served, steps=3, guidance_scale=4, **shape), draft_of(served, steps=2, guidance_scale=1)):
             assert distance(drawn(shared, call), drawn(served.stages["denoiser"], call)) < ROUNDING
+
+
+def test_a_transformer_that_a_failed_load_has_left_can_be_shared_again(folder_of, monkeypatch):
+    monkeypatch.setattr(network, "share_tokens", lambda *given: [share_tokens(*given), share_tokens(*given)][-1])
+    served = Served(folder_of("wan-2.2-5b"), parallel="sequence")
+    call = draft_of(served, steps=2)
+    with on_ranks(served.family) as shared:
+        assert distance(drawn(shared, call), drawn(served.stages["denoiser"], call)) < ROUNDING
 
 
 def test_a_video_gives_a_rank_to_another_and_both_end_as_in_one_process(folder_of):

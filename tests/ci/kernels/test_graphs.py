@@ -132,6 +132,18 @@ def test_a_shape_beyond_the_limit_gets_graphs_only_in_place_of_an_idle_one(idle_
     assert own.replays == replays
 
 
+def test_idle_shapes_do_not_pile_up(monkeypatch):
+    monkeypatch.setattr(graphs, "IDLE_SECONDS", 0.0)
+    block = Block()
+    own = graphs_of(block)
+    for length in range(1, graphs.IDLE_SHAPES + 3):
+        call(block, *[1.0] * length)
+    call(block, 1.0, 1.0)
+    assert own.replays == 1
+    call(block, 1.0)
+    assert own.replays == 1
+
+
 def test_graphs_pause_when_memory_has_run_out():
     block = Block()
     own = graphs_of(block)

@@ -114,6 +114,20 @@ def test_gates_that_nothing_has_announced_are_not_dropped_in_silence(folder):
         unaware.load("transformer")
 
 
+@pytest.mark.parametrize(("field", "value", "trained"), [("num_inference_steps", 20, 8), ("flow_shift", 3, 12)])
+def test_another_schedule_than_the_trained_one_gets_a_warning(field, value, trained, folder):
+    model = Served(folder)
+    assert not model.read(**BODY | {"num_inference_steps": 8, field: trained}).warnings
+    (warning,) = model.read(**BODY | {"num_inference_steps": 8, field: value}).warnings
+    assert f"trained for {field} {trained}, and this request has {value};" in warning
+
+
+def test_a_file_that_has_lost_its_gates_does_not_run_dense_in_silence(h3, tmp_path, caplog):
+    file = single_file(h3, {}, tmp_path / "fasth3_8step_v2.safetensors")
+    assert Served(h3, transformer=file).family.sparsity == 0
+    assert "lacks to_gate_compress and runs dense" in caplog.text
+
+
 def test_sparsity_without_gates_is_refused(h3, echo):
     with pytest.raises(CheckpointError, match=r"needs .*to_gate_compress.* lacks; .*sparsity: 0"):
         Served(h3, sparsity=0.8).stages["denoiser"]

@@ -4,6 +4,8 @@ import pytest
 import torch
 from safetensors.torch import save_file
 
+from aiprod_capacity.layouts.rehearsed import rehearse_models
+from aiprod_capacity.pools import parse_gpus
 from aiprod_components.architectures.modular.h3_modulations import Modulations
 from aiprod_components.architectures.modular.networks import load_transformer
 from aiprod_components.devices import CPU
@@ -68,6 +70,13 @@ def test_a_second_video_reads_none_of_their_weights(h3):
     for block in load_transformer(model.family, "transformer", device=CPU).model.transformer_blocks:
         block.adaln_proj.linear.weight.data = torch.empty(0)
     assert torch.equal(latents_of(model, given=model), first)
+
+
+@pytest.mark.parametrize("args", [{"cuda_graphs": True}, {"cache": 0.1}])
+def test_the_planner_tries_it_beside_options_that_refuse_other_offloading(args, h3):
+    request = {"size": "64x64", "num_inference_steps": 2}
+    costs = rehearse_models([{"name": "h3", "weights": str(h3), **args}], parse_gpus("H100:1"), [(request, 1.0)])
+    assert {each.options.get("offload") for each in costs.models[0].variants} == {None, "conditioning"}
 
 
 def test_only_the_counted_weights_move_to_the_device(h3):
