@@ -173,7 +173,7 @@ class RunNeeds:
         frames, height, width = latents_of(recipe, is_half=True)
         frame = HALF_NUMBER * size.vae.latent_channels * height * width
         with_stills = amount.spans + 4 * self._subset("refiner", size.full_spans)
-        controls = sum(self._subset(part, size.control_spans) for part in WITH_OWN_VIEW if part in recipe.parts)
+        controls = sum(self._subset(part, size.spans_of(part)) for part in WITH_OWN_VIEW if part in recipe.parts)
         lessons = self._trajectories * len(size.model.distilled_sigmas)
         sounds = amount.heard * recipe.video.seconds * size.audio_vae.sample_rate * 2 * HALF_NUMBER
         denoiser = FLOAT * self.steps["simple"].trained
@@ -276,7 +276,7 @@ class RunNeeds:
             return self._decoding(once + sum(self._decoded(each, FITTED_WINDOWS_A_SPAN) for each in windows))
         if part in WITH_OWN_VIEW:
             view = self.host.edges if part == "canny" else self.host.halving
-            return self._subset(part, size.control_spans) * self._encoding(is_half=True, view=view)
+            return self._subset(part, size.spans_of(part)) * self._encoding(is_half=True, view=view)
         if part == "distilled":
             passes = 2 * TEACHER_PACE * (len(size.model.distilled_sigmas) - 1)  # with guidance
             return self._overlapped(self._trajectories * passes * self._pass_seconds[True] / self.workers, ahead=0.0)

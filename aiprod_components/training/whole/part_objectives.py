@@ -142,14 +142,14 @@ class PartObjectives:
         )
 
     def _control(self, part: str, made: Any, place: Place) -> Trainable:
-        spans = self._subset(part=part, most=self._size.control_spans, moving=True)
+        spans = self._subset(part=part, most=self._size.spans_of(part), moving=True)
         unseen = spread(_moving(self._unseen), max(len(spans) // 8, 1))
         self._encoded(place, part, [*spans, *unseen])
         source = self._source(part, place, HALF, spans, unseen, dropout=CONTROL_DROPOUT)
         return FlowObjective(made, place, source, self._prompts(place, spans))
 
     def _camera(self, part: str, made: Any, place: Place) -> Trainable:
-        spans = self._subset(part=part, most=self._size.control_spans, moving=True)
+        spans = self._subset(part=part, most=self._size.spans_of(part), moving=True)
         unseen = spread(_moving(self._unseen), max(len(spans) // 8, 1))
         motion_of = self._encoded(place, CAMERA_MOTION, [*spans, *unseen]).latents.camera_motion
         still = still_spans(spans, motion_of)

@@ -36,6 +36,7 @@ class Size:
 
     `rate_factor` multiplies the learning rates of the parts, which are those of the specified size. The refiner learns from at most
     `full_spans` spans of the clips and each control from `control_spans`, since their latents are costly to keep or to make.
+    A camera's LoRA takes `camera_spans`: from a few it learns their content, and not the move.
     `full_share` of a phase's batches have the full size, at which pipeline `ti2vid_one_stage` asks the denoiser.
     A recipe's `design` changes the networks. `refinement_sigmas` are those of a new run, and replace the `model`'s and its `drafts`'.
     """
@@ -59,7 +60,12 @@ class Size:
     full_share: float
     full_spans: int
     control_spans: int
+    camera_spans: int
     refinement_sigmas: tuple[float, ...] = (0.4, 0.3, 0.21, 0.13, 0.06, 0.0)
+
+    def spans_of(self, part: str) -> int:
+        """Return the most spans that the LoRA of a control or a camera learns from."""
+        return self.camera_spans if part in CAMERAS else self.control_spans
 
 
 TINY = Size(
@@ -104,7 +110,7 @@ TINY = Size(
         "listening": 30,
         "tiny_decoder": 1000,
         **dict.fromkeys(OPTIONAL_CONTROLS, 300),
-        **dict.fromkeys(CAMERAS, 200),
+        **dict.fromkeys(CAMERAS, 1500),
     },
     vae_crop=Crop(num_frames=9, side=64),
     upsampler_crop=Crop(num_frames=5, side=128),
@@ -115,6 +121,7 @@ TINY = Size(
     full_share=0.4,
     full_spans=2000,
     control_spans=32,
+    camera_spans=1000,
 )
 
 SPECIFIED = Size(
@@ -154,7 +161,7 @@ SPECIFIED = Size(
         "listening": 2_000,
         "tiny_decoder": 20_000,
         **dict.fromkeys(OPTIONAL_CONTROLS, 3_000),
-        **dict.fromkeys(CAMERAS, 1_000),
+        **dict.fromkeys(CAMERAS, 3_000),
     },
     vae_crop=Crop(num_frames=17, side=128),
     upsampler_crop=Crop(num_frames=9, side=256),
@@ -165,6 +172,7 @@ SPECIFIED = Size(
     full_share=0.15,
     full_spans=8000,
     control_spans=4000,
+    camera_spans=4000,
 )
 
 SMALL = replace(
