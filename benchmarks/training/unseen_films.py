@@ -71,7 +71,11 @@ def main() -> None:
     write_crops(films, folder / "clips")
     own = ["--part=cameras", "text_encoder=google/flan-t5-small", f"size.num_frames={NUM_FRAMES}"]
     model = train_tiny(folder, [*own, *shlex.split(options.settings)])
-    figures = {"films": {name: measure_film(model, read_spans(films / name)) for name in HELD_OUT}, "cameras": measure_cameras(model)}
+    figures = {
+        "films": {name: measure_film(model, read_spans(films / name)) for name in HELD_OUT},
+        "cameras": measure_cameras(model, draft=False),
+        "cameras in stage 1": measure_cameras(model, draft=True),
+    }
     sys.stdout.write(json.dumps(figures, indent=2) + "\n")
     save("unseen_films", {"settings": options.settings, **figures}, packages=("torch",))
 
@@ -138,13 +142,14 @@ def finest_energy(clips: Sequence[Frames]) -> float:
     return fmean((clip.float() - resized(halved(clip), height=HEIGHT, width=WIDTH)).square().mean().item() for clip in clips)
 
 
-def measure_cameras(model: Path) -> dict[str, Any]:
-    """Return for each move the share of videos whose optical flow shows it, with its LoRA and without any."""
+def measure_cameras(model: Path, *, draft: bool) -> dict[str, Any]:
+    """Return for each move how many videos show it in their optical flow, with its LoRA and without any."""
     estimator: Any = make_stage(FLOW, make_family("aiprod", weights=str(model)), device=CPU)
     found: dict[str, list[str]] = {move: [] for move in ("none", *EXPECTED)}
     with VideoGenerator.from_pretrained(model, device="cpu") as generator:
         for move, (seed, caption) in product(found, enumerate([*CAPTIONS.values()] * SEEDS)):
-            frames = decode_video(generator.generate(caption, VideoSettings(seed=seed, camera=move)).data)
+            frames = decode_video(generator.generate(caption, VideoSettings(seed=seed, camera=move, draft=draft)).data)
+            frames = resized(frames, height=HEIGHT, width=WIDTH)
             flow = estimator.flow_of(frames[None, ::FLOW_STRIDE], both_ways=False, progress=NoProgress())
             found[move].append(direction_of(camera_motion(flow.forward[0])))
     return {

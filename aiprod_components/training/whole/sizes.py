@@ -122,6 +122,7 @@ TINY = Size(
     full_spans=2000,
     control_spans=32,
     camera_spans=1000,
+    refinement_sigmas=(0.1, 0.05, 0.0),  # from a higher level, so weak a refiner covers the video with a still texture
 )
 
 SPECIFIED = Size(
