@@ -153,7 +153,7 @@ def test_the_design_of_a_begun_run_or_of_its_first_weights_cannot_change(made, f
 
 
 def test_stage_2_may_change_its_steps_but_not_the_level_that_the_refiner_has_learnt(made):
-    assert plan(made.run, {"refinement_sigmas": [0.4, 0.2, 0]}, folder=None).left == []
+    assert plan(made.run, {"refinement_sigmas": [0.1, 0.07, 0.03, 0]}, folder=None).left == []
     with pytest.raises(InvalidRequestError, match="--part refiner --anew"):
         plan(made.run, {"refinement_sigmas": [0.8, 0.2, 0]}, folder=None)
 
