@@ -23,7 +23,8 @@ def fetch_index(weights: str) -> Path | None:
     Some modular models also have a standard index without parts, which only tells other engines their name.
     """
     standard = fetch_beside(weights, INDEX)
-    if standard is not None and (not standard.is_file() or any(map(_is_part, read_json(standard).values()))):
+    is_file = standard is not None and os.path.isfile(standard)  # noqa: PTH113 - Path.is_file raises for a link that cannot be followed
+    if standard is not None and (not is_file or any(map(_is_part, read_json(standard).values()))):
         return standard
     return fetch_beside(weights, MODULAR_INDEX) or standard
 
