@@ -45,7 +45,8 @@ def test_an_engine_that_torch_took_on_a_full_card_is_seen_afterwards(tmp_path):
 
 def test_kernels_of_true_widths_run_on_16_gb(tmp_path):
     checks = doctor(tmp_path, "4080", "true widths")
-    assert all(len(check["figures"]) == 3 for check in checks.values())
+    assert all(check["figures"] for check in checks.values())
+    assert checks["kernel add_and_normalize at true widths"]["figures"].keys() == {"Wan 5B", "Wan 14B", "LTX-2", "H3"}
 
 
 def test_the_largest_tensors_are_skipped_only_where_they_do_not_fit(tmp_path):
