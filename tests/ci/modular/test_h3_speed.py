@@ -41,6 +41,14 @@ def fast(h3, tmp_path_factory):
     return Served(h3, magnitudes=write_tables(folder / "tables.json", table_of(SKIPPED)), tiny_decoder=write_taehv(folder, "taeh3"))
 
 
+def resumed_after_every_step(denoiser, call):
+    state = denoiser.start(call)
+    while state.done < state.total:
+        (state,) = denoiser.step([state])
+        state = denoiser.resume(denoiser.start(call), denoiser.keep(state))
+    return denoiser.finish(state)
+
+
 def assert_near(made, expected):
     assert all(distance(each, expected[name]) < ROUNDING for name, each in made.open(CPU).items())
 
@@ -64,12 +72,7 @@ def test_a_skipped_pass_adds_what_the_blocks_added_last_also_after_resuming(fast
     assert call.left_out == "3 of 6 passes"
     denoiser = fast.stages["denoiser"]
     assert_near(whole := denoiser.run(call, NoProgress()), expected)
-
-    state = denoiser.start(call)
-    while state.done < state.total:
-        (state,) = denoiser.step([state])
-        state = denoiser.resume(denoiser.start(call), denoiser.keep(state))
-    assert torch.equal(denoiser.finish(state).data, whole.data)
+    assert torch.equal(resumed_after_every_step(denoiser, call).data, whole.data)
 
 
 def test_the_block_cache_adds_what_the_later_blocks_added_also_after_resuming(h3, original):
@@ -79,12 +82,7 @@ def test_the_block_cache_adds_what_the_later_blocks_added_also_after_resuming(h3
     cached = Served(h3, cache=1e9)  # skips whenever it remembers
     call, denoiser = draft_of(cached, **BODY | {"num_inference_steps": 4}), cached.stages["denoiser"]
     assert_near(whole := denoiser.run(call, NoProgress()), expected)
-
-    state = denoiser.start(call)
-    while state.done < state.total:
-        (state,) = denoiser.step([state])
-        state = denoiser.resume(denoiser.start(call), denoiser.keep(state))
-    assert torch.equal(denoiser.finish(state).data, whole.data)
+    assert torch.equal(resumed_after_every_step(denoiser, call).data, whole.data)
     assert "cache" in cached.family.sharing_fault("denoiser")
 
 
