@@ -8,9 +8,7 @@ The stages of a shared process have one group, which they use in turn (`OneGroup
 """
 
 import gc
-import io
 import logging
-import pickle
 import socket
 import threading
 from collections.abc import Callable, Iterator, Sequence
@@ -30,7 +28,8 @@ from aiprod_components.kernels.graphs import pause_graphs
 from aiprod_components.models.lora_placement import drop_loras
 from aiprod_components.stages.activity import Activity, ActivityBoard
 from aiprod_components.stages.parked_state import ParkedState
-from aiprod_components.stages.rank_votes import RankMemoryError, agree, together
+from aiprod_components.stages.rank_orders import Order, broadcast, pack_order, receive_arguments
+from aiprod_components.stages.rank_votes import RankMemoryError, together
 from aiprod_components.stages.shared_networks import Resident, SharedNetworks
 from aiprod_components.stages.subgroup_steps import Message, Stepped, SubgroupMember, dump_message, load_message
 from aiprod_components.stages.subgroups import Subgroup, make_subgroups
@@ -134,17 +133,6 @@ class Held:
     local: Any
 
 
-@dataclass(frozen=True)
-class Order:
-    """A call for all ranks. `arguments` are pickled without tensors, which rank 0 broadcasts separately because that is faster."""
-
-    method: str
-    arguments: bytes
-    tensors: tuple[tuple[torch.Size, torch.dtype], ...]
-    is_eager: bool = False
-    number: int = 0  # of the shared object
-
-
 class RankWorker:
     """Executes rank 0's calls on another rank. Its process must end when it raises an error."""
 
@@ -180,9 +168,7 @@ class RankWorker:
     @torch.inference_mode()
     def execute(self, order: Order) -> None:
         def work() -> None:
-            tensors = [torch.empty(shape, dtype=dtype, device=self._device) for shape, dtype in order.tensors]
-            _broadcast(tensors)
-            arguments, options = _Unpickler(io.BytesIO(order.arguments), tensors).load()
+            arguments, options = receive_arguments(order, self._device)
             with without_compiling() if order.is_eager else nullcontext():
                 getattr(self._made[order.number], order.method)(*arguments, **options)
 
@@ -284,7 +270,7 @@ class RankGroup:
         Raises torch.OutOfMemoryError when any rank runs out of device memory, and UnavailableError when one is lost, which ends the group.
         """
         with self._holding(range(self.count)):
-            order, tensors = self._pack(held.number, method, arguments, options)
+            order, tensors = pack_order(method, (arguments, options), number=held.number, is_eager=_is_eager.get(), device=self._device)
             own = partial(self._work, tensors, partial(getattr(held.local, method), *arguments, **options))
             answer = self._call(method, own, send=partial(self._send, "execute", order), others=self._others)
             self._confirm(method, uses_device=True)
@@ -344,18 +330,9 @@ class RankGroup:
         if self._failure is not None:
             raise lost_rank_error(self._failure)
 
-    def _pack(self, number: int, method: str, arguments: tuple[Any, ...], options: dict[str, Any]) -> tuple[Order, list[Tensor]]:
-        packed = io.BytesIO()
-        pickler = _Pickler(packed)
-        pickler.dump((arguments, options))
-        # Copies: a single number that was expanded counts as contiguous, and still has no view as bytes.
-        tensors = [tensor.to(self._device, memory_format=torch.contiguous_format, copy=True) for tensor in pickler.tensors]
-        outlines = tuple((tensor.shape, tensor.dtype) for tensor in tensors)
-        return Order(method, packed.getvalue(), outlines, _is_eager.get(), number), tensors
-
     def _work(self, tensors: list[Tensor], own: Callable[[], T]) -> T:
         def work() -> T:
-            _broadcast(tensors)
+            broadcast(tensors)
             return own()
 
         assert self._whole is not None, "the ranks have met"
@@ -503,39 +480,6 @@ class SamplerOnRanks(RankHolder):
     @property
     def rank_group(self) -> RankGroup | None:
         return self._ranks
-
-
-class _Pickler(pickle.Pickler):
-    """Pickles everything but tensors, which it collects in `tensors`."""
-
-    def __init__(self, file: io.BytesIO) -> None:
-        super().__init__(file, protocol=pickle.HIGHEST_PROTOCOL)
-        self.tensors: list[Tensor] = []
-        self._numbers: dict[int, int] = {}
-
-    def persistent_id(self, obj: Any) -> int | None:
-        if not isinstance(obj, Tensor):
-            return None
-        if id(obj) not in self._numbers:
-            self._numbers[id(obj)] = len(self.tensors)
-            self.tensors.append(obj)
-        return self._numbers[id(obj)]
-
-
-class _Unpickler(pickle.Unpickler):
-    def __init__(self, file: io.BytesIO, tensors: Sequence[Tensor]) -> None:
-        super().__init__(file)
-        self._tensors = tensors
-
-    def persistent_load(self, pid: int) -> Tensor:
-        return self._tensors[pid]
-
-
-def _broadcast(tensors: Sequence[Tensor]) -> None:
-    """Send tensors from rank 0 to all others, as bytes because not every backend supports every dtype."""
-    agree()
-    for tensor in tensors:
-        dist.broadcast(tensor.view(-1).view(torch.uint8), src=0)
 
 
 def _meet(setup: RankSetup, device: torch.device, listening: socket.socket | None = None) -> Subgroup:
