@@ -17,6 +17,7 @@ DISPATCHER_JOB, DISPATCHER_REPORT = 0.103, 0.008
 INGRESS_JOB, INGRESS_POLL = 0.069, 0.007
 BUSY = 0.5  # the share of its one core that each process is planned to use
 LEAST_REPLICAS = 2  # so that the API outlives the loss of one
+GPUS_A_REPLICA = 2  # at least: a tiny model's computed throughput would ask for dozens of pods beside one GPU
 HEADROOM = 2  # of the limits, over the planned throughput
 QUEUED_SECONDS = 60  # of that throughput, which one tenant may queue
 CONNECTIONS = 16  # to PostgreSQL, of each ingress and each dispatcher
@@ -24,11 +25,15 @@ CONNECTIONS = 16  # to PostgreSQL, of each ingress and each dispatcher
 
 @dataclass(frozen=True)
 class ControlPlane:
-    """The replicas of the API, and the API's args that must exceed their defaults."""
+    """The replicas of the API, and the API's args that must exceed their defaults.
+
+    `wanted_pods` would serve the whole throughput. They exceed `pods` where videos take a fraction of a second.
+    """
 
     ingresses: int
     dispatchers: int
     args: dict[str, Any]
+    wanted_pods: int
 
     @property
     def pods(self) -> int:
@@ -38,10 +43,17 @@ class ControlPlane:
 
 def plan_control_plane(layout: Layout) -> ControlPlane:
     rate = layout.videos_per_hour / 3600
-    seconds = sum(pool.cards for pool in layout.pools) / rate
-    ingress = INGRESS_JOB + INGRESS_POLL * count_polls(seconds)
-    dispatcher = DISPATCHER_JOB + DISPATCHER_REPORT * count_reports(seconds)
-    return ControlPlane(_count_replicas(rate * ingress), _count_replicas(rate * dispatcher), _raised_limits(rate, slots=layout.slots))
+    gpus = sum(pool.cards for pool in layout.pools)
+    seconds = gpus / rate
+    ingresses = _count_replicas(rate * (INGRESS_JOB + INGRESS_POLL * count_polls(seconds)))
+    dispatchers = _count_replicas(rate * (DISPATCHER_JOB + DISPATCHER_REPORT * count_reports(seconds)))
+    most = max(math.ceil(gpus / GPUS_A_REPLICA), LEAST_REPLICAS)
+    return ControlPlane(
+        ingresses=min(ingresses, most),
+        dispatchers=min(dispatchers, most),
+        args=_raised_limits(rate, slots=layout.slots),
+        wanted_pods=max(ingresses, dispatchers),
+    )
 
 
 def count_polls(seconds: float) -> int:

@@ -78,6 +78,9 @@ def api_warnings(layout: Layout, given: Pools) -> Iterator[str]:
     pool = next(pool for pool in (*_cpu_pools(layout, given), *layout.pools) if pool.api)
     if control.pods > max(pool.max, API_POOL.min):
         yield f"pool {pool.name} has max {pool.max}, and the API needs {control.pods} pods for this throughput; raise it, and plan again"
+    elif control.wanted_pods > control.pods:
+        problem = f"the API has {control.pods} pods, and would need {control.wanted_pods} to keep these GPUs busy with such small videos"
+        yield f"{problem}; for that throughput, raise pool {pool.name} and the num_replicas of {INGRESS} and {DISPATCHER}"
     connections = CONNECTIONS * (min(control.ingresses, pool.max) + min(control.dispatchers, pool.max))
     if connections > USUAL_CONNECTIONS:
         yield f"the API may open {connections} connections to PostgreSQL; raise its max_connections, or use a pooler"

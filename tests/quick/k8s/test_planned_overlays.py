@@ -70,6 +70,14 @@ def test_the_api_grows_with_the_planned_throughput(choice):
     assert "max_connections" in next(api_warnings(large.layout, Pools(pools=[BIG])))
 
 
+def test_a_tiny_model_gets_one_api_pod_for_two_gpus_and_a_warning(choice):
+    tiny = replace(choice, layout=replace(choice.layout, videos_per_hour=800_000))
+    given = Pools(pools=[BIG])
+    api = yaml.safe_load(overlay_files(tiny, SITE, given)[CONFIG])["applications"][-1]
+    assert [each["num_replicas"] for each in api["deployments"]] == [4, 4]
+    assert "num_replicas" in next(api_warnings(tiny.layout, given))
+
+
 def test_a_pool_that_is_too_small_for_the_api_is_a_warning(choice):
     assert not list(api_warnings(choice.layout, GIVEN))
     assert "pool front has max 1" in next(api_warnings(a_thousand_gpus(choice).layout, GIVEN))
