@@ -67,7 +67,7 @@ services:
       interval: 5s
       retries: 12
 
-  s3:  # the bucket `aiprod`, which is a folder: uploads, step cache, finished videos
+  s3:  # the bucket `aiprod`, which is a folder: uploads, result cache, finished videos
     image: versity/versitygw:v1.11.0
     entrypoint: [sh, -c, "mkdir -p /data/buckets/aiprod /data/about && exec versitygw posix /data/buckets"]
     environment:

@@ -6,6 +6,20 @@ use_directory_urls: false
 exclude_docs: |
   *.py
   __pycache__/
+  # These only forward the links in released messages and configs.
+  /capacity.md
+  /hosts.md
+  /judging.md
+  /kubernetes.md
+  /ltx2.md
+  /models.md
+  /operations.md
+  /other-engines.md
+  /own-model.md
+  /performance.md
+  /reliability.md
+  /starting.md
+  /telemetry.md
 hooks: [docs/site_links.py]
 extra_css: [site.css]
 watch: [README.md, ARCHITECTURE.md, CONTRIBUTING.md]
@@ -38,91 +52,86 @@ nav:
       - Status: status.md
   - Guides:
       - Make videos:
-          - Making videos: videos.md
-          - uploads.md
-          - edits.md
-          - Controls: controls.md
-          - Streams: streams.md
-          - links.md
-          - webhooks.md
-          - judging.md
-          - batches.md
-          - playground.md
-          - client.md
-          - python-api.md
+          - Making videos: videos/videos.md
+          - videos/uploads.md
+          - videos/edits.md
+          - Controls: videos/controls.md
+          - Streams: videos/streams.md
+          - videos/links.md
+          - videos/webhooks.md
+          - videos/judging.md
+          - videos/batches.md
+          - videos/playground.md
+          - videos/client.md
+          - videos/python-api.md
           - ComfyUI: comfyui.md
       - Serve models:
-          - features.md
-          - LTX-2: ltx2.md
-          - MiniMax-H3: minimax-h3.md
-          - JoyAI-Echo: joyai-echo.md
-          - Other models of diffusers: models.md
-          - other-engines.md
-          - fitting.md
-          - acceleration.md
+          - reference/features.md
+          - LTX-2: models/ltx2.md
+          - MiniMax-H3: models/minimax-h3.md
+          - JoyAI-Echo: models/joyai-echo.md
+          - Other models of diffusers: models/models.md
+          - models/other-engines.md
+          - models/fitting.md
+          - models/acceleration.md
       - Train models:
-          - training.md
-          - own-model.md
-          - splitting.md
-          - training-cards.md
-          - training-workers.md
-          - long-runs.md
-          - The folder of a trained model: model-folder.md
+          - training/training.md
+          - training/own-model.md
+          - training/splitting.md
+          - training/training-cards.md
+          - training/long-runs.md
+          - The folder of a trained model: training/model-folder.md
   - Operating:
       - Run a server:
-          - operations.md
-          - operator.md
-          - troubleshooting.md
-          - quotas.md
-          - overload.md
-          - usage.md
-          - security.md
-          - proxies.md
-          - moderation.md
-          - watermarks.md
+          - operating/operations.md
+          - operating/operator.md
+          - operating/troubleshooting.md
+          - operating/quotas.md
+          - operating/usage.md
+          - operating/security.md
+          - operating/proxies.md
+          - operating/moderation.md
+          - operating/watermarks.md
       - Monitor:
-          - graph.md
-          - telemetry.md
-          - analytics.md
+          - operating/telemetry.md
           - runbook.md
       - Tune:
-          - performance.md
-          - measuring-a-gpu.md
-          - starting.md
-          - encoding.md
+          - tuning/performance.md
+          - tuning/measuring-a-gpu.md
+          - tuning/starting.md
+          - tuning/encoding.md
       - Run a cluster:
-          - capacity.md
-          - scaling.md
-          - hosts.md
-          - kubernetes.md
-          - kubernetes-changes.md
-          - restoring.md
-          - load-tests.md
+          - clusters/capacity.md
+          - clusters/scaling.md
+          - clusters/hosts.md
+          - clusters/kubernetes.md
+          - clusters/kubernetes-changes.md
+          - clusters/restoring.md
+          - clusters/load-tests.md
       - Upgrade:
-          - versions.md
-          - upgrade-notes.md
-          - upgrades.md
+          - operating/versions.md
+          - operating/upgrade-notes.md
+          - operating/upgrades.md
   - Reference and internals:
       - Reference:
-          - HTTP API: api.md
-          - grpc.md
-          - python.md
-          - commands.md
-          - config.md
-          - environment.md
-          - metrics.md
+          - HTTP API: reference/api.md
+          - reference/grpc.md
+          - reference/python.md
+          - reference/commands.md
+          - reference/config.md
+          - reference/environment.md
+          - reference/metrics.md
       - Benchmarks:
           - benchmarks.md
-          - rivals.md
-          - capacity-benchmarks.md
+          - methods/rivals.md
+          - methods/capacity-benchmarks.md
           - quality.md
       - Internals:
           - architecture.md
           - contributing.md
-          - developing.md
-          - scheduling.md
-          - reliability.md
-          - memory.md
-          - vae.md
-          - ltx2-internals.md
-          - training-miniature.md
+          - internals/developing.md
+          - internals/scheduling.md
+          - internals/reliability.md
+          - internals/memory.md
+          - internals/vae.md
+          - internals/training-miniature.md

@@ -172,7 +172,7 @@ def _ways_out(stage: str, needs: StageNeeds, rehearsal: Rehearsal, family: Famil
     savings = [each for each in _savings_of(family) if stage in each.stages]
     for chosen in find_enough(savings, lambda chosen: card.fits(memory_with(chosen)[0])):
         peak, main_memory = memory_with(chosen)
-        beside = f", and {format_bytes(main_memory)} of main memory" if main_memory else ""
+        beside = f", and {format_bytes(main_memory)} of RAM" if main_memory else ""
         yield f"{' and '.join(map(str, chosen))} ({format_bytes(peak)}{beside})"
     peak = memory_of(family, stage, needs)[0]
     possible = (count for count in RANKS if divides_tokens(family, stage, ranks=count))

@@ -65,7 +65,7 @@ def lacks_of_machine(needs: RunNeeds, *, folder: Path) -> list[str]:
     is_elsewhere = needs.workers > 1 and "RAY_ADDRESS" in os.environ
     if memory > total_bytes() and not is_elsewhere:
         lacks.append(
-            f"the run needs about {format_bytes(memory)} of main memory, and this machine has {format_bytes(total_bytes())}; under WSL, "
+            f"the run needs about {format_bytes(memory)} of RAM, and this machine has {format_bytes(total_bytes())}; under WSL, "
             "raise `memory` in .wslconfig"
         )
     disk = sum(needs.disk.values())

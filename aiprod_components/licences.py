@@ -1,6 +1,6 @@
 """The licences of the catalogue's models, with their limits on who may use the weights.
 
-docs/models.md, "Licences", says where each summary comes from.
+docs/models/models.md, "Licences", says where each summary comes from.
 """
 
 from dataclasses import dataclass, replace

@@ -1,14 +1,14 @@
 """Derive the table of features.md: each model's family, made without weights or the hub -> what it accepts."""
 
+import json
+import os
+import subprocess
+import sys
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from tempfile import TemporaryDirectory
 from typing import Any
-from unittest.mock import patch
-
-from huggingface_hub import constants
 
 from aiprod_capacity.requests import default_request
 from aiprod_capacity.shipped_configs import shipped_configs
@@ -144,58 +144,69 @@ class Feature:
 
 
 FEATURES = (
-    Feature("text-to-video", _text_to_video, "Send [a prompt alone](videos.md)."),
+    Feature("text-to-video", _text_to_video, "Send [a prompt alone](../videos/videos.md)."),
     Feature("text-to-image", lambda model: _mark(_plans_from_text(model.family, frames=1)), "Send a prompt, and ask for one frame."),
-    Feature("image-to-video", _takes_field("image"), "Send [the first frame](videos.md) as `input_reference`."),
-    Feature("keyframes", _keyframes, "Send [`keyframes`](videos.md) for any frames. *last frame*: the model takes only `last_frame`."),
+    Feature("image-to-video", _takes_field("image"), "Send [the first frame](../videos/videos.md) as `input_reference`."),
+    Feature(
+        "keyframes", _keyframes, "Send [`keyframes`](../videos/videos.md) for any frames. *last frame*: the model takes only `last_frame`."
+    ),
     Feature("reference images", _takes_field("reference_images"), "Send `reference_images` of people or things that the video shows."),
     Feature(
         "video-to-video, control",
         _takes_field("reference_video"),
-        "Send a `reference_video`. AIPROD v2 and LTX-2 need an in-context LoRA to [follow it](controls.md), but none to retake a part.",
+        "Send a `reference_video`. AIPROD v2 and LTX-2 need an in-context LoRA to [follow it](../videos/controls.md), "
+        "but none to retake a part.",
     ),
-    Feature("inpainting", _takes_field("mask"), "Send a video and [a `mask`](edits.md)."),
+    Feature("inpainting", _takes_field("mask"), "Send a video and [a `mask`](../videos/edits.md)."),
     Feature(
         "audio",
         lambda model: _mark(model.family.makes_sound),
         "The model generates audio with the video. AIPROD v2 does so only if its weights include the audio networks.",
     ),
-    Feature("LoRA", _takes_field("loras"), "Name up to eight [`loras`](models.md#loras) in a request."),
-    Feature("LoRA training", _training, "Run [`aiprod train`](training.md) on your clips."),
-    Feature("FP8", _takes_option(precision=FLOAT8), "Set [`precision: float8`](fitting.md) to store the weights in FP8."),
-    Feature("offloading", _takes_option(offload=GROUP), "Set [`offload: group`](fitting.md) to keep the weights in RAM instead of VRAM."),
+    Feature("LoRA", _takes_field("loras"), "Name up to eight [`loras`](../models/models.md#loras) in a request."),
+    Feature("LoRA training", _training, "Run [`aiprod train`](../training/training.md) on your clips."),
+    Feature("FP8", _takes_option(precision=FLOAT8), "Set [`precision: float8`](../models/fitting.md) to store the weights in FP8."),
+    Feature(
+        "offloading",
+        _takes_option(offload=GROUP),
+        "Set [`offload: group`](../models/fitting.md) to keep the weights in RAM instead of VRAM.",
+    ),
     Feature(
         "sequence parallelism",
         _sequence_parallelism,
-        "Give the denoiser [several GPUs](performance.md). *CFG only*: two GPUs can each take one pass of classifier-free guidance.",
+        "Give the denoiser [several GPUs](../tuning/performance.md). "
+        "*CFG only*: two GPUs can each take one pass of classifier-free guidance.",
     ),
     Feature(
         "step skipping",
         _step_skipping,
-        "Ask for [`acceleration: regular`](acceleration.md) (MagCache). The cell is for the default steps and sampler. "
+        "Ask for [`acceleration: regular`](../models/acceleration.md) (MagCache). The cell is for the default steps and sampler. "
         "*calibrate*: no table is shipped for them, so make one with `aiprod calibrate`.",
     ),
-    Feature("block cache", _takes_option(cache=0.1), "Set [`cache: 0.1`](fitting.md#block-cache) to skip blocks that change little."),
-    Feature("CUDA graphs", _takes_option(cuda_graphs=True), "Set [`cuda_graphs: true`](performance.md#cuda-graphs)."),
+    Feature(
+        "block cache", _takes_option(cache=0.1), "Set [`cache: 0.1`](../models/fitting.md#block-cache) to skip blocks that change little."
+    ),
+    Feature("CUDA graphs", _takes_option(cuda_graphs=True), "Set [`cuda_graphs: true`](../tuning/performance.md#cuda-graphs)."),
 )
 
 
-@contextmanager
-def _only_shipped_configs() -> Iterator[None]:
-    """Hide the hub and its cache, so that the table is the same on every machine."""
-    with (
-        TemporaryDirectory() as empty,
-        patch.multiple(constants, HF_HUB_OFFLINE=True, HF_HUB_CACHE=empty),
-        shipped_configs(warn=lambda message: None),
-    ):
-        yield
-
-
 def derive_rows() -> list[tuple[str, ...]]:
+    """Return the table's rows, from a process without the hub and its cache, so that they are the same on every machine."""
+    with TemporaryDirectory() as empty:
+        variables = os.environ | {"HF_HUB_OFFLINE": "1", "HF_HUB_CACHE": empty}
+        printed = subprocess.check_output([sys.executable, __file__], env=variables)
+    return [tuple(row) for row in json.loads(printed)]
+
+
+def _rows() -> list[tuple[str, ...]]:
     """Return the labels of the models and their cells. Models with equal cells share a row."""
     labels: dict[tuple[str, ...], list[str]] = {}
-    with _only_shipped_configs():
+    with shipped_configs(warn=lambda message: None):
         for model in list_models():
             cells = tuple(feature.cell(model) for feature in FEATURES)
             labels.setdefault(cells, []).append(model.label)
     return [(", ".join(names), *cells) for cells, names in labels.items()]
+
+
+if __name__ == "__main__":
+    json.dump(_rows(), sys.stdout)

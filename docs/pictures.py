@@ -1,4 +1,4 @@
-"""Run the commands of videos.md, and write the pictures that it shows: videos/NAME.png has frames of NAME.mp4.
+"""Run the commands of videos.md, and write the pictures that it shows: videos/frames/NAME.png has frames of NAME.mp4.
 
 python docs/pictures.py http://127.0.0.1:8000
 """
@@ -15,22 +15,22 @@ import av
 import numpy as np
 from PIL import Image, ImageDraw
 
-DOCS = Path(__file__).parent
+VIDEOS = Path(__file__).parent / "videos"
 FRAMES, GAP, WAVE = 7, 4, 32  # of a picture; pixels between two frames; the height of a waveform
 WITH_WAVEFORM = ("heard",)
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description="Makes the pictures of docs/videos.md.")
+    parser = argparse.ArgumentParser(description="Makes the pictures of docs/videos/videos.md.")
     parser.add_argument("server", help="such as http://127.0.0.1:8000")
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
     environment = os.environ | {"AIPROD_SERVER": parser.parse_args().server, "PATH": path}
-    page = (DOCS / "videos.md").read_text(encoding="utf-8")
+    page = (VIDEOS / "videos.md").read_text(encoding="utf-8")
     with TemporaryDirectory() as folder:
         subprocess.run(["sh", "-ec", "".join(re.findall(r"```sh\n(.*?)```", page, re.DOTALL))], cwd=folder, env=environment, check=True)
-        for name in re.findall(r"\]\(videos/(\w+)\.png\)", page):
+        for name in re.findall(r"\]\(frames/(\w+)\.png\)", page):
             picture = strip(Path(folder) / f"{name}.mp4", has_waveform=name in WITH_WAVEFORM)
-            picture.quantize(128, Image.Quantize.FASTOCTREE, dither=Image.Dither.NONE).save(DOCS / f"videos/{name}.png", optimize=True)
+            picture.quantize(128, Image.Quantize.FASTOCTREE, dither=Image.Dither.NONE).save(VIDEOS / f"frames/{name}.png", optimize=True)
 
 
 def strip(video: Path, *, has_waveform: bool) -> Image.Image:

@@ -34,7 +34,10 @@ def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
 
     def rewrite(link: re.Match[str]) -> str:
         path = _resolve(source, link[2])
-        return link[1] if (ROOT / path).is_dir() else f"[{link[1]}]({_in_site(path)}{link[3] or ''})"
+        if (ROOT / path).is_dir():
+            return link[1]
+        target = posixpath.relpath(_in_site(path), posixpath.dirname(page.file.src_uri) or ".")
+        return f"[{link[1]}]({target}{link[3] or ''})"
 
     return LINK.sub(rewrite, markdown)
 

@@ -1,4 +1,4 @@
-# Models on other servers, behind AIPROD's queue: docs/other-engines.md. Keep those that you have, and name their addresses.
+# Models on other servers, behind AIPROD's queue: docs/models/other-engines.md. Keep those that you have, and name their addresses.
 #   H3_KEY=… aiprod serve --config examples/other-engines.yaml
 
 proxy_location: HeadOnly

@@ -15,12 +15,12 @@ from aiprod_components.models.tile_choice import WORKSPACE
 from aiprod_components.written_values import Strict
 
 USUAL_BATCH = 4  # requests that share the host's launches where a full queue lets a sampler batch them
-COMPUTED = "computed from the cards' data sheets, not measured"
+COMPUTED = "computed from the GPUs' data sheets, not measured"
 
 
 def computed_from(cards: Iterable[CardKind]) -> str:
     """Say where the computed seconds of these cards come from."""
-    sources = {f"the speeds in {card.report}" if card.report else "the cards' data sheets": None for card in cards}
+    sources = {f"the speeds in {card.report}" if card.report else "the GPUs' data sheets": None for card in cards}
     return f"computed from {' and '.join(sources)}, not measured"
 
 

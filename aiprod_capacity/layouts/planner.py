@@ -274,7 +274,7 @@ def _lack(
     if not card.fits(largest.least):
         problem = f"{largest.name} needs {format_bytes(largest.least)}, for which a GPU of {size} is too small"
     elif machine is not None and _best_within_main_memory(models, supplies, form, None):
-        main_memory = f"{format_bytes(machine.main_memory)} of main memory"
+        main_memory = f"{format_bytes(machine.main_memory)} of RAM"
         problem = f"the stages need {total}, for which a GPU of {size} with {main_memory} is too small"
     else:
         count = sum(each.count for each in supplies)

@@ -79,7 +79,7 @@ def summary_of(layout: Layout) -> str:
     elif layout.has_groups:
         parts.append("with groups of ranks")
     if layout.moves:
-        parts.append("idle weights wait in main memory")
+        parts.append("idle weights wait in RAM")
     for family, options in layout.options.items():
         owner = f" for {family}" if len(layout.options) > 1 else ""
         parts += [f"{name}: {str(value).lower()}{owner}" for name, value in options.items()]
@@ -91,7 +91,8 @@ def lines_of(choice: Choice) -> list[str]:
     layout = choice.layout
     pools = ", ".join(map(_title_of, layout.pools))
     placed = [_line_of(each, choice) for each in layout.deployments if each.replicas]
-    unused = [f"  left out: {count} of {pool}, which would add little" for pool, count in layout.unused.items()]
+    why = "would add little" if choice.goal is None else "would add little within the latency goal"
+    unused = [f"  left out: {count} of {pool}, which {why}" for pool, count in layout.unused.items()]
     sized = [f"memory of {name}: sized for {video}" for name, video in layout.videos.items()]
     return [f"{summary_of(layout)}; on {pools}", *placed, *unused, *sized, *figures_of(choice)]
 
@@ -163,7 +164,7 @@ def _rounded(number: float) -> str:
 
 
 def _yield_of(layout: Layout) -> str:
-    line = f"{_rounded(layout.videos_per_hour)} videos an hour, using {layout.use:.0%} of the cards"
+    line = f"{_rounded(layout.videos_per_hour)} videos an hour, using {layout.use:.0%} of the GPUs"
     if layout.cost_per_hour is None:
         return line
     return f"{line}; ${layout.cost_per_hour:,.2f} an hour, ${layout.cost_per_1000:,.2f} for 1,000 videos"

@@ -107,10 +107,10 @@ def _memory_limit(flow: Flow, supplies: Sequence[Supply], machine: Machine | Non
     peaks = [each.peak_on(card) if is_shared else each.least for each in processes]
     offloaded = sum(each.offloaded for each in processes)
     if idle and not all(card.fits(each.least) for each in processes):
-        effect = f"so {idle} of the cards can take no work"
+        effect = f"so {idle} of the GPUs can take no work"
     elif idle and machine is not None and (offloaded or flow.bottleneck.moves_on(card)):
         main_memory = format_bytes(machine.main_memory)
-        effect = f"and {main_memory} of main memory cannot hold the weights for {idle} of the cards"
+        effect = f"and {main_memory} of RAM cannot hold the weights for {idle} of the GPUs"
     elif offloaded:
         effect = "so it waits for offloaded weights"
     elif len(processes) == 1:

@@ -71,7 +71,7 @@ def make_family_for_layout(args: Mapping[str, Any]) -> Family:
 
 def _refuse_ranks(family: Family) -> None:
     if fault := family.unshared_fault:
-        way_out = "and let --slo plan the ranks; or write a config with placement_group_bundles (docs/performance.md)"
+        way_out = "and let --slo plan the ranks; or write a config with placement_group_bundles (docs/tuning/performance.md)"
         raise ConfigError(f"--arg {fault}, {way_out}")
 
 

@@ -33,7 +33,7 @@ APPLY, JSON_PATCH = "application/apply-patch+yaml", "application/json-patch+json
 MERGE_PATCH = "application/merge-patch+json"
 WAYS_OUT = {
     401: "log in to the cluster again, or name another --context",
-    403: "docs/kubernetes.md lists the rights that each command needs",
+    403: "docs/clusters/kubernetes.md lists the rights that each command needs",
 }
 
 Object = dict[str, Any]  # as the API server writes it

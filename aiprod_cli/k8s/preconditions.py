@@ -34,7 +34,7 @@ def ownership_warnings(server: ApiServer, manifests: Sequence[Manifest]) -> Iter
         for driver in server.visible_items(f"{STORAGE}/csidrivers") or ():
             if driver["metadata"]["name"] == provisioner and (policy := driver["spec"].get("fsGroupPolicy")) != "File":
                 problem = f"the volume of claim {claim.name} may belong to root, since its driver {provisioner} has fsGroupPolicy {policy}"
-                yield f"{problem}; if pods cannot write there, see docs/kubernetes.md#a-volume-that-belongs-to-root"
+                yield f"{problem}; if pods cannot write there, see docs/clusters/kubernetes.md#a-volume-that-belongs-to-root"
 
 
 def quota_warnings(server: ApiServer, manifests: Sequence[Manifest]) -> Iterator[str]:

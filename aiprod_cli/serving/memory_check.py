@@ -92,14 +92,14 @@ def _lack_of_main_memory(taken: str, families: Sequence[Family]) -> str:
         if saving.option == "precision"
     ]
     total = format_bytes(main_memory.total_bytes())
-    problem = f"weights that wait beside the GPU take {taken} of main memory, and this machine has {total}"
+    problem = f"weights that wait beside the GPU take {taken} of RAM, and this machine has {total}"
     return f"{problem}; {''.join(narrower)}use a machine with more of it or a larger GPU"
 
 
 def _lack_while_loading(size: float) -> str:
     total = format_bytes(main_memory.total_bytes())
-    problem = f"replicas and ranks that load together take up to {format_bytes(size)} of main memory, and this machine has {total}"
-    return f"{problem}; if one is killed, start fewer, or use a machine with more of it (docs/starting.md)"
+    problem = f"replicas and ranks that load together take up to {format_bytes(size)} of RAM, and this machine has {total}"
+    return f"{problem}; if one is killed, start fewer, or use a machine with more of it (docs/tuning/starting.md)"
 
 
 def _most_weights(group: Group, families: Sequence[Family]) -> float:

@@ -33,7 +33,7 @@ GPUS_HELP = "The GPUs to lay out, such as H100:8,L4:2, or H100:8@2.50 with a pri
 
 capacity = group("capacity", help="Lay models out on GPUs, or plan the replicas that keep a latency.")
 
-TrafficFile = Annotated[Path | None, typer.Option("--traffic", help="The traffic to plan for: a YAML file, see docs/capacity.md.")]
+TrafficFile = Annotated[Path | None, typer.Option("--traffic", help="The traffic to plan for: a YAML file, see docs/clusters/capacity.md.")]
 Output = Annotated[Path | None, typer.Option("--output", "-o", help="Write the planned serve config to this file.")]
 Config = Annotated[Path, typer.Option("--config", help="The serve config to start from; the plan changes its replicas.")]
 

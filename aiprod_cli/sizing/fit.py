@@ -179,7 +179,7 @@ def _print(report: dict[str, Any], layout: list[str]) -> None:
             console.say(f"{stage['stage']} does not fit on {card['name']}: {ways}")
         _print_wait(stage, console)
     if main_memory := sum(stage["main_memory_gb"] for stage in report["stages"]):
-        console.say(f"offloading takes {format_bytes(1e9 * main_memory)} of main memory")
+        console.say(f"offloading takes {format_bytes(1e9 * main_memory)} of RAM")
     if host := sum(stage["host_cpu_seconds"] for stage in report["stages"]):
         console.say(f"encoding takes about {host:.1f} CPU seconds beside the card")
     _print_together(report["shared_process"], console)
@@ -210,11 +210,11 @@ def _print_together(together: dict[str, Any], console: Terminal) -> None:
     def size(name: str) -> str:
         return format_bytes(1e9 * together[f"{name}_gb"])
 
-    place = "take turns on the card" if together["moves"] else f"stay on the card, at most {size('peak')}"
-    beside = f", with {size('main_memory')} of main memory" if together["main_memory_gb"] else ""
+    place = "take turns on the GPU" if together["moves"] else f"stay on the GPU, at most {size('peak')}"
+    beside = f", with {size('main_memory')} of RAM" if together["main_memory_gb"] else ""
     console.say(f"in one process {size('weights')} of weights {place}{beside}")
     if together["loras_gb"] or together["host_loras_gb"]:
-        console.say(f"LoRAs keep up to {size('loras')} of free GPU memory, and {size('host_loras')} of main memory")
+        console.say(f"LoRAs keep up to {size('loras')} of free GPU memory, and {size('host_loras')} of RAM")
 
 
 def _count(amount: float) -> str:

@@ -1,7 +1,7 @@
 """Run VideoReward (Liu et al. 2025, arXiv 2501.13918) from the operator's folder: frames, prompt -> a score.
 
 It is a Qwen2-VL that reads a video and an instruction with three special tokens. A linear head turns their hidden states into visual
-quality, motion quality and text alignment. docs/judging.md lists the files of the folder.
+quality, motion quality and text alignment. docs/videos/judging.md lists the files of the folder.
 """
 
 import ast
@@ -50,7 +50,7 @@ class VideoReward:
         from transformers import AutoTokenizer
 
         def refuse(why: str) -> CheckpointError:
-            way_out = "fetch its files as docs/judging.md says, or leave reward out"
+            way_out = "fetch its files as docs/videos/judging.md says, or leave reward out"
             return CheckpointError(f"reward {folder} is not a folder of VideoReward ({why}); {way_out}")
 
         if missing := [pattern for pattern in VIDEO_REWARD_FILES if not any(folder.glob(pattern))]:

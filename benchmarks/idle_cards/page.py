@@ -25,7 +25,7 @@ def describe(cases: dict[str, Any]) -> str:
             figures.append((title, form if form == "shared" else f"{form}: {case['card']}", *_cells(case)))
     newest = max(cases.values(), key=lambda case: case["date"])
     text = FIGURES.format(measured=measured(newest))
-    heads = ("workload", "form", "jobs", "videos", "card idle", "unstretched", "host CPU a video", "peak memory")
+    heads = ("workload", "form", "jobs", "videos", "GPU idle", "unstretched", "host CPU a video", "peak memory")
     return text + table(heads, figures)
 
 

@@ -111,7 +111,7 @@ CANNY = {"pipeline": "ic_lora", "fps": 24, "control": "canny"}
 WORKLOADS = {
     "fastwan": Workload("FastWan 5B", FASTWAN, 1280, 704, 121),
     "a14b": Workload("A14B in four steps, from a photo", A14B, 832, 480, 81, FOUR_STEPS, _upload_photo),
-    "ltx": Workload("LTX-2.3 distilled, with sound", LTX, 1920, 1088, 121, {"pipeline": "distilled"}),
+    "ltx": Workload("LTX-2.3 distilled, with audio", LTX, 1920, 1088, 121, {"pipeline": "distilled"}),
     "retake": Workload("LTX-2.3 distilled, retake", LTX, 1920, 1088, 121, RETAKE, _upload_clip),
     "canny": Workload("LTX-2.3 distilled, `canny`", LTX, 1920, 1088, 121, CANNY, _upload_clip),
 }

@@ -254,7 +254,7 @@ def describe_planner(result: Mapping[str, Any]) -> str:
 
 def describe(result: Mapping[str, Any]) -> str:
     """Return the figures as Markdown."""
-    text = f"{measured(result)} One run, {result['faster']:g} times as fast as the cards would be.\n"
+    text = f"{measured(result)} One run, {result['faster']:g} times as fast as the GPUs would be.\n"
     if "price" in result:
         sides = result["price"]
         for_a_dollar = {name: side["videos_an_hour"] / side["price"] for name, side in sides.items()}

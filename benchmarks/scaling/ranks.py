@@ -40,7 +40,7 @@ CARDS, STEPS, SLOTS = 8, 40, 32
 VIDEO = {"pipeline": "ti2vid_one_stage", "size": "768x512", "num_frames": 81, "num_inference_steps": STEPS}
 SECONDS = {"text_encoder": 0.1, "denoiser": STEPS * ONE_CARD_STEP, "audio_decoder": 0.001, "vae_decoder": 2.0}  # the others' are assumed
 SHARE = 0.01  # of a CPU, since a bundle must ask for something
-ONE_EACH, BY_STEP = "one card each", "by step"
+ONE_EACH, BY_STEP = "one GPU each", "by step"
 DENOISERS: dict[str, dict[str, Any]] = {
     # With one call each, no video waits behind another while a card is free.
     ONE_EACH: {"num_replicas": CARDS, "max_ongoing_requests": 1},
@@ -76,7 +76,7 @@ def describe(result: dict[str, Any]) -> str:
         for load, baseline in result["forms"][ONE_EACH].items()
         for form, own in ((form, loads[load]) for form, loads in result["forms"].items())
     ]
-    return f"One run. {measured(result)}\n\n" + table(("load", "cards", "videos", *FIGURES, "planned p95 s"), rows)
+    return f"One run. {measured(result)}\n\n" + table(("load", "GPUs", "videos", *FIGURES, "planned p95 s"), rows)
 
 
 def _serve_and_measure(denoiser: dict[str, Any], options: Any) -> dict[str, dict[str, float]]:

@@ -98,7 +98,7 @@ def comparison(computed: Mapping[str, float]) -> str:
             each = PUBLISHED[name]
             rows.append((group, each.title, each.card, each.by, f"{each.seconds:,g}", f"{computed[name]:,g}", f"{ratio:.2f}"))
     summary = table(("published / computed", "times", "median", "least", "most"), groups)
-    return summary + "\n" + table(("group", "work", "card", "server", "published s", "computed s", "ratio"), rows)
+    return summary + "\n" + table(("group", "work", "GPU", "server", "published s", "computed s", "ratio"), rows)
 
 
 def read_results() -> Results:
@@ -121,7 +121,7 @@ def section(results: Results) -> str:
         works.append((workload.title, *cells(name, "tflop", "moved_gb", "launches", "peak_gb", "working_gb")))
         eager, replayed = (dict(results[name][path]) for path in ("default", "graphs"))
         replays.append((workload.title, *(f"{replayed[figure]:,} ({eager[figure]:,})" for figure in WITH_GRAPHS.values())))
-    counts = table(("video", "size", "seconds", "the card computes", "a lone video", "main memory GB"), times)
+    counts = table(("video", "size", "seconds", "the GPU computes", "a lone video", "RAM GB"), times)
     counts += "\n" + table(("video", "TFLOP", "GB moved", "launches", "peak GB", "working GB"), works)
     counts += "\n" + table(("with CUDA graphs (and without)", *WITH_GRAPHS), replays)
     own = results["aiprod"]["default"]
@@ -130,7 +130,7 @@ def section(results: Results) -> str:
     goals = [
         ("speed", f"{100 * ltx['seconds'] / own['seconds']:.0f} %", "120 to 150 %"),
         ("speed, both with CUDA graphs", f"{100 * with_graphs:.0f} %", "120 to 150 %"),
-        ("speed, if no card waits for its host", f"{100 * ltx['card_seconds'] / own['card_seconds']:.0f} %", "120 to 150 %"),
+        ("speed, if no GPU waits for its host", f"{100 * ltx['card_seconds'] / own['card_seconds']:.0f} %", "120 to 150 %"),
         ("peak memory", f"{100 * own['peak_gb'] / ltx['peak_gb']:.0f} %", "70 %"),
     ]
     return counts + "\n" + table(("AIPROD v2 beside LTX-2.3, at equal steps and passes", "computed", "goal"), goals)

@@ -1,4 +1,4 @@
-"""Write docs/api.md from the OpenAPI document: python -m deployments.api.reference > docs/api.md"""
+"""Write docs/reference/api.md from the OpenAPI document: python -m deployments.api.reference > docs/reference/api.md"""
 
 import json
 import sys
@@ -19,7 +19,7 @@ from deployments.storage.stores import open_storage
 
 HEAD = """# The HTTP API
 
-Generated from the server's OpenAPI document (`GET /openapi.json`) by `python -m deployments.api.reference > docs/api.md`.
+Generated from the server's OpenAPI document (`GET /openapi.json`) by `python -m deployments.api.reference > docs/reference/api.md`.
 
 ## Errors
 
@@ -42,16 +42,16 @@ The URL is `data:…;base64,…`, or `https://…` where the operator lets the s
 
 A field that is null, blank or an empty file counts as not given, and a `seed` of -1 as any seed. But an empty or blank `negative_prompt`
 means none, and `{}` as `projected_guidance` or `audio_guidance` means that object's own defaults. `width` and `height` may replace `size`.
-The fields of SGLang, vLLM-Omni, LiteLLM and OpenRouter are [translated](moving.md#fields). Unknown fields are refused.
+The fields of SGLang, vLLM-Omni, LiteLLM and OpenRouter are [translated](../moving.md#fields). Unknown fields are refused.
 Within the model's limits, a length or size that it cannot make becomes the nearest one, and `warnings` of the answer say so; `strict`
 refuses it instead. `num_frames` is exact, while `seconds` may differ by a frame without a warning: 5 at 16 fps become 81 frames, and the
 answer says `"seconds": "5.0625"`. OpenAI's sizes become the nearest even beyond the limits. Without `size`, or with `auto`, an image
-or video gives its [shape](uploads.md#the-shape-of-the-video).
+or video gives its [shape](../videos/uploads.md#the-shape-of-the-video).
 
 """
 UPLOADS = f"""Uploads have at most {UPLOAD_LIMITS["picture_bytes"] / 1e6:g} MB (images) or {UPLOAD_LIMITS["video_bytes"] / 1e6:g} MB \
 (videos and audio).
-See [uploads](uploads.md) for their other limits, and for the ways to send large files."""
+See [uploads](../videos/uploads.md) for their other limits, and for the ways to send large files."""
 
 
 def make_reference(document: Mapping[str, Any]) -> str:

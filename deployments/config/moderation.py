@@ -31,7 +31,7 @@ class ScorerArgs(BaseModel):
 
 
 class ModerationArgs(BaseModel):
-    """[Moderation](moderation.md) of all jobs. What is left out is not checked.
+    """[Moderation](../operating/moderation.md) of all jobs. What is left out is not checked.
 
     text               scores prompts
     pictures           scores uploaded images and videos, and all frames before they are shown

@@ -270,7 +270,7 @@ def _folder_faults(family: Family, *, at: str) -> Iterator[str]:
         ("prompt_enhancer", family.prompt_enhancer, PRETRAINED_FILES, "a language model, as `hf download` fetches it"),
         ("pose_estimator", family.pose_estimator, PRETRAINED_FILES, "a ViTPose model, as `hf download` fetches it"),
         ("depth_estimator", family.depth_estimator, PRETRAINED_FILES, "a depth estimation model, as `hf download` fetches it"),
-        ("reward", family.reward, VIDEO_REWARD_FILES, "VideoReward, as docs/judging.md describes it"),
+        ("reward", family.reward, VIDEO_REWARD_FILES, "VideoReward, as docs/videos/judging.md describes it"),
         ("loras", family.lora_folder, (), "LoRAs"),
     ):
         if folder is None:

@@ -59,10 +59,12 @@ class CommonArgs(_Strict):
     )
     watermark: str | None = Field(default=None, description="In every frame: visible, invisible, or your own as package.module:factory.")
     acceleration: Literal["none", "regular"] | None = Field(
-        default=None, description="The [acceleration](acceleration.md) of requests that name none; by default `none`, which is exact."
+        default=None,
+        description="The [acceleration](../models/acceleration.md) of requests that name none; by default `none`, which is exact.",
     )
     tiny_decoder: str | None = Field(
-        default=None, description="A file of TAEHV, here or as ORG/NAME/FILE: the [tiny decoder](vae.md#the-tiny-decoder) of Wan or LTX-2."
+        default=None,
+        description="A file of TAEHV, here or as ORG/NAME/FILE: the [tiny decoder](../internals/vae.md#the-tiny-decoder) of Wan or LTX-2.",
     )
     magnitudes: str | None = Field(default=None, description="A file of `aiprod calibrate`, with the tables for step skipping (MagCache).")
     lora_gpu_bytes: int | None = Field(
@@ -71,7 +73,7 @@ class CommonArgs(_Strict):
     lora_host_bytes: int | None = Field(default=None, ge=0, description="Bytes of LoRAs that each process keeps in RAM; default: 4 GB.")
     video_codec: Literal["h264", "h265"] | None = Field(default=None, description="The codec of mp4 files and streams; by default `h264`.")
     video_preset: str | None = Field(
-        default=None, description="The encoder's speed: `auto`, or from `ultrafast` to `veryslow`; see [Encoding](encoding.md)."
+        default=None, description="The encoder's speed: `auto`, or from `ultrafast` to `veryslow`; see [Encoding](../tuning/encoding.md)."
     )
     video_crf: float | None = Field(
         default=None, description="The encoder's quality, from 1 (the best and largest) to 51; by default about 14."
@@ -79,7 +81,7 @@ class CommonArgs(_Strict):
     nvenc: bool | None = Field(default=None, description="Whether a GPU that has a video encoder encodes the files; by default true.")
     shared_stages: Annotated[list[str], AfterValidator(_check_stages)] | None = Field(
         default=None,
-        description="Stages that its application leaves to [shared pools](scaling.md#models-share-a-pool).",
+        description="Stages that its application leaves to [shared pools](../clusters/scaling.md#models-share-a-pool).",
     )
 
 

@@ -1,4 +1,4 @@
-# The miniature on hosts of three pools, without GPUs (docs/hosts.md): two hosts `api`, one `cpu`, and `denoise` with one to spare.
+# The miniature on hosts of three pools, without GPUs (docs/clusters/hosts.md): two hosts `api`, one `cpu`, and `denoise` with one to spare.
 
 proxy_location: EveryNode
 

@@ -1,7 +1,7 @@
 # LTX-2's distilled checkpoint on one GPU with 80 GB: 8 + 3 network calls for a video, without guidance.
 #   aiprod serve --config examples/ltx2/one-80gb.yaml
 # All nine stages share the GPU. Their weights take about 64 GB in float8 (computed); in bfloat16 they would take 113 GB and not fit.
-# One default video in each stage nearly fills the rest, so `batch` is 1. docs/performance.md says when to raise it.
+# One default video in each stage nearly fills the rest, so `batch` is 1. docs/tuning/performance.md says when to raise it.
 
 proxy_location: HeadOnly
 

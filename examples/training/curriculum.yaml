@@ -2,7 +2,7 @@
 #
 # Each phase begins with the weights that the one before has left. Every field of a run's recipe.yaml can stand here, for all phases or for one.
 # `weights` is a folder with a VAE and a text encoder; where it has no denoiser, a new one is trained. To make such a folder, or a whole new
-# model, see docs/own-model.md. The batches are the specification's, and fit one card of 80 GB. They have run at the miniature's size alone.
+# model, see docs/training/own-model.md. The batches are the specification's, and fit one card of 80 GB. They have run at the miniature's size alone.
 name: aiprod-v2
 model: aiprod
 weights: weights/

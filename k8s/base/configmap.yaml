@@ -7,7 +7,7 @@ metadata:
     app.kubernetes.io/part-of: aiprod
 data:
   # The head declares a node dead after four checks without an answer, which is 12 s; by default it is a minute. The node then ends with
-  # all of its replicas, so this is also the longest that a node may stand still (docs/reliability.md).
+  # all of its replicas, so this is also the longest that a node may stand still (docs/internals/reliability.md).
   RAY_health_check_period_ms: "1000"
   RAY_health_check_timeout_ms: "2000"
   RAY_health_check_failure_threshold: "4"

@@ -57,7 +57,7 @@ WORKLOADS = {
     "5b": Workload("Wan 2.2 5B, 50 steps", "wan2.2-5b", LARGE),
     "fastwan": Workload("FastWan 5B, 3 steps", "fastwan2.2-5b", LARGE),
     "a14b": Workload(
-        "Wan 2.2 A14B from a picture, 4 steps with a LoRA",
+        "Wan 2.2 A14B image-to-video, 4 steps with a LoRA",
         "wan2.2-i2v",
         {**SMALL, "num_inference_steps": 4, "guidance_scale": 1.0, "guidance_scale_2": 1.0, "loras": [{"name": LORA}]},
     ),

@@ -30,7 +30,7 @@ from tests.support.tiny_models import write_model
 pytestmark = pytest.mark.hosts
 
 K8S = OVERLAYS.parent
-PAGE = K8S.parent / "docs/kubernetes.md"
+PAGE = K8S.parent / "docs/clusters/kubernetes.md"
 KEYS = ("PGPASSWORD", "REDIS_PASSWORD", "AIPROD_PEPPER", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
 PROMETHEUS = ("monitoring.coreos.com", "PodMonitor", "PrometheusRule")
 FAILED = {"api": {"status": "DEPLOY_FAILED", "message": "Traceback (most recent call last):\nConfigError: no such folder"}}
@@ -406,7 +406,7 @@ def test_fields_of_others_are_taken_over_only_by_force(kuberay: StandInKubeRay) 
 
 
 def test_the_rights_that_the_page_lists_suffice_without_those_to_secrets_and_events(serving: StandInKubeRay, kubelet, steps) -> None:
-    assert "docs/kubernetes.md lists the rights" in fails(ask(serving, "status", "--context", "limited"))
+    assert "docs/clusters/kubernetes.md lists the rights" in fails(ask(serving, "status", "--context", "limited"))
     allow(serving, "get,create,patch rayservices", "list,patch rayclusters", "list pods", "get pods/log", "get,create pods/exec")
     assert "serves what was applied" in succeeds(apply(serving, service(), "--wait", "--context", "limited"))
     for command in (["status"], ["logs", "head"], ["drain"]):

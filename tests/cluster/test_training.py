@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.hosts, pytest.mark.timeout(1800)]
 
 ENVIRONMENT = ONE_MACHINE | {
     "RAY_ADDRESS": "head:6379",
-    **dict(re.findall(r"(RAY_grpc\w+)=(\d+)", (ROOT / "docs/training-workers.md").read_text())),
+    **dict(re.findall(r"(RAY_grpc\w+)=(\d+)", (ROOT / "docs/training/long-runs.md").read_text())),
     "RAY_AUTH_MODE": "disabled",
     "RAY_USAGE_STATS_ENABLED": "0",
     "XDG_CACHE_HOME": "/mnt/cache",

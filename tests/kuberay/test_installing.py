@@ -53,7 +53,7 @@ def test_a_start_that_fails_for_a_volume_of_root_says_so_and_succeeds_when_appli
     status = ordinary.succeed("status").stdout
     assert status.startswith("failed: ") and len(status.splitlines()) <= SCREEN and "Traceback" not in status + failed.stderr
 
-    page = (ROOT / "docs/kubernetes.md").read_text().partition("### A volume that belongs to root")[2]
+    page = (ROOT / "docs/clusters/kubernetes.md").read_text().partition("### A volume that belongs to root")[2]
     commands = re.search(r"```sh\n(.*?)```", page, re.DOTALL)[1]
     assert f"{IMAGE}:{TAG}" in commands
     subprocess.run(["sh", "-ec", commands], check=True, stdin=subprocess.DEVNULL, timeout=PATIENCE)

@@ -8,7 +8,7 @@ from aiprod_components.errors import CheckpointError
 
 MODULAR_INDEX = "modular_model_index.json"
 BLOCKS = "_blocks_class_name"
-ELSEWHERE = "run it on another server behind AIPROD (docs/other-engines.md)"
+ELSEWHERE = "run it on another server behind AIPROD (docs/models/other-engines.md)"
 GUIDE = '(ARCHITECTURE.md, "What to edit")'
 MOST_QUOTED = 80  # characters of a name
 

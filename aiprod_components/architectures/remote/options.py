@@ -46,5 +46,5 @@ class RemoteOptions(Options):
     defaults: Annotated[VideoDefaults | None, Field(description="size, num_frames and fps of requests that name none.")] = None
     dialect: Annotated[
         Dialect | None,
-        Field(description="Fields to [add, rename or omit](other-engines.md#dialects) in the requests to its server."),
+        Field(description="Fields to [add, rename or omit](../models/other-engines.md#dialects) in the requests to its server."),
     ] = None

@@ -54,7 +54,7 @@ best of the four, which no choice can exceed.
 | {clips} | {any:.1%} | {by_error:.1%} | {chosen:.1%} | {best:.1%} |""",
     "distances": """### Distances on the reward model's features
 
-From the true clips of the same scenes; 0 is equal. These are not FVD and LPIPS ([judging.md](judging.md#two-folders-of-videos)). The
+From the true clips of the same scenes; 0 is equal. These are not FVD and LPIPS ([judging.md](videos/judging.md#two-folders-of-videos)). The
 same network chooses the best of 4, so that row is no independent evidence for the choice.
 
 | videos | clips | Fréchet | perceptual |
@@ -70,7 +70,7 @@ are compared with the true 128x128 render. Better means a higher PSNR and a high
 | {clips} | {better_than_bicubic:.1%} | {psnr:.2f} dB | {psnr_bicubic:.2f} dB |""",
     "image_to_video": """### Image to video (goals: ≥ 30 dB, ≥ 90 %)
 
-| clips | PSNR of the first frame against the picture | motion right |
+| clips | PSNR of the first frame against the image | motion right |
 | --- | --- | --- |
 | {clips} | {first_frame_psnr:.2f} dB | {motion_right:.1%} |""",
     "keyframes": """### Keyframes (goal: ≥ 28 dB where they are pinned)
@@ -128,9 +128,9 @@ Videos of {frames} frames in three chunks: the change between frames at the two 
 | sounds | SSIM of their log-mel spectrograms |
 | --- | --- |
 | {clips} | {mel_ssim:.4f} |""",
-    "sound": """### Sound in time (goal: ≥ 90 % of bounces within a frame)
+    "sound": """### Audio in time (goal: ≥ 90 % of bounces within a frame)
 
-Things that bounce: the moments at which the judge sees them touch the floor, against the clicks in the sound. A frame lasts 62 ms.
+Things that bounce: the moments at which the judge sees them touch the floor, against the clicks in the audio. A frame lasts 62 ms.
 
 | a bounce is | clips | bounces | within a frame | median error in frames |
 | --- | --- | --- | --- | --- |

@@ -1,4 +1,4 @@
-"""The settings in which the networks of a new model depart from the specification. `docs/own-model.md` has the reasons."""
+"""The settings in which the networks of a new model depart from the specification. `docs/training/own-model.md` has the reasons."""
 
 from dataclasses import replace
 

@@ -38,7 +38,7 @@ spec:
       scrapeTimeout: 10s
     - port: serve
       path: /metrics
-      # A key of the scope `metrics`: docs/telemetry.md says how to create the Secret.
+      # A key of the scope `metrics`: docs/operating/telemetry.md says how to create the Secret.
       authorization:
         type: Bearer
         credentials: {name: aiprod-metrics, key: key}

@@ -158,7 +158,7 @@ spec:
         - {name: tmp, emptyDir: {}}
         - {name: run, emptyDir: {}}
 ---
-# The bucket `aiprod`: uploads, step cache, finished videos.
+# The bucket `aiprod`: uploads, result cache, finished videos.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

@@ -21,10 +21,10 @@ spec:
     #   ltx2.optical_flow: 1 on h100-part2, 0% busy
     #   left out: 2 of l4, which would add little
     # memory of ltx2: sized for 1920x1088x121
-    # 2,474 videos an hour, using 96% of the cards; $31.60 an hour, $12.77 for 1,000 videos
+    # 2,474 videos an hour, using 96% of the GPUs; $31.60 an hour, $12.77 for 1,000 videos
     # bottleneck: ltx2.denoiser; encoding takes 7.8 cores
-    # not chosen: shared processes; 2,441 videos an hour, using 98% of the cards; $31.60 an hour, $12.94 for 1,000 videos
-    # times: computed from the cards' data sheets, not measured
+    # not chosen: shared processes; 2,441 videos an hour, using 98% of the GPUs; $31.60 an hour, $12.94 for 1,000 videos
+    # times: computed from the GPUs' data sheets, not measured
 
     proxy_location: EveryNode
     http_options: {host: 0.0.0.0, port: 8000, keep_alive_timeout_s: 620}

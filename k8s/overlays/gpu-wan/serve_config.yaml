@@ -8,10 +8,10 @@
 #   wan.optical_flow: 1 on h100, 0% busy
 #   left out: 2 of l4, which would add little
 # memory of wan: sized for 1280x720x81
-# 115 videos an hour, using 98% of the cards; $31.60 an hour, $275.51 for 1,000 videos
+# 115 videos an hour, using 98% of the GPUs; $31.60 an hour, $275.51 for 1,000 videos
 # bottleneck: wan.denoiser; encoding takes 0.1 cores
-# not chosen: shared processes; 115 videos an hour, using 98% of the cards; $31.60 an hour, $275.51 for 1,000 videos
-# times: computed from the cards' data sheets, not measured
+# not chosen: shared processes; 115 videos an hour, using 98% of the GPUs; $31.60 an hour, $275.51 for 1,000 videos
+# times: computed from the GPUs' data sheets, not measured
 
 proxy_location: EveryNode
 http_options: {host: 0.0.0.0, port: 8000, keep_alive_timeout_s: 620}

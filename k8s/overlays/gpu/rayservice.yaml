@@ -20,10 +20,10 @@ spec:
     #   aiprod.vae_decoder: 7 on h100, 11% busy
     #   aiprod.optical_flow: 1 on l4, 0% busy
     # memory of aiprod: sized for 1280x704x121
-    # 10,773 videos an hour, using 99% of the cards; $33.20 an hour, $3.08 for 1,000 videos
+    # 10,773 videos an hour, using 99% of the GPUs; $33.20 an hour, $3.08 for 1,000 videos
     # bottleneck: aiprod.denoiser; encoding takes 6.8 cores
-    # not chosen: shared processes; 10,544 videos an hour, using 98% of the cards; $31.60 an hour, $3.00 for 1,000 videos
-    # times: computed from the cards' data sheets, not measured
+    # not chosen: shared processes; 10,544 videos an hour, using 98% of the GPUs; $31.60 an hour, $3.00 for 1,000 videos
+    # times: computed from the GPUs' data sheets, not measured
 
     proxy_location: EveryNode
     http_options: {host: 0.0.0.0, port: 8000, keep_alive_timeout_s: 620}

@@ -168,12 +168,12 @@ def test_offloaded_weights_need_main_memory(cards: Cards, monkeypatch: pytest.Mo
     cards(85)
     monkeypatch.setattr("sys.executable", "false")
     monkeypatch.setattr(main_memory, "total_bytes", lambda: 0.99 * weights)
-    with pytest.raises(ServerError, match=r"main memory.*precision: float8.*wan"):
+    with pytest.raises(ServerError, match=r"RAM.*precision: float8.*wan"):
         check_memory(ServeConfig(config), [family])
     for share, count in ((100, 0), (1.01, 1)):  # no room for pinned blocks
         monkeypatch.setattr(main_memory, "total_bytes", lambda share=share: share * weights)
         with warning_of_memory(ServeConfig(config), [family], check_memory(ServeConfig(config), [family]) or H100, warnings.append):
-            assert len(warnings) == count and all("of main memory" in each for each in warnings)
+            assert len(warnings) == count and all("of RAM" in each for each in warnings)
 
 
 @pytest.mark.parametrize(("replicas", "warns"), [(2, False), (3, True)])
@@ -185,7 +185,7 @@ def test_each_replica_reads_its_own_weights_while_it_loads(replicas: int, warns:
     monkeypatch.setattr(main_memory, "total_bytes", lambda: 3 * largest)
     warnings = list[str]()
     with warning_of_memory(ServeConfig(config), [MINIATURE], H100, warnings.append):
-        assert [mentions(each, "load together ... main memory") for each in warnings] == [True] * warns
+        assert [mentions(each, "load together ... RAM") for each in warnings] == [True] * warns
 
 
 def test_the_other_ranks_of_a_shared_group_hold_its_heavy_stages_together_and_no_encoder():

@@ -1,4 +1,4 @@
-"""Every block of the manual runs in some test, or says why not; docs/developing.md has the markers."""
+"""Every block of the manual runs in some test, or says why not; docs/internals/developing.md has the markers."""
 
 import re
 

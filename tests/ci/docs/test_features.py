@@ -35,14 +35,14 @@ EXPECTED = [
 @pytest.fixture(scope="module")
 def cells() -> dict[str, dict[str, str]]:
     """Read the page's first table: model -> feature -> cell."""
-    table = next(part for part in TEXTS[ROOT / "docs/features.md"].split("\n\n") if part.startswith("| model |"))
+    table = next(part for part in TEXTS[ROOT / "docs/reference/features.md"].split("\n\n") if part.startswith("| model |"))
     head, _, *rows = (line.strip("| ").split(" | ") for line in table.splitlines())
     return {model: dict(zip(head, row, strict=True)) for row in rows for model in row[0].split(", ")}
 
 
 @pytest.mark.parametrize(("model", "feature", "cell", "page"), EXPECTED)
 def test_a_cell_agrees_with_the_manual(cells: dict[str, dict[str, str]], model: str, feature: str, cell: str, page: str) -> None:
-    assert cells[model][feature] == cell, f"docs/{page} says otherwise"
+    assert cells[model][feature] == cell, f"{page} says otherwise"
 
 
 def test_every_short_name_has_a_row(cells: dict[str, dict[str, str]]) -> None:

@@ -6,7 +6,7 @@ import pytest
 
 import aiprod
 from docs import generate
-from tests.support.docs.pages import PAGES, ROOT
+from tests.support.docs.pages import PAGES, ROOT, TEXTS
 
 SOURCES = (
     "aiprod",
@@ -26,7 +26,7 @@ NOT_VARIABLES = {"AIPROD_LORAS"}  # a type of ComfyUI's sockets
 
 @pytest.mark.parametrize("page", generate.PAGES)
 def test_a_reference_is_current(page):
-    assert (ROOT / "docs" / page).read_text(encoding="utf-8") == generate.render(page), "run: python docs/generate.py"
+    assert (generate.REFERENCE / page).read_text(encoding="utf-8") == generate.render(page), "run: python docs/generate.py"
 
 
 def test_the_reference_has_exactly_the_variables_of_the_source():
@@ -41,5 +41,18 @@ def test_the_page_of_the_python_api_lists_its_public_names():
 
 
 def test_the_index_links_every_page():
-    linked = set(re.findall(r"\]\(([\w-]+\.md)", PAGES["manual"]))
-    assert linked == {page.name for page in (ROOT / "docs").glob("*.md")} - {"manual.md"}
+    linked = {ROOT / "docs" / page for page in re.findall(r"\]\((\w[\w/-]+\.md)", PAGES["manual"])}
+    assert linked == TEXTS.keys() - {ROOT / "README.md", ROOT / "docs/manual.md"}
+
+
+def test_no_two_pages_have_one_name():
+    """The tests of the manual select pages by their names."""
+    assert len({page.stem for page in TEXTS}) == len(TEXTS)
+
+
+def test_the_pages_that_source_and_released_configs_name_exist():
+    folders = [*SOURCES, "examples", "tests/promises/released"]
+    files = [file for folder in folders for ending in ("py", "yaml", "env") for file in (ROOT / folder).rglob(f"*.{ending}")]
+    named = {page for file in files for page in re.findall(r"\bdocs/[\w/-]+\.md", file.read_text(encoding="utf-8"))}
+    assert len(named) > 20
+    assert {page for page in named if not (ROOT / page).exists()} == set()

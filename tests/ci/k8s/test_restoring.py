@@ -1,4 +1,4 @@
-"""The commands of docs/restoring.md carry keys and unfinished jobs to another PostgreSQL database."""
+"""The commands of docs/clusters/restoring.md carry keys and unfinished jobs to another PostgreSQL database."""
 
 import os
 import re
@@ -21,7 +21,7 @@ def test_a_restored_database_knows_its_keys_and_requeues_the_job_that_was_runnin
         )
 
     def run(program, url):
-        (command,) = re.findall(rf"{program} --.*", (ROOT / "docs/restoring.md").read_text())
+        (command,) = re.findall(rf"{program} --.*", (ROOT / "docs/clusters/restoring.md").read_text())
         variables = {
             "DATABASE": url.replace("+psycopg", ""),
             "PATH": f"{find_programs()}:{os.environ['PATH']}",

@@ -51,7 +51,7 @@ def test_an_example_is_accepted(example: str, version: str, folder_of: FolderOf,
 
 
 def test_the_ranks_of_the_manual_are_accepted(folder_of: FolderOf, tmp_path: Path) -> None:
-    (shown,) = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/ltx2.md").read_text(), re.DOTALL)
+    (shown,) = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/models/ltx2.md").read_text(), re.DOTALL)
     (denoiser,) = yaml.safe_load(shown)
     assert len(denoiser["placement_group_bundles"]) == 2
     config = with_weights(yaml.safe_load(EXAMPLES["eight-h100"].read_text()), folder_of("2.3"))

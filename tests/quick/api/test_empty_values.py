@@ -130,7 +130,7 @@ def test_a_text_that_is_connected_in_comfyui_replaces_the_models_negative_prompt
 @pytest.mark.parametrize("fields", [{}, dict.fromkeys(EMPTY)], ids=["left out", "null"])
 def test_without_them_the_model_has_its_own(fields: dict[str, None], server: Server) -> None:
     negative, projected, audio = values_of(stored(server, post(server, json={"prompt": PROMPT, **fields})))
-    assert len(negative) > 100 and projected is None and audio.scale == 7  # docs/ltx2.md
+    assert len(negative) > 100 and projected is None and audio.scale == 7  # docs/models/ltx2.md
 
 
 def test_a_request_without_these_fields_takes_them_as_not_given(server: Server) -> None:

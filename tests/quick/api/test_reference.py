@@ -1,4 +1,4 @@
-"""What the server says of itself: its OpenAPI document, and docs/api.md, which is written from that"""
+"""What the server says of itself: its OpenAPI document, and docs/reference/api.md, which is written from that"""
 
 import json
 from pathlib import Path
@@ -15,12 +15,12 @@ from deployments.service.catalogue_documents import ModelList, VideoPlan
 from testbed.servers.api import Api
 from tests.support.api.asking import made
 
-PAGE = Path(__file__).parents[3] / "docs/api.md"
+PAGE = Path(__file__).parents[3] / "docs/reference/api.md"
 
 
 def test_the_page_is_written_from_the_document() -> None:
     assert PAGE.read_text(encoding="utf-8") == make_reference(describe_miniature()), (
-        "run: python -m deployments.api.reference > docs/api.md"
+        "run: python -m deployments.api.reference > docs/reference/api.md"
     )
 
 

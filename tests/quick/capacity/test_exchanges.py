@@ -1,4 +1,4 @@
-"""The planner divides a step as the ranks do, with each value of `parallel`. The cases are those of docs/performance.md."""
+"""The planner divides a step as the ranks do, with each value of `parallel`. The cases are those of docs/tuning/performance.md."""
 
 import pytest
 

@@ -82,7 +82,7 @@ def test_a_card_of_unknown_speed_gets_a_layout_and_no_figures():
     [
         ("8GB", {}, "it.text_encoder ... 11.0 GB ... 8 GB"),
         ("L4", {"form": "pools"}, "29.0 GB ... 1 × 23.6 GB"),
-        ("L4", {"machine": Machine(main_memory=16e9)}, "29.0 GB ... 16.0 GB of main memory"),
+        ("L4", {"machine": Machine(main_memory=16e9)}, "29.0 GB ... 16.0 GB of RAM"),
     ],
 )
 def test_a_refusal_names_the_memory(gpus, options, said):
@@ -108,7 +108,7 @@ def test_weights_move_before_they_are_narrowed_or_offloaded(gpus, main_memory, o
 
 def test_cards_stay_idle_whose_offloaded_weights_have_no_main_memory():
     layout = planned(recorded("ltx2.3"), "16GB:8", form="shared", machine=Machine(main_memory=300e9))
-    assert layout.deployments[0].count == 2 and "main memory" in layout.limit
+    assert layout.deployments[0].count == 2 and "RAM" in layout.limit
 
 
 def test_three_wans_share_their_equal_stages_and_exchange_their_cards():

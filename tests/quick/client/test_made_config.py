@@ -34,7 +34,7 @@ def test_weights_that_fit_in_no_way_are_refused() -> None:
 
 
 def test_apple_s_gpu_has_no_other_memory_to_move_weights_to() -> None:
-    assert "idle weights wait in main memory" in make_config(recorded("ltx2.3"), [H100]).summary
+    assert "idle weights wait in RAM" in make_config(recorded("ltx2.3"), [H100]).summary
     with pytest.raises(ServerError, match="too small"):
         make_config(recorded("ltx2.3"), [CardKind("Apple M3 Ultra", 85)])
 

@@ -1,4 +1,4 @@
-"""docs/training.md leads from real film to a LoRA that a running server uses."""
+"""docs/training/training.md leads from real film to a LoRA that a running server uses."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The further commands of docs/own-model.md, on a few small clips and with a tiny text encoder."""
+"""The further commands of docs/training/own-model.md, on a few small clips and with a tiny text encoder."""
 
 import pytest
 

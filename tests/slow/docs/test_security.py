@@ -1,4 +1,4 @@
-"""The commands of docs/security.md, on a server with API keys."""
+"""The commands of docs/operating/security.md, on a server with API keys."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The miniature starts in each way that docs/operations.md shows."""
+"""The miniature starts in each way that docs/operating/operations.md shows."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""All of docs/videos.md works as typed, against a plain `aiprod serve`."""
+"""All of docs/videos/videos.md works as typed, against a plain `aiprod serve`."""
 
 import pytest
 

@@ -1,4 +1,7 @@
-"""The faults of docs/reliability.md. Each strikes while a draft is computed, repairs what it broke, and returns when jobs flow again."""
+"""The faults of docs/internals/reliability.md.
+
+Each strikes while a draft is computed, repairs what it broke, and returns when jobs flow again.
+"""
 
 import random
 import time

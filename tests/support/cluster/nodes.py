@@ -1,4 +1,4 @@
-"""examples/hosts -> a Ray cluster on hosts of the network, set up as docs/hosts.md says, with the variables that KubeRay adds"""
+"""examples/hosts -> a Ray cluster on hosts of the network, set up as docs/clusters/hosts.md says, with the variables that KubeRay adds"""
 
 import re
 from collections import defaultdict
@@ -27,8 +27,8 @@ def example_environment():
 
 
 def documented(host):
-    """Return the lines and commands that the tables of docs/hosts.md give for a host."""
-    return re.findall(rf"^\| {host} \| `([^`]* [^`]*)`", (ROOT / "docs/hosts.md").read_text(), re.MULTILINE)
+    """Return the lines and commands that the tables of docs/clusters/hosts.md give for a host."""
+    return re.findall(rf"^\| {host} \| `([^`]* [^`]*)`", (ROOT / "docs/clusters/hosts.md").read_text(), re.MULTILINE)
 
 
 def unit_script():

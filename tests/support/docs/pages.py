@@ -8,14 +8,16 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[3]
 GENERATED = re.compile(r"\A# .*\n\n(Generated|Written) ")
-TEXTS = {path: path.read_text(encoding="utf-8") for path in (ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md")))}
+FORWARDS = re.compile(r"\A# .*\n\nThis page is at ")
+FILES = {path: path.read_text(encoding="utf-8") for path in (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")))}
+TEXTS = {path: text for path, text in FILES.items() if not FORWARDS.match(text)}
 PAGES = {path.stem: text for path, text in TEXTS.items() if not GENERATED.match(text)}
 ASSIGNMENT = re.compile(r"[A-Z_]+=")
 FENCED = re.compile(
     r"^(?: *<!-- (?P<marker>[^\n]*) -->\n)? *```(?P<language>\w*)\n(?P<code>.*?)^ *```",
     re.MULTILINE | re.DOTALL,
 )
-# The comment on the line before a block; docs/developing.md describes each form.
+# The comment on the line before a block; docs/internals/developing.md describes each form.
 MARKER = re.compile(
     r"not run: (?P<skipped>(?:`[^`]+` (?:and )?)*)needs? (?P<need>.+)"
     r"|run by (?P<test>tests/\S+\.py::test_\w+)"

@@ -11,7 +11,7 @@ from aiprod_capacity.pools import LABEL as POOL
 from deployments.head.unplaced import matches
 from tests.support.k8s.manifests import Document, cluster, deployments, groups, of_kind, pod_templates
 
-# What is in the Secret `aiprod`, by docs/kubernetes.md.
+# What is in the Secret `aiprod`, by docs/clusters/kubernetes.md.
 SECRET_KEYS = {
     "HF_TOKEN",
     "GOOGLE_SERVICE_ACCOUNT_KEY",
