@@ -6,7 +6,7 @@ from urllib.parse import quote
 
 from aiprod_cli.k8s.api_server import ApiServer, Object
 from aiprod_cli.k8s.pods import WEIGHTS_LABEL
-from aiprod_cli.k8s.service import parse_pod
+from aiprod_cli.k8s.service import WAITS, parse_pod
 
 
 @dataclass(frozen=True)
@@ -21,6 +21,11 @@ class Companions:
     problems: Mapping[str, str] = field(default_factory=dict[str, str])
     downloads: Sequence[str] = ()
     failed_jobs: Mapping[str, str] = field(default_factory=dict[str, str])
+
+    @property
+    def is_downloading(self) -> bool:
+        """Whether a download is under way. One whose pod cannot start never fails by itself."""
+        return any(not self.problems.get(job, "").startswith(WAITS) for job in self.downloads)
 
 
 def jobs_path(namespace: str) -> str:

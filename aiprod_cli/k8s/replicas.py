@@ -1,13 +1,14 @@
-"""a cluster's head -> where Serve's replicas run, and how many calls its proxies answer
+"""a cluster's head -> where Serve's replicas run, how many calls its proxies answer, and whether Ray has its state
 
-KubeRay's status has neither. Only the cluster's own pods reach its ports, so a program in the head asks. That needs nothing but Python, and
-so works in the image of any release.
+KubeRay's status has none of that. Only the cluster's own pods reach its ports, so a program in the head asks.
+That needs nothing but Python, and so works in the image of any release.
 """
 
 import json
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
+from enum import Enum
 
 from aiprod_cli.k8s.api_server import ApiServer, KubernetesError
 from aiprod_cli.k8s.causes import cause_in
@@ -24,6 +25,24 @@ for url in sys.argv[1:]:
     print(opener.open(url, timeout=20).read().decode())
 """
 APPLICATIONS = "http://127.0.0.1:8265/api/serve/applications/"
+WORKER = "http://127.0.0.1:8265/api/v0/workers?filter_keys=worker_id&filter_predicates=%3D&filter_values="
+# Ray writes a worker's record to Redis when it starts, and reads it from there. So that of Serve's controller is as old as the state.
+ASK_STATE = f"""
+import json, os, urllib.request
+opener = urllib.request.build_opener(urllib.request.ProxyHandler({{}}))
+opener.addheaders = [("Authorization", "Bearer " + os.environ.get("RAY_AUTH_TOKEN", ""))]
+state = "down"
+try:
+    serve = json.load(opener.open("{APPLICATIONS}", timeout=20))
+    if serve["applications"]:
+        state = "whole"
+        workers = json.load(opener.open("{WORKER}" + serve["controller_info"]["worker_id"], timeout=20))["data"]["result"]
+        if not workers["result"] and workers["num_after_truncation"] == workers["total"]:
+            state = "forgotten"
+except OSError:
+    pass
+print(state)
+"""
 METRICS_PORT = 8080
 OPEN_CALLS = re.compile(r"^ray_serve_num_ongoing_(?:http|grpc)_requests\{.*\} (\S+)$", re.MULTILINE)
 
@@ -44,6 +63,22 @@ class Replica:
     @property
     def is_of_api(self) -> bool:
         return self.deployment in (INGRESS, DISPATCHER)
+
+
+class HeadState(Enum):
+    WHOLE = "whole"
+    FORGOTTEN = "forgotten"  # its applications run, but Redis has lost their records
+    DOWN = "down"  # Serve does not answer, or has no application
+
+
+def read_head_state(server: ApiServer, service: Service, cluster: Cluster) -> HeadState:
+    """Raises KubernetesError if the head cannot be asked, which says nothing about its state."""
+    try:
+        said = "".join(run_in_head(server, service, cluster.name, ["python", "-Ic", ASK_STATE], seconds=ANSWER_SECONDS))
+        return HeadState(said.strip())
+    except (KubernetesError, ValueError) as error:
+        cause = str(error).replace(ASK_STATE, "…")
+        raise KubernetesError(f"the head of cluster {cluster.name} cannot be asked for its state: {cause}") from error
 
 
 def read_replicas(server: ApiServer, service: Service, cluster: Cluster) -> list[Replica]:

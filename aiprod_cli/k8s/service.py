@@ -31,6 +31,7 @@ TAKES_CALLS = "ray.io/serve"  # KubeRay gives every worker this label, by which 
 GATE = {"name": "aiprod-handover"}  # a scheduling gate, which keeps a cluster's new pods from taking cards
 STARTING = ("ContainerCreating", "PodInitializing")
 AFTERWORD = re.compile(r"\.? (no new claims to deallocate|preemption: ).*", re.DOTALL)  # of the scheduler
+WAITS = "waits:"  # begins the problem of a pod that cannot start
 LATE = timedelta(minutes=1)
 SIZES = ("replicas", "minReplicas", "maxReplicas", "tolerations")  # KubeRay starts no cluster for these
 UNITS = {GPU: 1, "memory": 1, "cpu": 1000}  # of the resources that are counted, in Kubernetes' own
@@ -97,7 +98,7 @@ class Pod:
             return None
         if self.ended:
             return "; ".join(f"container {name} has ended: {why}" for name, why in self.ended.items())
-        return None if self.waits_for in (None, *STARTING) else f"waits: {AFTERWORD.sub('', self.waits_for)}"
+        return None if self.waits_for in (None, *STARTING) else f"{WAITS} {AFTERWORD.sub('', self.waits_for)}"
 
     def shares_nodes_with(self, other: "Pod") -> bool:
         return self.pool == other.pool or self.placement == other.placement

@@ -2,7 +2,8 @@
 
 1. A head whose autoscaler has ended is replaced, pods with cards get no calls, and a deleted pod that has not started ends at once.
 2. Changed variables start a new cluster, and reach no other.
-3. An upgrade to what the active cluster runs already is ended. That is how going back looks to KubeRay.
+3. An upgrade to what the active cluster runs already is ended. That is how a rollback looks to KubeRay.
+   So is one whose broken head keeps KubeRay from taking up a later change.
 4. One cluster is favoured: the pending one from when it has proven itself until it fails, else the active one.
    The others hand it the cards that it waits for, and those that were replaced or given up are removed.
 5. An active cluster that has lost Ray's state is replaced.
@@ -16,10 +17,11 @@ from dataclasses import replace
 from time import sleep
 from typing import NoReturn
 
-from aiprod_cli.k8s import clusters, lost_state
+from aiprod_cli.k8s import clusters
 from aiprod_cli.k8s.api_server import ApiServer, KubernetesError
 from aiprod_cli.k8s.companions import read_companions
 from aiprod_cli.k8s.handover import has_proven_itself
+from aiprod_cli.k8s.lost_state import ASK_SECONDS, StateWatch
 from aiprod_cli.k8s.replicas import read_replicas
 from aiprod_cli.k8s.service import HEAD, Cluster, Pod, Resources, Service, find_service, read_node
 from aiprod_cli.k8s.variables import CONFIG_MAP, Variables, note_first_digests
@@ -27,8 +29,8 @@ from aiprod_cli.k8s.watching import watch_service
 from aiprod_cli.k8s.yielding import Spell, Yielding
 
 POLL_SECONDS = 3.0  # while something is under way; Kubernetes announces nothing of jobs and replicas
-IDLE_SECONDS = 300.0
 APPLY_SECONDS = 10.0  # by which a ConfigMap may be ahead of the RayService that is applied with it
+UNOBSERVED_SECONDS = 60.0  # KubeRay takes up a change within seconds, unless its pending cluster has no head that answers
 
 
 class Supervisor:
@@ -39,7 +41,8 @@ class Supervisor:
         self._say = say
         self._faults: dict[str, str] = {}
         self._changed_variables = Spell()
-        self._without_applications = Spell()
+        self._unobserved = Spell()
+        self._state_watches: dict[str, StateWatch] = {}  # of the active cluster
         self._nodes: dict[str, Resources | None] = {}
         self._is_downloading = False
         self.is_idle = False  # whether nothing is to do until an object changes
@@ -55,7 +58,7 @@ class Supervisor:
                 on_round()
             sleep(POLL_SECONDS)
             if self.is_idle:
-                changed.wait(IDLE_SECONDS)
+                changed.wait(ASK_SECONDS)
 
     def look(self) -> None:
         """Take the next steps. Raises KubernetesError if the service cannot be read."""
@@ -69,11 +72,16 @@ class Supervisor:
         with self._trying("variables"):
             self._follow_variables(service)
         with self._trying("Ray's state"):
-            self._replace_lost(service)
+            self._watch_state(service)
         active, pending = service.active, service.pending
         if active and pending and pending.digest and pending.digest == active.digest:
             if clusters.give_up_pending(self._server, service, pending):
                 self._say(f"the upgrade is ended: cluster {active.name} runs what was applied")
+            return
+        is_unobserved = pending is not None and service.observed_generation < service.generation
+        if self._unobserved.seconds(is_unobserved) >= UNOBSERVED_SECONDS and pending:
+            if clusters.give_up_pending(self._server, service, pending):
+                self._say(f"cluster {pending.name} is given up: it keeps KubeRay from taking up a later change")
             return
         favoured = pending if pending and (active is None or self._is_promising(service, pending)) else active
         if favoured is None:
@@ -113,19 +121,13 @@ class Supervisor:
             for line in variables.copy_for(cluster):
                 self._say(line)
 
-    def _replace_lost(self, service: Service) -> None:
-        seconds = self._without_applications.seconds(lost_state.seems_lost(service))
+    def _watch_state(self, service: Service) -> None:
         if (active := service.active) is None:
             return
-        if active.is_lost and active.applications:
-            clusters.note_loss(self._server, service, active, is_lost=False)
-        elif seconds >= lost_state.LOST_SECONDS:
-            if not active.is_lost:
-                clusters.note_loss(self._server, service, active, is_lost=True)
-                self._say(f"cluster {active.name} has lost Ray's state: its head has had no application for {seconds:.0f} s")
-            if lost_state.start_replacement(self._server, service):
-                self._say(f"cluster {active.name} is replaced")
-            self._without_applications.seconds(False)
+        self._state_watches = {active.name: self._state_watches.get(active.name) or StateWatch(self._server, say=self._say)}
+        watch = self._state_watches[active.name]
+        watch.step(service, active)
+        self.is_idle &= not watch.is_in_doubt
 
     def _read_nodes(self, service: Service, others: Sequence[Cluster]) -> dict[str, Resources]:
         """Return the resources of the nodes that these clusters could make room on. Each is read once."""
@@ -139,7 +141,7 @@ class Supervisor:
             self._promising = None
         elif self._promising != pending.name:
             companions = read_companions(self._server, namespace=service.namespace, download=service.download or "")
-            self._is_downloading = bool(companions.downloads)
+            self._is_downloading = companions.is_downloading
             if has_proven_itself(pending, service.pods_in(pending)):
                 if companions.failed_jobs:  # Kubernetes deletes the Job after an hour
                     clusters.note_hopeless(self._server, service, pending)

@@ -7,6 +7,7 @@ from typing import Literal
 from aiprod_cli.k8s.causes import cause_in
 from aiprod_cli.k8s.companions import Companions
 from aiprod_cli.k8s.service import DEADLINE, FAILING, HEAD, Cluster, Event, Service
+from deployments.config.defaults import DISPATCHER, INGRESS
 
 REFUSED = "UpdateDeployments fail: 400"  # in KubeRay's Event; with other statuses the head is still starting
 # Reasons of warnings that every start and end has, or that a pod's own status says better.
@@ -15,7 +16,7 @@ ROUTINE = (
     *("FailedToUpdateServeApplications", "FailedToGetServeApplicationStatus", "FailedToUpdateHeadPodServeLabel"),
 )
 DRAINED = "; it claims no more jobs, so videos wait for stages that have not loaded"
-LOST = "has lost Ray's state, as after Redis has lost its data, and its API is down"
+LOST = "has lost Ray's state, as after the loss of Redis' data or of its head's node, and its API is down"
 REPLACE_BY_HAND = "the supervisor replaces it at most three times a day; beyond that, delete the RayService and apply again"
 NO_COMPANIONS = Companions()
 
@@ -83,6 +84,8 @@ def _refusal(service: Service, warnings: Sequence[Event], *, stale: Service | No
 
 def _obstacles(service: Service, cluster: Cluster) -> Iterator[str]:
     """Name what a cluster waits for: its pods, or else its deployments."""
+    # It is given no GPU before its API runs, so that comes first.
+    yield from (str(state) for state in cluster.states() if state.deployment in (INGRESS, DISPATCHER) and state.status != "HEALTHY")
     waiting = [pod for pod in service.pods_in(cluster) if not (pod.is_ending or pod.is_gated) and (pod.problem or not pod.has_started)]
     for pod in waiting:
         yield f"a pod of {pod.pool} {pod.problem or f'has not started on node {pod.node}'}"

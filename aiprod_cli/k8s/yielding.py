@@ -31,6 +31,9 @@ class Spell:
             self._began = monotonic()
         return monotonic() - self._began
 
+    def restart(self) -> None:
+        self._began = monotonic()
+
 
 class Yielding:
     """Follows one cluster while it has one role, and another one is favoured. Another supervisor finds out again what this has seen."""
@@ -67,13 +70,13 @@ class Yielding:
         """Return whether an upgrade has passed its deadline. A download and an ending pod have limits of their own."""
         active, pending = service.active, service.pending
         if active is None or pending is None or pending.has_failed:
+            self._idle.seconds(False)  # a raised deadline gives it the whole time again
             return False
         milestones = count_milestones(pending, service.pods_in(pending))
         has_advanced = not milestones <= self._reached
         self._reached |= milestones
         is_freeing = active.is_gated and any(pod.holds_cards and pod.is_ending for pod in service.pods_in(active))
-        # There is no going back to a cluster that has lost its state.
-        seconds = self._idle.seconds(not (has_advanced or is_freeing or is_downloading or active.is_lost))
+        seconds = self._idle.seconds(not (has_advanced or is_freeing or is_downloading))
         return seconds >= service.deadline * (JOB_DEADLINES if self._jobs and active.is_drained else 1)
 
     def _hand_over(self, service: Service, cluster: Cluster, favoured: Cluster) -> None:

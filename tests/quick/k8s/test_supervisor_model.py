@@ -1,13 +1,15 @@
 """The supervisor's promises in seeded random upgrades, on a stand-in for Kubernetes, KubeRay and Serve."""
 
+from dataclasses import replace
 from random import Random
 
 import pytest
 
 from aiprod_cli.k8s import yielding
-from aiprod_cli.k8s.service import read_service
+from aiprod_cli.k8s.service import DEADLINE, read_service
 from aiprod_cli.k8s.supervisor import Supervisor
 from aiprod_cli.k8s.verdict import judge
+from tests.support.k8s.in_memory import PODS
 from tests.support.k8s.simulated_site import FAULTS, MEMORY, TICK, SimulatedSite, Spec
 
 NAMES = {"namespace": "aiprod", "name": "aiprod"}
@@ -134,6 +136,74 @@ def test_a_cluster_that_has_lost_its_state_is_replaced(seed, monkeypatch):
     trial.site.lost.add(trial.site.active)
     assert trial.run_until(lambda: trial.site.active not in trial.site.lost, 900), trial.story
     assert trial.run_until(trial.serves_the_spec, HOUR), trial.story
+
+
+def test_a_cluster_that_redis_has_forgotten_is_replaced_while_it_serves(monkeypatch):
+    trial = Trial(0, monkeypatch)
+    old = trial.site.active
+    trial.site.head_states[old] = "forgotten"
+    assert trial.run_until(lambda: trial.site.active != old and trial.serves_the_spec(), HOUR), trial.story
+    assert old in trial.site.drained and len(trial.site.specs) == 2
+
+
+def test_a_head_that_cannot_be_asked_is_not_taken_for_lost(monkeypatch):
+    trial = Trial(0, monkeypatch)
+    trial.site.mute = {trial.site.active}
+    trial.run(HOUR)
+    assert len(trial.site.specs) == 1
+
+
+def test_a_cluster_whose_head_is_on_a_lost_node_is_replaced(monkeypatch):
+    trial = Trial(0, monkeypatch)
+    old = trial.site.active
+    trial.site.objects[f"{PODS}/{old}-head"]["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z"
+    trial.site.mute = {old}
+    assert trial.run_until(lambda: trial.site.active != old and trial.serves_the_spec(), HOUR), trial.story
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_a_replacement_that_fails_is_followed_by_another(fault, monkeypatch):
+    trial = Trial(0, monkeypatch)
+    site = trial.site
+    site.lost.add(site.active)
+    assert trial.run_until(lambda: site.pending, 900)
+    site.specs[site.pending] = replace(site.spec, fault=fault)
+    assert trial.run_until(trial.serves_the_spec, 2 * HOUR), trial.story
+    assert len(site.specs) == 3
+
+
+def test_a_loss_of_state_is_noticed_beside_a_failed_upgrade_and_a_rollback_ends_it(monkeypatch):
+    trial = Trial(0, monkeypatch)
+    site, first = trial.site, trial.site.spec
+    site.apply(trial.fitting_spec("its stage fails"))
+    assert trial.run_until(trial.has_failed_and_serves, HOUR)
+    site.lost.add(site.active)
+    trial.run(300)
+    assert "its API is down" in " ".join(judge(read_service(site, **NAMES), [], stale=None).problems)
+    site.apply(first)
+    assert trial.run_until(trial.serves_the_spec, HOUR), trial.story
+
+
+def test_a_rollback_ends_an_upgrade_whose_head_has_broken(monkeypatch):
+    trial = Trial(0, monkeypatch)
+    site, first = trial.site, trial.site.spec
+    site.apply(trial.fitting_spec())
+    trial.run(30)
+    site.lost.add(site.pending)
+    site.apply(first)
+    assert trial.run_until(lambda: site.pending is None, 120), trial.story
+    assert trial.run_until(trial.serves_the_spec, HOUR), trial.story
+
+
+def test_a_deadline_that_is_raised_late_counts_from_then(monkeypatch):
+    trial = Trial(0, monkeypatch)
+    site = trial.site
+    site.apply(trial.fitting_spec("another gate holds its pods"))
+    assert trial.run_until(trial.has_failed_and_serves, HOUR)
+    trial.run(HOUR)
+    site.service["metadata"]["annotations"][DEADLINE] = "1800"
+    assert not trial.run_until(trial.has_failed_and_serves, 1700)
+    assert trial.run_until(trial.has_failed_and_serves, 200)
 
 
 def test_after_three_replacements_in_a_day_the_status_names_the_way_out(monkeypatch):

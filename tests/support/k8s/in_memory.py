@@ -26,13 +26,14 @@ class Deletion(NamedTuple):
 
 
 class KubernetesStandIn:
-    """Tests set what the heads answer, by cluster: `jobs`, `calls`, and whether one is `mute`."""
+    """Tests set what the heads answer, by cluster: `jobs`, `calls`, `head_states`, and whether one is `mute`."""
 
     def __init__(self):
         self.now = 0
         self.jobs = Counter()
         self.calls = Counter()
         self.mute = set()
+        self.head_states = {}
         self.drained = set()
         self.loading = set()  # pods whose replicas do not run yet
         self.lingering = set()  # pods that use their grace period
@@ -95,6 +96,7 @@ class KubernetesStandIn:
         statuses = {name: {"status": status} for name, status in deployments.items()}
         status = "RUNNING" if set(deployments.values()) == {"HEALTHY"} else "DEPLOYING"
         applications = {"wan": {"status": status, "serveDeploymentStatuses": statuses}}
+        self.service["status"]["observedGeneration"] = self.service["metadata"]["generation"]
         self.service["status"][f"{role}ServiceStatus"] = {
             "rayClusterName": cluster,
             "applicationStatuses": applications if deployments else {},
@@ -150,6 +152,8 @@ class KubernetesStandIn:
             yield f"the cluster claims no more jobs, and holds {self.jobs[cluster]}\n"
         elif command == ["aiprod", "drain", "--undo"]:
             self.drained.discard(cluster)
+        elif command[-1].endswith("print(state)\n"):
+            yield self.head_states.get(cluster, "whole") + "\n"
         elif command[-1].endswith("/metrics"):
             yield f'ray_serve_num_ongoing_grpc_requests{{node_id="a"}} {self.calls[cluster]}.0\n'
         elif command[-1].endswith("/applications/"):

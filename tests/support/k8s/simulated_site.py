@@ -103,6 +103,8 @@ class SimulatedSite(KubernetesStandIn):
 
     def execute(self, command, *, pod, **options):
         if pod.partition("-")[0] in self.lost:
+            if command[-1].endswith("print(state)\n"):
+                return iter(["down\n"])
             raise KubernetesError("no answer")
         return super().execute(command, pod=pod, **options)
 
@@ -123,6 +125,8 @@ class SimulatedSite(KubernetesStandIn):
         digest = sha256(json.dumps(self.service["spec"]["rayClusterConfig"], sort_keys=True).encode()).hexdigest()
         if not self.service["status"].get("pendingServiceStatus"):
             self.pending = None
+        if self.pending in self.lost:  # its head answers with an error, and KubeRay returns before it writes any status
+            return
         compared = self.pending or self.active
         if compared is None or self._digest_of(compared) != digest:
             self.pending = f"cluster{next(self._numbers)}"
@@ -130,7 +134,6 @@ class SimulatedSite(KubernetesStandIn):
             self.add_cluster(self.pending, digest=digest)
         if self.pending in self._have_run:
             self.active, self.pending = self.pending, None
-        self.service["status"]["observedGeneration"] = self.service["metadata"]["generation"]
         self.report("active", self.active or "", **({} if self.pending else self._statuses(self.active)))
         self.report("pending", self.pending or "", **(self._statuses(self.pending) if self.pending else {}))
         for cluster in self.clusters:
