@@ -54,7 +54,7 @@ best of the four, which no choice can exceed.
 | {clips} | {any:.1%} | {by_error:.1%} | {chosen:.1%} | {best:.1%} |""",
     "distances": """### Distances on the reward model's features
 
-From the true clips of the same scenes; 0 is equal. These are not FVD and LPIPS ([judging.md](videos/judging.md#two-folders-of-videos)). The
+From the true clips of the same scenes; 0 is equal. These are not FVD and LPIPS ([Judging](videos/judging.md#two-folders-of-videos)). The
 same network chooses the best of 4, so that row is no independent evidence for the choice.
 
 | videos | clips | Fréchet | perceptual |
