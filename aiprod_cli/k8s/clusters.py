@@ -7,7 +7,7 @@ from urllib.parse import quote
 from aiprod_cli.k8s.api_server import JSON_PATCH, MERGE_PATCH, ApiServer, KubernetesError, Object
 from aiprod_cli.k8s.in_pods import DRAIN_SECONDS, run_in_head, run_in_pod
 from aiprod_cli.k8s.replicas import Replica
-from aiprod_cli.k8s.service import DRAINED, GATE, HOPELESS, LOST, RECOVERING, TAKES_CALLS, Cluster, Pod, Pool, Service, ray_path
+from aiprod_cli.k8s.service import CAUSE, DRAINED, GATE, HOPELESS, LOST, RECOVERING, TAKES_CALLS, Cluster, Pod, Pool, Service, ray_path
 from deployments.api.leaving import ENDING, UNLISTED
 
 HELD_JOBS = re.compile(r"claims no more jobs, and holds (\d+)")  # as `aiprod drain` prints it
@@ -126,9 +126,9 @@ def note_recovery(server: ApiServer, service: Service, cluster: Cluster) -> None
     _annotate(server, service, cluster, {DRAINED: None})
 
 
-def note_hopeless(server: ApiServer, service: Service, cluster: Cluster) -> None:
+def note_hopeless(server: ApiServer, service: Service, cluster: Cluster, *, waited_for: str | None = None) -> None:
     """Let a pending cluster count as failed, until the service changes. Serve itself waits for room and for weights for ever."""
-    _annotate(server, service, cluster, {HOPELESS: service.attempt})
+    _annotate(server, service, cluster, {HOPELESS: service.attempt, CAUSE: waited_for})
 
 
 def note_loss(server: ApiServer, service: Service, cluster: Cluster, *, is_lost: bool) -> None:

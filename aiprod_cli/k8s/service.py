@@ -23,6 +23,7 @@ DIGEST = "ray.io/hash-without-replicas-and-workers-to-delete"  # KubeRay's, of t
 DRAINED = "aiprod-drained"  # an annotation of a cluster that the supervisor has drained
 RECOVERING = "undone"  # its value while that cluster's stages load again
 HOPELESS = "aiprod-hopeless"  # of a cluster that got no weights, or made no progress: the service's `attempt` at that time
+CAUSE = "aiprod-waited-for"  # of that cluster: what it waited for then, since it gives up its pods afterwards
 LOST = "aiprod-lost"  # of a cluster that has lost Ray's state
 DEADLINE = "aiprod-progress-deadline-seconds"  # of the RayService, by its operator
 DEADLINE_SECONDS = 600  # as for a Deployment
@@ -152,6 +153,7 @@ class Cluster:
     is_hopeless: bool = False
     is_deleted: bool = False
     is_lost: bool = False
+    waited_for: str | None = None
 
     @property
     def has_failed(self) -> bool:
@@ -399,6 +401,7 @@ def _cluster(cluster: Object, applications: Object) -> Cluster:
         is_recovering=annotations.get(DRAINED) == RECOVERING,
         is_deleted="deletionTimestamp" in metadata,
         is_lost=LOST in annotations,
+        waited_for=annotations.get(CAUSE),
     )
 
 

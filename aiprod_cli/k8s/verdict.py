@@ -57,10 +57,15 @@ def judge(service: Service, warnings: Sequence[Event], *, stale: Service | None,
     for job, cause in companions.failed_jobs.items():
         return Verdict("fails", f"{job} cannot fetch the weights: {cause}; {way_out}", problems)
     if cluster.is_hopeless:
-        causes = "; ".join(dict.fromkeys(_obstacles(service, cluster)))
+        causes = cluster.waited_for or name_obstacles(service, cluster)
         problem = f"cluster {cluster.name} has got no weights, or has made no progress for {service.deadline} s ({causes})"
         return Verdict("fails", f"{problem}; if it is only slow, raise the RayService's annotation {DEADLINE}; else {way_out}", problems)
     return Verdict("waits", f"in cluster {cluster.name}, {_phase(service, cluster, companions)}", problems)
+
+
+def name_obstacles(service: Service, cluster: Cluster) -> str:
+    """Say what a cluster waits for: its pods, or else its deployments."""
+    return "; ".join(dict.fromkeys(_obstacles(service, cluster)))
 
 
 def _refusal(service: Service, warnings: Sequence[Event], *, stale: Service | None) -> str | None:
@@ -83,7 +88,6 @@ def _refusal(service: Service, warnings: Sequence[Event], *, stale: Service | No
 
 
 def _obstacles(service: Service, cluster: Cluster) -> Iterator[str]:
-    """Name what a cluster waits for: its pods, or else its deployments."""
     # It is given no GPU before its API runs, so that comes first.
     yield from (str(state) for state in cluster.states() if state.deployment in (INGRESS, DISPATCHER) and state.status != "HEALTHY")
     waiting = [pod for pod in service.pods_in(cluster) if not (pod.is_ending or pod.is_gated) and (pod.problem or not pod.has_started)]

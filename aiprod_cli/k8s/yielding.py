@@ -9,6 +9,7 @@ from aiprod_cli.k8s.api_server import ApiServer, KubernetesError
 from aiprod_cli.k8s.handover import Situation, choose_givers, count_milestones, decide, is_stuck
 from aiprod_cli.k8s.replicas import Replica, count_open_calls, read_replicas
 from aiprod_cli.k8s.service import HEAD, Cluster, Pod, Resources, Service
+from aiprod_cli.k8s.verdict import name_obstacles
 
 SETTLE_SECONDS = 15.0  # after a card is free; Kubernetes' scheduler tries a waiting pod again within 10
 JOB_DEADLINES = 6  # times as long as the deadline, for the next job of a drained cluster to end
@@ -53,7 +54,7 @@ class Yielding:
     def step(self, service: Service, cluster: Cluster, favoured: Cluster, *, is_downloading: bool = False) -> None:
         """Take the next step. Raises KubernetesError."""
         if cluster not in service.retiring and self._is_overdue(service, is_downloading=is_downloading) and service.pending:
-            clusters.note_hopeless(self._server, service, service.pending)
+            clusters.note_hopeless(self._server, service, service.pending, waited_for=name_obstacles(service, service.pending))
             self._say(f"cluster {service.pending.name} is given up: it has made no progress for {service.deadline} s")
             return
         act = self._retire if cluster in service.retiring else self._hand_over

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from tests.support.kuberay.clients import SMALL, Clients, make_video
+from tests.support.kuberay.clients import LONG, SMALL, Clients, make_video
 from tests.support.kuberay.node import kill, set_cards, until
 from tests.support.kuberay.site import deployment
 
@@ -20,6 +20,10 @@ QUIET_SECONDS = 120
 
 def is_healthy(site):
     return site.run("status", "--check").returncode == 0
+
+
+def in_redis(site, command):
+    return site.kubectl("exec", "deployment/redis", "--", "sh", "-c", f"REDISCLI_AUTH=$REDIS_PASSWORD redis-cli {command}")
 
 
 def test_the_status_of_a_healthy_service_has_no_warning(serving):
@@ -98,7 +102,7 @@ def test_a_burst_starts_a_further_pod_also_under_a_new_head(serving):
     clients.close()
 
     def has_grown():
-        clients.create(SMALL | {"size": "256x256", "num_frames": 49, "num_inference_steps": 50})
+        clients.create(LONG)
         return serving.names(GPU_PODS) - before
 
     assert until(has_grown, "a further pod")
@@ -112,7 +116,7 @@ def test_an_upgrade_on_spare_cards_takes_none_and_leaves_nothing_in_redis(servin
     with Clients(serving):
         assert "hands over" not in serving.serve().stderr
         until(lambda: old not in serving.clusters(), "the end of the old cluster")
-    keys = serving.kubectl("exec", "deployment/redis", "--", "sh", "-c", 'REDISCLI_AUTH=$REDIS_PASSWORD redis-cli keys "*"').split()
+    keys = in_redis(serving, 'keys "*"').split()
     assert len({key.partition("@")[0] for key in keys}) == 1  # Ray begins each with its cluster's id
 
 
@@ -127,6 +131,31 @@ def test_accepted_jobs_outlive_the_end_of_all_containers(serving):
     until(lambda: serving.ready(API) - before, "new pods")
     clients.await_videos()
     serving.await_health()
+    assert make_video(serving)
+
+
+def test_a_cluster_that_redis_has_forgotten_is_replaced_while_it_serves(serving):
+    old = serving.await_one_cluster()
+    with Clients(serving):
+        in_redis(serving, "flushall")
+        until(lambda: old not in serving.clusters(), "the end of the old cluster")
+    serving.await_health()
+
+
+def test_after_the_loss_of_redis_data_and_of_the_head_the_service_returns_by_itself_and_finishes_its_jobs(serving):
+    old = serving.await_one_cluster()
+    clients = Clients(serving)
+    clients.close()
+    in_redis(serving, "flushall")
+    for _ in range(3):
+        clients.create(LONG)
+    serving.kubectl("delete", "pod", "--selector", HEAD)
+    began = time.monotonic()
+    until(lambda: "has lost Ray's state" in serving.run("status").stdout, "a status that names the loss", pause=15)
+    until(lambda: old not in serving.clusters(), "the end of the old cluster")
+    clients.await_videos()
+    serving.await_health()
+    print(f"healthy after {time.monotonic() - began:.0f} s")  # noqa: T201
     assert make_video(serving)
 
 

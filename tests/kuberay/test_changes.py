@@ -97,7 +97,7 @@ def test_a_changed_argument_variable_and_secret_have_reached_the_pods_when_apply
     serving.kubectl("patch", "secret", "aiprod", "--patch", f"data: {{HF_TOKEN: {b64encode(b'hf_new').decode()}}}")
     with Clients(serving):
         serving.serve()
-        behind_the_service = serving.kubectl("get", "service", "aiprod", "-o", r"jsonpath={.spec.selector.ray\.io/cluster}")
+        behind_the_service = serving.behind_the_service()
         assert serving.in_pod(f"aiprod-api=yes,ray.io/cluster={behind_the_service}", "printenv", "GREETING", "HF_TOKEN") == "hello\nhf_new"
         assert serving.await_one_cluster() == behind_the_service != full
     assert serving.names("ray.io/serve=true") == serving.names("aiprod-api=yes")

@@ -195,6 +195,16 @@ def test_a_rollback_ends_an_upgrade_whose_head_has_broken(monkeypatch):
     assert trial.run_until(trial.serves_the_spec, HOUR), trial.story
 
 
+def test_the_status_names_the_cause_also_after_the_stuck_pod_is_gone(monkeypatch):
+    trial = Trial(0, monkeypatch)
+    trial.site.has_backlog = True
+    trial.run(400)
+    trial.site.apply(replace(trial.site.spec, memory=trial.site.spec.memory - 1, first=1, fault="its pods never start"))
+    assert trial.run_until(trial.has_failed_and_serves, HOUR), trial.story
+    trial.run(300)
+    assert "a pod of h100 has not started" in judge(read_service(trial.site, **NAMES), [], stale=None).reason
+
+
 def test_a_deadline_that_is_raised_late_counts_from_then(monkeypatch):
     trial = Trial(0, monkeypatch)
     site = trial.site

@@ -14,6 +14,7 @@ from tests.support.bodies import NUM_FRAMES, needed_by
 from tests.support.kuberay.node import until
 
 SMALL = {"size": "64x64", "num_frames": 5, "num_inference_steps": 2}
+LONG = {"size": "256x256", "num_frames": 49, "num_inference_steps": 50}
 PIPELINES = ("ti2vid_two_stages", "ti2vid_one_stage", "distilled", "ic_lora", "keyframe_interpolation")
 READ_SECONDS, VIDEO_SECONDS = 1.0, 3.0
 SILENT_SECONDS = 60.0  # after which a call counts as failed
@@ -24,9 +25,12 @@ class Clients:
     """They call while this is entered. Leaving waits for all videos, and fails if a call or a job has.
 
     With `may_cut`, each of the two kept connections may lose one call.
+    With a `backlog`, they keep so many long videos unfinished, instead of asking for short ones.
     """
 
-    def __init__(self, site, *, may_cut=False):
+    def __init__(self, site, *, may_cut=False, backlog=0):
+        self._backlog = backlog
+        self._unfinished = []
         self._excused = ("_read_on_kept_connection", "_read_over_grpc") if may_cut else ()
         self._url, self._headers = f"http://{site.address}:8000", {"authorization": f"Bearer {site.key}"}
         self._kept = self._connect()
@@ -37,7 +41,8 @@ class Clients:
     def __enter__(self):
         self._began = time.monotonic()
         acts = dict.fromkeys((self._read_anew, self._read_on_kept_connection, self._read_over_grpc), READ_SECONDS)
-        self._threads = [threading.Thread(target=self._repeat, args=each) for each in (acts | {self.create: VIDEO_SECONDS}).items()]
+        acts[self._fill_backlog if self._backlog else self.create] = VIDEO_SECONDS
+        self._threads = [threading.Thread(target=self._repeat, args=each) for each in acts.items()]
         for thread in self._threads:
             thread.start()
         return self
@@ -76,6 +81,11 @@ class Clients:
         jobs = [until(lambda job=job: self._ended(job), f"the end of {job}") for job in list(self.ids)]
         assert jobs and [job for job in jobs if job["status"] != "completed"] == []
         self.longest_wait = max(job["completed_at"] - job["created_at"] for job in jobs)
+
+    def _fill_backlog(self):
+        self._unfinished = [job for job in self._unfinished if not self._ended(job)]
+        while len(self._unfinished) < self._backlog:
+            self._unfinished.append(self.create(LONG))
 
     def _ended(self, job_id):
         try:

@@ -139,6 +139,7 @@ class Site:
         """Follow the manual."""
         began = time.monotonic()
         self.kubectl("delete", "rayservices,rayjobs", "--all")
+        until(lambda: not self.pods(), "the end of Ray's pods")
         kubectl("delete", "namespace", "aiprod")
         sys.stdout.write(f"uninstalled after {time.monotonic() - began:.0f} s\n")
 
@@ -160,6 +161,10 @@ class Site:
 
     def clusters(self):
         return {cluster["metadata"]["name"] for cluster in self.items("rayclusters")}
+
+    def behind_the_service(self):
+        """Return the name of the cluster that gets the calls."""
+        return self.kubectl("get", "service", "aiprod", "-o", r"jsonpath={.spec.selector.ray\.io/cluster}")
 
     def cards(self, cluster):
         """Count the cards that a cluster's pods hold."""
