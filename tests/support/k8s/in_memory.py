@@ -144,7 +144,8 @@ class KubernetesStandIn:
 
     def execute(self, command, *, pod, **options):
         cluster = pod.partition("-")[0]
-        if cluster in self.mute:
+        cannot_connect = command[0] == "aiprod" and self.head_states.get(cluster) == "forgotten"
+        if cluster in self.mute or cannot_connect:
             raise KubernetesError("no answer")
         self.commands.append((self.now, pod, " ".join(command)))
         if command == ["aiprod", "drain"]:

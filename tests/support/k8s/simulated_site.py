@@ -96,7 +96,11 @@ class SimulatedSite(KubernetesStandIn):
         serving = self.serving(cluster)
         if name in serving and cluster == self.active:
             self.given_up.append(name)
-        if self._held[cluster] and cluster not in self.mute | self.lost and (serving == [name] or name == cluster):
+        if (
+            self._held[cluster]
+            and cluster not in self.mute | self.lost | self.head_states.keys()
+            and (serving == [name] or name == cluster)
+        ):
             self.stranded.append(cluster)
         if path in self.objects:
             super().delete(path, **query)
