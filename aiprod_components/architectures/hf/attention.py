@@ -41,13 +41,13 @@ def attend(name: str, q: Tensor, k: Tensor, v: Tensor) -> Tensor:
     return dispatch_attention_fn(q, k, v, backend=AttentionBackendName(ATTENTIONS[name].name))
 
 
-def use_attention(transformer: nn.Module, name: str, *, device: torch.device) -> None:
+def use_attention(transformer: nn.Module, name: str, *, device: torch.device, has_graphs: bool = False) -> None:
     """Use a backend of `ATTENTIONS`, and PyTorch's own in calls with a mask or with gradients."""
     layers: list[Any] = [layer for layer in transformer.modules() if hasattr(layer, "processor")]
     for layer in layers:
         if name == FLASH4:
             use_flash4(layer)
-        if (processor := own_processor(layer.processor, name, device=device)) is not None:
+        if (processor := own_processor(layer.processor, name, device=device, has_graphs=has_graphs)) is not None:
             layer.processor = processor  # Mochi's layer has no `set_processor`
             continue
         _set_backend(layer, name)

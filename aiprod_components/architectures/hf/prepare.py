@@ -22,7 +22,7 @@ def prepare_transformer(transformer: Any, options: ComputeOptions, *, device: to
     """
     backend = choose_attention(options.attention, device, dtype=options.dtype)
     place_transformer(transformer, options, device=device if moved else torch.device("cpu"))
-    use_attention(transformer, backend, device=device)
+    use_attention(transformer, backend, device=device, has_graphs=options.cuda_graphs)
     if options.compile:
         compile_blocks(transformer)
     if options.cuda_graphs:

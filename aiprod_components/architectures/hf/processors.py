@@ -24,13 +24,14 @@ Rotation = tuple[Tensor, Tensor]  # cosines and sines
 Triple = tuple[Tensor, Tensor, Tensor]  # queries, keys and values, as B x tokens x heads x width
 
 
-def own_processor(processor: object, name: str, *, device: torch.device) -> Callable[..., Any] | None:
+def own_processor(processor: object, name: str, *, device: torch.device, has_graphs: bool = False) -> Callable[..., Any] | None:
     """Return what replaces one of diffusers' processors for a backend of `ATTENTIONS` (None: it stays)."""
     backend = AttentionBackendName(ATTENTIONS[name].name)
     if isinstance(processor, HunyuanVideo15AttnProcessor2_0):
         # On a card, a mask also keeps PyTorch from its FlashAttention. Elsewhere it costs nothing, and gives diffusers' very bits.
         return JointAttention(backend, _rotate, drops_padding=name != NATIVE or device.type == "cuda")
-    if name != NATIVE and isinstance(processor, MochiAttnProcessor2_0):
+    # Mochi's own reads the mask on the host, which no CUDA graph can capture.
+    if (name != NATIVE or has_graphs) and isinstance(processor, MochiAttnProcessor2_0):
         return JointAttention(backend, rotate_pairs, drops_padding=True)
     if name != NATIVE and isinstance(processor, CogVideoXAttnProcessor2_0):
         return TextFirstAttention(backend)

@@ -70,8 +70,8 @@ def check(family_of, name, *, fields=None, ranks=None, **args):
         for more in ({}, {"seed": 2, "prompt": 'a ball that says "SHUT"'}):
             call = call_of(eager, family, **(fields or {}), **more)
             made, expected = ({name: each.run(call, NoProgress())} for each in (stage, eager["denoiser"]))
-            # Without graphs Wan projects a prompt's padding once.
-            assert distances(made, expected)[name] <= (ROUNDING if ranks or name.startswith(("wan", "skyreels")) else 0)
+            # Without graphs Wan projects a prompt's padding once, and Mochi has diffusers' attention.
+            assert distances(made, expected)[name] <= (ROUNDING if ranks or name.startswith(("wan", "skyreels", "mochi")) else 0)
     assert graphs and all(each.replays for each in graphs)
     assert not any(each.faults for each in graphs)
 
