@@ -17,10 +17,12 @@ from aiprod_cli.k8s.service import Cluster, Service
 from deployments.config.defaults import DISPATCHER, INGRESS
 
 ANSWER_SECONDS = 60
-FETCH = """
-import os, sys, urllib.request
+OPENER = """\
 opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-opener.addheaders = [("Authorization", "Bearer " + os.environ.get("RAY_AUTH_TOKEN", ""))]
+opener.addheaders = [("Authorization", "Bearer " + os.environ.get("RAY_AUTH_TOKEN", ""))]"""
+FETCH = f"""
+import os, sys, urllib.request
+{OPENER}
 for url in sys.argv[1:]:
     print(opener.open(url, timeout=20).read().decode())
 """
@@ -29,8 +31,7 @@ WORKER = "http://127.0.0.1:8265/api/v0/workers?filter_keys=worker_id&filter_pred
 # Ray writes a worker's record to Redis when it starts, and reads it from there. So that of Serve's controller is as old as the state.
 ASK_STATE = f"""
 import json, os, urllib.request
-opener = urllib.request.build_opener(urllib.request.ProxyHandler({{}}))
-opener.addheaders = [("Authorization", "Bearer " + os.environ.get("RAY_AUTH_TOKEN", ""))]
+{OPENER}
 state = "down"
 try:
     serve = json.load(opener.open("{APPLICATIONS}", timeout=20))
