@@ -206,10 +206,14 @@ def test_the_status_names_the_cause_also_after_the_stuck_pod_is_gone(monkeypatch
     assert "a pod of h100 has not started" in judge(read_service(trial.site, **NAMES), [], stale=None).reason
 
 
-def test_a_deadline_that_is_raised_late_counts_from_then(monkeypatch):
+@pytest.mark.parametrize("has_proven_itself", [True, False])
+def test_a_deadline_that_is_raised_late_counts_from_then(has_proven_itself, monkeypatch):
     trial = Trial(0, monkeypatch)
     site = trial.site
     site.apply(trial.fitting_spec("another gate holds its pods"))
+    if not has_proven_itself:
+        assert trial.run_until(lambda: site.pending, 60)
+        site.lost.add(site.pending)
     assert trial.run_until(trial.has_failed_and_serves, HOUR)
     trial.run(HOUR)
     site.service["metadata"]["annotations"][DEADLINE] = "1800"
