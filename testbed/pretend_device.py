@@ -10,12 +10,14 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import torch
+import torch.distributed as dist
 import torch.nn.functional as F
 from torch import Tensor
 from torch.utils.backend_registration import _setup_privateuseone_for_python_backend
 
 _setup_privateuseone_for_python_backend("pretend")
 torch.pretend.get_amp_supported_dtype = lambda: [torch.float32, torch.bfloat16, torch.float16]  # SkyReels and Mochi use autocast
+dist.Backend.backend_capability["gloo"].append("pretend")  # a batch of transfers asks for its device's backend
 # Modules then move by new parameters; the old ones cannot change their kind.
 torch.__future__.set_overwrite_module_params_on_conversion(True)
 
