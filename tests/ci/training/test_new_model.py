@@ -321,7 +321,8 @@ def test_a_finished_model_goes_on_with_new_footage_from_all_of_its_weights(road,
     del moved["preview.safetensors"]  # which is fitted whole
     assert all(0 < distance < 0.03 for distance in moved.values()), moved
     old, new = (load_file(folder / "vae.safetensors") for folder in (made.model, model))
-    assert all(torch.equal(old[name], new[name]) for name in old if not name.startswith("decoder."))
+    changed = {name.partition(".")[0] for name in old if not torch.equal(old[name], new[name])}
+    assert changed == {"decoder", "filter"}  # both only decode, so the latents stay
     assert plan(copied.run, {}, folder=None).left == []
 
 
