@@ -2,21 +2,20 @@
 
 Every stage, the dispatcher and the ingress are killed and stopped beyond the lease, and Serve's controller is killed, while jobs run. A few
 are long drafts, which go on from kept states, and a few are urgent and come later. Some are made again alone, to compare their frames. On
-SQLite each request takes its sampler steps alone, on PostgreSQL up to eight share them. Before that, one sampler step hangs.
-Afterwards one request loses the device, and another kills its replica each time.
+SQLite each request takes its sampler steps alone, on PostgreSQL up to eight share them. Before that, one sampler step hangs, and urgent
+jobs overtake long drafts. Afterwards one request loses the device, and another kills its replica each time.
 
 python -m tests.faults.long [sqlite] [postgresql]
 """
 
 import json
-import math
 import platform
 import statistics
 import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -36,7 +35,7 @@ from testbed.servers.postgres import find_programs, running_postgres
 from tests.support.api.receiver import Receiver, receiving
 from tests.support.faults.chaos import CONTROLLER, Blow, Outcome, await_all, beaten, last_attempt, request, submit
 from tests.support.faults.counting import SLOW, steps_of, wait_for
-from tests.support.faults.drafts import LONG, Losses, compare_with_lone, kill_in_draft, shows_mix_up, watch_drafts
+from tests.support.faults.drafts import LONG, Losses, compare_with_lone, kill_in_draft, overtake_drafts, shows_mix_up, watch_drafts
 from tests.support.faults.hanging import hang_a_step
 from tests.support.faults.harmful import MODULE, NEIGHBOURS, harm_among_neighbours
 from tests.support.faults.harmful_steps import KILLING_STEPS, LOSING_STEPS
@@ -151,10 +150,16 @@ def allow_attempts(graph: Graph, count: int) -> None:
     graph.deploy(graph.config, wait=True)
 
 
+def renumbered(requests: Sequence[dict[str, Any]], *, by: int) -> list[dict[str, Any]]:
+    """Return the same requests with other seeds, so that they find no results in the cache."""
+    return [body | {"seed": body["seed"] + by} for body in requests]
+
+
 def run(database: str | None, *, batch: int) -> dict[str, Any]:
     with running_graph(config_for(database, batch=batch), modules=[MODULE]) as graph:
         killed = kill_in_draft(graph, number=JOBS + 1)
         hung = hang_a_step(graph, number=JOBS + 2)
+        overtaken = overtake_drafts(graph, renumbered(DRAFTS, by=JOBS + 300), renumbered(URGENT, by=JOBS + 300))
         seconds, steps = cancel_times(graph)
         measured = beat(graph)
         losing = harm_among_neighbours(graph, LOSING_STEPS, first_number=JOBS + 100)
@@ -163,7 +168,6 @@ def run(database: str | None, *, batch: int) -> dict[str, Any]:
     outcome, losses = measured.outcome, measured.losses
     again = Counter(line["step"] for video in outcome.videos.values() for line in _first_of_each(video))
     urgent = [video for video in outcome.videos.values() if video["priority"]]
-    first_draft = min(video["completed_at"] or math.inf for video in outcome.videos.values() if video["num_frames"] == LONG["num_frames"])
     waits = [video["completed_at"] - video["created_at"] for video in urgent if video["completed_at"]]
     return {
         "jobs": JOBS,
@@ -186,7 +190,7 @@ def run(database: str | None, *, batch: int) -> dict[str, Any]:
         "killing_request": killing,
         "urgent": {
             "jobs": len(urgent),
-            "before_the_first_long_draft": sum(video["completed_at"] < first_draft for video in urgent if video["completed_at"]),
+            "before_the_first_long_draft": overtaken,
             "seconds": {"median": statistics.median(waits), "most": max(waits)},
         },
         "sampler_steps": measured.shared_steps,

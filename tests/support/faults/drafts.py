@@ -22,7 +22,7 @@ from deployments.messages.step_file import from_bytes
 from deployments.service.reading.body import parse_json
 from deployments.service.reading.request_reader import RequestReader
 from tests.support.faults.chaos import Blow, await_all, request, strike
-from tests.support.faults.counting import steps_of
+from tests.support.faults.counting import steps_of, wait_for
 from tests.support.graph import PATIENCE, THREADS, Graph
 from tests.support.loopback import LOOPBACK
 from tests.support.threads import torch_threads
@@ -83,6 +83,21 @@ def kill_in_draft(graph: Graph, *, number: int) -> dict[str, int]:
     (levels,) = compare_with_lone(graph, {video_id: body})
     again = taken + steps_of("denoiser") - LONG["num_inference_steps"]
     return {"kept_after": kept, "killed_after": taken, "taken_again": again, "levels_from_the_request_alone": levels}
+
+
+def overtake_drafts(graph: Graph, drafts: Sequence[Mapping[str, Any]], urgent: Sequence[Mapping[str, Any]]) -> int:
+    """Send urgent requests while long drafts are in the denoiser of an idle server. Return how many were completed before all drafts.
+
+    Among blows the order says nothing: an urgent job may wait for a struck stage that no draft needs.
+    """
+    with graph.client() as client:
+        long_ids = [client.post("/v1/videos", json=body).json()["id"] for body in drafts]
+        wait_for(client, long_ids[0], stage="denoiser")
+        urgent_ids = [client.post("/v1/videos", json=body).json()["id"] for body in urgent]
+    videos = await_all(graph, [*urgent_ids, *long_ids], patience=PATIENCE)
+    assert all(video["status"] == "completed" for video in videos.values()), videos
+    first_draft = min(videos[video_id]["completed_at"] for video_id in long_ids)
+    return sum(videos[video_id]["completed_at"] < first_draft for video_id in urgent_ids)
 
 
 def kept_steps(graph: Graph) -> dict[Path, int]:
