@@ -171,8 +171,10 @@ def test_while_the_dispatcher_is_silent_serves_own_count_of_calls_decides(cluste
     os.kill(dispatcher["pid"], signal.SIGSTOP)
     try:
         began = time.monotonic()
-        cluster.ask("call", JOB, 4 * BURST)  # which outlast the policy's stale_seconds
-        cluster.wait_until(lambda sample: sample.targets["denoiser"] >= 2)
+        while (sample := cluster.sample()).targets["denoiser"] < 2:
+            assert time.monotonic() - began < PATIENCE, sample
+            cluster.ask("call", JOB, BURST)  # again and again: a fast machine ends one burst within the policy's stale_seconds
+            time.sleep(2)
         told("more than one for calls of which the silent dispatcher does not know", began)
     finally:
         cluster.ask("cancel")
