@@ -14,6 +14,7 @@ from itertools import pairwise
 import httpx2
 import pytest
 
+from deployments.config.autoscaling import PolicyArgs
 from tests.support.faults.counting import wait_for
 from tests.support.graph import PATIENCE, deployment_of
 from tests.support.loopback import LOOPBACK
@@ -170,11 +171,10 @@ def test_while_the_dispatcher_is_silent_serves_own_count_of_calls_decides(cluste
     (dispatcher,) = cluster.deployments("api")["dispatcher"]["replicas"]
     os.kill(dispatcher["pid"], signal.SIGSTOP)
     try:
+        time.sleep(PolicyArgs().stale_seconds)  # otherwise the calls could end while its last word still counts
         began = time.monotonic()
-        while (sample := cluster.sample()).targets["denoiser"] < 2:
-            assert time.monotonic() - began < PATIENCE, sample
-            cluster.ask("call", JOB, BURST)  # again and again: a fast machine ends one burst within the policy's stale_seconds
-            time.sleep(2)
+        cluster.ask("call", JOB, 4 * BURST)
+        cluster.wait_until(lambda sample: sample.targets["denoiser"] >= 2)
         told("more than one for calls of which the silent dispatcher does not know", began)
     finally:
         cluster.ask("cancel")
