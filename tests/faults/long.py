@@ -15,7 +15,7 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -150,16 +150,11 @@ def allow_attempts(graph: Graph, count: int) -> None:
     graph.deploy(graph.config, wait=True)
 
 
-def renumbered(requests: Sequence[dict[str, Any]], *, by: int) -> list[dict[str, Any]]:
-    """Return the same requests with other seeds, so that they find no results in the cache."""
-    return [body | {"seed": body["seed"] + by} for body in requests]
-
-
 def run(database: str | None, *, batch: int) -> dict[str, Any]:
     with running_graph(config_for(database, batch=batch), modules=[MODULE]) as graph:
         killed = kill_in_draft(graph, number=JOBS + 1)
         hung = hang_a_step(graph, number=JOBS + 2)
-        overtaken = overtake_drafts(graph, renumbered(DRAFTS, by=JOBS + 300), renumbered(URGENT, by=JOBS + 300))
+        overtaken = overtake_drafts(graph, drafts=len(DRAFTS), urgent=len(URGENT), first_number=JOBS + 300)
         seconds, steps = cancel_times(graph)
         measured = beat(graph)
         losing = harm_among_neighbours(graph, LOSING_STEPS, first_number=JOBS + 100)

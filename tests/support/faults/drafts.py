@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -29,6 +30,7 @@ from tests.support.threads import torch_threads
 
 # Half a minute of work on one core: the state is kept every ten seconds.
 LONG = {"num_frames": 33, "size": "128x128", "num_inference_steps": 100, "pipeline": "ti2vid_one_stage"}
+LONGER = LONG | {"size": "160x128"}  # of another size, so it shares no sampler step with those
 BEYOND = 5  # sampler steps after a kept state, at which `kill_in_draft` strikes
 FAMILY = make_family("miniature")
 READER, STAGES = RequestReader({FAMILY.name: FAMILY}), LocalStages(FAMILY, device=torch.device("cpu"))
@@ -85,15 +87,19 @@ def kill_in_draft(graph: Graph, *, number: int) -> dict[str, int]:
     return {"kept_after": kept, "killed_after": taken, "taken_again": again, "levels_from_the_request_alone": levels}
 
 
-def overtake_drafts(graph: Graph, drafts: Sequence[Mapping[str, Any]], urgent: Sequence[Mapping[str, Any]]) -> int:
+def overtake_drafts(graph: Graph, *, drafts: int, urgent: int, first_number: int) -> int:
     """Send urgent requests while long drafts are in the denoiser of an idle server. Return how many were completed before all drafts.
 
     Among blows the order says nothing: an urgent job may wait for a struck stage that no draft needs.
     """
+    numbers = count(first_number)
+    long_bodies = [request(next(numbers), **LONG) for _ in range(drafts)]
+    urgent_bodies = [request(next(numbers), priority=100) for _ in range(urgent - 1)]
+    urgent_bodies.append(request(next(numbers), priority=100, **LONGER))  # short ones overtake without a priority too
     with graph.client() as client:
-        long_ids = [client.post("/v1/videos", json=body).json()["id"] for body in drafts]
+        long_ids = [client.post("/v1/videos", json=body).json()["id"] for body in long_bodies]
         wait_for(client, long_ids[0], stage="denoiser")
-        urgent_ids = [client.post("/v1/videos", json=body).json()["id"] for body in urgent]
+        urgent_ids = [client.post("/v1/videos", json=body).json()["id"] for body in urgent_bodies]
     videos = await_all(graph, [*urgent_ids, *long_ids], patience=PATIENCE)
     assert all(video["status"] == "completed" for video in videos.values()), videos
     first_draft = min(videos[video_id]["completed_at"] for video_id in long_ids)
@@ -158,8 +164,8 @@ def _latents_alone(plan: Plan) -> Latents:
     source = _source(plan)
     identity = identify(plan, fingerprint="")[source]
     if identity not in ALONE:
-        count = [step.name for step in plan.steps].index(source) + 1
-        ALONE[identity] = run_plan(replace(plan, steps=plan.steps[:count]), stages=STAGES)
+        end = [step.name for step in plan.steps].index(source) + 1
+        ALONE[identity] = run_plan(replace(plan, steps=plan.steps[:end]), stages=STAGES)
     return ALONE[identity]
 
 
