@@ -168,6 +168,9 @@ def test_a_replica_that_is_scaled_away_in_a_draft_finishes_it(cluster: PooledClu
 @pytest.mark.slow
 def test_while_the_dispatcher_is_silent_serves_own_count_of_calls_decides(cluster: PooledCluster):
     """Its last word is that there is no work, by which no stage would have more than one."""
+    with cluster.client() as client:  # until a video has shown each stage's speed, Serve's count of calls decides anyway
+        await_videos(client, [ask(client, seed=200, num_inference_steps=8)])
+    cluster.wait_until(lambda sample: not any(sample.targets.values()))
     (dispatcher,) = cluster.deployments("api")["dispatcher"]["replicas"]
     os.kill(dispatcher["pid"], signal.SIGSTOP)
     try:
