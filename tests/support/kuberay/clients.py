@@ -15,6 +15,8 @@ from tests.support.kuberay.node import until
 
 SMALL = {"size": "64x64", "num_frames": 5, "num_inference_steps": 2}
 LONG = {"size": "256x256", "num_frames": 49, "num_inference_steps": 50}
+# Denoising takes about five times as long as decoding. Below three times, one decoder could not keep three denoisers busy.
+IN_BACKLOG = {"size": "320x320", "num_frames": 49, "num_inference_steps": 100}
 PIPELINES = ("ti2vid_two_stages", "ti2vid_one_stage", "distilled", "ic_lora", "keyframe_interpolation")
 READ_SECONDS, VIDEO_SECONDS = 1.0, 3.0
 SILENT_SECONDS = 60.0  # after which a call counts as failed
@@ -85,7 +87,7 @@ class Clients:
     def _fill_backlog(self):
         self._unfinished = [job for job in self._unfinished if not self._ended(job)]
         while len(self._unfinished) < self._backlog:
-            self._unfinished.append(self.create(LONG))
+            self._unfinished.append(self.create(IN_BACKLOG))
 
     def _ended(self, job_id):
         try:
