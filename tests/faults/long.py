@@ -18,7 +18,7 @@ from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from itertools import islice
 from typing import Any
 
@@ -33,9 +33,18 @@ from prometheus_client.parser import text_string_to_metric_families
 from deployments.telemetry.metric_table import BATCH_SIZE
 from testbed.servers.postgres import find_programs, running_postgres
 from tests.support.api.receiver import Receiver, receiving
-from tests.support.faults.chaos import CONTROLLER, Blow, Outcome, await_all, beaten, last_attempt, request, submit
+from tests.support.faults.chaos import CONTROLLER, Blow, Outcome, await_all, beaten, last_attempt, request, strike, submit
 from tests.support.faults.counting import SLOW, steps_of, wait_for
-from tests.support.faults.drafts import LONG, Losses, compare_with_lone, kill_in_draft, overtake_drafts, shows_mix_up, watch_drafts
+from tests.support.faults.drafts import (
+    LONG,
+    Drafts,
+    compare_with_lone,
+    kept_steps,
+    kill_in_draft,
+    overtake_drafts,
+    shows_mix_up,
+    watch_drafts,
+)
 from tests.support.faults.hanging import hang_a_step
 from tests.support.faults.harmful import MODULE, NEIGHBOURS, harm_among_neighbours
 from tests.support.faults.harmful_steps import KILLING_STEPS, LOSING_STEPS
@@ -44,12 +53,14 @@ from tests.support.graph import ROOT, Graph, deployment_of, graph_config, runnin
 JOBS = 200
 STOPPED_SECONDS = 45.0
 EVERY_SECONDS = 8.0
+EVERY_JOBS = 8  # a blow comes sooner once so many more are completed: a fast machine would end all jobs before most blows
 TARGETS = ("text_encoder", "denoiser", "upsampler", "refiner", "vae_decoder", "dispatcher", "ingress")
-# The last one hits long drafts that have kept states.
-BLOWS = (*(Blow(t) for t in TARGETS), *(Blow(t, STOPPED_SECONDS) for t in TARGETS), Blow(CONTROLLER), Blow("denoiser"))
+BLOWS = (*(Blow(t) for t in TARGETS), *(Blow(t, STOPPED_SECONDS) for t in TARGETS), Blow(CONTROLLER))
+IN_DRAFTS = Blow("denoiser")  # after those, once a long draft has kept a state
 DRAFTS = [request(number, **LONG) for number in range(2)]
 URGENT = [request(number, priority=100) for number in range(2, 14)]
 OTHERS = [request(number) for number in range(14, JOBS)]
+URGENT_SECONDS = 4.0  # between two urgent jobs
 WEBHOOK_SECONDS = 90.0  # for the last ones: one whose dispatcher died is due again after its lease of a minute
 COMPARED = 4  # jobs that needed another attempt and whose frames would show a mix-up, besides the long drafts
 TOLERANCE = 1  # of 255 levels: the last bits of a sum depend on how many requests share a step, and may round to another level
@@ -83,7 +94,7 @@ class Measured:
     """What became of the jobs, what the long drafts lost, and how far pixels of some videos are from those of the same request alone."""
 
     outcome: Outcome
-    losses: Losses
+    drafts: Drafts
     differences: list[int]
     shared_steps: dict[str, int]
 
@@ -91,12 +102,17 @@ class Measured:
 def beat(graph: Graph) -> Measured:
     started = time.monotonic()
     with receiving() as receiver, ThreadPoolExecutor(1) as beside:
-        with beaten(BLOWS, every_seconds=EVERY_SECONDS) as hits:
+        with beaten(BLOWS, every_seconds=EVERY_SECONDS, due=lambda: receiver.came.qsize() // EVERY_JOBS) as hits:
             ids = submit(graph, [*DRAFTS, *OTHERS], webhook=receiver.url)
-            drafts = beside.submit(watch_drafts, graph, ids[: len(DRAFTS)], patience=1800)
+            drafts = beside.submit(watch_drafts, graph, dict(zip(ids, DRAFTS, strict=False)), patience=1800)
             for body in URGENT:
                 ids += submit(graph, [body], webhook=receiver.url)
-                time.sleep(EVERY_SECONDS)
+                time.sleep(URGENT_SECONDS)
+        while not kept_steps(graph) and not drafts.done():
+            time.sleep(0.25)
+        time.sleep(2)  # for some steps beyond that state
+        if not drafts.done() and strike(IN_DRAFTS):
+            hits.append(str(IN_DRAFTS))
         videos = await_all(graph, ids, patience=1800)
         ended = time.monotonic()
         asked = dict(zip(ids, [*DRAFTS, *OTHERS, *URGENT], strict=True))
@@ -160,7 +176,7 @@ def run(database: str | None, *, batch: int) -> dict[str, Any]:
         losing = harm_among_neighbours(graph, LOSING_STEPS, first_number=JOBS + 100)
         allow_attempts(graph, HARMFUL_ATTEMPTS)
         killing = harm_among_neighbours(graph, KILLING_STEPS, first_number=JOBS + 200)
-    outcome, losses = measured.outcome, measured.losses
+    outcome, drafts = measured.outcome, measured.drafts
     again = Counter(line["step"] for video in outcome.videos.values() for line in _first_of_each(video))
     urgent = [video for video in outcome.videos.values() if video["priority"]]
     waits = [video["completed_at"] - video["created_at"] for video in urgent if video["completed_at"]]
@@ -176,8 +192,8 @@ def run(database: str | None, *, batch: int) -> dict[str, Any]:
         "long_drafts": {
             "jobs": len(DRAFTS),
             "sampler_steps": LONG["num_inference_steps"],
-            "sampler_steps_between_states": losses.between_states,
-            "sampler_steps_taken_again": losses.taken_again,
+            "sampler_steps_between_states": drafts.between_states,
+            "losses": [asdict(loss) for loss in drafts.losses],
         },
         "killed_draft": killed,
         "hung_step": hung,
@@ -223,8 +239,7 @@ def find_faults(result: dict[str, Any]) -> list[str]:
         f"a draft that went on has other frames: {killed}": killed["levels_from_the_request_alone"] == 0,
         f"of {JOBS} jobs these ended: {result['statuses']}": result["statuses"] == {"completed": JOBS},
         f"webhooks by jobs: {result['completed_events_per_job']}": result["completed_events_per_job"] == {1: JOBS},
-        f"a loss cost more than the steps between two states: {drafts}": max(drafts["sampler_steps_taken_again"], default=0)
-        <= max(drafts["sampler_steps_between_states"], default=0),
+        f"a draft fell back behind its state: {drafts}": all(loss["next_report"] >= loss["kept_after"] for loss in drafts["losses"]),
         f"too few videos were compared with the request alone: {levels}": len(levels) == len(DRAFTS) + COMPARED,
         f"frames are not those of the request alone: {levels}": max(levels) <= (0 if result["requests_in_a_step"] == 1 else TOLERANCE),
     }

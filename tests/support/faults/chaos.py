@@ -5,7 +5,7 @@ import signal
 import threading
 import time
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -88,15 +88,20 @@ def _go_on(pid: int) -> None:
 
 
 @contextmanager
-def beaten(blows: Sequence[Blow], *, every_seconds: float) -> Iterator[list[str]]:
-    """Strikes one blow after the other until all are struck, beside the block. Gives the list of those that hit."""
+def beaten(blows: Sequence[Blow], *, every_seconds: float, due: Callable[[], int] = lambda: 0) -> Iterator[list[str]]:
+    """Strikes one blow after the other until all are struck, beside the block. Gives the list of those that hit.
+
+    `due` says how many should have been struck by now. Those do not wait for `every_seconds`.
+    """
     hits: list[str] = []
     over = threading.Event()
 
     def beat() -> None:
-        for blow in blows:
-            if over.wait(every_seconds):
-                return
+        for number, blow in enumerate(blows):
+            latest = time.monotonic() + every_seconds
+            while time.monotonic() < latest and due() <= number:
+                if over.wait(0.05):
+                    return
             for _ in range(200):
                 if strike(blow):
                     hits.append(str(blow))

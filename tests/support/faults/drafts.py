@@ -3,11 +3,10 @@
 import json
 import time
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from itertools import count
-from pathlib import Path
 from typing import Any
 
 import httpx2
@@ -38,35 +37,49 @@ READER, STAGES = RequestReader({FAMILY.name: FAMILY}), LocalStages(FAMILY, devic
 ALONE: dict[str, Latents] = {}
 
 
-@dataclass
-class Losses:
-    """Sampler steps: those that a draft took again after each loss, and those between two kept states."""
+@dataclass(frozen=True)
+class Loss:
+    """Sampler steps of a draft that fell back: those of its stored state (0: none), those it had reported, and its next report."""
 
-    taken_again: list[int] = field(default_factory=list[int])
+    kept_after: int
+    lost_after: int
+    next_report: int
+
+
+@dataclass
+class Drafts:
+    """What was seen of long drafts: their losses, and the sampler steps between two kept states."""
+
+    losses: list[Loss] = field(default_factory=list[Loss])
     between_states: list[int] = field(default_factory=list[int])
 
 
-def watch_drafts(graph: Graph, ids: Sequence[str], *, patience: float) -> Losses:
-    """Look at drafts until their jobs end. The server tells of every half second, so a loss may be a step or two larger."""
-    losses, told, kept, live = Losses(), Counter[str](), Counter[Path](), set(ids)
+def watch_drafts(graph: Graph, asked: Mapping[str, Mapping[str, Any]], *, patience: float) -> Drafts:
+    """Look at drafts until their jobs end. The server reports every half second, so its counts may be a few steps behind."""
+    seen = Drafts()
+    live = {video_id: _identity(_plan_of(body)) for video_id, body in asked.items()}
+    kept = Counter[str]()
+    told = Counter[str]()
+    kept_when_told = Counter[str]()
     deadline = time.monotonic() + patience
     while live and time.monotonic() < deadline:
-        for video_id in sorted(live):
+        for identity, done in kept_steps(graph).items():
+            if done > kept[identity]:
+                seen.between_states.append(done - kept[identity])
+            kept[identity] = done
+        for video_id, identity in list(live.items()):
             with suppress(httpx2.HTTPError, ValueError):  # an ingress that was killed, or does not answer
                 video = httpx2.get(f"{graph.url}/v1/videos/{video_id}", timeout=2, **LOOPBACK).json()
                 if video["status"] not in ("queued", "in_progress"):
-                    live.discard(video_id)
+                    del live[video_id]
                 current = video["current"] or {}
-                if current.get("stage") == "denoiser" and current["done"]:
+                if current.get("stage") == "denoiser" and current["done"] not in (0, told[video_id]):
                     if current["done"] < told[video_id]:
-                        losses.taken_again.append(told[video_id] + 1 - current["done"])
+                        seen.losses.append(Loss(kept_when_told[video_id], told[video_id], current["done"]))
                     told[video_id] = current["done"]
-        for path, done in kept_steps(graph).items():
-            if done > kept[path]:
-                losses.between_states.append(done - kept[path])
-            kept[path] = done
+                    kept_when_told[video_id] = kept[identity]
         time.sleep(0.25)
-    return losses
+    return seen
 
 
 def kill_in_draft(graph: Graph, *, number: int) -> dict[str, int]:
@@ -106,12 +119,12 @@ def overtake_drafts(graph: Graph, *, drafts: int, urgent: int, first_number: int
     return sum(videos[video_id]["completed_at"] < first_draft for video_id in urgent_ids)
 
 
-def kept_steps(graph: Graph) -> dict[Path, int]:
-    """Return after how many sampler steps each state in the store was kept."""
-    steps = dict[Path, int]()
+def kept_steps(graph: Graph) -> dict[str, int]:
+    """Return after how many sampler steps each state in the store was kept, by the identity of its step."""
+    steps = dict[str, int]()
     for path in (graph.data / "artifacts/steps").glob("*/*.state"):
         with suppress(FileNotFoundError, MissingArtifactError):  # the draft has ended meanwhile
-            steps[path] = from_bytes(path.read_bytes()).open().open(torch.device("cpu"))["done"]
+            steps[path.stem] = from_bytes(path.read_bytes()).open().open(torch.device("cpu"))["done"]
     return steps
 
 
@@ -129,7 +142,7 @@ def compare_with_lone(graph: Graph, asked: Mapping[str, Mapping[str, Any]]) -> l
             if digest_of(alone) == digest:
                 differences.append(0)
                 continue
-            (kept,) = (graph.data / "artifacts/steps").glob(f"*/{identify(plan, fingerprint=FAMILY.fingerprint)[_source(plan)]}")
+            (kept,) = (graph.data / "artifacts/steps").glob(f"*/{_identity(plan)}")
             made = _frames(plan, from_bytes(kept.read_bytes()).open())
             assert digest_of(made) == digest, "these are not the video's latents"
             differences.append(_levels_apart(made, alone))
@@ -147,8 +160,17 @@ def shows_mix_up(body: Mapping[str, Any], other: Mapping[str, Any], *, tolerance
 
 
 def _make_alone(body: Mapping[str, Any]) -> tuple[Plan, Frames]:
-    plan = READER.read(parse_json(json.dumps(body).encode())).plan
+    plan = _plan_of(body)
     return plan, _frames(plan, _latents_alone(plan))
+
+
+def _plan_of(body: Mapping[str, Any]) -> Plan:
+    return READER.read(parse_json(json.dumps(body).encode())).plan
+
+
+def _identity(plan: Plan) -> str:
+    """Return the name in the store of the step whose latents are decoded."""
+    return identify(plan, fingerprint=FAMILY.fingerprint)[_source(plan)]
 
 
 def _levels_apart(one: Frames, other: Frames) -> int:
