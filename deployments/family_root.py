@@ -11,11 +11,12 @@ from ray.serve.handle import DeploymentHandle
 from aiprod_components.plan import Plan, Step
 from deployments.dispatcher.plan_runner import run_plan
 from deployments.head.cluster import RAY, Cluster
+from deployments.head.stoppable import Stoppable
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import Order
 
 
-class FamilyRoot:
+class FamilyRoot(Stoppable):
     """Runs a plan on the family's stages, for callers that have a Serve handle: `serve.get_app_handle("miniature").run.remote(plan)`."""
 
     def __init__(

@@ -27,6 +27,7 @@ from deployments.config.settings import ApiArgs
 from deployments.head.cluster import RAY, Cluster
 from deployments.head.notices import Notices
 from deployments.head.own_replica import deployment_options
+from deployments.head.stoppable import Stoppable
 from deployments.service.dispatchers import Dispatchers
 from deployments.service.file_ranges import FileRange
 from deployments.service.reading.request_reader import RequestReader
@@ -44,7 +45,7 @@ RAYS_CALLS, SPARE_CALLS = 1000, 100  # that Ray runs at once in any replica; tha
 
 @serve.ingress()
 @add_grpc_methods
-class Ingress:
+class Ingress(Stoppable):
     """Validates requests and stores jobs. Computes nothing: this process does not load torch."""
 
     def __init__(self, args: ApiArgs, dispatcher: DeploymentHandle, cluster: Cluster = RAY) -> None:
@@ -92,6 +93,7 @@ class Ingress:
 
     async def check_health(self) -> None:
         """Follow the cluster until it is ready: otherwise the last answer of a head that is lost later could be that it starts."""
+        await super().check_health()
         if self._health_of(self._head.value)["status"] != "ready":
             self._head.refresh()
 

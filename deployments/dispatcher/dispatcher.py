@@ -172,6 +172,7 @@ class Dispatcher:
         return self._telemetry.figures()
 
     async def check_health(self) -> None:
+        """Raise once a loop has ended, which includes a shutdown (`head/stoppable.py` says why)."""
         if ended := [task for task in (*self._loops, self._heart) if task is not None and task.done()]:
             raise RuntimeError(f"the dispatcher's loop has ended: {ended[0]}")
 

@@ -13,6 +13,7 @@ from aiprod_components.plan import fill
 from aiprod_components.values import Picture
 from deployments.config.settings import ApiArgs
 from deployments.head.own_replica import replica_id
+from deployments.head.stoppable import Stoppable
 from deployments.jobs.records import StepReceipt, Verdict
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import Order, Published
@@ -27,7 +28,7 @@ Items = Iterator[tuple[str, Item]]  # each with what a message calls it
 MOST_REMEMBERED = 4096  # scored items
 
 
-class Moderator:
+class Moderator(Stoppable):
     """Answers checks as a stage answers calls. It only says what it has found: the dispatcher ends the job."""
 
     def __init__(self, args: ApiArgs) -> None:
@@ -43,6 +44,7 @@ class Moderator:
 
     async def check_health(self) -> None:
         """Raise if a classifier hangs, so that Serve replaces this replica."""
+        await super().check_health()
         for scorer in self._scorers.values():
             scorer.check_health()
 

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from deployments.config.settings import FamilyArgs, SharedArgs
+from deployments.head.stoppable import Stoppable
 from deployments.importing import lasting_objects
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import KeptStep, Order
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
 R = TypeVar("R", bound="replica.Replica")
 
 
-class _Deployed(Generic[R]):
+class _Deployed(Stoppable, Generic[R]):
     _replica: R
 
     async def run(self, order: Order, /, **inputs: Sealed | KeptStep) -> Sealed:
@@ -37,10 +38,12 @@ class _Deployed(Generic[R]):
         await self._replica.reconfigure(user_config)
 
     async def check_health(self) -> None:
+        await super().check_health()
         await self._replica.check_health()
 
     def __del__(self) -> None:
         """Stop the replica, unless it failed to start. Serve calls this."""
+        super().__del__()
         if hasattr(self, "_replica"):
             self._replica.__del__()
 

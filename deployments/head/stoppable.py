@@ -1,0 +1,19 @@
+"""Have Serve replace a replica that it has shut down, but not ended.
+
+Serve's controller asks a replica to shut down, and kills its process afterwards. If the controller dies in between, the next one
+takes the replica for running, and may stop a working one instead. The replica then rejects every call, but passes Serve's own checks.
+"""
+
+
+class Stoppable:
+    """A deployment's class that fails its health check once Serve has shut it down."""
+
+    _is_stopped = False
+
+    async def check_health(self) -> None:
+        if self._is_stopped:
+            raise RuntimeError("this replica has shut down at the request of a controller that was lost; a new one must replace it")
+
+    def __del__(self) -> None:
+        """Note the shutdown. Serve calls this when the replica's last call has ended."""
+        self._is_stopped = True
