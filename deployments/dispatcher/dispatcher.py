@@ -33,6 +33,7 @@ from deployments.dispatcher.telemetry import DispatcherTelemetry
 from deployments.head.cluster import RAY, Cluster
 from deployments.head.drain import DrainState
 from deployments.head.notices import Notices
+from deployments.head.stoppable import Stoppable
 from deployments.jobs.records import Claim, Job
 from deployments.jobs.threads import in_database_thread
 from deployments.messages.activity import Activity, SentStep
@@ -55,7 +56,7 @@ SURVEY_SECONDS, MISSING_SECONDS = 5.0, 1.0  # between two looks at the cluster; 
 LAST_SECONDS = 2.0  # for the ends of jobs that are being written while the dispatcher stops: milliseconds, unless the database is away
 
 
-class Dispatcher:
+class Dispatcher(Stoppable):
     """Works on jobs. Any number of dispatchers share the queue."""
 
     def __init__(self, args: ApiArgs, moderator: DeploymentHandle | None = None, cluster: Cluster = RAY) -> None:
@@ -172,7 +173,7 @@ class Dispatcher:
         return self._telemetry.figures()
 
     async def check_health(self) -> None:
-        """Raise once a loop has ended, which includes a shutdown (`head/stoppable.py` says why)."""
+        await super().check_health()
         if ended := [task for task in (*self._loops, self._heart) if task is not None and task.done()]:
             raise RuntimeError(f"the dispatcher's loop has ended: {ended[0]}")
 
@@ -181,6 +182,7 @@ class Dispatcher:
 
         Serve calls this when it stops the replica, and awaits the result. Python calls it once more, and would not.
         """
+        super().__del__()
         if not getattr(self, "_loops", None):
             return None
         loops, self._loops = self._loops, []

@@ -4,6 +4,8 @@ Serve's controller asks a replica to shut down, and kills its process afterwards
 takes the replica for running, and may stop a working one instead. The replica then rejects every call, but passes Serve's own checks.
 """
 
+from collections.abc import Awaitable
+
 
 class Stoppable:
     """A deployment's class that fails its health check once Serve has shut it down."""
@@ -14,6 +16,6 @@ class Stoppable:
         if self._is_stopped:
             raise RuntimeError("this replica has shut down at the request of a controller that was lost; a new one must replace it")
 
-    def __del__(self) -> None:
-        """Note the shutdown. Serve calls this when the replica's last call has ended."""
+    def __del__(self) -> Awaitable[None] | None:
+        """Note the shutdown. Serve calls this when the replica's last call has ended, and awaits what a subclass returns."""
         self._is_stopped = True
