@@ -92,7 +92,7 @@ test-kuberay: $(DEVELOPMENT)  ## real pods under KubeRay's operator; PROGRAMS=FO
 test-cuda: $(DEVELOPMENT)  ## models of true size on torch's CUDA build, without a GPU: a null card counts memory, and computes nothing; Linux
 	tests/cuda/run $(BIN)/pytest -m cuda tests/cuda
 
-faults: $(DEVELOPMENT)  ## 200 jobs under kill -9 and SIGSTOP on both databases: docs/reliability.json, in about 35 minutes
+faults: $(DEVELOPMENT)  ## 200 jobs under kill -9 and SIGSTOP on both databases: docs/reliability.json, in 15 to 35 minutes
 	$(BIN)/python -m tests.faults.long
 
 faults-cluster: $(DEVELOPMENT)  ## lose hosts, links and the head under a trickle of jobs: docs/reliability_hosts.json, in some 50 minutes
