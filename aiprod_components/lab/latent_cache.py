@@ -57,11 +57,12 @@ def open_cache(folder: Path, clips: ClipSet, *, weights: Path, device: str) -> F
     if not file.is_file():
         vae = load_model(VideoVAE, VideoVAEConfig, weights / "vae").to(device).to(memory_format=torch.channels_last_3d)  # pyright: ignore[reportCallIssue]  # missing in torch's stubs
         chunks = list[Tensor]()
-        for start in range(0, clips.count, CHUNK):
-            frames = to_unit(clips.render(range(start, min(start + CHUNK, clips.count))))
-            with torch.inference_mode(), autocast(device, fastest_dtype(device)):
-                chunks.append(vae.encode(frames.to(device)).half().cpu().contiguous())
-        save_whole({"latents": torch.cat(chunks)}, file)
+        with _without_cpu_autocast():
+            for start in range(0, clips.count, CHUNK):
+                frames = to_unit(clips.render(range(start, min(start + CHUNK, clips.count))))
+                with torch.inference_mode(), autocast(device, fastest_dtype(device)):
+                    chunks.append(vae.encode(frames.to(device)).half().cpu().contiguous())
+            save_whole({"latents": torch.cat(chunks)}, file)
     return load_file(file)["latents"]
 
 
@@ -79,7 +80,13 @@ def open_sampled(
         if not file.is_file():
             save_whole(make(rows), file)
         parts.append(load_file(file))
-    return {key: torch.cat([part[key] for part in parts]) for key in parts[0]}
+    with _without_cpu_autocast():
+        return {key: torch.cat([part[key] for part in parts]) for key in parts[0]}
+
+
+def _without_cpu_autocast() -> torch.autocast:
+    """Leave the autocast of a training step that is the first to use a cache. Under it, `torch.cat` refuses float16 on a CPU."""
+    return torch.autocast("cpu", enabled=False)
 
 
 def digest_of_sampling(settings: object, *, weights: Path) -> str:
