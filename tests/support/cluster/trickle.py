@@ -13,7 +13,7 @@ from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.stores import connect
 
 SMALL = {"pipeline": "ti2vid_two_stages", "size": "64x64", "num_frames": 5, "num_inference_steps": 2}
-LONG = SMALL | {"num_inference_steps": 30}  # its draft takes seconds
+LONG = SMALL | {"num_frames": 17, "num_inference_steps": 100}  # its draft outlasts a write of the progress, on a fast machine too
 JOB_SECONDS, PROBE_SECONDS = 3.0, 1.5
 SILENT_SECONDS = 60.0  # after which a request counts as unanswered
 SEEDS = count(time.time_ns() % 10**9)  # no two jobs share a result
@@ -101,13 +101,14 @@ class Trickle:
 
     def start_draft(self, *, owner=""):
         """Return a new job once the denoiser works on it, for a dispatcher on the host `owner`."""
-        at_work = "SELECT owner FROM jobs WHERE id = %s AND progress->>'step' <> 'prompt'"
+        begun = "SELECT status, owner FROM jobs WHERE id = %s AND (progress->>'step' <> 'prompt' OR status = 'completed')"
         for _ in range(30):
             job = self.create(LONG)
-            if until(lambda job=job: self.sql(at_work, job), "the denoiser works on a draft", pause=0.1)[0][0].startswith(owner):
+            ((status, claimed_by),) = until(lambda job=job: self.sql(begun, job), "the denoiser works on a draft", pause=0.1)
+            if status != "completed" and claimed_by.startswith(owner):
                 return job
             until(lambda job=job: self.completed([job]), "the other dispatcher's job is completed")
-        raise AssertionError(f"no dispatcher on {owner} claims jobs")
+        raise AssertionError(f"no draft was seen at work for a dispatcher on {owner or 'any host'}")
 
     def sql(self, statement, *values):
         with connect(self._cluster.network) as connection:
