@@ -57,7 +57,7 @@ def open_cache(folder: Path, clips: ClipSet, *, weights: Path, device: str) -> F
     if not file.is_file():
         vae = load_model(VideoVAE, VideoVAEConfig, weights / "vae").to(device).to(memory_format=torch.channels_last_3d)  # pyright: ignore[reportCallIssue]  # missing in torch's stubs
         chunks = list[Tensor]()
-        with _without_cpu_autocast():
+        with autocast("cpu", torch.float32):  # a training step may be the caller, and under its autocast torch.cat refuses float16
             for start in range(0, clips.count, CHUNK):
                 frames = to_unit(clips.render(range(start, min(start + CHUNK, clips.count))))
                 with torch.inference_mode(), autocast(device, fastest_dtype(device)):
@@ -80,13 +80,8 @@ def open_sampled(
         if not file.is_file():
             save_whole(make(rows), file)
         parts.append(load_file(file))
-    with _without_cpu_autocast():
+    with autocast("cpu", torch.float32):  # as in `open_cache`
         return {key: torch.cat([part[key] for part in parts]) for key in parts[0]}
-
-
-def _without_cpu_autocast() -> torch.autocast:
-    """Leave the autocast of a training step that is the first to use a cache. Under it, `torch.cat` refuses float16 on a CPU."""
-    return torch.autocast("cpu", enabled=False)
 
 
 def digest_of_sampling(settings: object, *, weights: Path) -> str:
