@@ -7,6 +7,7 @@ import time
 import psutil
 import pytest
 
+from tests.support.cluster.network import until
 from tests.support.faults.chaos import CONTROLLER, Blow, await_all, pids_of, request, strike
 from tests.support.graph import PATIENCE, deployment_of, graph_config, running_graph
 
@@ -25,13 +26,6 @@ def send(number, pids):
         os.kill(pid, number)
 
 
-def wait_until(holds, what):
-    deadline = time.monotonic() + PATIENCE
-    while not holds():
-        assert time.monotonic() < deadline, f"waited in vain for {what}"
-        time.sleep(0.1)
-
-
 def test_replicas_that_a_lost_controller_has_shut_down_are_replaced():
     config = graph_config()
     for name in STOPPED:
@@ -40,7 +34,7 @@ def test_replicas_that_a_lost_controller_has_shut_down_are_replaced():
     with running_graph(config) as graph:
         old = running()
         send(signal.SIGSTOP, old)
-        wait_until(lambda: len(running() - old) == len(STOPPED), "the controller to replace them")
+        until(lambda: len(running() - old) == len(STOPPED), "the controller has replaced them")
         new = running()
         send(signal.SIGSTOP, pids_of(CONTROLLER))
         send(signal.SIGKILL, new)  # of two replicas, the next controller would keep either
@@ -48,8 +42,8 @@ def test_replicas_that_a_lost_controller_has_shut_down_are_replaced():
         time.sleep(DRAIN_SECONDS)
         assert strike(Blow(CONTROLLER))
 
-        wait_until(lambda: not any(map(psutil.pid_exists, old)), "their end")
-        wait_until(lambda: len(running()) == len(STOPPED), "their successors")
+        until(lambda: not any(map(psutil.pid_exists, old)), "they have ended")
+        until(lambda: len(running()) == len(STOPPED), "their successors run")
         with graph.client() as client:
             video_id = client.post("/v1/videos", json=request(0)).raise_for_status().json()["id"]
         assert await_all(graph, [video_id], patience=PATIENCE)[video_id]["status"] == "completed"
