@@ -98,15 +98,8 @@ def test_a_burst_starts_a_further_pod_also_under_a_new_head(serving):
         deployment(config, "denoiser")["autoscaling_config"]["upscale_delay_s"] = 0
     serving.serve()
     before = serving.names(GPU_PODS)
-    clients = Clients(serving)
-    clients.close()
-
-    def has_grown():
-        clients.create(LONG)
-        return serving.names(GPU_PODS) - before
-
-    assert until(has_grown, "a further pod")
-    clients.cancel_videos()
+    with Clients(serving, backlog=9):
+        until(lambda: serving.names(GPU_PODS) - before, "a further pod")
 
 
 def test_an_upgrade_on_spare_cards_takes_none_and_leaves_nothing_in_redis(serving):

@@ -73,11 +73,6 @@ class Clients:
         self.ids.append(answer.raise_for_status().json()["id"])
         return answer.json()["id"]
 
-    def cancel_videos(self):
-        with self._connect() as client:
-            for job in self.ids:
-                client.delete(f"/v1/videos/{job}").raise_for_status()
-
     def await_videos(self):
         """Wait until all accepted jobs have ended, and check that each has its video."""
         jobs = [until(lambda job=job: self._ended(job), f"the end of {job}") for job in list(self.ids)]
