@@ -34,6 +34,14 @@ TIMES = {
     "keepalives_count": "3",
     "tcp_user_timeout": "5000",  # milliseconds
 }
+# The server would likewise keep the connections of a vanished host for two hours, and three lost API hosts would use up its default of 100.
+# With these it closes them after 25 s. Behind a pooler they would only watch the pooler.
+SERVER_TIMES = {
+    "tcp_keepalives_idle": "10",
+    "tcp_keepalives_interval": "5",
+    "tcp_keepalives_count": "3",
+    "tcp_user_timeout": "25000",  # milliseconds; no keepalive is sent while a notification is unacknowledged
+}
 MARK = "aiprod.direct"  # a setting of our own, which a connection has if it leads to the server itself
 OPTION = re.compile(r"(?<!\S)(?:-c\s*|--)([\w.-]+)=((?:\\.|\S)+)")  # a backslash escapes a space
 NO_SETTINGS = re.compile("startup parameter|command-line options")  # how PgBouncer and Amazon's RDS Proxy refuse a connection with settings
@@ -55,7 +63,7 @@ def make_postgresql_engine(url: URL, to_json: Callable[[Any], str]) -> Engine:
 
 def _direct_engine(url: URL, own_options: str, to_json: Callable[[Any], str]) -> Engine | None:
     """Return an engine whose connections keep their settings, or None if the URL leads to a pooler."""
-    settings = [f"-c {name}={value}" for name, value in {**SETTINGS, MARK: "on"}.items()]
+    settings = [f"-c {name}={value}" for name, value in {**SETTINGS, **SERVER_TIMES, MARK: "on"}.items()]
     engine = _create(url, " ".join([*settings, own_options]), to_json, **POOL)
     if not _is_direct(engine):
         engine.dispose()

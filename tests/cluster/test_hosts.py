@@ -128,6 +128,13 @@ def test_one_api_goes_on_when_the_host_of_the_other_is_killed(cluster, trickle):
     assert {answer.status for answer in trickle.answers if answer.route == "readyz"} == {200}, "a load balancer must keep this one"
 
 
+def test_postgresql_closes_the_connections_of_a_vanished_host(cluster, trickle):
+    connections = partial(trickle.sql, "SELECT pid FROM pg_stat_activity WHERE client_addr = %s", cluster["api2"].address)
+    assert connections()
+    faults.lose_api(cluster, trickle)  # its replacement has another address
+    until(lambda: not connections(), "PostgreSQL has closed the lost host's connections", pause=1)
+
+
 def test_a_second_cluster_whose_stages_never_come_claims_nothing(cluster, trickle):
     faults.start_second_cluster(cluster, trickle, seconds=10)
     owners = {change.owner.partition("-")[0] for changes in trickle.changes().values() for change in changes if change.owner}
