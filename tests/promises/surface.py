@@ -2,7 +2,6 @@
 
 `released/COMMIT/` holds this description of a release, its configs and a data folder that it wrote; the tests beside it fail when any of
 it is gone. After a release, run `python -m tests.promises.surface COMMIT` in a checkout of it, and commit what that writes.
-It also writes what the packages offer (`packages.py`).
 
 A field is described by its types, its values where they are few, `required` where a request must have it, and `always` where an answer
 has it. A parameter has `at-1` where it may be given by place, and `named` where it may be given by name.
@@ -41,11 +40,10 @@ from deployments.service.catalogue import list_models
 from deployments.service.problems import status_of
 from deployments.service.reading.request_reader import RequestReader
 from deployments.telemetry.metric_table import METRICS
-from tests.promises import packages
-from tests.promises.packages import RELEASED
 from tests.promises.schemas import fields, interface, model, options
 
 ROOT = Path(__file__).parents[2]
+RELEASED = Path(__file__).parent / "released"
 SOURCES = ("aiprod", "aiprod_capacity", "aiprod_cli", "aiprod_client", "aiprod_components", "deployments", "k8s")
 TOOLS = ("benchmarks", "loadtests", "tests")
 CLIENT = ("aiprod_client", "aiprod_client.grpc_client")
@@ -263,7 +261,6 @@ def write(commit: str) -> None:
     text = yaml.safe_dump(described, sort_keys=False, allow_unicode=True, width=140)
     heading = "# Written by python -m tests.promises.surface, which says what the words mean."
     (folder / "surface.yaml").write_text(f"{heading}\n{text}", encoding="utf-8")
-    packages.write(commit, ROOT)
     for path in [*shipped_configs(), *ROOT.glob("examples/*.yaml"), ROOT / "compose/serve_config.yaml"]:
         if "applications" in yaml.safe_load(text := path.read_text(encoding="utf-8")):
             copy = folder / "configs" / path.relative_to(ROOT)

@@ -13,7 +13,7 @@ import pytest
 import torch
 from safetensors.torch import load_file
 
-from tests.promises.packages import RELEASED
+from tests.promises.surface import RELEASED
 from tests.promises.training import ARCHIVE, DENOISER, HOME, LORA, REQUESTS, command, first_numbers, generate
 
 

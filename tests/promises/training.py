@@ -24,7 +24,7 @@ import torch
 from safetensors import safe_open
 from safetensors.torch import load_file, save_file
 
-from tests.promises.packages import RELEASED
+from tests.promises.surface import RELEASED
 from tests.support.commands import aiprod
 
 ARCHIVE = "training.tar.xz"
