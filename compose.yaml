@@ -4,7 +4,7 @@
 name: aiprod
 
 x-aiprod: &aiprod
-  image: aiprod:0.4.0-cpu
+  image: aiprod:0.5.0-cpu
   environment:
     PGHOST: postgresql
     PGUSER: aiprod

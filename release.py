@@ -10,7 +10,7 @@ IMAGE_TAG = r"(aiprod:|newTag: )\d+\.\d+\.\d+(?=-[cg]pu\b)"
 COPIES = {
     "Dockerfile": IMAGE_TAG,
     "compose.yaml": IMAGE_TAG,
-    "docs/*.md": IMAGE_TAG,
+    "docs/**/*.md": IMAGE_TAG,
     "k8s/**/kustomization.yaml": IMAGE_TAG,
     "comfyui/pyproject.toml": r'(?m)^(version = ")[^"]+',
 }

@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from importlib.metadata import version
 from pathlib import Path
 
-RELEASE = "0.4.0"  # `python release.py` copies it to the files that cannot import it
+RELEASE = "0.5.0"  # `python release.py` copies it to the files that cannot import it
 ROOT = Path(__file__).parents[1]
 STAMP = ".commit"  # filled in by `git archive`; wheels do not have it
 

@@ -13,4 +13,4 @@ patches:
 images:
   - name: aiprod
     newName: registry.example.com/aiprod
-    newTag: 0.4.0-gpu
+    newTag: 0.5.0-gpu

@@ -18,4 +18,4 @@ patches:
           limits: {cpu: "1", memory: 4Gi}
 images:
   - name: aiprod
-    newTag: 0.4.0-cpu
+    newTag: 0.5.0-cpu

@@ -80,3 +80,9 @@ def test_a_new_release_reaches_the_image_of_compose_and_of_every_overlay() -> No
     assert "image: aiprod:99.0.0-cpu" in changed[ROOT / "compose.yaml"]
     for folder in (ROOT / "k8s/training", *ROOT.glob("k8s/overlays/*")):
         assert "newTag: 99.0.0-" in changed[folder / "kustomization.yaml"]
+
+
+def test_a_new_release_leaves_no_old_image_tag_in_the_manual() -> None:
+    changed = rewrite_copies("99.0.0")
+    texts = {page: changed.get(page) or page.read_text(encoding="utf-8") for page in ROOT.glob("docs/**/*.md")}
+    assert [page for page, text in texts.items() if f"aiprod:{RELEASE}-" in text] == []
