@@ -1,0 +1,217 @@
+"""Write a user's files whole and durably, and never over an input or over what somebody else wrote.
+
+A command calls a `check_` function before it begins its work. Which one depends on who chose the name:
+
+- The user named that very file: `check_output`, then `write_file`.
+- People edit such a file, as a config or a model card: `check_unedited`, then `write_editable`.
+- The user named a folder, and we name what is in it: `check_folder`, then `write_file` or `replacing`.
+- We chose the name, beside the user's files: `write_new`, which takes another name if it must.
+"""
+
+import errno
+import hashlib
+import os
+import re
+import secrets
+import shutil
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from itertools import count
+from pathlib import Path
+from typing import BinaryIO
+
+from aiprod_components.errors import InvalidRequestError
+
+PARTIAL = re.compile(r"\..*\.[0-9a-f]{8}\.partial", re.DOTALL)
+DESCRIPTOR = re.compile(r"/dev/std(out|err)|(/dev|/proc/[^/]+)/fd/\d+")
+CHECKSUM = "AIPROD replaces this file only while it is unedited. Checksum: "
+COMMENTS = {".md": "<!-- {} -->", ".html": "<!-- {} -->"}  # by the end of a file's name; others have `#`
+
+
+def check_output(path: Path, *, inputs: Iterable[Path | None] = (), field: str = "output") -> None:
+    """Raise InvalidRequestError if no file can be written there, or if it is one of the command's inputs."""
+    if _is_stream(path):
+        return
+    if path.is_dir():
+        raise InvalidRequestError(f"{path} is a folder; name a file in it", field=field)
+    if not path.parent.is_dir():
+        raise InvalidRequestError(f"folder {path.parent} does not exist; make it first", field=field)
+    if any(each is not None and is_same_file(path, each) for each in inputs):
+        raise InvalidRequestError(f"{path} is an input of this command, and would be replaced; name another file", field=field)
+    folder = Path(os.path.realpath(path)).parent
+    if not os.access(folder, os.W_OK) or (path.exists() and not os.access(path, os.W_OK)):
+        raise InvalidRequestError(f"{path} cannot be written: it or its folder is read-only; name another file", field=field)
+
+
+def check_unedited(path: Path, *, way_out: str = "move it away, or name another file", field: str = "output") -> None:
+    """Raise InvalidRequestError if `write_editable` would replace what somebody else wrote."""
+    if is_foreign(path):
+        raise InvalidRequestError(f"{path} has been edited, or was not written by AIPROD, and would be replaced; {way_out}", field=field)
+
+
+def check_folder(folder: Path, *, names: Iterable[str], marks: Iterable[str] = (), field: str = "output") -> None:
+    """Raise InvalidRequestError if the folder has one of the `names` that we would write or delete, and is not ours.
+
+    Both are glob patterns. A folder is ours if it has one of the `marks`: files that the command writes first, and nobody else does.
+    """
+    if folder.exists() and not folder.is_dir():
+        raise InvalidRequestError(f"{folder} is a file; name a folder", field=field)
+    if any(any(folder.glob(mark)) for mark in marks):
+        return
+    if taken := sorted(path for name in names for path in folder.glob(name)):
+        message = f"{taken[0]} was not written by this command, and would be replaced; move it away, or name another folder"
+        raise InvalidRequestError(message, field=field)
+
+
+def is_same_file(one: Path, other: Path) -> bool:
+    """Tell whether two paths lead to one file that exists, also by links or in another letter case."""
+    try:
+        return one.samefile(other)
+    except (OSError, ValueError):
+        return False
+
+
+def is_foreign(path: Path) -> bool:
+    """Tell whether a file has any content but what `write_editable` wrote."""
+    if _is_stream(path) or not path.exists():
+        return False
+    if path.is_dir():
+        return True
+    text = path.read_text(encoding="utf-8", errors="replace")  # with the line ends that git may have changed
+    body = text.rstrip("\n").rpartition("\n")[0]
+    return bool(text) and text.rstrip("\n") != with_checksum(body, path).rstrip("\n")
+
+
+def with_checksum(text: str, path: Path) -> str:
+    """Return the text with a last line that shows who wrote it. Unlike a record elsewhere, it survives copying and git."""
+    body = re.sub(r"\r\n?", "\n", text).rstrip("\n")
+    digest = hashlib.sha256(body.encode()).hexdigest()[:16]
+    return f"{body}\n{COMMENTS.get(path.suffix.lower(), '# {}').format(CHECKSUM + digest)}\n"
+
+
+def write_editable(path: Path, text: str) -> None:
+    """Write a text that people may edit. Raises InvalidRequestError instead of replacing their edits."""
+    check_unedited(path)
+    write_file(path, with_checksum(text, path))
+
+
+def write_new(path: Path, content: bytes | str) -> Path:
+    """Write a file that did not exist, as NAME-2, NAME-3 and so on if the name is taken. Return its path."""
+    numbers = count(2)
+    free = path
+    while True:
+        with suppress(FileExistsError):
+            free.touch(exist_ok=False)  # so that two commands at once get two names
+            break
+        free = path.with_stem(f"{path.stem}-{next(numbers)}")
+    try:
+        write_file(free, content)
+    except BaseException:
+        free.unlink(missing_ok=True)
+        raise
+    return free
+
+
+def write_file(path: Path, content: bytes | str, *, private: bool = False) -> None:
+    """Replace a file whole or not at all. Text is written as UTF-8."""
+    with writing(path, private=private) as file:
+        file.write(content.encode() if isinstance(content, str) else content)
+
+
+@contextmanager
+def writing(path: Path, *, private: bool = False) -> Iterator[BinaryIO]:
+    """Open a file that takes the path's place when the block has ended. Pipes and devices get the bytes at once.
+
+    `private`: only its owner may read it.
+    """
+    if _is_stream(path):
+        with path.open("ab") as stream:  # /dev/stdout may be a file that has other output
+            yield stream
+        return
+    with replacing(path) as partial:
+        # Nobody may open the new content who could not open the old.
+        mode = 0o600 if private or path.exists() else 0o666
+        with open(partial, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
+            yield file
+        if private and path.exists():
+            path.chmod(0o600)  # `replacing` copies its mode
+
+
+@contextmanager
+def replacing(path: Path) -> Iterator[Path]:
+    """Yield a free path, at which the block makes a file or a folder. Then sync that, and rename it to `path`.
+
+    A symbolic link stays, and what it leads to is replaced. The mode stays too. A folder is replaced with all that is in it.
+    """
+    target = Path(os.path.realpath(path))
+    partial = _partial_of(target)
+    try:
+        yield partial
+        sync(*(each for each in partial.rglob("*") if not each.is_symlink()), partial)
+        _move(partial, target)
+        sync(target.parent)
+    except OSError as error:
+        if str(error.filename) == str(partial):
+            raise OSError(error.errno, error.strerror, str(path)) from error
+        raise
+    finally:
+        _remove(partial)
+
+
+def remove_partials(folder: Path) -> None:
+    """Remove what killed processes have left half written in a folder. Nobody else may be writing there."""
+    for path in folder.glob(".*.partial"):
+        if PARTIAL.fullmatch(path.name):
+            _remove(path)
+
+
+def sync(*paths: Path) -> None:
+    """Write files, or the names in folders, to the disk."""
+    for path in paths:
+        try:
+            descriptor = os.open(path, os.O_RDONLY)
+        except PermissionError:  # a drop box: a folder that may be written, but not read
+            continue
+        try:
+            os.fsync(descriptor)
+        except OSError as error:
+            if error.errno != errno.EINVAL:  # some network file systems cannot sync a folder
+                raise
+        finally:
+            os.close(descriptor)
+
+
+def _is_stream(path: Path) -> bool:
+    return bool(DESCRIPTOR.fullmatch(str(path))) or (path.exists() and not path.is_file() and not path.is_dir())
+
+
+def _partial_of(path: Path) -> Path:
+    return path.with_name(f".{path.name[:50]}.{secrets.token_hex(4)}.partial")  # a name has at most 255 bytes
+
+
+def _move(partial: Path, target: Path) -> None:
+    if target.exists():
+        shutil.copymode(target, partial)
+        with suppress(OSError):  # only root may give a file away
+            os.chown(partial, target.stat().st_uid, target.stat().st_gid)
+    if partial.is_dir() and target.is_dir():
+        old = target.rename(_partial_of(target))
+        partial.rename(target)
+        sync(target.parent)
+        _remove(old)
+        return
+    try:
+        partial.replace(target)
+    except OSError as error:
+        if error.errno != errno.EBUSY:  # a single file that is mounted into a container
+            raise
+        shutil.copyfile(partial, target)
+        sync(target)
+
+
+def _remove(path: Path) -> None:
+    if path.is_dir():
+        shutil.rmtree(path, ignore_errors=True)
+    else:
+        with suppress(OSError):
+            path.unlink()
