@@ -36,6 +36,14 @@ class InvalidMediaError(InvalidRequestError):
     code = "invalid_media"
 
 
+class UndecodableError(InvalidMediaError):
+    """A decoder has failed on a file. The sandbox blames the file only if the decoder reads an intact one."""
+
+
+class DecoderError(AiprodError):
+    """Our own code, or a library, has failed while it read a file. That says nothing about the file."""
+
+
 class UnknownModelError(InvalidRequestError):
     """No family or pipeline of this name is served."""
 
@@ -119,6 +127,10 @@ class UnavailableError(AiprodError):
     """A stage cannot answer now; a later attempt may succeed."""
 
     code = "unavailable"
+
+
+class DecoderKilledError(UnavailableError):
+    """Something has killed the process that read a file, as the kernel does when RAM is short."""
 
 
 class NotReadyError(UnavailableError):

@@ -29,6 +29,8 @@ MEDIA_TYPES = {"mov,mp4,m4a,3gp,3g2,mj2": "video/mp4", "matroska,webm": "video/w
 CODECS = {"h264", "hevc", "vp8", "vp9", "av1"}
 MAX_BYTES = 25_000_000
 MAX_SECONDS = 60
+# Titles are often not in UTF-8. Up to version 18, PyAV fails on them without this argument; later versions neither need nor take it.
+ANY_METADATA: dict[str, Any] = {"metadata_errors": "replace"} if int(av.__version__.partition(".")[0]) <= 18 else {}
 
 QUALITIES = (12, 20, 28, 36, 44)  # x264's crf: the first whose file is small enough is used
 X264_OPTIONS = {
@@ -80,7 +82,7 @@ def _trim_of(video: Any) -> dict[str, float] | None:
 
 
 def _read_if_accepted(source: str | io.BytesIO) -> tuple[str, bytes] | None:
-    with av.open(source, "r", metadata_errors="replace") as container:
+    with av.open(source, "r", **ANY_METADATA) as container:
         media_type, codec = MEDIA_TYPES.get(container.format.name), _video_stream(container).codec.canonical_name
         is_small = (container.size or 0) <= MAX_BYTES and (container.duration or inf) <= MAX_SECONDS * av.time_base
         if not (media_type and codec in CODECS and is_small):
@@ -102,7 +104,7 @@ def _component_frames(components: Any) -> Iterator[Frame]:
 
 def _file_frames(source: str | io.BytesIO, start_time: float = 0, duration: float = 0) -> Iterator[Frame]:
     """Decode one frame at a time. As in ComfyUI, a negative start counts from the end, and no duration means the rest."""
-    with av.open(source, "r", metadata_errors="replace") as container:
+    with av.open(source, "r", **ANY_METADATA) as container:
         stream = _video_stream(container)
         unit, coded = stream.time_base or TICK, stream.codec_context
         if start_time < 0:

@@ -14,11 +14,12 @@ import torch
 from aiprod_cli.diagnosis.xformers_check import describe_mismatch
 from aiprod_client.client import Client
 from aiprod_components.architectures import FAMILIES, make_family
-from aiprod_components.errors import CheckpointError
+from aiprod_components.errors import CheckpointError, DecoderError, UnavailableError
 from aiprod_components.extras import EXTRAS, install_command
 from aiprod_components.hub import cache_of
 from aiprod_components.kernels.attention import backend_for
 from aiprod_components.local import best_device
+from aiprod_components.media.sandbox import try_reader
 from aiprod_components.miniature.advice import FOR_SCENES
 from aiprod_components.room import total_bytes
 from deployments.config.settings import ApiArgs
@@ -26,6 +27,15 @@ from deployments.version import find_version
 
 PACKAGES = ("torch", "ray", "av", "transformers", "diffusers", "xformers")
 MEGABYTE, GIGABYTE = 1e6, 1e9
+# Readers of the sandbox, with their arguments: those of uploads, of `data check` and of `data split`.
+READERS: dict[str, dict[str, object]] = {
+    "read_whole_picture": {},
+    "check_footage": {},
+    "read_footage": {"num_frames": 2, "height": 16, "width": 16, "period": "1/8"},
+    "read_sound": {},
+    "watch_film": {"descriptor": None, "side": 16},
+    "read_archive": {"descriptor": None, "side": 16},
+}
 
 
 @dataclass(frozen=True)
@@ -34,6 +44,7 @@ class Report:
 
     `free` is the room on the disk of each of `folders`. `extras` has the packages that each lacks. `weights` has an entry for each
     component of a family; a family that ships no weights has none. `mismatches` says why an installed package cannot be used.
+    `decoder_error` says why the sandbox cannot read an intact image or video.
     """
 
     device: str
@@ -49,6 +60,7 @@ class Report:
     attention: str
     threads: int
     libx264: bool
+    decoder_error: str | None
     weights: dict[str, dict[str, int | None]]
     mismatches: dict[str, str]
 
@@ -80,6 +92,7 @@ def examine() -> Report:
         attention=backend_for(device, torch.float32),
         threads=torch.get_num_threads(),
         libx264="libx264" in av.codecs_available,
+        decoder_error=_try_decoders(),
         weights={family: _weights(family) for family in FAMILIES},
         mismatches={package: why for package, why in mismatches.items() if why is not None},
     )
@@ -98,6 +111,7 @@ def facts_of(report: Report) -> list[tuple[str, str]]:
         ("real models", _way_to_real_models(report)),
         *((family, _describe(sizes)) for family, sizes in report.weights.items() if sizes),
         ("libx264", "available" if report.libx264 else "missing: no video can be encoded"),
+        ("decoders", f"broken: {report.decoder_error}" if report.decoder_error else "read a test image and video in the sandbox"),
         ("attention", report.attention),
         ("threads", str(report.threads)),
         *((name, found or "not installed") for name, found in report.versions.items()),
@@ -111,6 +125,16 @@ def _describe_server(report: Report) -> str:
     if report.server_answers:
         return f"starting or recovering at {report.server}"
     return f"none at {report.server}; start one with: aiprod serve"
+
+
+def _try_decoders() -> str | None:
+    try:
+        for kind, arguments in READERS.items():
+            try_reader(kind, arguments)
+    except (DecoderError, UnavailableError) as error:
+        reason = error.message.partition(". This is an error")[0]
+        return f"{reason}; uploads and training will fail. Install AIPROD again, with PIP_CONSTRAINT=constraints.txt"
+    return None
 
 
 def _check_client() -> str | None:

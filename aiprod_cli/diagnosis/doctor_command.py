@@ -45,6 +45,8 @@ def doctor(
         print_json(asdict(report))
     else:
         print_facts(facts_of(report))
+    if report.decoder_error:
+        raise typer.Exit(FAILED)
 
 
 def _fetch_model(model: str, args: list[str], fields: list[str]) -> "NamedModel":

@@ -18,7 +18,7 @@ from xml.parsers.expat import ExpatError, ParserCreate
 from zipfile import BadZipFile, ZipFile, is_zipfile
 
 from aiprod_cli.videos import binary_workbooks
-from aiprod_components.errors import InvalidRequestError
+from aiprod_components.errors import DecoderError, InvalidRequestError
 
 Cells = dict[int, str]  # by column, from 1
 Sheet = list[tuple[int, Cells]]  # the filled rows, each with its number
@@ -60,6 +60,10 @@ def _read_binary(path: Path) -> dict[str, Sheet]:
     ended = subprocess.run(command, capture_output=True, check=False)
     if ended.returncode == binary_workbooks.UNREADABLE:
         raise ValueError(json.loads(ended.stdout))
+    if ended.returncode > 0:
+        last_line = ended.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+        if not last_line.startswith(("MemoryError", "pyo3_runtime.PanicException")):  # calamine panics on some damaged files
+            raise DecoderError(f"AIPROD's reader of workbooks failed on {path} ({last_line}); report it, and save the file as .xlsx or CSV")
     if ended.returncode:
         raise ValueError(f"it is damaged, or has a cell so far from the others that it needs over {memory // 10**6} MB")
     return {

@@ -123,7 +123,7 @@ def _decode(container: InputContainer, stream: VideoStream, *, field: str) -> It
     whole, end = 0, Fraction(0)
     is_whole = True
     try:
-        for packet in container.demux():
+        for packet in _packets(container, field=field):
             if packet.pts is not None:
                 end = max(end, (packet.pts + (packet.duration or 0)) * packet.time_base)
             if packet.stream.index == stream.index:
@@ -137,12 +137,19 @@ def _decode(container: InputContainer, stream: VideoStream, *, field: str) -> It
                 except (FFmpegError, InvalidMediaError):
                     yield Trouble("sound", "some of it cannot be decoded")
         check_whole(container, stream, whole=whole, end=float(end), field=field)
-    except (FFmpegError, InvalidMediaError, IndexError):  # PyAV raises the last for a track that begins midway
+    except (FFmpegError, InvalidMediaError):
         is_whole = False
     yield from starmap(Heard, sound_clock.release())
     yield from video.release()
     if not is_whole:
         yield Trouble("video", "the file is cut off or unreadable")
+
+
+def _packets(container: InputContainer, *, field: str) -> Iterator["Packet[Any]"]:
+    try:
+        yield from container.demux()
+    except IndexError as error:
+        raise damaged(field, "a track begins midway") from error
 
 
 class _Video:

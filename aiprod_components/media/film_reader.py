@@ -17,7 +17,7 @@ from av.video.frame import VideoFrame
 from av.video.stream import VideoStream
 from PIL import Image
 
-from aiprod_components.errors import InvalidMediaError
+from aiprod_components.errors import InvalidMediaError, UndecodableError
 from aiprod_components.media.boxes import find_boxes
 from aiprod_components.media.colour_tags import HDR_LIGHT
 from aiprod_components.media.colours import as_shown
@@ -110,7 +110,7 @@ def open_film(descriptor: int, *, field: str, with_sound: bool = False) -> Itera
             if is_usual:
                 raise
             way_out = "if it is one, convert it, as by `ffmpeg -i FILE -crf 14 film.mp4`"
-            raise InvalidMediaError(f"{field} is not a video in a format that is read; {way_out}", field=field) from error
+            raise UndecodableError(f"{field} is not a video in a format that is read; {way_out}", field=field) from error
         yield container, find_video(container, field=field, codecs=FILM_CODECS)
 
 

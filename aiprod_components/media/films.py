@@ -20,7 +20,7 @@ import numpy as np
 from jaxtyping import Float, UInt8
 
 from aiprod_components.cores import usable_cores
-from aiprod_components.errors import InvalidMediaError
+from aiprod_components.errors import DecoderKilledError, InvalidMediaError
 from aiprod_components.media.footage import receive_frames
 from aiprod_components.media.masks import Mask, mask_arguments, read_mask, receive_mask
 from aiprod_components.media.pictures import read_picture
@@ -261,6 +261,10 @@ def _read_together(orders: Sequence[_Order[T]]) -> Generator[T | InvalidMediaErr
                     yield error
                 if not answers.has_refused:
                     return
+            except DecoderKilledError:
+                if task is sent[0]:
+                    raise
+                return
 
 
 def _task(path: Path, kind: str, arguments: dict[str, object]) -> Task:

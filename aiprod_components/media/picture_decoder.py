@@ -21,7 +21,7 @@ from PIL import (
     WebPImagePlugin,
 )
 
-from aiprod_components.errors import InvalidMediaError
+from aiprod_components.errors import InvalidMediaError, UndecodableError
 from aiprod_components.media.colour_profiles import to_srgb
 from aiprod_components.media.jpeg_segments import JPEG_START, count_scans, with_endings
 from aiprod_components.media.picture_metadata import Metadata, orientation_of, split_metadata
@@ -129,13 +129,15 @@ def _refusing_damage(field: str) -> Iterator[None]:
             yield
     except (InvalidMediaError, MemoryError):
         raise
+    except (AttributeError, ImportError, NameError, TypeError):  # errors of programs, not of files
+        raise
     except UnidentifiedImageError as error:
-        raise InvalidMediaError(f"{field} is not a picture; send one of {', '.join(FORMATS)}", field=field) from error
+        raise UndecodableError(f"{field} is not a picture; send one of {', '.join(FORMATS)}", field=field) from error
     except Image.DecompressionBombError as error:
         pixels = re.search(r"\d+ pixels", str(error))  # the exception has no width and height
         raise _too_large(field, pixels[0] if pixels else "many more") from error
     except Exception as error:  # Pillow's decoders raise all kinds of exceptions on damaged files
-        raise InvalidMediaError(f"{field} is a damaged picture ({error}); save it again as PNG or JPEG", field=field) from error
+        raise UndecodableError(f"{field} is a damaged picture ({error}); save it again as PNG or JPEG", field=field) from error
 
 
 def fit_picture(image: Image.Image, *, height: int, width: int, stretch: float = 1.0) -> Image.Image:

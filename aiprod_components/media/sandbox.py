@@ -3,6 +3,8 @@
 Each request with media gets one child, which reads all of its files and then exits. The child has no environment and no open files but
 its pipes; `confine` limits what it can do. The parent also limits its wall-clock time, kills and reaps it however the conversation ends
 (also when the caller raises), and accepts only data whose size it knows in advance.
+
+A file is blamed for a failed decoder only after a trial, in which the same reader has read an intact file.
 """
 
 import io
@@ -19,7 +21,7 @@ from threading import BoundedSemaphore, Event, Timer
 from typing import Any, cast
 
 from aiprod_components.cores import usable_cores
-from aiprod_components.errors import InvalidMediaError, UnavailableError
+from aiprod_components.errors import DecoderError, DecoderKilledError, InvalidMediaError, UnavailableError
 from aiprod_components.media.sandbox_messages import MAX_ERROR, receive, send
 
 MEMORY_BYTES = 2 << 30  # of address space; an 8K video takes more than half of it
@@ -30,6 +32,11 @@ CHILD_SLOTS = BoundedSemaphore(usable_cores())
 PICTURE_TASKS = ("check_picture", "read_picture", "read_whole_picture", "read_mask", "watch_picture")
 # The first box of a HEIC file. Its brand may also be the general one, mif1.
 HEIC_START = re.compile(rb".{4}ftyp(?:he[iv][cxms]|mif1|msf1)", re.DOTALL)
+INTACT_PICTURE = Path(__file__).with_name("intact.png")
+INTACT_VIDEO = Path(__file__).with_name("intact.mp4")  # H.264 and AAC, so that it serves the readers of audio too
+# By which native code dies of what it reads. Any other signal was sent from outside.
+CRASH_SIGNALS = (signal.SIGSEGV, signal.SIGBUS, signal.SIGFPE, signal.SIGABRT, signal.SIGILL, signal.SIGTRAP)
+REPEAT = "repeat the command or request"
 CHILD = """
 import json, sys
 sys.path[:], limits = json.loads(sys.argv[1])
@@ -63,7 +70,7 @@ READING = Limits(cpu_seconds=300, wall_seconds=600.0)
 class Task:
     """A file to read: a method of `sandbox_readers.Readers`, the upload's field and bytes, and advice for when the child dies.
 
-    A file that is too large to be sent is opened, and its descriptor is an argument.
+    A file that is too large to be sent is opened, and its descriptor is an argument. The only answer to a trial is its reader's last.
     """
 
     kind: str
@@ -71,6 +78,7 @@ class Task:
     data: bytes
     remedy: str
     arguments: Mapping[str, Any]
+    is_trial: bool = False
 
 
 class Answers:
@@ -79,10 +87,15 @@ class Answers:
     def __init__(self, process: subprocess.Popen[bytes], limits: Limits, *, late: Event) -> None:
         self._process, self._limits, self._late = process, limits, late
         self._pipe = cast(io.BufferedReader, process.stdout)
+        self._working_readers = set[str]()
         self.has_refused = False
 
     def header(self, task: Task) -> dict[str, Any]:
-        """Return the next answer's header. Raises InvalidMediaError: the child's own refusal, or the limit that ended the child."""
+        """Return the next answer's header.
+
+        Raises InvalidMediaError: the child's own refusal, or the limit that ended the child. Raises DecoderError or DecoderKilledError
+        where the file is not at fault.
+        """
         self.has_refused = False
         try:
             header = receive(self._pipe)
@@ -91,8 +104,14 @@ class Answers:
         if header is None:
             raise self._ended(task)
         if header.get("out_of_memory"):
-            raise _refusal(task, f"needs more than {self._limits.memory_bytes >> 20} MiB of memory to read")
+            what = f"needs more than {self._limits.memory_bytes >> 20} MiB of memory to read"
+            self._acquit_reader(task, what)
+            raise _refusal(task, what)
+        if (crash := header.get("crash")) is not None:
+            raise _broken(task, str(crash)[:MAX_ERROR])
         if (message := header.get("error")) is not None:
+            if header.get("is_undecodable"):
+                self._acquit_reader(task, str(message)[:MAX_ERROR])
             self.has_refused = True
             raise InvalidMediaError(str(message)[:MAX_ERROR], field=task.field)
         return header
@@ -105,7 +124,15 @@ class Answers:
                 raise self._ended(task)
             filled += count
 
-    def _ended(self, task: Task) -> InvalidMediaError:
+    def _acquit_reader(self, task: Task, failure: str) -> None:
+        """Raise DecoderError unless the reader that has failed on a file can read an intact one."""
+        if task.is_trial:
+            raise _broken(task, failure)
+        if task.kind not in self._working_readers:
+            try_reader(task.kind, task.arguments)
+            self._working_readers.add(task.kind)
+
+    def _ended(self, task: Task) -> InvalidMediaError | DecoderError | DecoderKilledError:
         """Return an error that says why the child stopped."""
         with suppress(subprocess.TimeoutExpired):
             self._process.wait(END_SECONDS)
@@ -114,17 +141,42 @@ class Answers:
         code = self._process.returncode
         if code == -signal.SIGXCPU:
             return _refusal(task, f"takes more than {self._limits.cpu_seconds} s of CPU time to read")
-        how = signal.Signals(-code).name if code is not None and code < 0 else f"exit status {code}"
-        return unreadable(task, how)
+        if code is None or code >= 0:
+            return _broken(task, f"its process gave no answer, exit status {code}")
+        name = signal.Signals(-code).name
+        if -code not in CRASH_SIGNALS:
+            return DecoderKilledError(f"the process that read {task.field} was killed ({name}), perhaps for lack of RAM; {REPEAT}")
+        self._acquit_reader(task, name)
+        return unreadable(task, name)
 
 
 @contextmanager
 def read_in_sandbox(tasks: Sequence[Task], *, limits: Limits, descriptors: Sequence[int] = ()) -> Iterator[Answers]:
     """Start a child, which inherits the open files `descriptors`, and send it all tasks. Raises UnavailableError when it cannot start."""
+    with CHILD_SLOTS, _converse(tasks, limits=limits, descriptors=descriptors) as answers:
+        yield answers
+
+
+def try_reader(kind: str, arguments: Mapping[str, Any]) -> None:
+    """Let a reader read an intact file in a child of its own. Raises DecoderError if it fails.
+
+    It takes no slot, since its caller may hold the last.
+    """
+    path = INTACT_PICTURE if kind in PICTURE_TASKS else INTACT_VIDEO
+    with path.open("rb") as file:
+        own = {"descriptor": file.fileno(), "start": 0}
+        trial = Task(kind, path.name, path.read_bytes(), "", {name: own.get(name, value) for name, value in arguments.items()}, True)
+        # Other refusals say only that the file does not suit the arguments.
+        with _converse([trial], limits=CHECKING, descriptors=[file.fileno()]) as answers, suppress(InvalidMediaError):
+            answers.header(trial)
+
+
+@contextmanager
+def _converse(tasks: Sequence[Task], *, limits: Limits, descriptors: Sequence[int]) -> Iterator[Answers]:
     only_pictures = all(task.kind in PICTURE_TASKS for task in tasks)
     has_heic = any(task.kind in PICTURE_TASKS and HEIC_START.match(task.data) for task in tasks)
     with_files = replace(limits, memory_bytes=limits.memory_bytes + sum(len(task.data) for task in tasks))
-    with CHILD_SLOTS, start_child(with_files, only_pictures=only_pictures, has_heic=has_heic, descriptors=descriptors) as process:
+    with start_child(with_files, only_pictures=only_pictures, has_heic=has_heic, descriptors=descriptors) as process:
         with _kill_after(process, START_SECONDS):
             await_ready(process)
         with _kill_after(process, limits.wall_seconds) as late:
@@ -208,13 +260,21 @@ def send_tasks(process: subprocess.Popen[bytes], tasks: Sequence[Task]) -> None:
     with suppress(BrokenPipeError):  # if the child died, reading its answer will say why
         for task in tasks:
             header = {"kind": task.kind, "field": task.field, "arguments": dict(task.arguments), "bytes": len(task.data)}
-            send(source, header, task.data)
+            send(source, header | {"is_trial": task.is_trial}, task.data)
         source.close()
 
 
 def unreadable(task: Task, how: str) -> InvalidMediaError:
-    """Return an error for a file on which the child died or answered nonsense."""
+    """Return an error for a file that crashed a working decoder, or gave impossible values."""
     return _refusal(task, f"is damaged and could not be decoded ({how})")
+
+
+def _broken(task: Task, how: str) -> DecoderError:
+    what = "its own intact test file" if task.is_trial else task.field
+    return DecoderError(
+        f"AIPROD's decoder failed on {what} ({how}). This is an error of AIPROD or of a library, not of your file; "
+        "run `aiprod doctor`, and report it"
+    )
 
 
 def _refusal(task: Task, what: str) -> InvalidMediaError:

@@ -7,7 +7,7 @@ import os
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from aiprod_components.errors import InvalidMediaError
+from aiprod_components.errors import InvalidMediaError, UndecodableError
 from aiprod_components.media.confine import confine
 from aiprod_components.media.picture_decoder import load_heic
 from aiprod_components.media.sandbox_messages import MAX_ERROR, receive, send
@@ -28,7 +28,8 @@ def serve(*, cpu_seconds: int, memory_bytes: int, only_pictures: bool = False, h
     while (header := receive(source)) is not None:
         tasks.append((header, source.read(header["bytes"])))
     for header, data in tasks:
-        for answer, payload in _answers(getattr(readers, header["kind"]), Upload(data, header["field"]), header["arguments"]):
+        answers = _answers(getattr(readers, header["kind"]), Upload(data, header["field"]), header["arguments"])
+        for answer, payload in [_outcome(answers)] if header["is_trial"] else answers:
             send(sink, answer, payload)
         sink.flush()
     os._exit(0)
@@ -44,6 +45,23 @@ def _answers(read: Callable[..., Iterator[Answer]], upload: Upload, arguments: d
     try:
         yield from read(upload, **arguments)
     except InvalidMediaError as error:
-        yield {"error": error.message[:MAX_ERROR]}, b""
+        yield {"error": error.message[:MAX_ERROR], "is_undecodable": isinstance(error, UndecodableError)}, b""
     except MemoryError:
         yield {"out_of_memory": True}, b""
+    except Exception as error:  # noqa: BLE001 - the edge of the process, which has no stderr to tell of it
+        yield {"crash": _describe(error)[:MAX_ERROR]}, b""
+
+
+def _outcome(answers: Iterator[Answer]) -> Answer:
+    """Return the last answer, without its payload."""
+    *_, last = (header for header, _ in answers)
+    return last, b""
+
+
+def _describe(error: Exception) -> str:
+    """Return an error's type, place and message, without reading a source file."""
+    place, entry = "", error.__traceback__
+    while entry is not None:  # the module `traceback` would lengthen every child's start
+        place = f"{entry.tb_frame.f_code.co_filename.rpartition('/')[2]}, line {entry.tb_lineno}"
+        entry = entry.tb_next
+    return f"{type(error).__name__} in {place}: {error}"

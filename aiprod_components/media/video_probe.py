@@ -9,7 +9,7 @@ import struct
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from fractions import Fraction
-from typing import TypeVar, cast
+from typing import Any, TypeVar, cast
 
 import av
 from av.buffer import Buffer
@@ -24,7 +24,7 @@ from av.video.codeccontext import VideoCodecContext
 from av.video.frame import VideoFrame
 from av.video.stream import VideoStream
 
-from aiprod_components.errors import InvalidMediaError
+from aiprod_components.errors import InvalidMediaError, UndecodableError
 from aiprod_components.media.boxes import walk_boxes
 from aiprod_components.media.frame_rates import count_crowded, measure_rate
 from aiprod_components.media.picture_decoder import MAX_PIXELS, MAX_SIDE
@@ -50,6 +50,8 @@ MAX_STREAMS = 50  # cameras write ten at most
 MAX_ENTRIES = 60 * 48_000  # in an mp4's index; uncompressed sound has one for each sample
 END_SLACK = 0.5  # seconds by which a Matroska header may overstate the length
 IO_SECONDS = 10  # for one read by FFmpeg, which takes milliseconds; a last resort besides the limits above
+# Titles are often not in UTF-8. PyAV 18 fails on them without this argument, which later versions neither need nor take.
+ANY_METADATA: dict[str, Any] = {"metadata_errors": "replace"} if av.__version__.startswith("18.") else {}
 
 # An mp4 or mov starts with the size of its first box, then its type. A Matroska file (webm) starts with a magic number.
 MP4_START = re.compile(rb".{4}(?:ftyp|moov|mdat|free|skip|wide)", re.DOTALL)
@@ -161,9 +163,7 @@ def open_container(
         "protocol_whitelist": "none",
     }
     try:
-        with av.open(
-            file, "r", format=reader, options=limits, metadata_errors="replace", timeout=IO_SECONDS, io_open=_open_nothing
-        ) as container:
+        with av.open(file, "r", format=reader, options=limits, timeout=IO_SECONDS, io_open=_open_nothing, **ANY_METADATA) as container:
             yield container
     except FFmpegMemoryError as error:  # FFmpeg reports too many streams in the same way
         raise damaged(field, f"it needs more memory than is allowed, or has more than {MAX_STREAMS} tracks") from error
@@ -267,5 +267,5 @@ def too_large(field: str, size: str) -> InvalidMediaError:
     return InvalidMediaError(f"{field} must have {limits}, got {size}; make it smaller or shorter", field=field)
 
 
-def damaged(field: str, what: str) -> InvalidMediaError:
-    return InvalidMediaError(f"{field} is damaged or truncated ({what}); save it again", field=field)
+def damaged(field: str, what: str) -> UndecodableError:
+    return UndecodableError(f"{field} is damaged or truncated ({what}); save it again", field=field)

@@ -11,6 +11,7 @@ from aiprod_components.errors import EngineError
 from aiprod_components.media.colours import as_rgb
 from aiprod_components.media.pictures import read_picture
 from aiprod_components.media.technical_check import TechnicalCheck, cells_of
+from aiprod_components.media.video_probe import ANY_METADATA
 from aiprod_components.values import Picture, Video, VideoShape
 
 
@@ -21,7 +22,7 @@ def read_made_video(data: bytes, *, name: str, picture: Picture | None = None) -
     """
     digest, count = hashlib.sha256(), 0
     try:
-        with av.open(io.BytesIO(data), "r") as container:
+        with av.open(io.BytesIO(data), "r", **ANY_METADATA) as container:
             stream = container.streams.video[0]
             rate = float(stream.average_rate or 24)
             check = TechnicalCheck(rate)

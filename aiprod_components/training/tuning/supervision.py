@@ -9,7 +9,7 @@ from typing import TypeVar
 
 import torch
 
-from aiprod_components.errors import DamagedCacheError, InvalidMediaError
+from aiprod_components.errors import DamagedCacheError, DecoderKilledError, InvalidMediaError
 from aiprod_components.training.tuning.dataset import Watcher
 from aiprod_components.training.tuning.estimate import duration
 
@@ -28,7 +28,7 @@ def outlast_damage(plan_and_train: Callable[[], T], watcher: Watcher) -> T:
     while True:
         try:
             return plan_and_train()
-        except (DamagedCacheError, InvalidMediaError) as error:
+        except (DamagedCacheError, DecoderKilledError, InvalidMediaError) as error:
             if error.message in seen:
                 raise
             seen.add(error.message)

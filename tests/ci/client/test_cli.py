@@ -128,6 +128,7 @@ def test_doctor_says_what_is_there() -> None:
     assert report["versions"]["aiprod"] == find_version()
     assert report["versions"]["torch"]
     assert report["libx264"] is True
+    assert report["decoder_error"] is None
     assert report["device"]
     assert report["attention"]
     assert set(report["weights"]["miniature"]) == set(make_family("miniature").components)

@@ -17,7 +17,7 @@ import pytest
 import torch
 from PIL import Image
 
-from aiprod_components.errors import InvalidMediaError, UnavailableError
+from aiprod_components.errors import DecoderError, InvalidMediaError, UnavailableError
 from aiprod_components.media import sandbox
 from aiprod_components.media.footage import check_footage, footage_from_answer, footage_task, read_footage
 from aiprod_components.media.picture_decoder import FORMATS, load_heic
@@ -136,8 +136,8 @@ def test_the_error_at_a_limit_names_field_limit_and_advice(limits: Limits, says:
     assert caught.value.message.startswith(f"{caught.value.field} ")
 
 
-@pytest.mark.parametrize("number", [signal.SIGSEGV, signal.SIGKILL, signal.SIGABRT])
-def test_a_child_that_crashes_means_a_damaged_file(number: signal.Signals, others: set[int]):
+@pytest.mark.parametrize("number", [signal.SIGSEGV, signal.SIGABRT])
+def test_a_working_decoder_that_crashes_means_a_damaged_file(number: signal.Signals, others: set[int]):
     task = picture_task(large(), field="input_reference")
     with read_in_sandbox([task], limits=CHECKING) as answers:
         (child,) = children() - others
@@ -145,6 +145,16 @@ def test_a_child_that_crashes_means_a_damaged_file(number: signal.Signals, other
         with pytest.raises(InvalidMediaError, match=rf"could not be decoded \({number.name}\)") as caught:
             answers.header(task)
     assert caught.value.field == "input_reference"
+
+
+@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
+def test_a_child_that_is_killed_is_a_reason_to_try_again(number: signal.Signals, others: set[int]):
+    task = picture_task(large(), field="input_reference")
+    with read_in_sandbox([task], limits=CHECKING) as answers:
+        (child,) = children() - others
+        os.kill(child, number)
+        with pytest.raises(UnavailableError, match=number.name):
+            answers.header(task)
 
 
 LIES: dict[str, bytes] = {
@@ -181,7 +191,7 @@ def test_impossible_answers_of_a_hijacked_child_are_refused(lie: bytes):
         process.stdin.write(lie.hex().encode())
         process.stdin.close()
         task = footage_task(b"", field="reference_video")
-        with pytest.raises(InvalidMediaError, match="reference_video is damaged"):
+        with pytest.raises((DecoderError, InvalidMediaError), match="reference_video"):
             footage_from_answer(task, Answers(process, CHECKING, late=threading.Event()))
 
 

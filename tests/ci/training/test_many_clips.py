@@ -1,6 +1,7 @@
 """The work for a dataset grows with its clips, and not faster; and many files share a process."""
 
 import os
+import signal
 from pathlib import Path
 
 import numpy as np
@@ -48,7 +49,7 @@ def test_clips_masks_sounds_and_bad_files_share_a_few_processes(tmp_path, childr
         Image.new("L", (64, 64), number).save(folder / f"{number:02}.png")
     clips = check_clips(read_rows(folder.parent), BUCKETS, sound=True)
     assert [clip.with_sound and "mask" in clip.beside for clip in clips] == [bool(number % 3) for number in range(30)]
-    assert len(children) == 4  # for frames and for sound, on each processor
+    assert len(children) <= 6  # on each processor: for frames, for sound, and for a trial before bad files are blamed
 
 
 def test_a_process_that_is_lost_costs_only_the_file_that_ends_it(clips, children, monkeypatch):
@@ -56,7 +57,7 @@ def test_a_process_that_is_lost_costs_only_the_file_that_ends_it(clips, children
 
     def look(path, decode):
         if path.name == "1.mp4":  # as if its decoder crashed
-            children[-1].kill()
+            children[-1].send_signal(signal.SIGSEGV)
             children[-1].wait()
             while children[-1].stdout.read(1 << 20):
                 pass
@@ -65,7 +66,7 @@ def test_a_process_that_is_lost_costs_only_the_file_that_ends_it(clips, children
     paths = [clips / "0.mp4", clips / "1.mp4", Path("gone.mp4"), clips / "2.mp4"]
     assert [str(each) for each in films.watch_films(paths, side=16, look=look, watch=lambda: None)] == [
         "9",
-        "1.mp4 is damaged and could not be decoded (SIGKILL); save it again as mp4",
+        "1.mp4 is damaged and could not be decoded (SIGSEGV); save it again as mp4",
         "gone.mp4 cannot be opened: No such file or directory",
         "9",
     ]
