@@ -1,4 +1,4 @@
-"""Count the CPU cores that this process may use. In a container, `os.cpu_count` counts the host's."""
+"""Count the CPU cores and the RAM that this process may use. In a container or a Slurm job, the system counts the host's."""
 
 import math
 import os
@@ -10,6 +10,8 @@ CGROUPS = Path("/sys/fs/cgroup")
 OWN_CGROUPS = Path("/proc/self/cgroup")
 # The files with a quota and its period, in cgroup v2 and v1. No limit is "max" or -1.
 QUOTA_FILES = (("cpu.max",), ("cpu.cfs_quota_us", "cpu.cfs_period_us"))
+# The files with a limit in bytes. Above `memory.high` the kernel stalls a process. No limit is "max", or a huge number.
+MEMORY_FILES = ("memory.max", "memory.high", "memory.limit_in_bytes")
 THREADS = "OMP_NUM_THREADS"
 
 _defaults: dict[str, str] = {}  # the variables that `limit_default_threads` has set
@@ -42,13 +44,21 @@ def environment_without_limit() -> dict[str, str]:
     return {name: value for name, value in os.environ.items() if _defaults.get(name) != value}
 
 
+def memory_limits() -> Iterator[int]:
+    """Yield each limit in bytes that applies to this process's RAM."""
+    for folder in _cgroup_folders("memory"):
+        for file in MEMORY_FILES:
+            with suppress(OSError, ValueError):
+                yield int((folder / file).read_text())
+
+
 def _host_cores() -> int:
     return os.cpu_count() or 1  # noqa: TID251
 
 
 def _quotas() -> Iterator[int]:
     """Yield each CPU quota that applies to this process, rounded up to whole cores."""
-    for folder in _cgroup_folders():
+    for folder in _cgroup_folders("cpu"):
         for files in QUOTA_FILES:
             with suppress(OSError, ValueError):
                 text = " ".join((folder / file).read_text() for file in files)
@@ -57,12 +67,12 @@ def _quotas() -> Iterator[int]:
                     yield math.ceil(quota / period)
 
 
-def _cgroup_folders() -> Iterator[Path]:
-    """Yield this process's cgroups and their parents. A container may see its own as the root."""
-    yield CGROUPS
+def _cgroup_folders(controller: str) -> Iterator[Path]:
+    """Yield this process's cgroups for a controller, and their parents. A container may see its own as the root."""
+    yield from (CGROUPS, CGROUPS / controller)
     with suppress(OSError):
         for line in OWN_CGROUPS.read_text().splitlines():
             _, controllers, path = line.split(":", 2)
-            if not controllers or "cpu" in controllers.split(","):
+            if not controllers or controller in controllers.split(","):
                 own = Path(path.lstrip("/"))
                 yield from (CGROUPS / controllers / each for each in (own, *own.parents))

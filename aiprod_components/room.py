@@ -7,13 +7,13 @@ import math
 import os
 from contextlib import suppress
 from dataclasses import dataclass
-from pathlib import Path
+
+from aiprod_components.cores import memory_limits
 
 PROCESS_GB = 0.5  # that CUDA takes for each process
 MARGIN = 1.05  # memory that an allocator holds for each byte in use
 LEAST_ROOM = 2e9  # bytes; with less beside all of its weights, a shared process has to move some for any large video
 CHANNEL_BYTES = 12 * 2**20  # of NCCL's buffers for one channel to another rank
-CONTAINER_LIMITS = (Path("/sys/fs/cgroup/memory.max"), Path("/sys/fs/cgroup/memory/memory.limit_in_bytes"))
 
 
 @dataclass(frozen=True)
@@ -47,11 +47,8 @@ def room_in_shared_process(memory: float, *, weights: float, own: float) -> Room
 
 
 def total_bytes() -> float:
-    """Return the main memory of this machine, or the limit of its container; infinity where the system does not tell."""
-    known = [math.inf]
+    """Return this machine's RAM, or the limit of this process's container or job; infinity where the system does not tell."""
+    known = [math.inf, *map(float, memory_limits())]
     with suppress(AttributeError, ValueError, OSError):  # Windows
         known.append(float(os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")))
-    for file in CONTAINER_LIMITS:
-        with suppress(ValueError, OSError):  # "max", or no container
-            known.append(float(int(file.read_text())))
     return min(known)

@@ -5,6 +5,7 @@ import os
 import pytest
 
 from aiprod_components import cores
+from aiprod_components.room import total_bytes
 from tests.support.fresh import run_fresh
 
 V1 = "4:memory:/other\n3:cpu,cpuacct:/docker/a1"
@@ -25,16 +26,43 @@ MACHINES = {
 }
 
 
-@pytest.mark.parametrize("machine", MACHINES)
-def test_the_cores_are_the_least_of_affinity_and_quotas(machine, tmp_path, monkeypatch):
-    own, files, expected = MACHINES[machine]
+UNLIMITED_V1 = 2**63 - 4096
+WITH_2000_BYTES = {
+    "a container": ("0::/", {"memory.max": 2000}),
+    "a Slurm job": ("0::/job/step/task", {"job/memory.max": 2000, "job/step/memory.max": 3000, "job/step/task/memory.max": "max"}),
+    "a throttled service": ("0::/unit", {"unit/memory.high": 2000, "unit/memory.max": "max"}),
+    "a container in v1": (V1, {"memory/memory.limit_in_bytes": 2000}),
+    "a Slurm job in v1": (
+        "4:memory:/job/step\n3:cpu:/other",
+        {
+            "memory/job/memory.limit_in_bytes": 2000,
+            "memory/job/step/memory.limit_in_bytes": UNLIMITED_V1,
+            "memory/other/memory.limit_in_bytes": 1000,
+        },
+    ),
+}
+
+
+def enter_cgroups(own, files, tmp_path, monkeypatch):
     for name, text in {"own": own, **files}.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(str(text))
-    monkeypatch.setattr(os, "sched_getaffinity", lambda _: {0, 1, 2, 3}, raising=False)
     monkeypatch.setattr(cores, "CGROUPS", tmp_path)
     monkeypatch.setattr(cores, "OWN_CGROUPS", tmp_path / "own")
+
+
+@pytest.mark.parametrize("machine", MACHINES)
+def test_the_cores_are_the_least_of_affinity_and_quotas(machine, tmp_path, monkeypatch):
+    own, files, expected = MACHINES[machine]
+    enter_cgroups(own, files, tmp_path, monkeypatch)
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _: {0, 1, 2, 3}, raising=False)
     assert cores.usable_cores() == cores.cap_threads(64) == expected
+
+
+@pytest.mark.parametrize("machine", WITH_2000_BYTES)
+def test_the_ram_is_the_lowest_limit_of_the_own_cgroup_and_its_parents(machine, tmp_path, monkeypatch):
+    enter_cgroups(*WITH_2000_BYTES[machine], tmp_path, monkeypatch)
+    assert total_bytes() == 2000
 
 
 @pytest.mark.parametrize("package", ["aiprod", "aiprod_capacity", "aiprod_cli", "aiprod_components", "deployments"])
