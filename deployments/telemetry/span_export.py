@@ -35,7 +35,7 @@ def exporter() -> "Exporter | None":
 
 @lru_cache(maxsize=1)
 def _create() -> "Exporter | None":
-    disabled = os.environ.get("OTEL_SDK_DISABLED", "").lower() == "true" or os.environ.get("OTEL_TRACES_EXPORTER") == "none"
+    disabled = os.environ.get("OTEL_SDK_DISABLED", "").strip().lower() == "true" or not _is_otlp_wanted()
     if disabled or not any(os.environ.get(name) for name in ENDPOINTS):
         return None
     try:
@@ -47,6 +47,12 @@ def _create() -> "Exporter | None":
         names = ", ".join(sorted(name for name in os.environ if name.startswith("OTEL_")))
         log.warning("tracing is off: invalid value in one of %s: %s; correct or unset it", names, error)
         return None
+
+
+def _is_otlp_wanted() -> bool:
+    """Return whether OTLP is among the exporters that the operator has listed. OpenTelemetry's names ignore case."""
+    names = os.environ.get("OTEL_TRACES_EXPORTER", "").strip().lower() or "otlp"
+    return any(name.strip().startswith("otlp") for name in names.split(","))
 
 
 def flush() -> None:

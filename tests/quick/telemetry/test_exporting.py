@@ -167,3 +167,11 @@ def test_the_standard_variables_choose_grpc_and_name_the_service(nowhere, monkey
     finally:
         server.stop(5).wait()
     assert attributes["service.name"] == service
+
+
+@pytest.mark.parametrize(("names", "exports"), [("NONE", False), (" none", False), ("console", False), ("console, OTLP", True), ("", True)])
+def test_spans_are_sent_only_if_the_listed_exporters_include_otlp(names, exports, monkeypatch):
+    monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", "http://127.0.0.1:9")
+    monkeypatch.setenv("OTEL_TRACES_EXPORTER", names)
+    monkeypatch.setattr(span_export, "Exporter", object)
+    assert (span_export._create.__wrapped__() is not None) == exports
