@@ -12,6 +12,8 @@ from aiprod_components.families.lora_names import steps_in_name
 CONTRACT = "fastvideo_inference.json"  # beside the parts of FastVideo's folders
 GATE = "to_gate_compress"  # the layer that sparse attention adds to each block
 USUAL_SPARSITY = 0.9
+# Fields of a contract that change how its weights are computed -> the one value that is implemented. None: the field must be absent.
+IMPLEMENTED = {"pdd_steps": None, "vsa_tile_size": 64, "transformer_component": "transformer", "guidance_scale": 1}
 
 
 class Distillation(BaseModel, frozen=True, populate_by_name=True):
@@ -35,8 +37,11 @@ FAST_H3_V2_NAME = re.compile(r"fasth3.*8[ _-]?step[ _-]?v2", re.IGNORECASE)
 
 def read_contract(file: Path) -> Distillation:
     """Read what FastVideo says of a folder's transformer. Raises CheckpointError."""
+    contract = read_json(file)
+    if others := [f"{name} {shown(contract[name])}" for name, value in IMPLEMENTED.items() if contract.get(name) not in (None, value)]:
+        raise CheckpointError(f"{file} has {' and '.join(others)}, which AIPROD does not implement; use other weights, such as FastH3 V2")
     try:
-        return Distillation.model_validate(read_json(file))
+        return Distillation.model_validate(contract)
     except ValidationError as error:
         fault = error.errors()[0]
         raise CheckpointError(f"{file} has {fault['loc'][0]} {shown(fault['input'])}: {fault['msg']}; fetch it again") from error

@@ -24,7 +24,7 @@ from tests.support.parameters import slow_but
 ROUNDING = 1e-4  # of float32, with sums in another order
 PICTURE = pattern(96).crop((0, 0, 96, 64))
 TASKS = {"text": ({}, {}), "first frame": ({"input_reference": sent(PICTURE)}, {"image": PICTURE})}
-CONTRACT = {"transformer_forwards": 8, "video_scheduler_shift": 12.0, "vsa_sparsity": 0.8, "task": "t2av"}
+CONTRACT = {"transformer_forwards": 8, "video_scheduler_shift": 12.0, "vsa_sparsity": 0.8, "vsa_tile_size": 64, "task": "t2av"}
 
 
 @pytest.fixture(scope="module")
@@ -105,6 +105,14 @@ def test_a_single_file_gets_the_settings_of_its_name(name, steps, shift, sparsit
 def test_a_folder_gets_the_settings_of_its_contract(folder):
     model = Served(folder)
     assert (model.call().num_inference_steps, model.call().schedule.flow_shift, model.family.sparsity) == (8, 12.0, 0.8)
+
+
+@pytest.mark.parametrize("field", [{"pdd_steps": 32}, {"vsa_tile_size": 128}, {"transformer_component": "transformer_ref"}], ids=str)
+def test_a_contract_for_another_computation_is_refused_by_name(field, folder, tmp_path):
+    own = shutil.copytree(folder, tmp_path / "h3")
+    (own / "fastvideo_inference.json").write_text(json.dumps(CONTRACT | field))
+    with pytest.raises(CheckpointError, match=next(iter(field))):
+        Served(own).call()
 
 
 @pytest.mark.slow
