@@ -4,10 +4,11 @@ import os
 import platform
 import re
 import sys
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from pathlib import Path
 
 import torch
+from torch.nn.attention import SDPBackend, sdpa_kernel
 
 from aiprod_components.errors import ConfigError, UnsupportedOptionError
 
@@ -53,6 +54,12 @@ def lacks_bfloat16(device: str | torch.device) -> bool:
     """
     is_nvidia = torch.device(device).type == "cuda" and torch.version.hip is None  # ROCm numbers its cards in another way
     return is_nvidia and torch.cuda.is_available() and torch.cuda.get_device_capability(device) < WITH_BFLOAT16
+
+
+def attention_for_any_length(device: torch.device) -> AbstractContextManager[object]:
+    """Keep cuDNN's attention out of a block that generates text. It would build a plan for each token, in up to half a second."""
+    backends = [SDPBackend.FLASH_ATTENTION, SDPBackend.EFFICIENT_ATTENTION, SDPBackend.MATH]
+    return sdpa_kernel(backends) if device.type == "cuda" else nullcontext()
 
 
 def check_float8(precision: str, device: torch.device) -> None:

@@ -61,6 +61,7 @@ VARIABLES = {
         "OMP_NUM_THREADS": "The threads of commands and of the Python API; by default at most the cores that affinity and CPU quota allow. "
         "Training and replicas have their own setting `threads`.",
         "OMP_WAIT_POLICY": "`PASSIVE` unless you set it, so that [waiting threads sleep](../tuning/performance.md#on-cpus).",
+        "TORCH_DISABLE_NATIVE_JIT": "`1` unless you set it, so that torch's own operations need no C compiler on a GPU.",
     },
     "Ray": {
         "RAY_ADDRESS": "The cluster of `aiprod train --workers` and `aiprod drain`.",

@@ -35,6 +35,7 @@ from aiprod_components.stages.vae_room import room_of_replica, total_memory
 T = TypeVar("T")
 
 OTHER_PROMPT = "a big red ball bounces on a navy background"  # so that the warm video finds nothing in a cache
+LONGER_PROMPT = f"{OTHER_PROMPT}, while the camera slowly moves closer and the light fades"
 LISTED_KERNELS = 16  # of each step, in the report
 SHOWN_KERNELS = 3
 SHOWN_NAME = 90  # characters
@@ -58,6 +59,7 @@ class ModelChecks:
         return {
             f"{OF_MODEL}cold video": Measurement(self._check_cold),
             f"{OF_MODEL}warm video": Measurement(self._check_warm),
+            f"{OF_MODEL}new prompt length": Measurement(self._check_new_length),
             f"{OF_MODEL}kernel times": Measurement(self._check_kernel_times),
             f"{OF_MODEL}frames": Measurement(self._check_frames),
         }
@@ -73,6 +75,14 @@ class ModelChecks:
     def _check_warm(self, place: Place) -> Measured:
         plan = self._model.plan(self._family, prompt=OTHER_PROMPT)
         return self._measure_video(plan, self._warm(place), place)
+
+    def _check_new_length(self, place: Place) -> Measured:
+        """Measure what a prompt's length costs the first time, as for a plan of cuDNN's attention."""
+        stages = self._warm(place)
+        plan = self._model.short_plan(self._family, prompt=LONGER_PROMPT)
+        runs = [_watch_steps(plan, stages, partial(measuring_step, place.device)) for _ in range(2)]
+        first, second = (round(sum(cost.seconds for cost in costs.values()), 3) for costs in runs)
+        return Measured(f"{first:.2f} s the first time, {second:.2f} s the second", {"first_seconds": first, "second_seconds": second})
 
     def _check_kernel_times(self, place: Place) -> Measured:
         if place.device.type not in ("cuda", "cpu"):

@@ -32,12 +32,12 @@ class NamedModel:
             raise InvalidRequestError(f"{other} is another model's stage, and only one model is checked", field="request")
         return asked.plan
 
-    def short_plan(self, family: Family) -> Plan:
+    def short_plan(self, family: Family, **more: Any) -> Plan:
         """Plan the request with few steps, unless it names their number or the model has a fixed one."""
         if "num_inference_steps" not in self.request:
             with suppress(InvalidRequestError):
-                return self.plan(family, num_inference_steps=FEW_STEPS)
-        return self.plan(family)
+                return self.plan(family, num_inference_steps=FEW_STEPS, **more)
+        return self.plan(family, **more)
 
     def fetch(self) -> None:
         """Check the request, and then fetch the weights. Raises AiprodError."""

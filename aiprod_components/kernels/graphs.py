@@ -63,8 +63,17 @@ class CudaPool:
             try:
                 yield graph.replay
             finally:
-                graph.capture_end()
-        self.nbytes += max(torch.cuda.memory_reserved(self._device) - before, 0)
+                self.nbytes += max(torch.cuda.memory_reserved(self._device) - before, 0)
+                self._end(graph)
+
+    def _end(self, graph: torch.cuda.CUDAGraph) -> None:
+        try:
+            graph.capture_end()
+        except RuntimeError:  # torch never releases the pool of a capture that CUDA has invalidated
+            log.warning("a failed capture of a CUDA graph holds %.1f GB of GPU memory until the replica restarts", self.nbytes / 1e9)
+            _stranded_bytes.append(self.nbytes)
+            self.nbytes = 0
+            raise
 
 
 POOLS: dict[str, Callable[[torch.device], Pool]] = {"cuda": CudaPool}  # by type of device
@@ -75,6 +84,7 @@ _outside: ContextVar[Callable[[Callable[..., Any], Arguments], Any] | None] = Co
 _setting = ContextVar[Hashable]("setting", default=None)
 _eager = ContextVar[tuple[nn.Module, ...]]("eager", default=())
 _networks = WeakSet["BlockGraphs"]()
+_stranded_bytes = list[int]()  # of each pool that torch will not release
 
 
 def outside_graphs(function: Callable[P, R]) -> Callable[P, R]:
@@ -347,6 +357,11 @@ def graph_blocks(network: nn.Module, blocks: Iterable[nn.Module], *, device: tor
 def all_graphs() -> list[BlockGraphs]:
     """Return the graphs of all networks of this process."""
     return list(_networks)
+
+
+def pooled_bytes() -> int:
+    """Return the GPU memory that this process has reserved for graphs, and that nothing else can use."""
+    return sum(_stranded_bytes) + sum(graphs.pool_bytes for graphs in all_graphs())
 
 
 def drop_graphs(network: nn.Module | None = None) -> None:

@@ -21,6 +21,8 @@ from aiprod_components.kernels.convolution import Conv3d
 from aiprod_components.models.configs import BackboneConfig
 
 READ_AT_ONCE = ["cpu"]  # types of devices where reading a number does not wait for all that was computed before
+# On a GPU, prompts are padded to a multiple of this: cuDNN's attention builds a plan for each new length, in up to a second.
+PROMPT_MULTIPLE = 128
 
 
 @dataclass(frozen=True)
@@ -186,6 +188,11 @@ class Prompt(NamedTuple):
     embeds: Float[Tensor, "B S W"]
     mask: Bool[Tensor, "B S"]
 
+    def padded(self) -> "Prompt":
+        """Return it with a multiple of `PROMPT_MULTIPLE` tokens. The added ones are masked."""
+        missing = -self.mask.shape[1] % PROMPT_MULTIPLE
+        return Prompt(F.pad(self.embeds, (0, 0, 0, missing)), F.pad(self.mask, (0, missing)))
+
 
 class Shared(NamedTuple):
     """What all blocks of a pass get besides the tokens. `grid` is that of the patches, which cover `columns` latents.
@@ -332,6 +339,8 @@ class HybridBackbone(nn.Module):
             sigmas = sigmas[:, :1]  # without pins all tokens share a noise level, and what is made of it
         embedded, time = self.time(sigmas, context.size)
         prompt = Prompt(self.text(context.prompt_embeds), context.mask)
+        if prompt.embeds.is_cuda:
+            prompt = prompt.padded()
         latents = None if self.passed is None else tokens.values[:, : math.prod(tokens.grid)]
         x = self.enter(tokens.values)
         if self.config.input_scale != 1:

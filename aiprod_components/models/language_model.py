@@ -13,6 +13,7 @@ from torch import Tensor
 from torch.nn import functional as F
 from torch.overrides import TorchFunctionMode
 
+from aiprod_components.devices import attention_for_any_length, lacks_bfloat16
 from aiprod_components.models.pretrained import load_pretrained
 
 LOOP, LAPS = 12, 3  # so many tokens, written so often, are a loop: small models do not leave one
@@ -28,21 +29,23 @@ class Answer:
 
 
 class _Float32Products(TorchFunctionMode):
-    """Multiplies many tokens in float32, a layer at a time.
+    """Multiplies in float32, a layer at a time, since weights in float32 would take twice the memory.
 
-    A CPU that only emulates bfloat16 then reads an instruction several times faster. For single tokens it makes no difference, and weights
-    in float32 would take twice the memory.
+    A CPU that only emulates bfloat16 then reads an instruction several times faster; for single tokens it makes no difference.
+    On old GPUs, cuBLAS may refuse any product in bfloat16.
     """
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
-        if func is F.linear and not kwargs and args[0].dtype == torch.bfloat16 and args[0].shape[-2] > 1:
+        if func is F.linear and not kwargs and args[0].dtype == torch.bfloat16 and (args[0].is_cuda or args[0].shape[-2] > 1):
             return func(*(None if each is None else each.float() for each in args)).bfloat16()
         return func(*args, **(kwargs or {}))
 
 
 def emulates_bfloat16(device: torch.device) -> bool:
     """Return whether torch has no fast products in bfloat16 for this device."""
-    return device.type == "cpu" and not (torch.backends.mkldnn.is_available() and torch.ops.mkldnn._is_mkldnn_bf16_supported())
+    if device.type != "cpu":
+        return lacks_bfloat16(device)
+    return not (torch.backends.mkldnn.is_available() and torch.ops.mkldnn._is_mkldnn_bf16_supported())
 
 
 class LanguageModel:
@@ -93,7 +96,7 @@ class LanguageModel:
             return torch.tensor([ended or loops], device=ids.device)
 
         tokens = tokens.to(self._network.device)
-        with _Float32Products() if emulates_bfloat16(tokens.device) else nullcontext():
+        with _Float32Products() if emulates_bfloat16(tokens.device) else nullcontext(), attention_for_any_length(tokens.device):
             ids = self._network.generate(
                 tokens,
                 attention_mask=torch.ones_like(tokens),

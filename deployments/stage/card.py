@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 import torch
 
 from aiprod_components.full_memory import is_out_of_memory
-from aiprod_components.kernels.graphs import all_graphs, drop_graphs, pause_graphs
+from aiprod_components.kernels.graphs import drop_graphs, pause_graphs, pooled_bytes
 from aiprod_components.models.lora_placement import drop_loras, spare_lora_bytes
 from aiprod_components.room import LEAST_ROOM, total_bytes
 from aiprod_components.stages.activity import count_allocations
@@ -119,7 +119,7 @@ class Card:
 
     def free_bytes(self) -> int:
         """Return what this process can still allocate."""
-        cached = self.memory.memory_reserved() - self.memory.memory_allocated() - sum(each.pool_bytes for each in all_graphs())
+        cached = self.memory.memory_reserved() - self.memory.memory_allocated() - pooled_bytes()
         return self.memory.mem_get_info()[0] + cached
 
     def count_operations(self) -> int | None:

@@ -28,10 +28,33 @@ ballast = torch.empty(int(torch.cuda.mem_get_info()[0] - 2.5 * x.nbytes), dtype=
 with torch.inference_mode():
     network(x)
 """
+EMPTY_PROMPT = """
+import sys
+if sys.argv[1] == "torch":
+    import torch
+import aiprod_components, torch
+from aiprod_components.architectures import make_family
+from aiprod_components.local import NoProgress
+from aiprod_components.pipelines import parse_request
+from aiprod_components.stages import make_stage
+family = make_family("miniature")
+call = parse_request({"prompt": "a red ball", "negative_prompt": "", "seed": 0}, family=family).plan(family).steps[0].call
+make_stage("text_encoder", family, device=torch.device("cuda")).run(call, NoProgress())
+"""
+CAPTION_LENGTHS = """
+import torch
+from aiprod_components.models.backbone import Context, HybridBackbone
+from tests.support.models.backbone import CONFIG, some_tokens
+backbone, tokens = HybridBackbone(CONFIG).cuda(), some_tokens().to(torch.device("cuda"))
+for length in (1, 77, 128, 129):
+    embeds, mask = torch.zeros(2, length, CONFIG.text_width), torch.ones(2, length, dtype=torch.bool)
+    _, shared = backbone.begin(tokens, Context(embeds.cuda(), mask.cuda(), torch.ones(2, 3).cuda()))
+    print(shared.prompt.mask.shape[1])
+"""
 
 
-def run(program, argument, *, folder):
-    environment = environment_for("4090", ledger=folder / "ledger", count=2)
+def run(program, argument, *, folder, card="4090", **variables):
+    environment = environment_for(card, ledger=folder / "ledger", count=2) | variables
     return subprocess.run([sys.executable, "-c", program, argument], env=environment, check=True, stdout=subprocess.PIPE, text=True).stdout
 
 
@@ -45,3 +68,14 @@ def test_ltx2s_convolution_needs_no_workspace_with_its_channels_last(channels, f
     run(TIGHT_CONVOLUTION, channels, folder=tmp_path)
     counts = read_ledger(tmp_path / "ledger")
     assert (counts.convolutions, counts.fallbacks, counts.out_of_memory) == (1, fallbacks, fallbacks)
+
+
+@pytest.mark.parametrize("imported_first", ["aiprod", "torch"])
+def test_the_empty_prompt_needs_no_c_compiler(imported_first, tmp_path, monkeypatch):
+    monkeypatch.delenv("CC", raising=False)
+    monkeypatch.delenv("TORCH_DISABLE_NATIVE_JIT")  # which this process has set
+    run(EMPTY_PROMPT, imported_first, folder=tmp_path, card="H100", PATH=str(tmp_path), TRITON_CACHE_DIR=str(tmp_path / "triton"))
+
+
+def test_captions_of_many_lengths_need_few_plans_of_cudnn(tmp_path):
+    assert run(CAPTION_LENGTHS, "", folder=tmp_path).split() == ["128", "128", "128", "256"]

@@ -25,9 +25,10 @@ def test_a_named_model_is_timed_profiled_and_compared_with_its_reference(tmp_pat
     checker = Checker(tmp_path, 0, NamedModel({"name": "miniature"}, {"pipeline": "distilled", "num_frames": 9}))
     speeds, *results = (checker.run(name) for name in checker.names())
     assert speeds.verdict == "skipped"
-    assert [each.verdict for each in results] == ["passed"] * 4, [each.details or each.reason for each in results]
-    _, warm, kernels, frames = (json.loads(json.dumps(asdict(each), allow_nan=False))["figures"] for each in results)
+    assert [each.verdict for each in results] == ["passed"] * 5, [each.details or each.reason for each in results]
+    _, warm, length, kernels, frames = (json.loads(json.dumps(asdict(each), allow_nan=False))["figures"] for each in results)
     assert all(step["seconds"] > 0 and "working_gb" in step["computed"] for step in warm["steps"].values())
+    assert min(length["first_seconds"], length["second_seconds"]) > 0
     assert kernels["steps"].keys() == warm["steps"].keys() and kernels["steps"]["video"]["kernels"]
     assert frames["psnr"] is None or frames["psnr"] > 40
 

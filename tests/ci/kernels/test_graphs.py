@@ -1,5 +1,8 @@
 """What blocks do when a graph cannot stand for their call. The graphs are a stand-in's, on the CPU."""
 
+from types import SimpleNamespace
+from unittest.mock import MagicMock, Mock
+
 import pytest
 import torch
 from torch import nn
@@ -163,3 +166,20 @@ def test_a_capture_without_memory_costs_no_call(monkeypatch):
     own = graphs_of(block)
     assert [call(block, 1.0), call(block, 2.0)] == [[3.0], [5.0]]
     assert not own.faults
+
+
+def test_the_memory_of_a_capture_that_cuda_has_invalidated_stays_counted(monkeypatch):
+    """Stand-ins for torch's classes fail as its own do."""
+    failing = SimpleNamespace(capture_begin=Mock(), replay=Mock(), capture_end=Mock(side_effect=RuntimeError("invalidated")))
+    stand_ins = {"graph_pool_handle": Mock(), "Stream": Mock(), "stream": MagicMock(), "CUDAGraph": lambda: failing}
+    for name, stand_in in (stand_ins | {"memory_reserved": Mock(side_effect=[0, 4_000])}).items():
+        monkeypatch.setattr(torch.cuda, name, stand_in)
+    monkeypatch.setitem(POOLS, "cpu", graphs.CudaPool)
+    monkeypatch.setattr(graphs, "_stranded_bytes", [])
+    graphs.drop_graphs()
+    block = Block()
+    graph_blocks(block, [block], device=CPU)
+    with torch.inference_mode():
+        assert block(torch.ones(1)) == 3
+    graphs.drop_graphs()
+    assert graphs.pooled_bytes() == 4_000
