@@ -12,6 +12,7 @@ from pathlib import Path, PurePosixPath
 from tempfile import TemporaryDirectory
 from typing import Any
 
+from aiprod_components.digests import only_planning
 from aiprod_components.hub import FALLBACK, WEIGHTS, HubName, cache_of
 
 # Each line has a file's content, and by repository the paths that have it.
@@ -60,8 +61,8 @@ class ShippedConfigs:
 
 @contextmanager
 def shipped_configs(warn: Callable[[str], None]) -> Iterator[None]:
-    """Use the shipped configs inside the block where neither the hub nor its cache has a model."""
-    with TemporaryDirectory(prefix="aiprod-configs-") as folder:
+    """Use the shipped configs inside the block where neither the hub nor its cache has a model. Hash no weights there."""
+    with TemporaryDirectory(prefix="aiprod-configs-") as folder, only_planning():
         token = FALLBACK.set(ShippedConfigs(Path(folder), warn))
         try:
             yield

@@ -22,8 +22,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
-import numpy as np
-
 from aiprod_components.errors import ConfigError
 
 log = logging.getLogger(__name__)
@@ -72,7 +70,7 @@ class StartCache:
 
     def _write_once(self, key: str, make: Pieces, size: int) -> memoryview | None:
         self.folder.mkdir(parents=True, exist_ok=True)
-        with _locked(self.folder / f"{key}.lock") as lock:
+        with locked(self.folder / f"{key}.lock") as lock:
             if found := self._read(key):
                 return found
             entry = self.folder / f"{key}.entry"
@@ -85,7 +83,7 @@ class StartCache:
                 file.truncate()
                 file.write(self._checksum(key, file, file.tell()))
                 file.flush()
-                with _locked(self.folder / ROOM_LOCK):
+                with locked(self.folder / ROOM_LOCK):
                     part.replace(entry)
                 return _map(file)
 
@@ -102,6 +100,8 @@ class StartCache:
 
     def _checksum(self, key: str, file: IO[bytes], size: int) -> bytes:
         """Hash a file's first `size` bytes. They are not mapped for this, since a disk error would end the process."""
+
+        import numpy as np  # commands that only find this folder start faster without it
 
         def check(first: int) -> int:
             pages = np.zeros((BLOCK // PAGE, PAGE // 8), np.uint64)
@@ -121,7 +121,7 @@ class StartCache:
         """Give a temporary file that has its size already, so that other writers count it."""
         part = self.folder / f"{key}.{uuid.uuid4().hex}.part"
         try:
-            with _locked(self.folder / ROOM_LOCK):
+            with locked(self.folder / ROOM_LOCK):
                 self._make_room(size)
                 with part.open("xb") as file:
                     file.truncate(size)
@@ -160,11 +160,14 @@ class StartCache:
 
 def start_cache(*, threads: int = 1) -> StartCache:
     """Return the cache that the environment describes. Raises ConfigError for a wrong size."""
-    home = os.environ.get("XDG_CACHE_HOME") or "~/.cache"
-    folder = os.path.expanduser(os.environ.get(FOLDER) or f"{home}/aiprod/start")  # noqa: PTH111  # Path raises without a home
     # A pod cannot see the size limit of its volumes, and is evicted beyond it.
     default = 0.0 if "KUBERNETES_SERVICE_HOST" in os.environ else DEFAULT_GB
-    return StartCache(Path(folder), _read_bytes(LIMIT, default), _read_bytes(RESERVE, 0.0), threads)
+    return StartCache(start_cache_folder(), _read_bytes(LIMIT, default), _read_bytes(RESERVE, 0.0), threads)
+
+
+def start_cache_folder() -> Path:
+    home = os.environ.get("XDG_CACHE_HOME") or "~/.cache"
+    return Path(os.path.expanduser(os.environ.get(FOLDER) or f"{home}/aiprod/start"))  # noqa: PTH111  # Path raises without a home
 
 
 def _read_bytes(variable: str, default: float) -> float:
@@ -197,12 +200,13 @@ def _try_lock(file: IO[bytes]) -> bool:
 
 
 @contextmanager
-def _locked(path: Path) -> Iterator[IO[bytes]]:
-    """Hold a lock. Raises TimeoutError when its holder stops touching the file."""
+def locked(path: Path, *, on_wait: Callable[[], None] = lambda: None) -> Iterator[IO[bytes]]:
+    """Hold a lock, and call `on_wait` before each pause until then. Raises TimeoutError when its holder stops touching the file."""
     began = time.time()
     with path.open("ab") as file:
         while not _try_lock(file):
             if time.time() > max(began, os.fstat(file.fileno()).st_mtime) + STALLED_SECONDS:
                 raise TimeoutError(f"the process that holds {path.name} makes no progress")
+            on_wait()
             time.sleep(0.05)
         yield file

@@ -98,7 +98,11 @@ def detect(frames: UInt8[Tensor, "T H W 3"], *, key: str) -> float:
 
 def make_invisible() -> Watermark:
     """Make the mark of the key in $AIPROD_WATERMARK_KEY. The default key is public, so its mark informs but proves nothing."""
-    return Invisible(os.environ.get(KEY_VARIABLE) or PUBLIC_KEY)
+    return Invisible(invisible_key())
+
+
+def invisible_key() -> str:
+    return os.environ.get(KEY_VARIABLE) or PUBLIC_KEY
 
 
 WATERMARKS: dict[str, Callable[[], Watermark]] = {"visible": Visible, "invisible": make_invisible}

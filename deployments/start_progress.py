@@ -10,6 +10,8 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
+from aiprod_components.digests import hashed_bytes
+
 PROGRESS_FILE = "AIPROD_START_PROGRESS"  # the variable that names the file
 SECONDS = 5.0
 LEAST_BYTES = 2_000_000  # in that time; a waiting process moves fewer
@@ -40,7 +42,7 @@ def reporting_progress() -> Iterator[None]:
 def _moved_bytes() -> int:
     used = resource.getrusage(resource.RUSAGE_SELF)
     pages = used.ru_minflt + used.ru_majflt
-    return pages * resource.getpagesize() + (used.ru_inblock + used.ru_oublock) * BLOCK
+    return pages * resource.getpagesize() + (used.ru_inblock + used.ru_oublock) * BLOCK + hashed_bytes()
 
 
 def _report() -> None:

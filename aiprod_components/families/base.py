@@ -3,7 +3,9 @@
 Planning needs only this description. torch is loaded when a stage loads the first network.
 """
 
+import hashlib
 import math
+import os
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, fields, replace
 from functools import cached_property
@@ -20,7 +22,7 @@ from aiprod_components.families.chaining import Chaining as Chaining
 from aiprod_components.families.components import Description
 from aiprod_components.families.content import Content
 from aiprod_components.families.division import Division
-from aiprod_components.families.fingerprint import files_below, sample_of_file
+from aiprod_components.families.fingerprint import files_below, hash_files
 from aiprod_components.families.limits import Limits as Limits
 from aiprod_components.families.lora_lookup import LoraLookup
 from aiprod_components.families.lora_lookup import listing_loras_once as listing_loras_once
@@ -306,11 +308,19 @@ class Family(LoraLookup):
             )
         return self.prompt_enhancer
 
+    def describe_watermark(self) -> str | None:
+        """Return what tells its watermark from others: the name, and for the invisible one a hash of its key."""
+        if self.watermark != "invisible":
+            return self.watermark
+        from aiprod_components.watermarks import invisible_key
+
+        return f"{self.watermark} {hashlib.sha256(os.fsencode(invisible_key())).hexdigest()}"
+
     def hash_helpers(self) -> dict[str, str]:
-        """Hash the files of the helper models by samples. One on the hub counts by its commit, whatever this node has of it."""
+        """Hash the files of the helper models. One on the hub counts by its commit, whatever this node has of it."""
         named = {arg: str(self.named[folder]) for arg in (*HELPERS, "tiny_decoder") if (folder := getattr(self, arg)) in self.named}
         named |= {} if self.flow_estimator is None else {"flow_estimator": self.flow_estimator.name}
-        return named | {name: sample_of_file(file) for name, file in self._helper_files()}
+        return named | hash_files(self._helper_files())
 
     def _helper_files(self) -> list[tuple[str, Path]]:
         folders: dict[str, Path | None] = {arg: getattr(self, arg) for arg in HELPERS}

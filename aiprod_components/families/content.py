@@ -1,9 +1,9 @@
 """Tell whether the weights of two networks are equal, wherever their files lie."""
 
-import filecmp
 from dataclasses import dataclass
 from pathlib import Path
 
+from aiprod_components.digests import digests_of_files
 from aiprod_components.families.fingerprint import sample_of_file
 
 
@@ -22,5 +22,6 @@ class Content:
         if any(mine.stat().st_size != theirs.stat().st_size for mine, theirs in pairs):
             return False
         if is_exact:  # samples would miss a single new word in a table of embeddings
-            return all(filecmp.cmp(*pair, shallow=False) for pair in pairs)
+            digests = digests_of_files([file for pair in pairs for file in pair])
+            return digests[::2] == digests[1::2]
         return all(sample_of_file(mine) == sample_of_file(theirs) for mine, theirs in pairs)

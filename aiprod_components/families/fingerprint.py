@@ -1,7 +1,6 @@
 """Hash everything that the results of a family depend on: weights, tables, code and package versions.
 
-Two processes with equal fingerprints compute equal results from equal calls, on one kind of device. Of a watermark only the name counts:
-videos that were kept before $AIPROD_WATERMARK_KEY changed, or before an operator's own watermark did, have the mark of their time.
+Two processes with equal fingerprints compute equal results from equal calls, on one kind of device.
 """
 
 import hashlib
@@ -14,6 +13,7 @@ from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import Any
 
+from aiprod_components.digests import Stamp, digest_of_file, digests_of_files
 from aiprod_components.models.tensor_file import LONGEST_HEADER
 
 CODE = Path(__file__).parents[1]
@@ -30,8 +30,14 @@ Files = Iterable[tuple[str, Path]]
 def fingerprint_of(tables: dict[str, Any], files: Files, *, digest: Callable[[Path], str] | None = None) -> str:
     """Hash a family's tables (as JSON), its named files (by `digest`; None: their whole content), the code and its packages."""
     versions = {package: _version_of(package) for package in PACKAGES}
-    contents = sorted((name, (digest or digest_of_file)(file)) for name, file in files)
+    contents = sorted(hash_files(files).items() if digest is None else ((name, digest(file)) for name, file in files))
     return hashlib.sha256(json.dumps([tables, versions, digest_of_code(CODE), contents], sort_keys=True).encode()).hexdigest()
+
+
+def hash_files(files: Files) -> dict[str, str]:
+    """Return the SHA-256 of each file by its name."""
+    named = dict(files)
+    return dict(zip(named, digests_of_files(list(named.values())), strict=True))
 
 
 def files_in(kind: str, folder: Path | None, *patterns: str) -> Iterator[tuple[str, Path]]:
@@ -48,30 +54,19 @@ def files_below(kind: str, folder: Path | None, *endings: str) -> Iterator[tuple
         yield from ((f"{kind}/{file.relative_to(folder).as_posix()}", file) for file in files)
 
 
-def digest_of_file(file: Path) -> str:
-    """SHA-256 of the content, read once per process unless the file has changed since."""
-    status = file.stat()
-    return _digest(file.resolve(), status.st_size, status.st_mtime_ns)
-
-
 def sample_of_file(file: Path) -> str:
-    """Hash a file of up to 16 MiB whole, and a larger one by samples, read once per process unless the file has changed since.
+    """Hash a file of up to 16 MiB whole, and a larger one by samples. This tells files apart cheaply, but names no result.
 
     The samples are the header of a safetensors file, the first 4 KiB of each of its tensors, and 4,096 or more blocks of 4 KiB
-    from all over it, at most 2 MiB apart. So every tensor counts, and so does every change of 2 MiB in a row. A smaller change inside a
-    large tensor can go unnoticed: to read 80 GB of LTX-2 whole at every start would take longer than to load them.
+    from all over it. Stored keys are made of this hash, so it must stay as it is.
     """
-    status = file.stat()
-    return digest_of_file(file) if status.st_size <= WHOLE else _sample(file.resolve(), status.st_size, status.st_mtime_ns)
-
-
-def stamp_of_file(file: Path) -> str:
-    """Name a file's content by its samples and the time of its last change, which tells of an edit between two samples."""
-    return f"{sample_of_file(file)} {file.stat().st_mtime_ns}"
+    stamp = Stamp.of(file)
+    return digest_of_file(file) if stamp.size <= WHOLE else _sample(file.resolve(), stamp)
 
 
 @cache
-def _sample(file: Path, size: int, modified: int) -> str:
+def _sample(file: Path, stamp: Stamp) -> str:
+    size = stamp.size
     header, tensors = _read_header(file, size)
     places = sorted({*range(0, size, min(size // (WHOLE // BLOCK), STRIDE)), *tensors, size - BLOCK})
 
@@ -125,9 +120,3 @@ def _version_of(package: str) -> str | None:
         return version(package).partition("+")[0]
     except PackageNotFoundError:
         return None
-
-
-@cache
-def _digest(file: Path, size: int, modified: int) -> str:
-    with file.open("rb") as content:
-        return hashlib.file_digest(content, "sha256").hexdigest()

@@ -12,9 +12,9 @@ from pydantic import BaseModel, Field, ValidationError
 
 from aiprod_components.calls.sampling import EVALUATIONS, OWN_SAMPLERS, LoraUse
 from aiprod_components.diffusion.schedulers import check_sigmas
+from aiprod_components.digests import digest_of_file
 from aiprod_components.errors import CheckpointError, FileChangingError, InvalidRequestError, LoraChangingError
 from aiprod_components.families.cameras import MOVES, move_in_name, searchable, usual_phrases
-from aiprod_components.families.fingerprint import sample_of_file
 from aiprod_components.families.lora_names import find_halves, stage_1_kind, steps_in_name
 from aiprod_components.families.ranges import FlowShift, NoiseLevel, Scale
 from aiprod_components.hub import HubName
@@ -100,8 +100,8 @@ class LoraFile:
         if self.origin is not None:
             return hashlib.sha256(str(self.origin).encode()).hexdigest()[:DIGITS]
         files = (self.path, *map(self.path.with_name, names_beside(self.path.stem)))
-        samples = (sample_of_file(file) for file in files if file.is_file())
-        return hashlib.sha256("".join((self.noise, *samples)).encode()).hexdigest()[:DIGITS]
+        digests = (digest_of_file(file) for file in files if file.is_file())
+        return hashlib.sha256("".join((self.noise, *digests)).encode()).hexdigest()[:DIGITS]
 
 
 def describe_lora(file: Path, *, family: str, weights: Mapping[str, Shapes], read_layout: Callable[[Path], Layout]) -> LoraFile:

@@ -9,6 +9,7 @@ import torch
 from jaxtyping import Float, UInt8
 from torch import Tensor
 
+from aiprod_components.digests import check_as_hashed
 from aiprod_components.models.pretrained import load_pretrained
 
 # Types of models that say how far things are. The others say how near, unless their config says that they are metric.
@@ -43,6 +44,7 @@ def load_depth_model(folder: Path, device: torch.device) -> DepthModel:
     """Load model and image processor from local files. Raises CheckpointError naming the folder and the way out."""
     from transformers import AutoImageProcessor, AutoModelForDepthEstimation
 
+    check_as_hashed(folder)
     processor, network = load_pretrained(
         folder,
         reader=partial(AutoImageProcessor.from_pretrained, backend="pil"),

@@ -48,7 +48,7 @@ def _load(stage: SwappableStage, weights: str | None, *, thread: StageThread, ca
     card.add(stage.place, lambda: stage.stage)
     # In the stage's own thread, since another would start a second OpenMP pool.
     loaded = thread.submit(card.load, stage.place, partial(stage.load, prepared, weights))
-    _ = prepared.fingerprint  # which takes as long
+    _ = prepared.fingerprint, stage.family.fingerprint  # now, or a first hashing would hold up the replica's health checks
     if is_out_of_memory(error := loaded.exception()):
         raise load_error(stage.family, stage.name) from error
     loaded.result()

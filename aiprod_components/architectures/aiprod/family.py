@@ -107,12 +107,11 @@ class AiprodFamily(Family):
         """Hash everything that results depend on: weights, the prompt enhancer, these tables, the code and its packages."""
         tables = {name: getattr(self, name) for name in ("limits", "sampling", "chaining", "grid", "video", "options")}
         networks = {name: (part.config_class.__name__, part.config and asdict(part.config)) for name, part in self.components.items()}
-        # Weights trained here are hashed whole: they can differ in one small layer, which samples may miss.
         return fingerprint_of(
             {
                 "name": self.name,
                 "attention_blocks": self.attention_blocks,
-                "watermark": self.watermark,
+                "watermark": self.describe_watermark(),
                 "encoding": asdict(self.encoding),
                 "networks": networks,
             }
@@ -125,7 +124,8 @@ class AiprodFamily(Family):
         )
 
     def hashed_files(self) -> list[Path]:
-        return [*super().hashed_files(), *self._weight_files().values()]
+        tokenizer = files_below("tokenizer", self._tokenizer_folder(), *TOKENIZER_ENDINGS)
+        return [*super().hashed_files(), *self._weight_files().values(), *(file for _, file in tokenizer)]
 
     def _weight_files(self) -> dict[str, Path]:
         weights = dict(files_in("weights", self.weights, "*.safetensors", "*.json"))

@@ -22,12 +22,13 @@ from aiprod_components.architectures.hf.folder import (
 from aiprod_components.architectures.hf.hub_folder import fetch_weights
 from aiprod_components.architectures.hf.options import ComputeOptions
 from aiprod_components.architectures.hf.single_header import FileForm, Header, find_kept, select_keys
+from aiprod_components.digests import digest_of_file, digests_of_files
 from aiprod_components.errors import CheckpointError, checkpoint_errors
 from aiprod_components.extras import install_command
 from aiprod_components.families.base import Family
 from aiprod_components.families.components import Component, Description
 from aiprod_components.families.content import Content
-from aiprod_components.families.fingerprint import Files, fingerprint_of, sample_of_file, stamp_of_file
+from aiprod_components.families.fingerprint import Files, fingerprint_of
 from aiprod_components.file_changes import SeenFiles
 from aiprod_components.hub import HubName, fetch_header, find_name, is_named
 from aiprod_components.models.configs import RAFTConfig
@@ -218,11 +219,11 @@ class FolderFamily(Family):
         part = self.part(name)
         with checkpoint_errors(part):
             if (file := self.single_file(name)) is not None:
-                weights = [str(find_name(file) or stamp_of_file(Path(file)))]
+                weights = [str(find_name(file) or digest_of_file(Path(file)))]
             elif (hub := self.hub_of(name)) is not None:
                 weights = [str(hub), name]
             else:
-                weights = [stamp_of_file(each) for each in weight_files(part)]
+                weights = digests_of_files(weight_files(part))
         network = {"class": self.class_of(name), "config": describe_config(part), "dtype": str(self.dtype_of(name))}
         return fingerprint_of({**network, "weights": weights}, ())
 
@@ -247,9 +248,11 @@ class FolderFamily(Family):
     def _fetch(self, hub: HubName, *parts: str) -> None:
         fetch_weights(hub, *parts)
 
+    def _networks(self) -> list[str]:
+        return list(dict.fromkeys(name for stage in self.architecture.stages for name in self.networks_of(stage)))
+
     def pull(self) -> None:
-        networks = dict.fromkeys(name for stage in self.architecture.stages for name in self.networks_of(stage))
-        parts = [name for name in networks if (self.part(name) / "config.json").is_file()]
+        parts = [name for name in self._networks() if (self.part(name) / "config.json").is_file()]
         hubs = {name: hub for name in parts if self.single_file(name) is None and (hub := self.hub_of(name))}
         for hub in dict.fromkeys(hubs.values()):
             self._fetch(hub, *(name for name in hubs if hubs[name] == hub))
@@ -258,17 +261,19 @@ class FolderFamily(Family):
         super().pull()
 
     def fingerprint_with(self, tables: Mapping[str, Any]) -> str:
-        """Hash the weights by samples: reading them whole would take too long at every start. Those of the hub by their commit."""
-        singles = {part: str(find_name(file) or sample_of_file(Path(file))) for part, file in self.options.files.items()}
+        """Hash the files that stages load. Those of the hub count by their commit, against which `HubName.fetch` checks them."""
+        digests_of_files(self.hashed_files())  # all at once, which reads them in parallel
+        singles = {part: str(find_name(file) or digest_of_file(Path(file))) for part, file in self.options.files.items()}
         # Where a file or a folder lies does not count.
         options = asdict(self.options) | dict.fromkeys(self.options.on_the_hub) | singles
-        own = {"options": options, "watermark": self.watermark, "encoding": asdict(self.encoding), "hub": str(self.hub)}
+        own = {"options": options, "watermark": self.describe_watermark(), "encoding": asdict(self.encoding), "hub": str(self.hub)}
         named = {part: str(hub) for part in self.replaced if (hub := self.hub_of(part))}
-        return fingerprint_of({**tables, **own, "named": named, "helpers": self.hash_helpers()}, self._own_files(), digest=sample_of_file)
+        return fingerprint_of({**tables, **own, "named": named, "helpers": self.hash_helpers()}, self._own_files())
 
     def _own_files(self) -> Files:
         here = {part: folder for part, folder in self.replaced.items() if not self.hub_of(part)}
-        return files_to_hash(None if self.hub else self.folder, replaced=here)
+        loaded = [name for name in self._networks() if self.single_file(name) is None]
+        return files_to_hash(None if self.hub else self.folder, replaced=here, loaded=[*loaded, *self.components])
 
     def hashed_files(self) -> list[Path]:
         singles = [Path(file) for file in self.options.files.values() if not is_named(file)]

@@ -6,10 +6,11 @@ ignored: a folder may hold weights in other formats.
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Any, TypeVar
 
+from aiprod_components.downloads import check_download
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.fingerprint import Files, files_below, files_in
 from aiprod_components.models.tensor_file import TensorFile
@@ -45,7 +46,15 @@ AS_FILE = "for a transformer name the file as the family's arg transformer"
 BYTE_ORDER_MARK = b"\xef\xbb\xbf"
 READ_ONLY_HERE = ("model_index.json", "scheduler_config.json")
 
-HASHED_ENDINGS = (".safetensors", ".json", ".model", "merges.txt")  # of the files that results depend on
+HASHED_ENDINGS = (
+    ".safetensors",
+    ".json",
+    ".model",
+    ".jinja",
+    ".tiktoken",
+    "merges.txt",
+    "vocab.txt",
+)  # of the files that results depend on
 # Fields of a config that results do not depend on.
 IGNORED_FIELDS = ("_diffusers_version", "_name_or_path", "transformers_version", "torch_dtype", "dtype")
 
@@ -54,6 +63,7 @@ KINDS: dict[type, str] = {int: "a whole number", list: "a list", dict: "an objec
 
 def read_json(file: Path) -> Config:
     """Read a JSON object. Raises CheckpointError when the file is missing or damaged."""
+    check_download(file)
     try:
         content = file.read_bytes()
         if content.startswith(BYTE_ORDER_MARK) and file.name not in READ_ONLY_HERE:
@@ -157,9 +167,10 @@ def shapes_of(part: Path) -> dict[str, tuple[int, ...]]:
     return {key: shape for file in weight_files(part) for key, shape in read_shapes(file).items()}
 
 
-def files_to_hash(folder: Path | None, *, replaced: Mapping[str, Path]) -> Files:
+def files_to_hash(folder: Path | None, *, replaced: Mapping[str, Path], loaded: Collection[str]) -> Files:
     """Return all files that a family's results depend on, by name. `replaced` are parts that come from other folders.
 
+    Of weights only those count that the networks in `loaded` are read from: a folder may hold hundreds of gigabytes in other forms.
     LoRAs are left out: each call has the digests of its own.
     """
     files = {name: file for name, file in files_below("weights", folder, *HASHED_ENDINGS) if not name.startswith("weights/loras/")}
@@ -169,7 +180,15 @@ def files_to_hash(folder: Path | None, *, replaced: Mapping[str, Path]) -> Files
             continue
         files = {name: file for name, file in files.items() if not name.startswith(f"weights/{part}/")}
         files |= files_below(f"weights/{part}", other / part, *HASHED_ENDINGS)
-    return files.items()
+    weights = {file for part in loaded if (place := replaced.get(part, folder)) for file in _loaded_files(place, part)}
+    return [(name, file) for name, file in files.items() if file in weights or ".safetensors" not in file.name]
+
+
+def _loaded_files(folder: Path, network: str) -> list[Path]:
+    try:
+        return weight_files(folder / network)
+    except CheckpointError:  # one of our own, or one that is not there
+        return [folder / f"{network}.safetensors"]
 
 
 def check_tokenizer(folder: Path) -> None:

@@ -34,9 +34,9 @@ from aiprod_components.architectures.ltx2.negative_prompt import negative_prompt
 from aiprod_components.architectures.ltx2.options import VARIANTS, LTX2Options
 from aiprod_components.calls import Guidance
 from aiprod_components.diffusion.schedulers import TokenShift
+from aiprod_components.digests import digest_of_file
 from aiprod_components.errors import CheckpointError, checkpoint_errors
 from aiprod_components.families.base import Chaining, Family, Limits, SamplingDefaults
-from aiprod_components.families.fingerprint import sample_of_file
 from aiprod_components.families.loras import LoraFile, Shapes
 from aiprod_components.hub import fetch_headers, find_name
 from aiprod_components.models.lora_layers import LayerNames
@@ -164,7 +164,7 @@ class LTX2Family(FolderFamily):
     @cached_property
     def fingerprint(self) -> str:
         file = self._fused_file
-        fused = file and str(self.named.get(file) or sample_of_file(file))
+        fused = file and str(self.named.get(file) or digest_of_file(file))
         return self.fingerprint_with({"name": self.name, "version": self.version.name, "is_distilled": self.is_distilled, "fused": fused})
 
     def networks_of(self, stage: str) -> tuple[str, ...]:

@@ -9,7 +9,7 @@ from aiprod_components.architectures.hf.conversion import Conversion
 from aiprod_components.architectures.hf.fusion import Fusion
 from aiprod_components.architectures.hf.placement import check_device
 from aiprod_components.architectures.ltx2.family import LTX2Family
-from aiprod_components.families.fingerprint import stamp_of_file
+from aiprod_components.digests import digest_of_file
 from aiprod_components.families.loras import lora_errors
 from aiprod_components.models.lora import lora_of
 from aiprod_components.models.lora_headers import read_alphas
@@ -43,6 +43,6 @@ def _open_fusion(family: LTX2Family, name: str, device: torch.device) -> Fusion 
         with lora_errors(file):
             return lora_of(alone, tensors.read, alphas, path).factors[layer]
 
-    content = family.named.get(file.path) or stamp_of_file(path)
+    content = family.named.get(file.path) or digest_of_file(path)
     configured = replace(alphas, own={})  # which may stand in a file beside the LoRA
     return Fusion(layout.layers.keys(), read, device, lora=f"{content} {configured}")

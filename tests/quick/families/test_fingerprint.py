@@ -57,15 +57,20 @@ def test_loras_do_not_count_since_each_call_has_the_digests_of_its_own(folders: 
     assert family_in(folders).fingerprint == before
 
 
-def test_a_large_language_model_is_not_read_whole(folders: Path, monkeypatch: pytest.MonkeyPatch):
-    with (folders / "llm/model.safetensors").open("r+b") as file:
-        file.truncate(2 * fingerprint.WHOLE)
-    whole: list[str] = []
-    monkeypatch.setattr(fingerprint, "digest_of_file", lambda file: whole.append(file.name) or "")
-    before = family_in(folders).fingerprint
-    assert "vae.safetensors" in whole and "model.safetensors" not in whole
-    write(folders / "llm/model.safetensors", "another")
+def test_one_byte_of_a_large_language_model_counts_though_its_time_is_restored(folders: Path):
+    os.truncate(file := folders / "llm/model.safetensors", 20_000_000)
+    before, status = family_in(folders).fingerprint, file.stat()
+    with file.open("r+b") as content:
+        content.seek(10_004_321)
+        content.write(b"\1")
+    os.utime(file, ns=(status.st_atime_ns, status.st_mtime_ns))
     assert family_in(folders).fingerprint != before
+
+
+def test_another_key_of_the_invisible_watermark_is_another_fingerprint(monkeypatch: pytest.MonkeyPatch):
+    before = make_family("miniature", watermark="invisible").fingerprint
+    monkeypatch.setenv("AIPROD_WATERMARK_KEY", "our secret")
+    assert make_family("miniature", watermark="invisible").fingerprint != before
 
 
 def test_a_tokenizer_beside_the_weights_counts(folders: Path):
@@ -200,15 +205,3 @@ def test_another_version_of_torch_is_another_fingerprint_but_another_build_is_no
         return make_family("miniature").fingerprint
 
     assert taken_with("2.12.0+cpu") == taken_with("2.12.0+cu128") != taken_with("2.13.0+cpu")
-
-
-def test_a_file_is_read_once_in_a_process_until_it_changes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    file = tmp_path / "large.safetensors"
-    write(file, "large")
-    first = fingerprint.digest_of_file(file)
-    with monkeypatch.context() as unread:
-        unread.setattr(Path, "open", lambda *_: pytest.fail("it is read again"))
-        assert fingerprint.digest_of_file(file) == first
-    write(file, "Large")
-    os.utime(file, ns=(1, file.stat().st_mtime_ns + 1))  # clocks of file systems tick slowly
-    assert fingerprint.digest_of_file(file) != first
