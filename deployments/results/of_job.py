@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Mapping, Sequence
 
-from aiprod_components.calls import Pause
+from aiprod_components.calls import Pause, RequestVideo
 from aiprod_components.calls.stream import EncodePart, StreamPart
 from aiprod_components.pipelines.drafts import lasting_steps, sampled_step, without_pause
 from aiprod_components.plan import Plan, Step, identify, uses_uploads
@@ -64,8 +64,18 @@ class JobResults:
         of_texts = SHARED if args.cache.share_prompts else own
         scopes = {name: own if has_upload else of_texts for name, has_upload in uses_uploads(plan).items()}
         scopes |= dict.fromkeys(self._parts, self.job.id)
-        identities = identify(plan, fingerprint=self.weights.family, own=self.weights.own)
+        # Nobody here learns when another server gets new weights, so its results are those of one video.
+        remote = {step.place: self._first_job() for step in plan.steps if isinstance(step.call, RequestVideo)}
+        own_weights = {place: f"{self.weights.own.get(place, self.weights.family)} {job}" for place, job in remote.items()}
+        identities = identify(plan, fingerprint=self.weights.family, own={**self.weights.own, **own_weights})
         return {name: Key(scopes[name], identity) for name, identity in identities.items()}
+
+    def _first_job(self) -> str:
+        """Return the id of the job whose video this one finishes or extends, at any remove; else its own."""
+        first, job = self.job.id, self.job
+        while job is not None and (source := job.finished_from or job.extended_from):
+            first, job = source, self._storage.jobs.get(source)
+        return first
 
     def for_draft(self, step: Step) -> ForDraft:
         """Return what a step must keep for a draft, or may take from one."""

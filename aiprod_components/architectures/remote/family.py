@@ -64,9 +64,9 @@ class RemoteFamily(Family):
 
     @cached_property
     def fingerprint(self) -> str:
-        """Hash what the config says of the model. When its server gets other weights, nobody here learns of it."""
+        """Hash what the config says of the model. Its weights are unknown, so no job gets the result of another."""
         model = {"name": self.name, "engine": self.engine.title, "model": self.options.model, "servers": self.servers}
-        rules = self.dialect.model_dump(exclude_defaults=True)  # without any, stored results keep their identities
+        rules = self.dialect.model_dump(exclude_defaults=True)
         return fingerprint_of(model | rules, ())
 
 
