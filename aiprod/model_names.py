@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from aiprod_components.catalogue import CATALOGUE
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.hub import is_named
+from aiprod_components.hub import is_named, plain_name
 
 if TYPE_CHECKING:
     from deployments.config.settings import FamilyArgs
@@ -43,7 +43,7 @@ def split_model(model: str, weights: str | None = None) -> tuple[str, str]:
 
 def holds_model(folder: str) -> bool:
     """Return whether a folder has a model in diffusers' layout, or one that `aiprod train` made."""
-    return any((Path(folder) / file).is_file() for file in (INDEX, MODULAR_INDEX, MODEL_FILE, DENOISER_CONFIG))
+    return any((Path(plain_name(folder)) / file).is_file() for file in (INDEX, MODULAR_INDEX, MODEL_FILE, DENOISER_CONFIG))
 
 
 def resolve_args(
@@ -76,6 +76,7 @@ def resolve_args(
     if weights is None and model not in FAMILIES and (is_named(model) or "/" in model or Path(model).exists()):
         weights = model
         model = ""
+    weights = weights and plain_name(weights)
     if weights is not None and weights != RANDOM and not _is_folder(weights):
         if model and chosen is None:
             way_out = f"name the one with the weights of {model}"

@@ -1,5 +1,6 @@
-"""a name on the Hugging Face Hub -> one revision of it -> its files in huggingface_hub's cache
+"""Resolve a name on the Hugging Face Hub to one commit, and fetch its files into huggingface_hub's cache.
 
+A name keeps its commit until `aiprod pull`, so what is here starts without the hub.
 The library's token, mirror (HF_ENDPOINT) and offline mode apply. Only operators name models: a server never fetches what a request names.
 """
 
@@ -11,25 +12,44 @@ import os
 import re
 import shutil
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from difflib import get_close_matches
 from fnmatch import fnmatch
 from functools import cache, cached_property
 from pathlib import Path, PurePosixPath
 from typing import Protocol
+from urllib.parse import unquote
 from uuid import uuid4
 
 from aiprod_components.catalogue import CATALOGUE, short_name
-from aiprod_components.errors import CheckpointError, HubAwayError
+from aiprod_components.digests import is_planning
+from aiprod_components.errors import AiprodError, CheckpointError, HubAwayError, checkpoint_errors
+from aiprod_components.hub_cache import COMMIT as COMMIT
+from aiprod_components.hub_cache import (
+    MAIN,
+    Listed,
+    cached_list,
+    files_in_snapshot,
+    find_wrong,
+    fullest_commit,
+    keep_commit,
+    kept_commit,
+    link_unchanged,
+    note_newest,
+)
+from aiprod_components.hub_cache import cache_of as cache_of
 from aiprod_components.hub_parts import clear_parts
 from aiprod_components.hub_timeouts import is_silent, limit_requests
 
 log = logging.getLogger(__name__)
 
 NAME = re.compile(r"(?P<repository>\w[\w.-]*/\w[\w.-]*)(/(?P<path>[^@]*))?(@(?P<revision>[\w./-]+))?", re.ASCII)
-COMMIT = re.compile(r"[0-9a-f]{40}")
+PAGE = re.compile(
+    r"(https?://(www\.)?(huggingface|hf)\.co/|hf://)(?P<repository>[^/?#]+/[^/?#]+)"
+    r"(/(tree|blob|resolve)/(?P<revision>[^/?#]+))?(?P<path>/[^?#]*)?([?#].*)?"
+)
 LARGE_BYTES = 1e9  # from which on a download is announced
 ROOM = "free some with `hf cache rm`, or set HF_HOME to a folder on a larger disk"
 WEIGHTS, PICKLES = ".safetensors", ".bin"  # older models, such as mT5, have only the second; their tensors alone are read
@@ -71,24 +91,27 @@ class HubName:
 
     def list_sizes(self) -> dict[str, int]:
         """Return the bytes of each file of the whole repository."""
-        from httpx2 import TransportError
-        from huggingface_hub import RepoFile, get_cached_repo_tree, list_repo_tree
-        from huggingface_hub.errors import CachedRepoTreeNotFoundError, OfflineModeIsEnabled
+        return {path: each.size for path, each in self._listed.items()} or self.sizes_here()
 
-        is_cached = self.root.is_dir()  # an older library fills the cache without a list of files
-        with _errors(self.repository):
-            try:
-                tree = get_cached_repo_tree(self.repository, revision=self.commit)
-            except CachedRepoTreeNotFoundError:
-                if is_cached and is_silent():
-                    return self.sizes_here()
-                try:
-                    tree = list(list_repo_tree(self.repository, revision=self.commit, recursive=True))
-                except (OfflineModeIsEnabled, TransportError):
-                    if not is_cached:
-                        raise
-                    return self.sizes_here()
-        return {file.path: file.size for file in tree if isinstance(file, RepoFile)}
+    @cached_property
+    def _listed(self) -> Mapping[str, Listed]:
+        """The hub's list of all files. It is empty for a cache that an older library has filled, while the hub fails."""
+        from huggingface_hub import RepoFile, list_repo_tree
+
+        if listed := cached_list(self.repository, self.commit):
+            return listed
+        is_cached = self.root.is_dir()
+        if is_cached and is_silent():
+            return {}
+        try:
+            with _errors(self.repository):
+                tree = list_repo_tree(self.repository, revision=self.commit, recursive=True)
+                return {file.path: Listed(file.size, file.blob_id) for file in tree if isinstance(file, RepoFile)}
+        except CheckpointError as error:
+            if not is_cached:
+                raise
+            _warn_of_failure(self.repository, self.commit, error)
+            return {}
 
     def sizes_here(self) -> dict[str, int]:
         files = (file for file in self.root.rglob("*") if file.is_file())
@@ -96,32 +119,85 @@ class HubName:
 
     def weight_hashes(self, folder: str) -> dict[str, str]:
         """Return the hub's hash of each file of weights in a folder; nothing where the cache has no list."""
-        from huggingface_hub import get_cached_repo_tree
-        from huggingface_hub.errors import CachedRepoTreeNotFoundError
-
-        try:
-            tree = get_cached_repo_tree(self.repository, revision=self.commit)
-        except CachedRepoTreeNotFoundError:
-            return {}
-        hashes = {PurePosixPath(file.path): file.blob_id for file in tree if file.path.endswith(WEIGHTS)}
+        listed = cached_list(self.repository, self.commit)
+        hashes = {PurePosixPath(path): each.git_id for path, each in listed.items() if path.endswith(WEIGHTS)}
         return {path.name: each for path, each in hashes.items() if path.parent == PurePosixPath(self.path, folder)}
 
     def fetch(self, files: Collection[str]) -> Path:
-        """Fetch those of these files that are not here, and return the place of `path`."""
-        if missing := [file for file in files if not (self.place / file).is_file()]:
-            from huggingface_hub import snapshot_download
+        """Fetch those of these files that are not here, and return the place of `path`.
 
-            _warn_of_licence(self.root)
-            with _errors(self.repository):
-                under_way = clear_parts(cache_of(self.repository))  # which another process fetches for all
-                size = sum(self.sizes.get(file, 0) for file in missing)
-                _check_room(self, size - under_way)
-                if size >= LARGE_BYTES:
-                    CHECK_DOWNLOAD.get()(self.repository, size)
-                    log.warning("downloading %.1f GB of %s to %s", size / 1e9, self.repository, self.root.parents[1])
-                patterns = [glob.escape(str(PurePosixPath(self.path, file))) for file in missing]
-                snapshot_download(self.repository, revision=self.commit, allow_patterns=patterns)
+        One that is not as the hub has it is refused, since it may be its user's edit; `pulling` replaces it.
+        """
+        paths = [str(PurePosixPath(self.path, file)) for file in files]
+        if missing := [path for path in paths if not (self.root / path).is_file()]:
+            self._fetch_missing(missing)
+        wrong = self._find_wrong(paths)
+        if wrong and _PULL.get() is not None:
+            log.warning("fetching %s of %s again: the cache has it cut off or changed", ", ".join(wrong), self.repository)
+            self._download(wrong, replaces=True)
+            wrong = self._find_wrong(wrong)
+        if wrong:
+            way_out = f"`aiprod pull {self}` replaces it; to serve a file that you have edited, name the folder {self.root} instead"
+            raise CheckpointError(f"{self.root / wrong[0]} is cut off, or not as the hub has it; {way_out}")
         return self.place
+
+    def files_here(self) -> list[str]:
+        """Return the files below `path` that the cache has, named as in `sizes`."""
+        files = files_in_snapshot(cache_of(self.repository), self.commit, self.path)
+        return ["" if file == self.place else file.relative_to(self.place).as_posix() for file in files]
+
+    def _find_wrong(self, paths: Collection[str]) -> list[str]:
+        is_pulled = _PULL.get() is not None
+        listed = self._listed if is_pulled else cached_list(self.repository, self.commit)
+        with checkpoint_errors(self.root):
+            return find_wrong(self.root, [path for path in paths if (self.root / path).is_file()], listed, reads_all=is_pulled)
+
+    def _fetch_missing(self, paths: Collection[str]) -> None:
+        link_unchanged(self.repository, self.commit, {path: self._listed[path] for path in paths if path in self._listed})
+        has_list = bool(cached_list(self.repository, self.commit))  # which the library stores with any download
+        if not has_list or not all((self.root / path).is_file() for path in paths):
+            self._download(paths)
+
+    def _download(self, paths: Collection[str], *, replaces: bool = False) -> None:
+        from huggingface_hub import snapshot_download
+
+        _warn_of_licence(self.root)
+        size = sum(self._listed[path].size for path in paths if path in self._listed and (replaces or not (self.root / path).is_file()))
+        with _errors(self.repository):
+            under_way = clear_parts(cache_of(self.repository))  # which another process fetches for all
+            _check_room(self, size - under_way)
+            if size >= LARGE_BYTES:
+                CHECK_DOWNLOAD.get()(self.repository, size)
+                log.warning("downloading %.1f GB of %s to %s", size / 1e9, self.repository, self.root.parents[1])
+            for link in (self.root / path for path in paths if replaces):
+                if link.is_symlink() and link.readlink().parent.name != "blobs":  # the library would keep a user's own link
+                    link.unlink()
+            patterns = list(map(glob.escape, paths))
+            snapshot_download(self.repository, revision=self.commit, allow_patterns=patterns, force_download=replaces)
+
+
+@dataclass
+class Pull:
+    """The names that `pulling` has resolved, by repository, path and revision, and the commits that they had before."""
+
+    newest: dict[tuple[str, str, str], HubName] = field(default_factory=dict[tuple[str, str, str], HubName])
+    former: dict[HubName, HubName] = field(default_factory=dict[HubName, HubName])
+
+
+_PULL = ContextVar[Pull | None]("pull", default=None)
+
+
+@contextmanager
+def pulling() -> Iterator[Pull]:
+    """Give names the hub's newest commits inside the block, and replace wrong files. They keep these commits only if it succeeds."""
+    token = _PULL.set(pull := Pull())
+    try:
+        yield pull
+    finally:
+        _PULL.reset(token)
+    for (repository, path, revision), name in pull.newest.items():
+        keep_commit(cache_of(repository), path, revision, name.commit)
+        note_newest(cache_of(repository), revision, name.commit, replaces=True)
 
 
 class Fallback(Protocol):
@@ -137,15 +213,20 @@ FALLBACK = ContextVar[Fallback | None]("fallback", default=None)
 CHECK_DOWNLOAD = ContextVar[Callable[[str, int], None]]("check_download", default=lambda *_: None)
 
 
-def cache_of(repository: str) -> Path:
-    from huggingface_hub.constants import HF_HUB_CACHE
-
-    return Path(HF_HUB_CACHE).expanduser() / f"models--{repository.replace('/', '--')}"
+def plain_name(text: str) -> str:
+    """Return the name in the address of a page on the hub, or the snapshot in a model's folder of its cache; else the text."""
+    if page := PAGE.fullmatch(text):
+        revision = "" if page["revision"] in (None, MAIN) else f"@{unquote(page['revision'])}"
+        return f"{page['repository']}{unquote(page['path'] or '').rstrip('/')}{revision}"
+    cache = Path(text)
+    if cache.name.startswith("models--") and (commit := kept_commit(cache, "", MAIN) or fullest_commit(cache, "", MAIN)):
+        return str(cache / "snapshots" / commit)
+    return text
 
 
 def is_named(text: str) -> bool:
     """Return whether a text stands for something on the hub. What is here, or begins with a folder that is here, does not."""
-    has_form = text.partition("@")[0] in CATALOGUE or NAME.fullmatch(text) is not None
+    has_form = text.partition("@")[0] in CATALOGUE or any(form.fullmatch(text) for form in (NAME, PAGE))
     return has_form and not os.path.lexists(text.partition("/")[0])
 
 
@@ -153,36 +234,83 @@ def find_name(text: str) -> HubName | None:
     """Resolve ORG/NAME[/PATH][@REVISION], or a short name, to a commit. None: the text is a path here. Raises CheckpointError."""
     if not is_named(text):
         return None
+    text = plain_name(text)
     short, at, revision = text.partition("@")
     named = NAME.fullmatch(f"{CATALOGUE[short].repository}{at}{revision}" if short in CATALOGUE else text)
-    if named is None or ".." in (named["path"] or "").split("/"):
+    if named is None or ".." in f"{named['path']}/{revision}".split("/"):
         raise CheckpointError(f"{text} is no name on the Hugging Face Hub; write ORG/NAME, ORG/NAME/PATH or ORG/NAME@REVISION")
     repository = named["repository"]
     path = (named["path"] or "").strip("/")
     if COMMIT.fullmatch(revision):
         return HubName(repository, revision, path)
-    return _resolve(repository, named["revision"], path)
+    return _resolve(repository, named["revision"] or MAIN, path)
 
 
-def _resolve(repository: str, revision: str | None, path: str) -> HubName:
-    """Ask the hub for the commit of a branch or tag. Without the hub, ask its cache and the fallback."""
-    from huggingface_hub import constants, errors, resolve_revision
+def _resolve(repository: str, revision: str, path: str) -> HubName:
+    """Return the commit that a branch or tag has kept, or else ask the hub. Where that fails, ask its cache and the fallback."""
+    from huggingface_hub import constants
 
-    fallback = FALLBACK.get() if revision is None else None
-    if is_silent() or (fallback and fallback.is_used):
-        with suppress(errors.RevisionResolutionError, errors.HFValidationError):
-            cached = resolve_revision(repository, revision=revision, local_files_only=True)
-            return HubName(repository, cached.resolved, path)
-        if fallback and (found := fallback.find(repository, path)):
-            return found
+    cache, pull = cache_of(repository), _PULL.get()
+    if pull is not None and (known := pull.newest.get((repository, path, revision))):
+        return known
+    kept = kept_commit(cache, path, revision)
+    if kept and not is_planning():
+        keep_commit(cache, path, revision, kept)
+    if kept and pull is None:
+        return HubName(repository, kept, path)
+    fallback = FALLBACK.get() if revision == MAIN else None
+
+    def find_here() -> HubName | None:
+        commit = kept or fullest_commit(cache, path, revision)
+        return None if commit is None else HubName(repository, commit, path)
+
+    is_given_up = is_silent() or (fallback and fallback.is_used)
+    if is_given_up and (found := find_here() or (fallback and fallback.find(repository, path))):
+        return found
     try:
-        with _errors(repository):
-            return HubName(repository, resolve_revision(repository, revision=revision).resolved, path)
+        newest = _ask_for_newest(repository, revision, path)
     except CheckpointError as error:
+        if here := find_here():
+            _warn_of_failure(repository, here.commit, error)
+            return here
         is_away = isinstance(error, HubAwayError) or constants.HF_HUB_OFFLINE
         if is_away and fallback and (found := fallback.find(repository, path)):
             return found
         raise
+    if pull is not None:
+        pull.newest[repository, path, revision] = newest
+        pull.former |= {newest: HubName(repository, kept, path)} if kept else {}
+        return newest
+    note_newest(cache, revision, newest.commit, replaces=False)
+    if not is_planning():
+        keep_commit(cache, path, revision, newest.commit)
+    return newest
+
+
+def _ask_for_newest(repository: str, revision: str, path: str) -> HubName:
+    """Return a name at the hub's newest commit. Raises CheckpointError, also if that lacks its path, so that it is not kept."""
+    from huggingface_hub import model_info
+
+    with _errors(repository):
+        commit = model_info(repository, revision=revision).sha or ""
+        if not COMMIT.fullmatch(commit):
+            raise ValueError("the answer names no commit")
+    name = HubName(repository, commit, path)
+    if path:
+        _ = name.sizes
+    return name
+
+
+def _warn_of_failure(repository: str, commit: str, error: CheckpointError) -> None:
+    from huggingface_hub import constants
+
+    if not constants.HF_HUB_OFFLINE:
+        _warn_once(f"{repository} is taken from the cache, at commit {commit}: the hub failed ({_reason_of(error)})")
+
+
+@cache
+def _warn_once(message: str) -> None:
+    log.warning("%s", message)
 
 
 def repository_of(folder: Path) -> str | None:
@@ -194,12 +322,12 @@ def repository_of(folder: Path) -> str | None:
 
 def pinned(text: str) -> str:
     """Return a name with its commit, so that all who fetch it get the same; a path as it is."""
-    return str(find_name(text) or text)
+    return str(find_name(text) or plain_name(text))
 
 
 def fetch_folder(text: str, *, with_weights: bool = True) -> Path:
     """Return a folder that is here, or fetch the files of a model on the hub, without those in its subfolders."""
-    return Path(text) if (name := find_name(text)) is None else fetch_model(name, with_weights=with_weights)
+    return Path(plain_name(text)) if (name := find_name(text)) is None else fetch_model(name, with_weights=with_weights)
 
 
 def fetch_model(name: HubName, *, with_weights: bool = True) -> Path:
@@ -221,7 +349,7 @@ def fetch_headers(name: HubName) -> tuple[Path, dict[Path, HubName]]:
     named = {file: replace(source, path=str(PurePosixPath(source.path, file))) for file in files if file not in configs}
     folder = source.fetch(configs)
     if not all(each.place.is_file() for each in named.values()):
-        with _errors(name.repository):
+        with _errors(name.repository, asks=False):
             assets = cached_assets_path("aiprod", name.repository, name.commit, assets_dir=constants.HF_ASSETS_CACHE)
             (folder := assets / source.path).mkdir(parents=True, exist_ok=True)
             for file in (file for file in files if not (folder / file).is_file()):
@@ -238,7 +366,7 @@ def fetch_header(name: HubName) -> Path:
 
     if name.place.is_file():
         return name.place
-    with _errors(name.repository):
+    with _errors(name.repository, asks=False):
         # Apart from the headers of LoRAs, whose folders are listed.
         assets = cached_assets_path("aiprod", name.repository, f"{name.commit}-weights", assets_dir=constants.HF_ASSETS_CACHE)
         if not (file := assets / name.path).is_file():
@@ -264,6 +392,7 @@ def _write_header(name: HubName, file: Path) -> None:
     """Write a safetensors file with the header of one on the hub. Its tensors are a hole, which takes no room on the disk."""
     from huggingface_hub import errors, parse_safetensors_file_metadata
 
+    limit_requests()
     try:
         found = parse_safetensors_file_metadata(name.repository, name.path, revision=name.commit)
     except errors.SafetensorsParsingError:  # it is listed as damaged, and the others are served
@@ -297,26 +426,30 @@ def _check_room(name: HubName, needed: int) -> None:
 
 
 @contextmanager
-def _errors(repository: str) -> Iterator[None]:
-    """Limit the time of requests, and raise CheckpointError for whatever goes wrong with the hub."""
-    from httpx2 import HTTPError
+def _errors(repository: str, *, asks: bool = True) -> Iterator[None]:
+    """Limit the time of requests if the block always `asks` the hub, and raise CheckpointError for whatever goes wrong with the hub."""
     from huggingface_hub import constants, errors
 
     try:
-        limit_requests()
+        if asks and not constants.HF_HUB_OFFLINE:
+            limit_requests()
         yield
+    except AiprodError:
+        raise
     except errors.GatedRepoError as error:
         way_out = f"accept its terms at {constants.ENDPOINT}/{repository}, then run `hf auth login` or set HF_TOKEN"
         raise CheckpointError(f"{repository} is gated; {way_out}") from error
     except errors.RevisionNotFoundError as error:
-        raise CheckpointError(f"{repository} has no such revision; name another after the @, or none") from error
+        raise CheckpointError(
+            f"{repository} has no such revision; name another after the @, or run `aiprod pull {repository}` for the newest"
+        ) from error
     except (errors.RepositoryNotFoundError, errors.HFValidationError) as error:
         near = get_close_matches(repository, [each.repository for each in CATALOGUE.values()], n=1, cutoff=0.75)
         hint = f"did you mean {near[0]}?" if near and near[0] != repository else "for a private one run `hf auth login`;"
         raise CheckpointError(
             f"{repository} is neither a folder here nor a model on the Hugging Face Hub; {hint} `aiprod models` lists known ones"
         ) from error
-    except (HTTPError, OSError, errors.RevisionResolutionError) as error:
+    except Exception as error:  # also of a proxy that lacks its package, or answers with a page of its own
         if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
             raise CheckpointError(f"the disk became full while {repository} was fetched; {ROOM}") from error
         if isinstance(error, OSError) and error.errno in (errno.EACCES, errno.EROFS) and error.filename:

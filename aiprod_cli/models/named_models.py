@@ -8,13 +8,14 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from aiprod.model_names import check_args, holds_model, resolve_args, split_name
+from aiprod.model_names import DENOISER_CONFIG, INDEX, MODEL_FILE, MODULAR_INDEX, check_args, holds_model, resolve_args, split_name
 from aiprod.model_names import split_model as split_model
 from aiprod_cli.exits import AsJson, err, print_json
 from aiprod_cli.videos.options import once
 from aiprod_components.catalogue import CATALOGUE, download_of
+from aiprod_components.digests import store_beside
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.hub import cache_of
+from aiprod_components.hub import Pull, cache_of, find_name, pulling
 
 if TYPE_CHECKING:
     from aiprod_components.families.base import Family
@@ -30,10 +31,21 @@ ModelsArg = Annotated[list[str] | None, typer.Option("--arg", metavar="[MODEL:]N
 
 
 def pull(model: Annotated[str, typer.Argument(help=MODEL, show_default=False)], arg: FamilyArg = None, as_json: AsJson = False) -> None:
-    """Fetch a model into the cache of the Hugging Face Hub: only the parts and the variant that are served."""
-    args = family_args(model, None, arg or ())
-    family = make_with(args)
-    family.pull()
+    """Fetch a model's newest commit into the cache of the Hugging Face Hub, and replace files that are cut off or wrong.
+
+    Only the parts and the variant that are served are fetched. Of a folder, the weights are hashed for all machines that mount it.
+    """
+    with pulling() as pulled:
+        if not arg and (folder := _pull_part(model, pulled)):
+            if as_json:
+                print_json({"folder": str(folder)})
+            else:
+                typer.echo(folder)
+            return
+        args = family_args(model, None, arg or ())
+        family = make_with(args)
+        family.pull()
+    _store_digests(family)
     if as_json:
         print_json({**args, "folder": str(family.weights)})
     else:
@@ -41,6 +53,26 @@ def pull(model: Annotated[str, typer.Argument(help=MODEL, show_default=False)], 
             f"{family.name} is in {family.weights}; serve it with: aiprod serve {model}{''.join(f' --arg {each}' for each in arg or ())}"
         )
         typer.echo(family.weights)
+
+
+def _pull_part(model: str, pulled: Pull) -> Path | None:
+    """Check the files that the cache has of a name. If it is no whole model, fetch them at its new commit and return their place."""
+    if (name := find_name(model)) is None:
+        return None
+    here = name.files_here()
+    former = pulled.former[name].files_here() if name in pulled.former else []
+    is_model = not {INDEX, MODULAR_INDEX, MODEL_FILE, DENOISER_CONFIG}.isdisjoint(name.sizes)
+    files = [file for file in dict.fromkeys(here if is_model else here + former) if file in name.sizes]
+    place = name.fetch(files)
+    return None if is_model or not files else place
+
+
+def _store_digests(family: "Family") -> None:
+    files = [*family.hashed_files(), *(file for file in family.lora_files.values() if file not in family.named)]
+    try:
+        store_beside(file for file in files if file.resolve().parent.name != "blobs")  # the hub's cache is its library's
+    except OSError as error:
+        err.say(f"the digests are not stored beside the weights ({error}); other machines hash them at their first start")
 
 
 def names_weights(model: str) -> bool:

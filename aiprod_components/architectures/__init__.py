@@ -16,7 +16,7 @@ from typing import Any
 
 from aiprod_components.architectures.hf.family import check_packages as check_packages
 from aiprod_components.architectures.hf.folder import read_json
-from aiprod_components.architectures.hf.hub_folder import INDEX, fetch_index, title_of
+from aiprod_components.architectures.hf.hub_folder import INDEX, check_not_original, fetch_index, title_of
 from aiprod_components.catalogue import CATALOGUE, Published, or_default, short_name
 from aiprod_components.errors import CheckpointError, ConfigError, UnknownModelError
 from aiprod_components.families.architecture import ACCELERATION_ARGS, EXTRAS, LORA_BUDGETS, Architecture, Lazy
@@ -218,6 +218,7 @@ def _architecture_for(name: str, given: Mapping[str, Any]) -> Architecture[Famil
 def _check_readable(weights: str) -> None:
     """Raise CheckpointError for weights that tell no architecture, so that their options are not blamed."""
     if (index := fetch_index(weights)) is None:
+        check_not_original(Path(weights))
         problem = f"{weights} has no {INDEX} and no {MODEL_FILE}"
         raise CheckpointError(f"{problem}; name the folder that holds one of them")
     read_json(index)

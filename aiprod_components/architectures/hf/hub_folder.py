@@ -9,7 +9,7 @@ from pathlib import Path
 from aiprod_components.architectures.hf.folder import LICENCES, check_weights, read_index, read_json, stem_of, weight_names
 from aiprod_components.architectures.hf.unserved import MODULAR_INDEX, name_modular, names_modular
 from aiprod_components.errors import CheckpointError
-from aiprod_components.hub import COMMIT, HubName, find_name
+from aiprod_components.hub import COMMIT, HubName, find_name, repository_of
 
 INDEX = "model_index.json"
 UNLISTED = ("latent_upsampler", "temporal_latent_upsampler", "transformer_full")  # parts of LTX-2 that its index does not name
@@ -62,15 +62,27 @@ def open_folder(weights: str, *, takes_modular: bool = False) -> tuple[Path, Hub
         pipeline = name_modular(read_json(index))
         raise CheckpointError(f"{weights} is of a {pipeline}, which this family does not serve; give the model a name of its own")
     if (name := find_name(weights)) is None:
+        if index is None:
+            check_not_original(Path(weights))
         return Path(weights), None
     if index is None:
-        twin = "" if name.repository.lower().endswith("diffusers") else f", often called {name.repository}-Diffusers"
-        raise CheckpointError(
-            f"{weights} has no {INDEX}; name the model in the layout of diffusers{twin}; `aiprod models` lists known ones"
-        )
+        raise _other_layout_error(weights, title=name.repository)
     parts = {*(part for part, kind in read_json(index).items() if _is_part(kind)), *UNLISTED}
     configs = [file for file in name.sizes if file.partition("/")[0] in parts and file.endswith(SMALL) and ".index." not in file]
     return name.fetch([*configs, *(file for file in (*LICENCES, "README.md") if file in name.sizes)]), name
+
+
+def check_not_original(folder: Path) -> None:
+    """Raise CheckpointError if a folder without an index has weights as their authors publish them: beside each other, not in parts."""
+    has_weights = any(any(folder.glob(f"*{ending}")) for ending in (".safetensors", ".pth", ".pt", ".ckpt"))
+    if has_weights and not any(folder.glob("transformer*/config.json")):
+        raise _other_layout_error(str(folder), title=repository_of(folder) or title_of(folder))
+
+
+def _other_layout_error(weights: str, *, title: str) -> CheckpointError:
+    twin = "" if title.lower().endswith("diffusers") else f", often called {title}-Diffusers"
+    way_out = f"name the model in the layout of diffusers{twin}; `aiprod models` lists known ones"
+    return CheckpointError(f"{weights} has no {INDEX}; {way_out}")
 
 
 def _is_part(entry: object) -> bool:

@@ -77,6 +77,8 @@ def test_all_replicas_have_the_revision_of_the_start(hub, folder_of):
     args = FamilyArgs(name=SHORT).pinned()
     fingerprint = args.make().fingerprint
     hub.publish(WAN, folder_of("wan-2.2-5b"))
+    assert make_family(SHORT).fingerprint == fingerprint
+    assert aiprod("pull", SHORT).exit_code == 0
     assert args.weights == f"{WAN}@{hub.commit}" and args.make().fingerprint == fingerprint != make_family(SHORT).fingerprint
 
 
@@ -167,6 +169,8 @@ def test_a_helper_model_is_fetched_by_its_stage_alone(args, hub, tmp_path):
     make_stage("prompt_enhancer", made(), device=CPU)
     assert "model.safetensors" in hub.sent and made().fingerprint == fingerprint
     hub.publish("some/words", tmp_path / "words")
+    assert made().fingerprint == fingerprint
+    assert aiprod("pull", "some/words").exit_code == 0
     assert made().fingerprint != fingerprint
 
 
