@@ -11,6 +11,7 @@ from PIL import Image
 
 from aiprod_components.errors import UnsupportedOptionError
 from aiprod_components.models.pretrained import load_pretrained
+from aiprod_components.models.tokenizer_files import read_tokenizer
 
 WINDOW, SHARED_TOKENS = 512, 32  # tokens that are read at once, at most; that two windows of a longer text have in common
 
@@ -28,9 +29,9 @@ class Classifier:
                 "where the moderator runs, with torchvision from the same index as torch"
             )
         # Slow to import.
-        from transformers import AutoImageProcessor, AutoModelForImageClassification, AutoModelForSequenceClassification, AutoTokenizer
+        from transformers import AutoImageProcessor, AutoModelForImageClassification, AutoModelForSequenceClassification
 
-        reader = AutoTokenizer.from_pretrained if reads_text else partial(AutoImageProcessor.from_pretrained, backend="pil")
+        reader = read_tokenizer if reads_text else partial(AutoImageProcessor.from_pretrained, backend="pil")
         network = AutoModelForSequenceClassification if reads_text else AutoModelForImageClassification
         what = "a text classifier" if reads_text else "an image classifier"
         self._read, loaded = load_pretrained(folder, reader=reader, network=network, what=what, option=option)

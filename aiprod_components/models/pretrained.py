@@ -8,6 +8,7 @@ from typing import Any
 
 from safetensors import SafetensorError
 
+from aiprod_components.downloads import check_download
 from aiprod_components.errors import CheckpointError
 from aiprod_components.file_changes import SeenFiles
 from aiprod_components.models.tensor_file import TensorFile
@@ -51,6 +52,8 @@ def load_unmapped(network: Any, folder: Path, **options: Any) -> tuple[Any, Any]
 
     options |= {**LOCAL, "output_loading_info": True}
     files = _list_weights(folder)
+    for file in files:
+        check_download(file)
     with SeenFiles(files).reading():
         if not files or (folder / "adapter_config.json").is_file():
             return network.from_pretrained(folder, disable_mmap=True, **options)  # which holds each file twice for a moment

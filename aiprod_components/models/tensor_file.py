@@ -8,13 +8,18 @@ import errno
 import math
 import mmap
 import os
-from collections.abc import Iterator, Sequence
+import sys
+from bisect import bisect_left
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
+from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from pydantic import BaseModel, Field, NonNegativeInt, ValidationError
 
+from aiprod_components.downloads import check_download
 from aiprod_components.errors import CheckpointError, FileChangingError
 from aiprod_components.file_changes import SeenFiles, cut_off_error
 
@@ -23,6 +28,8 @@ if TYPE_CHECKING:
 
 LONGEST_HEADER = 100_000_000  # that safetensors reads
 OWN_PAGES = 1 << 20  # bytes from which a tensor is kept off the heap, so that the system gets them back when it is dropped
+PROBE = 64  # bytes of zeros in a row that trained weights do not have by chance
+ROW_END = 8  # bytes that hold a row's last number
 
 
 class Dtype(NamedTuple):
@@ -74,6 +81,8 @@ class TensorFile:
         self._fault = fault
         self._way_out = way_out
         self._seen = SeenFiles([path])
+        self._followed: set[str] = set()
+        check_download(path)
         with self._reading():
             self.metadata, self.entries, self._first = self._read_header()
 
@@ -93,10 +102,39 @@ class TensorFile:
         """Return a tensor that shares nothing with the file."""
         entry = self.entries[key]
         with self._reading():
-            return read_tensor(self.path, self._first + entry.data_offsets[0], entry.shape, self.dtype_of(key))
+            tensor = read_tensor(self.path, self._first + entry.data_offsets[0], entry.shape, self.dtype_of(key))
+            if key not in self._followed and _is_matrix(entry) and _has_zero_ends(tensor):
+                self._check_zeros(key)
+            return tensor
 
     def read_all(self) -> "dict[str, torch.Tensor]":
         return {key: self.read(key) for key in self.entries}
+
+    def _check_zeros(self, key: str) -> None:
+        """Raise CheckpointError if a matrix of zeros lies in a gap that a downloader has left in a file of full size.
+
+        A model's own zeros begin with a tensor or a row. Those of a gap begin anywhere, and run on through whole matrices.
+        """
+        order = sorted(self.entries, key=lambda name: self.entries[name].data_offsets)
+        with self.path.open("rb", buffering=0) as content:
+
+            def read(name: str, start: int, stop: int) -> bytes:
+                begin, end = self.entries[name].data_offsets
+                span = range(self._first + begin, self._first + end)[start:stop]
+                return os.pread(content.fileno(), len(span), span.start)
+
+            def is_zero(name: str) -> bool:
+                return not any(read(name, 0, PROBE) + read(name, -PROBE, sys.maxsize))
+
+            place = order.index(key)
+            before = list(takewhile(is_zero, reversed(order[:place])))
+            run = [*before, *takewhile(is_zero, order[place:])]
+            self._followed.update(run)
+            if len(before) == place or sum(_is_matrix(self.entries[name]) for name in run) < 2:
+                return
+            cut = order[place - len(before) - 1]
+            if _breaks_off(self.entries[cut], partial(read, cut)):
+                raise self._cut_off(f"a download has left zeros from the middle of {cut[:200]} on")
 
     @contextmanager
     def _reading(self) -> Iterator[None]:
@@ -146,6 +184,31 @@ class TensorFile:
 
     def _cut_off(self, reason: str) -> CheckpointError:
         return cut_off_error(self.path, f"{self.path} {self._fault} ({reason})", way_out=self._way_out)
+
+
+def _is_matrix(entry: Entry) -> bool:
+    return len(entry.shape) > 1 and entry.data_offsets[1] - entry.data_offsets[0] >= 2 * PROBE
+
+
+def _has_zero_ends(tensor: "torch.Tensor") -> bool:
+    import torch
+
+    content = tensor.view(-1).view(torch.uint8).numpy()
+    return not (content[:PROBE].any() or content[-PROBE:].any())
+
+
+def _breaks_off(entry: Entry, read: Callable[[int, int], bytes]) -> bool:
+    """Return whether a tensor ends in zeros that are no padding: they begin inside a row, and the row before has none."""
+    size = entry.data_offsets[1] - entry.data_offsets[0]
+    if size < PROBE or any(read(-PROBE, size)):
+        return False
+    if len(entry.shape) < 2:
+        return True
+    filled = bisect_left(range(size - PROBE), True, key=lambda place: not any(read(place, place + PROBE)))
+    row = size // entry.shape[0]
+    row_begin = filled // row * row
+    is_inside_row = 0 < filled - row_begin <= row - ROW_END
+    return is_inside_row and row_begin > 0 and any(read(row_begin - ROW_END, row_begin))
 
 
 def read_tensor(file: Path, start: int, shape: Sequence[int], dtype: "torch.dtype") -> "torch.Tensor":

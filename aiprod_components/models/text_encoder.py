@@ -24,6 +24,7 @@ from aiprod_components.models.pretrained import FAULTS, first_sentence, load_pre
 from aiprod_components.models.published_encoder import PublishedEncoder, describe_published
 from aiprod_components.models.t5 import T5Encoder
 from aiprod_components.models.token_counts import can_count, locate_tokenizer
+from aiprod_components.models.tokenizer_files import read_tokenizer
 from aiprod_components.models.video_vocabulary import NUM_TERMS, match_terms
 
 OWN_KINDS = ("t5", "mt5")  # that `t5.py` computes. UMT5's weights would load, without the position biases of its later layers
@@ -78,9 +79,7 @@ class FolderTokenizer:
     """A fast tokenizer from a `transformers` folder; its character offsets locate the tokens of a video term."""
 
     def __init__(self, folder: str, max_tokens: int) -> None:
-        from transformers import AutoTokenizer  # slow to import, and needed only here
-
-        self._tokenizer = AutoTokenizer.from_pretrained(folder, use_fast=True, local_files_only=True, trust_remote_code=False)
+        self._tokenizer = read_tokenizer(folder, use_fast=True)
         self.max_tokens = max_tokens
         # A language model's tokenizer may lack padding, and gives no token for the empty prompt, to which nothing could attend.
         self._tokenizer.pad_token = self._tokenizer.pad_token or self._tokenizer.eos_token

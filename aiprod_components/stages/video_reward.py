@@ -15,10 +15,12 @@ from jaxtyping import Float, UInt8
 from pydantic import AliasPath, BaseModel, Field, PositiveFloat, PositiveInt, ValidationError
 from torch import Tensor
 
+from aiprod_components.downloads import check_download
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.base import VIDEO_REWARD_FILES
 from aiprod_components.file_changes import SeenFiles
 from aiprod_components.models.pretrained import FAULTS, first_sentence
+from aiprod_components.models.tokenizer_files import read_tokenizer
 from aiprod_components.values import VideoShape
 
 ASPECTS = ("VQ", "MQ", "TA")
@@ -47,8 +49,6 @@ class VideoReward:
     """The model of a folder, on a device. Raises CheckpointError naming the folder, its fault and the way out."""
 
     def __init__(self, folder: Path, *, device: torch.device) -> None:
-        from transformers import AutoTokenizer
-
         def refuse(why: str) -> CheckpointError:
             way_out = "fetch its files as docs/videos/judging.md says, or leave reward out"
             return CheckpointError(f"reward {folder} is not a folder of VideoReward ({why}); {way_out}")
@@ -58,7 +58,7 @@ class VideoReward:
         try:
             self._settings = Settings.model_validate_json((folder / "model_config.json").read_bytes())
             self._instruction = _read_instruction(folder / "prompt_template.py")
-            self._tokenizer: Any = AutoTokenizer.from_pretrained(folder / "base", local_files_only=True, trust_remote_code=False)
+            self._tokenizer: Any = read_tokenizer(folder / "base")
             self._tokenizer.add_tokens(TOKENS, special_tokens=True)
             network, head = _load_network(folder, alpha=self._settings.lora_alpha, vocabulary=len(self._tokenizer), device=device)
         except ValidationError as error:
@@ -143,6 +143,7 @@ def _load_network(folder: Path, *, alpha: float, vocabulary: int, device: torch.
     from transformers import Qwen2VLConfig, Qwen2VLModel
 
     file = max(folder.glob("checkpoint-*/model.pth"), key=lambda file: (len(file.parent.name), file.parent.name))
+    check_download(file)
     with SeenFiles([file]).reading():
         saved = torch.load(file, map_location="cpu", weights_only=True)
     weights = _merge_lora(saved, alpha=alpha)

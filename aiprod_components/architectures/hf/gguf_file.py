@@ -10,6 +10,7 @@ from typing import Any
 import torch
 from torch import Tensor
 
+from aiprod_components.downloads import check_download
 from aiprod_components.errors import CheckpointError
 from aiprod_components.file_changes import SeenFiles, cut_off_error
 from aiprod_components.models.tensor_file import read_tensor
@@ -21,6 +22,7 @@ WAY_OUT = "fetch it again, or another"
 
 def read_gguf(file: Path) -> dict[str, Tensor]:
     """Return a file's tensors as diffusers takes them. Raises CheckpointError."""
+    check_download(file)
     with SeenFiles([file]).reading():
         try:
             return {entry.name: _read_entry(file, entry) for entry in _list_entries(file)}

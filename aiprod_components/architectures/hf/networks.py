@@ -16,6 +16,7 @@ from torch import Tensor, nn
 
 from aiprod_components.architectures.hf.folder import open_weights, weight_files, weight_variant
 from aiprod_components.errors import CheckpointError
+from aiprod_components.models.tokenizer_files import read_tokenizer
 
 # PyTorch's own: a config can name an implementation that transformers would download and run.
 ATTENTION = "sdpa"
@@ -80,10 +81,8 @@ def seed_noise(network: nn.Module) -> nn.Module:
 
 def load_tokenizer(path: Path) -> Any:
     """Load a tokenizer. Raises CheckpointError when the folder has none, or it is damaged."""
-    from transformers import AutoTokenizer
-
     with load_errors(path):
-        return AutoTokenizer.from_pretrained(path, local_files_only=True, trust_remote_code=False)
+        return read_tokenizer(path)
 
 
 def read_tensors(path: Path, names: Collection[str]) -> dict[str, Tensor]:
@@ -108,7 +107,7 @@ def load_errors(path: Path) -> Iterator[None]:
     """Raise CheckpointError for what a library raises while it loads `path`."""
     try:
         yield
-    except MemoryError:
+    except (MemoryError, CheckpointError):
         raise
     except Exception as error:  # the libraries raise anything for a folder that they do not understand
         reason = " ".join(str(error).split())[:400] or type(error).__name__
