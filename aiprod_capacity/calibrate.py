@@ -24,6 +24,7 @@ from aiprod_capacity.times import Contention, Hop, Overhead, StageTime, Times
 from aiprod_capacity.traffic import Columns, Traffic
 from aiprod_components.calls.checks import MODERATOR
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.user_files import write_file
 from aiprod_components.written_values import describe
 from deployments.jobs.work import Graph, Task, graph_of
 from deployments.service.reading.body import Body
@@ -254,4 +255,4 @@ def _columns_of(rows: Sequence[Row], traffic: Traffic) -> Columns:
 
 
 def write_times(times: Times, path: Path) -> None:
-    path.write_text(yaml.safe_dump(times.model_dump(mode="json", exclude_defaults=True), sort_keys=False, width=140), encoding="utf-8")
+    write_file(path, yaml.safe_dump(times.model_dump(mode="json", exclude_defaults=True), sort_keys=False, width=140))

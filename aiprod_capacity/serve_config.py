@@ -16,6 +16,7 @@ from aiprod_components.architectures import family_without_weights
 from aiprod_components.errors import CheckpointError, ConfigError, InvalidRequestError, UnknownModelError
 from aiprod_components.families.base import RANDOM, Family
 from aiprod_components.hub import is_named
+from aiprod_components.user_files import write_editable
 from deployments.config.defaults import DISPATCHER, with_defaults
 from deployments.config.serve_config import API_BUILDER, FAMILY_BUILDER, applications_of, load_config
 from deployments.config.settings import FamilyArgs
@@ -187,4 +188,4 @@ def _size_dispatcher(dispatcher: dict[str, Any], slots: int, *, least: int = 1) 
 
 def write_config(config: Mapping[str, Any], path: Path, *, comment: str) -> None:
     head = "".join(f"# {line}\n" for line in comment.splitlines())
-    path.write_text(f"{head}\n{yaml.safe_dump(dict(config), sort_keys=False, width=140)}", encoding="utf-8")
+    write_editable(path, f"{head}\n{yaml.safe_dump(dict(config), sort_keys=False, width=140)}")

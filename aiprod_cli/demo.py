@@ -7,12 +7,14 @@ from contextlib import ExitStack
 from pathlib import Path
 from tempfile import NamedTemporaryFile, TemporaryDirectory
 
-from aiprod_cli.exits import AsJson, err, print_result
+from aiprod_cli.exits import AsJson, err, print_result, warn
 from aiprod_cli.groups import group
 from aiprod_cli.serving.local_server import CONFIG, free_port, running_server
 from aiprod_cli.terminal import job_progress, startup_progress, summary
+from aiprod_cli.videos.outputs import check_media_output
 from aiprod_client.client import Client
 from aiprod_client.settings import VideoSettings
+from aiprod_components.user_files import write_new
 
 PROMPT = "a big red ball bounces on a navy background"
 SETTINGS = VideoSettings(model="miniature", size="128x128", num_frames=33, seed=3)
@@ -22,6 +24,7 @@ PATIENCE_SECONDS = 600.0
 
 def make_demo(as_json: AsJson = False) -> None:
     """Start the server, make demo.mp4, stop the server."""
+    check_media_output(None)
     with ExitStack() as stack:
         log = stack.enter_context(NamedTemporaryFile(prefix="aiprod-demo-", suffix=".log", delete=False))
         err.say(f"starting a server; its log is {log.name}")
@@ -33,10 +36,13 @@ def make_demo(as_json: AsJson = False) -> None:
         err.say(f"“{PROMPT}”")
         with Client(server.url) as client, job_progress(console=err) as show:
             video = client.generate(PROMPT, SETTINGS, timeout=PATIENCE_SECONDS, on_change=show)
-        OUTPUT.write_bytes(video.data)
-        err.say(summary(video, path=str(OUTPUT), size=len(video.data)))
+        is_there = OUTPUT.is_file() and OUTPUT.read_bytes() == video.data
+        output = OUTPUT if is_there else write_new(OUTPUT, video.data)
+        err.say(summary(video, path=str(output), size=len(video.data)))
+        for warning in video.warnings:
+            warn(warning)
         err.say("stopping the server")
-    print_result(OUTPUT, {"output": str(OUTPUT), "prompt": PROMPT, "seed": video.seed}, as_json=as_json)
+    print_result(output, {"output": str(output), "prompt": PROMPT, "seed": video.seed, "warnings": video.warnings}, as_json=as_json)
 
 
 if __name__ == "__main__":

@@ -5,7 +5,8 @@ It imports only typer, so that `aiprod --help` starts at once.
 
 import re
 from collections.abc import Iterator, Mapping
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import contextmanager, nullcontext
+from contextvars import ContextVar
 from functools import cache
 from pkgutil import resolve_name
 from typing import Annotated, Any, NamedTuple
@@ -14,6 +15,7 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 
 QUIET = "aiprod.quiet"  # the key in the contexts' shared `meta`
+ARGUMENTS = ContextVar[Mapping[str, Any]]("ARGUMENTS")  # of the command that runs, by the names of its parameters
 
 
 class Command(TyperCommand):
@@ -24,7 +26,7 @@ class Command(TyperCommand):
         self.params.append(_quiet_option())
 
     def invoke(self, ctx: Any) -> Any:
-        with _verbosity(ctx):
+        with _running(ctx):
             return super().invoke(ctx)
 
     def format_options(self, ctx: Any, formatter: Any) -> None:
@@ -47,7 +49,7 @@ class Commands(TyperGroup):
     def invoke(self, ctx: Any) -> Any:
         from aiprod_cli.exits import exit_codes
 
-        with exit_codes(), _verbosity(ctx):
+        with exit_codes(), _running(ctx):
             return super().invoke(ctx)
 
     def format_commands(self, ctx: Any, formatter: Any) -> None:
@@ -114,10 +116,16 @@ def _first_sentence(text: str) -> str:
     return re.split(r"(?<=\.)\s", " ".join(text.split()))[0]
 
 
-def _verbosity(context: typer.Context) -> AbstractContextManager[None]:
+@contextmanager
+def _running(context: typer.Context) -> Iterator[None]:
     from aiprod_cli.exits import quietly
 
-    return quietly() if context.meta.get(QUIET) else nullcontext()
+    token = ARGUMENTS.set(context.params)
+    try:
+        with quietly() if context.meta.get(QUIET) else nullcontext():
+            yield
+    finally:
+        ARGUMENTS.reset(token)
 
 
 def _note_quiet(context: typer.Context, is_given: bool) -> None:

@@ -2,7 +2,6 @@
 
 import io
 import os
-import secrets
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -13,6 +12,7 @@ import httpx2
 
 from aiprod_client.connection import Connection, Request
 from aiprod_client.errors import NoAnswerError
+from aiprod_client.files import writing
 from aiprod_client.responses import error_of
 from aiprod_client.video import Content
 
@@ -50,14 +50,8 @@ def _opened(target: Target | None) -> Iterator[IO[bytes]]:
     if target is None:
         yield io.BytesIO()
     elif isinstance(target, str | os.PathLike):
-        path = Path(target)
-        unfinished = path.with_name(f".{path.name}.{secrets.token_hex(4)}.part")
-        try:
-            with unfinished.open("xb") as file:
-                yield file
-            unfinished.replace(path)
-        finally:
-            unfinished.unlink(missing_ok=True)
+        with writing(Path(target)) as file:
+            yield file
     else:
         yield target
 

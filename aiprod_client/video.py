@@ -1,6 +1,7 @@
 """What the server answers, as values: jobs, their steps and events, pages of jobs, files"""
 
 import base64
+import logging
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -8,8 +9,12 @@ from html import escape
 from pathlib import Path
 from typing import Any
 
+from aiprod_client.files import writing
+
 QUEUED, IN_PROGRESS, COMPLETED, FAILED, CANCELLED = "queued", "in_progress", "completed", "failed", "cancelled"
 FINAL = (COMPLETED, FAILED, CANCELLED)
+
+log = logging.getLogger("aiprod_client")
 
 
 @dataclass(frozen=True)
@@ -226,13 +231,16 @@ class GeneratedVideo:
     warnings: tuple[str, ...] = ()
 
     def save(self, path: str | os.PathLike[str]) -> Path:
-        """Write the file, and return its path."""
-        Path(path).write_bytes(self.data)
+        """Write the file, whole or not at all, and return its path. The `warnings` are logged, since the file does not have them."""
+        with writing(Path(path)) as file:
+            file.write(self.data)
+        for warning in self.warnings:
+            log.warning("%s: %s", path, warning)
         return Path(path)
 
     def _repr_html_(self) -> str:
-        """Show the video, picture or sound in a notebook."""
-        return as_html(self.data, self.media_type)
+        """Show the video, picture or sound in a notebook, with its warnings."""
+        return as_html(self.data, self.media_type) + "".join(f"<p>{escape(warning)}</p>" for warning in self.warnings)
 
 
 def as_html(data: bytes, media_type: str) -> str:

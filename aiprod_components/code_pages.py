@@ -49,6 +49,17 @@ def guess_code_page(texts: Iterable[str]) -> str | None:
     """Return the code page of those texts that are not UTF-8, judged together. None: they do not tell."""
     old = list(dict.fromkeys(filter(_is_old, texts)))
     data = _as_bytes("\n".join(old))
+    likely = _likely_code_page(old, data)
+    return None if likely in ALPHABETS and _has_other_reading(data, likely) else likely
+
+
+def _has_other_reading(data: bytes, code_page: str) -> bool:
+    """Tell whether another Latin code page gives other words of one language: Lithuanian's "bėga" is French's "bëga"."""
+    readings = {other: data.decode(other, "replace") for other in ALPHABETS}
+    return any(text != readings[code_page] and _has_one_alphabet(text, other) for other, text in readings.items())
+
+
+def _likely_code_page(old: list[str], data: bytes) -> str | None:
     captions = re.split(rb'["\n]', data)  # a line of JSON holds several
     if not all(map(_looks_western, captions)) and (latin := _other_latin(data)):
         return latin
@@ -79,7 +90,12 @@ def _other_latin(data: bytes) -> str | None:
 
 def _is_of_one_language(text: str, code_page: str) -> bool:
     letters = Counter(LETTER.findall(text))
-    if "\ufffd" in text or len(letters) < LEAST_LETTERS or letters.total() < LEAST_SHARE * len(text):
+    return len(letters) >= LEAST_LETTERS and letters.total() >= LEAST_SHARE * len(text) and _has_one_alphabet(text, code_page)
+
+
+def _has_one_alphabet(text: str, code_page: str) -> bool:
+    letters = Counter(LETTER.findall(text))
+    if "\ufffd" in text:
         return False
     own = (sum(letters[letter] for letter in {*alphabet, *alphabet.upper()}) for alphabet in ALPHABETS[code_page].split())
     return max(own) >= MOST * letters.total()

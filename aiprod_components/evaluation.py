@@ -125,7 +125,7 @@ def _between(features: list[tuple[Tensor, ...]]) -> float:
 def pair_up(one: Path, other: Path) -> list[tuple[Path, Path]]:
     """Return the videos of two folders in pairs, in the order of their names.
 
-    Raises InvalidRequestError for a folder without videos, and for folders of different numbers.
+    Raises InvalidRequestError for a folder without videos, and for folders whose videos do not match.
     """
     found = [videos_in(folder) for folder in (one, other)]
     if len(found[0]) != len(found[1]):
@@ -133,7 +133,13 @@ def pair_up(one: Path, other: Path) -> list[tuple[Path, Path]]:
             f"{one} has {len(found[0])} videos and {other} has {len(found[1])}; they are compared in pairs, so name folders of as many",
             field="folder",
         )
-    return list(zip(*found, strict=True))
+    pairs = list(zip(*found, strict=True))
+    names = {path.stem for path in found[1]}
+    for first, second in pairs:
+        if first.stem != second.stem and first.stem in names:
+            problem = f"{first} would be compared with {second}, although both folders have {first.stem}"
+            raise InvalidRequestError(f"{problem}; remove the videos that only one of them has", field="folder")
+    return pairs
 
 
 def videos_in(folder: Path) -> list[Path]:

@@ -25,6 +25,8 @@ from aiprod_components.errors import InvalidRequestError
 PARTIAL = re.compile(r"\..*\.[0-9a-f]{8}\.partial", re.DOTALL)
 DESCRIPTOR = re.compile(r"/dev/std(out|err)|(/dev|/proc/[^/]+)/fd/\d+")
 CHECKSUM = "AIPROD replaces this file only while it is unedited. Checksum: "
+MAX_TEXT_BYTES = 20_000_000  # a larger file is none of our texts, and is not read
+MOVE_IT = "move it away, or name another file"
 COMMENTS = {".md": "<!-- {} -->", ".html": "<!-- {} -->"}  # by the end of a file's name; others have `#`
 
 
@@ -43,7 +45,7 @@ def check_output(path: Path, *, inputs: Iterable[Path | None] = (), field: str =
         raise InvalidRequestError(f"{path} cannot be written: it or its folder is read-only; name another file", field=field)
 
 
-def check_unedited(path: Path, *, way_out: str = "move it away, or name another file", field: str = "output") -> None:
+def check_unedited(path: Path, *, way_out: str = MOVE_IT, field: str = "output") -> None:
     """Raise InvalidRequestError if `write_editable` would replace what somebody else wrote."""
     if is_foreign(path):
         raise InvalidRequestError(f"{path} has been edited, or was not written by AIPROD, and would be replaced; {way_out}", field=field)
@@ -75,7 +77,7 @@ def is_foreign(path: Path) -> bool:
     """Tell whether a file has any content but what `write_editable` wrote."""
     if _is_stream(path) or not path.exists():
         return False
-    if path.is_dir():
+    if path.is_dir() or path.stat().st_size > MAX_TEXT_BYTES:
         return True
     text = path.read_text(encoding="utf-8", errors="replace")  # with the line ends that git may have changed
     body = text.rstrip("\n").rpartition("\n")[0]
@@ -89,21 +91,23 @@ def with_checksum(text: str, path: Path) -> str:
     return f"{body}\n{COMMENTS.get(path.suffix.lower(), '# {}').format(CHECKSUM + digest)}\n"
 
 
-def write_editable(path: Path, text: str) -> None:
+def write_editable(path: Path, text: str, *, way_out: str = MOVE_IT) -> None:
     """Write a text that people may edit. Raises InvalidRequestError instead of replacing their edits."""
-    check_unedited(path)
+    is_there = path.is_file() and path.stat().st_size == len(text.encode()) and path.read_bytes() == text.encode()
+    if not is_there:
+        check_unedited(path, way_out=way_out)
     write_file(path, with_checksum(text, path))
 
 
+def numbered(path: Path) -> Iterator[Path]:
+    """Yield a path, and then endlessly NAME-2, NAME-3 and so on."""
+    yield path
+    yield from (path.with_stem(f"{path.stem}-{number}") for number in count(2))
+
+
 def write_new(path: Path, content: bytes | str) -> Path:
-    """Write a file that did not exist, as NAME-2, NAME-3 and so on if the name is taken. Return its path."""
-    numbers = count(2)
-    free = path
-    while True:
-        with suppress(FileExistsError):
-            free.touch(exist_ok=False)  # so that two commands at once get two names
-            break
-        free = path.with_stem(f"{path.stem}-{next(numbers)}")
+    """Write a file that did not exist, under the first free one of its `numbered` names. Return its path."""
+    free = next(filter(_reserve, numbered(path)))
     try:
         write_file(free, content)
     except BaseException:
@@ -125,7 +129,7 @@ def writing(path: Path, *, private: bool = False) -> Iterator[BinaryIO]:
     `private`: only its owner may read it.
     """
     if _is_stream(path):
-        with path.open("ab") as stream:  # /dev/stdout may be a file that has other output
+        with streaming(path) as stream:
             yield stream
         return
     with replacing(path) as partial:
@@ -135,6 +139,11 @@ def writing(path: Path, *, private: bool = False) -> Iterator[BinaryIO]:
             yield file
         if private and path.exists():
             path.chmod(0o600)  # `replacing` copies its mode
+
+
+def streaming(path: Path, *, append: bool = False) -> BinaryIO:
+    """Open a file itself, for what is of use before it is whole: a journal, or a video that is played while it grows."""
+    return path.open("ab" if append or _is_stream(path) else "wb")  # /dev/stdout may be a file that has other output
 
 
 @contextmanager
@@ -179,6 +188,15 @@ def sync(*paths: Path) -> None:
                 raise
         finally:
             os.close(descriptor)
+
+
+def _reserve(path: Path) -> bool:
+    """Create an empty file if the name is free, so that two commands at once get two names."""
+    try:
+        path.touch(exist_ok=False)
+    except FileExistsError:
+        return False
+    return True
 
 
 def _is_stream(path: Path) -> bool:

@@ -10,6 +10,7 @@ from aiprod_cli.exits import FAILED, AsJson, err, print_json
 from aiprod_cli.models.named_models import FamilyArg, family_args, split_model
 from aiprod_cli.sizing.options import typical_request
 from aiprod_cli.terminal import print_facts
+from aiprod_cli.videos.outputs import check_output
 from aiprod_components.errors import InvalidRequestError
 
 if TYPE_CHECKING:
@@ -33,8 +34,12 @@ def doctor(
     if not model and (needing := "--arg" if arg else "--request" if request else None):
         raise InvalidRequestError(f"{needing} needs --model; add that, or leave it out", field="model")
     if gpu:
+        from aiprod_cli.gpu_check import default_file
+
+        file = out or default_file(REPORT)
+        check_output(file)
         named = _fetch_model(model, arg or [], request or []) if model else None
-        _check_gpus(out or REPORT, only=only or "", model=named, as_json=as_json)
+        _check_gpus(file, only=only or "", model=named, as_json=as_json)
         return
     if needing := "--out" if out else "--only" if only else "--model" if model else None:
         raise InvalidRequestError(f"{needing} needs --gpu; add that, or leave it out", field="gpu")

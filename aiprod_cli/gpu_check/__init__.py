@@ -3,6 +3,7 @@
 This process never touches a GPU. So a check that crashes or hangs ends only its own process, and the next check gets a new one.
 """
 
+import hashlib
 import json
 import os
 import platform
@@ -21,6 +22,7 @@ from aiprod_capacity.measured_card import MeasuredCard
 from aiprod_cli.gpu_check.processes import Child, ChildError
 from aiprod_cli.gpu_check.results import FAILED, OF_MODEL, PASSED, SKIPPED, SPEEDS, Machine, Result
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.user_files import numbered, write_file
 
 if TYPE_CHECKING:
     from aiprod_cli.gpu_check.named_model import NamedModel
@@ -57,7 +59,25 @@ class Report:
 
     def record(self) -> dict[str, Any]:
         """Return the report as JSON, without the user's folder, the machine's name and the secrets of the environment."""
-        return _redacted(asdict(self) | {"card": None if self.card is None else self.card.model_dump()})
+        record = _redacted(asdict(self) | {"card": None if self.card is None else self.card.model_dump()})
+        return record | {"checksum": _checksum(record)}
+
+
+def default_file(usual: Path) -> Path:
+    """Return the file for a report that the user has not named: the usual one, unless that is anything but an unedited report."""
+    return next(path for path in numbered(usual) if not os.path.lexists(path) or _is_unedited(path))
+
+
+def _is_unedited(path: Path) -> bool:
+    try:
+        record = dict(json.loads(path.read_bytes()))
+    except (OSError, TypeError, ValueError):
+        return False
+    return record.pop("checksum", None) == _checksum(record)
+
+
+def _checksum(record: dict[str, Any]) -> str:
+    return hashlib.sha256(json.dumps(record).encode()).hexdigest()[:16]
 
 
 def check_gpus(
@@ -78,9 +98,8 @@ def check_gpus(
 
     def write() -> None:
         report.seconds = round(time.monotonic() - began, 1)
-        file.write_text(json.dumps(report.record(), indent=2, ensure_ascii=False) + "\n", encoding="utf-8")
+        write_file(file, json.dumps(report.record(), indent=2, ensure_ascii=False) + "\n")
 
-    write()
     with tempfile.TemporaryDirectory(prefix="aiprod-") as folder, closing(_Restarted(checker, Path(folder), patience, model)) as process:
         try:
             report.machine = machine = process.ask(0, "machine")

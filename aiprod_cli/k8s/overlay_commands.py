@@ -134,7 +134,7 @@ def init(
     files = overlay_files(choice, site, given, claimed=claimed_gigabytes(output))
     rendering.check_files(files)
     rendering.write_files(output, files)
-    rendering.render(output, warn=warn)
+    rendering.render(output, warn=warn, force=force)
     if as_json:
         print_json({**describe_choice(choice), "output": str(output)})
     else:

@@ -25,6 +25,7 @@ from aiprod_cli.k8s.config_check import check_on_pools
 from aiprod_cli.k8s.pods import CACHE_CLAIM, DOWNLOAD, PART_OF, SUPERVISOR, Object, Pods
 from aiprod_components.errors import ConfigError, InvalidRequestError
 from aiprod_components.text_files import FAST_LOADER, read_text, read_yaml
+from aiprod_components.user_files import write_file
 from aiprod_components.written_values import read_model
 from deployments.config.serve_config import load_config
 
@@ -36,6 +37,8 @@ SERVICE = "rayservice.yaml"
 BUDGETS = "disruption.yaml"
 WEIGHTS = "weights.yaml"
 WRITTEN = "# Written by `aiprod k8s render`. Change serve_config.yaml or pools.yaml, or add a patch.\n"
+ANY_WRITTEN = re.compile(r"^# Written by `(aiprod k8s render|python -m k8s\.render)`", re.MULTILINE)
+CHECKSUM = "# Checksum: "
 POOL_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 # Kubernetes reads more texts as numbers, dates or booleans than PyYAML does: 12e4567, 0X1f, 0o17, 1_0e3, 2027-1-2, y.
 # So this takes whatever has only the signs of those.
@@ -49,12 +52,15 @@ IN_PLACE = (
 JOB_KEPT_SECONDS = 3600  # for its log; a later apply runs it again, and it fetches what is missing
 
 
-def render(overlay: Path, *, warn: Callable[[str], None]) -> list[str]:
-    """Check an overlay, write its stale files, and return their names. Raises AiprodError."""
+def render(overlay: Path, *, warn: Callable[[str], None], force: bool = False) -> list[str]:
+    """Check an overlay, write its stale files, and return their names. Raises AiprodError, without `force` also for edits of these."""
     pods = _read_pods(overlay)
     groups = [pods.worker_group(pool) for pool in pods.pools.pools]
     check_on_pools(overlay / CONFIG, groups, warn=warn)
     stale = stale_files(overlay)
+    if not force and (edited := ", ".join(name for name in stale if _is_edited(overlay / name))):
+        way_out = f"move your changes into a patch that {KUSTOMIZATION} lists, then delete the file"
+        raise InvalidRequestError(f"{overlay} has changes in {edited}, which rendering would replace; {way_out}", field="overlay")
     write_files(overlay, stale)
     return list(stale)
 
@@ -106,13 +112,13 @@ def rendered(overlay: Path) -> dict[str, str]:
     for folder in (SHIPPED / "base", *(SHIPPED / "components").iterdir()):
         if (part := folder.relative_to(SHIPPED.parent).as_posix()) in parts:
             files |= {f"{part}/{file.name}": read_text(file) for file in folder.glob("*.yaml")}
-    return {name: WRITTEN + files[name] for name in sorted(files)}
+    return {name: f"{WRITTEN}{CHECKSUM}{_checksum(files[name])}\n{files[name]}" for name in sorted(files)}
 
 
 def write_files(folder: Path, files: Mapping[str, str]) -> None:
     for name, text in files.items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_text(text, encoding="utf-8")
+        write_file(folder / name, text)
 
 
 def dump(documents: Iterable[Object]) -> str:
@@ -173,6 +179,23 @@ def _read_template(overlay: Path) -> Object:
             return template
         case _:
             raise ConfigError(f"{path} is not a whole pod; start from a copy of base/worker.yaml")
+
+
+def _checksum(text: str) -> str:
+    """Hash a file's documents, so that a formatter's work does not count as an edit."""
+    documents = json.dumps(list(yaml.load_all(text, FAST_LOADER)), sort_keys=True, default=str)
+    return hashlib.sha256(documents.encode()).hexdigest()[:16]
+
+
+def _is_edited(path: Path) -> bool:
+    """Return whether a file is not as rendering wrote it. Releases before 0.5.0 wrote the first line, and no checksum."""
+    text = path.read_text(encoding="utf-8", errors="replace") if path.exists() else ""
+    if not text.strip() or (CHECKSUM not in text and ANY_WRITTEN.search(text)):
+        return False
+    try:
+        return CHECKSUM + _checksum(text) not in text
+    except (yaml.YAMLError, TypeError):  # keys that are no texts cannot be sorted
+        return True
 
 
 def _says(path: Path, text: str) -> bool:

@@ -11,10 +11,11 @@ import typer
 from aiprod_cli.exits import AsJson, err, print_result
 from aiprod_cli.models.named_models import FamilyArg, family_args, make_with
 from aiprod_cli.terminal import step_progress
-from aiprod_cli.videos.options import with_settings
-from aiprod_cli.videos.outputs import check_output
+from aiprod_cli.videos.options import warner, with_settings
+from aiprod_cli.videos.outputs import refuse_dash
 from aiprod_client.settings import VideoSettings
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.user_files import check_output, write_file
 
 if TYPE_CHECKING:
     from aiprod_components.families.base import Family
@@ -46,8 +47,9 @@ def calibrate(
     for name, value in (("threshold", threshold), ("retention", retention)):
         if not math.isfinite(value):
             raise InvalidRequestError(f"--{name} must be a finite number, got {value}; give one such as 0.1", field=name)
-    check_output(output)
-    earlier = read_tables(output) if output.exists() else ()
+    refuse_dash(output)
+    check_output(output)  # it may be the file of `--arg magnitudes`: its other tables stay, and any other file is refused as it is read
+    earlier = read_tables(output) if output.is_file() else ()
     exact = replace(settings, acceleration=EXACT, draft=None, stream=None)
 
     @cache
@@ -58,6 +60,7 @@ def calibrate(
     seeded = [replace(exact, seed=(settings.seed or 0) + number) for number in range(len(prompts))]
     asked = [understand_for(prompt, each, make=make, weights=weights) for prompt, each in zip(prompts, seeded, strict=True)]
     family = asked[0].family
+    warner()([warning for each in asked for warning in each.warnings])
 
     from aiprod_components import calibration  # torch takes seconds to import
     from aiprod_components.local import best_device
@@ -70,7 +73,7 @@ def calibrate(
         measured = calibration.calibrate(plans, family, device=best_device(), watch=lambda number: start(names[number]))
     table = measured.model_copy(update={"threshold": threshold, "most_in_a_row": most_in_a_row, "retention": (retention, retention)})
     others = [each for each in earlier if (each.steps, each.is_guided) != (table.steps, table.is_guided)]
-    output.write_text(format_tables([*others, table]))
+    write_file(output, format_tables([*others, table]))
     if len(others) < len(earlier):
         err.say(f"{output}: its earlier table for {table.steps} steps is replaced; one table serves text-to-video and image-to-video")
     left_out = set_skips(call, choose_skips(call, family, table)).left_out

@@ -27,6 +27,7 @@ from aiprod_components.cores import usable_cores
 from aiprod_components.errors import ConfigError, UnsupportedOptionError
 from aiprod_components.families.base import Family
 from aiprod_components.stages import stages_of
+from aiprod_components.user_files import check_output, write_editable
 from deployments.config.serve_config import with_api_args
 
 CORES = usable_cores()
@@ -62,13 +63,17 @@ class MadeConfig:
         return replace(self, config=with_api_args(self.config, args))
 
     def write(self, path: Path) -> None:
+        """Write the config. Raises InvalidRequestError for a file that has been edited, or is somebody else's."""
+        check_output(path, field="save")
         text = yaml.safe_dump(self.config, sort_keys=False, allow_unicode=True, width=140)
-        path.write_text(f"# Made by `aiprod serve --model`: {self.summary}\n#   aiprod serve --config {path}\n{text}", encoding="utf-8")
+        serve = f"aiprod serve --config {path}"
+        way_out = f"to serve it as it is, run `{serve}`; to plan anew, move it away, or name another file"
+        write_editable(path, f"# Made by `aiprod serve --model`: {self.summary}\n#   {serve}\n{text}", way_out=way_out)
 
 
 def find_cards() -> list[CardKind]:
     """Return the GPUs that torch can use here."""
-    asked = subprocess.run([sys.executable, "-c", FIND_CARDS], env=child_environment(), capture_output=True, text=True, check=False)
+    asked = subprocess.run([sys.executable, "-P", "-c", FIND_CARDS], env=child_environment(), capture_output=True, text=True, check=False)
     if asked.returncode:
         raise ServerError(f"torch cannot say which GPUs there are: {(asked.stderr.strip().splitlines() or ['it ended'])[-1]}")
     found = json.loads(asked.stdout.splitlines()[-1])

@@ -18,6 +18,7 @@ from aiprod_cli.terminal import Terminal, make_table
 from aiprod_cli.videos.outputs import check_output
 from aiprod_client.client import Client
 from aiprod_components.errors import AiprodError, InvalidRequestError
+from aiprod_components.user_files import check_unedited
 
 if TYPE_CHECKING:
     from aiprod_capacity.layouts.layout import Choice
@@ -67,6 +68,7 @@ def plan(
 
     if output is not None:
         check_output(output)
+        check_unedited(output)
     if gpus is not None:
         _refuse("and --gpus both name the cards; leave one out", pools=pools != POOLS)
     where = read_model(pools, Pools) if gpus is None else Pools(pools=parse_gpus(gpus))

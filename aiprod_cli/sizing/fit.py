@@ -16,6 +16,7 @@ from aiprod_cli.terminal import Terminal, make_table
 from aiprod_cli.videos.outputs import check_output
 from aiprod_client.settings import VideoSettings
 from aiprod_components.errors import AiprodError, InvalidRequestError
+from aiprod_components.user_files import check_unedited
 
 if TYPE_CHECKING:  # torch takes seconds to import
     from aiprod_capacity.layouts.rehearsed import Rehearsed
@@ -48,6 +49,7 @@ def fit(
     args = family_args(name, weights, arg or ())
     if save is not None:
         check_output(save)
+        check_unedited(save, field="save")
         if "weights" not in args and args["name"] != "miniature":
             raise InvalidRequestError("--save needs the folder of weights that will be served; name it with --weights", field="weights")
     kind = find_card(card, also=OLDER_CARDS)
@@ -80,7 +82,7 @@ def fit(
         together = fit_together(rehearsal, family, kind)
         lacking = [each.stage for each in fits if not each.fits]
         lone = None if lacking or kind.speeds is None else time_lone_video(rehearsal, family, kind)
-    if acceleration is not None or "acceleration" in args:
+    if any((size, num_frames, steps, acceleration)) or "acceleration" in args:  # else the user has asked for nothing
         for warning in asked.warnings:
             warn(warning)
     report: dict[str, Any] = {

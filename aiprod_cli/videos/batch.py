@@ -16,7 +16,7 @@ from aiprod_cli.videos.batch_folder import TABLE, BatchFolder, Outcome, Pending,
 from aiprod_cli.videos.batch_requests import Medium, Row
 from aiprod_cli.videos.ids import HINT, whole_batch_id
 from aiprod_cli.videos.options import with_settings
-from aiprod_cli.videos.outputs import ENDINGS, refuse_dash
+from aiprod_cli.videos.outputs import ENDINGS, command_inputs, refuse_dash
 from aiprod_client.batches import MOST_LINES, Batch, BatchResult
 from aiprod_client.client import Client
 from aiprod_client.errors import AiprodClientError
@@ -71,27 +71,29 @@ def batch(
         warn(f"{len(refused)} of {len(rows)} rows are not sent; the first: {refused[0].error}")
     with Client(server, retries=QUICK) as client:
         client.list_batches(limit=1)  # only a server that has answered is given time to return
-    folder = BatchFolder(output)
+    folder = BatchFolder(output, inputs={*command_inputs(), *(path for row in rows for path in row.files)})
     rows = folder.recognize(rows)
+    valid = [row for row in rows if row.error is None]
+    folder.check(valid)
     try:
         with Client(server, retries=PATIENT) as client:
-            _make(client, [row for row in rows if row.error is None], folder, hours=hours)
+            _make(client, valid, folder, hours=hours)
     finally:
-        folder.write_table(rows)
+        table = folder.write_table(rows)
     outcomes = [folder.outcome_of(row) for row in rows]
     _show_warnings(outcomes)
     failed = [outcome for outcome in outcomes if outcome.error]
     for outcome in failed[:SHOWN_MESSAGES]:
         warn(f"{outcome.id}: {outcome.error}")
-    err.say(f"{len(rows) - len(failed)} of {len(rows)} videos are in {output}; {output / TABLE} lists all rows")
+    err.say(f"{len(rows) - len(failed)} of {len(rows)} videos are in {output}; {table} lists all rows")
     record = {
         "output": str(output),
-        "table": str(output / TABLE),
+        "table": str(table),
         "completed": len(rows) - len(failed),
         "failed": len(failed),
         "rows": [asdict(outcome) for outcome in outcomes],
     }
-    print_result(output / TABLE, record, as_json=as_json)
+    print_result(table, record, as_json=as_json)
     if failed:
         raise typer.Exit(FAILED)
 
@@ -180,7 +182,7 @@ def _collect(client: Client, pending: Pending, folder: BatchFolder) -> bool:
             for result in client.follow_batch(sent, on_change=lambda now: show(now.id, _state(now), now.completed + now.failed, now.total)):
                 custom_id = result.custom_id or ""
                 if custom_id in pending.digests and not folder.has_video(custom_id, pending.digests[custom_id]):
-                    folder.note(_download(client, result, id=custom_id, digest=pending.digests[custom_id], folder=folder.path))
+                    folder.note(_download(client, result, id=custom_id, digest=pending.digests[custom_id], folder=folder))
     except KeyboardInterrupt:
         warn(f"stopped waiting; the batch goes on, the same command collects it, and this ends it: aiprod batches cancel {sent.id}")
         raise
@@ -192,17 +194,19 @@ def _collect(client: Client, pending: Pending, folder: BatchFolder) -> bool:
     return not sent.is_final
 
 
-def _download(client: Client, result: BatchResult, *, id: str, digest: str, folder: Path) -> Outcome:
+def _download(client: Client, result: BatchResult, *, id: str, digest: str, folder: BatchFolder) -> Outcome:
     if (video := result.video) is None:
         return Outcome(id, digest, error=result.error.message if result.error else "")
-    name = name_of(id, ENDINGS.get(video.media_type or "", ".mp4"))
     try:
-        client.download(video, folder / name)
+        content = client.download(video)
     except AiprodClientError as error:
         if error.status != 404:
             raise
         return Outcome(id, digest, error="the video was deleted or has expired before it was downloaded; run the command again")
-    return Outcome(id, digest, name, video.id, video.seed, warnings=video.warnings)
+    usual = name_of(id, ENDINGS.get(video.media_type or "", ".mp4"))
+    name = folder.files.write(usual, content.data)
+    renamed = [] if name == usual else [f"{usual} is another file, so the result is {name}"]
+    return Outcome(id, digest, name, video.id, video.seed, warnings=[*video.warnings, *renamed])
 
 
 def _state(now: Batch) -> str:

@@ -59,7 +59,18 @@ TEXTS = {
 }
 # What pandas, R, databases and spreadsheets write into an empty cell.
 NULLS = {"null", "NULL", "None", "nan", "NaN", "NA", "<NA>", "N/A", "n/a", "#N/A", "\\N"}
-NUMBER = re.compile(r"-?(\d+|\d{1,3}( \d{3})+)(\.\d+|,\d\d?)?")  # not 1,234, which has two readings
+NUMBER = re.compile(r"-?(\d+|\d{1,3}( \d{3})+)([.,]\d+)?")
+# A seed of 1,000 may be 1 or 1000. No field that takes fractions reaches a thousand, so 23,976 has one reading there.
+THOUSANDS = re.compile(r"-?[1-9]\d{0,2},\d{3}")
+FRACTIONS = {
+    *(each.name for each in fields(VideoSettings) if float in get_args(each.type)),
+    *(
+        RENAMED.get(name, name)
+        for each in PIPELINES.values()
+        for name, field in each.model_fields.items()
+        if "float" in str(field.annotation)
+    ),
+}
 RATIO_AS_TIME = re.compile(r"(?:PT)?0?(\d+)[:H]0?(\d+)[:M]00S?")  # what spreadsheets make of 16:9
 PICTURE_ENDING = r"\.(?:png|jpe?g|jfif|webp|avif|hei[cf]|bmp|tiff?)"
 MEDIUM_ENDING = rf"(?:{PICTURE_ENDING}|\.(?:mp4|mov|webm|mkv|wav|mp3))"
@@ -123,6 +134,8 @@ def read_cell(field: str, cell: Any) -> tuple[str, Any]:
     if cell.lower() in ("true", "false"):
         return field, cell.lower() == "true"
     number = NUMBER.fullmatch(unicodedata.normalize("NFKC", cell))
+    if number and field not in FRACTIONS and THOUSANDS.fullmatch(number[0]):
+        return field, cell
     try:
         return field, json.loads(number[0].replace(" ", "").replace(",", ".") if number else cell)
     except ValueError:

@@ -2,22 +2,25 @@
 
 results.csv      a row for each request: its file, or why it has none
 .results.jsonl   a line for each result, appended after its video is written
+.written.jsonl   the checksum of each file that was written
 .pending.json    the batch that has been sent, until all of its results are here
 """
 
 import csv
 import hashlib
+import io
 import json
 import re
 from collections import defaultdict, deque
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from itertools import chain, count
 from pathlib import Path
 
+from aiprod_cli.videos.batch_files import WrittenFiles, add_to_journal, read_journal
 from aiprod_cli.videos.batch_requests import INLINE_DIGEST_LENGTH, Row
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.user_files import write_file
 
 TABLE = "results.csv"
 NOT_IN_NAMES = re.compile(r'[\x00-\x1f<>:"/\\|?*\ud800-\udfff]|^[.\s-]')
@@ -49,18 +52,23 @@ class Outcome:
 
 
 class BatchFolder:
-    """A folder, which is created if it is missing."""
+    """A folder, which is created if it is missing. The `inputs` are never replaced."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, *, inputs: Iterable[Path] = ()) -> None:
         if path.exists() and not path.is_dir():
             raise InvalidRequestError(f"{path} is a file; name a folder for the videos", field="output")
         path.mkdir(parents=True, exist_ok=True)
         self.path, self._journal, self._pending = path, path / ".results.jsonl", path / ".pending.json"
-        self._outcomes: dict[str, Outcome] = {}
-        for line in self._journal.read_bytes().splitlines() if self._journal.exists() else ():
-            with suppress(ValueError):  # the command was killed while it wrote this line
-                outcome = Outcome(**json.loads(line))
-                self._outcomes[outcome.id] = outcome
+        noted = [Outcome(**line) for line in read_journal(self._journal)]
+        self._outcomes = {outcome.id: outcome for outcome in noted}
+        listed = {outcome.file for outcome in noted} | ({TABLE} if noted or self._pending.exists() else set[str]())
+        self.files = WrittenFiles(path, listed=listed, inputs=inputs)
+
+    def check(self, rows: Iterable[Row]) -> None:
+        """Raise InvalidRequestError if the table, or the video of a row that would be sent, has a file in its way."""
+        sent = pending.digests if (pending := self.read_pending()) else {}
+        missing = (row for row in rows if not self.has_video(row.id, row.digest) and sent.get(row.id) != row.digest)
+        self.files.check([*(name_of(row.id, _likely_ending(row)) for row in missing), TABLE])
 
     def recognize(self, rows: Sequence[Row]) -> list[Row]:
         """Give each row the id and the digest under which its request was made or sent before."""
@@ -76,16 +84,14 @@ class BatchFolder:
         return Pending(**json.loads(self._pending.read_bytes())) if self._pending.exists() else None
 
     def write_pending(self, pending: Pending) -> None:
-        (part := self._pending.with_suffix(".part")).write_text(json.dumps(asdict(pending)), encoding="utf-8")
-        part.replace(self._pending)
+        write_file(self._pending, json.dumps(asdict(pending)))
 
     def forget_pending(self) -> None:
         self._pending.unlink(missing_ok=True)
 
     def note(self, outcome: Outcome) -> None:
         self._outcomes[outcome.id] = outcome
-        with self._journal.open("a", encoding="utf-8") as file:
-            file.write(f"\n{json.dumps(asdict(outcome))}")
+        add_to_journal(self._journal, asdict(outcome))
 
     def has_video(self, id: str, digest: str) -> bool:
         """Return whether the video of this very request is here."""
@@ -98,16 +104,24 @@ class BatchFolder:
             return known
         return Outcome(row.id, row.digest, error=row.error or "not made yet")
 
-    def write_table(self, rows: Iterable[Row]) -> None:
+    def write_table(self, rows: Iterable[Row]) -> Path:
+        """Write the table, and return its path."""
+        text = io.StringIO()
+        # All in quotes, so that no text is split where a spreadsheet expects semicolons.
+        table = csv.writer(text, quoting=csv.QUOTE_ALL)
+        table.writerow(("id", "prompt", "file", "seed", "video", "error", "warnings"))
+        for row in rows:
+            made = self.outcome_of(row)
+            cells = (row.id, row.prompt, made.file, made.seed, made.video, made.error, " | ".join(made.warnings))
+            table.writerow(_as_text(cell) if isinstance(cell, str) else cell for cell in cells)
         # With a byte order mark, without which Excel takes it for another encoding.
-        with (self.path / TABLE).open("w", encoding="utf-8-sig", errors="replace", newline="") as file:
-            # All in quotes, so that no text is split where a spreadsheet expects semicolons.
-            table = csv.writer(file, quoting=csv.QUOTE_ALL)
-            table.writerow(("id", "prompt", "file", "seed", "video", "error", "warnings"))
-            for row in rows:
-                made = self.outcome_of(row)
-                cells = (row.id, row.prompt, made.file, made.seed, made.video, made.error, " | ".join(made.warnings))
-                table.writerow(_as_text(cell) if isinstance(cell, str) else cell for cell in cells)
+        return self.path / self.files.write(TABLE, text.getvalue().encode("utf-8-sig", errors="replace"))
+
+
+def _likely_ending(row: Row) -> str:
+    """Return how a row's file will end, unless the model has other defaults."""
+    output_format = row.body.get("output_format") or ("png" if row.body.get("num_frames") == 1 else "mp4")
+    return f".{output_format}".replace(".jpeg", ".jpg")
 
 
 def _with_known_digest(row: Row, inline: set[str]) -> Row:

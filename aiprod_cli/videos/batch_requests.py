@@ -37,6 +37,11 @@ class Row:
     def media(self) -> set[Medium]:
         return set(_media_in(self.body))
 
+    @property
+    def files(self) -> list[Path]:
+        """The files that it reads, also those with equal content."""
+        return [medium.source for medium in _media_in(self.body) if isinstance(medium.source, Path)]
+
     def body_with(self, file_ids: Mapping[Medium, str]) -> dict[str, Any]:
         """Return the body to send, which names the uploaded files."""
         return _replace_media(self.body, lambda _, medium: {"file_id": file_ids[medium]})

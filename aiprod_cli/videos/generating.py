@@ -28,8 +28,8 @@ from aiprod_cli.terminal import (
     word_left_out,
 )
 from aiprod_cli.videos.choosing import choose_server, confirming_downloads
-from aiprod_cli.videos.options import with_option_names, with_settings
-from aiprod_cli.videos.outputs import as_named, check_media_output, for_a_picture, is_stdout, new_file, write_output
+from aiprod_cli.videos.options import warner, with_settings
+from aiprod_cli.videos.outputs import as_named, check_media_output, for_a_picture, is_stdout, write_named_by, write_output
 from aiprod_client.client import Client
 from aiprod_client.connection import DEFAULT_SERVER
 from aiprod_client.settings import VideoSettings
@@ -71,8 +71,8 @@ def generate(
     A server that --server or AIPROD_SERVER names must answer. Without either, a server on this machine is used if one runs, else this
     process.
     """
+    check_media_output(output, as_json=as_json)
     if output is not None:
-        check_media_output(output, as_json=as_json)
         settings = as_named(settings, output)
     settings = for_a_picture(settings)
     here = "--local" if local else "--weights" if weights else "--arg" if arg else None
@@ -86,14 +86,16 @@ def generate(
     if user:
         settings = _for_user(settings, user, server=chosen)
     err.say(f"asking {chosen}" if chosen else "running in this process")
-    warn = _warner()
+    warn = warner()
     if chosen:
         video = _ask(chosen, prompt, settings, warn=warn)
     else:
         with killed_if_stuck(), nullcontext() if here else confirming_downloads():
             video = _run_here(prompt, settings, weights=weights, more=arg or (), warn=warn)
-    output = output or new_file(prompt, video.media_type)
-    size = write_output(video.data, output)
+    if output is None:
+        output, size = write_named_by(prompt, video.data, video.media_type), len(video.data)
+    else:
+        size = write_output(video.data, output)
     err.say(summary(video, path=str(output), size=size))
     if left_out := word_left_out(video.timings):
         err.say(f"left out: {left_out}")
@@ -126,8 +128,7 @@ def plan(prompt: Prompt, as_json: AsJson = False, *, settings: VideoSettings) ->
         for step in asked.plan.steps:
             if step.call.left_out:
                 out.say(f"{step.name} leaves out {step.call.left_out}")
-        for warning in asked.warnings:
-            exits.warn(with_option_names(warning))
+    warner()(asked.warnings)
 
 
 def models(
@@ -174,19 +175,6 @@ def _for_user(settings: VideoSettings, user: str, *, server: str | None) -> Vide
     return replace(settings, more={**settings.more, "user": user})
 
 
-def _warner() -> Warn:
-    """Return a function that prints the warnings which it has not printed yet. Most are known before the work, when Ctrl-C saves it."""
-    said = set[str]()
-
-    def warn(warnings: Sequence[str]) -> None:
-        for warning in warnings:
-            if warning not in said:
-                said.add(warning)
-                exits.warn(with_option_names(warning))
-
-    return warn
-
-
 def _ask(server: str, prompt: str, settings: VideoSettings, *, warn: Warn) -> GeneratedVideo:
     # SIGTERM cancels the video too, not only Ctrl-C.
     try:
@@ -205,6 +193,8 @@ def _run_here(prompt: str, settings: VideoSettings, *, weights: str | None, more
     asked = inprocess.understand_for(
         prompt, settings, make=lambda model: named_models.make_with(named_models.family_args(model, weights, more)), weights=weights
     )
+    if asked.family.warning:
+        exits.warn(f"{asked.family.name}: {asked.family.warning}")
     warn(asked.warnings)
     asked.family.pull()
     with err.status("loading"):

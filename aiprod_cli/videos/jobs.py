@@ -13,9 +13,9 @@ import typer
 from aiprod_cli.durations import read_expires_in
 from aiprod_cli.exits import RETURN_SECONDS, AsJson, Refusals, ServerUrl, err, json_result, print_json, print_result, warn
 from aiprod_cli.groups import group
-from aiprod_cli.terminal import Terminal, job_facts, job_progress, moment, print_facts, print_jobs, times_table, word_left_out
+from aiprod_cli.terminal import Terminal, Warn, job_facts, job_progress, moment, print_facts, print_jobs, times_table, word_left_out
 from aiprod_cli.videos.ids import HINT, whole_video_id
-from aiprod_cli.videos.options import once, with_settings
+from aiprod_cli.videos.options import once, warner, with_settings
 from aiprod_cli.videos.outputs import (
     ENDINGS,
     GIF,
@@ -24,7 +24,7 @@ from aiprod_cli.videos.outputs import (
     check_media_output,
     for_a_picture,
     is_stdout,
-    new_file,
+    write_named_by,
     write_output,
     write_stdout,
 )
@@ -32,6 +32,7 @@ from aiprod_client.client import Client
 from aiprod_client.retries import Retries
 from aiprod_client.settings import VideoSettings
 from aiprod_client.video import VideoJob, time_of
+from aiprod_components import user_files
 from aiprod_components.errors import InvalidRequestError
 
 
@@ -125,7 +126,7 @@ def watch(
     """
     if output is not None:
         check_media_output(output, as_json=as_json)
-    job = _wait(server, video, output, timeout=timeout)
+    job = _wait(server, video, output, show_warnings=warner(), timeout=timeout)
     if not is_stdout(output):
         print_result(output or f"{job.id} is {job.status}", dict(job.record), as_json=as_json)
 
@@ -160,13 +161,13 @@ def download(
     as_json: AsJson = False,
 ) -> None:
     """Download a finished video. Interrupted downloads resume."""
-    if output is not None:
-        check_media_output(output, as_json=as_json)
+    check_media_output(output, as_json=as_json)
     with Client(server) as client:
-        whole = whole_video_id(client, video)
-        path = _download(client, whole, output, variant=variant.value)
+        job = client.retrieve(whole_video_id(client, video))
+        path = _download(client, job, output, variant=variant.value)
+    warner()(job.warnings)
     if not is_stdout(path):
-        print_result(path, {"id": whole, "output": str(path)}, as_json=as_json)
+        print_result(path, {"id": job.id, "output": str(path), "warnings": job.warnings}, as_json=as_json)
 
 
 @app.command()
@@ -180,7 +181,9 @@ def link(
     """Print a signed link that opens a video without an API key. With --json, print all its links."""
     seconds = read_expires_in(expires_in)
     with _client(server) as client:
-        links = asdict(client.links(whole_video_id(client, video), expires_in=seconds))
+        job = client.retrieve(whole_video_id(client, video))
+        links = asdict(client.links(job, expires_in=seconds))
+    warner()(job.warnings)
     if as_json:
         print_json(links)
         return
@@ -199,16 +202,21 @@ def play(
     """Pass a video on while it is made, as in `aiprod jobs play last | ffplay -`. Create it with --stream."""
     output = output or Path(STDOUT)
     check_media_output(output)
+    show_warnings = warner()
     with Client(server) as client:
-        pieces = client.play(whole_video_id(client, video), patience=RETURN_SECONDS)
+        job = client.retrieve(whole_video_id(client, video))
+        show_warnings(job.warnings)
+        pieces = client.play(job, patience=RETURN_SECONDS)
         first = next(pieces, b"")  # before a file is emptied for a video that has failed
         if is_stdout(output):
             write_stdout(chain([first], pieces))
-            return
-        with suppress(BrokenPipeError), output.open("wb") as file:  # it may be a named pipe
-            for data in chain([first], pieces):
-                file.write(data)
-                file.flush()
+        else:
+            with suppress(BrokenPipeError), user_files.streaming(output) as file:  # it may be a named pipe
+                for data in chain([first], pieces):
+                    file.write(data)
+                    file.flush()
+        if not job.is_final:  # some warnings come only with the video
+            show_warnings(client.retrieve(job).warnings)
 
 
 @app.command()
@@ -317,18 +325,20 @@ def _create(server: str | None, create: Callable[[Client], VideoJob], output: Pa
     with _client(server) as client:
         job = create(client)
     err.say(f"{job.status}; follow it with: aiprod jobs watch {job.id}")
+    show_warnings = warner()
+    show_warnings(job.warnings)
     if output is not None:
-        job = _wait(server, job.id, output)
+        job = _wait(server, job.id, output, show_warnings=show_warnings)
     if not is_stdout(output):
         print_result(job.id, dict(job.record), as_json=as_json)
 
 
-def _wait(server: str | None, video: str, output: Path | None, *, timeout: float | None = None) -> VideoJob:
-    """Show a video's progress until it is finished, and download it if there is an output."""
+def _wait(server: str | None, video: str, output: Path | None, *, show_warnings: Warn, timeout: float | None = None) -> VideoJob:
+    """Show a video's progress and warnings until it is finished, and download it if there is an output."""
     with Client(server) as client:
         whole = whole_video_id(client, video)
         try:
-            with job_progress(console=err) as shown:
+            with job_progress(console=err, warn=show_warnings) as shown:
                 job = client.wait(whole, timeout=timeout, on_change=shown, patience=RETURN_SECONDS)
         except KeyboardInterrupt:
             warn(f"stopped waiting; the video goes on, and this ends it: aiprod jobs cancel {whole}")
@@ -337,33 +347,20 @@ def _wait(server: str | None, video: str, output: Path | None, *, timeout: float
         if left_out := word_left_out(job.stages):
             err.say(f"left out: {left_out}")
         if output is not None:
-            _download(client, job.id, output)
+            _download(client, job, output)
     if job.draft:
         err.say(f"this is a draft; finish it with: aiprod jobs finish {job.id}")
-    elif job.finished_from_video_id is not None:  # only now is it known whether the draft was still of use
-        for warning in job.warnings:
-            warn(warning)
     return job
 
 
-def _download(client: Client, video: str, path: Path | None, *, variant: str = "video") -> Path:
-    if path is None or is_stdout(path):
-        content = client.download(video, variant=variant)
-        path = path or new_file(client.retrieve(video).prompt or "", content.media_type)
-        write_output(content.data, path)
-        err.say(f"{path}: {content.size:,} bytes, {content.media_type}")
-    elif path.suffix.lower() == GIF:
-        content = client.download(video, variant=variant)
-        write_output(content.data, path)
-        err.say(f"{path}: {path.stat().st_size:,} bytes, image/gif")
+def _download(client: Client, job: VideoJob, path: Path | None, *, variant: str = "video") -> Path:
+    content = client.download(job, variant=variant)
+    if path is None:
+        path, size = write_named_by(job.prompt or "", content.data, content.media_type), content.size
     else:
-        content = client.download(video, path, variant=variant)
-        err.say(f"{path}: {content.size:,} bytes, {content.media_type}{_other_name(path, content.media_type)}")
+        size = write_output(content.data, path)
+    ending = path.suffix.lower().replace(".jpeg", ".jpg")
+    err.say(f"{path}: {size:,} bytes, {'image/gif' if ending == GIF else content.media_type}")
+    if ending not in ("", GIF, right := ENDINGS.get(content.media_type, ending)):
+        warn(f"{path} is {content.media_type}; rename it to {path.with_suffix(right)}, or programs may not open it")
     return path
-
-
-def _other_name(path: Path, media_type: str) -> str:
-    """Return advice on a file whose name says that it is of another type."""
-    ending = ENDINGS.get(media_type, path.suffix)
-    fits = path.suffix.lower().replace(".jpeg", ".jpg") in ("", ending)
-    return "" if fits else f"; rename it to {path.with_suffix(ending)}, or programs may not open it"

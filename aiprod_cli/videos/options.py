@@ -11,6 +11,8 @@ from typing import Annotated, Any
 
 import typer
 
+from aiprod_cli import exits
+from aiprod_cli.terminal import Warn
 from aiprod_client.errors import AiprodClientError
 from aiprod_client.settings import FILE_LISTS, FILES, Keyframe, VideoSettings
 from aiprod_components.errors import InvalidRequestError
@@ -67,6 +69,19 @@ OPTIONS = {name: _option(name) for name in SETTINGS if name != "reference_video"
 
 def with_option_names(message: str) -> str:
     return re.sub(rf"\b({'|'.join(NAMES)})\b", lambda found: NAMES[found[0]], message)
+
+
+def warner() -> Warn:
+    """Return a function that prints the warnings which it has not printed yet. Most are known before the work, when Ctrl-C saves it."""
+    said = set[str]()
+
+    def warn(warnings: Iterable[str]) -> None:
+        for warning in warnings:
+            if warning not in said:
+                said.add(warning)
+                exits.warn(with_option_names(warning))
+
+    return warn
 
 
 def _for_options(message: str, field: str | None) -> str:

@@ -1,14 +1,17 @@
-"""the file that is asked for -> the settings that make it; a finished video -> that file, or one named by the prompt"""
+"""Check the output that a command is asked for, choose the settings that make it, and write the finished video."""
 
 import io
 import os
+import re
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from itertools import count, pairwise
+from itertools import pairwise
 from pathlib import Path
 
+from aiprod_cli.groups import ARGUMENTS
 from aiprod_client.settings import VideoSettings
+from aiprod_components import user_files
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.generated import mark_as_generated
 from aiprod_components.words import words_in
@@ -27,15 +30,22 @@ STDOUT = "-"
 FORMATS = {GIF: "mp4", ".jpg": "jpeg"} | {f".{name}": name for name in ("mp4", "png", "jpeg", "webp", "m4a", "wav")}
 PICTURES = ("png", "jpeg", "webp")
 MOST_WORDS, LONGEST_NAME = 8, 60  # of a file's name
+GIF_MAX_RATE = 50  # browsers show a frame that lasts under 20 ms for 100 ms
+# The parameters of commands that name what is written, or are only text. Any other may name an input.
+NOT_INPUTS = {"output", "out", "save", "prompt", "prompts", "negative_prompt", "video", "user", "metadata"}
+AROUND_A_FILE = re.compile(r"[=,:]")  # as in 16=middle.png and H100:8,report.json:2
 
 
 def is_stdout(path: Path | None) -> bool:
     return str(path) in (STDOUT, "/dev/stdout")
 
 
-def check_media_output(path: Path, *, as_json: bool = False) -> None:
-    """Raise InvalidRequestError if no video can be written there. It may be stdout."""
-    if not is_stdout(path):
+def check_media_output(path: Path | None, *, as_json: bool = False) -> None:
+    """Raise InvalidRequestError if no video can be written there. It may be stdout, or None for a new file of the current folder."""
+    if path is None:
+        if not os.access(os.curdir, os.W_OK):
+            raise InvalidRequestError("the current folder is read-only; name a file in another one with -o", field="output")
+    elif not is_stdout(path):
         check_output(path)
     elif as_json:
         raise InvalidRequestError(f"--json and -o {path} both write to stdout; name a file", field="output")
@@ -50,30 +60,39 @@ def refuse_dash(path: Path | None) -> None:
 
 
 def check_output(path: Path) -> None:
-    """Raise InvalidRequestError if no file can be written there."""
+    """Raise InvalidRequestError if no file can be written there, or if another argument of the command names that file."""
     refuse_dash(path)
-    if not path.parent.is_dir():
-        raise InvalidRequestError(f"folder {path.parent} does not exist; make it first", field="output")
-    if path.is_dir():
-        raise InvalidRequestError(f"{path} is a folder; name a file in it", field="output")
+    user_files.check_output(path, inputs=command_inputs())
 
 
-def new_file(prompt: str, media_type: str) -> Path:
-    """Return a file of the current folder that is named by the prompt and does not exist yet."""
+def command_inputs() -> Iterator[Path]:
+    """Yield whatever the arguments of the running command may name as an input, so that no new option needs to be listed."""
+    for name, value in ARGUMENTS.get({}).items():
+        if name not in NOT_INPUTS:
+            for each in value if isinstance(value, list | tuple) else [value]:
+                if isinstance(each, str | Path):
+                    text = str(each)
+                    yield from map(Path, {text, text.partition("=")[2], *AROUND_A_FILE.split(text)} - {""})
+
+
+def write_named_by(prompt: str, data: bytes, media_type: str) -> Path:
+    """Write a new file of the current folder that is named by the prompt, and return it."""
     name = "-".join(words_in(prompt.lower())[:MOST_WORDS])[:LONGEST_NAME].strip("-") or "video"
-    ending = ENDINGS.get(media_type, ".mp4")
-    names = (Path(f"{name}{f'-{number}' if number > 1 else ''}{ending}") for number in count(1))
-    return next(path for path in names if not path.exists())
+    path = user_files.write_new(Path(name + ENDINGS.get(media_type, ".mp4")), data)
+    mark_as_generated(path)
+    return path
 
 
 def write_output(data: bytes, path: Path) -> int:
-    """Write a file as it is, or an mp4 as a GIF if the path ends so. Return its size."""
+    """Write the file that the user has named: as it is, or an mp4 as a GIF if the path ends so. Return its size."""
     if is_stdout(path):
         write_stdout([data])
         return len(data)
-    size = path.write_bytes(_as_gif(data) if path.suffix.lower() == GIF and not data.startswith(b"GIF") else data)
+    if path.suffix.lower() == GIF and not data.startswith(b"GIF"):
+        data = _as_gif(data)
+    user_files.write_file(path, data)
     mark_as_generated(path)
-    return size
+    return len(data)
 
 
 def write_stdout(pieces: Iterable[bytes]) -> None:
@@ -93,6 +112,10 @@ def _as_gif(video: bytes) -> bytes:
         stream = container.streams.video[0]
         rate = float(stream.average_rate or 25)
         frames = [frame.to_image() for frame in container.decode(stream)]
+    if rate > GIF_MAX_RATE:
+        kept = max(round(len(frames) * GIF_MAX_RATE / rate), 1)
+        frames = [frames[number * len(frames) // kept] for number in range(kept)]
+        rate = GIF_MAX_RATE
     # A GIF counts hundredths of a second: each frame ends at the nearest one, so that the whole lasts as long as the video.
     ends = [round(100 * number / rate) for number in range(len(frames) + 1)]
     file = io.BytesIO()

@@ -9,6 +9,7 @@ from aiprod_components.errors import CheckpointError, InvalidRequestError
 from aiprod_components.models.checkpoint import read_state_dict, save_model
 from aiprod_components.models.raft import RAFT
 from aiprod_components.models.raft_published import SIZES
+from aiprod_components.user_files import write_file
 
 
 def convert_raft(source: Path, folder: Path) -> str:
@@ -22,10 +23,10 @@ def convert_raft(source: Path, folder: Path) -> str:
         raise InvalidRequestError(f"folder {folder.parent} does not exist; make it first", field="folder")
     size, network = read_raft(source)
     folder.mkdir(exist_ok=True)
-    with TemporaryDirectory(dir=folder, prefix=".raft.") as room:
+    with TemporaryDirectory() as room:
         save_model(network, Path(room) / "raft")
         for file in sorted(Path(room).iterdir()):  # the config first: a family has the network as soon as its weights are there
-            file.rename(folder / file.name)
+            write_file(folder / file.name, file.read_bytes())
     return size
 
 

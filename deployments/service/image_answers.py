@@ -6,7 +6,7 @@ from pydantic import Field
 from typing_extensions import TypedDict
 
 from deployments.jobs.records import Job
-from deployments.service.answers import requested_of
+from deployments.service.answers import requested_of, video_object
 
 
 class Image(TypedDict):
@@ -17,6 +17,7 @@ class Image(TypedDict):
     revised_prompt: Annotated[str | None, Field(description="The enhanced prompt.")]
     id: Annotated[str, Field(description="Its job, which the routes of videos know.")]
     seed: int
+    warnings: Annotated[list[str], Field(description="What differs from the request, or was not understood, in sentences.")]
 
 
 class Images(TypedDict):
@@ -26,14 +27,15 @@ class Images(TypedDict):
     created: int
     size: str
     output_format: str
-    warnings: list[str]
+    warnings: Annotated[list[str], Field(description="Those of all images.")]
     data: list[Image]
 
 
 def describe_image(job: Job) -> Image:
     """Describe a job's picture. The caller adds its content or its URL."""
     texts = (each.get("text") for each in job.receipts if each["stage"] == "prompt_enhancer")
-    return Image(revised_prompt=next(texts, None), id=job.id, seed=requested_of(job)["seed"])
+    made = video_object(job, position=None)
+    return Image(revised_prompt=next(texts, None), id=job.id, seed=made["seed"], warnings=made["warnings"])
 
 
 def describe_images(first: Job, images: list[Image]) -> Images:
@@ -45,6 +47,6 @@ def describe_images(first: Job, images: list[Image]) -> Images:
         "created": int(first.created_at),
         "size": requested["size"],
         "output_format": first.record["output_format"],
-        "warnings": requested["warnings"],
+        "warnings": list(dict.fromkeys(warning for image in images for warning in image["warnings"])),
         "data": images,
     }

@@ -12,7 +12,6 @@ import stat
 from collections.abc import Callable, Iterator
 from importlib import import_module
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any
 
 import torch
@@ -26,6 +25,7 @@ from aiprod_components.architectures.ltx2.options import VARIANTS
 from aiprod_components.errors import CheckpointError, InvalidRequestError
 from aiprod_components.extras import install_command
 from aiprod_components.file_changes import SeenFiles
+from aiprod_components.user_files import replacing
 
 # Part -> diffusers' class of it, and how its names begin in a single file.
 TRANSLATED = {
@@ -78,8 +78,7 @@ def convert(source: Path, folder: Path, *, base: Path | None, variant: str, watc
         raise CheckpointError(f"converting needs diffusers; install it with: {install_command('diffusers')}")
     if variant not in VARIANTS:
         raise InvalidRequestError(f"variant {variant!r} is unknown; the variants are {', '.join(VARIANTS)}", field="variant")
-    if folder.exists() or folder.is_symlink():
-        raise InvalidRequestError(f"{folder} is there already and stays as it is; name a folder that is not", field="folder")
+    _check_free(folder)
     if not folder.absolute().parent.is_dir():
         raise InvalidRequestError(f"folder {folder.parent} does not exist; make it first", field="folder")
     if base is not None and base.resolve() in folder.resolve().parents:
@@ -95,8 +94,8 @@ def convert(source: Path, folder: Path, *, base: Path | None, variant: str, watc
         _check_same(source, [name for name in names if pattern.search(name)], folder=base / part)
 
     seen = SeenFiles([source, *(file for part in PARTS for file in (base / part).glob("*.safetensors"))])
-    with TemporaryDirectory(dir=folder.absolute().parent, prefix=f".{folder.name}.") as room:
-        made, done = Path(room) / folder.name, 0
+    with replacing(folder) as made:
+        done = 0
         made.mkdir()
         for part, size in sizes.items():
             watch(part, done, needed)
@@ -113,7 +112,12 @@ def convert(source: Path, folder: Path, *, base: Path | None, variant: str, watc
         scheduler.write_text(json.dumps(read_json(scheduler) | SCHEDULERS[variant], indent=2) + "\n", encoding="utf-8")
         seen.check()
         check_folder(made)
-        made.rename(folder)
+        _check_free(folder)  # somebody may have made it meanwhile
+
+
+def _check_free(folder: Path) -> None:
+    if folder.exists() or folder.is_symlink():
+        raise InvalidRequestError(f"{folder} is there already and stays as it is; name a folder that is not", field="folder")
 
 
 def _copy(part: Path, made: Path) -> None:

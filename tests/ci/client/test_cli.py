@@ -10,11 +10,14 @@ from typing import Any
 
 import av
 import pytest
+import torch
 from PIL import Image, ImageSequence
 
 from aiprod_cli.videos.outputs import write_output
 from aiprod_components.architectures import make_family
+from aiprod_components.media.encode import encode_mp4
 from aiprod_components.pipelines import pipelines_of
+from aiprod_components.tensors import Frames
 from deployments.version import find_version
 from testbed.servers.api import VIDEO
 from tests.support.bodies import footage, picture
@@ -259,6 +262,15 @@ def test_a_gif_lasts_as_long_as_the_video(tmp_path: Path) -> None:
     with Image.open(tmp_path / "ball.gif") as image:
         assert (image.format, image.size, image.info["loop"]) == ("GIF", (64, 64), 0)
         assert sum(frame.info["duration"] for frame in ImageSequence.Iterator(image)) == 560  # 0.5625 s, in hundredths
+
+
+@pytest.mark.parametrize("fps", [50, 60, 120])
+def test_a_fast_gif_drops_frames_since_browsers_slow_down_short_ones(fps: int, tmp_path: Path) -> None:
+    pixels = torch.arange(0, 231, 7, dtype=torch.uint8).view(1, 33, 1, 1, 1).repeat(1, 1, 32, 32, 3)
+    write_output(encode_mp4(Frames(pixels, fps)), tmp_path / "ball.gif")
+    with Image.open(tmp_path / "ball.gif") as image:
+        durations = [frame.info["duration"] for frame in ImageSequence.Iterator(image)]
+    assert min(durations) >= 20 and abs(sum(durations) - 33_000 / fps) <= 10
 
 
 def test_without_an_output_the_file_is_named_by_the_prompt(server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

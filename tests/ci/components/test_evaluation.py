@@ -76,6 +76,14 @@ def test_lpips_is_that_of_torchmetrics(files: dict[str, Path], monkeypatch: pyte
     torch.testing.assert_close(ours(one, other), theirs(one, other, normalize=True).flatten(), rtol=1e-3, atol=1e-6)
 
 
+def test_videos_are_not_paired_with_others_where_both_folders_have_their_name(tmp_path: Path) -> None:
+    for name in ("one/a.mp4", "one/b.mp4", "other/b.mp4", "other/c.mp4"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).touch()
+    with pytest.raises(InvalidRequestError, match="both folders have b"):
+        pair_up(tmp_path / "one", tmp_path / "other")
+
+
 def test_folders_without_videos_or_of_different_numbers_are_refused(folders: dict[str, Path], tmp_path: Path) -> None:
     with pytest.raises(InvalidRequestError, match=r"has no videos \(\.mp4, \.mov, \.webm\)"):
         pair_up(folders["clips"], tmp_path)

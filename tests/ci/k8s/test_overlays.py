@@ -72,7 +72,8 @@ def overlay(written, tmp_path):
 def edit(path, change):
     (content,) = read(path)
     change(content)
-    path.write_text(yaml.safe_dump(content))
+    comments = [line for line in path.read_text().splitlines(keepends=True) if line.startswith("#")]
+    path.write_text("".join(comments) + yaml.safe_dump(content))
 
 
 def deployment(config, name):
@@ -209,11 +210,6 @@ def test_pools_that_cannot_be_pods_are_refused(overlay, named, change):
         ),
         ("pools.yaml", lambda pools: pools["pools"][1].update(max=9), "rayservice.yaml"),
         ("kustomization.yaml", lambda it: it["images"][0].update(newTag="next"), "rayservice.yaml, weights.yaml"),
-        (
-            "shipped/base/configmap.yaml",
-            lambda older: older["data"].clear(),
-            "shipped/base/configmap.yaml",
-        ),
     ],
 )
 def test_an_edit_is_refused_until_it_is_rendered_also_below_another_overlay(
@@ -230,6 +226,18 @@ def test_an_edit_is_refused_until_it_is_rendered_also_below_another_overlay(
         refuse_stale(overlay.parent)
     assert k8s("render", overlay).exit_code == 0
     refuse_stale(overlay.parent)
+
+
+@pytest.mark.parametrize("name", ["rayservice.yaml", "shipped/base/configmap.yaml"])
+def test_rendering_keeps_an_edited_file_and_replaces_that_of_an_earlier_release(overlay, name):
+    file, right = overlay / name, (overlay / name).read_text()
+    first_line = right.partition("\n")[0]
+    for mine in (right.replace("name: ", "name: my-", 1), "mine: [", "kind: Mine\n"):
+        file.write_text(mine)
+        result = k8s("render", overlay)
+        assert (result.exit_code, file.read_text()) == (2, mine) and name in result.stderr
+    file.write_text(f"{first_line}\nkind: Older\n")
+    assert (k8s("render", overlay).exit_code, file.read_text()) == (0, right)
 
 
 def test_a_pod_has_what_its_template_its_pool_and_the_config_name(overlay):

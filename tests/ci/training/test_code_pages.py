@@ -35,11 +35,11 @@ CAPTIONS = {
     ("cp1257", "Windows-1257"): ["raudonas kamuolys rieda žole", "moteris eina pajūriu", "šuo bėga per sniegą"],
     ("windows-1250", "Windows-1250"): ["egy piros labda gurul a füvön", "egy nő sétál a tengerparton", "egy kutya fut a sűrű erdőben"],
     ("cp1252", "Windows-1252"): ["a chef in a café folds a crêpe", "a man cuts a jalapeño", "a woman serves crème fraîche on smørrebrød"],
-    ("windows-1252", "Windows-1252"): ["a café serves crème", "a plate of smørrebrød", "a café at night"],
     ("latin-1", "Windows-1252"): ["una pel·lícula al carrer", "un col·legi petit", "una il·lustració"],
 }
 UNSURE = {
     "cp874": ["ลูกบอลสีแดงกลิ้งไปบนสนามหญ้า", "ผู้หญิงเดินอยู่บนชายหาด", "สุนัขวิ่งอยู่ในหิมะ"],
+    "cp1252": ["a café serves crème", "a plate of smørrebrød", "a café at night"],  # or Czech's č and ř
     "koi8_r": CAPTIONS["cp1251", "Windows-1251"],
 }
 NAMES = ["0.mp4", "1.mp4", "2.mp4"]

@@ -13,7 +13,7 @@ from aiprod_client import VideoSettings
 from aiprod_components.errors import InvalidRequestError
 from tests.support.batches.fixtures import until
 from tests.support.bodies import picture
-from tests.support.commands import run
+from tests.support.commands import refused, run
 from tests.support.graph import ROOT
 from tests.support.nobody import NOBODY
 
@@ -131,6 +131,61 @@ def test_the_command_goes_on_where_it_was_and_makes_only_what_is_missing(world, 
     assert (batch().exit_code, len(world.videos()), list(world.openai.files.list())) == (0, 5, [])
     prompts.write_text(f"a square\n{prompts.read_text()}")
     assert (batch().exit_code, len(world.videos()), len(list(folder.glob("*.mp4")))) == (0, 6, 4)
+
+
+@pytest.fixture
+def batch_here(world, tmp_path, monkeypatch):
+    """Runs a table in the current folder, into that folder."""
+
+    def batch(table, *options):
+        (tmp_path / "rows.csv").write_text(table)
+        return run("batch", "rows.csv", "-o", ".", *SMALL, *options, server=world.server.url)
+
+    monkeypatch.chdir(tmp_path)
+    world.start_dispatcher()
+    return batch
+
+
+@pytest.mark.parametrize("name", ["ball.mp4", "results.csv"])
+def test_a_file_of_the_user_is_not_replaced_and_nothing_is_sent(name, batch_here, world, tmp_path):
+    (tmp_path / name).write_text("mine")
+    assert f"{name} was not written by" in refused(batch_here("id,prompt\nball,a ball\n"), code=2)
+    assert ((tmp_path / name).read_text(), world.videos()) == ("mine", [])
+
+
+@pytest.mark.parametrize("name", ["ball.mp4", "results.csv"])
+def test_a_result_is_replaced_until_somebody_edits_it(name, batch_here, world, tmp_path):
+    assert [batch_here(f"id,prompt\nball,{prompt}\n").exit_code for prompt in ("a ball", "a red ball")] == [0, 0]
+    (tmp_path / name).write_text("mine")
+    assert f"{name} has been edited" in refused(batch_here("id,prompt\nball,a blue ball\n"), code=2)
+    assert ((tmp_path / name).read_text(), len(world.videos())) == ("mine", 2)
+
+
+def test_a_result_that_has_become_an_input_is_not_replaced(batch_here, world, tmp_path):
+    (tmp_path / "ball.png").write_bytes(picture())
+    assert batch_here("id,prompt,image\nball,a ball,ball.png\n").exit_code == 0
+    assert "ball.mp4 is an input" in refused(batch_here("id,prompt,reference_video\nball,a ball,ball.mp4\n"), code=2)
+    assert "ball.mp4 is an input" in refused(batch_here("id,prompt\nball,a ball\n", "--reference-video", "ball.mp4"), code=2)
+    assert "results.csv is an input" in refused(run("batch", "results.csv", "-o", ".", server=world.server.url), code=2)
+
+
+def test_a_file_that_comes_up_while_the_batch_runs_stays_beside_the_result(batch_here, tmp_path, monkeypatch):
+    def download(client, video):
+        (tmp_path / "ball.mp4").write_text("mine")
+        return original(client, video)
+
+    original = command.Client.download
+    monkeypatch.setattr(command.Client, "download", download)
+    assert "the result is ball-2.mp4" in batch_here("id,prompt\nball,a ball\n").stderr
+    assert ((tmp_path / "ball.mp4").read_text(), table_of(tmp_path)[0]["file"]) == ("mine", "ball-2.mp4")
+
+
+def test_a_folder_without_checksums_resumes_and_keeps_a_copy_of_what_is_replaced(batch_here, world, tmp_path):
+    batch_here("id,prompt\nball,a ball\nstar,a star\n")
+    (tmp_path / ".written.jsonl").unlink()
+    (tmp_path / "ball.mp4").write_text("edited or not")
+    assert (batch_here("id,prompt\nball,a red ball\nstar,a star\n").exit_code, len(world.videos())) == (0, 3)
+    assert (tmp_path / ".replaced/ball.mp4").read_text() == "edited or not"
 
 
 def test_options_name_the_columns_and_keep_prompts_as_they_are(world, tmp_path):

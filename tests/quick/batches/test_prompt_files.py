@@ -95,9 +95,10 @@ def test_keywords_far_down_a_list_do_not_make_it_a_table(read):
     assert [row.body["prompt"] for row in read("a.txt", "\n".join(prompts))] == prompts
 
 
-@pytest.mark.parametrize(("cell", "value"), [("０．５", 0.5), ("2,5", 2.5), ("1\u00a0234", 1234), ("1,234", "1,234")])
+@pytest.mark.parametrize(("cell", "value"), [("０．５", 0.5), ("2,5", 2.5), ("1\u00a0234", 1234), ("23,976", 23.976), ("0,125", 0.125)])
 def test_numbers_are_read_as_people_type_them_unless_they_are_ambiguous(read, cell, value):
     assert read("a.csv", f"prompt;seconds\na ball;{cell}\n")[0].body["seconds"] == value
+    assert read("a.csv", "prompt;seed\na ball;1,000\n")[0].body["seed"] == "1,000"  # which the server refuses
 
 
 def test_a_table_of_one_column_keeps_its_commas_and_quotes(read):

@@ -51,6 +51,13 @@ def test_a_table_is_read_in_every_dress_and_encoding(dress, tmp_path):
         assert [fields for _, fields in read_records(tmp_path / "table", columns=COLUMNS)] == ROWS, encoding
 
 
+@pytest.mark.parametrize(("caption", "code_page"), [("Katė bėga per pievą", "cp1257"), ("egy nő sétál", "cp1250")])
+def test_a_text_with_two_readings_is_refused_and_not_guessed(caption, code_page, tmp_path):
+    (tmp_path / "table").write_bytes(f"video,caption\na.mp4,{caption}\n".encode(code_page))
+    (record,) = read_table(tmp_path / "table", columns=COLUMNS)
+    assert "save it as UTF-8" in record.fault
+
+
 @pytest.mark.parametrize(
     ("bad", "fault"),
     [

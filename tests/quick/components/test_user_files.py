@@ -7,30 +7,41 @@ from pathlib import Path
 
 import pytest
 
+from aiprod_client import files as client_files
 from aiprod_components import user_files
 from aiprod_components.errors import InvalidRequestError
 
 
-def test_a_write_that_fails_leaves_the_old_file_and_nothing_else(tmp_path):
+@pytest.fixture(params=[user_files.writing, client_files.writing], ids=["commands", "client"])
+def writing(request):
+    return request.param
+
+
+def write(writing, path, content):
+    with writing(path) as file:
+        file.write(content)
+
+
+def test_a_write_that_fails_leaves_the_old_file_and_nothing_else(writing, tmp_path):
     (file := tmp_path / "a.mp4").write_bytes(b"old")
-    with suppress(KeyboardInterrupt), user_files.writing(file) as stream:
+    with suppress(KeyboardInterrupt), writing(file) as stream:
         stream.write(b"half")
         raise KeyboardInterrupt
     assert (file.read_bytes(), list(tmp_path.iterdir())) == (b"old", [file])
 
 
-def test_content_is_on_the_disk_before_its_name_and_the_name_afterwards(tmp_path, monkeypatch):
+def test_content_is_on_the_disk_before_its_name_and_the_name_afterwards(writing, tmp_path, monkeypatch):
     file, synced = tmp_path / "a.mp4", []
     monkeypatch.setattr(os, "fsync", lambda descriptor: synced.append((stat.S_ISDIR(os.fstat(descriptor).st_mode), file.exists())))
-    user_files.write_file(file, b"new")
+    write(writing, file, b"new")
     assert synced == [(False, False), (True, True)]
 
 
-def test_a_link_and_a_mode_outlast_a_write(tmp_path):
+def test_a_link_and_a_mode_outlast_a_write(writing, tmp_path):
     (file := tmp_path / ("a" * 250)).write_bytes(b"old")
     file.chmod(0o640)
     (link := tmp_path / "link").symlink_to(file)
-    user_files.write_file(link, "new")
+    write(writing, link, b"new")
     assert (link.is_symlink(), file.read_bytes(), stat.S_IMODE(file.stat().st_mode)) == (True, b"new", 0o640)
 
 
@@ -42,19 +53,19 @@ def test_a_private_file_is_read_by_its_owner_alone(tmp_path, exists):
     assert stat.S_IMODE((tmp_path / "key").stat().st_mode) == 0o600
 
 
-def test_a_named_pipe_gets_the_bytes_and_stays(tmp_path):
+def test_a_named_pipe_gets_the_bytes_and_stays(writing, tmp_path):
     os.mkfifo(pipe := tmp_path / "pipe")
     reader = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)
     user_files.check_output(pipe)
-    user_files.write_file(pipe, b"video")
+    write(writing, pipe, b"video")
     assert (os.read(reader, 9), pipe.is_fifo()) == (b"video", True)
     os.close(reader)
 
 
-def test_a_file_behind_a_descriptor_keeps_what_the_shell_has_written(tmp_path):
+def test_a_file_behind_a_descriptor_keeps_what_the_shell_has_written(writing, tmp_path):
     with (tmp_path / "log").open("ab", buffering=0) as log:
         log.write(b"before ")
-        user_files.write_file(Path(f"/dev/fd/{log.fileno()}"), b"new")
+        write(writing, Path(f"/dev/fd/{log.fileno()}"), b"new")
     assert (tmp_path / "log").read_bytes() == b"before new"
 
 
