@@ -27,7 +27,7 @@ THIS_MACHINE = "http://127.0.0.1:8000"
 POLL_SECONDS = 1.0
 SILENT_SECONDS = 300.0  # that the server may be away while it has a job
 LIST_SECONDS, LISTED_SECONDS = 2.0, 30.0  # to wait for the list of models, and for which it is kept
-LIVE, LOST = ("queued", "in_progress"), ("failed", "cancelled")
+LIVE = ("queued", "in_progress")
 GIVEN = {"prompt", "input_reference", "reference_video"}  # what a pipeline may require: the node has inputs for these
 
 Show = Callable[[int, bytes | None], Awaitable[None]]
@@ -212,10 +212,13 @@ async def _download(http: aiohttp.ClientSession, job: str) -> bytes:
 
 
 async def _create(http: aiohttp.ClientSession, videos: str, body: dict[str, Any]) -> dict[str, Any]:
-    """Return the job of this body that waits, runs or is completed; else a new one."""
+    """Return the job of this body that waits or runs; else a new one.
+
+    A finished one may be of older weights or LoRAs. Only the server can tell, and its result cache spares the work if they are the same.
+    """
     digest = hashlib.sha256(json.dumps(body, sort_keys=True).encode()).hexdigest()
-    video, numbers = {"status": LOST[0]}, count()
-    while video["status"] in LOST:
+    video, numbers = {"status": "none"}, count()
+    while video["status"] not in LIVE:
         video = await _ask(http, "POST", videos, json=body, headers={"Idempotency-Key": f"comfyui-{digest}-{next(numbers)}"})
     return video
 

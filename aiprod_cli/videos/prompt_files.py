@@ -46,7 +46,7 @@ def read_prompt_file(path: Path, say: Say, *, column: str | None = None) -> list
     """Read a file by its name, or by how it begins. `column` has the prompts. Raises InvalidRequestError."""
     ending = path.suffix.lower()
     if ending in WORKBOOKS:
-        return _read_sheets(path, say, column)
+        return _read_sheets(path, column)
     records = None if ending in TABLES or column else _read_list(path, say)
     if records is None:
         records = _read_table(path, column)
@@ -141,14 +141,15 @@ def _listed_record(number: int, line: str, *, note: str) -> Record:
     return Record(number, {"prompt": line.strip()}, note=note)
 
 
-def _read_sheets(path: Path, say: Say, column: str | None) -> list[Record]:
-    """Read the first visible sheet that has prompts. One with a usual name for their column goes first."""
+def _read_sheets(path: Path, column: str | None) -> list[Record]:
+    """Read the visible sheet that has prompts. One with a usual name for their column goes first."""
     sheets = read_workbook(path)
     usual, known = ((column,), (column,)) if column else (PROMPT_COLUMNS, ANY_PROMPT_COLUMN)
     for names in (usual, known):
         filled = [name for name, rows in sheets.items() if any(_sheet_records(rows, names))]
         if filled[1:]:
-            say(f"only the sheet {shown(filled[0])} is read, not {', '.join(map(shown, filled[1:]))}")
+            problem = f"{path} has prompts in the sheets {', '.join(map(shown, filled))}, and a batch is one sheet"
+            raise InvalidRequestError(f"{problem}; join them, or hide all but one", field="file")
         if filled:
             return list(_sheet_records(sheets[filled[0]], known))
     way_out = f"write that above the prompts, or {NAME_THE_COLUMN}"

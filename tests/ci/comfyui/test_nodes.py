@@ -168,13 +168,13 @@ def test_a_workflow_can_be_cancelled_while_the_server_is_away(comfy: Any, monkey
         run(comfy, seed=4)
 
 
-def test_the_same_inputs_get_the_same_video_and_a_failed_one_is_made_anew(comfy: Any, api: Server) -> None:
+def test_a_job_that_has_ended_is_made_anew_since_the_weights_may_have_changed(comfy: Any, api: Server) -> None:
     for _ in range(2):
         assert run(comfy, seed=3) == VIDEO
         with pytest.raises(comfy.server.ServerError, match="the worker was lost three times"):
             run(comfy, "fail please", seed=3)
     prompts = [job["prompt"] for job in api.api.client().get("/v1/videos?limit=100").json()["data"]]
-    assert prompts.count("fail please") == 2 and sum(body["seed"] == 3 for body in created(api)) == 5
+    assert prompts.count("fail please") == 2 and sum(body["seed"] == 3 for body in created(api)) == 6
 
 
 def test_what_the_server_refuses_is_said_in_its_words(comfy: Any) -> None:

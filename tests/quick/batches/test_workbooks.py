@@ -138,9 +138,14 @@ def rows_of(path, **options):
 
 
 @pytest.mark.parametrize("kind", WRITERS)
-def test_the_first_visible_sheet_with_prompts_is_read(kind, tmp_path):
+def test_the_visible_sheet_with_prompts_is_read(kind, tmp_path):
     sheets = {"Hidden": {(0, 0): "prompt", (1, 0): "old"}, "About": {(0, 0): "Example prompt", (1, 0): "ours"}, "Shots": SHOTS}
     assert rows_of(WRITERS[kind](tmp_path / f"a.{kind}", sheets)) == [ROW]
+
+
+def test_prompts_in_two_sheets_are_refused_so_that_none_is_left_out(tmp_path):
+    with pytest.raises(InvalidRequestError, match=r"sheets 'May', 'June'.*hide all but one"):
+        rows_of(write_xlsx(tmp_path / "a.xlsx", {"May": SHOTS, "June": SHOTS}))
 
 
 def test_a_sheets_prompt_column_may_have_another_name(tmp_path):
