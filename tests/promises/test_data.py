@@ -4,6 +4,7 @@ import asyncio
 import hashlib
 import json
 import shutil
+import sqlite3
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -29,12 +30,14 @@ KILLED = "1476a61"  # in the middle of two jobs, with all its rows in SQLite's w
 BATCHED = "5450b31"  # killed too, with a draft, an ended and an open batch, and queued jobs
 CHECKPOINTED = "0d5c9b2"  # like BATCHED, with an end user, and with rows both in the database's file and in its log
 FLUSHED = "5dccb85"  # like CHECKPOINTED, with an empty log
+KEPT = "58d22da"  # like FLUSHED, with audio, and with videos that never expire
+RELEASES = [STOPPED, KILLED, BATCHED, CHECKPOINTED, FLUSHED, KEPT]
 JULIAN_DAY_OF_1970 = 2440587.5
-with_batches = pytest.mark.parametrize("release", [BATCHED, CHECKPOINTED, FLUSHED])
+with_batches = pytest.mark.parametrize("release", [BATCHED, CHECKPOINTED, FLUSHED, KEPT])
 with_tenants = pytest.mark.parametrize("release", [STOPPED])
 
 
-@pytest.fixture(params=[STOPPED, KILLED, BATCHED, CHECKPOINTED, FLUSHED])
+@pytest.fixture(params=RELEASES)
 def release(request: pytest.FixtureRequest) -> str:
     return request.param
 
@@ -55,7 +58,8 @@ def clock_of_the_release(answers: Answers) -> Iterator[None]:
         return JULIAN_DAY_OF_1970 + (then + time.monotonic() - began) / 86_400
 
     def set_clock(connection: Any, record: object) -> None:
-        connection.create_function("julianday", 1, julianday)
+        if isinstance(connection, sqlite3.Connection):
+            connection.create_function("julianday", 1, julianday)
 
     event.listen(Engine, "connect", set_clock)
     yield
