@@ -44,6 +44,7 @@ SECTIONS = {
         "k8s": Entry("k8s:k8s", "Run the server on Kubernetes, with KubeRay."),
         "keys": Entry("serving.keys:keys", "Manage API keys and webhook secrets."),
         "tenants": Entry("serving.erase:tenants", "List, limit and erase tenants."),
+        "storage": Entry("serving.storage:storage", "Recover from a lost database or store."),
         "usage": Entry("serving.usage:usage", "Report the usage of a period."),
         "operator": Entry("serving.operating:operator", "Manage all jobs, and pause the server."),
         "drain": Entry("serving.drain:drain", "Let a server finish its jobs and claim no more."),

@@ -147,6 +147,10 @@ class DatabaseUnavailableError(UnavailableError):
     """The job database cannot be used now. No job is at fault, and none loses an attempt. Clients see its parent's code."""
 
 
+class DatabaseReplacedError(DatabaseUnavailableError):
+    """The job database is not the one that the server has started with: it was removed or replaced."""
+
+
 class StoreUnavailableError(UnavailableError):
     """The artifact store cannot be reached now. The job is not at fault and keeps its attempt."""
 

@@ -8,7 +8,7 @@ import hashlib
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 
-from aiprod_components.errors import ConfigError, ConflictError, InvalidRequestError, shown
+from aiprod_components.errors import ConflictError, InvalidRequestError, shown
 from aiprod_components.names import find_look_alikes, suggest_name
 from deployments.batches.erasing import FoundLines, LineEraser
 from deployments.jobs.acts import NewAct
@@ -18,11 +18,11 @@ from deployments.jobs.traces import ERASED, StoredJob, Traces, with_derived
 from deployments.results.erasing import JOBS_AT_ONCE, Eraser
 from deployments.results.index import STEPS, tenant_scope
 from deployments.service.auth import LOCAL_TENANT
-from deployments.storage.artifacts import batch_file_key, file_key
+from deployments.storage.artifacts import batch_file_key
+from deployments.storage.pairing import Pairing
 from deployments.storage.stores import Storage
 
 MOST_PASSES = 5
-PROBED_FILES = 10  # of videos, and of a tenant's files
 
 
 @dataclass(frozen=True)
@@ -60,7 +60,7 @@ class Erasure:
 
     def survey(self) -> Found:
         """Find what there is to erase. Raises ConfigError, or InvalidRequestError for a name without any record."""
-        self._check_store()
+        Pairing(self._storage.database, self._storage.artifacts).check()  # else the rows would go, and the files stay
         found = self._find()
         if not self._known.has("tenant", self._tenant):  # as `local` in a data folder that is not the server's
             way_out = "run this with the server's --config and AIPROD_DATA"
@@ -96,15 +96,8 @@ class Erasure:
             # No row names the sampler's state of a job that an earlier release has begun.
             storage.artifacts.delete_under(f"{STEPS}{tenant_scope(self._tenant)}")
             self._traces.delete_tenant()
-
-    def _check_store(self) -> None:
-        """Raise ConfigError if the artifact store is not the server's: the rows would go, and the files stay."""
-        artifacts = self._storage.artifacts
-        videos = [file_key(prefix, "video") for prefix in self._traces.read_newest_videos(PROBED_FILES)]
-        files = [batch_file_key(file.id) for file in self._traces.read_files()[:PROBED_FILES]]
-        if (expected := [*videos, *files]) and not any(map(artifacts.stat, expected)):
-            fault = f"the artifact store {artifacts.url} has none of the database's files, such as {expected[0]}"
-            raise ConfigError(f"{fault}; name the server's config with --config", field="config")
+        if storage.database.backups is not None:
+            storage.database.backups.delete()
 
     def _find(self) -> Found:
         stored = self._traces.read_jobs()

@@ -1,4 +1,4 @@
-"""Wait out a database or a hub that is away, or a file that is being copied, while something starts.
+"""Wait out a database, a bucket or a hub that is away, or a file that is being copied, while something starts.
 
 Serve tries a first start three times, and then never again.
 """
@@ -8,7 +8,15 @@ import time
 from collections.abc import Callable
 from typing import TypeVar
 
-from aiprod_components.errors import AiprodError, DatabaseAwayError, FileChangingError, HubAwayError, LoraChangingError
+from aiprod_components.errors import (
+    AiprodError,
+    DatabaseAwayError,
+    FileChangingError,
+    HubAwayError,
+    LoraChangingError,
+    StoreRefusedError,
+    StoreUnavailableError,
+)
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
@@ -16,7 +24,7 @@ log = logger(__name__)
 FIRST_SECONDS = 1.0  # doubled for every try
 MOST_SECONDS = 15.0
 COPYING = (FileChangingError, LoraChangingError)
-PASSING = (DatabaseAwayError, HubAwayError, *COPYING)
+PASSING = (DatabaseAwayError, HubAwayError, StoreRefusedError, StoreUnavailableError, *COPYING)  # a bucket may be created meanwhile
 
 T = TypeVar("T")
 

@@ -52,6 +52,8 @@ def erase(
         warn(f"warning: the end user {show_name(user)} stays; if that is the same person, add it as another --user")
     for file in found.shared_files:
         warn(f"warning: {file} stays, since other requests use it too; its tenant can delete it")
+    for backup in storage.database.backups.find() if storage.database.backups else ():
+        err.say(f"an erasure also deletes {backup}, the database's copy from before its migration")
     whom = f"tenant {show_name(tenant)}"
     whom = f"end user {', '.join(map(show_name, users))} of {whom}" if users else f"all of {whom}"
     if dry_run:
@@ -62,6 +64,7 @@ def erase(
     erasure.carry_out(found)
     _clear_database_files(storage)
     err.say(f"erased {whom}")
+    _report_unknown(storage)
 
 
 def _count(found: "Found", *, keys: int | None) -> dict[str, int]:
@@ -71,6 +74,16 @@ def _count(found: "Found", *, keys: int | None) -> dict[str, int]:
     else:
         own = {"batches": len(found.batches), "keys": keys}
     return {"jobs": len(found.jobs), **own, "files": len(found.files), "webhooks": found.webhooks}
+
+
+def _report_unknown(storage: "Storage") -> None:
+    """Name the files that no erasure can find, since the database does not know whose they are."""
+    from deployments.results.unknown_files import find_unknown
+
+    unknown = find_unknown(storage)
+    if unknown.videos or unknown.files or unknown.results:
+        counts = f"{len(unknown.videos)} videos, {len(unknown.files)} files and {len(unknown.results)} results"
+        warn(f"warning: the store has {counts} whose owners the database does not know; `aiprod storage prune` deletes them")
 
 
 def _clear_database_files(storage: "Storage") -> None:

@@ -78,10 +78,10 @@ def list_keys(
     as_json: AsJson = False,
 ) -> None:
     """List API keys, without their secrets."""
-    storage = open_storage(config)
+    storage = find_storage(config)
     if tenant is not None:
         require_tenant(storage, tenant)
-    found = [_key_facts(record) for record in storage.keys.list(tenant)]
+    found = [] if storage is None else [_key_facts(record) for record in storage.keys.list(tenant)]
     _print(found, as_json=as_json, missing="never", nothing="no keys", spare=("created_at", "scopes", "name", "expires_at"))
 
 
@@ -144,7 +144,8 @@ def set_tenant(
 @tenants.command("list")
 def list_tenants(config: Config = CONFIG, as_json: AsJson = False) -> None:
     """List the tenants that have settings, videos or keys."""
-    found = [asdict(tenant) for tenant in open_storage(config).tenants.list()]
+    storage = find_storage(config)
+    found = [] if storage is None else [asdict(tenant) for tenant in storage.tenants.list()]
     _print(found, as_json=as_json, missing="default", nothing="no tenants")
 
 
@@ -153,7 +154,8 @@ def list_webhooks(
     limit: Annotated[int, typer.Option(min=1, max=10_000, help="How many events.")] = 100, config: Config = CONFIG, as_json: AsJson = False
 ) -> None:
     """List events that could not be delivered, newest first, with the last error. They are kept for a week."""
-    found = [_event_facts(delivery) for delivery in open_storage(config).outbox.given_up(limit)]
+    storage = find_storage(config)
+    found = [] if storage is None else [_event_facts(delivery) for delivery in storage.outbox.given_up(limit)]
     spare = ("traceparent", "created_at", "tries", "type", "tenant", "id")
     _print(found, as_json=as_json, missing="unknown", nothing="none: every webhook was delivered, or is still tried", spare=spare)
 
@@ -164,15 +166,21 @@ def open_storage(config: Path) -> "Storage":
     return open_admin(config)
 
 
-def _tenant_names(storage: "Storage") -> set[str]:
+def find_storage(config: Path) -> "Storage | None":
+    from deployments.storage.admin import find_admin
+
+    return find_admin(config)
+
+
+def _tenant_names(storage: "Storage | None") -> set[str]:
     """Return the tenants' names, with those of erased ones that still have usage records."""
     from deployments.jobs.known_names import KnownNames
     from deployments.service.auth import LOCAL_TENANT
 
-    return {LOCAL_TENANT, *KnownNames(storage.database).read("tenant")}
+    return {LOCAL_TENANT, *(() if storage is None else KnownNames(storage.database).read("tenant"))}
 
 
-def require_tenant(storage: "Storage", tenant: str) -> None:
+def require_tenant(storage: "Storage | None", tenant: str) -> None:
     """Raise InvalidRequestError unless there is such a tenant."""
     if tenant not in (known := _tenant_names(storage)):
         _refuse_blank(tenant)

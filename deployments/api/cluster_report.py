@@ -11,6 +11,7 @@ from ray.exceptions import RayError
 from ray.serve.exceptions import RayServeException
 from ray.serve.handle import DeploymentHandle
 
+from aiprod_components.errors import DatabaseReplacedError, DatabaseUnavailableError
 from aiprod_components.stages import stages_of
 from deployments.api.metrics_page import page
 from deployments.api.request_metrics import collect_requests
@@ -53,6 +54,7 @@ class ClusterReport:
         ingresses: Peer | None = None,
     ) -> None:
         self.head = LastAnswer(self._ask_head, unknown=Known())
+        self._database_error = LastAnswer[str | None](self._ask_database, unknown=None)
         self._args = args
         self._loaded = loaded
         self._storage = storage
@@ -64,6 +66,19 @@ class ClusterReport:
     def states(self, known: Known) -> dict[str, str]:
         """Return the status of each application, also of those that Serve lacks."""
         return {**dict.fromkeys(self._loaded.names, ABSENT), **known.survey.applications}
+
+    async def check_database(self) -> dict[str, str]:
+        """Return the fields that replace those of `/readyz` if the database was removed or replaced."""
+        error = await self._database_error.get()
+        return {} if error is None else {"status": "failed", "error": error}
+
+    def _ask_database(self) -> str | None:
+        with suppress(DatabaseUnavailableError):  # an outage passes by itself, and no other ingress would do better
+            try:
+                self._storage.database.check_identity()
+            except DatabaseReplacedError as error:
+                return error.message
+        return None
 
     async def graph(self) -> Graph:
         known, activities, flow = await asyncio.gather(

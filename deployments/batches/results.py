@@ -104,6 +104,7 @@ def _write_files(batch: Batch, storage: Storage, must_be_checked: bool) -> dict[
         for kind, content in written.items():
             if counts[kind]:
                 files[kind] = NewFile(new_file_id(), batch.tenant, f"{batch.id}_{kind}.jsonl", OUTPUT, content.tell(), counts[kind])
+                storage.leftovers.note([batch_file_key(files[kind].id)])
                 content.seek(0)
                 storage.artifacts.put(batch_file_key(files[kind].id), content)
     return files

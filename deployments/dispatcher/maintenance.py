@@ -84,11 +84,14 @@ class Maintenance:
         await in_store_thread(self._eraser.clear, seconds=None)
 
     def _sweep(self) -> None:
+        self._storage.database.check_identity()
         self._eraser.sweep(max_bytes=self._args.cache.max_bytes)  # first: on a full disk it makes room for the others' writes
         self._storage.database.run_deletion(self._storage.outbox.purge, DELIVERIES_KEPT_SECONDS)
         self._storage.database.run_deletion(self._storage.ended.purge, self._args.analytics.kept_days)
         self._storage.database.run_deletion(self._storage.acts.purge, self._args.analytics.kept_days)
         self.empty_database_log()
+        if (backups := self._storage.database.backups) is not None:
+            backups.sweep()
         return_freed_memory()  # or each thread's arena of malloc would keep the most that it has ever held
 
     def empty_database_log(self) -> None:

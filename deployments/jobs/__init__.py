@@ -15,6 +15,7 @@
     oversight.py    list all tenants' jobs, and pause the queue; selection.py: an operator's filters
     bulk.py         cancel or retry many jobs; retrying.py: requeue ended ones; acts.py: the log of that
     traces.py       find and remove the rows of a tenant or its end users, for an erasure
+    leftovers.py    the places where a crash may have left files
     tables.py       all tables; database.py: SQLite or PostgreSQL, and migrations
 
 Plain SQL without a broker. Everything here blocks: call it in a thread.

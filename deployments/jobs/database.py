@@ -11,20 +11,22 @@ from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
-from sqlalchemy import URL, Column, Connection, CursorResult, Engine, Executable, Table
+from sqlalchemy import URL, Column, Connection, CursorResult, Engine, Executable, Table, event, select
 from sqlalchemy.dialects import postgresql, sqlite
 from sqlalchemy.exc import DBAPIError
 
-from aiprod_components.errors import ConfigError, DatabaseAwayError, DatabaseUnavailableError, StorageFullError
+from aiprod_components.errors import ConfigError, DatabaseAwayError, DatabaseReplacedError, DatabaseUnavailableError, StorageFullError
 from deployments.disks import WAY_OUT
-from deployments.jobs.database_errors import first_line, is_away, is_full, is_outage
+from deployments.jobs.database_errors import REPLACED, first_line, is_away, is_dropped, is_full, is_outage, lacks_table, redact_values
 from deployments.jobs.database_url import parse_url, show_url
-from deployments.jobs.migrations import migrate
+from deployments.jobs.migrations import create_tables, list_revisions, migrate, read_revision
 from deployments.jobs.pool import CONNECTIONS
 from deployments.jobs.postgresql_engine import make_postgresql_engine
+from deployments.jobs.sqlite_backups import SqliteBackups
 from deployments.jobs.sqlite_engine import BUSY_SECONDS, make_sqlite_engine
 from deployments.jobs.sqlite_space import SqliteSpace
 from deployments.jobs.sqlite_writers import WriterQueue
+from deployments.jobs.tables import database_identity
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
@@ -37,20 +39,28 @@ FULL = f"the disk of the server's job database is full; {WAY_OUT}"
 UNREACHABLE = "the job database cannot be reached or is too busy; try again in a few seconds"
 # By `time.monotonic`. A caller who was told that the database is away must be able to rely on it that nothing was written.
 COMMIT_BY = ContextVar("commit_by", default=math.inf)
+IDENTITY = select(database_identity.c.name)
 _migrating = threading.Lock()  # alembic has the current migration in a global variable
 
 
 class Database:
-    """Transactions on one database. Only SQLite has a `space`: a server's disk cannot be seen from here."""
+    """Transactions on one database. Only SQLite has a `space` and `backups`: a server's disk cannot be seen from here.
+
+    `identity` is the one that a server has started with. A database that `is_outdated` awaits its migration, and is only read.
+    """
 
     def __init__(self, engine: Engine) -> None:
         self.engine = engine
+        self.name = show_url(engine.url)
+        self.identity: str | None = None
+        self.is_outdated = False
         self._writers = {lasts: engine.execution_options(writes=True, lasts=lasts) for lasts in (True, False)}
         self._open = threading.local()
         self.notifies: bool = engine.get_execution_options().get("notifies", False)
         self._connections = threading.Semaphore(engine.get_execution_options().get("connections", CONNECTIONS))
         self._logged_at = -math.inf
         self.space = SqliteSpace(Path(str(engine.url.database))) if engine.name == "sqlite" else None
+        self.backups = SqliteBackups(Path(str(engine.url.database))) if engine.name == "sqlite" else None
         self.writer_queue = WriterQueue() if engine.name == "sqlite" else None
 
     @contextmanager
@@ -77,6 +87,8 @@ class Database:
         if (outer := getattr(self._open, "connection", None)) is not None:
             yield outer
             return
+        if self.is_outdated:
+            raise self._refuse_outdated()
         after_commit: list[Callable[[], None]] = []
         with self._turn_to_write(), self._transaction(self._writers[lasts]) as connection:
             self._open.connection = connection
@@ -106,6 +118,15 @@ class Database:
             return delete(*arguments)
         return self.space.run_with_spare(partial(delete, *arguments))
 
+    def read_identity(self) -> str | None:
+        with self.read() as connection:
+            return connection.scalar(IDENTITY)
+
+    def check_identity(self) -> None:
+        """Raise DatabaseReplacedError if this is not the database that the server has started with. Call it before accepting work."""
+        if self.identity is not None and self.read_identity() != self.identity:
+            raise DatabaseReplacedError(REPLACED)
+
     def close(self) -> None:
         self.engine.dispose()
 
@@ -126,55 +147,109 @@ class Database:
         try:
             with engine.begin() as connection:
                 yield connection
+        except DatabaseReplacedError:
+            self._log_trouble("the job database was removed or replaced", self.name)
+            raise
         except DBAPIError as error:
+            if self.is_outdated and lacks_table(error):
+                raise self._refuse_outdated() from error
+            if self.identity is not None and (lacks_table(error) or is_dropped(error)):
+                self._log_trouble("the job database was removed or replaced", first_line(error))
+                raise DatabaseReplacedError(REPLACED) from error
             if is_full(error, self.space):
-                self._log_trouble("the disk of the job database is full", error)
+                self._log_trouble("the disk of the job database is full", first_line(error))
                 if self.space is not None:
                     self.space.recover()
                 raise StorageFullError(FULL) from error
             if is_outage(error):
-                self._log_trouble("the job database cannot be used", error)
+                self._log_trouble("the job database cannot be used", first_line(error))
                 raise DatabaseUnavailableError(UNREACHABLE) from error
             raise
         finally:
             self._connections.release()
 
-    def _log_trouble(self, trouble: str, error: DBAPIError) -> None:
+    def _refuse_outdated(self) -> ConfigError:
+        return ConfigError(
+            f"the job database {self.name} is of an older release, and only a server migrates it; "
+            "start this release's server once, or run this command with the release that serves"
+        )
+
+    def _log_trouble(self, trouble: str, reason: str) -> None:
         """Log the reason that clients are not told, such as a password that has expired."""
         if time.monotonic() - self._logged_at >= LOG_SECONDS:
             self._logged_at = time.monotonic()
-            log.warning("%s: %s", trouble, first_line(error))
+            log.warning("%s: %s", trouble, reason)
 
 
 def open_database(url: str) -> Database:
-    """Open a database and migrate its tables. Processes that start together do this one after the other.
+    """Open a database for a server, and migrate its tables. Processes that start together do this one after the other.
 
     `sqlite:///jobs.db` is a file in the current folder, `postgresql://user@host/name` a server. Raises ConfigError.
     """
+    with _opening(url) as database, _migrating:
+        # A server must start on a full disk too, or nobody could delete anything.
+        database.run_deletion(_migrate, database)
+    if database.space is not None:
+        database.space.keep_spare()
+    return database
+
+
+def find_database(url: str) -> Database | None:
+    """Open a database as it is, or return None if there is none yet. Raises ConfigError."""
+    parsed = parse_url(url)
+    if parsed.get_backend_name() == "sqlite" and _is_missing(Path(str(parsed.database))):
+        return None
+    with _opening(url) as database, _migrating, database.engine.begin() as connection:
+        revision = read_revision(connection, shown=database.name)
+    if revision is None:
+        database.close()
+        return None
+    database.is_outdated = revision != list_revisions()[0]
+    return database
+
+
+def find_or_create_database(url: str) -> Database:
+    """Open a database as it is, or create it if there is none yet. Raises ConfigError."""
+    while (found := find_database(url)) is None:
+        with _opening(url) as database, _migrating:
+            create_tables(database.engine.execution_options(writes=True), shown=database.name)
+        database.close()
+    return found
+
+
+def _is_missing(file: Path) -> bool:
+    try:
+        file.stat()
+    except OSError as error:  # another user's folder may well have a database
+        return isinstance(error, FileNotFoundError)
+    return False
+
+
+@contextmanager
+def _opening(url: str) -> Iterator[Database]:
+    """Give a database that stays open unless the block fails, and turn the block's errors into ConfigError."""
     parsed = parse_url(url)
     shown = show_url(parsed)
     with ExitStack() as undo:
         try:
             engine = BACKENDS[parsed.get_backend_name()](parsed, _to_json)
             undo.callback(engine.dispose)
+            event.listen(engine, "handle_error", redact_values)
             database = Database(engine)
-            with _migrating:
-                # A server must start on a full disk too, or nobody could delete anything.
-                database.run_deletion(_migrate, database, shown)
+            database.name = shown  # without the options that the engine has added
+            yield database
         except StorageFullError as error:
             raise ConfigError(f"the disk of the job database {shown} is full; free some space on it") from error
         except DBAPIError as error:
             kind = DatabaseAwayError if is_away(error) else ConfigError
             raise kind(f"the job database {shown} cannot be used: {first_line(error)}") from error
         undo.pop_all()
-    if database.space is not None:
-        database.space.keep_spare()
-    return database
 
 
-def _migrate(database: Database, shown: str) -> None:
+def _migrate(database: Database) -> None:
+    copy = None if database.backups is None else database.backups.make
     try:
-        migrate(database.engine.execution_options(writes=True), shown=shown)
+        migrate(database.engine.execution_options(writes=True), shown=database.name, before=copy)
     except DBAPIError as error:
         if is_full(error, database.space):
             raise StorageFullError(FULL) from error

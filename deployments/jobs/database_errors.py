@@ -7,10 +7,15 @@ and a read-only PostgreSQL gives an InternalError.
 import re
 import sqlite3
 
+from sqlalchemy.engine import ExceptionContext
 from sqlalchemy.exc import DBAPIError, InterfaceError, OperationalError
 
 from deployments.jobs.sqlite_space import SqliteSpace
 
+REPLACED = (
+    "the job database was removed or replaced while the server was running, so no job is accepted; "
+    "the server's operator must put the database in its place, and restart the server"
+)
 POSTGRESQL_FULL = "53100"
 # Codes, and classes of codes by their first two characters.
 POSTGRESQL_OUTAGES = (
@@ -32,6 +37,11 @@ POSTGRESQL_NOT_YET = re.compile(r"the database system is|too many|connection slo
 SQLITE_LOCKS = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE_PROTOCOL)
 SQLITE_DISK_FAULTS = (sqlite3.SQLITE_IOERR, sqlite3.SQLITE_CANTOPEN)
 SQLITE_OUTAGES = (*SQLITE_LOCKS, *SQLITE_DISK_FAULTS, sqlite3.SQLITE_READONLY)
+POSTGRESQL_MISSING = ("42P01", "42703")  # a table; a column
+SQLITE_MISSING = re.compile("no such (table|column)")
+POSTGRESQL_DROPPED = re.compile(r'database ".*" does not exist')
+POSTGRESQL_QUOTING = ("22", "P0")  # an invalid value; a trigger's own words
+SQLITE_QUOTING = " with text "  # follows the name of a column that cannot be decoded
 
 
 def is_full(error: DBAPIError, space: SqliteSpace | None) -> bool:
@@ -60,6 +70,35 @@ def is_away(error: DBAPIError) -> bool:
     said = str(error.orig)
     is_refused = POSTGRESQL_REFUSALS.search(said) and not POSTGRESQL_NOT_YET.search(said)
     return is_outage(error) and not is_refused
+
+
+def lacks_table(error: DBAPIError) -> bool:
+    """Return whether a statement names a table or a column that the database does not have."""
+    if isinstance(error.orig, sqlite3.Error):
+        return SQLITE_MISSING.match(str(error.orig)) is not None
+    return getattr(error.orig, "sqlstate", None) in POSTGRESQL_MISSING
+
+
+def is_dropped(error: DBAPIError) -> bool:
+    """Return whether PostgreSQL has refused a connection because it has no such database."""
+    return error.statement is None and POSTGRESQL_DROPPED.search(str(error.orig)) is not None
+
+
+def redact_values(context: ExceptionContext) -> None:
+    """Take the values of rows out of a driver's error, which is logged with its causes. They may be prompts."""
+    error = context.original_exception
+    said = str(error)
+    if isinstance(error, sqlite3.Error):
+        redacted = said.partition(SQLITE_QUOTING)[0]
+    elif (state := getattr(error, "sqlstate", None)) is not None:
+        # The further lines are DETAIL and CONTEXT, which quote rows and parameters.
+        redacted = f"SQLSTATE {state}" if state.startswith(POSTGRESQL_QUOTING) else said.partition("\n")[0]
+    else:
+        return
+    if redacted != said:
+        error.args = (redacted,)
+        if (wrapped := context.sqlalchemy_exception) is not None:
+            wrapped.args = (f"({type(error).__module__}.{type(error).__name__}) {redacted}",)
 
 
 def sqlite_code(error: BaseException | None) -> int:

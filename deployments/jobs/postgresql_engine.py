@@ -87,7 +87,7 @@ def _pooled_engine(url: URL, own_options: str, to_json: Callable[[Any], str]) ->
 def _create(url: URL, options: str, to_json: Callable[[Any], str], **more: Any) -> Engine:
     if options:
         url = url.update_query_dict({"options": options})
-    return create_engine(url, isolation_level="READ COMMITTED", pool_pre_ping=True, json_serializer=to_json, **more)
+    return create_engine(url, isolation_level="READ COMMITTED", pool_pre_ping=True, json_serializer=to_json, hide_parameters=True, **more)
 
 
 def _is_direct(engine: Engine) -> bool:

@@ -12,9 +12,11 @@ from typing import Any
 from sqlalchemy import URL, Connection, Engine, create_engine, event
 
 from aiprod_components.errors import ConfigError
+from aiprod_components.private_files import make_private, make_private_folder
 from deployments.disks import measure_space
 from deployments.jobs.database_errors import SQLITE_LOCKS, sqlite_code
 from deployments.jobs.pool import POOL
+from deployments.jobs.sqlite_files import OpenFiles
 from deployments.jobs.sqlite_writers import Turnstile
 from deployments.telemetry.logs import logger
 
@@ -38,12 +40,14 @@ def make_sqlite_engine(url: URL, to_json: Callable[[Any], str]) -> Engine:
         raise ConfigError(f"SQLite {sqlite3.sqlite_version} is older than 3.35; use a newer Python, or PostgreSQL as the job database")
     file = Path(str(url.database))
     try:
-        file.parent.mkdir(parents=True, exist_ok=True)
+        make_private_folder(file.parent)
         # Closing a file ends all locks that this process has on it, also SQLite's: another process would then delete the log.
         if not (file.is_file() and os.access(file, os.R_OK | os.W_OK)):
             os.close(os.open(file, os.O_CREAT | os.O_RDWR, mode=0o600))  # it contains prompts, which other users must not read
     except OSError as error:
         raise ConfigError(f"the job database {file} cannot be written: {error.strerror}") from error
+    for suffix in ("", "-wal", "-shm", "-turn", "-spare"):  # a backup that was restored has the rights of whoever copied it
+        make_private(Path(f"{file.resolve()}{suffix}"))
     if (kind := file_system(file)) is not None and NETWORK.match(kind):
         # SQLite cannot tell: its write-ahead log works here, until a process on another machine opens the file.
         log.warning(
@@ -54,9 +58,10 @@ def make_sqlite_engine(url: URL, to_json: Callable[[Any], str]) -> Engine:
         )
     # Without an isolation level the driver starts no transactions by itself; `_begin` does.
     options = {"isolation_level": None, "timeout": BUSY_SECONDS, "cached_statements": CACHED_STATEMENTS}
-    engine = create_engine(url, connect_args=options, json_serializer=to_json, **POOL)
+    engine = create_engine(url, connect_args=options, json_serializer=to_json, hide_parameters=True, **POOL)
     event.listen(engine, "connect", partial(_set_up, _log_pages(file)))
     event.listen(engine, "begin", partial(_begin, Turnstile(file)))
+    OpenFiles(file).watch(engine)
     return engine
 
 

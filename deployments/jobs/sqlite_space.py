@@ -96,7 +96,7 @@ class SqliteSpace:
         """
         fault = None
         try:
-            with closing(sqlite3.connect(self._file, timeout=REWRITE_SECONDS)) as connection, Turnstile(self._file).passing():
+            with closing(connect(self._file, seconds=REWRITE_SECONDS)) as connection, Turnstile(self._file).passing():
                 connection.execute("VACUUM")
         except sqlite3.OperationalError as error:
             fault = str(error)
@@ -163,7 +163,7 @@ class SqliteSpace:
     def _ask(self, statement: str, *, seconds: float = WAIT_SECONDS) -> int | None:
         """Run a statement outside any transaction. Return its first value, or None if it fails."""
         try:
-            with closing(sqlite3.connect(self._file, timeout=seconds)) as connection:
+            with closing(connect(self._file, seconds=seconds)) as connection:
                 return connection.execute(statement).fetchone()[0]
         except sqlite3.OperationalError:
             return None
@@ -179,6 +179,11 @@ class SqliteSpace:
                     spare = os.open(self._spare, os.O_CREAT | os.O_WRONLY | os.O_APPEND, mode=0o600)
                     held.callback(os.close, spare)
             yield spare if spare is not None and _lock(spare, seconds=seconds) else None
+
+
+def connect(file: Path, *, seconds: float) -> sqlite3.Connection:
+    """Open a database outside the pool. One that was removed is not created anew."""
+    return sqlite3.connect(f"{file.as_uri()}?mode=rw", timeout=seconds, uri=True)
 
 
 def _shrink(descriptor: int, *, by: int, keeping: int) -> bool:

@@ -125,6 +125,11 @@ class JobStore:
             rows = [row for some in _pages(ids) for row in connection.execute(STATUSES, {"ids": some})]
         return {row.id for row in rows if row.status in LIVE}
 
+    def missing_among(self, ids: Collection[str]) -> set[str]:
+        """Return those of the ids that no job has."""
+        with self._database.read() as connection:
+            return set(ids) - {row.id for some in _pages(ids) for row in connection.execute(STATUSES, {"ids": some})}
+
     def ended_among(self, tenant: str, ids: Collection[str], limit: int) -> tuple[list[Job], set[str]]:
         """Return the `limit` jobs with these ids that ended first, and all of the ids that are the tenant's."""
         # With the tenant in the query, a database may walk all of its jobs instead of the primary key.

@@ -388,3 +388,20 @@ operator_acts = Table(
     Column("changed", JSON, nullable=False),
 )
 Index(None, operator_acts.c.created_at, operator_acts.c.id)
+
+# One row, from the first start of a server on. The artifact store has the same name: `storage/pairing.py`.
+database_identity = Table(
+    "database_identity",
+    metadata,
+    Column("id", Integer, primary_key=True, autoincrement=False),
+    Column("name", Words, nullable=False),
+)
+
+# `leftovers.py` explains the rows.
+leftovers = Table(
+    "leftovers",
+    metadata,
+    Column("location", Words, primary_key=True),
+    Column("noted_at", Real, nullable=False),
+)
+Index(None, leftovers.c.noted_at)

@@ -11,7 +11,7 @@ from sqlalchemy import Text, cast, delete, select, update
 from deployments.jobs.clock import Clock
 from deployments.jobs.database import Database
 from deployments.jobs.files import FILE, File
-from deployments.jobs.records import COMPLETED, EXTENDED_FROM, FINISHED_FROM
+from deployments.jobs.records import EXTENDED_FROM, FINISHED_FROM
 from deployments.jobs.tables import (
     accounts,
     api_keys,
@@ -93,12 +93,6 @@ class Traces:
         own = select(outbox.c.id, outbox.c.payload).where(outbox.c.tenant == self._tenant)
         with self._database.read() as connection:
             return {event: payload["data"]["id"] for event, payload in connection.execute(own)}
-
-    def read_newest_videos(self, limit: int) -> list[str]:
-        """Return where the newest videos of any tenant are in the artifact store."""
-        newest = select(jobs.c.output).where(jobs.c.status == COMPLETED).order_by(jobs.c.created_at.desc())
-        with self._database.read() as connection:
-            return [output["prefix"] for output in connection.scalars(newest.limit(limit)) if "prefix" in (output or {})]
 
     def revoke_keys(self) -> None:
         valid = update(api_keys).where(api_keys.c.tenant == self._tenant, api_keys.c.revoked_at.is_(None))

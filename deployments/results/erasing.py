@@ -1,14 +1,15 @@
-"""Remove jobs with all that only they own, results beyond the cache's size, and files without an owner."""
+"""Remove jobs with all that only they own, results beyond the cache's size, and the files that a crash has left."""
 
+import math
 import secrets
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 
 from aiprod_components.errors import StorageFullError
 from deployments.failures import Failure, failure_of
 from deployments.jobs.pages import purge_cursors
-from deployments.results.index import STEPS, ResultIndex
-from deployments.storage.artifacts import BATCH_FILES, batch_file_key, job_folder
+from deployments.results.index import STEPS, Key, ResultIndex
+from deployments.storage.artifacts import BATCH_FILES, JOB_ID, batch_file_key, job_folder, step_key
 from deployments.storage.stores import Storage
 from deployments.telemetry.logs import logger
 
@@ -18,6 +19,7 @@ AT_ONCE = 200  # rows of one transaction
 JOBS_AT_ONCE = 20  # a long video has hundreds of results
 SWEPT_AT_ONCE = 60  # jobs that one sweep takes from the others
 FOLDERS_AT_ONCE = 10_000  # of videos, that one clearing looks at
+LEFTOVER_SECONDS = 3600.0  # after which a file has got its row, and a stage has stopped writing for a deleted job
 
 
 class Eraser:
@@ -26,8 +28,7 @@ class Eraser:
     def __init__(self, storage: Storage) -> None:
         self._storage = storage
         self._index = ResultIndex(storage.database)
-        self._loose: set[str] = set()
-        self._loose_videos: set[str] = set()
+        self._cleared_at = -math.inf
         self._last_video = f"video_{secrets.token_hex(16)}"  # each dispatcher begins at another place
 
     def erase(self, ids: Sequence[str]) -> bool:
@@ -96,16 +97,23 @@ class Eraser:
         """Remove old batches, expired files, and what has no owner: a process died between a file and its row, or a report was lost."""
         storage = self._storage
         artifacts = storage.artifacts
-        videos = self._next_videos()
+        videos = filter(JOB_ID.fullmatch, self._next_videos())
         artifacts.delete_abandoned([*map(job_folder, videos), STEPS, BATCH_FILES])
         storage.database.run_deletion(purge_cursors, storage.database)
         storage.database.run_deletion(storage.batches.purge)
-        artifacts.delete(*map(batch_file_key, storage.database.run_deletion(storage.files.purge)))
+        artifacts.delete(*storage.database.run_deletion(self._purge_files))
         while gone := self._index.gone_owners(JOBS_AT_ONCE):
             self.erase(gone)
         while ownerless := storage.database.run_deletion(self._index.drop_ownerless, AT_ONCE):
             artifacts.delete(*ownerless)
-        self._clear_loose(videos)
+        self._clear_leftovers()
+
+    def _purge_files(self) -> list[str]:
+        """Delete the rows of expired files, and return their keys."""
+        with self._storage.database.write():
+            keys = list(map(batch_file_key, self._storage.files.purge()))
+            self._storage.leftovers.note(keys)
+        return keys
 
     def _next_videos(self) -> list[str]:
         """Return the videos after those of the last clearing. After the last one it begins with the first again."""
@@ -117,20 +125,34 @@ class Eraser:
             self._last_video = videos[-1]
         return videos
 
-    def _clear_loose(self, videos: Sequence[str]) -> None:
-        """Remove what no row names, and none did at the last look: an upload is there a moment before its job."""
+    def _clear_leftovers(self) -> None:
+        """Remove the files without a row at the places that were noted before the last clearing, or long ago."""
         storage = self._storage
-        artifacts = storage.artifacts
-        gone = _among([*self._loose_videos, *videos], lambda ids: storage.jobs.changed(dict.fromkeys(ids, 0)).gone)
-        file_ids = [key.rpartition("/")[2] for key in artifacts.keys_under(BATCH_FILES)]
-        files = set(map(batch_file_key, _among(file_ids, storage.files.unnamed)))
-        files |= _among(artifacts.keys_under(STEPS), self._index.loose)
-        artifacts.delete_under(*map(job_folder, gone & self._loose_videos))
-        artifacts.delete(*(files & self._loose))
-        self._loose = files - self._loose
-        self._loose_videos = gone - self._loose_videos
+        leftovers = storage.leftovers
+        steps = set(storage.artifacts.keys_under(STEPS))
+        until = max(self._cleared_at, leftovers.read_clock() - LEFTOVER_SECONDS)
+        while due := leftovers.read_due(until, AT_ONCE):
+            self._delete_unnamed(due, steps)
+            storage.database.run_deletion(leftovers.forget, due, until)
+        abandoned = [step_key(*Key.of_file(file)) for file in select_in_groups(steps, self._index.abandoned)]
+        storage.database.run_deletion(leftovers.note, set(abandoned) - select_in_groups(abandoned, leftovers.find))
+        self._cleared_at = leftovers.read_clock()
+
+    def _delete_unnamed(self, locations: Sequence[str], steps: set[str]) -> None:
+        """Delete what no row names at noted places, and take it out of the stored `steps`."""
+        storage = self._storage
+        job_of = {location: location.split("/")[1] for location in locations if location.startswith("videos/")}
+        gone = storage.jobs.missing_among(job_of.values())
+        storage.artifacts.delete_under(*(prefix for prefix, job in job_of.items() if job in gone))
+        file_ids = [location.rpartition("/")[2] for location in locations if location.startswith(BATCH_FILES)]
+        storage.artifacts.delete(*map(batch_file_key, storage.files.unnamed(file_ids)))
+        results = {file for location in locations if location.startswith(STEPS) for file in Key.of_file(location).files}
+        loose = self._index.loose(results & steps)
+        storage.artifacts.delete(*loose)
+        steps -= loose
 
 
-def _among(names: Sequence[str], unowned: Callable[[Sequence[str]], set[str]]) -> set[str]:
-    """Return the names that nobody owns. Asks the database about AT_ONCE names at a time."""
-    return {name for start in range(0, len(names), AT_ONCE) for name in unowned(names[start : start + AT_ONCE])}
+def select_in_groups(names: Iterable[str], choose: Callable[[Sequence[str]], set[str]]) -> set[str]:
+    """Return the names that a query chooses. Asks the database about AT_ONCE names at a time."""
+    every = list(names)
+    return {name for start in range(0, len(every), AT_ONCE) for name in choose(every[start : start + AT_ONCE])}

@@ -17,6 +17,7 @@ from sqlalchemy import ColumnElement, Connection, and_, bindparam, delete, exist
 
 from deployments.jobs.clock import Clock
 from deployments.jobs.database import Database, Upsert
+from deployments.jobs.leftovers import Leftovers
 from deployments.jobs.records import Claim
 from deployments.jobs.tables import cached_bytes, jobs, kept_steps, owns_result
 from deployments.jobs.tables import result_owners as owners
@@ -105,7 +106,8 @@ IS_HELD = select(exists().where(_of_key, _holds))
 DISOWN_ENDED = delete(owners).where(_of_key, ~_holds)
 STOP_BEQUEATHING = update(owners).where(_of_key, ~_is_live).values(attempt=0)
 DISINHERIT = update(owners).where(_of_key, owners.c.role == Role.INHERITED).values(role=Role.USED)
-DISOWN = delete(owners).where(_of_jobs)
+DISOWN = delete(owners).where(_of_jobs).returning(*_owned_key)
+HAS_OWNER = select(exists().where(_of_key))
 
 
 class ResultIndex:
@@ -113,6 +115,7 @@ class ResultIndex:
 
     def __init__(self, database: Database) -> None:
         self._database = database
+        self._leftovers = Leftovers(database)
 
     def own(self, claim: Claim, roles: Mapping[Key, Role]) -> dict[Key, Kept]:
         """Make a job an owner of results. Return all of its results that exist, those of earlier attempts too."""
@@ -153,7 +156,7 @@ class ResultIndex:
         """Drop the rows of results whose files are gone or damaged."""
         with self._database.write(lasts=False) as connection:
             connection.execute(DROP, {"locations": list(locations)})
-            _disown_ended(connection, locations)
+            self._disown_ended(connection, locations)
 
     def release(self, ids: Collection[str]) -> None:
         """Note that jobs are being deleted.
@@ -173,9 +176,10 @@ class ResultIndex:
         return [file for key in keys if key.scope not in ids for file in key.files]
 
     def disown(self, ids: Collection[str]) -> None:
-        """Forget what jobs have owned, once their files are deleted."""
+        """Forget what jobs have owned, once their files are deleted. Their stages may still write some."""
         with self._database.write(lasts=False) as connection:
-            connection.execute(DISOWN, {"jobs": list(ids)})
+            keys = [Key(*row) for row in connection.execute(DISOWN, {"jobs": list(ids)})]
+            self._leftovers.note([*map(job_folder, ids), *(step_key(*key) for key in keys if key.scope not in ids)])
 
     def gone_owners(self, limit: int) -> list[str]:
         """Return owners whose jobs are gone: an older release has deleted them."""
@@ -209,7 +213,7 @@ class ResultIndex:
                     enough_bytes -= size
             # The condition again: a job may have found a result just before it was locked.
             dropped = list(connection.scalars(DROP.where(which).returning(kept_steps.c.location), {"locations": locations, **idle}))
-            _disown_ended(connection, dropped)
+            self._disown_ended(connection, dropped)
         return dropped
 
     def owned(self, keys: Collection[Key]) -> set[Key]:
@@ -223,11 +227,17 @@ class ResultIndex:
             indexed = set(connection.scalars(select(kept_steps.c.location).where(_at), {"locations": list(locations)}))
             return {file for file in set(locations) - indexed if not connection.scalar(IS_HELD, _name(Key.of_file(file)))}
 
+    def abandoned(self, locations: Collection[str]) -> set[str]:
+        """Return those loose files that an ended job owns: their reports were lost, or they are states of its samplers."""
+        loose = self.loose(locations)
+        with self._database.read() as connection:
+            return {file for file in loose if connection.scalar(HAS_OWNER, _name(Key.of_file(file)))}
 
-def _disown_ended(connection: Connection, dropped: Collection[str]) -> None:
-    """Take dropped results from their ended owners: one that is made again is not what their videos were made from."""
-    if keys := [Key.of_file(location) for location in dropped if location.startswith(STEPS)]:
-        connection.execute(DISOWN_ENDED, _named(keys))
+    def _disown_ended(self, connection: Connection, dropped: Collection[str]) -> None:
+        """Take dropped results from their ended owners: one that is made again is not what their videos were made from."""
+        if keys := [Key.of_file(location) for location in dropped if location.startswith(STEPS)]:
+            connection.execute(DISOWN_ENDED, _named(keys))
+            self._leftovers.note([step_key(*key) for key in keys])
 
 
 def _named(keys: Collection[Key]) -> list[dict[str, str]]:

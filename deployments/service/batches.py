@@ -71,6 +71,8 @@ class BatchService:
                 raise InvalidRequestError(f"file must be a medium of 1 to {MAX_BYTES} bytes, got {file.bytes}; send another", field="file")
             self._storage.files.check_room(tenant, file)
             self._storage.check_space(file.bytes)
+            self._storage.database.check_identity()
+            self._storage.leftovers.note([batch_file_key(file.id)])
             stored.seek(0)
             self._storage.artifacts.put(batch_file_key(file.id), stored)
         try:
@@ -97,9 +99,14 @@ class BatchService:
         return Content(name, key, media_type, stat.size, stat.etag, artifacts)
 
     async def delete_file(self, file_id: str, *, caller: Caller) -> DeletedFile:
-        await in_database_thread(self._storage.database.run_deletion, self._storage.files.delete, caller.tenant, file_id)
+        await in_database_thread(self._storage.database.run_deletion, self._delete_file_row, caller.tenant, file_id)
         await in_store_thread(self._storage.artifacts.delete, batch_file_key(file_id))
         return {"id": file_id, "object": "file", "deleted": True}
+
+    def _delete_file_row(self, tenant: str, file_id: str) -> None:
+        with self._storage.database.write():
+            self._storage.files.delete(tenant, file_id)
+            self._storage.leftovers.note([batch_file_key(file_id)])
 
     async def create(self, fields: Mapping[str, Any], *, caller: Caller, idempotency_key: str | None = None) -> Batch:
         asked = _validate(BatchFields, {name: value for name, value in fields.items() if value is not None})
@@ -115,6 +122,7 @@ class BatchService:
         store = self._storage.batches
         is_repeated = new.idempotency_key is not None and store.has_key(new.tenant, new.idempotency_key)
         if not is_repeated:
+            self._storage.database.check_identity()
             self._storage.check_space()
         return batch_object(store.create(new, key_id))
 

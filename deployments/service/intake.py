@@ -22,7 +22,7 @@ from deployments.service.reading.request_reader import PlannedRequest, RequestRe
 from deployments.service.reading.stored_media import read_stored_media
 from deployments.service.reading.uploads import LARGE_MEDIA
 from deployments.service.upload_room import CountBytes, UploadRoom
-from deployments.storage.artifacts import job_folder, upload_key
+from deployments.storage.artifacts import job_folder, upload_folder, upload_key
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
 
@@ -104,6 +104,7 @@ class Intake:
         prepared = PreparedJob(replace(job, **vars(origin)), tuple(uploads))
         if uploads:
             await in_store_thread(self._storage.check_space, sum(map(len, uploads.values())))
+            await in_writing_thread(self._storage.database, self._storage.leftovers.note, [upload_folder(job.id)])
         try:
             for key, data in uploads.items():
                 await in_store_thread(self._storage.artifacts.put, key, data)
@@ -119,6 +120,7 @@ class Intake:
         """
         source = prepared.job.source
         with self._storage.database.write():
+            self._storage.database.check_identity()
             job, replayed = self._storage.jobs.create(prepared.job)
             if source is not None and not replayed:
                 ResultIndex(self._storage.database).inherit(job.id, source=source)

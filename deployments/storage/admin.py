@@ -9,13 +9,22 @@ from aiprod_components.errors import ConfigError
 from aiprod_components.text_files import read_yaml
 from deployments.config.defaults import API_BUILDER
 from deployments.config.settings import ApiArgs
-from deployments.storage.stores import Storage, open_storage
+from deployments.storage.stores import Storage, find_or_create_storage, find_storage
 
 DATABASE = "AIPROD_ADMIN_DATABASE"  # set in containers, where the default config is not the server's
 
 
 def open_admin(config: Path) -> Storage:
-    """Open the storage of the config's API. Raises ConfigError."""
+    """Open the storage of the config's API, or create it. A database of an older release can only be read. Raises ConfigError."""
+    return find_or_create_storage(_storage_args(config))
+
+
+def find_admin(config: Path) -> Storage | None:
+    """Open the storage as `open_admin` does, or return None if it has no database yet."""
+    return find_storage(_storage_args(config))
+
+
+def _storage_args(config: Path) -> ApiArgs:
     args = _api_args(config)
     if args.database is None and args.data is None:
         args = args.model_copy(update={"database": os.environ.get(DATABASE) or None})
@@ -25,7 +34,7 @@ def open_admin(config: Path) -> Storage:
         lacking = "AIPROD_PEPPER" if args.database else DATABASE
         way_out = "run this in a pod with the label aiprod-api=yes"
         raise ConfigError(f"this pod has no {lacking}; {way_out}", field=lacking)
-    return open_storage(args)
+    return args
 
 
 def _api_args(config: Path) -> ApiArgs:

@@ -7,14 +7,16 @@
     steps/{scope}/{identity}        results of finished steps, those of drafts too; `deployments.results` knows their owners
     steps/{scope}/{identity}.state  how far a long step is, for a replica that goes on with it
     files/{file}                    the requests or the results of a batch
+    aiprod-database                 the identity of the job database that these files belong to
 
-A file appears whole or not at all, also in a folder.
+A file appears whole or not at all, also in a folder. The user may keep other files anywhere among these.
 """
 
 import errno
 import heapq
 import os
 import re
+import secrets
 import shutil
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
@@ -32,6 +34,7 @@ from obstore.exceptions import BaseError
 from obstore.store import LocalStore, ObjectStore
 
 from aiprod_components.errors import ConfigError, MissingArtifactError
+from aiprod_components.private_files import denied_bits, is_private, make_private, make_private_folder
 from deployments.disks import Space, measure_space
 from deployments.storage.buckets import LONG, Patience, open_bucket
 from deployments.storage.file_names import describe_name, with_extension
@@ -45,9 +48,31 @@ PARTS_AT_ONCE = 2  # of 5 MB: each has to arrive before the bucket counts as sil
 LINK_SECONDS = 600
 PROBE_BYTES = 1 << 20  # an empty file fits into a full store
 DELETES_AT_ONCE = 64
+CREATION_TRIES = 5
 UNFINISHED = re.compile(r"#\d+$")  # in a folder obstore writes KEY#1, and then renames it
 ABANDONED_SECONDS = 3600.0  # after which nobody writes to an unfinished file any more
 BATCH_FILES = "files"
+MARKER = "aiprod-database"
+JOB_ID = re.compile(r"video_[0-9a-f]{32}")
+# What any release has put directly into each folder.
+OWN_ENTRIES = {
+    "videos": JOB_ID,
+    "steps": re.compile(r"shared|tenant-[0-9a-f]{32}|video_[0-9a-f]{32}"),
+    BATCH_FILES: re.compile(r"file-[0-9a-f]{32}(#\d+)?"),
+}
+OWN_KEY = re.compile(
+    r"""
+    videos/[^/]+/ (
+        \d+/ (video | thumbnail | spritesheet | (checked-)?preview | try)
+        | (uploads | draft)/ [0-9a-z]+ (\.state)?
+        | (checked-)?stream/ \d+
+        | notes/ [^/]+
+    )
+    | steps/[^/]+/ [0-9a-f]{64} (\.paused)? (\.state)?
+    | files/file- [0-9a-f]{32}
+    """,
+    re.VERBOSE,
+)
 _syncing = ThreadPoolExecutor(32, "sync")
 _deleting = ThreadPoolExecutor(2 * DELETES_AT_ONCE, "delete")
 
@@ -76,8 +101,12 @@ def part_key(job: str, number: int, *, is_checked: bool) -> str:
     return f"videos/{job}/{'checked-stream' if is_checked else 'stream'}/{number}"
 
 
+def upload_folder(job: str) -> str:
+    return f"videos/{job}/uploads"
+
+
 def upload_key(job: str, digest: str) -> str:
-    return f"videos/{job}/uploads/{digest}"
+    return f"{upload_folder(job)}/{digest}"
 
 
 def note_key(job: str, step: str, retried_at: float | None = None) -> str:
@@ -119,9 +148,11 @@ class ArtifactStore:
         self._reserve_bytes = reserve_bytes
         self._folder = Path(url.removeprefix("file://")) if url.startswith("file://") else None
         self._linked: ObjectStore | None = None
+        self._is_open_to_others = False
         try:
             if self._folder is not None:
-                self._folder.mkdir(parents=True, exist_ok=True)
+                make_private_folder(self._folder)
+                self._is_open_to_others = not is_private(self._folder)
                 self._store: ObjectStore = LocalStore(self._folder, automatic_cleanup=True)
             else:
                 self._store = open_bucket(url, patience=patience)
@@ -139,10 +170,13 @@ class ArtifactStore:
                 if self._folder is None:
                     attributes: Any = None if media_type is None else _headers(key, media_type)
                     obstore.put(self._store, key, data, attributes=attributes, max_concurrency=PARTS_AT_ONCE)
+                    return
+                if self._is_open_to_others:
+                    _write_private(self._folder / key, data, mode=0o666 & ~denied_bits(self._folder))
                 else:
                     obstore.put(self._store, key, data)
-                    if is_lasting:
-                        sync(self._folder, key)
+                if is_lasting:
+                    sync(self._folder, key)
         except MissingArtifactError as error:  # a write misses the bucket, not the file
             raise refused(key, error) from error
 
@@ -153,6 +187,15 @@ class ArtifactStore:
         if self._folder is not None:
             with translate_errors(", ".join(files)):
                 sync(self._folder, *files)
+
+    def make_private(self) -> None:
+        """Take other users' rights from what an earlier release or a copy has put into a folder that they may enter."""
+        if self._folder is not None and self._is_open_to_others:
+            for name, own in OWN_ENTRIES.items():
+                with suppress(OSError):
+                    for entry in (self._folder / name).iterdir():
+                        if own.fullmatch(entry.name):
+                            make_private(entry)
 
     def measure_space(self) -> Space | None:
         """Return the space of the folder's disk. A bucket has none."""
@@ -199,6 +242,8 @@ class ArtifactStore:
     def copy(self, source: str, target: str) -> None:
         """Copy a file. Raises MissingArtifactError."""
         with translate_errors(source):
+            if self._folder is not None and self._is_open_to_others:
+                make_private(self._folder / source)  # the copy is a link to it
             obstore.copy(self._store, source, target)
             if self._folder is not None:
                 sync(self._folder, target)
@@ -219,19 +264,24 @@ class ArtifactStore:
             obstore.delete(self._store, key)
 
     def delete_under(self, *prefixes: str) -> None:
-        self.delete(*chain.from_iterable(self._ask_each(self.keys_under, prefixes)))
-        if self._folder is not None:  # unfinished files and empty folders are not listed
-            for prefix in prefixes:
-                shutil.rmtree(f"{self._folder}/{prefix}", ignore_errors=True)
-
-    def delete_abandoned(self, prefixes: Iterable[str] = ("videos", "steps", BATCH_FILES)) -> None:
-        """Delete the unfinished files of killed processes under some prefixes. In a bucket, a lifecycle rule does this."""
+        """Delete the files under some prefixes that have names of ours."""
+        self.delete(*filter(OWN_KEY.fullmatch, chain.from_iterable(self._ask_each(self.keys_under, prefixes))))
         if self._folder is None:
             return
-        for prefix in prefixes:
-            for folder, _, names in os.walk(self._folder / prefix):
-                for name in filter(UNFINISHED.search, names):
-                    _delete_if_abandoned(Path(folder, name))
+        for prefix in prefixes:  # unfinished files and empty folders are not listed
+            for file in _find_unfinished(self._folder, prefix):
+                with suppress(OSError):
+                    file.unlink()
+            for folder, _, _ in os.walk(self._folder / prefix, topdown=False):
+                with suppress(OSError):  # it is not empty
+                    Path(folder).rmdir()
+
+    def delete_abandoned(self, prefixes: Iterable[str]) -> None:
+        """Delete the unfinished files of killed processes under some prefixes. In a bucket, a lifecycle rule does this."""
+        if self._folder is not None:
+            for prefix in prefixes:
+                for file in _find_unfinished(self._folder, prefix):
+                    _delete_if_abandoned(file)
 
     def keys_under(self, prefix: str) -> list[str]:
         with translate_errors(prefix):
@@ -276,6 +326,48 @@ class ArtifactStore:
         """Return the web origin of links, for the browser's content policy; None without links."""
         link = self.link("any")
         return None if link is None else "://".join(urlsplit(link)[:2])
+
+
+def has_only_artifacts(folder: Path) -> bool:
+    """Return whether nothing of the user's is in a store's folder, or directly in those below it."""
+    try:
+        names = {entry.name for entry in folder.iterdir()} - {MARKER}
+        entries = (entry for name in names for entry in (folder / name).iterdir())
+        return names <= OWN_ENTRIES.keys() and all(OWN_ENTRIES[entry.parent.name].fullmatch(entry.name) for entry in entries)
+    except OSError:
+        return False
+
+
+def _write_private(file: Path, data: bytes | memoryview | IO[bytes], *, mode: int) -> None:
+    """Write a file as obstore does, which cannot choose its mode."""
+    unfinished = Path(f"{file}#{secrets.randbits(48)}")
+    try:
+        with os.fdopen(_create(unfinished, mode=mode), "wb") as written:
+            if isinstance(data, bytes | memoryview):
+                written.write(data)
+            else:
+                shutil.copyfileobj(data, written, CHUNK_BYTES)
+        unfinished.replace(file)
+    except OSError:
+        with suppress(OSError):
+            unfinished.unlink()
+        raise
+
+
+def _create(file: Path, *, mode: int) -> int:
+    """Return the descriptor of a new file. A deletion beside it may remove its empty folders at any moment."""
+    for _ in range(CREATION_TRIES - 1):
+        with suppress(FileNotFoundError):
+            return os.open(file, os.O_CREAT | os.O_EXCL | os.O_WRONLY, mode)
+        with suppress(FileNotFoundError, FileExistsError):
+            file.parent.mkdir(parents=True, exist_ok=True)
+    return os.open(file, os.O_CREAT | os.O_EXCL | os.O_WRONLY, mode)
+
+
+def _find_unfinished(root: Path, prefix: str) -> list[Path]:
+    """Return the files under a prefix that a writer of ours has begun."""
+    files = (Path(folder, name) for folder, _, names in os.walk(root / prefix) for name in filter(UNFINISHED.search, names))
+    return [file for file in files if OWN_KEY.fullmatch(UNFINISHED.sub("", file.relative_to(root).as_posix()))]
 
 
 def _delete_if_abandoned(file: Path) -> None:

@@ -2,30 +2,37 @@
 
 import os
 import secrets
+import shlex
+import stat
 import tempfile
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from aiprod_components.errors import ConfigError
+from aiprod_components.private_files import is_private, make_private, make_private_folder
 from deployments.config.settings import ApiArgs
 from deployments.disks import Space
 from deployments.jobs.acts import ActLog
 from deployments.jobs.analytics import EndedJobs
 from deployments.jobs.batches import BatchStore
-from deployments.jobs.database import Database, open_database
+from deployments.jobs.database import Database, find_database, find_or_create_database, open_database
 from deployments.jobs.files import FileStore
 from deployments.jobs.gauges import GaugeReader
 from deployments.jobs.keys import KeyStore, webhook_secret
+from deployments.jobs.leftovers import Leftovers
 from deployments.jobs.live import LiveJobs
 from deployments.jobs.outbox import Outbox
 from deployments.jobs.store import JobStore
 from deployments.jobs.tenants import TenantStore
-from deployments.storage.artifacts import ArtifactStore, sync
+from deployments.storage.artifacts import ArtifactStore, has_only_artifacts, sync
 from deployments.storage.buckets import BRIEF
-from deployments.storage.data_folder import data_errors
+from deployments.storage.data_folder import OWNER, data_errors
+from deployments.storage.pairing import Pairing
 
 PEPPER_BYTES = 32
+OWN_NAMES = ("artifacts", "loras", "pepper", OWNER)  # in a data folder, beside the database
+USUAL_MODE = 0o755  # of a folder that nobody has shared on purpose
 
 
 @dataclass(frozen=True)
@@ -43,6 +50,7 @@ class Storage:
     gauges: GaugeReader
     keys: KeyStore
     tenants: TenantStore
+    leftovers: Leftovers
     artifacts: ArtifactStore
     pepper: bytes
     reserve_bytes: int | None = None
@@ -58,22 +66,47 @@ class Storage:
 
     def check_space(self, upload_bytes: int = 0) -> None:
         """Raise StorageFullError if new work, with its uploads, would take from a disk's reserve."""
-        if self.database.space is not None:
-            self.database.space.keep_spare()
         for store, space in self.measure_disks().items():
             added = upload_bytes if store == "artifacts" else 0
             space.require(space.reserve + added, store=store)
+        if self.database.space is not None:  # only now, or it would take what accepted jobs need
+            self.database.space.keep_spare()
 
     def webhook_secret(self, tenant: str) -> str:
         return webhook_secret(self.pepper, tenant)
 
 
 def open_storage(args: ApiArgs) -> Storage:
-    """Open the stores that the arguments name, and create what is missing. Raises ConfigError."""
-    with data_errors(args.folder):
-        args.folder.mkdir(parents=True, exist_ok=True)
-        pepper = _pepper(args.folder)
+    """Open the stores for a server: create what is missing, migrate the database, and check that the artifacts are its own.
+
+    Raises ConfigError. At a first start it raises the artifact store's errors too.
+    """
+    pepper = _prepare_folder(args.folder)
     database = open_database(args.database_url)
+    try:
+        storage = _assemble(args, database, pepper)
+        command = f"AIPROD_DATA={shlex.quote(str(args.folder))} aiprod storage adopt"
+        Pairing(database, storage.artifacts).start(adopt_command=command)
+    except BaseException:
+        database.close()  # which removes SQLite's log, or that would damage a backup that is restored next
+        raise
+    storage.artifacts.make_private()
+    return storage
+
+
+def find_storage(args: ApiArgs) -> Storage | None:
+    """Open the stores without migrating the database, or return None if there is none yet. Raises ConfigError."""
+    database = find_database(args.database_url)
+    return None if database is None else _assemble(args, database, _prepare_folder(args.folder))
+
+
+def find_or_create_storage(args: ApiArgs) -> Storage:
+    """Open the stores without migrating the database, and create what is missing. Raises ConfigError."""
+    pepper = _prepare_folder(args.folder)
+    return _assemble(args, find_or_create_database(args.database_url), pepper)
+
+
+def _assemble(args: ApiArgs, database: Database, pepper: bytes) -> Storage:
     files = FileStore(database, max_bytes=args.queue.max_file_bytes)
     return Storage(
         database=database,
@@ -87,10 +120,34 @@ def open_storage(args: ApiArgs) -> Storage:
         gauges=GaugeReader(database),
         keys=KeyStore(database, pepper),
         tenants=TenantStore(database),
+        leftovers=Leftovers(database),
         artifacts=ArtifactStore(args.artifacts_url, patience=BRIEF, links=args.links, reserve_bytes=args.reserve_bytes),
         pepper=pepper,
         reserve_bytes=args.reserve_bytes,
     )
+
+
+def _prepare_folder(folder: Path) -> bytes:
+    """Create the data folder, keep what is ours in it from other users, and return the pepper."""
+    with data_errors(folder):
+        make_private_folder(folder)
+        artifacts = folder / "artifacts"
+        if artifacts.is_dir() and not is_private(artifacts) and has_only_artifacts(artifacts):  # as an earlier release has left it
+            make_private(artifacts)
+            if not _is_shared(folder):
+                make_private(folder)
+        for loras in {file.parent for file in folder.glob("loras/*/*@*.safetensors")}:
+            make_private(loras)
+        for name in ("pepper", OWNER):
+            make_private(folder / name)
+        return _pepper(folder)
+
+
+def _is_shared(folder: Path) -> bool:
+    """Return whether a data folder serves others too: it is a volume, has rights that somebody chose, or has other files."""
+    if folder.is_mount() or stat.S_IMODE(folder.stat().st_mode) != USUAL_MODE:
+        return True
+    return any(entry.name not in OWN_NAMES and not entry.name.startswith("jobs.sqlite") for entry in folder.iterdir())
 
 
 def check_shared_storage(args: ApiArgs, *, machines: int) -> None:

@@ -1,4 +1,6 @@
-"""Migrate the tables of the job database, with a transaction for each revision. Processes that start together take turns.
+"""Migrate the tables of the job database. Processes that start together take turns.
+
+PostgreSQL gets a transaction for each revision. SQLite gets one for all, so that its file is copied once, and as the older release left it.
 
 Each revision is a file in `versions`; a test compares them with `tables.py` and prints the difference. The server's older version works on
 meanwhile. So a revision either changes tables that are in use, which takes a moment, or fills new ones, which may take minutes. There are
@@ -6,6 +8,8 @@ no downgrades: restore a copy of the database instead.
 """
 
 import time
+from collections.abc import Callable
+from functools import cache
 from pathlib import Path
 
 from alembic import command
@@ -27,33 +31,17 @@ TRIES = 100
 IN_USE = ("55P03", "40P01")  # a lock was not to be had in time, or only by a deadlock
 
 
-def migrate(
-    engine: Engine | Connection | None = None,
-    *,
-    shown: str,
-    connection: Connection | None = None,
-) -> None:
+def migrate(engine: Engine, *, shown: str, before: Callable[[str], None] | None = None) -> None:
     """Create or change the tables. `shown` is the database's name in errors.
 
-    With a `connection` in the place of the engine, all revisions are applied in its transaction.
-    Raises ConfigError if a newer version of the server has changed them.
+    `before` is called with the revision that is about to be left, while no other process migrates.
+    Raises ConfigError if a newer version of the server has changed the tables.
     """
-    match engine or connection:
-        case Engine() as given:
-            _migrate_in_turns(given, shown=shown)
-        case Connection() as given:
-            while not _is_newest(given, shown=shown):
-                pass  # each call applies a revision
-        case None:
-            raise TypeError("migrate needs an engine or a connection")
-
-
-def _migrate_in_turns(engine: Engine, *, shown: str) -> None:
     tries = 1
     while True:
         try:
             with engine.begin() as connection:
-                if _is_newest(connection, shown=shown):
+                if _take_step(connection, shown=shown, before=before):
                     return
         except OperationalError as error:
             if getattr(error.orig, "sqlstate", None) not in IN_USE or tries == TRIES:
@@ -63,24 +51,55 @@ def _migrate_in_turns(engine: Engine, *, shown: str) -> None:
             time.sleep(PAUSE_SECONDS)
 
 
-def _is_newest(connection: Connection, *, shown: str) -> bool:
-    """Return whether there is nothing to do, or apply the next revision; to a new database all of them."""
+def create_tables(engine: Engine, *, shown: str) -> None:
+    """Create the tables of a new database, and leave any other as it is."""
+    with engine.begin() as connection:
+        _lock(connection)
+        if read_revision(connection, shown=shown) is None:
+            command.upgrade(_configure(connection), "head")
+
+
+def read_revision(connection: Connection, *, shown: str) -> str | None:
+    """Return the database's revision, or None if it has no tables. Raises ConfigError for that of a newer version."""
+    found = MigrationContext.configure(connection).get_current_revision()
+    if found is not None and found not in list_revisions():
+        raise ConfigError(
+            f"the job database {shown} belongs to a newer version (its revision is {found}, the newest known here is "
+            f"{list_revisions()[0]}); install that version, or use another database"
+        )
+    return found
+
+
+@cache
+def list_revisions() -> tuple[str, ...]:
+    """Return all revisions, the newest first."""
+    return tuple(script.revision for script in ScriptDirectory.from_config(_configure(None)).walk_revisions())
+
+
+def _take_step(connection: Connection, *, shown: str, before: Callable[[str], None] | None) -> bool:
+    """Apply the revisions of one transaction, and return whether none is left."""
+    _lock(connection)
+    found = read_revision(connection, shown=shown)
+    if found == list_revisions()[0]:
+        return True
+    if found is not None and before is not None:
+        before(found)
+    takes_all = found is None or connection.dialect.name == "sqlite"
+    command.upgrade(_configure(connection), "head" if takes_all else "+1")
+    return takes_all
+
+
+def _lock(connection: Connection) -> None:
     if connection.dialect.name == "postgresql":  # SQLite's transaction holds the lock already
         # Another process may take its time with a large table, and so may this one.
         connection.execute(text("SET LOCAL lock_timeout = 0"))
         connection.execute(text("SET LOCAL statement_timeout = 0"))
         connection.execute(select(func.pg_advisory_xact_lock(LOCK)))
         connection.execute(text(f"SET LOCAL lock_timeout = '{TABLE_SECONDS}s'"))
+
+
+def _configure(connection: Connection | None) -> Config:
     config = Config()
     config.set_main_option("script_location", str(Path(__file__).parent).replace("%", "%%"))
     config.attributes["connection"] = connection
-    scripts = ScriptDirectory.from_config(config)
-    newest, found = scripts.get_current_head(), MigrationContext.configure(connection).get_current_revision()
-    if found is not None and found not in {script.revision for script in scripts.walk_revisions()}:
-        raise ConfigError(
-            f"the job database {shown} belongs to a newer version (its revision is {found}, the newest known here is {newest}); "
-            "install that version, or use another database"
-        )
-    if found != newest:
-        command.upgrade(config, "head" if found is None else "+1")
-    return found in (None, newest)
+    return config

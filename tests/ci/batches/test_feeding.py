@@ -170,6 +170,7 @@ def test_old_files_and_batches_are_removed_but_not_the_file_that_a_batch_reads(w
     world.ended(world.send([line("a"), "no JSON"]))
     world.stop_dispatchers()
     live = world.send([line("b")])
+    storage.leftovers.note(["files/file-without-a-row"])
     storage.artifacts.put("files/file-without-a-row", b"{}")
     pass_time(world, tables.files, "expires_at", MONTH + 1)
     pass_time(world, tables.batches, "ended_at", MONTH + 1)

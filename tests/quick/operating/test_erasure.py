@@ -1,5 +1,6 @@
 """`aiprod tenants erase` leaves nothing of an end user or a tenant, and all of the others."""
 
+import hashlib
 import json
 import shutil
 from dataclasses import replace
@@ -37,7 +38,7 @@ def finished(site, tenant="ada", **fields):
 
 
 def keep_step(storage, tenant, name, owner=None):
-    key = Key(tenant_scope(tenant), name)
+    key = Key(tenant_scope(tenant), hashlib.sha256(name.encode()).hexdigest())
     storage.artifacts.put(step_key(*key), name.encode())
     index = ResultIndex(storage.database)
     index.record({key: Kept(step_key(*key), 1, {"text": name})})

@@ -21,6 +21,7 @@ from deployments.jobs.tables import is_claimed, jobs
 from deployments.moderation.moderator import Moderator
 from deployments.service.reading.request_reader import RequestReader
 from deployments.stage.replica import SharedReplica, StageReplica
+from deployments.storage.artifacts import MARKER
 from testbed.servers.one_process import args_of
 from testbed.servers.serve_stand_in import ServeStandIn
 from tests.support.api.databases import add_empty_database
@@ -163,6 +164,7 @@ class TracedServer:
             for file in (root / folder / name for name in names):
                 with suppress(FileNotFoundError):
                     sizes[str(file.relative_to(root))] = file.stat().st_size
+        del sizes[MARKER]
         return sizes
 
     def close(self):

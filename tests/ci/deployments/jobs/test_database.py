@@ -7,26 +7,24 @@ import sys
 import threading
 import time
 from contextlib import ExitStack, closing, suppress
-from pathlib import Path
 from urllib.parse import quote
 
 import pytest
-from alembic import command
 from alembic.autogenerate import compare_metadata
-from alembic.config import Config
 from alembic.runtime.migration import MigrationContext
-from sqlalchemy import Engine, create_engine, event, func, inspect, select, text
+from sqlalchemy import Engine, event, func, inspect, select, text
 from sqlalchemy.exc import DBAPIError
 
 from aiprod_components.errors import ConfigError, DatabaseUnavailableError, StorageFullError, UnavailableError
 from deployments.config.settings import QueueArgs
 from deployments.jobs import migrations, sqlite_engine
 from deployments.jobs.clock import Clock
-from deployments.jobs.database import Database, open_database
+from deployments.jobs.database import open_database
 from deployments.jobs.records import Claim
 from deployments.jobs.store import JobStore
 from deployments.jobs.tables import ended_jobs, fairness, metadata
 from tests.support.deployments.jobs.fixtures import KINDS
+from tests.support.deployments.jobs.revisions import at_revision
 from tests.support.deployments.jobs.samples import LEASE, at_once, claim, create
 from tests.support.deployments.jobs.workers import open_only, working
 from tests.support.deployments.logged import server_messages
@@ -131,17 +129,6 @@ def test_a_migration_that_fails_leaves_the_database_as_it_was(new_url):
         open_database(new_url)
     assert inspect(database.engine).get_table_names() == ["outbox"]
     database.close()
-
-
-def at_revision(url, revision):
-    """A database as an older version left it."""
-    engine = create_engine(url)
-    config = Config()
-    config.set_main_option("script_location", str(Path(migrations.__file__).parent))
-    with engine.begin() as connection:
-        config.attributes["connection"] = connection
-        command.upgrade(config, revision)
-    return Database(engine)
 
 
 OLD_JOB = """

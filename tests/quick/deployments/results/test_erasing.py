@@ -1,5 +1,7 @@
 """Deleting and sweeping remove all that is due, and nothing that a job needs."""
 
+import math
+
 import pytest
 from sqlalchemy import delete, func, select
 
@@ -151,25 +153,46 @@ def test_a_result_that_is_written_after_its_job_was_deleted_is_removed(jobs):
     assert_empty(jobs)
 
 
-def test_a_file_that_nobody_owns_at_two_looks_is_removed(jobs):
-    running = state_key(*jobs.begin().keys["draft"])
-    for key in (running, "steps/shared/lost", "videos/video_lost/uploads/photo"):
+def test_what_an_ended_job_has_not_reported_is_removed_at_the_second_clearing(jobs):
+    ended = state_key(*jobs.finish(jobs.begin(seed=1)).keys["draft"])
+    running = state_key(*jobs.begin(seed=2).keys["draft"])
+    for key in (ended, running):
         jobs.storage.artifacts.put(key, b"x")
     jobs.eraser.clear()
-    assert len(jobs.files) == 3
+    assert ended in jobs.files
     jobs.eraser.clear()
-    assert jobs.files == [running]
+    assert ended not in jobs.files and running in jobs.files
 
 
-def test_a_large_store_is_cleared_a_part_at_a_time(jobs, monkeypatch):
-    monkeypatch.setattr("deployments.results.erasing.FOLDERS_AT_ONCE", 3)
-    for digit in "02468ace":
-        jobs.storage.artifacts.put(f"videos/video_{32 * digit}/uploads/photo", b"x")
-    left = []
-    for _ in range(4):
+def test_what_a_killed_stage_has_written_for_a_deleted_job_is_removed_and_so_are_the_notes(jobs):
+    results = jobs.finish(jobs.begin())
+    jobs.delete(results)
+    for key in (*results.keys["draft"].files, f"videos/{results.job.id}/1/video"):
+        jobs.storage.artifacts.put(key, b"late")
+    for _ in range(2):
         jobs.eraser.clear()
-        left.append(len(jobs.files))
-    assert left == [8, 5, 2, 0]
+    assert_empty(jobs)
+    assert jobs.storage.leftovers.read_due(math.inf, 1) == []
+
+
+def test_an_evicted_result_whose_deletion_has_failed_is_removed_later(jobs, monkeypatch):
+    made = jobs.make()
+    with monkeypatch.context() as patch:
+        refuse_to_delete(patch, jobs, "steps/")
+        with pytest.raises(StoreRefusedError):
+            jobs.eraser.sweep(max_bytes=0)
+    for _ in range(2):
+        jobs.eraser.clear()
+    assert jobs.stored(made) == set()
+
+
+def test_a_dispatcher_that_has_just_started_removes_what_was_noted_long_ago(jobs, monkeypatch):
+    results = jobs.make()
+    jobs.delete(results)
+    jobs.storage.artifacts.put(f"videos/{results.job.id}/1/video", b"late")
+    monkeypatch.setattr(erasing, "LEFTOVER_SECONDS", 0.0)
+    jobs.eraser.clear()
+    assert_empty(jobs)
 
 
 def test_what_an_older_release_has_left_is_removed_once_it_is_unused(jobs, monkeypatch):

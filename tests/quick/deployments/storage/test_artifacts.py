@@ -62,14 +62,13 @@ def test_folders_are_listed_a_part_at_a_time(store):
 
 
 def test_a_prefix_is_copied_and_removed_alone(store):
-    for key in ("shelf/one/1/video", "shelf/one/1/thumbnail", "shelf/one/2/video", "shelf/one_more/1/video"):
+    for key in ("videos/one/1/video", "videos/one/1/thumbnail", "videos/one/2/video", "videos/one_more/1/video"):
         store.put(key, key.encode())
-    store.copy("shelf/one/1/video", "shelf/other/1/video")
-    assert store.get("shelf/other/1/video") == b"shelf/one/1/video" and sorted(store.folders("shelf")) == ["one", "one_more", "other"]
-    store.delete_under("shelf/one")
-    assert store.stat("shelf/one/1/video") is None and store.stat("shelf/one/2/video") is None
-    assert store.get("shelf/one_more/1/video") == b"shelf/one_more/1/video" and store.get("shelf/other/1/video")
-    assert store.keys_under("shelf/one") == [] and len(store.keys_under("shelf")) == 2
+    store.copy("videos/one/1/video", "videos/other/1/video")
+    assert store.get("videos/other/1/video") == b"videos/one/1/video" and {"one", "one_more", "other"} <= set(store.folders("videos"))
+    store.delete_under("videos/one")
+    assert store.keys_under("videos/one") == []
+    assert store.get("videos/one_more/1/video") == b"videos/one_more/1/video" and store.get("videos/other/1/video")
 
 
 def test_a_bucket_serves_by_itself_and_a_folder_does_not(s3, tmp_path):
@@ -258,15 +257,16 @@ def test_many_files_are_deleted_among_missing_ones(store):
 
 def test_files_that_a_killed_writer_left_are_deleted(tmp_path):
     store = ArtifactStore(f"file://{tmp_path}")
-    files = [tmp_path / key for key in ("steps/a/old#1", "steps/a/whole", "steps/a/new#1", "videos/a/1/video#1")]
+    old, whole, new = (64 * digit for digit in "abc")
+    files = [tmp_path / key for key in (f"steps/a/{old}#1", f"steps/a/{whole}", f"steps/a/{new}#1", "videos/a/1/video#1")]
     for file in files:
         file.parent.mkdir(parents=True, exist_ok=True)
         file.touch()
     for file in files[:2]:
         os.utime(file, (0, 0))
-    store.delete_abandoned()
+    store.delete_abandoned(["steps"])
     store.delete_under("videos/a")
-    assert [file.name for file in files if file.exists()] == ["whole", "new#1"]
+    assert [file.name for file in files if file.exists()] == [whole, f"{new}#1"]
 
 
 def test_an_artifact_that_is_not_there_is_no_refusal(monkeypatch):

@@ -1,0 +1,41 @@
+"""Keep stored data from the other users of a machine.
+
+A folder that is setgid and writable by its group is shared on purpose, as Kubernetes' fsGroup makes it.
+Inside it the group keeps its rights.
+"""
+
+import os
+import stat
+from contextlib import suppress
+from pathlib import Path
+
+SHARED_WITH_GROUP = stat.S_ISGID | stat.S_IWGRP
+
+
+def denied_bits(folder: Path) -> int:
+    """Return the permissions that our files and folders inside a folder must not have."""
+    is_shared = folder.stat().st_mode & SHARED_WITH_GROUP == SHARED_WITH_GROUP
+    return stat.S_IRWXO if is_shared else stat.S_IRWXO | stat.S_IRWXG
+
+
+def make_private_folder(folder: Path) -> None:
+    """Create a folder that other users cannot enter. One that exists stays as it is."""
+    if not folder.is_dir():
+        folder.parent.mkdir(parents=True, exist_ok=True)
+        folder.mkdir(0o777 & ~denied_bits(folder.parent), exist_ok=True)
+
+
+def is_private(path: Path) -> bool:
+    return not path.stat().st_mode & denied_bits(path.parent)
+
+
+def make_private(path: Path) -> None:
+    """Take other users' rights from a file or folder that we have written, if it belongs to this user.
+
+    A link stays as it is: it leads to a place that the user has chosen.
+    """
+    with suppress(OSError):  # it is gone, or its file system has no permissions
+        found = path.lstat()
+        denied = denied_bits(path.parent)
+        if found.st_mode & denied and found.st_uid == os.geteuid() and not stat.S_ISLNK(found.st_mode):
+            path.chmod(stat.S_IMODE(found.st_mode) & ~denied)

@@ -1,0 +1,53 @@
+"""Find the files with names of ours that the database does not know, as after the restore of an older backup.
+
+The server never deletes them, since it cannot show that they are its own. An operator can.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from deployments.results.erasing import select_in_groups
+from deployments.results.index import STEPS, Key, ResultIndex
+from deployments.storage.artifacts import BATCH_FILES, JOB_ID, OWN_KEY, batch_file_key, job_folder, step_key, upload_folder
+from deployments.storage.stores import Storage
+
+
+@dataclass(frozen=True)
+class UnknownFiles:
+    """The ids of `videos`, and the keys of uploaded `files` and of cached `results`."""
+
+    videos: set[str]
+    files: set[str]
+    results: set[str]
+
+
+def find_unknown(storage: Storage) -> UnknownFiles:
+    """List the store. What a running server is about to add or remove has a note, and is left out."""
+    artifacts = storage.artifacts
+    index = ResultIndex(storage.database)
+    find_noted = storage.leftovers.find
+
+    def choose_videos(ids: Sequence[str]) -> set[str]:
+        noted = find_noted([*map(job_folder, ids), *map(upload_folder, ids)])
+        return {job for job in storage.jobs.missing_among(ids) if noted.isdisjoint((job_folder(job), upload_folder(job)))}
+
+    def choose_files(keys: Sequence[str]) -> set[str]:
+        ids = [key.rpartition("/")[2] for key in set(keys) - find_noted(keys)]
+        return set(map(batch_file_key, storage.files.unnamed(ids)))
+
+    def choose_results(keys: Sequence[str]) -> set[str]:
+        noted = find_noted([step_key(*Key.of_file(key)) for key in keys])
+        return {key for key in index.loose(keys) - index.abandoned(keys) if step_key(*Key.of_file(key)) not in noted}
+
+    return UnknownFiles(
+        videos=select_in_groups(filter(JOB_ID.fullmatch, artifacts.folders("videos")), choose_videos),
+        files=select_in_groups(filter(OWN_KEY.fullmatch, artifacts.keys_under(BATCH_FILES)), choose_files),
+        results=select_in_groups(filter(OWN_KEY.fullmatch, artifacts.keys_under(STEPS)), choose_results),
+    )
+
+
+def delete_unknown(storage: Storage, found: UnknownFiles) -> None:
+    """Delete what was found, and is still unknown."""
+    now = find_unknown(storage)
+    storage.artifacts.delete_under(*map(job_folder, found.videos & now.videos))
+    storage.artifacts.delete(*(found.files & now.files), *(found.results & now.results))

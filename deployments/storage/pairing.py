@@ -1,0 +1,102 @@
+"""Make sure that the artifact store and the job database belong together.
+
+Both have the database's identity: a row there, and the file MARKER here. Where one of them lacks it, as after an upgrade or a copy
+that left the marker out, the database's newest files show whether the store is its own.
+"""
+
+import secrets
+from contextlib import suppress
+
+from sqlalchemy import or_, select
+
+from aiprod_components.errors import ConfigError, MissingArtifactError, StorageFullError, StoreRefusedError, StoreUnavailableError
+from deployments.jobs.clock import Clock
+from deployments.jobs.database import Database, Upsert
+from deployments.jobs.records import COMPLETED
+from deployments.jobs.tables import database_identity, files, jobs
+from deployments.storage.artifacts import MARKER, ArtifactStore, batch_file_key, file_key
+
+PROBED_FILES = 10  # of videos, and of uploaded files
+STORE_ERRORS = (StorageFullError, StoreRefusedError, StoreUnavailableError)
+
+ADD_IDENTITY = Upsert(database_identity, lambda new: {"name": database_identity.c.name}, returning=(database_identity.c.name,))
+_is_kept = or_(jobs.c.expires_at.is_(None), jobs.c.expires_at > Clock())
+NEWEST_VIDEOS = select(jobs.c.output).where(jobs.c.status == COMPLETED, _is_kept).order_by(jobs.c.created_at.desc()).limit(PROBED_FILES)
+NEWEST_FILES = select(files.c.id).where(files.c.expires_at > Clock()).order_by(files.c.created_at.desc()).limit(PROBED_FILES)
+
+
+class Pairing:
+    """The identities of a database and a store."""
+
+    def __init__(self, database: Database, artifacts: ArtifactStore) -> None:
+        self._database = database
+        self._artifacts = artifacts
+
+    def start(self, *, adopt_command: str) -> None:
+        """Give both the same identity, and have the database watch its own from now on.
+
+        Raises ConfigError if they do not belong together, and the store's errors if it cannot be asked at the first start.
+        """
+        try:
+            marked = self._read_marker()  # first: whoever starts beside this process writes it last
+        except STORE_ERRORS:
+            self._database.identity = self._database.read_identity()
+            if self._database.identity is None:
+                raise
+            return  # jobs can be listed and queued without the store
+        own = self._database.read_identity()
+        if fault := self._find_fault(own, marked):
+            raise ConfigError(
+                f"{fault}; restore the one that is missing, or correct `database` and `artifacts`: each database needs a folder or "
+                f"prefix of its own. To go on with these two, which deletes no file, run with the server's --config: {adopt_command}",
+                field="artifacts",
+            )
+        with suppress(*STORE_ERRORS):  # a server must start on a full disk; its next start does the rest
+            self._database.identity = own or self._add_identity(marked)
+            if marked is None:
+                self._artifacts.put(MARKER, self._database.identity.encode())
+
+    def check(self) -> None:
+        """Raise ConfigError unless both have the same identity. Writes nothing."""
+        marked = self._read_marker()
+        own = self._database.read_identity()
+        fault = self._find_fault(own, marked)
+        if fault is None and marked is None and own is not None:
+            fault = f"the artifact store {self._artifacts.url} is not the one that the server has started with"
+        if fault is not None:
+            raise ConfigError(f"{fault}; name the server's config with --config", field="config")
+
+    def adopt(self) -> None:
+        """Make the store this database's, whatever either has."""
+        self._artifacts.put(MARKER, self._add_identity(None).encode())
+
+    def _find_fault(self, own: str | None, marked: str | None) -> str | None:
+        store = f"the artifact store {self._artifacts.url}"
+        if marked is None:
+            expected = self._read_newest_keys()
+            is_lacking = bool(expected) and not any(map(self._artifacts.stat, expected))
+            return f"{store} has none of the database's files, such as {expected[0]}" if is_lacking else None
+        # A backup from before the first start with identities has none.
+        if marked == own or (own is None and any(map(self._artifacts.stat, self._read_newest_keys()))):
+            return None
+        return f"{store} belongs to another job database than {self._database.name}"
+
+    def _read_marker(self) -> str | None:
+        try:
+            return self._artifacts.get(MARKER).decode(errors="replace").strip() or None
+        except MissingArtifactError:
+            return None
+
+    def _read_newest_keys(self) -> list[str]:
+        with self._database.read() as connection:
+            videos = [file_key(output["prefix"], "video") for output in connection.scalars(NEWEST_VIDEOS) if "prefix" in (output or {})]
+            return [*videos, *map(batch_file_key, connection.scalars(NEWEST_FILES))]
+
+    def _add_identity(self, name: str | None) -> str:
+        """Give the database this identity or a new one, unless it has one. Return the one that it has then."""
+
+        def add() -> str:
+            with self._database.write() as connection:
+                return ADD_IDENTITY(connection, {"id": 1, "name": name or secrets.token_hex(16)}).scalar_one()
+
+        return self._database.run_deletion(add)
