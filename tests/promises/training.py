@@ -126,6 +126,8 @@ def _train_model(kept):
     checkpoint = torch.load(file := "runs/half-made/simple/checkpoint.pt")
     _repeat(checkpoint)
     torch.save(checkpoint, file)
+    for older in Path(file).parent.glob("checkpoint-*.pt"):
+        older.unlink()
     shutil.copytree(".", kept / "project", ignore=shutil.ignore_patterns("t5"))
 
     command("train runs/half-made --part simple")
