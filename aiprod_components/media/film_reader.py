@@ -40,6 +40,7 @@ from aiprod_components.media.video_probe import (
 )
 
 BUFFER = 1 << 20
+SEEK_MARGIN = 2  # seconds; frames that are shown right after a keyframe may need those before it
 # Version of an mp4's movie header -> where it has its ticks a second and its length in ticks, and the length that means "unknown".
 MOVIE_HEADERS = {b"\0": (struct.Struct(">12xII"), 2**32 - 1), b"\1": (struct.Struct(">20xIQ"), 2**64 - 1)}
 
@@ -77,13 +78,31 @@ def watch_film(descriptor: int, *, field: str, side: int) -> Iterator[Answer]:
 
 
 def pick_film_frames(
-    descriptor: int, *, field: str, num_frames: int, period: Fraction, size: tuple[int, int], fit: Fit = fit_frame
+    descriptor: int, *, field: str, num_frames: int, period: Fraction, size: tuple[int, int], start: int = 0, fit: Fit = fit_frame
 ) -> Iterator[tuple[Image.Image, int]]:
     """Do what `pick_frames` does with an upload."""
     with open_film(descriptor, field=field) as (container, stream):
-        decoder = decoder_of(stream)
-        frames = (frame for packet in container.demux(stream) for frame in decoder.decode(packet) if frame.pts is not None)
-        yield from pick_nearest(frames, stream, field=field, num_frames=num_frames, period=period, size=size, fit=fit)
+        frames = _frames_from(container, stream, seconds=start * period)
+        yield from pick_nearest(frames, stream, field=field, num_frames=num_frames, period=period, size=size, start=start, fit=fit)
+
+
+def _frames_from(container: InputContainer, stream: VideoStream, *, seconds: Fraction) -> Iterator[VideoFrame]:
+    """Yield the first frame, from which times count, and all from so many seconds on. Those between are skipped where an index allows."""
+    decoder = decoder_of(stream)
+
+    def decode() -> Iterator[VideoFrame]:
+        return (frame for packet in container.demux(stream) for frame in decoder.decode(packet) if frame.pts is not None)
+
+    frames = decode()
+    if (first := next(frames, None)) is None:
+        return
+    yield first
+    if seconds > 2 * SEEK_MARGIN and container.format.name.startswith(("mov", "matroska")):
+        assert first.pts is not None and stream.time_base is not None
+        container.seek(first.pts + int((seconds - SEEK_MARGIN) / stream.time_base), stream=stream)
+        decoder.flush_buffers()
+        frames = (frame for frame in decode() if (frame.pts or 0) > (first.pts or 0))
+    yield from frames
 
 
 def decode_film_sound(descriptor: int, *, field: str) -> Iterator[tuple[AudioFrame, float]]:

@@ -148,23 +148,23 @@ def _beginning_of(path: Path) -> bytes:
         return b""
 
 
-def read_film(path: Path, shape: VideoShape) -> UInt8[np.ndarray, "T H W 3"]:
-    """Return the file's first frames in this size and rate: for each time the frame that is nearest to it, cropped to its middle."""
+def read_film(path: Path, shape: VideoShape, *, start: int = 0) -> UInt8[np.ndarray, "T H W 3"]:
+    """Return frames in this size and rate from number `start` on: for each time the nearest one, cropped to its middle."""
     frames = np.empty((shape.num_frames, shape.height, shape.width, 3), np.uint8)
     filled = 0
-    for frame, times in stream_film(path, shape):
+    for frame, times in stream_film(path, shape, start=start):
         frames[filled : filled + times] = frame
         filled += times
     return frames[:filled]
 
 
-def stream_film(path: Path, shape: VideoShape) -> Iterator[tuple[UInt8[np.ndarray, "H W 3"], int]]:
+def stream_film(path: Path, shape: VideoShape, *, start: int = 0) -> Iterator[tuple[UInt8[np.ndarray, "H W 3"], int]]:
     """Yield what `read_film` returns frame by frame, each with the number of times that it is shown."""
     if _holds_picture(path):
         yield read_picture(_open(path), height=shape.height, width=shape.width, field=path.name)[0, 0], shape.num_frames
         return
     asked = {"num_frames": shape.num_frames, "height": shape.height, "width": shape.width, "period": str(1 / exact_rate(shape.frame_rate))}
-    with reading(path, "read_film", **asked) as (task, answers):
+    with reading(path, "read_film", start=start, **asked) as (task, answers):
         yield from receive_frames(task, answers, num_frames=shape.num_frames, height=shape.height, width=shape.width)
 
 

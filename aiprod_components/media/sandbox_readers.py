@@ -43,10 +43,17 @@ class Readers(PictureReaders):
     def watch_film(self, upload: Upload, *, descriptor: int, side: int) -> Iterator[Answer]:
         yield from watch_film(descriptor, field=upload.field, side=side)
 
-    def read_film(self, upload: Upload, *, descriptor: int, num_frames: int, height: int, width: int, period: str) -> Iterator[Answer]:
-        shown = pick_film_frames(descriptor, field=upload.field, num_frames=num_frames, period=Fraction(period), size=(width, height))
-        for picture, times in shown:
-            yield {"times": times}, picture.tobytes()
+    def read_film(
+        self, upload: Upload, *, descriptor: int, num_frames: int, height: int, width: int, period: str, start: int
+    ) -> Iterator[Answer]:
+        end, size = start + num_frames, (width, height)
+        done = 0
+        for picture, times in pick_film_frames(
+            descriptor, field=upload.field, num_frames=end, period=Fraction(period), size=size, start=start
+        ):
+            done += times
+            if done > start:
+                yield {"times": min(times, done - start)}, picture.tobytes()
 
     def read_archive(self, upload: Upload, *, descriptor: int, side: int) -> Iterator[Answer]:
         for answer in read_archive(descriptor, field=upload.field, side=side):
