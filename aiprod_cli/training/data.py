@@ -1,6 +1,5 @@
 """`aiprod data`: the commands that prepare clips for training"""
 
-import os
 import shlex
 from collections import ChainMap, Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -74,13 +73,14 @@ def check(
         from aiprod_cli.videos.inprocess import family_named
         from aiprod_components.training.data.buckets import make_buckets
         from aiprod_components.training.data.check import check_clips, trains_sound
-        from aiprod_components.training.data.files import SHEET_ENDING, readable
+        from aiprod_components.training.data.files import readable
         from aiprod_components.training.data.prompts import with_prompts
         from aiprod_components.training.data.rows import read_rows
-        from aiprod_components.training.data.sheet import make_sheet, save_sheet
+        from aiprod_components.training.data.sheet import choose_sheet, make_sheet, save_sheet
 
         family = family_named(model)
         rows = [with_prompts(row, family) for row in read_rows(clips)]
+        place = choose_sheet(clips, rows, named=sheet)
     with counted("checking", len(rows)) as watch:
         checked = check_clips(rows, make_buckets(family), sound=trains_sound(family), watch=watch)
     used = sum(clip.bucket is not None for clip in checked)
@@ -92,8 +92,7 @@ def check(
     if any(clip.film is not None and not clip.row.caption for clip in checked):
         warn(f"training needs a caption for each clip: run `aiprod data caption {shlex.quote(str(clips))}`, or train with --caption")
     if (picture := make_sheet(checked)) is not None:
-        source = Path(os.path.normpath(clips.absolute()))
-        save_sheet(picture, place := sheet or source.parent / f"{source.stem}{SHEET_ENDING}")
+        save_sheet(picture, place)
         err.say(f"{readable(place)} shows what the model will see")
     if len(checked) != len(rows):
         raise InvalidRequestError(f"{len(rows) - len(checked)} clips were lost while checking; this is a bug", field="data")
@@ -119,7 +118,6 @@ def cache(
         from aiprod_components.training.data.buckets import make_buckets
         from aiprod_components.training.data.cache import Cache, default_cache, default_facts
         from aiprod_components.training.data.check import check_clips, trains_sound
-        from aiprod_components.training.data.files import mark_as_output
         from aiprod_components.training.data.rows import read_rows
 
         family, rows, folder = make_with(family_args(model, weights)), read_rows(clips), default_cache()
@@ -140,10 +138,8 @@ def cache(
             examples = [example for share in _on_workers(workers, encode, used, runs_model=True, watch=watch) for example in share]
     err.say(f"{len(examples)} of {len(rows)} clips are in {folder}; `aiprod data check` says why others are left out")
     if decode is not None:
-        before = set(decode.glob("*.mp4"))
         with counted("decoding", len(examples)) as watch:
             kept.decode(examples, decode, watch=watch)
-        mark_as_output(set(decode.glob("*.mp4")) - before, decode)
     print_result(folder, {"folder": str(folder), "given": len(rows), "cached": len(examples)}, as_json=as_json)
 
 

@@ -135,10 +135,10 @@ def _show(run: "ModelRun", *, workers: int, is_here: bool) -> dict[str, Any]:
 
 def _tell_end(run: "ModelRun", *, missing: Sequence[str]) -> None:
     from aiprod_components.training.model_upload import CARD
-    from aiprod_components.training.whole.report import REPORT
+    from aiprod_components.training.tuning.report import report_in
 
     if not missing:
-        err.say(f"{run.output} is ready; {run.folder / REPORT} shows its figures and videos")
+        err.say(f"{run.output} is ready; {report_in(run.folder)} shows its figures and videos")
         err.say(f"serve it with: aiprod serve {shlex.quote(str(run.output))}")
         return
     lacking = f"{run.output} stays as it was, since its successor" if (run.output / CARD).is_file() else run.output

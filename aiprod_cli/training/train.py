@@ -79,7 +79,7 @@ def train(
     ] = 1,
     only_plan: Annotated[bool, typer.Option("--plan", help="Show what would be trained, and end.")] = False,
     output: Annotated[
-        Path | None, typer.Option(help="The folder of a new model. With a recipe (.yaml): where weights are read and written.")
+        Path | None, typer.Option(help="The folder of a new model. With a recipe (.yaml): the weights to change, by default a copy.")
     ] = None,
     new_model: Annotated[
         str | None, typer.Option(metavar="SIZE", help="Train a whole model of AIPROD v2 from nothing: tiny, small or specified.")
@@ -88,6 +88,9 @@ def train(
         list[str] | None, typer.Option(help="Train only this part of a new model, such as vae, denoiser or refiner. Can be repeated.")
     ] = None,
     anew: Annotated[bool, typer.Option("--anew", help="Begin each --part again. What was trained of it is set aside.")] = False,
+    take_name: Annotated[
+        bool, typer.Option("--take-name", help="Serve this run's LoRA under its name, also if the LoRA of another run has that name.")
+    ] = False,
     as_json: AsJson = False,
 ) -> None:
     """Train a LoRA or a whole model on clips of your own. A run that was stopped goes on with the same command."""
@@ -96,6 +99,7 @@ def train(
     refuse_dash(output)
     if new_model is not None or part or anew or _is_model_run(source):
         for_loras = {"model": model, "trigger": trigger, "control": control, "full": full, "from-lora": from_lora}
+        for_loras["take-name"] = take_name
         if other := next((name for name, value in for_loras.items() if value), None):
             raise InvalidRequestError(f"--{other} is not for a new model; leave it out", field=other)
         places = {"output": output and str(output), "weights": weights}
@@ -111,13 +115,21 @@ def train(
     if source.suffix in RECIPES and not has_phases:
         if steps is not None:
             raise InvalidRequestError(f"--steps is for clips, and {source} is a recipe; write schedule.steps={steps}", field="steps")
+        for_clips = {"model": model, "weights": weights, "trigger": trigger, "control": control, "full": full, "from-lora": from_lora}
+        for_clips |= {"caption": caption, "prompt": prompt, "workers": workers > 1, "plan": only_plan, "take-name": take_name}
+        if other := next((name for name, value in for_clips.items() if value), None):
+            raise InvalidRequestError(f"--{other} is for clips, and {source} is a recipe; leave it out", field=other)
         folders = [part for name, place in (("--folder", folder), ("--output", output)) if place for part in (name, str(place))]
-        command = [sys.executable, "-m", "aiprod_components.training", str(source), *folders, *(settings or [])]
+        command = [sys.executable, "-P", "-m", "aiprod_components.training", str(source), *folders, *(settings or [])]
         with interruptible():  # or SIGTERM would leave the child training
             if code := subprocess.run(command, check=False).returncode:
                 raise typer.Exit(code)
         _tell_recipes_end(folder or Path("runs", source.stem), output, as_json=as_json)
         return
+    if output is not None:
+        raise InvalidRequestError("--output is for --new-model; name the folder of a LoRA or of --full with --folder", field="output")
+    if full and take_name:
+        raise InvalidRequestError("--full trains no LoRA that could take a name; leave --take-name out", field="take_name")
     if full and control:
         raise InvalidRequestError("--full trains no LoRA, and --control needs one; leave one of them out", field="control")
     options = {"model": model, "weights": weights, "trigger": trigger, "caption": caption, "from_lora": from_lora, "steps": steps}
@@ -131,7 +143,32 @@ def train(
     for setting in settings or []:
         _add(wishes, setting)
     with json_result(as_json) as record:
-        record["runs"] = _carry_out(source, wishes, has_phases=has_phases, folder=folder, workers=workers, only_plan=only_plan)
+        if take_name and not wishes and not only_plan and (moved := _move_name(source)):
+            record["runs"] = [moved]
+            return
+        record["runs"] = _carry_out(
+            source, wishes, has_phases=has_phases, folder=folder, workers=workers, only_plan=only_plan, take_name=take_name
+        )
+
+
+def _move_name(source: Path) -> dict[str, Any] | None:
+    """Give a finished run its name, for which it needs no clips, and return its record. None: `source` is no such run."""
+    from aiprod_components.training.tuning.recipe import has_ended, is_run, lora_files, open_family, read_tuning
+    from aiprod_components.training.tuning.served_names import offer
+
+    if not is_run(source):
+        return None
+    recipe = read_tuning(source)
+    if recipe.kind == "full":
+        raise InvalidRequestError(f"{source} trains no LoRA that could take a name; leave --take-name out", field="take_name")
+    family = open_family(recipe)
+    if not has_ended(recipe, family, folder=source):
+        return None
+    offer(recipe, family, folder=source, takes_name=True)
+    err.say(f"servers now answer {recipe.name} with the LoRA of {source}")
+    results = [str(file) for file in lora_files(recipe, family, folder=source)]
+    print_facts(("result", each) for each in results)
+    return {"folder": str(source), "results": results, "served": True, "recipe": recipe.model_dump(mode="json")}
 
 
 def _is_model_run(source: Path) -> bool:
@@ -152,13 +189,14 @@ def _given(options: dict[str, Any]) -> dict[str, Any]:
 
 
 def _carry_out(
-    source: Path, wishes: dict[str, Any], *, has_phases: bool, folder: Path | None, workers: int, only_plan: bool
+    source: Path, wishes: dict[str, Any], *, has_phases: bool, folder: Path | None, workers: int, only_plan: bool, take_name: bool
 ) -> list[dict[str, Any]]:
     """Plan and train each phase, and return their records."""
     with err.status("loading"):
         from aiprod_components.training.tuning.phases import plan_phases
         from aiprod_components.training.tuning.planning import plan_run
         from aiprod_components.training.tuning.run import result_of, tuning_of
+        from aiprod_components.training.tuning.served_names import offer
     records: list[dict[str, Any]] = []
 
     def plan_and_train(watcher: "Watcher") -> None:
@@ -166,12 +204,16 @@ def _carry_out(
         for run in plan_phases(source, wishes, **place) if has_phases else [plan_run(source, wishes, **place)]:
             _show(run)
             results: list[Path] = []
+            is_served = False
             if not only_plan:
                 train_on(workers, tuning_of(run), watcher)
-                _tell_end(run, result_of(run))
+                is_lora = run.recipe.kind != "full"
+                holder = offer(run.recipe, run.family, folder=run.folder, takes_name=take_name) if is_lora else None
+                is_served = is_lora and holder is None
+                _tell_end(run, result_of(run), holder=holder)
                 results = [run.folder] if run.recipe.kind == "full" else list(run.results)
                 print_facts(("result", str(each)) for each in results)
-            records.append(_describe(run, results))
+            records.append(_describe(run, results) | {"served": is_served})
 
     supervised(plan_and_train)
     return records
@@ -188,19 +230,25 @@ def _describe(run: "Run", results: list[Path]) -> dict[str, Any]:
 
 
 def _tell_recipes_end(folder: Path, output: Path | None, *, as_json: bool) -> None:
-    from aiprod_components.miniature import SHIPPED_WEIGHTS
+    from aiprod_components.training.recipe_runs import DEFAULT_OUTPUT
 
-    weights = str(output or SHIPPED_WEIGHTS)
+    weights = str(output or DEFAULT_OUTPUT)
     print_result(f"result {weights}", {"runs": [{"folder": str(folder), "results": [weights]}]}, as_json=as_json)
 
 
-def _tell_end(run: "Run", result: Path) -> None:
+def _tell_end(run: "Run", result: Path, *, holder: Path | None) -> None:
+    """Say how to use the result. `holder` is another run that has its name, or the file that is served under it."""
     from aiprod_components.training.tuning.card import options_for
+    from aiprod_components.training.tuning.report import report_in
 
     recipe, spoken = run.recipe, shlex.quote(run.used[0].row.caption)
     made = f"{result} is" if len(run.results) == 1 else f"{' and '.join(map(str, run.results))} are"
-    err.say(f"{made} ready; {run.folder / 'report.html'} shows the {'samples' if recipe.samples.count else 'loss'}")
-    if recipe.kind == "lora":
+    err.say(f"{made} ready; {report_in(run.folder)} shows the {'samples' if recipe.samples.count else 'loss'}")
+    if holder is not None:
+        folder, weights = shlex.quote(str(run.folder)), f" --weights {shlex.quote(recipe.weights)}" if recipe.weights else ""
+        warn(f"servers still answer {recipe.name} with {holder}; to give this run the name: aiprod train {folder} --take-name")
+        err.say(f"try it without a server: aiprod generate {spoken} {options_for(recipe, run.family)}{weights} --arg loras={folder}")
+    elif recipe.kind == "lora":
         err.say(f"running servers know it already: aiprod generate {spoken} {options_for(recipe, run.family)}")
         if recipe.weights is not None:
             err.say(f"without a server, add: --weights {shlex.quote(str(recipe.weights))}")

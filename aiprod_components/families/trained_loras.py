@@ -9,11 +9,14 @@ import os
 import shutil
 import time
 from collections.abc import Iterable, Iterator
+from itertools import pairwise
 from pathlib import Path
 
-from aiprod_components.families.fingerprint import digest_of_file
+from aiprod_components.digests import digest_of_file
+from aiprod_components.user_files import replacing, write_file
 
 DIGITS = 12  # of the hash
+HOLDER = ".run"  # NAME.run has the folder of the run that the name belongs to
 KEPT_SECONDS = 24 * 3600  # of older versions, for videos that were planned with them
 
 
@@ -22,22 +25,32 @@ def key_of_weights(identity: str) -> str:
     return f"@{hashlib.sha256(os.fsencode(identity)).hexdigest()[:DIGITS]}"
 
 
-def publish(file: Path, *, family: str) -> None:
-    """Make a LoRA known to running servers. The file is linked, and copied only to another disk."""
+def publish(file: Path, *, family: str, run: Path | None = None) -> None:
+    """Make a copy of a LoRA known to running servers. `run` is the folder that has its name from now on."""
     folder = _folder_of(family)
+    folder.parents[1].mkdir(mode=0o700, parents=True, exist_ok=True)  # the data folder
     folder.mkdir(parents=True, exist_ok=True)
     place = folder / f"{file.stem}@{digest_of_file(file)[:DIGITS]}{file.suffix}"
-    for older in folder.glob(f"{file.stem}@*{file.suffix}"):
-        if older != place and time.time() - older.stat().st_mtime > KEPT_SECONDS:
-            older.unlink()
-    partial = place.with_suffix(".partial")
-    partial.unlink(missing_ok=True)
-    try:
-        os.link(file, partial)
-    except OSError:
-        shutil.copy2(file, partial)
-    os.utime(partial)  # the newest version counts
-    partial.replace(place)
+    if _newest(family).get(file.stem) != place:
+        _remove_replaced(folder, file.stem)
+        with replacing(place) as partial:
+            shutil.copyfile(file, partial)  # a link would change with the user's file
+    if run is not None:
+        write_file(folder / f"{file.stem}{HOLDER}", os.fsencode(run.resolve()))
+
+
+def holder_of(version: Path) -> Path | None:
+    """Return the folder of the run that a published file's name was last given to, if that is noted."""
+    file = version.with_name(version.stem.rpartition("@")[0] + HOLDER)
+    return Path(os.fsdecode(file.read_bytes())) if file.is_file() else None
+
+
+def _remove_replaced(folder: Path, name: str) -> None:
+    """Delete the versions whose successor has been served for a day."""
+    versions = sorted((file.stat().st_mtime, file) for file in folder.glob("*@*.safetensors") if file.stem.rpartition("@")[0] == name)
+    for (_, older), (replaced_at, _) in pairwise(versions):
+        if time.time() - replaced_at > KEPT_SECONDS:
+            older.unlink(missing_ok=True)
 
 
 def published(*keys: str) -> dict[str, Path]:

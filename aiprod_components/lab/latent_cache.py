@@ -11,6 +11,7 @@ from jaxtyping import Float, UInt8
 from safetensors.torch import load_file
 from torch import Tensor
 
+from aiprod_components.digests import digest_of_file
 from aiprod_components.lab.control_clips import control_clips
 from aiprod_components.lab.dataset import FRAME_RATE, clips_of, scenes_of
 from aiprod_components.lab.world.scenes import SceneMix
@@ -50,8 +51,7 @@ class ClipSet:
 def open_cache(folder: Path, clips: ClipSet, *, weights: Path, device: str) -> Float[Tensor, "N C T H W"]:
     """Read the normalized latents from `folder`, or create them with the VAE in `weights`.
 
-    The file name contains a digest of the encoder and the mix of scenes. It does not cover the code of `miniature`: after a change there,
-    delete the folder.
+    The file name contains a digest of the encoder, the mix of scenes and the code that renders them.
     """
     file = folder / f"{clips.name}_{_digest(weights / 'vae.safetensors', clips.mix)}.safetensors"
     if not file.is_file():
@@ -86,15 +86,21 @@ def open_sampled(
 
 def digest_of_sampling(settings: object, *, weights: Path) -> str:
     """Hash what sampled latents depend on."""
-    digest = hashlib.sha256(repr(settings).encode())
+    digest = hashlib.sha256((repr(settings) + _digest_of_world()).encode())
     for network in ("denoiser", "text_encoder", "vae"):
         digest.update((weights / f"{network}.safetensors").read_bytes())
     return digest.hexdigest()[:12]
 
 
+def _digest_of_world() -> str:
+    lab = Path(__file__).parent
+    words = (lab.parent / "miniature" / name for name in ("palette.py", "vocabulary.py"))
+    return "".join(map(digest_of_file, sorted([*lab.glob("world/*.py"), lab / "dataset.py", lab / "control_clips.py", *words])))
+
+
 def _digest(vae: Path, mix: SceneMix) -> str:
     """Hash what latents depend on: the encoder, the channel statistics and the scenes."""
-    digest = hashlib.sha256(repr(mix).encode())
+    digest = hashlib.sha256((repr(mix) + _digest_of_world()).encode())
     for name, tensor in sorted(load_file(vae).items()):
         if not name.startswith("decoder."):
             digest.update(name.encode() + tensor.numpy().tobytes())

@@ -7,8 +7,10 @@ from typing import Any
 from aiprod_components.errors import AiprodError, InvalidRequestError
 from aiprod_components.extras import explain_import
 from aiprod_components.families.architecture import Lazy
-from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.training.devices import check_device
+from aiprod_components.training.recipe_runs import DEFAULT_OUTPUT, begin_run, default_output
+from aiprod_components.training.tuning.checkpoints import saved_step
+from aiprod_components.user_files import sync
 
 READ_RECIPE = Lazy[Any]("aiprod_components.lab.recipe_files:read_recipe")  # this is the released name of a command of the lab
 
@@ -19,13 +21,19 @@ def main() -> None:
     )
     parser.add_argument("recipe", type=Path)
     parser.add_argument("--folder", type=Path, help="checkpoints and log (default: runs/RECIPE)")
-    parser.add_argument("--output", type=Path, default=SHIPPED_WEIGHTS, help="where the weights are written at the end")
+    parser.add_argument(
+        "--output", type=Path, help=f"the weights to read and change (default: a copy of the installed ones in {DEFAULT_OUTPUT})"
+    )
     parser.add_argument("overrides", nargs="*", help="e.g. schedule.steps=100 device=cuda")
     arguments = parser.parse_intermixed_args()
     try:
         recipe, make_objective = READ_RECIPE.load()(arguments.recipe, arguments.overrides)
         check_device(recipe.device)
-        make_objective(recipe, output=arguments.output).train(arguments.folder or Path("runs") / arguments.recipe.stem)
+        folder, output = arguments.folder or Path("runs") / arguments.recipe.stem, arguments.output or default_output()
+        objective = make_objective(recipe, output=output)
+        begin_run(recipe.model_dump(mode="json"), folder=folder, output=output, step=saved_step(folder))
+        objective.train(folder)
+        sync(*output.glob("*.*"), *output.glob("loras/*"), output)
     except InvalidRequestError as error:
         parser.error(error.message)
     except AiprodError as error:

@@ -1,51 +1,14 @@
-"""Write a run's files so that they outlast a power cut, and name a full disk as such."""
+"""Name a full disk as such."""
 
 import errno
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
-from typing import BinaryIO
 
 from aiprod_components.errors import StorageFullError
 
 FULL = (errno.ENOSPC, errno.EDQUOT)
-
-
-@contextmanager
-def synced_file(file: Path) -> Iterator[BinaryIO]:
-    """Open a file whose content is on the disk when the block has ended."""
-    try:
-        with file.open("wb") as stream:
-            yield stream
-            stream.flush()
-            os.fsync(stream.fileno())
-    except BaseException:
-        with suppress(OSError):
-            os.truncate(file, 0)  # the disk may be full
-        raise
-
-
-def write_text(text: str, file: Path) -> None:
-    """Replace a file whole or not at all."""
-    partial = file.with_name(f".{file.name}.partial")
-    with synced_file(partial) as stream:
-        stream.write(text.encode())
-    partial.replace(file)
-    sync(file.parent)
-
-
-def sync(*paths: Path) -> None:
-    """Write files, or the names in folders, to the disk."""
-    for path in paths:
-        descriptor = os.open(path, os.O_RDONLY)
-        try:
-            os.fsync(descriptor)
-        except OSError as error:
-            if error.errno != errno.EINVAL:  # some network file systems cannot sync a folder
-                raise
-        finally:
-            os.close(descriptor)
 
 
 @contextmanager

@@ -3,12 +3,14 @@
 OUTPUT/.aiprod-split/ has a record for each film, by its content. So a second command resumes, also after films were renamed or added.
 """
 
+import re
 import threading
+from collections import defaultdict
 from collections.abc import Callable, Generator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import asdict, dataclass
-from functools import partial
+from functools import cached_property, partial
 from itertools import count, takewhile
 from pathlib import Path
 from typing import Any
@@ -19,10 +21,11 @@ from aiprod_components.families.fingerprint import sample_of_file
 from aiprod_components.media.film_formats import FILM_ENDINGS
 from aiprod_components.media.films import is_picture
 from aiprod_components.training.data.files import is_side_file, list_files, readable
-from aiprod_components.training.data.layout import OTHER_ENDINGS
+from aiprod_components.training.data.layout import OTHER_ENDINGS, TABLE_ENDINGS
+from aiprod_components.training.data.rows import TEXT_TABLES, VIDEO_LISTS
 from aiprod_components.training.data.shares import MapShares
 from aiprod_components.training.data.split import Outcome, split_film
-from aiprod_components.training.disk import write_text
+from aiprod_components.user_files import write_file
 from aiprod_components.written_values import Strict
 
 RECORDS = ".aiprod-split"
@@ -108,7 +111,7 @@ class _Order:
         name_clip = partial(_clip_file, self.output, record.prefix)
         for folder in (name_clip(1).parent, self.file.parent):
             folder.mkdir(parents=True, exist_ok=True)
-        write_text(record.model_dump_json(), self.file)
+        write_file(self.file, record.model_dump_json())
         try:
             outcome = split_film(self.film, name_clip, longest=record.longest, side=record.side, watch=watch)
         except InvalidMediaError as error:
@@ -116,7 +119,7 @@ class _Order:
             if not clips:
                 self.file.unlink()
             return Split(self.film, clips, fault=error)
-        write_text(record.model_copy(update={"outcome": asdict(outcome)}).model_dump_json(), self.file)
+        write_file(self.file, record.model_copy(update={"outcome": asdict(outcome)}).model_dump_json())
         return Split(self.film, [name_clip(number) for number in range(1, outcome.clips + 1)], outcome)
 
 
@@ -142,6 +145,12 @@ def _clip_file(output: Path, prefix: str, number: int) -> Path:
     return output / f"{prefix}-{number:04}.mp4"
 
 
+def _prefixes_in(text: str) -> set[str]:
+    """Return what stands before the numbers of clips in a file's name or a table, without folders and other cells."""
+    cells = re.split(r"""[\n\t/\\"',;|]""", text.casefold())
+    return {found[1].strip() for cell in cells if (found := re.match(r"(.*)-\d{4,}(?!\d)", cell))}
+
+
 class _Records:
     def __init__(self, output: Path, *, longest: float, side: int) -> None:
         self._output = output
@@ -149,6 +158,11 @@ class _Records:
         self._side = side
         self._known = {file: Record.model_validate_json(file.read_bytes()) for file in (output / RECORDS).glob("*.json")}
         self._prefixes = {record.prefix.casefold() for record in self._known.values()}  # some file systems ignore case
+        self._files = list(list_files(output)) if output.is_dir() else []
+        self._clips = defaultdict[str, list[Path]](list)  # by their prefixes
+        for file in self._files:
+            if found := re.fullmatch(r"(.+)-\d{4,}\.mp4", readable(file.relative_to(output)), re.DOTALL):
+                self._clips[found[1].casefold()].append(file)
         self._planned: dict[Path, Path] = {}
 
     def plan(self, film: Path, name: Path) -> Split | _Order:
@@ -164,19 +178,39 @@ class _Records:
         if known is None:
             return order(Record(prefix=self._new_prefix(readable(name)), longest=self._longest, side=self._side))
         outcome = Outcome(**known.outcome or {})
-        numbers = range(1, max(outcome.clips, 1) + 1)
-        clips = [clip for number in numbers if (clip := _clip_file(self._output, known.prefix, number)).exists()]
-        if not clips:  # they were deleted, or it had none
-            return order(Record(prefix=known.prefix, longest=self._longest, side=self._side))
-        if (known.longest, known.side) != (self._longest, self._side):
+        clips = sorted(self._clips.get(known.prefix.casefold(), ()))
+        if known.outcome is not None:  # a later number is the user's
+            numbered = (_clip_file(self._output, known.prefix, number) for number in range(1, outcome.clips + 1))
+            clips = [clip for clip in numbered if clip.exists()]
+        is_same = (known.longest, known.side) == (self._longest, self._side)
+        if not clips:  # they were deleted, or it had none. Other clips must not get their names, and so their captions
+            prefix = known.prefix if is_same else self._new_prefix(readable(name), own=known.prefix)
+            return order(Record(prefix=prefix, longest=self._longest, side=self._side))
+        if not is_same:
             settings = f"--longest {known.longest:g} --side {known.side}"
             raise InvalidRequestError(f"{clips[0]} exists already, made with {settings}; name another folder with -o", field="output")
         return order(known) if known.outcome is None else Split(film, clips, outcome, was_done=True)
 
-    def _new_prefix(self, name: str) -> str:
+    def _new_prefix(self, name: str, *, own: str = "") -> str:
+        """Return a prefix that no other film has, and no caption, mask or table in the output. `own` is the film's earlier one."""
+        taken = self._prefixes - {own.casefold()}
         prefixes = (name if number == 1 else f"{name}_{number}" for number in count(1))
-        prefix = next(each for each in prefixes if each.casefold() not in self._prefixes)
-        if (there := _clip_file(self._output, prefix, 1)).exists():
-            raise InvalidRequestError(f"{there} exists already; name another folder with -o", field="output")
-        self._prefixes.add(prefix.casefold())
-        return prefix
+        while True:
+            prefix = next(each for each in prefixes if each.casefold() not in taken)
+            if (first := _clip_file(self._output, prefix, 1)).exists():
+                raise InvalidRequestError(f"{first} exists already; name another folder with -o", field="output")
+            if prefix.casefold() not in self._clips and self._mentioned.isdisjoint(_prefixes_in(f"{prefix}-0001")):
+                self._prefixes.add(prefix.casefold())
+                return prefix
+
+    @cached_property
+    def _mentioned(self) -> set[str]:
+        """The prefixes in tables, and of files without a clip beside them. Either may be about clips that were deleted."""
+        clips = {clip.with_suffix("") for own in self._clips.values() for clip in own}
+        strays = [file for file in self._files if file.with_name(re.sub(r"(-\d{4,})\..*", r"\1", file.name)) not in clips]
+        tables = [file for file in strays if file.suffix.lower() in TABLE_ENDINGS or file.name.lower() in (*VIDEO_LISTS, *TEXT_TABLES)]
+        texts = [
+            *(readable(file.name) for file in strays),
+            *(file.read_bytes().decode(errors="replace") for file in tables if file.is_file()),
+        ]
+        return {prefix for text in texts for prefix in _prefixes_in(text)}

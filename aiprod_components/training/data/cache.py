@@ -21,7 +21,7 @@ from torch import Tensor
 from aiprod_components.calls import DecodeAudio, DecodeVideo, EncodeFrames, EncodePrompt, EncodeSound
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
-from aiprod_components.families.fingerprint import files_below, files_in, fingerprint_of, sample_of_file
+from aiprod_components.families.fingerprint import files_below, files_in, fingerprint_of
 from aiprod_components.families.training import LATENTS, Codec
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.media.controls import CONTROLS
@@ -30,9 +30,11 @@ from aiprod_components.media.films import SAMPLE_RATE, read_film, read_film_mask
 from aiprod_components.tensors import Frames, Latents, PromptEmbeds, Waveform
 from aiprod_components.training.data.check import Clip
 from aiprod_components.training.data.entries import are_finite, is_cached, read_entry, save_whole
+from aiprod_components.training.data.files import free_output, mark_as_output
 from aiprod_components.training.data.looking import checked_again_on_failure
 from aiprod_components.training.hooks import hooks_of
 from aiprod_components.training.prefetching import prefetching
+from aiprod_components.user_files import write_file
 from aiprod_components.values import LatentGrid, Sound, VideoShape
 
 logger = logging.getLogger(__name__)
@@ -228,7 +230,8 @@ class Cache:
                 latents = Latents(latents.video, self._sound_tokens.to_latents(self._family, tokens))
                 sound = stages["audio_decoder"].run(DecodeAudio((latents,), example.video), NoProgress())
             video = stages["vae_decoder"].run(DecodeVideo((latents,), example.video, sound=sound), NoProgress())
-            (folder / f"{done:04}-{Path(example.name).stem}.mp4").write_bytes(video.data)
+            write_file(file := free_output(folder / f"{done:04}-{Path(example.name).stem}.mp4"), video.data)
+            mark_as_output([file], folder)
             watch(done)
 
     def _file(self, kind: str, content: Any) -> Path:
@@ -260,5 +263,7 @@ def _fingerprint(family: Family, stage: str) -> str:
         elif (folder := family.folder_of(network)) is not None:
             weights += files_in(network, folder, f"{network}.safetensors", f"{network}.json")
             weights += files_below(network, folder / network if (folder / network).is_dir() else None, ".safetensors", ".json")
+            if stage == "text_encoder":
+                weights += files_in("tokenizer", folder, "tokenizer/*")
     tables = {"family": family.name, "stage": stage, "options": asdict(family.options), "given": sorted(family.required_fields), **named}
-    return fingerprint_of(tables, weights, digest=sample_of_file)
+    return fingerprint_of(tables, weights)

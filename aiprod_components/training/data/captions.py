@@ -16,10 +16,11 @@ from aiprod_components.cores import usable_cores
 from aiprod_components.errors import AiprodError, CheckpointError, ConfigError, shown
 from aiprod_components.media.films import watch_film
 from aiprod_components.models.pretrained import first_sentence, load_unmapped
-from aiprod_components.training.data.files import readable
+from aiprod_components.training.data.files import MEDIA_ENDINGS, Folders, readable
 from aiprod_components.training.data.hints import unheeded, with_names
 from aiprod_components.training.data.rows import Row
 from aiprod_components.training.prefetching import prefetching
+from aiprod_components.user_files import write_file
 
 PICTURES = 8  # of a clip, evenly spaced
 SIDE = 448  # pixels
@@ -91,12 +92,13 @@ def write_captions(rows: Sequence[Row], captioner: Captioner, *, hint: str = "",
 
 
 def with_caption_files(rows: Sequence[Row]) -> list[tuple[Row, Path]]:
-    """Give each clip NAME.txt, or NAME.mp4.txt where the first is another clip's."""
-    owners: dict[Path, Path] = {}
+    """Give each clip NAME.txt, or NAME.mp4.txt where the first is taken, or another clip would read it too."""
+    folders = Folders()
 
     def file_of(video: Path) -> Path:
         file = video.with_suffix(".txt")
-        is_taken = _has_text(file) or owners.setdefault(file, video) != video
+        namesakes = (each for each in folders.namesakes(video.parent, video.stem) if each != video)
+        is_taken = _has_text(file) or any(each.suffix.lower() in MEDIA_ENDINGS for each in namesakes)
         return video.with_name(f"{video.name}.txt") if is_taken else file
 
     return [(row, file_of(row.video)) for row in rows]
@@ -121,7 +123,7 @@ def caption_into(targets: Sequence[tuple[Row, Path]], captioner: Captioner, *, h
                 return
             caption = with_names(description, hint)
             if not _has_text(file):
-                file.write_text(f"{caption}\n", encoding="utf-8")
+                write_file(file, f"{caption}\n")
             if lacking := unheeded(caption, hint):
                 remarks.unheeded[row.name] = lacking
         except (AiprodError, OSError) as error:

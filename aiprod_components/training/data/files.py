@@ -5,13 +5,14 @@ import unicodedata
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import chain
+from itertools import chain, count
 from pathlib import Path
 
 from aiprod_components.code_pages import from_code_page, old_spellings
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.media.film_formats import FILM_ENDINGS
 from aiprod_components.media.films import PICTURE_ENDINGS, is_picture
+from aiprod_components.user_files import write_file
 
 MEDIA_ENDINGS = (*FILM_ENDINGS, ".gif", *PICTURE_ENDINGS)
 SYSTEM_FILES = {"thumbs.db", "desktop.ini", "__macosx", "@eadir", "$recycle.bin", "system volume information", "lost+found"}
@@ -49,7 +50,14 @@ def list_files(folder: Path, above: frozenset[Path] = frozenset()) -> Iterator[P
 def mark_as_output(files: Iterable[Path], folder: Path) -> None:
     """Note that these files of a folder are no clips to train on."""
     names = {*_own_files(folder), *(file.name for file in files)}
-    (folder / OWN_FILES).write_bytes(os.fsencode("\n".join(sorted(names))))
+    write_file(folder / OWN_FILES, os.fsencode("\n".join(sorted(names))))
+
+
+def free_output(file: Path) -> Path:
+    """Return this file, or if that is the user's, one with a number: a file that is missing, or was marked as output."""
+    own = _own_files(file.parent)
+    files = (file if number == 1 else file.with_stem(f"{file.stem}-{number}") for number in count(1))
+    return next(each for each in files if each.name in own or not os.path.lexists(each))
 
 
 def _own_files(folder: Path) -> list[str]:
@@ -73,11 +81,13 @@ def is_side_file(file: Path, *, has_namesake: bool) -> bool:
 
 def is_sheet(file: Path) -> bool:
     """Return whether a file without a caption is a contact sheet: by its usual name, or by its header."""
-    if not is_picture(file):
-        return False
+    return is_picture(file) and (file.name.endswith(SHEET_ENDING) or has_sheet_mark(file))
+
+
+def has_sheet_mark(file: Path) -> bool:
     try:
         with file.open("rb") as content:
-            return file.name.endswith(SHEET_ENDING) or SHEET_MARK.encode() in content.read(1024)
+            return SHEET_MARK.encode() in content.read(1024)
     except OSError:
         return False
 

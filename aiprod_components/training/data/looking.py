@@ -13,12 +13,12 @@ import numpy as np
 from jaxtyping import UInt8
 
 from aiprod_components.cores import usable_cores
+from aiprod_components.digests import Digests
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.media.films import Film, See, watch_films
 from aiprod_components.training.data.buckets import Misfit, choose_bucket
 from aiprod_components.training.data.cuts import CutFinder
 from aiprod_components.training.data.defects import DefectFinder
-from aiprod_components.training.data.digests import Digests
 from aiprod_components.values import VideoShape
 
 SIDE = 160  # of the small pictures that are looked at

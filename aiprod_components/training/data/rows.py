@@ -264,9 +264,9 @@ def _with_translations(row: Row, folders: Folders) -> Row:
         found = read_translations(file)
     except InvalidRequestError as error:
         return replace(row, notes=(*row.notes, f"{UNTRANSLATED}: {error.message}"))
-    if found.caption != row.caption:
+    if row.caption not in (found.caption, *found.earlier):
         return replace(row, notes=(*row.notes, f"{UNTRANSLATED}: they are of another caption; repeat `aiprod data caption --languages`"))
-    texts = {language: plain for language, text in found.languages.items() if (plain := plain_caption(text))}
+    texts = {language: plain for language, text in found.of(row.caption).items() if (plain := plain_caption(text))}
     _, *others = dict.fromkeys((*row.captions, *texts.values()))
     return replace(row, other_captions=tuple(others), languages=tuple(texts))
 
@@ -302,12 +302,24 @@ def _find_text(row: Row, places: Sequence[Path], folders: Folders) -> tuple[Row,
     """Return the row, and the name and text of the first filled one of NAME.mp4.txt, NAME.txt, and these with the ending .caption."""
     names = (name + ending for ending in CAPTION_ENDINGS for name in (row.video.name, row.video.stem))
     for file in () if row.caption or row.fault else filter(None, (folders.find(place, name) for name in names for place in places)):
+        if _is_of_another(file, row.video, folders):
+            continue
         try:
             if (written := read_old_text(file)).strip():
                 return row, readable(file.name), written
         except InvalidRequestError as error:
             return replace(row, fault=f"its caption {readable(file.name)} {_without_path(error, file)}"), "", ""
     return row, "", ""
+
+
+def _is_of_another(caption: Path, video: Path, folders: Folders) -> bool:
+    """Return whether a caption that is named nearly as a clip, such as a.txt for A.mp4, is named exactly as another one."""
+    if caption.stem in (video.name, video.stem):
+        return False
+    others = (*folders.namesakes(video.parent, caption.stem), folders.find(video.parent, caption.stem))
+    return any(
+        each and each != video and each.suffix.lower() in MEDIA_ENDINGS and caption.stem in (each.name, each.stem) for each in others
+    )
 
 
 def _without_path(error: InvalidRequestError, file: Path) -> str:

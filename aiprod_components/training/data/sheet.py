@@ -1,6 +1,8 @@
 """checked clips -> a picture of what the model will see: a few frames of each clip at its trained size, above its caption"""
 
+import os
 from collections.abc import Sequence
+from itertools import count
 from math import ceil
 from pathlib import Path
 
@@ -9,8 +11,10 @@ from PIL import Image, ImageDraw, PngImagePlugin
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.media.picture_decoder import fit_picture
 from aiprod_components.training.data.check import Clip
-from aiprod_components.training.data.files import SHEET_MARK
+from aiprod_components.training.data.files import SHEET_ENDING, SHEET_MARK, has_sheet_mark
 from aiprod_components.training.data.looking import SHEET_PICTURES
+from aiprod_components.training.data.rows import Row
+from aiprod_components.user_files import check_output, writing
 
 ROW = 120  # pixels of a frame's height
 TEXT = 28
@@ -33,12 +37,25 @@ def make_sheet(clips: Sequence[Clip]) -> Image.Image | None:
     return sheet
 
 
+def choose_sheet(clips: Path, rows: Sequence[Row], *, named: Path | None) -> Path:
+    """Return the file for a sheet: the named one, or one beside the clips that is no image of the user's. Raises InvalidRequestError."""
+    if named is not None:
+        inputs = (file for row in rows for file in (row.video, row.reference, row.mask, row.first_frame))
+        check_output(named, inputs=() if has_sheet_mark(named) else (clips, *inputs), field="sheet")
+        return named
+    source = Path(os.path.normpath(clips.absolute()))
+    stems = (source.stem if number == 1 else f"{source.stem}-{number}" for number in count(1))
+    files = (source.parent / f"{stem}{SHEET_ENDING}" for stem in stems)
+    return next(file for file in files if not os.path.lexists(file) or has_sheet_mark(file))
+
+
 def save_sheet(sheet: Image.Image, file: Path) -> None:
     """Write a sheet with a mark, so that it is never taken for a picture to train on. Raises InvalidRequestError."""
     header = PngImagePlugin.PngInfo()
     header.add_text("Software", SHEET_MARK)
     try:
-        sheet.save(file, pnginfo=header, comment=SHEET_MARK)
+        with writing(file) as stream:
+            sheet.save(stream, Image.registered_extensions().get(file.suffix.lower()), pnginfo=header, comment=SHEET_MARK)
     except (OSError, ValueError) as error:
         raise InvalidRequestError(f"{file} cannot be written ({error}); name another .png with --sheet", field="sheet") from error
 

@@ -20,7 +20,7 @@ from aiprod_components.media.sounds import Block
 from aiprod_components.tensors import Waveform
 from aiprod_components.training.data.defects import Bars, find_bars
 from aiprod_components.training.data.scenes import Piece, Scenes
-from aiprod_components.training.disk import sync
+from aiprod_components.user_files import replacing
 
 SHORTEST = 0.5  # seconds; shorter scenes are left out
 LOOKED_AT = 12  # frames of a clip, for its bars
@@ -123,11 +123,9 @@ class _Writer:
             return
         # The frame that is on the screen, up to half a period early, since times are rounded.
         shown = (piece.frames[bisect_right(times, times[0] + (number + 0.49) / rate) - 1] for number in range(count))
-        partial = file.with_name(f".{file.name}.partial")
         frames = (_without_bars(self._scenes.read(frame), bars) for frame in shown)
-        write_planes(frames, partial, rate=rate, sound=self._sound(start=times[0], seconds=float(count / rate)))
-        sync(partial)
-        partial.replace(file)
+        with replacing(file) as partial:
+            write_planes(frames, partial, rate=rate, sound=self._sound(start=times[0], seconds=float(count / rate)))
 
     def _bars_of(self, piece: Piece) -> Bars:
         frames = piece.frames[:: ceil(len(piece.frames) / LOOKED_AT)]

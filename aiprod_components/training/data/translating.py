@@ -10,8 +10,8 @@ from aiprod_components.training.data.files import readable
 from aiprod_components.training.data.rows import Row, plain_caption
 from aiprod_components.training.data.translations import Translations, read_translations, translations_file
 from aiprod_components.training.data.triggers import PLACEHOLDER
-from aiprod_components.training.disk import write_text
 from aiprod_components.training.prefetching import prefetching
+from aiprod_components.user_files import write_file
 
 INSTRUCTION = (
     "Translate this description of a video into {language}. Keep names and words in square brackets as they are. "
@@ -61,11 +61,16 @@ def translate_captions(rows: Sequence[Row], captioner: Captioner, *, wanted: Seq
 
 def _add_language(row: Row, language: str, captioner: Captioner) -> None:
     file = translations_file(row.video)
-    earlier = read_translations(file) if file.exists() else None
-    texts = earlier.languages if earlier is not None and earlier.caption == row.caption else {}
-    if not texts.get(language, "").strip():
-        translated = Translations(caption=row.caption, languages=texts | {language: _translation(row.caption, language, captioner)})
-        write_text(translated.model_dump_json(indent=2) + "\n", file)
+
+    def read() -> Translations:
+        return read_translations(file) if file.exists() else Translations(caption=row.caption, languages={})
+
+    if read().of(row.caption).get(language, "").strip():
+        return
+    text = _translation(row.caption, language, captioner)
+    translations = read()  # again, since the user may have corrected one meanwhile
+    if not translations.of(row.caption).get(language, "").strip():
+        write_file(file, translations.adding(row.caption, language, text).model_dump_json(indent=2, exclude_defaults=True) + "\n")
 
 
 def _translation(caption: str, language: str, captioner: Captioner) -> str:

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from pydantic import ValidationError
+from pydantic import Field, ValidationError
 
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.text_files import read_json
@@ -13,10 +13,22 @@ ENDING = ".translations.json"
 
 
 class Translations(Strict):
-    """The `caption` that was translated, by which a later correction of it is noticed, and its text in each of some `languages`."""
+    """The `caption` that was translated, by which a later correction of it is noticed, and its text in each of some `languages`.
+
+    `earlier` has the translations of the captions that the clip had before, which the user may have corrected.
+    """
 
     caption: str
     languages: dict[str, str]
+    earlier: dict[str, dict[str, str]] = Field(default_factory=dict[str, dict[str, str]])
+
+    def of(self, caption: str) -> dict[str, str]:
+        """Return the translations of a caption, by language."""
+        return self.languages if caption == self.caption else self.earlier.get(caption, {})
+
+    def adding(self, caption: str, language: str, text: str) -> "Translations":
+        earlier = {other: texts for other, texts in (self.earlier | {self.caption: self.languages}).items() if other != caption}
+        return Translations(caption=caption, languages=self.of(caption) | {language: text}, earlier=earlier)
 
 
 def translations_file(video: Path) -> Path:

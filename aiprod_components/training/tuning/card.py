@@ -1,4 +1,4 @@
-"""a finished run -> the files to publish: the LoRA, its last samples, and a model card that names the base model and its licence"""
+"""List what is published of a finished run: the LoRA, a model card, and those samples that show nothing of the training clips."""
 
 import shlex
 from collections.abc import Iterator
@@ -8,15 +8,19 @@ from typing import Any
 
 import yaml
 
+from aiprod_components.catalogue import CATALOGUE
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
+from aiprod_components.hub import is_named
+from aiprod_components.training.data.triggers import fill_in
 from aiprod_components.training.hooks import hooks_of
 from aiprod_components.training.markdown import as_block, as_code, as_text
 from aiprod_components.training.tuning.dataset import used_in
-from aiprod_components.training.tuning.recipe import TuningRecipe, experts_of, is_run, lora_files, open_family, read_tuning
-from aiprod_components.training.tuning.samples import FOLDER, WITHOUT
+from aiprod_components.training.tuning.recipe import TuningRecipe, experts_of, has_ended, is_run, lora_files, open_family, read_tuning
+from aiprod_components.training.tuning.samples import FOLDER, name_of_step, prompt_of
 
 CARD = "README.md"
+NAMES = ("miniature", "aiprod", "ltx2", *CATALOGUE)  # of models, which say nothing about their user
 PICTURES = {"image": "--image first.png", "last_frame": "--last-frame last.png"}
 SHOWN = (
     "steps",
@@ -48,9 +52,9 @@ def files_to_publish(run: Path, *, repository: str) -> dict[str, Path | bytes]:
         )
     family = open_family(recipe)
     files = lora_files(recipe, family, folder=run)
-    if not all(file.is_file() for file in files):
+    if not has_ended(recipe, family, folder=run):
         raise InvalidRequestError(f"{run} has not ended; go on with: aiprod train {run}", field="run")
-    samples = list(_last_samples(run))
+    samples = list(_public_samples(recipe, family, run))
     card = write_card(recipe, family, clips=len(used_in(run)), samples=samples, repository=repository)
     shown = {f"{FOLDER}/{sample.video.name}": sample.video for sample in samples}
     return {CARD: card.encode(), **{file.name: file for file in files}, **shown}
@@ -64,17 +68,21 @@ def write_card(recipe: TuningRecipe, family: Family, *, clips: int, samples: lis
     facts |= {"tags": ["lora", task, "aiprod"]}
     facts |= {} if base is None else {"base_model": base, "base_model_relation": "adapter"}
     facts |= {} if recipe.trigger is None else {"instance_prompt": recipe.trigger}
+    # A model from a folder has that folder's name, in its title too.
+    is_local = recipe.weights is not None and not is_named(recipe.weights)
+    title = family.title.partition(":")[0] if is_local else family.title
+    served = recipe.model_copy(update={"model": base or "MODEL"}) if is_local and recipe.model not in NAMES else recipe
     prompt = shlex.quote(samples[0].prompt if samples else recipe.trigger or "a prompt")
     files = " and ".join(f"`{name}.safetensors`" for name in names)
     lines = [
         f"---\n{yaml.safe_dump(facts, sort_keys=False, allow_unicode=True)}---",
         f"# {as_text(recipe.name)}",
-        f"A LoRA for {family.title}, trained on {clips} clips with AIPROD."
+        f"A LoRA for {title}, trained on {clips} clips with AIPROD."
         + (f" Its trigger word is {as_code(recipe.trigger)}." if recipe.trigger else ""),
         *(f'<video src="{FOLDER}/{sample.video.name}" controls loop muted></video>\n\n> {as_text(sample.prompt)}' for sample in samples),
         "## Use",
         f"AIPROD: put {files} into the folder `loras` of the model, then",
-        as_block(f"aiprod generate {prompt} {options_for(recipe, family)}"),
+        as_block(f"aiprod generate {prompt} {options_for(served, family)}"),
     ]
     if base is not None:
         calls = " and ".join(f'`pipeline.load_lora_weights("{repository}"{_load_arguments(*each)})`' for each in names.items())
@@ -82,7 +90,7 @@ def write_card(recipe: TuningRecipe, family: Family, *, clips: int, samples: lis
     table = "".join(f"| {name} | {_written(getattr(recipe, name))} |\n" for name in SHOWN)
     lines += [
         f"## Training\n\n| | |\n|---|---|\n{table}".rstrip(),
-        f"## Licence\n\nThat of the base model, {family.title}: {family.licence}.",
+        f"## Licence\n\nThat of the base model, {title}: {family.licence}.",
     ]
     return "\n\n".join(lines) + "\n"
 
@@ -109,7 +117,12 @@ def _written(value: Any) -> str:
     return ", ".join(value) if isinstance(value, tuple) else str(value)
 
 
-def _last_samples(run: Path) -> Iterator[Sample]:
-    folders = sorted(folder for folder in (run / FOLDER).glob("*") if folder.name != WITHOUT)
-    for video in sorted(folders[-1].glob("*.mp4")) if folders else ():
-        yield Sample(video, video.with_suffix(".txt").read_text(encoding="utf-8"))
+def _public_samples(recipe: TuningRecipe, family: Family, run: Path) -> Iterator[Sample]:
+    """Yield the last step's samples of the prompts that the user gave. The others have captions as their prompts."""
+    if family.required_fields or recipe.reference is not None:  # they begin with a frame of a training clip, or follow one
+        return
+    given = {fill_in(prompt, recipe.trigger) for prompt in recipe.samples.prompts}
+    folder = run / FOLDER / name_of_step(recipe.steps, experts_of(recipe, family)[-1].label)
+    for video in sorted(folder.glob("*.mp4")):
+        if video.stem.isdigit() and (prompt := prompt_of(video)) in given:
+            yield Sample(video, prompt)

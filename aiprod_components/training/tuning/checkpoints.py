@@ -12,13 +12,14 @@ from typing import Any
 import torch
 
 from aiprod_components.errors import CheckpointError
-from aiprod_components.training.disk import sync, synced_file
+from aiprod_components.user_files import remove_partials, replacing
 
 CHECKPOINT = "checkpoint.pt"
 FROZEN = "frozen.pt"
 KEPT = 3
 OLDER = re.compile(r"checkpoint-(\d+)\.pt")
 SHARDS = re.compile(r"shards-(\d+)")
+NAMES = (CHECKPOINT, FROZEN, "checkpoint-[0-9]*.pt", "shards-[0-9]*")  # of all that is written and deleted here
 
 
 def name_of_shards(step: int) -> str:
@@ -37,11 +38,11 @@ def write_checkpoint(state: Mapping[str, Any], folder: Path, *, after_step: int)
     """Write the newest checkpoint. `after_step` is the step of the one that was the newest."""
     for file in list_checkpoints(folder)[KEPT - 1 :]:
         file.unlink()
-    partial = _write_partial(state, folder / CHECKPOINT)
-    if (folder / CHECKPOINT).is_file():
-        (folder / CHECKPOINT).replace(folder / f"checkpoint-{after_step:06}.pt")
-    partial.replace(folder / CHECKPOINT)
-    sync(folder)
+    remove_partials(folder)
+    with replacing(folder / CHECKPOINT) as partial:
+        _save(state, partial)
+        if (folder / CHECKPOINT).is_file():
+            (folder / CHECKPOINT).replace(folder / f"checkpoint-{after_step:06}.pt")
     # Other ranks may be writing the shards of a later step.
     oldest = min(_by_step(folder, OLDER), default=state["step"])
     for step, shards in _by_step(folder, SHARDS).items():
@@ -50,7 +51,8 @@ def write_checkpoint(state: Mapping[str, Any], folder: Path, *, after_step: int)
 
 
 def write_frozen(weights: Mapping[str, torch.Tensor], folder: Path) -> None:
-    _write_partial(weights, folder / FROZEN).replace(folder / FROZEN)
+    with replacing(folder / FROZEN) as partial:
+        _save(weights, partial)
 
 
 def read_frozen(folder: Path) -> dict[str, torch.Tensor] | None:
@@ -95,11 +97,9 @@ def _by_step(folder: Path, pattern: re.Pattern[str]) -> dict[int, Path]:
     return {int(match[1]): path for path in folder.glob("*") if (match := pattern.fullmatch(path.name))}
 
 
-def _write_partial(state: Mapping[str, Any], file: Path) -> Path:
-    partial = file.with_name(f"{file.name}.partial")
-    with synced_file(partial) as stream:
+def _save(state: Mapping[str, Any], file: Path) -> None:
+    with file.open("wb") as stream:
         torch.save(state, stream)  # which copies one tensor at a time from the device
-    return partial
 
 
 def _load(file: Path, *, mmap: bool) -> dict[str, Any]:

@@ -21,6 +21,7 @@ from aiprod_components.training.hooks import hooks_of
 from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.training.tuning.ranks import gathered, is_first
 from aiprod_components.training.tuning.recipe import Reference
+from aiprod_components.user_files import replacing
 
 COMPONENT = "denoiser"
 PREFIX = "diffusion_model."  # ComfyUI and diffusers know the network by this name
@@ -36,19 +37,15 @@ def export_lora(adapters: Adapters, file: Path, *, expert: Expert[Family], refer
     """
     lora, family = adapters.as_lora(file.stem), expert.family
     _check_factors(lora)
-    partial = file.with_name(f"{file.stem}.partial")
     renamed = {hooks_of(family).file_name(layer): pair for layer, pair in lora.factors.items()}
-    save_lora(Lora(lora.name, renamed), partial, metadata=_metadata(expert, reference), prefix=PREFIX)
-    try:
+    with replacing(file) as partial:
+        save_lora(Lora(lora.name, renamed), partial, metadata=_metadata(expert, reference), prefix=PREFIX)
         _check_file(partial, lora, family=family)
         effect = _effect_of(family.load_lora(partial), adapters, predict)
         if effect < LEAST_EFFECT:
             raise NumericalError(
                 f"the LoRA changes nothing that could be seen (by {effect:.1e}); raise learning_rate or steps", field="learning_rate"
             )
-        partial.replace(file)
-    finally:
-        partial.unlink(missing_ok=True)
 
 
 def export_weights(network: Any, folder: Path, *, family: Family) -> Family:
@@ -61,15 +58,14 @@ def export_weights(network: Any, folder: Path, *, family: Family) -> Family:
         raise NumericalError(f"the weights of {broken} are not finite; lower learning_rate, and begin anew", field="learning_rate")
     if not is_first():
         return family
-    partial = folder / "partial"  # a run has ended when its weights are there, so they come whole
-    shutil.rmtree(partial, ignore_errors=True)
-    partial.mkdir(parents=True)
-    hooks_of(family).save(network, weights, partial / family.networks_of(COMPONENT)[0])
-    for part in sorted(partial.iterdir()):
-        if (place := folder / part.name).is_dir():
-            shutil.rmtree(place)
-        part.replace(place)
-    partial.rmdir()
+    staged = folder / ".weights.partial"  # a run has ended when its weights are there, so they come whole
+    shutil.rmtree(staged, ignore_errors=True)
+    staged.mkdir(parents=True)
+    hooks_of(family).save(network, weights, staged / family.networks_of(COMPONENT)[0])
+    for part in sorted(staged.iterdir()):
+        with replacing(folder / part.name) as partial:
+            shutil.move(part, partial)
+    staged.rmdir()
     return with_weights(family, COMPONENT, folder)
 
 

@@ -23,7 +23,6 @@ from torch import Tensor, nn
 from torch.optim.swa_utils import get_ema_multi_avg_fn
 
 from aiprod_components.errors import InvalidMediaError
-from aiprod_components.training.disk import write_text
 from aiprod_components.training.offloading import MasterWeights
 from aiprod_components.training.precision import autocast
 from aiprod_components.training.tuning.checkpoints import drop_damaged, name_of_shards, read_frozen, write_checkpoint, write_frozen
@@ -40,6 +39,7 @@ from aiprod_components.training.tuning.ranks import (
     without_shards,
 )
 from aiprod_components.training.tuning.skipped_steps import Fault, SkippedSteps
+from aiprod_components.user_files import write_file
 from aiprod_components.written_values import Strict
 
 logger = logging.getLogger(__name__)
@@ -288,7 +288,7 @@ class Loop:
         if is_first():
             drop_damaged(self.folder, warn=self.observer.warn)
             records = [record for record in read_log(self.folder / LOG) if record["step"] <= self.step]
-            write_text("".join(json.dumps(record) + "\n" for record in records), self.folder / LOG)
+            write_file(self.folder / LOG, "".join(json.dumps(record) + "\n" for record in records))
 
     def _read_frozen(self) -> dict[str, Tensor]:
         """Return the frozen weights that the run began with, or the module's own where their file is missing or damaged."""

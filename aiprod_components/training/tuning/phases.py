@@ -14,6 +14,8 @@ from aiprod_components.training.hooks import hooks_of
 from aiprod_components.training.tuning.dataset import Watcher
 from aiprod_components.training.tuning.export import COMPONENT
 from aiprod_components.training.tuning.planning import Run, plan_run
+from aiprod_components.training.tuning.recipe import Name
+from aiprod_components.user_files import sync
 from aiprod_components.written_values import Strict, read_model
 
 BEGINNING = "0-beginning"  # the folder of a denoiser that has learnt nothing
@@ -22,14 +24,14 @@ BEGINNING = "0-beginning"  # the folder of a denoiser that has learnt nothing
 class Phase(Strict, extra="allow"):
     """A phase: any fields of a run's recipe."""
 
-    name: str = Field(pattern=r"^[\w][\w.-]*$")
+    name: Name
     data: str
 
 
 class Curriculum(Strict, extra="allow"):
     """The fields of all runs, and the phases with their own. The last phase is named as the whole."""
 
-    name: str = Field(pattern=r"^[\w][\w.-]*$")
+    name: Name
     model: str
     weights: str | None = None
     phases: list[Phase] = Field(min_length=1)
@@ -72,5 +74,7 @@ def _begin_anew(curriculum: Curriculum, folder: Path) -> Path | None:
             network = hooks.untrained(family)
         if network is None:
             raise InvalidRequestError(f"{curriculum.weights} has no denoiser, and {family.name} cannot begin without one", field="weights")
+        place.mkdir(parents=True, exist_ok=True)
         save_model(network, place / COMPONENT)
+        sync(*place.iterdir(), place)
     return place

@@ -1,6 +1,5 @@
 """clips and wishes -> a complete recipe, checked clips, and what the run needs"""
 
-import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
@@ -24,15 +23,18 @@ from aiprod_components.training.data.check import Clip, trains_sound, warn_of
 from aiprod_components.training.devices import check_device, device_fault
 from aiprod_components.training.hooks import choose_trainable, hooks_of
 from aiprod_components.training.precision import check_precision, fastest_dtype
+from aiprod_components.training.tuning import checkpoints, starts
 from aiprod_components.training.tuning.checkpoints import saved_step
-from aiprod_components.training.tuning.dataset import Watcher, as_begun, check_dataset
+from aiprod_components.training.tuning.dataset import Watcher, as_begun, check_dataset, rows_of
 from aiprod_components.training.tuning.estimate import Estimate, estimate, free_memory
 from aiprod_components.training.tuning.from_lora import with_room
+from aiprod_components.training.tuning.loop import LOG
 from aiprod_components.training.tuning.ordinary_prompts import ORDINARY
 from aiprod_components.training.tuning.recipe import (
     FULL_RATE,
     ONE_STAGE,
     TuningRecipe,
+    as_name,
     check_same,
     experts_of,
     is_changeable,
@@ -43,10 +45,14 @@ from aiprod_components.training.tuning.recipe import (
     validate_recipe,
     with_changes,
 )
+from aiprod_components.training.tuning.resuming import check_same_aim, check_seen, steps_taken
 from aiprod_components.training.tuning.samples import FOLLOWING, check_samples
+from aiprod_components.training.tuning.starts import check_same_dataset
+from aiprod_components.user_files import check_folder
 from aiprod_components.values import VideoShape
 
 NOT_FROM_TEXT = {*WITH_MEDIA, "text_to_audio"}
+CHECKPOINTS = "checkpoints"  # the folder with the results of earlier steps
 SAMPLINGS = 4  # of a run, beside the one before it begins
 # Of the clips, in a run that teaches a trigger. Where the first frame is given, it shows what the word means, and the word is not learnt.
 PRESERVED, FIRST_FRAMES = 0.2, 0.1
@@ -104,7 +110,12 @@ def plan_run(
     If it `extends`, a run that was begun may get more steps. Raises InvalidRequestError when it cannot begin, or was begun otherwise.
     """
     if is_run(source):
-        return _go_on(source, wishes, watcher=watcher, workers=workers)
+        if folder is not None and folder.resolve() != source.resolve():
+            raise InvalidRequestError(f"{source} is a run, and goes on in its own folder; leave --folder out", field="folder")
+        run = _go_on(source, wishes, watcher=watcher, workers=workers)
+        steps = steps_taken(run.recipe, run.family, folder=source)
+        check_seen(run.recipe, read_tuning(source), run.family, run.clips, folder=source, steps=steps)
+        return run
     model = wishes.get("model", "miniature")
     if model in CATALOGUE:
         check_packages(f"model {model}")  # before anything is fetched
@@ -117,8 +128,12 @@ def plan_run(
     folder = folder or Path("runs") / recipe.name
     if is_run(folder):  # what was not wished stays as it was when the run began
         changes = {name: wish for name, wish in wishes.items() if is_changeable(name) and (extends or name != "steps")}
-        check_same(recipe, read_tuning(folder), {name: wish for name, wish in wishes.items() if name not in changes}, folder=folder)
-        return _go_on(folder, {"data": recipe.data, **changes}, watcher=watcher, workers=workers)
+        begun = read_tuning(folder)
+        check_same(recipe, begun, {name: wish for name, wish in wishes.items() if name not in changes}, folder=folder)
+        check_same_aim(recipe, begun, folder=folder)
+        run = _go_on(folder, {"data": recipe.data, **changes}, watcher=watcher, workers=workers)
+        _check_repeated(run, begun, data=recipe.data, has_steps="steps" in wishes, is_phase=not extends)
+        return run
     _check_machine(recipe, workers=workers)
     family = open_family(recipe)
     names = (recipe.name, *(file.stem for file in lora_files(recipe, family, folder=folder)))
@@ -127,6 +142,7 @@ def plan_run(
         raise InvalidRequestError(
             f"{family.name} has a LoRA named {taken[0]} beside its weights, which would be served instead; add name=ANOTHER", field="name"
         )
+    check_folder(folder, names=_names_written(recipe, family), field="folder")
     clips = check_dataset(recipe, family, watcher, folder=folder)
     recipe = _with_sound(recipe, wishes, clips)
     if recipe.from_lora:
@@ -138,6 +154,34 @@ def plan_run(
     recipe = _with_steps(recipe, wishes, family, clips=sum(clip.bucket is not None for clip in clips))
     check_samples(recipe, family, clips)
     return _check(recipe, family, clips, folder=folder, workers=workers)
+
+
+def _names_written(recipe: TuningRecipe, family: Family) -> list[str]:
+    """Return what a run writes into its folder, as glob patterns."""
+    network = family.networks_of("denoiser")[0]
+    weights = [network, f"{network}.json", f"{network}.safetensors"]
+    results = weights if recipe.kind == "full" else [file.name for file in lora_files(recipe, family, folder=Path())]
+    labels = [expert.label for expert in experts_of(recipe, family) if expert.label]
+    return [*starts.NAMES, *checkpoints.NAMES, LOG, CHECKPOINTS, *labels, *results]
+
+
+def _check_repeated(run: Run, begun: TuningRecipe, *, data: str, has_steps: bool, is_phase: bool) -> None:
+    """Raise InvalidRequestError where a command names clips, and the run that it has found in its folder is not the one for them."""
+    recipe, folder = run.recipe, run.folder
+    steps = steps_taken(recipe, run.family, folder=folder)
+    if any(steps.values()) or run.has_ended:
+        check_same_dataset(rows_of(run.clips), folder, data=data, begun_on=begun.data)
+    if is_phase and run.has_ended:  # which is not trained again, also without its checkpoints
+        steps = {name: step or recipe.steps for name, step in steps.items()}
+    check_seen(recipe, begun, run.family, run.clips, folder=folder, steps=steps)
+    is_trial = recipe.steps < hooks_of(run.family).defaults(run.family, recipe.teaches_word).fewest
+    if is_trial and not has_steps and min(steps.values()) == recipe.steps:
+        usual = _with_steps(recipe, {}, run.family, clips=len(run.used)).steps
+        raise InvalidRequestError(
+            f"{folder} has ended after {recipe.steps} steps, and without --steps these clips get {usual}; add --steps {usual} to go on, "
+            "or begin a new run with --folder",
+            field="steps",
+        )
 
 
 def _go_on(folder: Path, changes: Mapping[str, Any], *, watcher: Watcher, workers: int) -> Run:
@@ -182,7 +226,7 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
     offloads_optimizer = kind == "full" and wishes.get("offloaded")
     has_small_optimizer = device.startswith("cuda") and find_spec("bitsandbytes") is not None and not offloads_optimizer
     content: dict[str, Any] = {
-        "name": _as_name(wishes.get("trigger") or Path(wishes["data"]).absolute().stem),
+        "name": as_name(wishes.get("trigger") or Path(wishes["data"]).absolute().stem),
         "model": family.name,
         "steps": 1,  # until the clips are counted
         "batch": max(suited.batch, workers),
@@ -288,11 +332,6 @@ def _with_sound(recipe: TuningRecipe, wishes: Mapping[str, Any], clips: Sequence
             field="sound",
         )
     return recipe.model_copy(update={"sound": False})
-
-
-def _as_name(text: object) -> str:
-    """Turn a trigger or a folder's name into one for files and commands: "My clips (1)" becomes My-clips-1."""
-    return re.sub(r"[^\w.-]+", "-", re.sub(r"^\W+|[^\w.-]+$", "", str(text))) or "lora"
 
 
 def _with_steps(recipe: TuningRecipe, wishes: Mapping[str, Any], family: Family, *, clips: int) -> TuningRecipe:

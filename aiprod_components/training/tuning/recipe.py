@@ -1,12 +1,13 @@
 """What a run does, complete: written into its folder when it begins, and what counts from then on."""
 
+import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import reduce
 from pathlib import Path
-from typing import Any, Literal
+from typing import Annotated, Any, Literal
 
-from pydantic import AliasChoices, Field, PositiveFloat, PositiveInt, model_validator
+from pydantic import AfterValidator, AliasChoices, Field, PositiveFloat, PositiveInt, model_validator
 
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
@@ -16,6 +17,7 @@ from aiprod_components.families.training import Expert
 from aiprod_components.media.controls import CONTROLS
 from aiprod_components.training.hooks import hooks_of
 from aiprod_components.training.stress import Stress
+from aiprod_components.training.tuning.checkpoints import saved_step
 from aiprod_components.training.tuning.starts import RECIPE, write_settings
 from aiprod_components.training.tuning.trackers import TrackerName
 from aiprod_components.written_values import Strict, correct, describe, read_model
@@ -31,6 +33,20 @@ CHANGEABLE = {
 }
 ONE_STAGE = "ti2vid_one_stage"
 TRAINED = tuple(name for name in CONTROLS if name != "flow")  # controls that a clip's own frames can show: motion is between them
+
+
+def as_name(text: object) -> str:
+    """Turn a trigger or a folder's name into one for files and commands: "My clips (1)" becomes My-clips-1."""
+    return re.sub(r"[^\w.-]+", "-", re.sub(r"^\W+|[^\w.-]+$", "", str(text))) or "lora"
+
+
+def _check_name(name: str) -> str:
+    if name != as_name(name):
+        raise ValueError(f"must begin with a letter or digit, and have only these and . _ -, such as {as_name(name)}")
+    return name
+
+
+Name = Annotated[str, AfterValidator(_check_name)]
 
 
 class Given(Strict):
@@ -86,7 +102,7 @@ class Size(Strict):
 class TuningRecipe(Strict):
     """A run on clips of the user's own."""
 
-    name: str = Field(pattern=r"^[\w][\w.-]*$")
+    name: Name
     model: str
     weights: str | None = None
     denoiser: str | None = None  # a folder with weights for it in place of the family's, such as a run with --full
@@ -175,6 +191,13 @@ def lora_files(recipe: TuningRecipe, family: Family, *, folder: Path) -> list[Pa
     return [folder / f"{expert.lora_name(recipe.name)}.safetensors" for expert in experts_of(recipe, family)]
 
 
+def has_ended(recipe: TuningRecipe, family: Family, *, folder: Path) -> bool:
+    """Return whether a run has its LoRAs, and they are those of its last step. Its checkpoints may have been deleted."""
+    files = lora_files(recipe, family, folder=folder)
+    steps = (saved_step(folder / expert.label) for expert in experts_of(recipe, family))
+    return all(file.is_file() for file in files) and all(step in (0, recipe.steps) for step in steps)
+
+
 def trained_family(recipe: TuningRecipe, family: Family) -> Family:
     """Return the family that loads the trained network. Encoders and samples do not use it: float32 would double their memory."""
     if recipe.trained_as is None:
@@ -197,10 +220,10 @@ def read_tuning(folder: Path) -> TuningRecipe:
 def _located(path: str, starts: Iterable[Path]) -> str:
     """Return a path as it is, unless it means something else from here. Names on the hub are found nowhere, and stay."""
     place = next((start / path for start in starts if (start / path).exists()), None)
-    return path if place is None or _is_same_place(path, str(place)) else str(place)
+    return path if place is None or is_same_place(path, str(place)) else str(place)
 
 
-def _is_same_place(one: str | None, other: str | None) -> bool:
+def is_same_place(one: str | None, other: str | None) -> bool:
     return one is not None and other is not None and Path(one).resolve() == Path(other).resolve()
 
 
@@ -224,7 +247,7 @@ def check_same(recipe: TuningRecipe, begun: TuningRecipe, wishes: Mapping[str, A
     """Raise InvalidRequestError when a run was begun with another model, or with other values of these wishes."""
     for name in ("model", *_wished_fields(wishes)):
         now, then = (reduce(lambda part, field: getattr(part, field, None), name.split("."), each) for each in (recipe, begun))
-        if now != then and not (name in PATHS and _is_same_place(now, then)):
+        if now != then and not (name in PATHS and is_same_place(now, then)):
             raise InvalidRequestError(
                 f"{folder} was begun with {name} {_shown(then)} and not {_shown(now)}; go on with `aiprod train {folder}`, or name "
                 "another --folder",
@@ -246,7 +269,7 @@ def with_changes(begun: TuningRecipe, changes: Mapping[str, Any]) -> TuningRecip
     if isinstance(changes.get("samples"), Mapping):
         content["samples"] = begun.samples.model_dump(exclude_defaults=True) | changes["samples"]
     data = str(content["data"])
-    content["data"] = begun.data if _is_same_place(data, begun.data) else str(Path(data).absolute())
+    content["data"] = begun.data if is_same_place(data, begun.data) else str(Path(data).absolute())
     return validate_recipe(content)
 
 

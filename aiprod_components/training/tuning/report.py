@@ -3,13 +3,16 @@
 import re
 from collections.abc import Sequence
 from html import escape
+from itertools import count
 from pathlib import Path
 
 from aiprod_components.training.data.files import readable
 from aiprod_components.training.tuning.loop import LOG, read_log
 from aiprod_components.training.tuning.recipe import TuningRecipe
-from aiprod_components.training.tuning.samples import FOLDER, WITHOUT
+from aiprod_components.training.tuning.samples import FOLDER, WITHOUT, prompt_of
+from aiprod_components.user_files import CHECKSUM, is_foreign, with_checksum, write_file
 
+REPORT = "report.html"
 CURVES = {"loss": "error of the velocity", "gradient_norm": "length of the gradient", "seconds": "seconds of a step"}
 WIDTH, HEIGHT = 360, 120
 PAGE = """<!doctype html>
@@ -44,7 +47,24 @@ def write_report(recipe: TuningRecipe, prompts: Sequence[str], *, folder: Path, 
     )
     samples = "\n".join(_row(number, prompt, folder=folder) for number, prompt in enumerate(prompts, 1))
     page = PAGE.format(title=escape(recipe.name), facts=escape(facts), curves=curves, samples=samples)
-    (folder / "report.html").write_text(page, encoding="utf-8")
+    save_report(page, folder)
+
+
+def report_in(folder: Path) -> Path:
+    """Return the file of a run's report. One that the user has edited stays, and the report then has a number."""
+    files = (folder / (REPORT if number == 1 else f"report-{number}.html") for number in count(1))
+    return next(file for file in files if not is_foreign(file) or _lacks_only_checksum(file))
+
+
+def save_report(page: str, folder: Path) -> None:
+    file = report_in(folder)
+    write_file(file, with_checksum(page, file))
+
+
+def _lacks_only_checksum(file: Path) -> bool:
+    """Return whether a file is the report of a release that wrote none."""
+    text = file.read_bytes().decode(errors="replace") if file.is_file() else ""
+    return text.startswith(PAGE.partition("{")[0]) and text.endswith("</html>\n") and CHECKSUM not in text
 
 
 def curve(title: str, points: Sequence[tuple[int, float]]) -> str:
@@ -71,7 +91,8 @@ def video(file: Path, title: str) -> str:
 
 def _row(number: int, prompt: str, *, folder: Path) -> str:
     """Show a prompt's videos: without the LoRA first, then by step."""
-    made = sorted((folder / FOLDER).glob(f"*/{number}.mp4"), key=lambda file: (file.parent.name != WITHOUT, file.parent.name))
+    files = (file for file in (folder / FOLDER).glob(f"*/{number}.mp4") if prompt_of(file) == prompt)
+    made = sorted(files, key=lambda file: (file.parent.name != WITHOUT, file.parent.name))
     shown = "".join(video(file.relative_to(folder), _title(file.parent.name)) for file in made)
     return f"<h2>{escape(prompt)}</h2>\n{shown}" if made else ""
 

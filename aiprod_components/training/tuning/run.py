@@ -17,7 +17,7 @@ from torch import Tensor, nn
 
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
-from aiprod_components.families.trained_loras import publish
+from aiprod_components.families.stage_weights import with_weights
 from aiprod_components.families.training import Expert, Placement, TrainedNetwork
 from aiprod_components.full_memory import is_out_of_memory
 from aiprod_components.training.data.cache import Cache, Control, Example, default_cache, read_embeds
@@ -30,19 +30,23 @@ from aiprod_components.training.tuning.adapters import Adapters
 from aiprod_components.training.tuning.checkpoints import read_checkpoint, saved_step
 from aiprod_components.training.tuning.dataset import Watcher, rows_of
 from aiprod_components.training.tuning.estimate import duration
-from aiprod_components.training.tuning.export import export_lora, export_weights
+from aiprod_components.training.tuning.export import COMPONENT, export_lora, export_weights
 from aiprod_components.training.tuning.flow import Flow, texts_of
 from aiprod_components.training.tuning.from_lora import first_lora
 from aiprod_components.training.tuning.loop import Figures, Loop, Observer, Schedule, step_rng
 from aiprod_components.training.tuning.new_word import word_direction
-from aiprod_components.training.tuning.planning import Run
+from aiprod_components.training.tuning.planning import CHECKPOINTS, Run
 from aiprod_components.training.tuning.ranks import count_ranks, is_first, own_share, shard, wait_for_all
 from aiprod_components.training.tuning.recipe import TuningRecipe, trained_family
 from aiprod_components.training.tuning.report import write_report
+from aiprod_components.training.tuning.resuming import SEEN, seen_by_steps, steps_taken
 from aiprod_components.training.tuning.samples import Sampler, Trained, name_of_step
+from aiprod_components.training.tuning.served_names import offer
 from aiprod_components.training.tuning.starts import note_start
+from aiprod_components.user_files import replacing, write_file
 
-LOCK, CHECKPOINTS = ".lock", "checkpoints"
+LOCK = ".lock"
+EXPORTED = ".exported"  # says that the whole weights in the folder are those of its checkpoint
 SMALLER = "lower size.width and size.height"
 
 
@@ -50,7 +54,7 @@ SMALLER = "lower size.width and size.height"
 def claim_run(folder: Path) -> Iterator[None]:
     """Hold a run's folder, until the process ends at the latest. Raises InvalidRequestError while another process trains there."""
     folder.mkdir(parents=True, exist_ok=True)
-    with (folder / LOCK).open("w") as lock:
+    with (folder / LOCK).open("a") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:
@@ -81,7 +85,7 @@ def tuning_of(run: Run) -> Training:
 
 def _note(run: Run, watcher: Watcher) -> None:
     if is_first():
-        steps = {expert.label or run.recipe.name: saved_step(run.folder / expert.label) for expert in run.experts}
+        steps = steps_taken(run.recipe, run.family, folder=run.folder)
         for change in note_start(run.recipe.model_dump(mode="json"), rows_of(run.clips), run.folder, steps=steps):
             watcher.say(change)
 
@@ -104,10 +108,18 @@ def _parts(run: Run, watcher: Watcher) -> Generator[PartToTrain]:
             train = partial(_train, run, expert, examples, prompts, sampler, watcher)
             yield PartToTrain(label, title, folder / label, recipe.steps, number * recipe.steps, train)
     if is_first():
+        if sampler.prompts:  # they may be new since the last step
+            with _memory_errors(recipe, "the samples", way_out=f"add samples.count=0, or {SMALLER}"):
+                sampler.make(recipe.steps, _as_served(run), expert=run.experts[-1].label)
         _report(run, sampler)
-        for file in run.results if recipe.kind != "full" else ():
-            for key in family.lora_keys:
-                publish(file, family=key)
+        if recipe.kind != "full":
+            offer(recipe, family, folder=folder)
+
+
+def _as_served(run: Run) -> Trained:
+    if run.recipe.kind == "full":
+        return Trained(with_weights(run.family, COMPONENT, run.folder))
+    return Trained(replace(run.family, lora_folder=run.folder), tuple(file.stem for file in reversed(run.results)))
 
 
 @contextmanager
@@ -122,8 +134,9 @@ def _memory_errors(recipe: TuningRecipe, what: str, *, way_out: str) -> Iterator
 
 
 def _has_ended(run: Run, expert: Expert[Family], file: Path) -> bool:
-    """Return whether a LoRA is that of the last step. Whole weights are written anew, since those of fewer steps stay until then."""
-    return run.recipe.kind != "full" and file.is_file() and saved_step(run.folder / expert.label) == run.recipe.steps
+    """Return whether a result is that of the last step. Whole weights of fewer steps stay until they are replaced."""
+    is_current = run.recipe.kind != "full" or (run.folder / EXPORTED).is_file()
+    return is_current and file.is_file() and saved_step(run.folder / expert.label) == run.recipe.steps
 
 
 def _train(
@@ -145,7 +158,7 @@ def _train(
         adapters.set_lora(first)
     flow = Flow(recipe, run.family, network, examples, prompts, adapters, expert.levels)
     result = _Result(run, expert, flow, network, adapters)
-    loop = make_loop(recipe, flow, result.trained, folder=own, observer=observer)
+    loop = make_loop(recipe, flow, result.trained, folder=own, observer=observer, seen=seen_by_steps(recipe, run.family))
 
     def watch_step(step: int, figures: Figures | None) -> None:
         show(step)
@@ -164,19 +177,30 @@ def _train(
         loop.optimizer.zero_grad()
         result.trained.zero_grad()
         loop.connect()  # or DDP would expect the first step to use all layers that this pass has used
-    elif is_first():
+    if is_first():
+        (run.folder / EXPORTED).unlink(missing_ok=True)
         result.set_aside(run.folder / CHECKPOINTS / name_of_step(loop.step, label))
     with bar as show:
         loop.run(watch=watch_step)
     with loop.averaged():
         result.export(run.folder)
+    if recipe.kind == "full" and is_first():
+        write_file(run.folder / EXPORTED, "")
 
 
 def _report(run: Run, sampler: Sampler) -> None:
     write_report(run.recipe, sampler.prompts, folder=run.folder, experts=[expert.label for expert in run.experts])
 
 
-def make_loop(recipe: TuningRecipe, flow: Flow, trained: nn.Module, *, folder: Path, observer: Observer | None = None) -> Loop:
+def make_loop(
+    recipe: TuningRecipe,
+    flow: Flow,
+    trained: nn.Module,
+    *,
+    folder: Path,
+    observer: Observer | None = None,
+    seen: Mapping[str, Any] | None = None,
+) -> Loop:
     """Make the loop of a run, at its last checkpoint if it has one."""
     schedule = Schedule(**recipe.model_dump(include=set(Schedule.model_fields)), checkpoint_every_seconds=recipe.save_every_seconds)
     masters = MasterWeights(trained.parameters()) if recipe.offloads_optimizer else None
@@ -189,6 +213,7 @@ def make_loop(recipe: TuningRecipe, flow: Flow, trained: nn.Module, *, folder: P
         torch.device(recipe.device),
         getattr(torch, recipe.precision),
         fills_gradients=recipe.sound,  # silent clips do not use the sound's layers
+        kept={SEEN: seen},
         accumulation=recipe.accumulation,
         masters=masters,
         observer=observer or Observer(),
@@ -275,7 +300,7 @@ class _Result:
 
     def set_aside(self, place: Path) -> None:
         """Move the LoRA with which a run of fewer steps ended: it must not pass for the result."""
-        if (file := self._run.folder / self._name).is_file():
+        if self._adapters is not None and (file := self._run.folder / self._name).is_file():
             place.mkdir(parents=True, exist_ok=True)
             file.replace(place / self._name)
 
@@ -297,7 +322,8 @@ class _Result:
         export_lora(self._adapters, place / self._name, expert=self._expert, reference=recipe.reference, predict=self._predict)
         partners = [file for file in self._run.results if file.name != self._name and file.is_file()]
         for file in partners if place != self._run.folder else ():  # samples show both transformers' LoRAs
-            shutil.copyfile(file, place / file.name)
+            with replacing(place / file.name) as partial_file:
+                shutil.copyfile(file, partial_file)
         return Trained(replace(family, lora_folder=place), (Path(self._name).stem, *(file.stem for file in partners)))
 
     def _predict(self) -> Tensor:

@@ -22,6 +22,7 @@ from aiprod_components.training.data.cache import Example
 from aiprod_components.training.data.check import Clip
 from aiprod_components.training.data.triggers import fill_in
 from aiprod_components.training.tuning.recipe import TuningRecipe
+from aiprod_components.user_files import write_file
 from aiprod_components.values import Footage, Picture
 
 FOLDER, WITHOUT = "samples", "without"
@@ -40,6 +41,12 @@ class Trained:
 def name_of_step(step: int, expert: str = "") -> str:
     """Return the name of the folders with a step's samples and LoRA. `expert` is the label of one of two."""
     return f"{expert}-{step:06}" if expert else f"{step:06}"
+
+
+def prompt_of(video: Path) -> str | None:
+    """Return the prompt of a sample, or None if there is no such sample."""
+    text = video.with_suffix(".txt")
+    return text.read_bytes().decode(errors="replace") if video.is_file() and text.is_file() else None
 
 
 def for_samples(family: Family, recipe: TuningRecipe) -> Family:
@@ -90,10 +97,10 @@ class Sampler:
         self.prompts = tuple(example.caption for example in chosen)
 
     def make(self, step: int, trained: Trained | None, *, expert: str = "") -> None:
-        """Write the videos of a step: with what was trained so far, or with the model as it was. Those that are there stay."""
+        """Write the videos of a step: with what was trained so far, or with the model as it was. Those of these prompts stay."""
         folder = self._folder / (WITHOUT if trained is None else name_of_step(step, expert))
         files = [folder / f"{number}.mp4" for number in range(1, len(self._examples) + 1)]
-        if all(file.is_file() for file in files):
+        if tuple(map(prompt_of, files)) == self.prompts:
             return
         family, loras = (self._family, ()) if trained is None else (trained.family, trained.loras)
         family = for_samples(family, self._recipe)
@@ -102,8 +109,9 @@ class Sampler:
             videos = self._run(plans, family)
         folder.mkdir(parents=True, exist_ok=True)
         for file, video, prompt in zip(files, videos, self.prompts, strict=True):
-            file.with_suffix(".txt").write_text(prompt, encoding="utf-8")
-            file.write_bytes(video.data)
+            file.unlink(missing_ok=True)  # or a crash would leave the video of a caption beside another prompt
+            write_file(file.with_suffix(".txt"), prompt)
+            write_file(file, video.data)
 
     def plan(self, family: Family, loras: Sequence[str] = ()) -> list[Plan]:
         """Plan each sample. Raises InvalidRequestError as for a client's request."""

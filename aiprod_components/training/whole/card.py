@@ -1,17 +1,17 @@
 """a finished run -> the model card, which has no caption and no path of the run"""
 
 import shlex
+from collections.abc import Sequence
 
 import yaml
 
 from aiprod_components.hub import is_named
 from aiprod_components.models.video_vocabulary import NUM_TERMS
 from aiprod_components.training.markdown import as_block, as_code, as_text
-from aiprod_components.training.model_upload import CARD, PLACEHOLDER
+from aiprod_components.training.model_upload import PLACEHOLDER
 from aiprod_components.training.tuning.estimate import duration
 from aiprod_components.training.whole.parts import CAMERAS, OPTIONAL_CONTROLS
 from aiprod_components.training.whole.planning import ModelRun
-from aiprod_components.training.whole.progress import SAMPLES
 from aiprod_components.training.whole.quality import Quality
 from aiprod_components.training.whole.recipe import ESTIMATORS, ModelRecipe
 from aiprod_components.training.whole.tables import Table, parts_table, quality_table
@@ -20,7 +20,8 @@ from aiprod_components.training.whole.text import count_terms
 ABOVE = {"license": "other", "pipeline_tag": "text-to-video", "tags": ["text-to-video", "image-to-video", "aiprod"]}  # for the hub
 
 
-def write_card(run: ModelRun, quality: Quality) -> None:
+def card_of(run: ModelRun, quality: Quality, videos: Sequence[str]) -> str:
+    """Return the card. `videos` are the files that show the recipe's prompts."""
     recipe, size, name = run.recipe, run.recipe.sized, PLACEHOLDER.decode()
     backbone, spans = size.backbone, run.footage.trained
     terms = count_terms(caption for span in spans for caption in span.captions)
@@ -28,8 +29,8 @@ def write_card(run: ModelRun, quality: Quality) -> None:
     beginning = "" if recipe.weights is None else ", beginning with an earlier model"
     prompt = shlex.quote(recipe.prompts[0] if recipe.prompts else "a prompt")
     samples = [
-        f'<video src="{SAMPLES}/{number}.mp4" controls loop muted></video>\n\n> {as_text(text)}'
-        for number, text in enumerate(recipe.prompts)
+        f'<video src="{video}" controls loop muted></video>\n\n> {as_text(text)}'
+        for video, text in zip(videos, recipe.prompts, strict=True)
     ]
     paragraphs = [
         f"---\n{yaml.safe_dump(ABOVE, sort_keys=False)}---",
@@ -57,8 +58,7 @@ def write_card(run: ModelRun, quality: Quality) -> None:
         "## Licence",
         "The model's owner has not named one yet. The text encoder keeps its own licence.",
     ]
-    (partial := run.output / f".{CARD}.partial").write_text("\n\n".join(paragraphs) + "\n", encoding="utf-8")
-    partial.replace(run.output / CARD)
+    return "\n\n".join(paragraphs) + "\n"
 
 
 def _languages(run: ModelRun) -> str:

@@ -18,8 +18,10 @@ from aiprod_components.models.depth_model import load_depth_model
 from aiprod_components.models.lpips import load_lpips
 from aiprod_components.models.pose_model import load_pose_model
 from aiprod_components.pipelines import parse_request
-from aiprod_components.training.whole.progress import SET_ASIDE, UNTRAINED, WEIGHTS, Progress
+from aiprod_components.training.tuning import starts
+from aiprod_components.training.whole.progress import NAMES, SET_ASIDE, UNTRAINED, WEIGHTS, Progress
 from aiprod_components.training.whole.recipe import ModelRecipe
+from aiprod_components.user_files import check_folder
 
 
 def check_output(output: Path, progress: Progress, *, former: Path | None) -> None:
@@ -28,6 +30,11 @@ def check_output(output: Path, progress: Progress, *, former: Path | None) -> No
     if folder.resolve().is_relative_to(output.resolve()):
         message = f"the run's folder {folder} has your captions, and lies in the model's; name another --folder"
         raise InvalidRequestError(message, field="folder")
+    if former is None:
+        check_folder(folder, names=(*starts.NAMES, *NAMES), field="folder")
+    own = next((name for name in (*starts.NAMES, *NAMES) if output.resolve().is_relative_to(folder.resolve() / name)), None)
+    if own is not None and (former is None or former.resolve() != output.resolve()):
+        raise InvalidRequestError(f"the run needs {folder / own} for itself; name another --output or --folder", field="output")
     is_moved = former is not None and former.resolve() != output.resolve()
     if former is not None and is_moved and _has_model_of(former, progress) and progress.has_begun("vae"):
         raise InvalidRequestError(f"{folder} is the run of {former}; name that as --output, or another --folder", field="output")

@@ -2,6 +2,7 @@
 
 import hashlib
 import os
+import re
 import shutil
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
@@ -16,9 +17,10 @@ from safetensors import safe_open
 from torch import Tensor
 
 from aiprod_components.architectures import make_family
+from aiprod_components.digests import digest_of_file
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import FLOW, Family
-from aiprod_components.families.fingerprint import digest_of_file
+from aiprod_components.families.fingerprint import files_below
 from aiprod_components.families.model_file import FAMILY
 from aiprod_components.hub import fetch_folder
 from aiprod_components.local import NoProgress
@@ -106,12 +108,13 @@ class LatentStore:
         estimators: Mapping[str, str] | None = None,
     ) -> None:
         self._estimators = estimators or {}
+        self._keys = {view: _key_of(estimator) for view, estimator in self._estimators.items()}
         self._folder = folder / digest_of_file(encoder)[:16]
         self._reader = reader
         self._weights = weights
         self._device = device
         for other in folder.glob("*") if is_first() else ():
-            if other.is_dir() and other != self._folder:  # of a VAE that was trained again
+            if other.is_dir() and other != self._folder and re.fullmatch(r"[0-9a-f]{16}", other.name):  # of a VAE that was trained again
                 shutil.rmtree(other)
 
     def read(self, view: str, span: Span) -> Encoded:
@@ -146,8 +149,14 @@ class LatentStore:
 
     def _file(self, view: str, span: Span) -> Path:
         if view in self._estimators:
-            view = f"{view}-{hashlib.sha256(os.fsencode(self._estimators[view])).hexdigest()[:16]}"
+            view = f"{view}-{self._keys[view]}"
         return self._folder / view / span.digest[:2] / f"{span.name}.safetensors"
+
+
+def _key_of(estimator: str) -> str:
+    """Name an estimator's results by its name, and by the weights of one that is a folder."""
+    files = files_below("", Path(estimator) if Path(estimator).is_dir() else None, ".safetensors", ".bin", ".json")
+    return hashlib.sha256(os.fsencode("".join([estimator, *(digest_of_file(file) for _, file in sorted(files))]))).hexdigest()[:16]
 
 
 class _Encoder:

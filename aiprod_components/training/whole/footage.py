@@ -26,7 +26,6 @@ from aiprod_components.training.whole.parts import PHASES
 from aiprod_components.training.whole.recipe import ModelRecipe
 from aiprod_components.values import VideoShape
 
-MOST_SPANS = 16  # of a clip, whose frames are read together
 LEFT_OVER = 0.25  # of a span; for fewer frames at a clip's end, another span would only repeat the one before
 LEAST_KEPT = 2 / 3  # of a frame after cropping, below which there is a warning
 HELD_OUT_SHARE = 0.1
@@ -71,6 +70,7 @@ class Footage:
     held_out: Sequence[Span]
     folders: Mapping[str, frozenset[str]]
     unseen: frozenset[str] = frozenset()
+    max_spans: int | None = None  # of a clip
 
     @property
     def seconds(self) -> float:
@@ -113,10 +113,11 @@ def check_footage(recipe: ModelRecipe, watcher: Watcher, *, noted: Sequence[Mapp
         new = [clip for clip in used if clip.digest not in known and _is_video(clip)]
         unseen = _set_apart(new if len({clip.digest for clip in new}) > 1 else used, recipe.data)
     digests = frozenset(clip.digest for clip in (*unseen, *earlier))
-    trained = spans_of(clip for clip in used if clip.digest not in digests)
+    trained = spans_of((clip for clip in used if clip.digest not in digests), max_spans=recipe.max_spans)
     if all(span.video.num_frames == 1 for span in trained):
         raise InvalidRequestError(f"{recipe.data} has no video that is not held out, and pictures teach no motion; add clips", field="data")
-    return Footage([*given, *apart], trained, spans_of(unseen[:MOST_HELD_OUT]), _phase_folders(given, Path(recipe.data)), digests)
+    measured = spans_of(unseen[:MOST_HELD_OUT], max_spans=recipe.max_spans)
+    return Footage([*given, *apart], trained, measured, _phase_folders(given, Path(recipe.data)), digests, recipe.max_spans)
 
 
 def _still_held_out(clips: Sequence[Clip], noted: Sequence[Mapping[str, Any]]) -> list[Clip]:
@@ -135,17 +136,18 @@ def _is_video(clip: Clip) -> bool:
 
 def warnings_of(footage: Footage) -> list[str]:
     """Say what is lost of the clips that are used."""
+
+    def is_too_long(clip: Clip) -> bool:
+        assert clip.bucket is not None
+        return footage.max_spans is not None and _frames_of(clip) > footage.max_spans * clip.bucket.num_frames
+
     losses: Mapping[str, Callable[[Clip], bool]] = {
-        f"are trained only up to {MOST_SPANS} times the model's length; divide them with `aiprod data split`": _is_too_long,
+        f"are trained only up to {footage.max_spans} times the model's length; max_spans=null trains all of them": is_too_long,
         "lose over a third of each frame to cropping; size.width and size.height choose another shape": _is_cropped,
         "have a caption of which only the beginning is trained; shorten it": partial(has_note, beginning=SHORTENED),
         "have translations that are left out; `aiprod data check` says why": partial(has_note, beginning=UNTRANSLATED),
     }
     return warn_of(footage.clips, losses)
-
-
-def _is_too_long(clip: Clip) -> bool:
-    return clip.bucket is not None and _frames_of(clip) > MOST_SPANS * clip.bucket.num_frames
 
 
 def _is_cropped(clip: Clip) -> bool:
@@ -154,13 +156,13 @@ def _is_cropped(clip: Clip) -> bool:
     return min(ratio, 1 / ratio) < LEAST_KEPT
 
 
-def spans_of(clips: Iterable[Clip]) -> list[Span]:
+def spans_of(clips: Iterable[Clip], *, max_spans: int | None = None) -> list[Span]:
     """Cover each clip with evenly spaced spans of its bucket's length, which overlap as little as possible."""
     spans = list[Span]()
     for clip in sorted(clips, key=lambda clip: (clip.digest, clip.row.captions)):  # not by name, which may change during a run
         assert clip.bucket is not None
         length = clip.bucket.num_frames
-        frames = min(_frames_of(clip), MOST_SPANS * length)
+        frames = _frames_of(clip) if max_spans is None else min(_frames_of(clip), max_spans * length)
         count = ceil(frames / length - LEFT_OVER)
         starts = dict.fromkeys(round(index * (frames - length) / max(count - 1, 1)) for index in range(count))
         spans += [Span(clip.row.video, clip.digest, clip.row.captions, start, clip.bucket, clip.with_sound) for start in starts]

@@ -9,10 +9,10 @@ from aiprod_components.families.magnitudes import format_tables
 from aiprod_components.families.model_file import FAMILY, MAGNITUDES_FILE
 from aiprod_components.full_memory import is_out_of_memory
 from aiprod_components.pipelines import parse_request
-from aiprod_components.training.disk import write_text
 from aiprod_components.training.tuning.dataset import Watcher
 from aiprod_components.training.whole.footage import spread
 from aiprod_components.training.whole.planning import ModelRun
+from aiprod_components.user_files import write_file
 
 PROMPTS = 2  # magnitudes hardly depend on the prompt
 
@@ -29,4 +29,4 @@ def write_magnitudes(run: ModelRun, watcher: Watcher) -> None:
             raise
         watcher.say(f"warning: acceleration regular will skip no pass: {error}")
         tables = []
-    write_text(format_tables(tables), run.progress.model / MAGNITUDES_FILE)
+    write_file(run.progress.model / MAGNITUDES_FILE, format_tables(tables))

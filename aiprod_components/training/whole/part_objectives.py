@@ -28,7 +28,7 @@ from aiprod_components.training.whole.footage import Footage, Span, spread
 from aiprod_components.training.whole.part_recipes import recipe_of_round
 from aiprod_components.training.whole.parts import CAMERAS, OPTIONAL_CONTROLS, PARTS, PHASES
 from aiprod_components.training.whole.pixels import FITTED_WINDOWS_A_SPAN, HELD_OUT_SPANS, CropSource, FrameReader
-from aiprod_components.training.whole.progress import Round
+from aiprod_components.training.whole.progress import TRAJECTORIES, Round
 from aiprod_components.training.whole.recipe import ModelRecipe
 from aiprod_components.training.whole.sizes import Crop
 from aiprod_components.training.whole.sorting import spans_of_phase
@@ -43,7 +43,6 @@ FULL_TOKENS = 4  # times those at half the sides
 SOUND_LATENTS = 32  # of a piece for the audio VAE and the vocoder
 ENCODED_TOGETHER = 1000  # spans, after which ranks meet: a fast one would give up waiting for hours at the end
 PREFETCHED = 4  # batches, at most
-TRAJECTORIES = "trajectories"  # the folder beside a part's weights
 
 
 class Trainable(Protocol):

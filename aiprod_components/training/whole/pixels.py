@@ -21,7 +21,7 @@ from aiprod_components.media.films import read_film
 from aiprod_components.training.data.cache import default_facts
 from aiprod_components.training.data.looking import checked_again_on_failure
 from aiprod_components.training.objectives.sources import Pixels
-from aiprod_components.training.whole.footage import MOST_SPANS, Span, names_of, spread
+from aiprod_components.training.whole.footage import Span, names_of, spread
 from aiprod_components.training.whole.sizes import Crop
 
 KEPT_BYTES = 4 * 2**30  # of decoded frames
@@ -29,6 +29,7 @@ KEPT_BYTES = 4 * 2**30  # of decoded frames
 WINDOWS_A_SPAN = 128
 FITTED_WINDOWS_A_SPAN = 16  # for least squares, which see few windows
 HELD_OUT_SPANS = 16
+READ_TOGETHER = 16  # spans of a clip, at most
 MARGIN = 32  # pixels that a latent covers at half the sides
 
 Frames = UInt8[Tensor, "T H W 3"]
@@ -40,13 +41,11 @@ def spans_at_once(pixels: int) -> int:
 
 
 class FrameReader:
-    """Decodes all spans of a clip together, up to `threads` clips at a time, and keeps those that were used last. Threads may share it."""
+    """Decodes neighbouring spans together, up to `threads` groups at a time, and keeps those that were used last. Threads may share it."""
 
     def __init__(self, spans: Sequence[Span], *, threads: int = 1) -> None:
         self._kept = ByteCache[str, Frames](KEPT_BYTES)
-        self._siblings = defaultdict[str, list[Span]](list)
-        for span in spans:
-            self._siblings[span.digest].append(span)
+        self._groups = _group_spans(spans)
         self.threads = min(threads, spans_at_once(max(span.video.pixels for span in spans)))
         self._decoders = ThreadPoolExecutor(self.threads, thread_name_prefix="decoder")
         self._decoding: dict[str, Future[dict[str, Frames]]] = {}  # one that has failed stays, and is not tried for each batch
@@ -73,19 +72,21 @@ class FrameReader:
         with self._lock:
             if (known := self._kept.get(span.name)) is not None:
                 return known
-            if span.digest not in self._decoding:
-                self._decoding[span.digest] = self._decoders.submit(self._decode, span)
-            return self._decoding[span.digest]
+            first = self._groups[span.name][0].name
+            if first not in self._decoding:
+                self._decoding[first] = self._decoders.submit(self._decode, span)
+            return self._decoding[first]
 
     def _decode(self, span: Span) -> dict[str, Frames]:
-        siblings, length = self._siblings[span.digest], span.video.num_frames
-        video = replace(span.video, num_frames=max(each.start for each in siblings) + length)
+        group = self._groups[span.name]
+        start = group[0].start
+        video = replace(span.video, num_frames=group[-1].start - start + span.video.num_frames)
         with self._room_for(3 * video.pixels), checked_again_on_failure(span.digest, default_facts()):
-            decoded = _cut_spans(read_film(span.file, video), siblings)
+            decoded = _cut_spans(read_film(span.file, video, start=start), group)
             for name, frames in decoded.items():
                 self._kept.put(name, frames, nbytes=frames.nbytes, needed=self._needed)
         with self._lock:
-            del self._decoding[span.digest]
+            del self._decoding[group[0].name]
         return decoded
 
     @contextmanager
@@ -102,9 +103,19 @@ class FrameReader:
                 self._lock.notify_all()
 
 
+def _group_spans(spans: Sequence[Span]) -> dict[str, Sequence[Span]]:
+    """Return, by the name of each span, those that are decoded with it, in their order."""
+    clips = defaultdict[str, dict[int, Span]](dict)
+    for span in sorted(spans, key=lambda span: span.start):
+        clips[span.digest][span.start] = span
+    ordered = (list(clip.values()) for clip in clips.values())
+    groups = (own[first : first + READ_TOGETHER] for own in ordered for first in range(0, len(own), READ_TOGETHER))
+    return {span.name: group for group in groups for span in group}
+
+
 def _cut_spans(whole: UInt8[np.ndarray, "T H W 3"], spans: Sequence[Span]) -> dict[str, Frames]:
     """Copy the spans of a longer clip, so that each can be freed alone."""
-    views = {span.name: whole[span.start : span.start + span.video.num_frames] for span in spans}
+    views = {span.name: whole[span.start - spans[0].start :][: span.video.num_frames] for span in spans}
     return {name: torch.from_numpy(view if len(view) == len(whole) else view.copy()) for name, view in views.items()}
 
 
@@ -140,7 +151,7 @@ class CropSource:
         is_half, margin, spans = self._choose(number, rng)
         following = self._following(number)
         if following:  # with the rest of the last one's clip
-            self.reader.keep(self._in_turn(number, range(self._pool_size + len(following) + MOST_SPANS - 1)))
+            self.reader.keep(self._in_turn(number, range(self._pool_size + len(following) + READ_TOGETHER - 1)))
         self.reader.decode_ahead([*spans, *following])
         return torch.stack([self._window(span, rng, is_half=is_half, margin=margin) for span in spans])
 

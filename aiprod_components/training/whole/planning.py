@@ -15,18 +15,30 @@ from aiprod_components.training.labels import lack_of_labels
 from aiprod_components.training.tuning.checkpoints import list_checkpoints
 from aiprod_components.training.tuning.dataset import Watcher
 from aiprod_components.training.tuning.recipe import is_run
-from aiprod_components.training.tuning.starts import RECIPE, Row, note_start, read_noted_clips
+from aiprod_components.training.tuning.starts import (
+    RECIPE,
+    Row,
+    check_same_dataset,
+    describe_unseen,
+    note_start,
+    read_noted_clips,
+    unseen_clips,
+)
 from aiprod_components.training.whole.checks import check_estimators, check_output, check_report
 from aiprod_components.training.whole.first_weights import check_fits, fields_of_model
 from aiprod_components.training.whole.footage import Footage, check_footage, warnings_of
-from aiprod_components.training.whole.parts import GROUPS, PARTS, built_on
+from aiprod_components.training.whole.model_folder import ModelFolder
+from aiprod_components.training.whole.parts import GROUPS, PARTS, PHASES, built_on
 from aiprod_components.training.whole.progress import Progress, Round
 from aiprod_components.training.whole.recipe import ESTIMATORS, SHORTEST_SIDE, ModelRecipe, PartSettings, default_fields, with_wishes
+from aiprod_components.training.whole.text import NAME as TEXT_ENCODER
 from aiprod_components.training.whole.text import config_of
 from aiprod_components.written_values import meant_or_all, read_model
 
 # The fields that all parts depend on. The others are about the machine, the report, or one part.
 FIXED = ("new_model", "weights", "text_encoder", "size", "patch", "design", "seed", "sound", "time")
+# The parts that learn videos together with their captions.
+CAPTIONED = {name for name, part in PARTS.items() if part.network in ("denoiser", "refiner") or part.network.startswith("loras/")}
 GONE = "is gone"
 ANEW = "begin another model with another --output"
 
@@ -83,6 +95,8 @@ def plan_model(
     if anew and not named:
         raise InvalidRequestError("--anew needs the parts that begin again; add --part, such as --part refiner", field="anew")
     if is_model_run(source):
+        if folder is not None and folder.resolve() != source.resolve():
+            raise InvalidRequestError(f"{source} is a run, and goes on in its own folder; leave --folder out", field="folder")
         folder = source
     else:
         wishes = {"data": str(source), **wishes}
@@ -104,6 +118,8 @@ def plan_model(
     if has_begun:  # size and steps stay as they began
         wishes = {name: wish for name, wish in wishes.items() if name != "time"}
     rows = read_noted_clips(folder) if has_begun else []
+    if begun is not None and "max_spans" not in wishes and not progress.rounds_left(begun) and progress.rounds_left(recipe):
+        recipe = recipe.model_copy(update={"max_spans": None})  # the limit is only for resuming
     recipe, footage = _with_footage(recipe, wishes, named=named, noted=rows, watcher=watcher, fit=fit)
     recipe = with_workers(recipe, workers)
     if anew and progress.is_beginning_anew(named):
@@ -113,13 +129,59 @@ def plan_model(
     left = [part for part in progress.rounds_left(recipe, anew=outdated) if part in (named or PARTS)]
     _check_needs(left, outdated, progress)
     _check_begun(left, outdated, progress)
+    run = ModelRun(recipe, footage, folder, left, outdated, named)
+    if begun is not None and has_begun:
+        if folder != source:
+            _check_repeated(run, begun, wishes)
+        _check_seen(run, begun)
+        networks = {PARTS[part].network for part in left} | ({TEXT_ENCODER} if set(left) & set(PHASES) else set[str]())
+        ModelFolder(run.output, progress).check_replaceable(
+            f"{name}.{kind}" for name in sorted(networks) for kind in ("safetensors", "json")
+        )
     check_estimators(recipe, left)
-    return ModelRun(recipe, footage, folder, left, outdated, named)
+    return run
+
+
+def _check_repeated(run: ModelRun, begun: ModelRecipe, wishes: Mapping[str, Any]) -> None:
+    """Raise InvalidRequestError where a command names clips, and the run that it has found in its folder is not the one for them."""
+    recipe, folder = run.recipe, run.folder
+    rows = [row for row in _rows_of(run.footage) if row["reason"] is None]
+    check_same_dataset(rows, folder, data=recipe.data, begun_on=begun.data)
+    if begun.weights is not None and "weights" not in wishes:
+        message = f"{folder} was begun with --weights {begun.weights}; add that, or {ANEW}"
+        raise InvalidRequestError(message, field="weights")
+    sets_steps = "steps" in wishes or any(isinstance(wish, Mapping) and "steps" in wish for wish in wishes.values())
+    is_trial = all(recipe.parts[part].steps < recipe.sized.steps[part] for part in recipe.trained_parts)
+    if is_trial and recipe.time is None and not sets_steps and not run.rounds:
+        raise InvalidRequestError(f"{run.output} is a trial, which has ended after fewer steps than usual; {ANEW}", field="output")
+
+
+def _check_seen(run: ModelRun, begun: ModelRecipe) -> None:
+    """Raise InvalidRequestError for clips, captions and settings that no step which is left would learn from."""
+    recipe, rounds, rows = run.recipe, run.rounds, _rows_of(run.footage)
+    trained = {row["video"] for row in rows if row["reason"] is None and not row["is_held_out"]}
+    unseen = unseen_clips(rows, run.folder, steps=_steps_taken(run.progress))
+    readers = {"new": {*CAPTIONED, "vae", "upsampler", "tiny_decoder", *run.named}, "changed": CAPTIONED}
+    unlearnt = {kind: sorted(trained.intersection(unseen.get(kind, ()))) for kind, parts in readers.items() if parts.isdisjoint(rounds)}
+    changes = [describe_unseen({kind: names}) for kind, names in unlearnt.items() if names]
+    for name, parts in (("phase_share", set(PHASES)), ("max_spans", set(PARTS))):
+        if getattr(recipe, name) != getattr(begun, name) and parts.isdisjoint(rounds):
+            changes.append(f"{name} has changed")
+    if changes:
+        more = f"complex.steps={2 * recipe.parts['complex'].steps}"
+        raise InvalidRequestError(
+            f"the denoiser of {run.folder} has ended, and since then {changes[0]}; give it more steps, as by adding {more}, or {ANEW}",
+            field="steps",
+        )
+
+
+def _steps_taken(progress: Progress) -> dict[str, int]:
+    return {part: progress.steps_taken(part) for part in PARTS if progress.has_begun(part)}
 
 
 def note_run(run: ModelRun) -> list[str]:
     """Write the recipe and the clips into the run's folder, and return sentences about what has changed."""
-    steps = {part: run.progress.steps_taken(part) for part in PARTS if run.progress.has_begun(part)}
+    steps = _steps_taken(run.progress)
     rows = _rows_of(run.footage)
     if steps or run.outdated:  # a held-out clip stays so when it comes back
         present = {row["digest"] for row in rows}

@@ -13,11 +13,11 @@ from itertools import count, takewhile
 from math import ceil
 from pathlib import Path
 
-from aiprod_components.training.disk import sync, write_text
 from aiprod_components.training.tuning.checkpoints import list_checkpoints, remove_checkpoints, saved_step
 from aiprod_components.training.tuning.starts import RECIPE
 from aiprod_components.training.whole.parts import PARTS
 from aiprod_components.training.whole.recipe import ModelRecipe
+from aiprod_components.user_files import sync, write_file
 from aiprod_components.written_values import Strict
 
 RESULT = "result.json"
@@ -25,8 +25,14 @@ WEIGHTS = "weights"
 SAMPLES = "samples"
 MODEL = "model"
 SET_ASIDE = "set-aside"
+CACHE = "cache"
+CACHED = ("latents", "captions", "sounds")  # its folders
+TRAJECTORIES = "trajectories"  # the folder beside a part's weights
+NEW_CARD = "card"  # the folder for the model card while the model's own has been edited
+INSTALLED = "installed.json"  # the digest of each file that the run has written into the model's folder
 ANEW = "anew.txt"  # names the parts for which others were last set aside
 UNTRAINED = "text"  # the folder with the weights that the run begins with: the text encoder, or a whole model
+NAMES = (*PARTS, UNTRAINED, MODEL, CACHE, SET_ASIDE, ANEW, NEW_CARD, INSTALLED)  # of all that is written here
 ADAPTING_SHARE = 0.1  # of its steps, which a part takes when a network that it runs with has changed
 
 
@@ -111,11 +117,9 @@ class Progress:
         """Note that the round in a folder has ended, and free the disk of all that only resuming it needs."""
         sync(*(folder / WEIGHTS).rglob("*"), folder / WEIGHTS)
         serial = max((_read_result(weights.parent).serial + 1 for weights in self.latest_weights()), default=0)
-        write_text(result.model_copy(update={"serial": serial}).model_dump_json(indent=2, exclude_none=True), folder / RESULT)
+        write_file(folder / RESULT, result.model_copy(update={"serial": serial}).model_dump_json(indent=2, exclude_none=True))
         remove_checkpoints(folder)
-        for other in folder.iterdir():
-            if other.is_dir() and other.name not in (WEIGHTS, SAMPLES):
-                shutil.rmtree(other)
+        shutil.rmtree(folder / TRAJECTORIES, ignore_errors=True)
 
     def is_beginning_anew(self, named: Sequence[str]) -> bool:
         """Return whether these parts were the last to begin anew, and have not all ended since: the command is repeated after a crash."""
@@ -130,7 +134,7 @@ class Progress:
         for part in reversed(parts):  # after a crash in between, no part is left without what it was built on
             (self.folder / part).rename(place / part)
         sync(place)
-        write_text("\n".join(named), self.folder / ANEW)
+        write_file(self.folder / ANEW, "\n".join(named))
         return place
 
     def _folder_of(self, part: str, number: int) -> Path:

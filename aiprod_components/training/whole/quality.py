@@ -1,7 +1,6 @@
 """Measure a finished model on held-out clips, with the stages that serve it, and make sample videos."""
 
 import gc
-import shutil
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -32,6 +31,7 @@ from aiprod_components.training.whole.footage import Span, spread
 from aiprod_components.training.whole.pixels import HELD_OUT_SPANS, FrameReader, Frames, halved, resized
 from aiprod_components.training.whole.planning import ModelRun
 from aiprod_components.training.whole.progress import SAMPLES
+from aiprod_components.user_files import write_file
 from aiprod_components.values import VideoShape
 
 SHOWN = 4  # captions of held-out clips for which videos are made; FVD takes all
@@ -133,12 +133,13 @@ class Examiner:
 
 
 def measure_quality(run: ModelRun, reader: FrameReader, watcher: Watcher) -> Quality:
-    """Measure the model, and write videos: of held-out captions into the run's folder, and of the recipe's `prompts` into the model's."""
+    """Measure the model, and write videos of held-out captions into the run's folder."""
     recipe, folder = run.recipe, run.folder / SAMPLES
     examiner = Examiner(run.output, device=torch.device(recipe.device), is_small=recipe.offloaded)
     spans = spread(run.footage.held_out, PAIRED if recipe.i3d or recipe.alexnet else HELD_OUT_SPANS)
-    for place in (folder, run.output / SAMPLES):
-        shutil.rmtree(place, ignore_errors=True)
+    for file in (file for kind in ("true", "decoded", "made") for file in (folder / kind).glob("*")):
+        if file.stem.isdigit():
+            file.unlink()
     found = list[list[Likeness]]()
     with watcher.counted("measuring", len(spans)) as watch:
         for number, span in enumerate(spans):
@@ -151,12 +152,19 @@ def measure_quality(run: ModelRun, reader: FrameReader, watcher: Watcher) -> Qua
                 _write(folder / "made" / f"{number}.mp4", examiner.generate(span.captions[0], seed=number))
                 _write(folder / "made" / f"{number}.txt", span.captions[0].encode(errors="replace"))
             watch(number + 1)
-    for number, prompt in enumerate(recipe.prompts):
-        _write(run.output / SAMPLES / f"{number}.mp4", examiner.generate(prompt, seed=number))
     vae, enlarged, upsampled, refined = (Likeness(*map(fmean, zip(*each, strict=True))) for each in zip(*found, strict=True))
     lpips = recipe.alexnet and compare_videos(_pairs(folder, "decoded", spans), alexnet=Path(recipe.alexnet)).lpips
     fvd = recipe.i3d and compare_videos(_pairs(folder, "made", spans), i3d=Path(recipe.i3d)).fvd
     return Quality(len(spans), vae, enlarged, upsampled, refined, lpips or None, fvd or None)
+
+
+def make_samples(run: ModelRun) -> list[bytes]:
+    """Return a video for each of the recipe's `prompts`."""
+    if not run.recipe.prompts:
+        return []
+    gc.collect()  # the stages that have measured
+    examiner = Examiner(run.output, device=torch.device(run.recipe.device), is_small=run.recipe.offloaded)
+    return [examiner.generate(prompt, seed=number) for number, prompt in enumerate(run.recipe.prompts)]
 
 
 def _pairs(folder: Path, kind: str, spans: Sequence[Span]) -> list[tuple[Path, Path]]:
@@ -165,4 +173,4 @@ def _pairs(folder: Path, kind: str, spans: Sequence[Span]) -> list[tuple[Path, P
 
 def _write(file: Path, content: bytes) -> None:
     file.parent.mkdir(parents=True, exist_ok=True)
-    file.write_bytes(content)
+    write_file(file, content)

@@ -66,6 +66,7 @@ class ModelRecipe(Strict):
     refinement_sigmas: Sigmas | None = None  # the noise levels of stage 2 (None: those of the size's `model`)
     sound: bool = True
     phase_share: float = Field(default=0.5, ge=0, le=1)
+    max_spans: PositiveInt | None = 16  # of a clip (None: all). Only runs that were begun without this field keep the limit
     seed: int = 0
     parts: dict[str, PartSettings]
     device: str
@@ -149,6 +150,7 @@ def default_fields(name: object, wishes: Mapping[str, Any]) -> dict[str, Any]:
         "size": size.model.video.model_dump(),
         "design": RECOMMENDED.model_dump(),
         "refinement_sigmas": list(size.refinement_sigmas),
+        "max_spans": None,
         "parts": parts,
         "device": device,
         "threads": usable_cores(),

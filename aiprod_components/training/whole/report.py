@@ -5,14 +5,13 @@ from pathlib import Path
 
 from aiprod_components.training.data.files import readable
 from aiprod_components.training.tuning.loop import LOG, read_log
-from aiprod_components.training.tuning.report import PAGE, curve, video
+from aiprod_components.training.tuning.report import PAGE, curve, save_report, video
 from aiprod_components.training.whole.parts import PARTS
 from aiprod_components.training.whole.planning import ModelRun
 from aiprod_components.training.whole.progress import SAMPLES
 from aiprod_components.training.whole.quality import Quality
 from aiprod_components.training.whole.tables import Table, parts_table, quality_table, vae_table
 
-REPORT = "report.html"
 VIDEOS = {"true": "the held-out clip", "decoded": "through the VAE", "made": "made for its caption"}
 MOST_SHOWN = 8
 
@@ -34,7 +33,7 @@ def write_report(run: ModelRun, quality: Quality | None = None) -> None:
         curves="\n".join([*map(_html, filter(None, tables)), *(_curves(folder, title) for folder, title in rounds.items())]),
         samples="\n".join(["" if quality is None else _final_samples(run), *samples]),
     )
-    (run.folder / REPORT).write_text(page, encoding="utf-8")
+    save_report(page, run.folder)
 
 
 def _html(table: Table) -> str:

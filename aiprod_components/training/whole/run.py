@@ -24,20 +24,19 @@ from aiprod_components.training.tuning.dataset import Watcher
 from aiprod_components.training.tuning.estimate import duration
 from aiprod_components.training.tuning.loop import Observer
 from aiprod_components.training.tuning.ranks import is_first, wait_for_all
-from aiprod_components.training.whole.card import write_card
+from aiprod_components.training.whole.card import card_of
 from aiprod_components.training.whole.first_weights import copy_model
 from aiprod_components.training.whole.magnitudes import write_magnitudes
-from aiprod_components.training.whole.model_folder import files_in, install, link_all
+from aiprod_components.training.whole.model_folder import ModelFolder, files_in, link_all
 from aiprod_components.training.whole.part_objectives import PartObjectives
 from aiprod_components.training.whole.parts import PARTS, PHASES
 from aiprod_components.training.whole.planning import ModelRun, note_run
-from aiprod_components.training.whole.progress import SAMPLES, UNTRAINED, WEIGHTS, Result, Round
-from aiprod_components.training.whole.quality import measure_quality
+from aiprod_components.training.whole.progress import CACHE, CACHED, NEW_CARD, RESULT, SAMPLES, UNTRAINED, WEIGHTS, Result, Round
+from aiprod_components.training.whole.quality import Quality, make_samples, measure_quality
 from aiprod_components.training.whole.report import write_report
 from aiprod_components.training.whole.samples import PhaseSampler, measure_vae
 from aiprod_components.training.whole.text import write_untrained
-
-CACHE = "cache"
+from aiprod_components.user_files import is_foreign, write_editable, write_file
 
 
 def train_model(run: ModelRun, *, watcher: Watcher) -> bool:
@@ -54,8 +53,9 @@ def _note(run: ModelRun, watcher: Watcher) -> None:
     """Set outdated parts aside, and note the settings."""
     progress = run.progress
     if not any(map(progress.has_begun, PARTS)):  # its settings may have changed
-        for name in (CACHE, UNTRAINED):
-            shutil.rmtree(run.folder / name, ignore_errors=True)
+        (run.folder / UNTRAINED / RESULT).unlink(missing_ok=True)
+        for folder in (*(run.folder / CACHE / name for name in CACHED), progress.weights_of(UNTRAINED)):
+            shutil.rmtree(folder, ignore_errors=True)
     known = files_in(progress.latest_weights())
     if run.outdated:
         place = progress.set_aside(run.outdated, named=run.named)
@@ -63,8 +63,10 @@ def _note(run: ModelRun, watcher: Watcher) -> None:
     for change in note_run(run):
         watcher.say(change)
     _write_first_weights(run)
-    for name in () if _is_finished(run.output) else known.keys() - files_in(progress.latest_weights()).keys():
-        (run.output / name).unlink(missing_ok=True)
+    output = ModelFolder(run.output, progress)
+    output.adopt()
+    if not _is_finished(run.output):
+        output.remove(name.as_posix() for name in known.keys() - files_in(progress.latest_weights()).keys())
 
 
 def _parts(run: ModelRun, watcher: Watcher) -> Generator[PartToTrain]:
@@ -85,10 +87,26 @@ def _parts(run: ModelRun, watcher: Watcher) -> Generator[PartToTrain]:
                 yield PartToTrain(left.part, PARTS[left.part].title, left.folder, objectives.count_steps(left), earlier, train)
         if is_first() and not progress.rounds_left(recipe):
             write_magnitudes(run, watcher)
-            install(progress.model, run.output)
+            ModelFolder(run.output, progress).install()
             quality = measure_quality(run, objectives.reader, watcher)
             write_report(run, quality)
-            write_card(run, quality)
+            _write_card(run, quality, watcher)
+
+
+def _write_card(run: ModelRun, quality: Quality, watcher: Watcher) -> None:
+    """Write the model card and its samples. If the model's card has been edited, they go into the run's folder instead."""
+    videos = make_samples(run)
+    if not is_foreign(run.output / CARD):
+        samples = ModelFolder(run.output, run.progress).replace_samples(videos)
+        write_editable(run.output / CARD, card_of(run, quality, samples))
+        return
+    folder = run.folder / NEW_CARD
+    (folder / SAMPLES).mkdir(parents=True, exist_ok=True)
+    samples = [f"{SAMPLES}/{number}.mp4" for number in range(len(run.recipe.prompts))]
+    for name, video in zip(samples, videos, strict=True):
+        write_file(folder / name, video)
+    write_file(folder / CARD, card_of(run, quality, samples))
+    watcher.say(f"{run.output / CARD} and its samples stay as they are; those for the model as it is now are in {folder}")
 
 
 def _is_finished(output: Path) -> bool:
@@ -119,8 +137,8 @@ def _gather_weights(run: ModelRun) -> None:
     if not _is_finished(run.output):
         if not (run.output / MODEL_FILE).exists():  # first, since a later start knows the folder as its own by it
             run.output.mkdir(parents=True, exist_ok=True)
-            run.recipe.sized.model.write(run.output)
-        install(run.progress.model, run.output)
+            write_file(run.output / MODEL_FILE, (run.progress.model / MODEL_FILE).read_bytes())
+        ModelFolder(run.output, run.progress).install()
 
 
 def _train_round(run: ModelRun, left: Round, objectives: PartObjectives, watcher: Watcher, observer: Observer, bar: ProgressBar) -> None:

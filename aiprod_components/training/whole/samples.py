@@ -22,6 +22,7 @@ from aiprod_components.training.whole.part_recipes import TEACHER_PACE
 from aiprod_components.training.whole.pixels import FrameReader, Frames
 from aiprod_components.training.whole.quality import Likeness, likeness
 from aiprod_components.training.whole.recipe import ModelRecipe
+from aiprod_components.user_files import write_file
 
 MEASURED = 4  # held-out spans for the VAE
 SHOWN = 2  # videos of each sampling
@@ -68,9 +69,9 @@ class PhaseSampler:
             latents = self._teacher.walk(batch, captions, rng).latents[:, -1]
             frames = to_bytes(decode(vae, latents.float().to(objective.device)).float())[0]
             _write(frames, folder / f"{number}.mp4", frame_rate=batch.video.frame_rate)
-            (folder / f"{number}.txt").write_bytes(captions[0].encode(errors="replace"))
+            write_file(folder / f"{number}.txt", captions[0].encode(errors="replace"))
 
 
 def _write(frames: Frames, file: Path, *, frame_rate: float) -> None:
     file.parent.mkdir(parents=True, exist_ok=True)
-    file.write_bytes(encode_chunks([frames[None]], frame_rate=frame_rate))
+    write_file(file, encode_chunks([frames[None]], frame_rate=frame_rate))

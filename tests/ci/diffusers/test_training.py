@@ -78,7 +78,8 @@ def as_settings(wishes):
 
 
 @pytest.mark.parametrize("kind", slow_but(KINDS, "wan-2.2-5b"))
-def test_each_wan_is_trained_and_served_at_once_and_diffusers_computes_the_same(kind, clips, folder_of, tmp_path):
+def test_each_wan_is_trained_and_served_at_once_and_diffusers_computes_the_same(kind, clips, folder_of, tmp_path, monkeypatch):
+    monkeypatch.setenv("AIPROD_DATA", str(tmp_path / "data"))  # in which no other run has the name
     served = Served(folder_of(kind))  # before the run
     run = planned(clips, folder_of(kind), tmp_path, trigger="zorb", batch=2, preservation={"prompts": ["a cat"]}, samples=SAMPLED)
     carry_out(run, watcher=Quiet())
@@ -167,7 +168,7 @@ def test_two_ranks_train_the_pair_that_one_process_does(sharded, clips, folder_o
 def test_a_pair_is_published_with_both_files(pair):
     files = files_to_publish(pair.folder, repository="me/pair")
     assert files.keys() == {"README.md", "pair_high_noise.safetensors", "pair_low_noise.safetensors"}
-    assert "--lora pair --model it" in files["README.md"].decode()
+    assert "--lora pair --model MODEL" in files["README.md"].decode()
 
 
 def test_a_request_names_a_pair_by_one_name(pair):
@@ -272,6 +273,7 @@ def test_all_weights_of_a_wan_are_trained_and_its_cached_clips_are_decoded(clips
 
 @pytest.mark.slow
 def test_the_command_that_the_miniature_recommends_trains_a_wan_by_its_short_name(clips, folder_of, tmp_path, monkeypatch):
+    monkeypatch.setenv("AIPROD_DATA", str(tmp_path / "data"))
     monkeypatch.chdir(tmp_path)
     warning = aiprod("train", clips, "--trigger", "zorb", "--plan", "size.num_frames=5").stderr
     _, *command = shlex.split(re.search(r"cannot learn other footage.*on a GPU: (.*)", warning)[1])

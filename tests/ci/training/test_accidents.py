@@ -4,13 +4,12 @@ import json
 import os
 import shutil
 import sys
-from pathlib import Path
 
 import pytest
 import torch
 from safetensors.torch import load_file, save_file
 
-from aiprod_components.training.data import digests
+from aiprod_components import digests
 from aiprod_components.training.objectives.flow import FlowObjective
 from aiprod_components.training.tuning.flow import Flow
 from aiprod_components.training.tuning.loop import read_log
@@ -90,8 +89,8 @@ def test_a_later_start_hashes_only_the_clips_that_have_changed(clips, tmp_path, 
     status = (own / "1.mp4").stat()
     write(own / "1.mp4", 255 - moving(9), caption=None, heard=False)
     os.utime(own / "1.mp4", ns=(status.st_atime_ns, status.st_mtime_ns))
-    hashed, hash_file = [], digests.hashlib.file_digest
-    monkeypatch.setattr(digests.hashlib, "file_digest", lambda file, kind: hashed.append(Path(file.name)) or hash_file(file, kind))
+    hashed, hash_file = [], digests._hash
+    monkeypatch.setattr(digests, "_hash", lambda file, *more: hashed.append(file) or hash_file(file, *more))
     after = [clip.digest for clip in planned(own, tmp_path / "run").used]
     assert [file.name for file in hashed if file.parent == own] == ["1.mp4"]
     assert [one == other for one, other in zip(before, after, strict=True)] == [True, False, True]

@@ -126,8 +126,8 @@ def test_a_folder_is_divided_whatever_lies_in_it_and_a_second_command_resumes(tm
     written, write_planes = [], splitting.write_planes
 
     def write_until_killed(frames, file, **options):
-        written.append(file.name)
-        if written.count(".00001-0002.mp4.partial") == 1 and "0002" in file.name:
+        written.append(file.name.split(".")[1])
+        if written[-1] == "00001-0002" and written.count("00001-0002") == 1:
             raise Killed
         write_planes(frames, file, **options)
 
@@ -141,6 +141,33 @@ def test_a_folder_is_divided_whatever_lies_in_it_and_a_second_command_resumes(tm
     assert result.exit_code == 1 and "raw.r3d is not a video" in result.stderr and "the same as" in result.stderr
     (tmp_path / "clips" / names[-1]).unlink()  # by an owner who does not want it
     assert len(split(films, tmp_path)[0]) == len(names) - 1
+
+
+@pytest.mark.parametrize(
+    ("left", "text", "has_record"),
+    [
+        ("film-0001.txt", "a scene", True),
+        ("captions/film-0002.txt", "a scene", False),
+        ("metadata.csv", "video,text\nfilm-0001.mp4,a", False),
+    ],
+)
+def test_other_clips_do_not_get_the_names_of_deleted_ones_that_had_captions(left, text, has_record, tmp_path):
+    film, clips = write_film(tmp_path / "film.mp4", scene(0, 50)), tmp_path / "clips"
+    split(film, tmp_path, "--longest", "2")
+    (clips / "film-0001.mp4").unlink()
+    (clips / left).parent.mkdir(exist_ok=True)
+    (clips / left).write_text(text)
+    if not has_record:
+        shutil.rmtree(clips / ".aiprod-split")
+    split(film, tmp_path, "--longest", "1")
+    assert [row.caption for row in read_rows(clips) if row.video.exists()] == ["", ""]
+
+
+@pytest.mark.parametrize("name", ["film.mp4", "film.mkv", "film.ts"])
+def test_frames_from_the_middle_of_a_film_are_those_of_reading_it_whole(name, tmp_path):
+    film = write_film(tmp_path / name, scene(0, 200, size=(64, 36)), options={"g": "25"})
+    whole = read_film(film, VideoShape(120, 32, 32, 16.0))
+    assert np.array_equal(read_film(film, VideoShape(20, 32, 32, 16.0), start=100), whole[100:])
 
 
 def test_a_film_whose_decoder_is_killed_is_not_taken_for_finished(tmp_path, monkeypatch):

@@ -3,6 +3,7 @@
 import os
 import threading
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 import torch
@@ -63,11 +64,13 @@ def test_a_run_does_not_begin_anew_unasked_when_all_checkpoints_are_damaged(stop
     assert len(list(stopped.glob("*.pt"))) == 3
 
 
-def test_a_full_disk_is_named_and_leaves_the_last_checkpoint(stopped):
-    (partial := stopped / "checkpoint.pt.partial").symlink_to("/dev/full")
-    with pytest.raises(StorageFullError, match="the disk is full"), full_disk_errors(stopped):
-        Line(12, **EVERY_STEP).train(stopped)
-    partial.unlink()
+def test_a_full_disk_is_named_and_leaves_the_last_checkpoint(stopped, monkeypatch):
+    save = torch.save
+    with monkeypatch.context() as patch, Path("/dev/full").open("wb", buffering=0) as full:
+        patch.setattr(torch, "save", lambda state, stream: save(state, full))
+        with pytest.raises(StorageFullError, match="the disk is full"), full_disk_errors(stopped):
+            Line(12, **EVERY_STEP).train(stopped)
+    assert not list(stopped.glob(".*.partial"))
     Line(12).train(stopped)
     assert read_log(stopped / "log.jsonl")[0]["resumed_from"] == 8
 

@@ -40,7 +40,8 @@ def test_a_trial_that_gets_many_more_steps_spreads_its_samples_over_them(samples
 
 
 @pytest.mark.slow
-def test_a_run_begins_with_the_lora_of_another_and_with_its_word(clips, tmp_path):
+def test_a_run_begins_with_the_lora_of_another_and_with_its_word(clips, tmp_path, monkeypatch):
+    monkeypatch.setenv("AIPROD_DATA", str(tmp_path / "data"))  # in which no other run has the name
     first = carry_out(planned(clips, tmp_path / "first", **SHORT), watcher=Quiet())
     again = planned(clips, tmp_path / "again", **SHORT | {"from_lora": "zorb", "learning_rate": 1e-12})
     torch.testing.assert_close(load_file(carry_out(again, watcher=Quiet())), load_file(first))

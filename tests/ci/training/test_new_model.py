@@ -368,6 +368,48 @@ def test_a_run_follows_its_moved_model_but_writes_into_no_other_folder(copied, t
         plan(copied.run, {"output": str(moved)}, folder=None)
 
 
+@pytest.mark.parametrize("change", ["clip", "caption", "phase_share"])
+def test_a_finished_model_is_not_ready_for_what_no_step_has_seen(change, made, footage, tmp_path):
+    clips = shutil.copytree(footage, tmp_path / "clips")
+    if change == "clip":
+        write(clips / "new.mp4", real_frames("bikes", count=18), caption="Another street", heard=False)
+    for caption in clips.glob("*.txt") if change == "caption" else ():
+        caption.write_text("A corrected caption")
+    wishes = {"data": str(clips)} | ({"phase_share": 0.9} if change == "phase_share" else {})
+    with pytest.raises(InvalidRequestError, match=r"adding complex\.steps=4"):
+        plan(made.run, wishes, folder=None)
+    assert "complex" in plan(made.run, wishes | {"complex": {"steps": 4}}, folder=None).left
+
+
+def test_a_trial_does_not_pass_for_the_model(made, footage):
+    wishes = {"new_model": "tiny", "output": str(made.model)}
+    assert plan(footage, wishes | {"steps": 2}, folder=made.run).left == []
+    with pytest.raises(InvalidRequestError, match="is a trial"):
+        plan(footage, wishes, folder=made.run)
+
+
+def test_what_the_user_has_edited_or_added_stays_when_a_finished_run_is_repeated(copied):
+    for file, old, new in (("README.md", "has not named one yet", "names CC BY"), ("model.json", '"title": "', '"title": "My ')):
+        (copied.model / file).write_text((copied.model / file).read_text().replace(old, new))
+    shutil.copy(copied.model / "loras/flow.safetensors", copied.model / "loras/canny.safetensors")
+    added = (copied.model / "samples/mine.mp4", copied.run / "samples/mine.mp4", copied.run / "report.html")
+    for file in added:
+        file.write_text("mine")
+    before = {file: file.read_bytes() for file in (*added, *copied.model.rglob("*.*"))}
+    train(copied.run, {"prompts": []}, folder=None)
+    assert {file: file.read_bytes() for file in before} == before
+    assert (copied.run / "card/README.md").is_file() and (copied.run / "report-2.html").is_file()
+    with pytest.raises(InvalidRequestError, match=r"canny\.safetensors has been edited"):
+        plan(copied.run, {"canny": {"steps": 3}}, folder=None)
+
+
+@pytest.mark.parametrize("name", ["cache", "text", "model", "samples", "vae"])
+def test_a_run_does_not_begin_among_the_users_folders_of_its_own_names(name, footage, t5, tmp_path):
+    (tmp_path / "project" / name).mkdir(parents=True)
+    with pytest.raises(InvalidRequestError, match="name another folder"):
+        plan(footage, quick_wishes(t5, tmp_path / "model"), folder=tmp_path / "project")
+
+
 def test_a_start_that_saved_nothing_binds_no_later_command(footage, t5, tmp_path):
     wishes = quick_wishes(t5, tmp_path / "model")
     (folder := tmp_path / "run").mkdir()
@@ -402,6 +444,7 @@ def test_a_run_knows_its_clips_by_their_content(made, footage, tmp_path):
         (["--prompt", " "], "prompt"),
         (["--output", "{footage}"], "is not empty"),
         (["--folder", "{model}/run"], "has your captions"),
+        (["--folder", "{model}/.."], "for itself"),
         (["text_encoder={footage}"], "text_encoder {footage} is no folder of a model"),
     ],
 )

@@ -6,11 +6,13 @@ from collections import Counter
 from dataclasses import replace
 from pathlib import Path
 
+import numpy as np
 import pytest
 import torch
 from einops import rearrange
 
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.media.films import read_film
 from aiprod_components.media.frames import to_unit
 from aiprod_components.training.objectives.base import Place
 from aiprod_components.training.objectives.vae import VAEObjective
@@ -54,6 +56,20 @@ def test_spans_cover_a_clip_from_its_first_frame_to_its_last(tmp_path):
     assert [span.start for span in spans] == [0, 14, 28]
     last = FrameReader(spans).frames(spans[-1])[-1]
     assert (last.float() - torch.from_numpy(moving(45)[-1])).abs().mean() < 3  # as far as H.264 keeps it
+
+
+def test_all_spans_of_a_long_clip_are_trained_unless_a_run_was_begun_with_sixteen(tmp_path):
+    frames = np.concatenate([moving(17, colour=250 - 10 * number) for number in range(20)])
+    write(tmp_path / "clips/long.mp4", frames, heard=False)
+    write(tmp_path / "apart/other.mp4", moving(17, colour=90), heard=False)
+    recipe = recipe_for(tmp_path / "clips", held_out=str(tmp_path / "apart"))
+    spans = check_footage(recipe, Watching()).trained
+    assert [span.start for span in spans] == list(range(0, len(frames), 17))
+    assert torch.equal(
+        FrameReader(spans).frames(spans[-1]), torch.from_numpy(read_film(spans[0].file, VideoShape(340, 64, 64, 16.0))[-17:])
+    )
+    earlier = type(recipe).model_validate(recipe.model_dump(exclude={"max_spans"}))
+    assert check_footage(earlier, Watching()).trained == spans[:16]
 
 
 def test_held_out_clips_are_never_trained_and_sound_is_on_both_sides(tmp_path):

@@ -40,7 +40,7 @@ def decoded(monkeypatch):
     """Count how often a stand-in for the decoder reads each clip."""
     counts = Counter()
 
-    def read_film(file, video):
+    def read_film(file, video, start):
         counts[file] += 1
         return np.zeros((video.num_frames, video.height, video.width, 3), np.uint8)
 
@@ -95,10 +95,10 @@ def test_the_next_clips_are_decoded_side_by_side_before_a_batch_needs_them(decod
     following = {span.file for span in sorted(spans, key=lambda span: span.digest[::-1])[POOL : POOL + 3]}
     meeting, read_film = threading.Barrier(4, timeout=PATIENCE), pixels.read_film
 
-    def meet_and_read(file, video):
+    def meet_and_read(file, video, start):
         if file in following:
             meeting.wait()
-        return read_film(file, video)
+        return read_film(file, video, start)
 
     monkeypatch.setattr(pixels, "read_film", meet_and_read)
     reader = FrameReader(spans, threads=3)
@@ -133,11 +133,11 @@ def test_a_clip_that_spoils_many_batches_is_checked_again_but_not_for_ever():
 def test_clips_that_fill_the_memory_are_decoded_one_at_a_time(decoded, monkeypatch):
     decoder, read_film = threading.Lock(), pixels.read_film
 
-    def read_alone(file, video):
+    def read_alone(file, video, start):
         assert decoder.acquire(blocking=False)
         time.sleep(0.05)
         decoder.release()
-        return read_film(file, video)
+        return read_film(file, video, start)
 
     monkeypatch.setattr(pixels, "read_film", read_alone)
     spans = archive(4, spans=16)

@@ -47,3 +47,22 @@ def test_the_command_line_overrides_fields_of_a_recipe(tmp_path: Path, monkeypat
     runpy.run_module("aiprod_components.training", run_name="__main__")
     assert (weights / "upsampler.safetensors").read_bytes() != before
     assert (tmp_path / "run" / "checkpoint.pt").is_file()
+
+
+def test_a_recipe_changes_a_copy_of_the_installed_weights_and_resumes_no_other_recipes_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    installed = tmp_path / "installed"
+    installed.mkdir()
+    for file in (*SHIPPED_WEIGHTS.glob("vae.*"), *SHIPPED_WEIGHTS.glob("upsampler.*")):
+        shutil.copy(file, installed)
+    monkeypatch.setattr("aiprod_components.training.recipe_runs.SHIPPED_WEIGHTS", installed)
+    monkeypatch.chdir(tmp_path)
+    fields = ["schedule.steps=1", "half_size=32", "half_count=2", "full_count=2", "num_frames=9", "batch=1"]
+    monkeypatch.setattr(sys, "argv", ["training", str(RECIPES / "upsampler.yaml"), *fields])
+    runpy.run_module("aiprod_components.training", run_name="__main__")
+    same, kept, trained = (
+        Path(place, "upsampler.safetensors").read_bytes() for place in (installed, "runs/upsampler/before", "runs/miniature-weights")
+    )
+    assert same == kept != trained
+    sys.argv.append("seed=7")
+    with pytest.raises(SystemExit, match="2"):
+        runpy.run_module("aiprod_components.training", run_name="__main__")

@@ -66,6 +66,16 @@ def test_a_corrected_caption_loses_its_translations_until_they_are_made_again(fo
     chat.answers["German"] = "Ein Ring"
     translate(folder, chat, "de")
     assert read_rows(folder)[0].captions == ("A ring", "Ein Ring")
+    (folder / "a.txt").write_text(ENGLISH)
+    assert read_rows(folder)[0].captions == (ENGLISH, GERMAN, JAPANESE), "the earlier ones may have been corrected by hand"
+
+
+@pytest.mark.parametrize("other", ["b.mov", "B.mp4"])
+def test_a_new_caption_is_not_that_of_a_clip_with_nearly_the_same_name(other, folder, chat, clips):
+    shutil.copy(clips / "1.mp4", folder / "b.mp4")
+    shutil.copy(clips / "2.mp4", folder / other)
+    run("data", "caption", str(folder / "b.mp4"), "--url", chat.url, "--model", "any")
+    assert {row.name: row.caption for row in read_rows(folder)} == {"a.mp4": ENGLISH, "b.mp4": ENGLISH, other: ""}
 
 
 @pytest.mark.parametrize("answer", [f"Here is the translation:\n\n„{GERMAN}“", f"<think>The user wants German.</think>\n{GERMAN}"])

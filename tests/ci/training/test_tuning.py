@@ -35,6 +35,7 @@ from aiprod_components.training.tuning.planning import make_recipe, plan_run
 from aiprod_components.training.tuning.recipe import write_recipe
 from aiprod_components.training.tuning.run import carry_out
 from aiprod_components.training.tuning.samples import Sampler
+from aiprod_components.training.tuning.served_names import offer
 from aiprod_components.values import VideoShape
 from tests.support.training.awkward import moving, write
 from tests.support.training.runs import QUICK, SMALL, Killed, Quiet, planned
@@ -43,7 +44,10 @@ from tests.support.training.runs import QUICK, SMALL, Killed, Quiet, planned
 @pytest.fixture(scope="module")
 def trained(clips: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The LoRA of a run that nothing disturbed."""
-    return carry_out(planned(clips, tmp_path_factory.mktemp("whole")), watcher=Quiet())
+    run = planned(clips, tmp_path_factory.mktemp("whole"))
+    file = carry_out(run, watcher=Quiet())
+    offer(run.recipe, run.family, folder=run.folder, takes_name=True)  # from the run of an earlier test
+    return file
 
 
 @pytest.mark.slow
