@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from aiprod_cli.exits import AsJson, err, print_result
+from aiprod_cli.exits import AsJson, err, print_result, warn
 from aiprod_components.errors import ConfigError, InvalidRequestError, UnavailableError
 from aiprod_components.hub_timeouts import limit_requests
 
@@ -20,7 +20,10 @@ def publish(
         typer.Argument(metavar="RUN", help="The folder of a finished run, such as runs/zorb, or of a whole model.", show_default=False),
     ],
     to: Annotated[str, typer.Option(metavar="USER/NAME", help="The repository, which is made where there is none.")],
-    public: Annotated[bool, typer.Option("--public", help="Let everybody see it. Otherwise a new repository is private.")] = False,
+    public: Annotated[bool, typer.Option("--public", help="Let everybody see it. Otherwise the repository must be private.")] = False,
+    replace: Annotated[
+        bool, typer.Option("--replace", help="Also replace files in the repository that were edited there, or came from elsewhere.")
+    ] = False,
     hub: Annotated[str, typer.Option(envvar="HF_ENDPOINT", help="The URL of the hub.")] = "https://huggingface.co",
     as_json: AsJson = False,
 ) -> None:
@@ -29,25 +32,29 @@ def publish(
         raise InvalidRequestError(f"--to must be USER/NAME, such as me/zorb, got {to!r}", field="to")
     with err.status("writing the model card"):
         from httpx2 import HTTPError
-        from huggingface_hub import CommitOperationAdd, HfApi
+        from huggingface_hub import HfApi
         from huggingface_hub.errors import HfHubHTTPError
+
+        from aiprod_components.training.uploading import upload
 
         files = _files_of(run, repository=to)
     limit_requests()
     api = HfApi(endpoint=hub)
     try:
-        api.create_repo(to, private=not public, exist_ok=True)
-        added = [CommitOperationAdd(name, content) for name, content in files.items()]
-        commit = api.create_commit(to, added, commit_message=f"Add {run.resolve().name}, trained with AIPROD")
+        done = upload(api, to, files, public=public, replace=replace)
     except HfHubHTTPError as error:
         if error.response.status_code in REFUSED:
             raise ConfigError(f"{hub} lets nobody write to {to} without a token for it; run `hf auth login`, or set HF_TOKEN") from error
         raise
     except HTTPError as error:
         raise UnavailableError(f"{hub} does not answer ({error}); try again, or name another one with --hub") from error
-    err.say(f"{', '.join(files)} are at {hub}/{to}")
-    record = {"url": f"{hub}/{to}", "commit_url": commit.commit_url, "files": list(files)}
-    print_result(commit.commit_url, record, as_json=as_json)
+    err.say(f"{', '.join(done.files)} are at {hub}/{to}")
+    if done.kept_card:
+        warn(f"{to} keeps its own README.md, which may describe earlier weights; --replace uploads the new card")
+    if public and done.is_private:
+        warn(f"{to} was private, and stays so, since its history would be public too; change that at {hub}/{to}/settings")
+    record = {"url": f"{hub}/{to}", "commit_url": done.commit_url, "files": done.files, "private": done.is_private}
+    print_result(done.commit_url, record, as_json=as_json)
 
 
 def _files_of(folder: Path, *, repository: str) -> dict[str, Path | bytes]:

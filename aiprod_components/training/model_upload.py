@@ -1,28 +1,40 @@
-"""the folder of a trained model -> the files to publish
+"""List what is published of the folder of a trained model.
 
 Only what is listed here leaves the machine. Users may keep their captions or checkpoints in the same folder.
 """
 
+import json
+import os
+import re
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
+
+from safetensors.torch import load_file, save
 
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
+from aiprod_components.families.loras import BESIDE, REFERENCE_FACTOR
 from aiprod_components.families.model_file import FAMILY, LORA_FILES, MAGNITUDES_FILE, MODEL_FILE, TOKENIZER_FILES
 from aiprod_components.hub import is_named
+from aiprod_components.models.lora_headers import ALPHA_FIELDS, CONFIG_KEY, read_metadata
 from aiprod_components.models.tiny_decoder_file import OWN_FILE
 from aiprod_components.models.token_counts import BYTES
 
 CARD = "README.md"  # training writes it last
 PLACEHOLDER = b"USER/NAME"  # for the repository, in the card
-BESIDE_NETWORKS = (MODEL_FILE, MAGNITUDES_FILE, OWN_FILE, *LORA_FILES, *TOKENIZER_FILES, "samples/*.mp4")
+BESIDE_NETWORKS = (MODEL_FILE, MAGNITUDES_FILE, OWN_FILE, *LORA_FILES, *TOKENIZER_FILES)
 REQUIRED = ("vae", "text_encoder", "denoiser")  # no video is made without them
 OWN_TOKENIZER = "./tokenizer"
+VOCABULARIES = ("tokenizer.json", "vocab.json", "added_tokens.json")  # whose words may look like paths
+PATH_FIELD = re.compile(r"(.*_)?(path|file|dir)")  # as transformers notes where it has read something
+# What serving reads of a LoRA's header. Other trainers also write their captions, folders and user there.
+LORA_FIELDS = {*BESIDE, *ALPHA_FIELDS, CONFIG_KEY, REFERENCE_FACTOR, "family", "phrases", "needs", "format"}
 
 
 def model_files(folder: Path, *, repository: str) -> dict[str, Path | bytes]:
-    """Return what is published of a model, by its name there. All but the card are paths, which the hub's client streams.
+    """Return what is published of a model, by its name there. Networks are paths, which the hub's client streams.
 
     Raises InvalidRequestError for an unfinished model, and CheckpointError for a damaged one.
     """
@@ -36,9 +48,29 @@ def model_files(folder: Path, *, repository: str) -> dict[str, Path | bytes]:
         )
     _check_tokenizer(family, folder)
     others = sorted(file for pattern in BESIDE_NETWORKS for file in folder.glob(pattern))
-    files = [file for file in (*_network_files(family, folder), *others) if file.is_file() and not file.name.startswith(".")]
     card = (folder / CARD).read_bytes().replace(PLACEHOLDER, repository.encode())
-    return {CARD: card, **{file.relative_to(folder).as_posix(): file for file in files}}
+    shown = [file for file in sorted(folder.glob("samples/*.mp4")) if os.fsencode(f"samples/{file.name}") in card]
+    files = [file for file in (*_network_files(family, folder), *others, *shown) if file.is_file() and not file.name.startswith(".")]
+    return {CARD: card, **{file.relative_to(folder).as_posix(): _without_private(file) for file in files}}
+
+
+def _without_private(file: Path) -> Path | bytes:
+    """Return a file, or its content without what it tells of this machine and of the training data."""
+    if file.suffix == ".json" and file.name not in VOCABULARIES:
+        content = json.loads(file.read_bytes())
+        public = _without_paths(content)
+        return file if public == content else json.dumps(public, indent=2).encode()
+    if file.parent.name == "loras" and not LORA_FIELDS.issuperset(metadata := read_metadata(file)):
+        return save(load_file(file), {name: value for name, value in metadata.items() if name in LORA_FIELDS})
+    return file
+
+
+def _without_paths(content: Any) -> Any:
+    if not isinstance(content, dict):
+        return content
+    fields: dict[str, Any] = content
+    paths = {name for name, value in fields.items() if value and isinstance(value, str) and PATH_FIELD.fullmatch(name)}
+    return {name: _without_paths(value) for name, value in fields.items() if name not in paths}
 
 
 def _network_files(family: Family, folder: Path) -> Iterator[Path]:

@@ -33,6 +33,7 @@ class Hub(ThreadingHTTPServer):
         self.outage = None
         self.requests = 0
         self.uploads = uploads
+        self.private = set()
 
     def publish(self, repository, folder):
         commits = self.commits.setdefault(repository, {})
@@ -58,7 +59,9 @@ class Handler(BaseHTTPRequestHandler):
             listed = [{"type": "file", "path": name, "size": file.stat().st_size, "oid": _oid(file)} for name, file in files.items()]
             return self._answer(200, json.dumps(listed).encode(), {})
         if route["api"]:
-            return self._answer(200, json.dumps({"id": route["repository"], "sha": commit}).encode(), {})
+            info = {"id": route["repository"], "sha": commit, "private": route["repository"] in hub.private}
+            listed = {"siblings": [{"rfilename": name} for name in files]} if "blobs=" in self.path else {}
+            return self._answer(200, json.dumps(info | listed).encode(), {})
         if route["repository"] in hub.gated and self.headers["Authorization"] != f"Bearer {TOKEN}":
             return self._answer(401, b"", {"X-Error-Code": "GatedRepo"})
         if (file := files.get(route["file"])) is None:
@@ -81,7 +84,7 @@ class Handler(BaseHTTPRequestHandler):
         if self.headers["Authorization"] != f"Bearer {TOKEN}":
             return self._answer(401, b"", {})
         if self.path == "/api/repos/create":
-            answer = {"url": "{0}/{organization}/{name}".format(hub.url, **json.loads(body))}
+            answer = self._create(json.loads(body))
         elif self.path == "/api/validate-yaml":
             answer = {"errors": []}
         elif self.path.endswith("/preupload/main"):
@@ -90,6 +93,13 @@ class Handler(BaseHTTPRequestHandler):
         else:
             answer = self._commit(re.fullmatch("/api/models/(.+)/commit/main", self.path)[1], body)
         return self._answer(200, json.dumps(answer).encode(), {})
+
+    def _create(self, asked):
+        hub, repository = self.server, "{organization}/{name}".format(**asked)
+        if repository not in hub.commits:
+            hub.publish(repository, hub.uploads / repository)
+            hub.private |= {repository} if asked.get("visibility") == "private" else set()
+        return {"url": f"{hub.url}/{repository}"}
 
     def _commit(self, repository, body):
         folder = self.server.uploads / repository
