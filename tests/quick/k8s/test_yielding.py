@@ -41,11 +41,11 @@ class Upgrade:
         ready = {"Ready": Condition("True", "", "")}
         return Service("aiprod", "aiprod", 1, 1, None, False, ready, "", [POOL], *roles, [API, *self.holders, *self.takers])
 
-    def go_on(self, seconds, **options):
+    def go_on(self, seconds, *, is_downloading=False, **options):
         for _ in range(seconds // 3):
             self.now += 3
             try:
-                self._yielding.step(self.service(**options), self.old, self.new)
+                self._yielding.step(self.service(**options), self.old, self.new, is_downloading=is_downloading)
             except KubernetesError:
                 assert self.is_mute
 
@@ -115,10 +115,73 @@ def test_a_cluster_that_needs_more_cards_than_there_are_fails_and_says_so(upgrad
     assert verdict.outcome == "fails" and "Insufficient nvidia.com/gpu" in verdict.reason and "gets its cards back" in verdict.reason
 
 
-def test_pods_that_wait_for_another_kind_of_card_take_nothing(upgrade):
-    both = upgrade(cards=3, wanted=0)
+def assert_given_up_after(both, seconds):
+    both.go_on(seconds - 30)
+    assert not both.steps.note_hopeless.called
+    both.go_on(60)
+    assert both.steps.note_hopeless.called
+
+
+def waiting_for_other_nodes(upgrade):
+    both = upgrade(cards=1, wanted=0)
     both.old = replace(both.old, pools=[replace(POOL, gates=[])])
     both.takers = [replace(TAKER, pool="l4", placement="l4")]
+    return both
+
+
+def test_progress_restarts_the_deadline_but_not_a_pod_that_comes_and_goes(upgrade):
+    both = waiting_for_other_nodes(upgrade)
+    (waiting,) = both.takers
+    both.go_on(500)
+    for _ in range(5):
+        both.takers = [replace(waiting, node="other", has_started=True)]
+        both.go_on(30)
+        both.takers = [waiting]
+        both.go_on(30)
+    assert_given_up_after(both, 300)
+
+
+def test_the_deadline_begins_when_the_weights_are_downloaded(upgrade):
+    both = waiting_for_other_nodes(upgrade)
+    both.go_on(HOUR, is_downloading=True)
+    assert_given_up_after(both, 600)
+
+
+def test_the_deadline_begins_when_a_pod_that_hands_over_its_gpu_has_ended(upgrade):
+    both = upgrade(cards=1, wanted=1)
+    both.holders = [replace(both.holders[0], phase="Terminating")]
+    both.go_on(HOUR)
+    both.holders = []
+    assert_given_up_after(both, 600)
+
+
+@pytest.mark.parametrize("ended_jobs", [0, 1])
+def test_an_upgrade_waits_six_deadlines_for_each_next_job_to_end(upgrade, ended_jobs):
+    both = upgrade(cards=1, wanted=1)
+    both.jobs = 2
+    both.go_on(HOUR // 2)
+    assert both.steps.drain.called
+    both.jobs -= ended_jobs
+    assert_given_up_after(both, HOUR if ended_jobs else HOUR // 2)
+
+
+def test_a_pod_of_a_mute_cluster_is_not_given_time_for_its_jobs(upgrade):
+    both = upgrade(cards=1, wanted=1)
+    both.is_mute = True
+    both.go_on(360)
+    assert both.steps.end_pod.call_args.kwargs == {"has_jobs": False}
+
+
+def test_a_replaced_cluster_keeps_the_pod_that_has_both_a_gpu_and_its_api(upgrade):
+    both = upgrade(cards=2, wanted=0)
+    both.holders[0] = kept = replace(both.holders[0], has_api=True)
+    both.calls = 1
+    both.go_on(60, is_switched=True)
+    assert both.holders == [kept]
+
+
+def test_pods_that_wait_for_another_kind_of_card_take_nothing(upgrade):
+    both = waiting_for_other_nodes(upgrade)
     both.go_on(HOUR)
     assert {name for name, *_ in both.steps.method_calls} == {"note_hopeless"}
 

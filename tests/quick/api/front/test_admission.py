@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import defaultdict, deque
+from types import NoneType
 
 import pytest
 
@@ -162,3 +163,71 @@ def test_requests_that_wait_for_their_videos_give_their_turns_back():
         return await asyncio.wait_for(asyncio.gather(*(turns.enter("a", may_wait=True) for _ in range(20))), 60)
 
     assert len(asyncio.run(run())) == 20
+
+
+def test_a_burst_may_grow_for_five_seconds_and_then_stay_as_long_as_it_is():
+    async def scenario(server):
+        await server.run(4, rates={"burst": 250})
+        await server.run(10, rates={"burst": 40})
+
+    assert not simulated(scenario).refused
+
+
+def test_a_flood_keeps_as_many_waiting_as_are_answered_in_two_seconds():
+    async def scenario(server):
+        await server.run(20, rates={"flood": 150})
+
+    assert simulated(scenario).answered["flood"][-1] == pytest.approx(2 + MOST_TURNS_OF_TENANT * REQUEST_SECONDS, abs=0.1)
+
+
+def test_a_turn_that_has_timed_out_frees_no_second_place_when_it_ends(monkeypatch):
+    async def run():
+        turns = Admission()
+        monkeypatch.setattr(admission, "TURN_SECONDS", 0)
+        slow = await turns.enter("a")
+        await asyncio.sleep(0.001)
+        monkeypatch.setattr(admission, "TURN_SECONDS", 3600)
+        for _ in range(MOST_TURNS_OF_TENANT):
+            await turns.enter("a")
+        slow.end()
+        return turns.has_room("a")
+
+    assert not asyncio.run(run())
+
+
+def test_a_request_whose_client_has_left_frees_its_place_in_the_backlog(monkeypatch):
+    monkeypatch.setattr(admission, "MOST_WAITING", 2)
+
+    async def scenario(server):
+        server.send("a", MOST_TURNS_OF_TENANT + 2)
+        await asyncio.sleep(0)
+        server.requests[-1].cancel()
+        await asyncio.wait([server.requests[-1]])
+        server.send("a")
+        await server.run(1)
+
+    server = simulated(scenario)
+    assert len(server.answered["a"]) == MOST_TURNS_OF_TENANT + 2 and not server.refused
+
+
+def test_a_free_turn_goes_to_the_tenant_with_the_fewest_requests_under_way():
+    async def scenario(server):
+        for tenant, count in (("many", 7), ("few", 2), ("other", MOST_TURNS - 9), ("many", 1), ("few", 1)):
+            server.send(tenant, count)
+        await asyncio.sleep(0)
+        assert len(server.inside) == MOST_TURNS
+        server.inside[-1][2].end()
+        await asyncio.sleep(0)
+
+    assert [tenant for tenant, *_ in simulated(scenario).inside][MOST_TURNS:] == ["few"]
+
+
+def test_one_tenants_waiting_uploads_leave_room_for_anothers():
+    async def scenario(server):
+        server.send("a", MOST_TURNS_OF_TENANT)
+        server.send("b", MOST_TURNS_OF_TENANT)
+        uploads = [asyncio.create_task(server.admission.enter(tenant, nbytes=admission.MOST_WAITING_BYTES)) for tenant in "aab"]
+        await server.run(1)
+        assert [type(each.exception()) for each in uploads] == [NoneType, OverloadedError, NoneType]
+
+    simulated(scenario)

@@ -169,3 +169,30 @@ def test_checking_a_quota_uses_the_tenants_own_and_spends_nothing(limited):
         with pytest.raises(QuotaError):
             storage.jobs.check_quota(tenant, room + 0.5)
         assert len(fill(storage, tenant)) == room
+
+
+def test_jobs_that_are_cancelled_together_are_all_refunded_and_charged_again_by_a_retry(limited):
+    storage = limited(max_cost_per_day=4)
+    ids = [create(storage.jobs, cost=cost).id for cost in (1, 2)]
+    storage.jobs.cancel_all(ids)
+    storage.jobs.check_quota("ada", 4)
+    storage.jobs.revive(ids)
+    assert len(fill(storage, "ada")) == 1
+
+
+def test_retried_jobs_fill_their_tenants_queue(limited):
+    storage = limited(max_queued=3)
+    ids = [create(storage.jobs).id for _ in range(3)]
+    storage.jobs.cancel_all(ids)
+    queue_job(storage, "ada")()  # counts the empty queue
+    storage.jobs.revive(ids)
+    assert fill(storage, "ada") == []
+
+
+@pytest.mark.parametrize("cost", [1, 9])
+def test_a_spent_quota_tells_clients_when_to_ask_again(limited, cost):
+    storage = limited(max_cost_per_day=1)
+    queue_job(storage, "ada")
+    with pytest.raises(QuotaError) as caught:
+        storage.jobs.check_quota("ada", cost)
+    assert caught.value.retry_after == 120
