@@ -26,8 +26,9 @@ Columns = Sequence[Names]
 MARKS = {codecs.BOM_UTF8: "utf-8-sig", codecs.BOM_UTF16_LE: "utf-16", codecs.BOM_UTF16_BE: "utf-16"}
 # Word processors and web pages have these where a YAML file needs plain spaces: in front of a key, and after its colon.
 WIDE_SPACES = re.compile(r"(?m)^[ -]*[\u00a0\u202f][\u00a0\u202f -]*|(?<=:)[\u00a0\u202f]+")
-# Ten times as fast as yaml.SafeLoader and yaml.SafeDumper; a PyYAML that was built without libyaml lacks them.
+# Ten times as fast as yaml.SafeLoader; a PyYAML that was built without libyaml lacks it.
 FAST_LOADER: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+MERGE = "tag:yaml.org,2002:merge"  # of the key <<, each of which adds to a mapping
 NO_TABLES = {b"PK\3\4": "a spreadsheet or an archive", b"\xd0\xcf\x11\xe0": "a spreadsheet", b"PAR1": "a Parquet file"}
 # Lines of a table that have no record: comments, a Markdown fence or rule, and Excel's note of the separator.
 REMARK = re.compile(r"""\s*((#+|//)(\s|$)|```|"?sep=."?\W*$|\|[-:| ]+$)""", re.IGNORECASE)
@@ -363,6 +364,37 @@ def _find_names(lines: Sequence[str], path: str | Path, columns: Columns) -> tup
     raise MissingColumnError(message, field=str(path))
 
 
+class RepeatedKeyError(yaml.YAMLError):
+    """A mapping has a key twice. PyYAML would drop the first value."""
+
+
+class YamlLoader(FAST_LOADER):
+    """The loader of every YAML file that people write. It refuses a repeated key."""
+
+    def construct_document(self, node: yaml.Node) -> Any:
+        _check_keys(node, seen=set())  # before merges are resolved, whose keys may be overridden
+        return super().construct_document(node)
+
+
+def _check_keys(node: yaml.Node, *, seen: set[yaml.Node]) -> None:
+    if node in seen:  # an alias
+        return
+    seen.add(node)
+    if isinstance(node, yaml.SequenceNode):
+        for element in node.value:
+            _check_keys(element, seen=seen)
+    elif isinstance(node, yaml.MappingNode):
+        lines: dict[str, int] = {}
+        for key, value in node.value:
+            if isinstance(key, yaml.ScalarNode) and key.tag != MERGE:
+                line = key.start_mark.line + 1
+                if (first := lines.get(key.value)) is not None:
+                    place = f"line {line}" if first == line else f"lines {first} and {line}"
+                    raise RepeatedKeyError(f"{place}: the key {shown(key.value)} is repeated; merge the two, or remove one")
+                lines[key.value] = line
+            _check_keys(value, seen=seen)
+
+
 @dataclass(frozen=True)
 class YamlFile:
     """The content of a YAML file, and the lines where it stands."""
@@ -407,7 +439,9 @@ def read_yaml(path: str | Path, *, refuse: Refusal = InvalidRequestError) -> Yam
     text = WIDE_SPACES.sub(lambda found: " " * len(found[0]), _filled(path, refuse))
     try:
         try:
-            content, node = _parse(text, FAST_LOADER)
+            content, node = _parse(text, YamlLoader)
+        except RepeatedKeyError as error:
+            raise refuse(f"{path}: {error}", field=str(path)) from error
         except (yaml.YAMLError, ValueError):
             content, node = _parse(text, yaml.SafeLoader)  # says better what is wrong
         if node is None:

@@ -13,7 +13,7 @@ import yaml
 
 from aiprod_cli.k8s.api_server import KubernetesError, Object
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.text_files import FAST_LOADER, read_text
+from aiprod_components.text_files import YamlLoader, read_text
 
 KUSTOMIZE_SECONDS = 120  # an overlay may fetch its base
 
@@ -103,7 +103,7 @@ def _kustomize(folder: str) -> str:
     return done.stdout
 
 
-class _Loader(FAST_LOADER):
+class _Loader(YamlLoader):
     """Keeps as text what only PyYAML reads as something else. kustomize writes such texts without quotes."""
 
 

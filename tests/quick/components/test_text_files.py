@@ -15,7 +15,7 @@ from aiprod_capacity.traffic import Traffic
 from aiprod_components.errors import ConfigError, InvalidRequestError
 from aiprod_components.lab.recipe_files import read_recipe
 from aiprod_components.lab.world.grammar import read_lexicon
-from aiprod_components.text_files import read_json, read_text
+from aiprod_components.text_files import read_json, read_text, read_yaml
 from aiprod_components.written_values import read_model
 from deployments.config.serve_config import load_config
 
@@ -99,6 +99,8 @@ def test_what_can_mean_one_thing_only_is_understood(tmp_path: Path, as_it_is: st
         ("{num_frames: 33}", "{num_frames: 33", "line [67] is not YAML"),
         ("name: evening", "name: !secret evening", r"line 1 .*remove the tag"),
         ("evening", "eve\0ning", r"line 1 .*'.x00'; remove"),
+        ("name: evening", "name: evening\nname: night", r"lines 1 and 2: the key 'name' is repeated; merge"),
+        ("{num_frames: 33}", "{num_frames: 33, 'num_frames': 9}", r"line \d: the key 'num_frames' is repeated"),
         (TRAFFIC, "", "is empty; write its keys"),
         (TRAFFIC, "# later\n", "is empty but for comments"),
     ],
@@ -116,6 +118,11 @@ def test_an_old_code_page_is_refused_with_the_way_out(read: Callable[[Path], Any
     (tmp_path / "file").write_bytes("a: 1\nb: café\n".encode("cp1252"))
     with pytest.raises((ConfigError, InvalidRequestError), match="line 2 is not in UTF-8"):
         read(tmp_path / "file")
+
+
+def test_a_key_may_override_a_merged_one(tmp_path):
+    (tmp_path / "file").write_text("one: &one {a: 1, b: 1}\ntwo: &two {<<: *one, a: 2}\nthree: {<<: *two, a: 3}\n")
+    assert read_yaml(tmp_path / "file").content["three"] == {"a": 3, "b": 1}
 
 
 def test_a_fault_in_json_names_its_line(tmp_path: Path) -> None:
