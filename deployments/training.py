@@ -4,6 +4,7 @@ The run's folder, its clips and the cache must lie where all workers see them.
 """
 
 import json
+import os
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, wait
 from contextlib import ExitStack, contextmanager
@@ -47,6 +48,8 @@ def train_together(training: Training, *, workers: int, watcher: Watcher) -> Non
     try:
         from ray.train import RunConfig, ScalingConfig, TrainingFailedError
         from ray.train.torch import TorchConfig, TorchTrainer
+
+        from deployments.local_ranks import LocalTorchConfig
     except ImportError as error:
         raise ConfigError(f"--workers needs Ray Train; install it with: {install_command('train')}") from error
 
@@ -57,7 +60,9 @@ def train_together(training: Training, *, workers: int, watcher: Watcher) -> Non
         worker_cluster(workers, uses_gpu=uses_gpu),
         _Story(folder / STORY, watcher) as story,
         TemporaryDirectory(prefix=".ray-", dir=folder, ignore_cleanup_errors=True) as notes,  # Ray's own
+        TemporaryDirectory(prefix="aiprod-", ignore_cleanup_errors=True) as meeting,
     ):
+        joining = TorchConfig if "RAY_ADDRESS" in os.environ else partial(LocalTorchConfig, folder=Path(meeting))
         training.begin(watcher)
         while True:
             wanted = (1, workers) if losses and training.is_elastic else workers  # the lost one's node may not come back
@@ -65,7 +70,7 @@ def train_together(training: Training, *, workers: int, watcher: Watcher) -> Non
                 partial(_train, training, folder, Path.cwd()),
                 scaling_config=ScalingConfig(num_workers=wanted, use_gpu=uses_gpu),
                 run_config=RunConfig(name="run", storage_path=notes),
-                torch_config=TorchConfig(timeout_s=PATIENCE),
+                torch_config=joining(timeout_s=PATIENCE),
             )
             try:
                 return _fit(trainer, story)

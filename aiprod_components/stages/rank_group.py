@@ -9,7 +9,9 @@ The stages of a shared process have one group, which they use in turn (`OneGroup
 
 import gc
 import logging
+import os
 import socket
+import sys
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
@@ -482,8 +484,15 @@ class SamplerOnRanks(RankHolder):
         return self._ranks
 
 
+def keep_on_loopback() -> None:
+    """Make the process groups of this process listen on loopback. Gloo and NCCL choose the network, and ask for no token."""
+    interface = "lo0" if sys.platform == "darwin" else "lo"
+    os.environ.update(GLOO_SOCKET_IFNAME=interface, NCCL_SOCKET_IFNAME=interface)
+
+
 def _meet(setup: RankSetup, device: torch.device, listening: socket.socket | None = None) -> Subgroup:
     """Join the process group, where rank 0 listens. It is the process's default group, so a process is in one group only."""
+    keep_on_loopback()
     limit = timedelta(seconds=setup.timeout)
     store = dist.TCPStore(  # pyright: ignore[reportPrivateImportUsage]  # public by PyTorch's documentation
         LOCAL,
