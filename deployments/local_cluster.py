@@ -1,6 +1,6 @@
 """serve_config.yaml -> its applications on a Ray cluster of this machine alone, until they are interrupted
 
-python -m deployments.local_cluster serve_config.yaml [--dashboard]
+python -P -m deployments.local_cluster serve_config.yaml [--dashboard]
 """
 
 import logging
@@ -8,6 +8,7 @@ import os
 import signal
 import socket
 import sys
+import tempfile
 import threading
 import time
 from collections.abc import Iterator, Mapping
@@ -20,6 +21,7 @@ import yaml
 
 from aiprod_components.errors import ConfigError
 from deployments import ray_internals
+from deployments.addresses import LOOPBACK
 from deployments.config.resources import lacking_resources
 from deployments.config.view import ServeConfig
 from deployments.importing import lasting_objects
@@ -27,6 +29,7 @@ from deployments.machine import is_apple_silicon
 from deployments.worker_errors import describe_failed_worker, wait_for_worker
 
 if TYPE_CHECKING:
+    from ray.job_config import JobConfig
     from ray.serve.schema import ServeStatus
 
 log = logging.getLogger(__name__)
@@ -36,7 +39,8 @@ QUESTION, REASON = "question", "reason"
 LOGS = "logs"  # beside the config too: a link to Ray's logs, once it runs
 FITTING = "name a config that fits this machine, or have one made with: aiprod serve --model NAME --weights FOLDER"
 BUSY = "if the machine is busy or short of memory, stop other programs and start again"
-LOOPBACK = "127.0.0.1"
+TARGETS = Path("/tmp/ray/prom_metrics_service_discovery.json")
+TARGETS_SECONDS = 5.0  # as often as Ray writes it
 STARTS = 3  # of Ray: a raylet gives up when its agents take more than 15 s to start, which a busy machine may need
 
 
@@ -65,12 +69,20 @@ def _init_ray(options: Mapping[str, Any], starts: int = STARTS) -> Any:
 
     try:
         with _ending_children_on_error():
-            return ray.init(address="local", namespace="serve", **options)
+            return ray.init(address="local", namespace="serve", job_config=make_job_config(), **options)
     except Exception as error:
         if starts == 1:
             raise
         log.warning("Ray did not start; trying again: %s", error)
     return _init_ray(options, starts - 1)
+
+
+def make_job_config() -> "JobConfig":
+    """Return a job whose workers import nothing from the current folder, where a user's module could hide ours or a library's."""
+    from ray.job_config import JobConfig
+
+    options: dict[str, Any] = {ray_internals.without_current_folder: True}
+    return JobConfig(**options)
 
 
 def without_dashboard() -> dict[str, Any]:
@@ -127,6 +139,23 @@ def _end_with_parent(parent: int) -> None:
     while os.getppid() == parent:
         time.sleep(1)
     os.kill(os.getpid(), signal.SIGINT)
+
+
+def _share_targets(file: Path) -> None:
+    """Keep a copy of Ray's addresses for Prometheus at its usual place: that runs as another user, who cannot enter Ray's folder."""
+    with suppress(OSError):
+        TARGETS.parent.mkdir()
+        TARGETS.parent.chmod(0o777)  # as Ray makes it, for the clusters of all users
+    shared = None
+    while True:
+        with suppress(OSError):  # Ray has not written it yet
+            if (targets := file.read_bytes()) != shared:
+                with tempfile.NamedTemporaryFile(dir=TARGETS.parent, delete=False) as copy:
+                    copy.write(targets)
+                    os.fchmod(copy.fileno(), 0o644)
+                Path(copy.name).replace(TARGETS)
+                shared = targets
+        time.sleep(TARGETS_SECONDS)
 
 
 def describe_unready(status: "ServeStatus") -> str:
@@ -196,6 +225,8 @@ def main() -> None:
         gpus = 1 if is_apple_silicon() else None  # Ray asks a system tool, and counts none when that takes more than 5 s
         logs = start_ray(dashboard="--dashboard" in options, num_gpus=gpus)
         (beside / LOGS).symlink_to(logs)
+        if "--dashboard" in options:
+            threading.Thread(target=_share_targets, args=[logs.parents[1] / TARGETS.name], daemon=True).start()
         if faults := list(lacking_resources(ServeConfig(settings), ray.cluster_resources())):
             _write_reason(beside, f"{'; '.join(faults)}; {FITTING}")
             sys.exit("; ".join(faults))
@@ -203,7 +234,8 @@ def main() -> None:
         with lasting_objects():
             from ray.serve.scripts import cli
 
-        cli(["run", config])  # Ray runs already, so this starts no other
+        # Ray runs already, so this starts no other. The default of --app-dir would put the current folder first on the import path.
+        cli(["run", "--app-dir", str(beside), config])
 
 
 if __name__ == "__main__":

@@ -14,7 +14,7 @@ kv_get = Lazy[Callable[..., bytes | None]]("ray.experimental.internal_kv:_intern
 kv_put = Lazy[Callable[..., bool]]("ray.experimental.internal_kv:_internal_kv_put")
 kv_client = Lazy[Callable[[], Any]]("ray.experimental.internal_kv:internal_kv_get_gcs_client")
 
-# The source of `serve.status()`, which leaves out the replicas' nodes and labels, and the address that the proxy listens on.
+# The source of `serve.status()`, which leaves out the replicas' nodes and labels.
 serve_client = Lazy[Callable[..., Any]]("ray.serve.context:_get_global_client")
 
 # Serve records this tag at the head when a response is first passed on, even without usage statistics, and all routers wait meanwhile.
@@ -35,6 +35,9 @@ grpc_kind = Lazy[Callable[[str], Any]]("ray.serve._private.proxy_request_respons
 
 # The key and namespace of the dashboard's address. Where it is missing, Ray Train waits 40 s for it, again and again.
 dashboard_key = "dashboard"
+
+# The one option of a job with which Ray does not put the current folder first on its workers' import path, and keeps their folder.
+without_current_folder = "_client_job"
 
 # The logger that reports the dashboard's port as taken, which `local_cluster.without_dashboard` intends.
 services_logger = "ray._private.services"

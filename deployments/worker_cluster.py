@@ -9,7 +9,7 @@ from tempfile import TemporaryDirectory
 
 from aiprod_components.cores import usable_cores
 from aiprod_components.errors import ConfigError
-from deployments.local_cluster import start_ray
+from deployments.local_cluster import make_job_config, start_ray
 from deployments.worker_errors import wait_for_worker
 
 LOSSES = 3  # of workers without progress between them; one more ends the command
@@ -31,7 +31,7 @@ def worker_cluster(workers: int, *, uses_gpu: bool) -> Iterator[None]:
     with ExitStack() as stack:
         if "RAY_ADDRESS" in os.environ:
             with _keeping_sigterm():
-                ray.init(log_to_driver=False)  # which would write to stdout
+                ray.init(job_config=make_job_config(), log_to_driver=False)  # which would write to stdout
             stack.callback(ray.shutdown)
             yield  # its autoscaler may add what it lacks
             return

@@ -14,9 +14,10 @@ from aiprod_components.errors import CheckpointError, ConfigError
 from aiprod_components.families.base import Family
 from aiprod_components.stage_table import STAGES
 from aiprod_components.stages import stages_of
+from deployments.addresses import is_local_host
 from deployments.config.defaults import DISPATCHER, INGRESS
 from deployments.config.resources import NOUNS
-from deployments.config.serve_config import LOOPBACK, load_config, read_config
+from deployments.config.serve_config import load_config, read_config
 from deployments.config.view import Deployment, ServeConfig
 from deployments.head.unplaced import matches, values_in
 
@@ -187,7 +188,7 @@ def _crowding_faults(demands: Sequence[Demand]) -> Iterator[str]:
 
 def _proxy_faults(config: ServeConfig, groups: Sequence[Group]) -> Iterator[str]:
     proxies = config.proxies
-    if (host := proxies.http_options.host) in LOOPBACK:
+    if is_local_host(host := proxies.http_options.host or ""):
         yield f"http_options.host is {host}, which neither probes nor the Service reach; set 0.0.0.0"
     if (location := proxies.proxy_location) != "EveryNode":
         yield f"proxy_location is {location}, and a pod is ready only with a proxy; set EveryNode"

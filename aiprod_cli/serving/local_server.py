@@ -3,8 +3,10 @@
 The cluster runs in a child process, `deployments/local_cluster.py`.
 """
 
+import errno
 import os
 import secrets
+import shutil
 import signal
 import socket
 import subprocess
@@ -12,7 +14,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from importlib.util import find_spec
 from pathlib import Path
@@ -27,22 +29,24 @@ from aiprod_cli.serving.server_setup import ServerError as ServerError
 from aiprod_cli.serving.server_setup import child_environment
 from aiprod_client.async_client import DEPLOY_FAILED, RUNNING
 from aiprod_client.client import Client
+from deployments.addresses import LOOPBACK as LOOPBACK
+from deployments.addresses import is_loopback, is_wildcard, join_address
+from deployments.head.listeners import HOST
 
 if TYPE_CHECKING:
     from aiprod_components.families.base import Family
+    from deployments.config.settings import ApiArgs
     from deployments.config.view import ServeConfig
 
 START_SECONDS = 600  # without progress
 READY_SECONDS = 1.0  # between two questions; for each, Serve describes all deployments, on the cores that start them
-LOOPBACK = "127.0.0.1"
-SHARING = ("keys", "database", "artifacts")  # args of a server for others
 # A config may name the first. The second adds admission control to it.
 GENERATED_SERVICER = "deployments.api.proto.aiprod.v1.video_pb2_grpc.add_VideoServiceServicer_to_server"
 GRPC_FRONT = "deployments.api.front.grpc.add_video_service"
 NICENESS = "RAY_worker_niceness"
 TOKEN = "RAY_AUTH_TOKEN"
 ENVIRONMENT = {
-    # Serve's replicas take pickled calls from each other on a port of every interface: without the token, nobody else's.
+    # Whoever can call Ray can run code, and other users of this machine reach its ports.
     "RAY_AUTH_MODE": "token",
     # Prometheus does not know the token, and from Ray 2.61 on it would need it.
     "RAY_AUTH_SKIP_METRICS": "1",
@@ -68,12 +72,20 @@ ENVIRONMENT = {
     # From how many log files on Ray looks for new ones twice a second, instead of ten times.
     "RAY_LOG_MONITOR_MANY_FILES_THRESHOLD": "0",
 }
+# Each of these switches needs ports of replicas on all addresses, which `deployments/head/listeners.py` closes.
+WITHOUT_WIDE_PORTS = {
+    "RAY_SERVE_USE_GRPC_BY_DEFAULT": "0",
+    "RAY_SERVE_PROXY_USE_GRPC": "0",
+    "RAY_SERVE_ENABLE_DIRECT_INGRESS": "0",
+    "RAY_SERVE_ENABLE_HA_PROXY": "0",
+}
 # Every process of Ray records these and sends them on, though only the dashboard gives access to them.
 WITHOUT_DASHBOARD = {
     "RAY_enable_metrics_collection": "0",
     "RAY_task_events_report_interval_ms": "0",
 }
 SHORT_TEMP, LONGEST_TEMP = "/tmp", 35  # a folder whose name is short, and the most characters that leave room for Ray's own
+HOSTS = "name an address of this machine, or 0.0.0.0 for all"
 ANSWER_SECONDS = 10.0  # for the graph to say what is not ready
 # The signals that stop the graph, each with the seconds it then has to end; on the first one Serve drains its replicas.
 STOP_SIGNALS = ((signal.SIGINT, 60.0), (signal.SIGTERM, 15.0))
@@ -84,7 +96,7 @@ class Server:
     """A graph that is ready.
 
     `grpc` is the HOST:PORT of its gRPC API, None where the config has none. `families` has a line for each family with its title and
-    licence, and another for each warning. `warning` says that another server has the same data folder.
+    licence, and another for each warning. `needs_keys` by its config, or because its database has some.
     """
 
     url: str
@@ -92,7 +104,7 @@ class Server:
     seconds_to_ready: float
     process: subprocess.Popen[bytes]
     families: tuple[str, ...]
-    warning: str | None = None
+    needs_keys: bool = False
 
 
 @contextmanager
@@ -107,7 +119,6 @@ def running_server(
     data: Path | None = None,
     dashboard: bool = False,
     api_args: Mapping[str, Any] = MappingProxyType({}),
-    keeps_videos: bool = False,
     warn: Callable[[str], None] | None = None,
     starting: Callable[[], AbstractContextManager[None]] = nullcontext,
 ) -> Iterator[Server]:
@@ -117,22 +128,32 @@ def running_server(
     or on a free port, since Serve would share a port with another graph. `data` is the folder of jobs and videos if the config names none
     (None: $AIPROD_DATA, or the user's own). `api_args` replace those of the config's API. `warn` is called from a thread, during the
     start or after it, where a family's default video does not fit on the GPUs. `starting` surrounds the start of the graph,
-    which begins when all weights are here. `keeps_videos`: until they are deleted, unless the config names a time or is for others.
+    which begins when all weights are here.
 
-    Raises ServerError when the graph does not get ready, ConfigError when the config is wrong. SIGTERM ends the block as Ctrl-C does.
+    Raises ServerError when the graph does not get ready, ConfigError when the config is wrong or another server has its data.
+    SIGTERM ends the block as Ctrl-C does.
     """
     from deployments.start_progress import PROGRESS_FILE
+    from deployments.storage.claims import claim_storage
 
-    with tempfile.TemporaryDirectory() as folder, interruptible(), _short_temp() as temp, ExitStack() as held:
-        settings, families = _config_for(config, host=host, port=port, grpc_port=grpc_port, api_args=api_args, keeps_videos=keeps_videos)
-        held.enter_context(_checking_memory(settings, families, warn))
+    address = _resolve(host)
+    with tempfile.TemporaryDirectory() as folder, interruptible(), ExitStack() as held:
+        settings, families = _config_for(config, host=address, port=port, grpc_port=grpc_port, api_args=api_args)
         chosen = settings.proxies.http_options.port
         grpc = settings.proxies.grpc_options.port if settings.content.get("grpc_options") else None
-        held.enter_context(hold_port(chosen, option="--port"))
+        reached = ("::1" if ":" in address else LOOPBACK) if is_wildcard(address) else address
+        url = f"http://{join_address(reached, chosen)}"
+        _bypass_proxies(reached)
+        args = settings.api.args
+        if data is not None and args.data is None:
+            args = args.model_copy(update={"data": str(data)})
+        held.enter_context(claim_storage(args, url=url))
+        held.enter_context(hold_port(chosen, host=address, option="--port"))
         if grpc is not None:
-            held.enter_context(hold_port(grpc, option="--grpc-port"))
-        url = f"http://{LOOPBACK}:{chosen}"
-        warning = held.enter_context(_claim_data(settings, data, url=url))
+            held.enter_context(hold_port(grpc, host=address, option="--grpc-port"))
+        held.enter_context(_checking_memory(settings, families, warn))
+        temp = held.enter_context(_private_temp())
+        needs_keys = _has_keys(args) or args.keys
         for family in families:
             family.pull()  # after all that can refuse the start; here it shows its progress, and has no limit of time
         path = Path(folder) / "serve_config.yaml"
@@ -141,6 +162,7 @@ def running_server(
         progress = Path(folder) / "progress"
         progress.touch()
         environment = _spinning(settings) | _cache_reserve(settings) | temp | {PROGRESS_FILE: str(progress)}
+        environment |= WITHOUT_WIDE_PORTS | {HOST: address}
         if not dashboard:
             environment |= {name: os.environ.get(name, value) for name, value in WITHOUT_DASHBOARD.items()}
         if data is not None:
@@ -153,7 +175,36 @@ def running_server(
             except ServerError as error:
                 raise ServerError(f"{error}: {_reason(path.parent, process)}{place_of(log)}") from error
         lines = tuple(line for family in families for line in _describe(family))
-        yield Server(url, None if grpc is None else f"{LOOPBACK}:{grpc}", seconds, process, lines, warning)
+        yield Server(url, None if grpc is None else join_address(reached, grpc), seconds, process, lines, needs_keys)
+
+
+def _resolve(host: str) -> str:
+    """Return the address that a host stands for; for a name, one of IPv4 if it has that. Raises ServerError."""
+    try:
+        found = socket.getaddrinfo(host.strip("[]"), None, type=socket.SOCK_STREAM)
+    except (OSError, UnicodeError) as error:
+        raise ServerError(f"--host {host!r} is neither an address nor a known name; {HOSTS}") from error
+    return str(min(found, key=lambda each: each[0] != socket.AF_INET)[4][0])
+
+
+def _bypass_proxies(address: str) -> None:
+    """Let this process reach its server directly. Clients do that by themselves only for loopback."""
+    if not is_loopback(address):
+        listed = os.environ.get("no_proxy") or os.environ.get("NO_PROXY")
+        if listed != "*":
+            os.environ["no_proxy"] = ",".join(filter(None, (listed, address)))
+
+
+def _has_keys(args: "ApiArgs") -> bool:
+    """Open the stores as the server will, so that it is refused before any weights are fetched. Raises ConfigError."""
+    from aiprod_components.errors import DatabaseAwayError, UnavailableError
+    from deployments.storage.stores import open_storage
+
+    with suppress(DatabaseAwayError, UnavailableError):  # the replicas wait for these
+        storage = open_storage(args)
+        with closing(storage.database):
+            return storage.keys.has_any()
+    return False
 
 
 def _spinning(settings: "ServeConfig") -> dict[str, str]:
@@ -178,7 +229,7 @@ def free_port() -> int:
 
 
 def _config_for(
-    config: Path, *, host: str, port: int | None, grpc_port: int | None, api_args: Mapping[str, Any], keeps_videos: bool = False
+    config: Path, *, host: str, port: int | None, grpc_port: int | None, api_args: Mapping[str, Any]
 ) -> "tuple[ServeConfig, tuple[Family, ...]]":
     """Return the config with the chosen address and ports, and its families."""
     if find_spec("ray") is None:
@@ -189,9 +240,6 @@ def _config_for(
 
     written, families = read_config(config)
     content = with_api_args(written.content, api_args)
-    args = ServeConfig(content).api.args
-    if keeps_videos and "retention_hours" not in args.model_fields_set and not any(getattr(args, name) for name in SHARING):
-        content = with_api_args(content, {"retention_hours": None})
     content["http_options"] = {**(content.get("http_options") or {}), "host": host, "port": port or written.proxies.http_options.port}
     if grpc := content.get("grpc_options"):
         chosen = grpc_port or (written.proxies.grpc_options.port if port is None else free_port())
@@ -227,58 +275,63 @@ def _describe(family: "Family") -> Iterator[str]:
 
 
 @contextmanager
-def hold_port(port: int, *, option: str) -> Iterator[None]:
+def hold_port(port: int, *, host: str = LOOPBACK, option: str) -> Iterator[None]:
     """Keep a free port for this server, which listens there many seconds later: Serve would share it with one that is started meanwhile."""
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((LOOPBACK, port))
-        except OSError as error:
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    try:
+        with socket.socket(family) as probe:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            probe.bind((host, port))
+    except OSError as error:
+        if error.errno == errno.EADDRINUSE:
             raise ServerError(f"port {port} is taken; stop what listens there, or choose another with {option}") from error
-    with socket.socket() as held:
+        way_out = f"choose a higher port with {option}" if error.errno == errno.EACCES else f"with --host, {HOSTS}"
+        raise ServerError(f"cannot listen on {join_address(host, port)} ({error.strerror}); {way_out}") from error
+    with socket.socket(family) as held:
         if hasattr(socket, "SO_REUSEPORT"):  # not on Windows
             held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
-            held.bind((LOOPBACK, port))
+            held.bind((host, port))
         yield
 
 
 @contextmanager
-def _claim_data(settings: "ServeConfig", data: Path | None, *, url: str) -> Iterator[str | None]:
-    """Hold the folder of the job database, and give a warning if another server has it: the two would make each other's videos.
+def _private_temp() -> Iterator[dict[str, str]]:
+    """Give the environment in which Ray keeps its logs, sockets and spilled objects from other users: it opens its own folders to all.
 
-    A database that the config names is left alone, since it may be shared. Raises ConfigError for a folder that cannot be used.
+    The folder is kept after a ServerError, for its logs.
     """
-    from deployments.storage.data_folder import claim_folder
-
-    args = settings.api.args
-    if args.database is not None:
-        yield None
-        return
-    folder = args.folder if args.data or data is None else data
-    with claim_folder(folder, url=url) as other:
-        taken = f"the server at {other} keeps its jobs in {folder} too, so each makes videos that the other was asked for"
-        yield None if other is None else f"warning: {taken}; give one a folder of its own: --data FOLDER"
+    private = Path(tempfile.mkdtemp(prefix="aiprod-", dir=os.environ.get("RAY_TMPDIR") or None)).absolute()
+    has_failed = False
+    try:
+        with _short_name(private) as name:
+            yield {"RAY_TMPDIR": name} | ({} if name == str(private) else {"TMPDIR": name})
+    except ServerError:
+        has_failed = any(private.iterdir())
+        raise
+    finally:
+        if not has_failed:
+            shutil.rmtree(private, ignore_errors=True)
 
 
 @contextmanager
-def _short_temp() -> Iterator[dict[str, str]]:
-    """Give the environment in which Ray can make its sockets, whose paths have a limit of some 100 characters.
+def _short_name(temp: Path) -> Iterator[str]:
+    """Give a name of a folder under which Ray can make its sockets, whose paths have a limit of some 100 characters.
 
     A batch system's TMPDIR is often longer. Ray then reaches it by a short link, so that large files still go where it says.
     """
-    temp = os.environ.get("RAY_TMPDIR") or tempfile.gettempdir()
     if len(os.fsencode(temp)) <= LONGEST_TEMP:
-        yield {}
+        yield str(temp)
         return
     try:
         folder = tempfile.TemporaryDirectory(prefix="aiprod-", dir=SHORT_TEMP)
     except OSError as error:
-        reason = f"{temp} is too long for Ray's sockets, and {SHORT_TEMP} cannot be used instead ({error.strerror})"
-        raise ServerError(f"{reason}; set RAY_TMPDIR to a folder with at most {LONGEST_TEMP} characters") from error
+        reason = f"{temp.parent} is too long for Ray's sockets, and {SHORT_TEMP} cannot be used instead ({error.strerror})"
+        longest = LONGEST_TEMP - len(f"/{temp.name}")
+        raise ServerError(f"{reason}; set RAY_TMPDIR to a folder with at most {longest} characters") from error
     with folder as name:
         link = Path(name) / "t"
-        link.symlink_to(Path(temp).absolute())
-        yield {"TMPDIR": str(link), "RAY_TMPDIR": str(link)}
+        link.symlink_to(temp)
+        yield str(link)
 
 
 def own_cluster() -> dict[str, str]:
@@ -292,7 +345,7 @@ def own_cluster() -> dict[str, str]:
 
 def _start(config: Path, options: list[str], *, log: IO[bytes] | None, environment: dict[str, str]) -> subprocess.Popen[bytes]:
     return subprocess.Popen(
-        [sys.executable, "-m", "deployments.local_cluster", config, *options],
+        [sys.executable, "-P", "-m", "deployments.local_cluster", config, *options],
         env=child_environment() | own_cluster() | environment,
         stdin=subprocess.DEVNULL,
         stdout=log or sys.stderr.fileno(),

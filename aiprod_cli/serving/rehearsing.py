@@ -31,7 +31,7 @@ def asking(
         json.dump({"subject": subject, "is_urgent": is_urgent, **question}, file)
         file.seek(0)
         child = subprocess.Popen(
-            [sys.executable, "-m", __name__],
+            [sys.executable, "-P", "-m", __name__],
             env=child_environment() | {"CUDA_VISIBLE_DEVICES": ""},  # it must take none of the memory that it counts
             stdin=file,
             stdout=subprocess.PIPE,

@@ -34,13 +34,13 @@ def serve(
     slo: LatencyGoal = None,
     save: Annotated[Path | None, typer.Option(help="Write the config that was made for the model to this file.")] = None,
     data: Annotated[Path | None, typer.Option(help="The folder of jobs, videos and keys. [default: the config's]")] = None,
-    keys: Annotated[bool, typer.Option("--keys", help="Ask every client for an API key, as `keys: true` in the config does.")] = False,
+    keys: Annotated[bool, typer.Option("--keys", help="Ask every client for an API key, as is done anyway once one exists.")] = False,
     allow_origin: Annotated[
         list[str] | None, typer.Option(metavar="URL", help="Let pages of this site call the API. Can be repeated.")
     ] = None,
     moderation: Annotated[Path | None, typer.Option(help="A YAML file that says what checks prompts and frames.")] = None,
     port: Annotated[int | None, typer.Option(min=1, max=65535, help="The HTTP port. [default: the config's]")] = None,
-    host: Annotated[str, typer.Option(help="The address to listen on; 0.0.0.0 needs --keys.")] = "127.0.0.1",
+    host: Annotated[str, typer.Option(help="The address of HTTP and gRPC; one that other machines reach needs --keys.")] = "127.0.0.1",
     grpc_port: Annotated[
         int | None, typer.Option(min=1, max=65535, help="The gRPC port. [default: the config's; a free one with --port]")
     ] = None,
@@ -58,9 +58,9 @@ def serve(
         raise InvalidRequestError(f"{option} needs --model, such as --model ltx2", field="model")
     args = _api_args(keys=keys, origins=allow_origin, data=data, moderation=moderation)
     create_key = _key_command(config, data)
-    keeps_videos = config is None  # an operator's config means the same here as on a cluster
     with ExitStack() as stack:
         if families:
+            _check_data_is_free(data)
             config = save or Path(stack.enter_context(TemporaryDirectory())) / "serve_config.yaml"
             _plan_config(families, config, stack, request=typical_request(request), pools=pools, slo=slo, api_args=args)
         log = None if verbose else stack.enter_context(NamedTemporaryFile(prefix="aiprod-serve-", suffix=".log", delete=False))
@@ -69,15 +69,12 @@ def serve(
             stack.callback(_remove_if_empty, Path(log.name))  # nothing was started
             stack.enter_context(rotating(log))
         start = partial(running_server, config or CONFIG, port=port, grpc_port=grpc_port, host=host, patience=start_timeout)
-        start = partial(start, keeps_videos=keeps_videos)
         starting = partial(startup_progress, log, console=err)
         server = stack.enter_context(start(log=log, dashboard=dashboard, api_args=args, warn=warn, starting=starting))
         faces = server.url if server.grpc is None else f"{server.url}, gRPC at {server.grpc}"
         for line in filter(None, server.families):
             err.say(line)
-        if server.warning:
-            warn(server.warning)
-        if keys:
+        if keys or server.needs_keys:
             err.say(f"every request needs an API key; create one with: {create_key}")
         err.say(f"ready in {server.seconds_to_ready:.0f} s: {faces}")
         try:
@@ -101,6 +98,15 @@ def _api_args(*, keys: bool, origins: list[str] | None, data: Path | None, moder
 
         args["moderation"] = read_yaml(moderation, refuse=ConfigError).content or {}  # `null` is refused, not taken for off
     return args
+
+
+def _check_data_is_free(data: Path | None) -> None:
+    """Refuse a second server before its layout is planned, which can take minutes."""
+    from deployments.config.settings import data_folder
+    from deployments.storage.data_folder import claim_folder
+
+    with claim_folder(data_folder(data), url=""):
+        pass
 
 
 def _key_command(config: Path | None, data: Path | None) -> str:

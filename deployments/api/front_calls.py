@@ -5,6 +5,7 @@ from functools import partial
 
 from aiprod_components.errors import MissingArtifactError
 from deployments.api.request_metrics import count_overload
+from deployments.jobs.keys import SECRET
 from deployments.jobs.threads import in_database_thread
 from deployments.service.auth import LOCAL_TENANT
 from deployments.service.file_ranges import FileRange
@@ -20,7 +21,7 @@ class FrontCalls:
         self._needs_keys = needs_keys
 
     async def find_tenants(self, keys: Sequence[str]) -> Sequence[str | None]:
-        if not self._needs_keys:
+        if not self._needs_keys and not any(map(SECRET.fullmatch, keys)):
             return [LOCAL_TENANT] * len(keys)
         return await in_database_thread(self._storage.keys.find_tenants, keys)
 

@@ -11,7 +11,6 @@ from ray.exceptions import RayError
 from ray.serve.exceptions import RayServeException
 from ray.serve.handle import DeploymentHandle
 
-from deployments import ray_internals
 from deployments.api.cluster_drain import ClusterDrain
 from deployments.api.cluster_report import ClusterReport, Known
 from deployments.api.front_calls import FrontCalls
@@ -51,8 +50,6 @@ class Ingress(Stoppable):
     def __init__(self, args: ApiArgs, dispatcher: DeploymentHandle, cluster: Cluster = RAY) -> None:
         start()
         check_shared_storage(args, machines=cluster.count_machines())
-        if (client := ray_internals.serve_client.load()(raise_if_no_controller_running=False)) is not None:  # None in Serve's local mode
-            check_exposure(args, host=client.http_config.host or "0.0.0.0")
         self._loaded = patiently(load_families, args)
         self._reader = RequestReader(
             self._loaded.families,
@@ -64,7 +61,6 @@ class Ingress(Stoppable):
         self._waking = Notices(lambda ids: self._dispatcher.wake.remote(), about="new jobs")
         storage = patiently(open_storage, args)
         self._args = args
-        self._front_calls = FrontCalls(storage, needs_keys=args.keys)
         self._report = ClusterReport(
             args,
             self._loaded,
@@ -76,7 +72,10 @@ class Ingress(Stoppable):
         self._head = self._report.head
         dispatchers = Dispatchers(self._wake, self._cancel, ClusterDrain(cluster, self._dispatcher))
         self._service = VideoService(args, self._reader, storage, dispatchers, most_streams=_most_streams())
-        self.grpc_service = GrpcService(self._service, health=self._health, local_only=not args.keys, public_url=args.public_url)
+        needs_keys = self._service.links.authenticator.are_needed
+        check_exposure(needs_keys=needs_keys)
+        self._front_calls = FrontCalls(storage, needs_keys=needs_keys)
+        self.grpc_service = GrpcService(self._service, health=self._health, local_only=not needs_keys, public_url=args.public_url)
 
     def __serve_build_asgi_app__(self) -> FastAPI:
         cluster = ClusterStatus(

@@ -1,23 +1,13 @@
-"""Answer only clients on this machine where a server has no API keys."""
+"""Answer only the server's own user, on this machine, where a server has no API keys."""
 
-import ipaddress
 import re
 from collections.abc import Iterable
 
 from aiprod_components.errors import ConfigError, UnauthenticatedError
+from deployments.addresses import is_loopback
 from deployments.api.leaving import is_behind_haproxy
-from deployments.config.settings import ApiArgs
 
 FORWARDED_FOR = re.compile(r'for=("[^"]*"|[^;,\s]*)', re.IGNORECASE)  # RFC 7239
-
-
-def is_loopback(host: str) -> bool:
-    """Whether an address is of this machine itself."""
-    try:
-        address = ipaddress.ip_address(host.strip("[]"))
-    except ValueError:
-        return False
-    return (getattr(address, "ipv4_mapped", None) or address).is_loopback
 
 
 def _remote_clients(headers: Iterable[tuple[str, str]]) -> list[str]:
@@ -49,10 +39,16 @@ def check_local(*, is_local: bool, headers: Iterable[tuple[str, str]]) -> None:
         )
 
 
-def check_exposure(args: ApiArgs, *, host: str) -> None:
-    """Raise ConfigError for an API without keys that other machines reach through Ray's HAProxy, which seems to be every client."""
-    if not args.keys and is_behind_haproxy() and host != "localhost" and not is_loopback(host):
-        raise ConfigError(
-            f"http_options.host is {host}, and behind HAProxy an API without keys cannot tell clients on this machine from others; set "
-            "keys: true in the api's args, or listen on 127.0.0.1"
+def check_owner(*, is_owner: bool) -> None:
+    """Raise UnauthenticatedError for a client of another user of this machine."""
+    if not is_owner:
+        raise UnauthenticatedError(
+            "without API keys this server answers only the user who started it, and not through a reverse proxy; "
+            "start it with keys: true (--keys), and give each user a key"
         )
+
+
+def check_exposure(*, needs_keys: bool) -> None:
+    """Raise ConfigError for an API without keys behind Ray's HAProxy, which seems to be every client."""
+    if not needs_keys and is_behind_haproxy():
+        raise ConfigError("behind HAProxy an API without keys cannot tell its own user from others; set keys: true in the api's args")

@@ -7,7 +7,7 @@ place, as in `miniature.denoiser.num_replicas`, and name the value and the way o
 import re
 from collections.abc import Container, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 from pydantic import BaseModel
 from ray.serve.config import AutoscalingConfig, AutoscalingPolicy
@@ -21,7 +21,7 @@ from ray.serve.schema import (
 )
 
 from aiprod_components.calls import Sample, SampleRest
-from aiprod_components.errors import AiprodError, ConfigError
+from aiprod_components.errors import AiprodError, ConfigError, shown
 from aiprod_components.families.base import VIDEO_REWARD_FILES, Family
 from aiprod_components.families.stage_weights import with_weights
 from aiprod_components.hub import is_named
@@ -29,6 +29,7 @@ from aiprod_components.stage_table import STAGES
 from aiprod_components.stages import stages_of
 from aiprod_components.text_files import YamlFile, read_yaml
 from aiprod_components.written_values import correct, describe, meant_or_all, named
+from deployments.addresses import LOOPBACK, is_local_host
 from deployments.config.cards import cards_faults
 from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY, FAMILY_BUILDER, INGRESS, MODERATOR, SHARED, SHARED_BUILDER
 from deployments.config.placement import placement_faults
@@ -37,7 +38,6 @@ from deployments.config.settings import ApiArgs, DispatcherConfig, FamilyArgs, N
 from deployments.config.shared import coverage_faults, group_faults, shared_faults
 from deployments.config.view import Application, Deployment, ServeConfig, name_of
 
-LOOPBACK = ("127.0.0.1", "localhost", "::1")
 PRETRAINED_FILES = ("config.json",)  # every model of `transformers` has it; its other files have many names
 
 # Builder -> the type of its args, and of the `user_config` of each of its deployments.
@@ -48,6 +48,12 @@ BUILDERS: dict[str, tuple[type[BaseModel], dict[str, type[BaseModel]]]] = {
 }
 # Blocks of a deployment in which Serve ignores unknown keys.
 BLOCKS: dict[str, type[BaseModel]] = {"ray_actor_options": RayActorOptionsSchema, "autoscaling_config": AutoscalingConfig}
+
+
+class _Replicas(BaseModel):
+    """The one number that Serve's schema does not take in quotes."""
+
+    num_replicas: int | Literal["auto"] | None = None
 
 
 def check_config(path: str | Path) -> dict[str, Any]:
@@ -68,7 +74,7 @@ def read_config(
     """
     file, config = _read(path, in_cluster=in_cluster)
     built = {name: _build(args) for name, args in config.families.items() if name not in elsewhere}
-    exposure = () if in_cluster else _exposure_faults(config, host=config.proxies.http_options.host or LOOPBACK[0])
+    exposure = () if in_cluster else _exposure_faults(config, host=config.proxies.http_options.host or LOOPBACK)
     _refuse(file, [*_family_faults(config, built), *exposure])
     return config, tuple(family for family in built.values() if isinstance(family, Family))
 
@@ -87,6 +93,7 @@ def _read(path: str | Path, *, in_cluster: bool) -> tuple[YamlFile, ServeConfig]
     file = read_yaml(path, refuse=ConfigError)
     if not isinstance(file.content, dict):
         raise ConfigError(f"{path} is not a Ray Serve config: it has no `applications:`; start from a copy of serve_config.yaml")
+    _refuse(file, list(_replica_faults(file.content)))
     _refuse(file, [describe(file.content, fault, ServeDeploySchema)[1] for fault in correct(file.content, ServeDeploySchema)])
     if in_cluster:
         ours = [each for each in file.content["applications"] if not _is_foreign(each)]
@@ -95,6 +102,21 @@ def _read(path: str | Path, *, in_cluster: bool) -> tuple[YamlFile, ServeConfig]
     config = ServeConfig(file.content)
     _refuse(file, list(cards_faults(config)))
     return file, config
+
+
+def _replica_faults(config: Mapping[str, Any]) -> Iterator[str]:
+    """Correct each `num_replicas` that is a text and means one thing, and describe the others."""
+    for application in _mappings(config.get("applications")):
+        for deployment in _mappings(application.get("deployments")):
+            written = deployment.get("num_replicas")
+            if isinstance(written, str) and correct(deployment, _Replicas, strict=True):
+                at = f"{name_of(application)}.{deployment.get('name')}.num_replicas"
+                yield f"{at} is the text {shown(written)}; write a whole number, or auto"
+
+
+def _mappings(listed: Any) -> list[dict[str, Any]]:
+    """Return the mappings of a list that Serve's schema has not checked yet."""
+    return [each for each in listed if isinstance(each, dict)] if isinstance(listed, list) else []
 
 
 def _refuse(file: YamlFile, faults: Sequence[str]) -> None:
@@ -260,7 +282,7 @@ def _sharing_faults(config: ServeConfig, built: Mapping[str, Family | AiprodErro
 
 def _exposure_faults(config: ServeConfig, *, host: str) -> Iterator[str]:
     for api in config.apis:
-        if host not in LOOPBACK and not api.args.keys:
+        if not is_local_host(host) and not api.args.keys:
             yield f"http_options.host is {host} while {api.name}.args.keys is off; set keys: true (--keys), or host 127.0.0.1"
 
 

@@ -20,6 +20,7 @@ from deployments.outgoing import OutgoingPolicy
 from deployments.scheduling.state import JOBS_PER_ROUND
 
 MOST_DAYS = 400  # of analytics
+MIN_DRAFT_HOURS = 168.0  # by default; somebody must choose among drafts before one is finished
 HOST_BYTES = 2_000_000_000
 HOST = r"(?:[A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(?::[0-9]{1,5})?"  # of a URL, with its port
 PREFIX = r"(?:/[A-Za-z0-9_~-][A-Za-z0-9._~:@-]*)*"  # a path under which a proxy serves the API
@@ -176,6 +177,11 @@ class ProvenanceArgs(_Strict):
     key: str
 
 
+def data_folder(named: str | Path | None) -> Path:
+    """Return the data folder that is named, or the default one."""
+    return Path(named or os.environ.get("AIPROD_DATA") or Path.home() / ".local/share/aiprod").absolute()
+
+
 class ApiArgs(_Strict):
     """The API: which families it offers, where it stores jobs and videos, and what clients may do.
 
@@ -185,12 +191,12 @@ class ApiArgs(_Strict):
     artifacts        s3://…, gs://… or az://…, needed on several machines
     links            false: files go through the API instead of from the bucket; or the bucket's address for clients (https://HOST)
     public_url       the server's address in links, such as https://example.com/video; default: from each request's headers
-    keys             true: every request needs an API key
+    keys             true: every request needs an API key, as it does anyway once the database has one
     allowed_origins  other sites whose pages may call the API from a browser, such as https://app.example; "*": any, which needs keys
     rate             writes that a key may send to each ingress replica (without keys: all together), and as many reads other than polls
     read_rate        the same for polls: reads of jobs, batches and files; default: `rate`, and two a second per `queue.max_queued`
-    retention_hours  how long finished videos are kept; null: until they are deleted, as `aiprod serve` does for one person
-    draft_hours      how long drafts are kept, with what it takes to finish them
+    retention_hours  how long ended jobs and their videos are kept; default: until they are deleted
+    draft_hours      how long drafts are kept, with what it takes to finish them; default: as videos, but at least a week
     reserve_bytes    new work is refused while the disk of SQLite or of the artifacts has less free; default: a tenth of it, at most 1 GB
     aliases          further names of models, such as {sora-2: wan2.2-5b}; a model answers to its name on the hub anyway
     cancelled_as     the status that a poll of a cancelled video gets over HTTP; `failed` ends the polls of clients that know no `cancelled`
@@ -207,8 +213,8 @@ class ApiArgs(_Strict):
     allowed_origins: list[str] = []
     rate: str = "1200/minute"
     read_rate: str | None = None
-    retention_hours: float | None = Field(default=24.0, gt=0)
-    draft_hours: float = Field(default=168.0, gt=0)
+    retention_hours: float | None = Field(default=None, gt=0)
+    draft_hours: float | None = Field(default=None, gt=0)
     reserve_bytes: int | None = Field(default=None, ge=0)
     aliases: dict[str, str] = {}
     cancelled_as: Literal["cancelled", "failed"] = "cancelled"
@@ -270,6 +276,14 @@ class ApiArgs(_Strict):
             )
         return self
 
+    def hours_to_keep(self, *, is_draft: bool) -> float | None:
+        """Return how long a completed job is kept, or None: until it is deleted."""
+        if not is_draft:
+            return self.retention_hours
+        if self.draft_hours is None and self.retention_hours is not None:
+            return max(self.retention_hours, MIN_DRAFT_HOURS)
+        return self.draft_hours
+
     @property
     def checks_frames(self) -> bool:
         """Whether only frames that the moderator has passed may be shown."""
@@ -277,7 +291,7 @@ class ApiArgs(_Strict):
 
     @property
     def folder(self) -> Path:
-        return Path(self.data or os.environ.get("AIPROD_DATA") or Path.home() / ".local/share/aiprod").absolute()
+        return data_folder(self.data)
 
     @property
     def database_url(self) -> str:

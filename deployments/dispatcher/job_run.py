@@ -183,7 +183,7 @@ class JobRun:
 
     def finish(self, output: dict[str, Any]) -> Job | None:
         """Complete the job, and index the results that were not reported, in one transaction. None: the claim is lost."""
-        hours = self._args.draft_hours if self.job.is_draft else self._args.retention_hours
+        hours = self._args.hours_to_keep(is_draft=self.job.is_draft)
         seconds = None if hours is None else hours * 3600
         output = output | shape_in(self.receipts)
         if self.job.is_streamed:  # by which a reader tells the stream's end from its deletion

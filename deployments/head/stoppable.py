@@ -6,6 +6,8 @@ takes the replica for running, and may stop a working one instead. The replica t
 
 from collections.abc import Awaitable
 
+from deployments.head.listeners import close_replica_port
+
 
 class Stoppable:
     """A deployment's class that fails its health check once Serve has shut it down."""
@@ -13,6 +15,7 @@ class Stoppable:
     _is_stopped = False
 
     async def check_health(self) -> None:
+        close_replica_port()  # Serve opens it after the constructor, and checks the health before the replica counts as started
         if self._is_stopped:
             raise RuntimeError("this replica has shut down at the request of a controller that was lost; a new one must replace it")
 

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, fields
 from typing import Any
 
-from sqlalchemy import insert, or_, select, update
+from sqlalchemy import delete, insert, or_, select, update
 
 from aiprod_components.errors import ConfigError
 from deployments.jobs.clock import Clock
@@ -94,6 +94,16 @@ class KeyStore:
         with self._database.read() as connection:
             row = connection.execute(found).mappings().one_or_none()
         return None if row is None else _record(row)
+
+    def has_any(self) -> bool:
+        """Return whether there is a key, even a revoked or expired one."""
+        with self._database.read() as connection:
+            return connection.scalar(select(api_keys.c.id).limit(1)) is not None
+
+    def clear(self) -> int:
+        """Delete all keys, and return how many there were."""
+        with self._database.write() as connection:
+            return connection.execute(delete(api_keys)).rowcount
 
     def revoke(self, key_id: str) -> bool:
         """Revoke a key. Return False if there is none, or it was revoked before."""

@@ -1,16 +1,18 @@
 """Authenticate callers by their API key, and check its scopes and rate."""
 
+import asyncio
 import math
 import time
+from contextlib import suppress
 from dataclasses import dataclass
 
 from limits import RateLimitItem, RateLimitItemPerMinute, parse
 from limits.storage import MemoryStorage
 from limits.strategies import FixedWindowRateLimiter, MovingWindowRateLimiter
 
-from aiprod_components.errors import ForbiddenError, InvalidLinkError, RateLimitedError, UnauthenticatedError
+from aiprod_components.errors import ForbiddenError, InvalidLinkError, RateLimitedError, UnauthenticatedError, UnavailableError
 from deployments.config.settings import ApiArgs
-from deployments.jobs.keys import KeyStore
+from deployments.jobs.keys import SECRET, KeyStore
 from deployments.jobs.threads import in_database_thread
 
 READ = "read"
@@ -22,6 +24,8 @@ SCOPES = (READ, WRITE, METRICS, ADMIN, OPERATOR)
 POLLS_PER_MINUTE = 120  # for each job that may wait: twice as many as SGLang's client sends
 LOCAL_TENANT = "local"  # owns everything on a server without keys
 LONGEST_WAIT = 120  # seconds that a caller is asked to wait, at most
+LOOK_SECONDS = 1.0  # between two looks of a server without keys for the first one
+LOOK_TIMEOUT = 0.5  # seconds; many requests need no database, and must not wait for one that is away
 
 
 @dataclass(frozen=True)
@@ -44,17 +48,38 @@ class Caller:
 
 
 class Authenticator:
-    """Checks keys, scopes and rates."""
+    """Checks keys, scopes and rates.
+
+    Keys are needed if the config says so, or once the database has one. That lasts until the
+    process ends, so neither revoking the last key nor erasing its tenant opens the server.
+    """
 
     def __init__(self, keys: KeyStore, args: ApiArgs) -> None:
         self._keys = keys
-        self._are_needed = args.keys
+        self.are_needed = args.keys or keys.has_any()
+        self._looked_at = -math.inf
         # Each ingress replica counts its own requests, so two replicas allow twice the rate. A shared count would add a network call to
         # every request, and the job queue has limits of its own.
         self._writes = (MovingWindowRateLimiter(MemoryStorage()), parse(args.rate))
         self._others = (MovingWindowRateLimiter(MemoryStorage()), parse(args.rate))
         # A moving window would keep an entry for each poll.
         self._polls = (FixedWindowRateLimiter(MemoryStorage()), _read_rate(args))
+
+    async def needs_keys(self, key: str | None) -> bool:
+        """Return whether a request that brings this key, or none, must be authenticated."""
+        if self.are_needed:
+            return True
+        if key and SECRET.fullmatch(key):  # it may be a moment old, and must never count as `local`
+            await self._look_for_keys()
+        elif time.monotonic() - self._looked_at >= LOOK_SECONDS:
+            self._looked_at = time.monotonic()
+            with suppress(UnavailableError, TimeoutError):
+                await asyncio.wait_for(self._look_for_keys(), LOOK_TIMEOUT)
+        return self.are_needed
+
+    async def _look_for_keys(self) -> None:
+        if await in_database_thread(self._keys.has_any):
+            self.are_needed = True
 
     async def caller(
         self,
@@ -76,7 +101,7 @@ class Authenticator:
 
     async def viewer(self, link: Link, *, key_id: str | None) -> Caller:
         """Return the holder of a verified link. Raises InvalidLinkError or RateLimitedError."""
-        if key_id is None and not self._are_needed:
+        if key_id is None and not await self.needs_keys(None):
             tenant = LOCAL_TENANT
         elif key_id and (key := await in_database_thread(self._keys.find_by_id, key_id)):
             tenant = key.tenant
@@ -108,7 +133,7 @@ class Authenticator:
         raise RateLimitedError(f"rate limit reached: {rate}; try again in {wait} s", retry_after=wait)
 
     async def _identify(self, key: str | None) -> Caller:
-        if not self._are_needed:
+        if not await self.needs_keys(key):
             return Caller(LOCAL_TENANT, frozenset(SCOPES))
         if not key:
             raise UnauthenticatedError("an API key is required; send it as: Authorization: Bearer ap_…")

@@ -1,4 +1,4 @@
-"""The folder of a server's database, files and secret: make it, and notice when two servers have the same"""
+"""Make the folder of a server's database, files and secret, and hold it for that server alone."""
 
 import fcntl
 import os
@@ -22,25 +22,34 @@ def data_errors(folder: Path) -> Iterator[None]:
 
 
 @contextmanager
-def claim_folder(folder: Path, *, url: str) -> Iterator[str | None]:
-    """Make the folder and hold it for the server at `url`. Give the URL of the server that holds it already, None if there is none.
-
-    The lock ends with the process, however that ends.
-    """
+def claim_folder(folder: Path, *, url: str) -> Iterator[None]:
+    """Make the folder and hold it for the server at `url`. Raises ConfigError if another server has it."""
     with data_errors(folder):
-        folder.mkdir(parents=True, exist_ok=True)
-        owner = (folder / OWNER).open("a+", encoding="utf-8")
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    way_out = "give this one a folder and a port of its own: --data FOLDER --port PORT"
+    with claim_file(folder / OWNER, url=url, what=f"the data folder {folder}", way_out=way_out):
+        yield
+
+
+@contextmanager
+def claim_file(file: Path, *, url: str, what: str, way_out: str) -> Iterator[None]:
+    """Lock a file that stands for `what`, and write the server's URL into it. The lock ends with the process, however that ends."""
+    with data_errors(file.parent):
+        owner = file.open("a+", encoding="utf-8")
     with owner:
         try:
             fcntl.flock(owner, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             owner.seek(0)
-            yield owner.read()
-            return
+            raise second_server_error(what, other=owner.read(), way_out=way_out) from None
         except OSError:  # a network file system without locks
-            yield None
-            return
+            pass
         with suppress(OSError):  # a server must start on a full disk, so that videos can be deleted
             owner.truncate(0)
             os.write(owner.fileno(), url.encode())
-        yield None
+        yield
+
+
+def second_server_error(what: str, *, other: str, way_out: str) -> ConfigError:
+    server = f"the server at {other}" if other else "another server"
+    return ConfigError(f"{server} uses {what}, and two servers would make each other's videos; stop that one, or {way_out}")

@@ -9,12 +9,14 @@ from typing import Any
 
 from fastapi import FastAPI
 from fastapi.testclient import TestClient
+from starlette.types import ASGIApp, Receive, Scope, Send
 
 from aiprod_components.architectures import make_family
 from aiprod_components.stages import stages_of
 from deployments.api.cluster_report import ClusterReport
 from deployments.api.http.app import make_app
 from deployments.api.http.server_routes import ClusterStatus, health_of
+from deployments.api.peer_users import OWNER
 from deployments.config.families import LoadedFamilies
 from deployments.config.settings import ApiArgs
 from deployments.head.cluster import Cluster
@@ -109,6 +111,17 @@ class DrainStandIn:
         return DrainProgress(self.is_draining, jobs=0)
 
 
+class OwnCalls:
+    """A stand-in for the connection of a client that calls the application in this process: it is the owner's."""
+
+    def __init__(self, app: ASGIApp) -> None:
+        self._app = app
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        has_server = "spec_version" in scope.get("asgi", {})
+        await self._app(scope if has_server else {**scope, OWNER: True}, receive, send)
+
+
 def make_api(
     folder: Path, reader: RequestReader = READER, *, dispatchers: Dispatchers | None = None, cluster: Cluster | None = None, **settings: Any
 ) -> Api:
@@ -143,5 +156,7 @@ def make_api(
         allowed_origins=args.allowed_origins,
         public_url=args.public_url,
     )
-    api = Api(make_app(service, reader, status), service, storage, reader, args)
+    app = make_app(service, reader, status)
+    app.add_middleware(OwnCalls)
+    api = Api(app, service, storage, reader, args)
     return api

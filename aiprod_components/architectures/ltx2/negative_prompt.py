@@ -28,7 +28,7 @@ def negative_prompt() -> str:
     file = Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache").expanduser() / "aiprod" / name
     with suppress(OSError, ValueError):  # a file that another process has half written is no JSON
         return json.loads(file.read_bytes())
-    asked = subprocess.run([sys.executable, "-c", ASK], capture_output=True, text=True, check=False)
+    asked = subprocess.run([sys.executable, "-P", "-c", ASK], capture_output=True, text=True, check=False)
     if asked.returncode:
         reason = (asked.stderr.strip().splitlines() or ["it ended"])[-1]
         raise CheckpointError(f"diffusers cannot be imported ({reason}); install it again with: {install_command('diffusers')}")

@@ -20,6 +20,7 @@ from deployments.service.file_ranges import FileRange
 
 # Each of these groups counts as one tenant.
 ANONYMOUS, VIEWERS, PREFLIGHTS = "no valid key", "signed links", "preflights"
+KEYLESS = (ANONYMOUS, "tenant local")  # all that a server without keys has
 READ_SECONDS = 30.0  # for a part of a file
 TELLING_SECONDS = 1.0  # between two reports of refusals
 

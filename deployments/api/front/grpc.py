@@ -14,14 +14,17 @@ from ray.serve.exceptions import RequestCancelledError
 
 from aiprod_components.errors import AiprodError, OverloadedError, UnavailableError
 from deployments import ray_internals
+from deployments.addresses import Address, is_wildcard, join_address
 from deployments.api.bearer import bearer_key
 from deployments.api.front.admission import Turn
-from deployments.api.front.front import Front, own_front
+from deployments.api.front.front import KEYLESS, Front, own_front
 from deployments.api.grpc.errors import STATUS_TRAILER, status_code_of, status_of
 from deployments.api.grpc.file_chunks import FileChunks
 from deployments.api.leaving import is_behind_haproxy
+from deployments.api.peer_users import OWNER, is_owners_call
 from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.api.proto.aiprod.v1.video_pb2_grpc import add_VideoServiceServicer_to_server
+from deployments.head.listeners import close_wide_listeners, own_host
 from deployments.service.file_ranges import FRONT
 from deployments.service.problems import problem_of
 
@@ -46,13 +49,24 @@ def add_video_service(servicer: object, server: grpc.aio.Server) -> None:
         add_VideoServiceServicer_to_server(servicer, server)
         return
     getattr(server, ray_internals.keep_handlers)(SERVICE.full_name)
+    address = _listen_on_own_host(server)
     logging.getLogger("asyncio").addFilter(_is_worth_a_line)
 
     def forward_of(rpc: MethodDescriptor) -> Forward:
         kind = ray_internals.grpc_kind.load()(_kind_of(rpc))
         return getattr(server, ray_internals.make_handler)(f"/{SERVICE.full_name}/{rpc.name}", kind)
 
-    server.add_generic_rpc_handlers([front_handlers(own_front(), forward_of)])
+    server.add_generic_rpc_handlers([front_handlers(own_front(), forward_of, address=address)])
+
+
+def _listen_on_own_host(server: grpc.aio.Server) -> Address | None:
+    """Move a server that has not started from all addresses to the host of `aiprod serve`. Return where it listens then."""
+    host = own_host()
+    if host is None or is_wildcard(host):
+        return None
+    for port in close_wide_listeners():
+        return host, server.add_insecure_port(join_address(host, port))
+    return None
 
 
 def _is_worth_a_line(record: logging.LogRecord) -> bool:
@@ -60,11 +74,13 @@ def _is_worth_a_line(record: logging.LogRecord) -> bool:
     return not (record.exc_info and isinstance(record.exc_info[1], RequestCancelledError | StopAsyncIteration))
 
 
-def front_handlers(front: Front, forward_of: Callable[[MethodDescriptor], Forward]) -> grpc.GenericRpcHandler:
-    """Return the handlers of all RPCs."""
+def front_handlers(
+    front: Front, forward_of: Callable[[MethodDescriptor], Forward], *, address: Address | None = None
+) -> grpc.GenericRpcHandler:
+    """Return the handlers of all RPCs, for a server that listens at one `address`, or at all."""
     handlers: dict[str, Any] = {}
     for rpc in SERVICE.methods:
-        own = _Rpc(rpc, forward_of(rpc), front)
+        own = _Rpc(rpc, forward_of(rpc), front, address)
         make = getattr(grpc, f"{_kind_of(rpc)}_rpc_method_handler")
         handlers[rpc.name] = make(own.stream if rpc.server_streaming else own.answer, GetMessageClass(rpc.input_type).FromString)
     return grpc.method_handlers_generic_handler(SERVICE.full_name, handlers)
@@ -77,18 +93,22 @@ def _kind_of(rpc: MethodDescriptor) -> str:
 class _Rpc:
     """Lets each call of an RPC wait for its turn, and sends the files that its answer names."""
 
-    def __init__(self, rpc: MethodDescriptor, forward: Forward, front: Front) -> None:
+    def __init__(self, rpc: MethodDescriptor, forward: Forward, front: Front, address: Address | None) -> None:
+        self._address = address
         self._name = rpc.name
         self._answer_class: Any = GetMessageClass(rpc.output_type)
         self._forward = forward
         self._front = front
 
     async def answer(self, request: Any, context: Any) -> bytes:
-        async with self._turn(request, context):
-            return await self._forward(request, context)
+        async with self._turn(request, context) as (_, tenant):
+            return await self._forward(request, self._mark(context, tenant))
 
     async def stream(self, request: Any, context: Any) -> None:
-        async with self._turn(request, context) as (turn, tenant), _cancelling(self._forward(request, _Marked(context))) as messages:
+        async with (
+            self._turn(request, context) as (turn, tenant),
+            _cancelling(self._forward(request, self._mark(context, tenant))) as messages,
+        ):
             async for message in messages:
                 turn.end()
                 only_brings_status = not message and context.code()
@@ -96,6 +116,10 @@ class _Rpc:
                     await self._send(chunks, context, tenant)
                 elif not only_brings_status:
                     await context.write(message)
+
+    def _mark(self, context: Any, tenant: str) -> "_Marked":
+        """Look for the client's user here, since the ingress may be on another machine."""
+        return _Marked(context, is_owner=tenant in KEYLESS and is_owners_call(context.peer(), self._address))
 
     @asynccontextmanager
     async def _turn(self, request: Any, context: Any) -> AsyncIterator[tuple[Turn, str]]:
@@ -149,8 +173,13 @@ async def _cancelling(messages: AsyncIterator[bytes]) -> AsyncIterator[AsyncIter
 class _Marked:
     """A call's context, whose metadata tells the ingress that it is behind the front."""
 
-    def __init__(self, context: Any) -> None:
+    def __init__(self, context: Any, *, is_owner: bool) -> None:
         self._context = context
+        self._is_owner = is_owner
+
+    def auth_context(self) -> dict[str, Any]:
+        """Add whether the client is the server's user. Unlike metadata, no client can set this."""
+        return {**self._context.auth_context(), OWNER: self._is_owner}
 
     def invocation_metadata(self) -> list[tuple[str, str | bytes]]:
         return [*self._context.invocation_metadata(), (FRONT, "1")]

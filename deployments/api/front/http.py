@@ -16,6 +16,7 @@ from deployments.api.bearer import bearer_key
 from deployments.api.front.admission import Admission, Turn
 from deployments.api.front.front import PREFLIGHTS, VIEWERS, Front, own_front
 from deployments.api.leaving import is_behind_haproxy
+from deployments.api.peer_users import OWNER, is_owners_request
 from deployments.service.file_ranges import FILE, FRONT
 from deployments.service.problems import problem_of
 
@@ -68,6 +69,7 @@ class HttpFront:
         if scope["type"] != "http" or scope["path"] in OF_SERVE:
             await self._app(scope, receive, send)
             return
+        scope = {**scope, FRONT: True, OWNER: is_owners_request(scope)}  # the ingress may be on another machine
         query = QueryParams(scope["query_string"])
         key = bearer_key(Headers(scope=scope).get("authorization"))
         admission = self._front.requests
@@ -87,7 +89,7 @@ class HttpFront:
             return
         if turn is not None:
             try:
-                await self._app({**scope, FRONT: True}, client.receive, self._sender(send, client, turn, tenant))
+                await self._app(scope, client.receive, self._sender(send, client, turn, tenant))
             finally:
                 turn.end()
 

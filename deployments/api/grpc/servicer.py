@@ -15,6 +15,7 @@ from ray.serve.grpc_util import RayServegRPCContext
 
 from aiprod_components import errors
 from aiprod_components.pipelines.field_errors import validated
+from deployments.addresses import is_loopback
 from deployments.api.bearer import bearer_key
 from deployments.api.grpc.errors import EndedJobError
 from deployments.api.grpc.file_chunks import FileChunks
@@ -23,7 +24,8 @@ from deployments.api.grpc.serve_methods import SERVICE, read_metadata, traced
 from deployments.api.grpc.streams import create_each, follow_each
 from deployments.api.grpc.uploads import receive_media
 from deployments.api.heartbeats import with_heartbeats
-from deployments.api.local_clients import check_local, is_loopback
+from deployments.api.local_clients import check_local, check_owner
+from deployments.api.peer_users import OWNER, is_owners_call
 from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.api.proto.messages import (
     model_message,
@@ -60,7 +62,7 @@ STREAM_BYTES = 4 * 2**20  # of one call of StreamVideo: without the front, Serve
 class GrpcService:
     """One method for each RPC. `health` returns the answer of `GET /readyz`.
 
-    With `local_only` it answers only clients on this machine: Serve's gRPC port listens on all addresses, whatever `http_options` say.
+    With `local_only` it answers only the server's own user on this machine, for as long as no keys are needed.
     """
 
     def __init__(
@@ -341,9 +343,10 @@ class GrpcService:
         count: bool = True,
         is_poll: bool = False,
     ) -> Caller:
-        if self._local_only:
-            check_local(is_local=is_local(context.peer()), headers=context.invocation_metadata())
         key = bearer_key(read_metadata(context, "authorization"))
+        if self._local_only and not await self._service.links.authenticator.needs_keys(key):
+            check_local(is_local=is_local(context.peer()), headers=context.invocation_metadata())
+            check_owner(is_owner=_is_owners(context))
         return await self._service.authenticate(key, scope=scope, count=count, is_poll=is_poll)
 
 
@@ -351,6 +354,12 @@ def is_local(peer: str) -> bool:
     """Whether a client, as gRPC names it (ipv4:127.0.0.1:5000, ipv6:%5B::1%5D:5000, unix:…), is on this machine."""
     kind, _, address = unquote(peer).partition(":")
     return kind == "unix" or is_loopback(address.rpartition(":")[0])
+
+
+def _is_owners(context: RayServegRPCContext) -> bool:
+    """Return whether the server's user calls. The front's answer holds, if it has given one."""
+    told = context.auth_context().get(OWNER)
+    return is_owners_call(context.peer()) if told is None else told
 
 
 def _has_front(context: RayServegRPCContext) -> bool:

@@ -6,11 +6,13 @@ from dataclasses import dataclass
 from fastapi import Request
 
 from aiprod_components.errors import UnauthenticatedError
+from deployments.addresses import is_local_host, is_loopback
 from deployments.api.bearer import bearer_key
 from deployments.api.http.link_urls import read_link
 from deployments.api.http.other_sites import refuse_origin
-from deployments.api.local_clients import check_local, is_loopback
-from deployments.service.auth import READ, Caller
+from deployments.api.local_clients import check_local, check_owner
+from deployments.api.peer_users import is_owners_request
+from deployments.service.auth import METRICS, READ, Caller
 from deployments.service.videos import VideoService
 
 
@@ -18,24 +20,30 @@ from deployments.service.videos import VideoService
 class Access:
     """Authorizes requests.
 
-    Without `needs_keys`, only clients on this machine are answered, whatever address the proxy
-    listens on. In both cases a browser's page must be the server's own, or of `allowed_origins`,
-    unless it has a signed link.
+    A server without keys answers only clients on this machine, whatever address the proxy listens
+    on. Except for signed links and metrics, they must also be programs of the server's own user.
+    A browser's page must be the server's own, or of `allowed_origins`, unless it has a signed link.
     """
 
     service: VideoService
-    needs_keys: bool
     allowed_origins: Sequence[str]
+
+    @property
+    def needs_keys(self) -> bool:
+        return self.service.links.authenticator.are_needed
 
     async def authorize(self, request: Request, scope: str, *, is_poll: bool) -> Caller:
         """Return the caller. Raises UnauthenticatedError, ForbiddenError or RateLimitedError."""
-        if not self.needs_keys:
+        key = bearer_key(request.headers.get("authorization"))
+        is_keyless = not await self.service.links.authenticator.needs_keys(key)
+        if is_keyless:
             _check_machine(request)
         if scope == READ and (link := read_link(request)) is not None:
             return await self.service.links.verify(link.token, link.video_id, link.target)
-        if not self.needs_keys:
+        if is_keyless:
             _check_origin(request, self.allowed_origins)
-        key = bearer_key(request.headers.get("authorization"))
+        if is_keyless and scope != METRICS:
+            check_owner(is_owner=is_owners_request(request.scope))
         return await self.service.authenticate(key, scope=scope, is_poll=is_poll)
 
 
@@ -43,7 +51,7 @@ def _check_machine(request: Request) -> None:
     """Refuse clients on other machines, and pages that have rebound their name to this one."""
     peer = request.client.host if request.client else ""
     host = request.url.hostname or ""
-    is_local = is_loopback(peer) and (host == "localhost" or is_loopback(host))
+    is_local = is_loopback(peer) and is_local_host(host)
     check_local(is_local=is_local, headers=request.headers.items())
 
 

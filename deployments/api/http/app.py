@@ -40,7 +40,7 @@ def make_app(service: VideoService, reader: RequestReader, cluster: ClusterStatu
     app.add_middleware(TracedRequests)
     errors.install(app)
     app.add_middleware(CountedRequests)
-    access = Access(service, cluster.keys, cluster.allowed_origins)
+    access = Access(service, cluster.allowed_origins)
     server = ServerRoutes(service, cluster)
     routers = (
         VideoRoutes(service, cancelled_as=cluster.cancelled_as),

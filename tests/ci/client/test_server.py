@@ -23,6 +23,8 @@ from aiprod_client import Client
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import ConfigError
 from deployments.config.settings import FamilyArgs
+from deployments.storage.data_folder import claim_folder
+from testbed.servers.api import make_api
 from tests.support.wording import mentions
 
 ROOT = Path(__file__).parents[3]
@@ -175,7 +177,7 @@ def test_ray_reaches_a_long_temporary_folder_by_a_short_name(note: Path, tmp_pat
     monkeypatch.setattr("tempfile.tempdir", str(long))
     with running_server(CONFIG, port=free_port()):
         name, reached = note.with_name("temp").read_text().splitlines()
-        assert len(name) < 35 and reached == str(long.resolve())
+        assert len(name) < 35 and Path(reached).parent == long.resolve()
     assert not Path(name).exists() and long.exists()
 
 
@@ -259,14 +261,49 @@ def test_a_start_takes_as_long_as_it_makes_progress(tmp_path, monkeypatch):
         assert server.seconds_to_ready == 4000
 
 
-def test_two_servers_with_one_data_folder_are_warned_of(tmp_path: Path) -> None:
+def test_a_second_server_on_a_data_folder_is_refused_until_the_first_has_ended(tmp_path):
     """Each would make videos that the other was asked for."""
     with running_server(CONFIG, port=free_port()) as first:
-        assert first.warning is None
-        with running_server(CONFIG, port=free_port()) as second:
-            assert second.warning and mentions(second.warning, f"{first.url} ... jobs in {tmp_path}")
-        with running_server(CONFIG, port=free_port(), api_args={"data": str(tmp_path / "own")}) as third:
-            assert third.warning is None
+        with pytest.raises(ConfigError, match=f"{first.url} uses the data folder {tmp_path}.* --data FOLDER"):
+            start()
+        start(api_args={"data": str(tmp_path / "own")})
+    start()
+
+
+def test_a_second_server_is_refused_before_its_layout_is_planned(tmp_path, monkeypatch):
+    monkeypatch.setattr(made_config, "find_cards", lambda: pytest.fail("it plans"))
+    with claim_folder(tmp_path / "data", url="http://127.0.0.1:1"):
+        result = CliRunner().invoke(cli.app, ["serve", "miniature", "--data", str(tmp_path / "data")])
+    assert mentions(result.stderr, "http://127.0.0.1:1 uses the data folder")
+
+
+def test_a_server_whose_database_has_keys_says_that_it_needs_them(tmp_path):
+    make_api(tmp_path / "data").key("acme")
+    with running_server(CONFIG, port=free_port(), data=tmp_path / "data") as running:
+        assert running.needs_keys
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="elsewhere only 127.0.0.1 is a loopback address")
+@pytest.mark.parametrize(("host", "shown"), [("127.0.0.2", "127.0.0.2"), ("[::1]", "[::1]"), ("localhost", "127.0.0.1")])
+def test_a_server_on_one_address_gets_ready_there(host, shown):
+    if ":" in host and "0" * 31 + "1" not in ((Path("/proc/net/if_inet6").exists() and Path("/proc/net/if_inet6").read_text()) or ""):
+        pytest.skip("this machine has no IPv6")
+    port, grpc_port = free_port(), free_port()
+    with running_server(CONFIG, host=host, port=port, grpc_port=grpc_port, patience=20) as running:
+        assert (running.url, running.grpc) == (f"http://{shown}:{port}", f"{shown}:{grpc_port}")
+
+
+def test_an_address_of_another_machine_is_refused(note):
+    with pytest.raises(ServerError, match=r"cannot listen on 192\.0\.2\.7:.* with --host, name an address of this machine"):
+        start(host="192.0.2.7", api_args={"keys": True})
+    assert not note.exists()
+
+
+def test_other_users_cannot_enter_rays_folder_which_goes_with_the_server(note):
+    with running_server(CONFIG, port=free_port()):
+        folder = Path(note.with_name("temp").read_text().splitlines()[1])
+        assert stat.S_IMODE(folder.stat().st_mode) == 0o700
+    assert not folder.exists()
 
 
 def test_a_data_folder_that_cannot_be_used_starts_nothing(note: Path, tmp_path: Path) -> None:

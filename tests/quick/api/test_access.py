@@ -7,10 +7,10 @@ from fastapi.testclient import TestClient
 
 from aiprod_components.errors import ConfigError
 from deployments.api.local_clients import check_exposure
-from deployments.config.settings import ApiArgs
 from deployments.dispatcher.planning import plan_job
 from deployments.messages.weights import Weights
 from testbed.servers.api import READER, Api
+from testbed.servers.api import make_api as start_api
 from tests.support.api.asking import NOBODY, SMALL
 from tests.support.api.fixtures import MakeApi
 from tests.support.bodies import image_url, picture
@@ -63,13 +63,45 @@ def test_without_keys_a_proxy_lets_no_stranger_in(api: Api) -> None:
 
 def test_without_keys_the_api_is_not_opened_to_others_by_rays_haproxy(monkeypatch: pytest.MonkeyPatch) -> None:
     """It hides who asks."""
-    open_args, args = (ApiArgs.model_validate({"families": [{"name": "miniature"}], "keys": keys}) for keys in (False, True))
-    check_exposure(open_args, host="0.0.0.0")
+    check_exposure(needs_keys=False)
     monkeypatch.setenv("RAY_SERVE_ENABLE_HA_PROXY", "1")
-    check_exposure(open_args, host="127.0.0.1")
-    check_exposure(args, host="0.0.0.0")
-    with pytest.raises(ConfigError, match=r"keys: true.* or listen on 127\.0\.0\.1"):
-        check_exposure(open_args, host="0.0.0.0")
+    check_exposure(needs_keys=True)
+    with pytest.raises(ConfigError, match="keys: true"):
+        check_exposure(needs_keys=False)
+
+
+def test_a_restart_without_the_option_keeps_tenants_apart(tmp_path):
+    first = start_api(tmp_path, keys=True)
+    acme, other = first.key("acme"), first.key("other")
+    api = start_api(tmp_path)
+    assert api.client(acme).post("/v1/videos", json=SMALL).is_success
+    assert api.client(other).get("/v1/videos").json()["data"] == []
+    assert api.client().get("/v1/videos").status_code == 401
+
+
+def test_keys_that_are_all_revoked_or_expired_still_close_the_server_until_they_are_cleared(tmp_path):
+    keys = start_api(tmp_path).storage.keys
+    keys.revoke(keys.create("acme", "", ["read"], None)[1].id)
+    keys.create("acme", "", ["read"], -1)
+    running = start_api(tmp_path)
+    assert running.client().get("/v1/videos").status_code == 401
+    keys.clear()
+    assert running.client().get("/v1/videos").status_code == 401
+    assert start_api(tmp_path).client().get("/v1/videos").status_code == 200
+
+
+def test_a_key_that_is_made_while_the_server_runs_is_its_tenants_at_once(api):
+    assert api.client().post("/v1/videos", json=SMALL).is_success
+    assert api.client(api.key("acme")).get("/v1/videos").json()["data"] == []
+    assert api.client().get("/v1/videos").status_code == 401
+
+
+def test_a_running_server_notices_a_first_key_that_nobody_sends(api, monkeypatch):
+    monkeypatch.setattr("deployments.service.auth.LOOK_SECONDS", 0)
+    monkeypatch.setattr("deployments.service.auth.LOOK_TIMEOUT", 60)
+    assert api.client().get("/v1/videos").status_code == 200
+    api.key("acme")
+    assert api.client().get("/v1/videos").status_code == 401
 
 
 def test_without_keys_pages_of_other_sites_get_nothing(api: Api) -> None:

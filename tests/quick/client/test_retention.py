@@ -1,42 +1,35 @@
-"""`aiprod serve` keeps the videos of one person until they are deleted; a server for others expires them."""
+"""Nothing that a user has made expires until somebody sets a retention."""
 
 import pytest
-import yaml
-from typer.testing import CliRunner
 
-from aiprod_cli.main import app
-from aiprod_cli.serving.local_server import CONFIG, _config_for
+from aiprod_cli.serving.local_server import CONFIG
 from deployments.config.settings import ApiArgs
+from tests.support.commands import run
 
 
 @pytest.mark.parametrize(
-    ("written", "options", "hours"),
+    ("written", "videos", "drafts"),
     [
-        ({}, {}, None),
-        ({"retention_hours": 2}, {}, 2),
-        ({"retention_hours": 24}, {}, 24),
-        ({"keys": True}, {}, 24),
-        ({}, {"keys": True}, 24),
-        ({"database": "postgresql+psycopg://127.0.0.1/aiprod"}, {}, 24),
+        ({}, None, None),
+        ({"keys": True, "database": "postgresql://127.0.0.1/aiprod"}, None, None),
+        ({"retention_hours": 2}, 2, 168),
+        ({"retention_hours": 200}, 200, 200),
+        ({"draft_hours": 3}, None, 3),
     ],
 )
-def test_only_a_config_for_one_person_that_names_no_time_keeps_videos(written, options, hours, tmp_path):
-    config = yaml.safe_load(CONFIG.read_text())
-    assert ApiArgs.model_validate(config["applications"][-1]["args"]).retention_hours == 24, "as `serve deploy` reads it"
-    config["applications"][-1]["args"] |= written
-    (file := tmp_path / "config.yaml").write_text(yaml.safe_dump(config))
-    served, _ = _config_for(file, host="127.0.0.1", port=None, grpc_port=None, api_args=options, keeps_videos=True)
-    assert served.api.args.retention_hours == hours
+def test_videos_and_drafts_expire_only_by_a_retention_that_was_set(written, videos, drafts):
+    args = ApiArgs.model_validate({"families": [{"name": "miniature"}], **written})
+    assert (args.hours_to_keep(is_draft=False), args.hours_to_keep(is_draft=True)) == (videos, drafts)
 
 
-@pytest.mark.parametrize(("options", "hours"), [([], None), (["--config", str(CONFIG)], 24)])
-def test_a_config_that_is_named_expires_videos_as_on_a_cluster(options, hours, monkeypatch):
-    served = {}
+@pytest.mark.parametrize("options", [[], ["--keys"], ["--config", str(CONFIG)]])
+def test_no_way_to_start_the_server_sets_a_retention(options, tmp_path, monkeypatch):
+    served = []
 
-    def start_nothing(settings, families, warn):
-        served.update(settings.api.written_args)
+    def start_nothing(args, url):
+        served.append(args)
         raise SystemExit
 
-    monkeypatch.setattr("aiprod_cli.serving.local_server._checking_memory", start_nothing)
-    CliRunner().invoke(app, ["serve", *options])
-    assert ApiArgs.model_validate(served).retention_hours == hours
+    monkeypatch.setattr("deployments.storage.claims.claim_storage", start_nothing)
+    run("serve", *options, "--data", str(tmp_path), server="")
+    assert [args.retention_hours for args in served] == [None]

@@ -6,6 +6,7 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
+import ray
 from ray import serve
 from ray.util.state import list_actors
 
@@ -58,7 +59,7 @@ def test_a_familys_root_has_a_process_from_its_first_call_on(unused_root):
 def test_who_asks_for_rays_dashboard_learns_at_once_that_there_is_none(monkeypatch):
     monkeypatch.setattr("ray._private.utils.time", Mock(wraps=time, sleep=lambda _: pytest.fail("Ray waits for the dashboard")))
     with pytest.raises(ConnectionError, match="Could not read 'dashboard'"):
-        list_actors()
+        list_actors(address=ray.get_runtime_context().gcs_address)  # another cluster may run beside this one
 
 
 @pytest.mark.usefixtures("graph")

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from ray._private import ray_constants
+from ray.job_config import JobConfig
 from ray.serve._private.grpc_util import gRPCGenericServer
 from ray.serve.context import ReplicaContext
 from ray.serve.handle import DeploymentResponse
@@ -22,6 +23,7 @@ TEXTS = {
     "accepted_call": lambda name: hasattr(DeploymentResponse, name),
     "deployment_config": lambda name: name in {field.name for field in dataclasses.fields(ReplicaContext)},
     "dashboard_key": lambda key: key.encode() == ray_constants.DASHBOARD_ADDRESS.encode() == ray_constants.KV_NAMESPACE_DASHBOARD,
+    "without_current_folder": lambda name: name in inspect.signature(JobConfig).parameters,
     "services_logger": find_spec,
     "keep_handlers": lambda name: hasattr(gRPCGenericServer, name),
     "make_handler": lambda name: name in inspect.signature(gRPCGenericServer).parameters,

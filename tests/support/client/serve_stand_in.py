@@ -8,6 +8,8 @@ with at once.
 import http.server
 import json
 import os
+import socket
+import socketserver
 import sys
 from pathlib import Path
 
@@ -28,11 +30,16 @@ class Handler(http.server.BaseHTTPRequestHandler):
 class Server(http.server.HTTPServer):
     allow_reuse_port = True  # as Serve's proxy: its port is held for it
 
+    def server_bind(self) -> None:
+        socketserver.TCPServer.server_bind(self)  # HTTPServer would also ask a name server for the address
+
 
 def main() -> None:
     config = sys.argv[sys.argv.index("deployments.local_cluster") + 1]
     _, _, options = Path(config).read_text().partition("http_options:")
     port = next(int(line.split()[-1]) for line in options.splitlines() if line.strip().startswith("port:"))
+    host = next(line.split()[-1].strip("'") for line in options.splitlines() if line.strip().startswith("host:"))
+    Server.address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
     if reason := os.environ.get("STAND_IN_REASON"):
         Path(config).with_name("reason").write_text(reason)
     if code := os.environ.get("STAND_IN_EXIT"):
@@ -42,7 +49,7 @@ def main() -> None:
     if "RAY_TMPDIR" in os.environ:
         note.with_name("temp").write_text(f"{os.environ['RAY_TMPDIR']}\n{Path(os.environ['RAY_TMPDIR']).resolve()}")
     try:
-        Server(("127.0.0.1", port), Handler).serve_forever()
+        Server((host, port), Handler).serve_forever()
     except KeyboardInterrupt:
         data = os.environ.get("AIPROD_DATA")
         note.write_text("ended in order" + (f", with its data in {data}" if data else ""))

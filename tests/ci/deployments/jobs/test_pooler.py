@@ -12,12 +12,14 @@ from contextlib import ExitStack, closing, contextmanager
 import pytest
 from sqlalchemy import make_url, text
 
-from deployments.config.settings import QueueArgs
+from aiprod_components.errors import ConfigError
+from deployments.config.settings import ApiArgs, QueueArgs
 from deployments.jobs.database import open_database
 from deployments.jobs.postgresql_engine import make_postgresql_engine
 from deployments.jobs.records import Job
 from deployments.jobs.store import JobStore
 from deployments.jobs.threads import THREADS
+from deployments.storage.claims import claim_storage
 from testbed.servers.postgres import hand_over
 from tests.support.deployments.jobs.samples import at_once, create
 
@@ -46,6 +48,25 @@ def pooled(postgres, **changed):
             yield f"postgres://postgres@/postgres?host={folder}&port=6432&options=-csearch_path%3D{name}"
         finally:
             process.kill()
+
+
+@pytest.mark.parametrize("kind", ["sqlite", "direct", "pooled"])
+def test_a_database_is_held_by_one_server_until_that_ends(kind, postgres, tmp_path):
+    with ExitStack() as stack:
+        if kind == "pooled":
+            url = stack.enter_context(pooled(postgres, pool_mode="transaction"))
+        else:
+            url = f"sqlite:///{tmp_path}/shared.db" if kind == "sqlite" else postgres.create_schema("held")
+
+        def claim(folder, database=url):
+            args = {"families": [{"name": "miniature"}], "data": str(tmp_path / folder), "database": database}
+            return claim_storage(ApiArgs.model_validate(args), url="http://127.0.0.1:1")
+
+        refused = pytest.raises(ConfigError, match=r"uses the job database .* `database` of its own")
+        with claim("first"), claim("other", postgres.create_schema(f"other_{kind}")), refused, claim("second"):
+            pass
+        with claim("second"):
+            pass
 
 
 @pytest.mark.parametrize(("mode", "ignored"), [("session", ""), ("transaction", "options")])

@@ -36,6 +36,15 @@ def test_the_config_as_it_stands_fits_a_machine_of_two_cpus():
     assert sum(cpus) <= 2
 
 
+def test_a_number_of_replicas_may_stand_in_quotes_and_another_text_is_shown_as_one(tmp_path):
+    file = tmp_path / "config.yaml"
+    file.write_text(CONFIG.read_text().replace("num_replicas: 1", 'num_replicas: "1"', 1))
+    assert check_config(file) == check_config(CONFIG)
+    file.write_text(CONFIG.read_text().replace("num_replicas: 1", "num_replicas: two", 1))
+    with pytest.raises(ConfigError, match=r"line \d+: miniature.text_encoder.num_replicas is the text 'two'; write a whole number"):
+        check_config(file)
+
+
 def test_the_config_as_it_stands_listens_on_loopback_alone():
     assert check_config(CONFIG)["http_options"] == {"host": "127.0.0.1", "port": 8000}
 
@@ -146,7 +155,7 @@ MISTAKES = {
     ),
     "a number in letters": (
         lambda c: [each.update(num_replicas="two") for each in deployments(c).values() if each["name"] != "family"],
-        "`num_replicas` ... got: two",
+        "num_replicas is the text 'two'",
     ),
     "a family without weights": (lambda c: c["applications"][0].update(name="aiprod", args={"name": "aiprod"}), "aiprod.args: "),
     "no API": (

@@ -1,0 +1,38 @@
+"""Close the ports that Serve opens on all addresses, in a cluster of one machine.
+
+Serve has no option for the address of its gRPC proxy, nor for the port on which each replica takes pickled calls.
+"""
+
+import os
+import socket
+from functools import cache
+
+from deployments.addresses import is_wildcard
+
+HOST = "AIPROD_LISTEN_HOST"  # set in a cluster of one machine, whose replicas call each other through Ray itself
+
+
+def own_host() -> str | None:
+    """Return the one address at which this cluster's API may listen, or None in a cluster that is not ours."""
+    return os.environ.get(HOST) or None
+
+
+@cache
+def close_replica_port() -> None:
+    """Close this replica's port for calls by gRPC, which nobody uses in a cluster of ours."""
+    if own_host() is not None:
+        close_wide_listeners()
+
+
+def close_wide_listeners() -> set[int]:
+    """Close the sockets of this process that listen on all addresses, and return their ports."""
+    import psutil  # Ray brings it
+
+    listening = [each for each in psutil.Process().net_connections("tcp") if each.status == psutil.CONN_LISTEN]
+    wide = [each for each in listening if each.laddr and is_wildcard(each.laddr.ip)]
+    # gRPC closes its descriptors when it ends. So they stay taken, by a socket that nothing can reach.
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as idle:
+        idle.setblocking(False)
+        for each in wide:
+            os.dup2(idle.fileno(), each.fd, inheritable=False)
+    return {each.laddr.port for each in wide if each.laddr}

@@ -1,0 +1,74 @@
+"""Hold the data folder and the job database for one server of `aiprod serve`.
+
+Clusters hold neither: during an upgrade two of them share the database on purpose.
+"""
+
+import json
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+from sqlalchemy import URL, Connection, func, select, text
+from sqlalchemy.exc import DBAPIError
+
+from deployments.config.settings import ApiArgs
+from deployments.jobs.database_url import parse_url, show_url
+from deployments.jobs.postgresql_engine import make_postgresql_engine
+from deployments.storage.data_folder import OWNER, claim_file, claim_folder, data_errors, second_server_error
+
+WAY_OUT = "give this one a `database` of its own in the api's args"
+
+
+@contextmanager
+def claim_storage(args: ApiArgs, *, url: str) -> Iterator[None]:
+    """Hold what the args name for the server at `url`. Raises ConfigError if another server has any of it."""
+    database = parse_url(args.database_url)
+    with ExitStack() as held:
+        if args.database is None or args.artifacts is None:
+            held.enter_context(claim_folder(args.folder, url=url))
+        if database.get_backend_name() == "sqlite":
+            held.enter_context(_claim_sqlite(Path(str(database.database)).resolve(), url=url))
+        else:
+            held.enter_context(_claim_postgresql(database))
+        yield
+
+
+@contextmanager
+def _claim_sqlite(file: Path, *, url: str) -> Iterator[None]:
+    with data_errors(file.parent):
+        file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with claim_file(file.with_name(f"{file.name}-{OWNER}"), url=url, what=f"the job database {file}", way_out=WAY_OUT):
+        yield
+
+
+@contextmanager
+def _claim_postgresql(database: URL) -> Iterator[None]:
+    with ExitStack() as held:
+        with suppress(DBAPIError):  # opening the database says what is wrong, or waits for it
+            if not _lock_postgresql(database, held):
+                raise second_server_error(f"the job database {show_url(database)}", other="", way_out=WAY_OUT)
+        yield
+
+
+def _release(connection: Connection) -> None:
+    """Free the lock before the next start can ask for it. A closed connection frees it only a moment later."""
+    with suppress(DBAPIError):  # the connection is lost, and the lock with it
+        connection.execute(select(func.pg_advisory_unlock_all()))
+        connection.rollback()
+    connection.invalidate()
+
+
+def _lock_postgresql(database: URL, held: ExitStack) -> bool:
+    """Take an advisory lock for as long as `held` lasts. Return False if another server has it."""
+    engine = make_postgresql_engine(database, json.dumps)
+    held.callback(engine.dispose)
+    connection = engine.connect()
+    held.callback(_release, connection)
+    name = func.hashtextextended(func.concat("aiprod server ", func.current_schema()), 0)
+    if engine.get_execution_options().get("notifies"):
+        with connection.begin():
+            return bool(connection.scalar(select(func.pg_try_advisory_lock(name))))
+    # A pooler lends its connection for one transaction, and would keep a session's lock after this server has ended.
+    is_locked = bool(connection.scalar(select(func.pg_try_advisory_xact_lock(name))))
+    connection.execute(text("SET LOCAL idle_in_transaction_session_timeout = 0"))
+    return is_locked
