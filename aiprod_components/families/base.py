@@ -3,9 +3,7 @@
 Planning needs only this description. torch is loaded when a stage loads the first network.
 """
 
-import hashlib
 import math
-import os
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, fields, replace
 from functools import cached_property
@@ -309,12 +307,12 @@ class Family(LoraLookup):
         return self.prompt_enhancer
 
     def describe_watermark(self) -> str | None:
-        """Return what tells its watermark from others: the name, and for the invisible one a hash of its key."""
-        if self.watermark != "invisible":
-            return self.watermark
-        from aiprod_components.watermarks import invisible_key
+        """Return a hash of what its watermark is made from, or None without one."""
+        if self.watermark is None:
+            return None
+        from aiprod_components.watermarks import hash_watermark
 
-        return f"{self.watermark} {hashlib.sha256(os.fsencode(invisible_key())).hexdigest()}"
+        return hash_watermark(self.watermark)
 
     def hash_helpers(self) -> dict[str, str]:
         """Hash the files of the helper models. One on the hub counts by its commit, whatever this node has of it."""

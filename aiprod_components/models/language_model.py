@@ -14,8 +14,11 @@ from torch.nn import functional as F
 from torch.overrides import TorchFunctionMode
 
 from aiprod_components.devices import attention_for_any_length, lacks_bfloat16
+from aiprod_components.errors import CheckpointError
 from aiprod_components.models.pretrained import load_pretrained
+from aiprod_components.models.tokenizer_files import read_tokenizer
 
+TURN_ENDS = ("<|im_end|>", "<|eot_id|>")  # with which only chat models end a text
 LOOP, LAPS = 12, 3  # so many tokens, written so often, are a loop: small models do not leave one
 
 
@@ -112,15 +115,17 @@ class LanguageModel:
 
 def load_language_model(folder: Path) -> LanguageModel:
     """Load model and tokenizer from local files. Raises CheckpointError naming the folder and the way out."""
-    from transformers import AutoModelForCausalLM, AutoTokenizer
+    from transformers import AutoModelForCausalLM
 
     tokenizer, network = load_pretrained(
         folder,
-        reader=AutoTokenizer.from_pretrained,
+        reader=read_tokenizer,
         network=AutoModelForCausalLM,
         what="a causal language model with its tokenizer",
         option="prompt_enhancer",
     )
+    if tokenizer.chat_template is None and tokenizer.eos_token in TURN_ENDS:
+        raise CheckpointError(f"prompt_enhancer {folder} is a chat model, but lacks its chat_template.jinja; fetch the whole folder")
     model = LanguageModel(network, tokenizer)
     model.encode("")  # a broken chat template fails here, at start
     return model

@@ -12,7 +12,7 @@ import sys
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from functools import partial
+from functools import cached_property, partial
 from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -81,7 +81,7 @@ class TensorFile:
         self._fault = fault
         self._way_out = way_out
         self._seen = SeenFiles([path])
-        self._followed: set[str] = set()
+        self._followed: set[str] = set()  # tensors in runs of zeros that have been looked at
         check_download(path)
         with self._reading():
             self.metadata, self.entries, self._first = self._read_header()
@@ -110,12 +110,23 @@ class TensorFile:
     def read_all(self) -> "dict[str, torch.Tensor]":
         return {key: self.read(key) for key in self.entries}
 
+    def check_gaps(self) -> None:
+        """Raise CheckpointError for a gap of zeros that a download has left, as `read` does, but without reading the tensors."""
+        with self._reading():
+            for key, entry in self.entries.items():
+                if key not in self._followed and _is_matrix(entry):
+                    self._check_zeros(key)
+
+    @cached_property
+    def _order(self) -> list[str]:
+        return sorted(self.entries, key=lambda name: self.entries[name].data_offsets)
+
     def _check_zeros(self, key: str) -> None:
         """Raise CheckpointError if a matrix of zeros lies in a gap that a downloader has left in a file of full size.
 
         A model's own zeros begin with a tensor or a row. Those of a gap begin anywhere, and run on through whole matrices.
         """
-        order = sorted(self.entries, key=lambda name: self.entries[name].data_offsets)
+        order = self._order
         with self.path.open("rb", buffering=0) as content:
 
             def read(name: str, start: int, stop: int) -> bytes:
@@ -126,15 +137,16 @@ class TensorFile:
             def is_zero(name: str) -> bool:
                 return not any(read(name, 0, PROBE) + read(name, -PROBE, sys.maxsize))
 
+            if not is_zero(key):
+                return
             place = order.index(key)
             before = list(takewhile(is_zero, reversed(order[:place])))
             run = [*before, *takewhile(is_zero, order[place:])]
-            self._followed.update(run)
-            if len(before) == place or sum(_is_matrix(self.entries[name]) for name in run) < 2:
-                return
+            is_long = sum(_is_matrix(self.entries[name]) for name in run) >= 2
             cut = order[place - len(before) - 1]
-            if _breaks_off(self.entries[cut], partial(read, cut)):
+            if is_long and len(before) < place and _breaks_off(self.entries[cut], partial(read, cut)):
                 raise self._cut_off(f"a download has left zeros from the middle of {cut[:200]} on")
+            self._followed.update(run)
 
     @contextmanager
     def _reading(self) -> Iterator[None]:

@@ -64,7 +64,16 @@ def make(name: str, weights: str | None, options: BackboneOptions) -> Family:
     if options.precision == AUTO and (is_miniature or options.reference):
         options = options.changed(precision="float32")
     describe = _miniature if is_miniature else _full_size
-    return _with_sound(replace(describe(weights, options), name=name))
+    family = replace(describe(weights, options), name=name)
+    _check_optional(family)
+    return _with_sound(family)
+
+
+def _check_optional(family: Family) -> None:
+    """Raise CheckpointError for the config of a network without its weights, where videos would be made without that network."""
+    for network in (*SOUND, "reward"):
+        if family.weights is not None and (config := family.weights / f"{network}.json").is_file() and not family.has(network):
+            raise CheckpointError(f"{config} has no {network}.safetensors beside it; fetch that file, or delete the config to do without")
 
 
 def _is_miniature(name: str, weights: str | None) -> bool:

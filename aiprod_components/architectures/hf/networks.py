@@ -52,6 +52,8 @@ def load_network(
     with load_errors(path):
         made = network_class(library, name)
         if given is None:
+            for file in weight_files(path):
+                open_weights(file).check_gaps()
             options |= {"variant": weight_variant(path), "use_safetensors": True, "disable_mmap": True}
         else:
             options |= {"config": made.config_class.from_pretrained(given[0], local_files_only=True), "state_dict": given[1]}

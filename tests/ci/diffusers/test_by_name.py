@@ -82,6 +82,22 @@ def test_all_replicas_have_the_revision_of_the_start(hub, folder_of):
     assert args.weights == f"{WAN}@{hub.commit}" and args.make().fingerprint == fingerprint != make_family(SHORT).fingerprint
 
 
+def test_a_folder_counts_by_the_files_that_are_loaded(folder_of, tmp_path):
+    folder = shutil.copytree(folder_of("wan-2.1"), tmp_path / "wan")
+    before = make_family("wan", weights=str(folder)).fingerprint
+    for unused in ("all-in-one.safetensors", "vae/diffusion_pytorch_model.fp16.safetensors"):
+        (folder / unused).write_bytes(b"large")
+    assert make_family("wan", weights=str(folder)).fingerprint == before
+    (folder / "tokenizer/chat_template.jinja").write_text("{{ messages }}")
+    assert make_family("wan", weights=str(folder)).fingerprint != before
+
+
+def test_a_folder_in_its_authors_layout_is_told_its_twin(tmp_path):
+    (tmp_path / "Wan2.2-TI2V-5B").mkdir()
+    (tmp_path / "Wan2.2-TI2V-5B/Wan2.2_VAE.pth").touch()
+    assert "Wan2.2-TI2V-5B-Diffusers" in aiprod("pull", tmp_path / "Wan2.2-TI2V-5B").stderr
+
+
 def test_serve_writes_a_config_for_a_name(hub, tmp_path, monkeypatch):
     def refuse(*_, **__):
         raise ServerError("not started")

@@ -98,7 +98,7 @@ def test_a_cancelled_job_ends_on_the_server_too(tmp_path: Path, monkeypatch: pyt
     assert engine.ended == ["video_1"]
 
 
-def test_a_job_says_what_the_server_has_made_also_from_the_step_cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_job_asks_the_server_and_says_what_that_has_made(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def run(world: World) -> Any:
         dispatcher = await world.start()
         asked = [{"num_frames": 7, "height": 72}] * 2 + [{}]
@@ -111,7 +111,7 @@ def test_a_job_says_what_the_server_has_made_also_from_the_step_cache(tmp_path: 
     for video in (made, again):
         assert (video["num_frames"], video["seconds"], video["size"], video["fps"]) == (5, "0.3125", "64x64", 16)
         assert video["warnings"] == ["size: 64x72 became 64x64 on h3's server", "num_frames: 7 became 5 on h3's server"]
-    assert (exact["num_frames"], exact["warnings"], len(engine.asked)) == (9, [], 2)
+    assert (exact["num_frames"], exact["warnings"], len(engine.asked)) == (9, [], 3)
     assert video_message(made).num_frames == 5
 
 

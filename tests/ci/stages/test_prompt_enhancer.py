@@ -276,6 +276,14 @@ def test_a_folder_that_is_no_language_model_is_named_with_the_remedy(kind: str, 
     assert str(wrong) in caught.value.message
 
 
+def test_a_chat_model_without_its_template_is_refused(folder: Path, tmp_path: Path) -> None:
+    config = shutil.copytree(folder, tmp_path / "chat") / "tokenizer_config.json"
+    config.with_name("chat_template.jinja").unlink(missing_ok=True)
+    config.write_text(json.dumps(json.loads(config.read_text()) | {"eos_token": "<|im_end|>"}))
+    with pytest.raises(CheckpointError, match="lacks its chat_template"):
+        load_language_model(config.parent)
+
+
 def test_a_folder_that_is_not_there_is_named(tmp_path: Path) -> None:
     with pytest.raises(CheckpointError, match=r"absent .*no such folder"):
         PromptEnhancer(family_with(tmp_path / "absent"), device=CPU)

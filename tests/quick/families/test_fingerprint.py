@@ -73,6 +73,15 @@ def test_another_key_of_the_invisible_watermark_is_another_fingerprint(monkeypat
     assert make_family("miniature", watermark="invisible").fingerprint != before
 
 
+@pytest.mark.parametrize(("name", "file"), [("our_mark:make", "our_mark.py"), ("our_marks.logo:make", "our_marks/drawing.py")])
+def test_other_code_of_an_own_watermark_is_another_fingerprint(name: str, file: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    write(tmp_path / file, "OPACITY = 0.5")
+    monkeypatch.syspath_prepend(tmp_path)
+    before = make_family("miniature", watermark=name).fingerprint
+    write(tmp_path / file, "OPACITY = 0.9")
+    assert make_family("miniature", watermark=name).fingerprint != before
+
+
 def test_a_tokenizer_beside_the_weights_counts(folders: Path):
     shutil.copy(SHIPPED_WEIGHTS / "text_encoder.safetensors", folders / "weights")
     description = json.loads((SHIPPED_WEIGHTS / "text_encoder.json").read_text())

@@ -1,13 +1,17 @@
 """No file that a downloader has left unfinished is read as weights or as a tokenizer."""
 
 import json
+import os
+import shutil
 
 import pytest
 import torch
 from safetensors.torch import save_file
 
+from aiprod_components.architectures import make_family
 from aiprod_components.downloads import CONTROL_FILES
 from aiprod_components.errors import CheckpointError
+from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.checkpoint import read_state_dict
 from aiprod_components.models.tensor_file import TensorFile
 from aiprod_components.models.tokenizer_files import read_tokenizer
@@ -44,8 +48,9 @@ def test_a_gap_of_zeros_is_refused_without_a_control_file(gap, matrices, tmp_pat
     content = bytearray(file.read_bytes())
     content[gap] = bytes(len(content[gap]))
     file.write_bytes(content)
-    with pytest.raises(CheckpointError, match="left zeros"):
-        TensorFile(file).read_all()
+    for read in (TensorFile.read_all, TensorFile.check_gaps):
+        with pytest.raises(CheckpointError, match="left zeros"):
+            read(TensorFile(file))
 
 
 @pytest.mark.parametrize("kept", [(16, 64), (8, 64), (16, 32), (8, 32), (0, 0)], ids=str)
@@ -55,6 +60,12 @@ def test_a_models_own_zeros_are_read(kept, matrices, tmp_path):
     matrices |= {"2.weight": padded, **{f"{number}.weight": torch.zeros(16, 64) for number in (3, 4, 5)}}
     save_file(matrices, tmp_path / "weights")
     torch.testing.assert_close(TensorFile(tmp_path / "weights").read_all(), matrices)
+
+
+def test_a_config_of_the_audio_without_its_weights_is_refused(tmp_path):
+    shutil.copytree(SHIPPED_WEIGHTS, tmp_path / "model", copy_function=os.symlink, ignore=shutil.ignore_patterns("vocoder.safetensors"))
+    with pytest.raises(CheckpointError, match=r"no vocoder\.safetensors"):
+        make_family("miniature", weights=str(tmp_path / "model"))
 
 
 def tokenizer_in(folder, kind):
