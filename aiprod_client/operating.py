@@ -15,6 +15,7 @@ from aiprod_client.routes import JSON, id_of
 
 ROOT = "/v1/operator"
 SLOW_SECONDS = 90.0  # for a large report, or until cancelled jobs have stopped
+MAX_IDS = 500  # of one request
 NAMES = ("tenant", "key", "user", "model", "error")  # of a filter
 
 Record = dict[str, Any]
@@ -96,6 +97,7 @@ class OperatorCalls:
         ids: Sequence[str] | None = None,
         all: bool = False,
         dry_run: bool = False,
+        confirmed: Sequence[str] | None = None,
     ) -> Record:
         """Cancel live jobs of any tenant. Returns how many `jobs` and `batches`, and their `ids`.
 
@@ -103,9 +105,10 @@ class OperatorCalls:
           where: Which jobs. With no more than a tenant and a key, their batches are cancelled too.
           ids: Only these jobs, at most 500.
           all: Must be true if nothing limits the jobs.
-          dry_run: Count, and change nothing.
+          dry_run: Find them, and change nothing.
+          confirmed: The `ids` of a dry run. No other job or batch is changed, whatever matches by now.
         """
-        return await self._change_all("cancel", **asdict(where), ids=ids, all=all, dry_run=dry_run)
+        return await self._change_all("cancel", confirmed, **asdict(where), ids=ids, all=all, dry_run=dry_run)
 
     async def retry_jobs(
         self,
@@ -114,9 +117,10 @@ class OperatorCalls:
         ids: Sequence[str] | None = None,
         all: bool = False,
         dry_run: bool = False,
+        confirmed: Sequence[str] | None = None,
     ) -> Record:
         """Return failed jobs to the queue, under their own ids. It is called as `cancel_jobs` is."""
-        return await self._change_all("retry", **asdict(where), ids=ids, all=all, dry_run=dry_run)
+        return await self._change_all("retry", confirmed, **asdict(where), ids=ids, all=all, dry_run=dry_run)
 
     async def set_paused(self, is_paused: bool) -> Record:
         """Pause or resume the queue of all clusters. Returns what `operator_status` does."""
@@ -165,23 +169,27 @@ class OperatorCalls:
         answer = await self._connection.send(Request(method, f"{ROOT}/{path}", _given(query)))
         return read_record(answer, required=required)
 
-    async def _change_all(self, action: str, **body: Any) -> Record:
+    async def _change_all(self, action: str, confirmed: Sequence[str] | None, **body: Any) -> Record:
         """Send a request for each page of jobs, and add up the answers."""
+        bodies = [body]
+        if confirmed is not None:
+            bodies = [{**body, "confirmed": confirmed[at : at + MAX_IDS]} for at in range(0, len(confirmed), MAX_IDS)]
         total: Record = {"jobs": 0, "batches": 0, "ids": []}
-        while True:
+        while bodies:
             request = Request(
                 "POST",
                 f"{ROOT}/{action}",
                 headers={"content-type": JSON},
-                content=json.dumps(_given(body)).encode(),
+                content=json.dumps(_given(bodies[0])).encode(),
                 timeout=SLOW_SECONDS,
             )
             page = read_record(await self._connection.send(request), required="ids")
             for name in total:
                 total[name] += page[name]
+            bodies[0]["after"] = page["next_after"]
             if page["next_after"] is None:
-                return total
-            body["after"] = page["next_after"]
+                del bodies[0]
+        return total
 
 
 def _ask_usage(where: JobFilter, group_by: Sequence[str], form: str) -> Request:

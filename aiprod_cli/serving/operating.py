@@ -4,6 +4,7 @@ import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from functools import partial
 from typing import Annotated, Any
 
@@ -73,11 +74,11 @@ def list_jobs(
     server: ServerUrl = None,
     as_json: AsJson = False,
 ) -> None:
-    """List the jobs of all tenants, the newest first."""
+    """List the jobs of all tenants, the newest first. The time is that of a job's end, or of a live job's creation."""
     with _client(server) as client:
         where = client.resolve_names(JobFilter(tenant, key, user, model, status, error, since, until))
         page = client.list_jobs(where, limit=limit, after=after and whole_job_id(client, after, where))
-    _print_page(page, _job_line, spare=("user", "made", "model"), as_json=as_json)
+    _print_page(page, _job_line, spare=("user", "time", "model"), as_json=as_json)
 
 
 @operator.command()
@@ -215,9 +216,8 @@ def _run(
     if typed_ids:
         result = _change_named(client, change, where, typed_ids, refusals, dry_run=dry_run)
     else:
-        if not (dry_run or yes) and sys.stdin.isatty():
-            _confirm(change, where)
-        result = change.send(where, dry_run=dry_run)
+        must_ask = not (dry_run or yes) and sys.stdin.isatty()
+        result = change.send(where, dry_run=dry_run, confirmed=_confirm(change, where) if must_ask else None)
     if as_json:
         print_json(result)
     else:
@@ -225,12 +225,15 @@ def _run(
     refusals.exit_if_any()
 
 
-def _confirm(change: Change, where: JobFilter) -> None:
-    """Show a person at a terminal how many jobs the filters match, and ask."""
+def _confirm(change: Change, where: JobFilter) -> list[str]:
+    """Ask a person at a terminal about the jobs and batches that match now, and return their ids."""
     counted = change.send(where, dry_run=True)
+    if counted["jobs"] + counted["batches"] != len(counted["ids"]):
+        raise ConflictError("this server is too old to change only the jobs that you confirm; upgrade it, or add --yes")
     question = f"{_count(counted)} will be {change.verb}. Go on?"
-    if (counted["jobs"] or counted["batches"]) and not typer.confirm(question, err=True):
+    if counted["ids"] and not typer.confirm(question, err=True):
         raise typer.Exit(FAILED)
+    return counted["ids"]
 
 
 def _change_named(
@@ -323,7 +326,8 @@ def _job_line(job: Record) -> dict[str, str]:
         "tenant": show_name(job["tenant"]),
         "user": show_name(job["user"] or "-"),
         "status": f"failed: {job['error']['code']}" if job["error"] else job["status"],
-        "made": moment(job["created_at"]),
+        # The time that --since and --until compare, in their zone.
+        "time": datetime.fromtimestamp(job["ended_at"] or job["created_at"], UTC).isoformat(sep=" "),
         "model": job["model"],
         "prompt": job["prompt"],
     }

@@ -13,6 +13,7 @@ from deployments.jobs.pages import read_page
 from deployments.jobs.tables import api_keys, operator_acts
 
 Action = Literal["list", "show", "cancel", "retry", "pause", "resume", "drain", "undrain", "erase"]
+READS = ("list", "show")
 
 
 @dataclass(frozen=True)
@@ -63,9 +64,11 @@ class ActLog:
             before = connection.scalars(select(operator_acts.c.changed).where(this)).one()
             connection.execute(update(operator_acts).where(this).values(changed=[*before, *ids]))
 
-    def page(self, after: str | None, limit: int, action: Action | None) -> tuple[list[Act], bool]:
+    def page(self, after: str | None, limit: int, action: Action | None, reads: bool = True) -> tuple[list[Act], bool]:
         """Return a page of acts, the newest first, and whether there are more."""
         wanted = ACTS if action is None else ACTS.where(operator_acts.c.action == action)
+        if not reads:
+            wanted = wanted.where(operator_acts.c.action.not_in(READS))
         with self._database.read() as connection:
             rows, has_more = read_page(
                 connection,

@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 
-from sqlalchemy import ColumnElement, Select, and_, func, select
+from sqlalchemy import ColumnElement, Select, and_, select
 
 from aiprod_components.errors import ModerationError
 from deployments.jobs.acts import ActLog
@@ -45,12 +45,12 @@ class BulkChanges:
         self._batches = batch_store
         self._log = ActLog(database)
 
-    def count_cancellable(self, selection: Selection) -> tuple[int, int]:
-        """Count the jobs and the batches that would be cancelled."""
-        return self._count(_cancellable(selection)), len(self._find_batches(selection))
+    def find_cancellable(self, selection: Selection) -> tuple[list[str], list[str]]:
+        """Return the ids of the jobs and of the batches that would be cancelled."""
+        return self._find_jobs(_cancellable(selection)), self._find_batches(selection)
 
-    def count_retryable(self, selection: Selection) -> int:
-        return self._count(_retryable(selection))
+    def find_retryable(self, selection: Selection) -> list[str]:
+        return self._find_jobs(_retryable(selection))
 
     def check_cursor(self, after: str) -> None:
         """Raise NotFoundError for an `after` that is unknown."""
@@ -128,9 +128,10 @@ class BulkChanges:
             changed += self._database.run_deletion(commit, alone)
         return changed
 
-    def _count(self, which: ColumnElement[bool]) -> int:
+    def _find_jobs(self, which: ColumnElement[bool]) -> list[str]:
+        newest_first = select(jobs.c.id).where(which).order_by(jobs.c.created_at.desc(), jobs.c.id.desc())
         with self._database.read() as connection:
-            return connection.scalars(select(func.count()).select_from(jobs).where(which)).one()
+            return list(connection.scalars(newest_first))
 
     def _find_batches(self, selection: Selection) -> list[str]:
         if not selection.names_only_owners:  # a batch's other lines may not match
@@ -140,6 +141,8 @@ class BulkChanges:
             found = found.where(batches.c.tenant == selection.tenant)
         if selection.key is not None:
             found = found.where(batches.c.key_id == selection.key)
+        if selection.confirmed is not None:
+            found = found.where(batches.c.id.in_(selection.confirmed))
         with self._database.read() as connection:
             return list(connection.scalars(found))
 

@@ -29,6 +29,7 @@ class Selection:
 
     `status` is the one that clients see. `since` and `until`, which is excluded, limit the time at
     which a job ended, or at which a live job was created. `id` is the beginning of an id.
+    `confirmed` are the jobs and batches that a person has agreed to: no other is selected.
     """
 
     ids: Sequence[str] | None = None
@@ -37,15 +38,17 @@ class Selection:
     key: str | None = None
     user: str | None = None
     model: str | None = None
+    pipeline: str | None = None
     status: str | None = None
     error: str | None = None
     since: float | None = None
     until: float | None = None
+    confirmed: Sequence[str] | None = None
 
     @property
     def names_only_owners(self) -> bool:
         """Return whether this is all the work of a tenant, of a key, or of everyone."""
-        return self == Selection(tenant=self.tenant, key=self.key)
+        return self == Selection(tenant=self.tenant, key=self.key, confirmed=self.confirmed)
 
     def condition(self) -> ColumnElement[bool]:
         equal = (
@@ -53,11 +56,11 @@ class Selection:
             (jobs.c.key_id, self.key),
             (jobs.c.end_user, self.user),
             (jobs.c.family, self.model),
+            (jobs.c.pipeline, self.pipeline),
             (error_code, self.error),
         )
         conditions = [column == value for column, value in equal if value is not None]
-        if self.ids is not None:
-            conditions.append(jobs.c.id.in_(self.ids))
+        conditions += [jobs.c.id.in_(ids) for ids in (self.ids, self.confirmed) if ids is not None]
         if self.id is not None:
             conditions.append(jobs.c.id.startswith(self.id, autoescape=True))
         if self.status in LIVE:

@@ -10,6 +10,7 @@ from typing import Annotated
 from pydantic import Field
 
 from aiprod_components.errors import ForbiddenError, InvalidRequestError, shown
+from aiprod_components.pipelines import PIPELINES
 from deployments.jobs.analytics import DAY
 from deployments.service.auth import ADMIN, Caller
 from deployments.service.reading.model_names import ModelNames
@@ -32,6 +33,17 @@ def stored_name(model: str | None, names: ModelNames) -> str | None:
         message = f"model must be a name that jobs show, without a pipeline, got {shown(model)}"
         raise InvalidRequestError(message, field="model")
     return family
+
+
+def split_model(model: str | None, names: ModelNames) -> tuple[str | None, str | None]:
+    """Return the stored name of MODEL or MODEL/PIPELINE, and the pipeline. Raises InvalidRequestError."""
+    if model is None:
+        return None, None
+    family, slash, pipeline = names.resolve(model).partition("/")
+    if slash and pipeline not in PIPELINES:
+        message = f"model must be a name that jobs show, perhaps with one of the pipelines {', '.join(PIPELINES)}"
+        raise InvalidRequestError(f"{message}, got {shown(model)}", field="model")
+    return family, pipeline or None
 
 
 def visible_tenant(tenant: str | None, caller: Caller) -> str | None:

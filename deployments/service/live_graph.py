@@ -92,6 +92,12 @@ class Graph(TypedDict):
     ]
 
 
+class TenantGraph(Graph):
+    """The models and the pools that serve them, by name."""
+
+    held: Annotated[bool, Field(description="Whether your tenant's `max_running` is 0, so that none of your jobs starts.")]
+
+
 @dataclass(frozen=True)
 class Stage:
     """A stage as it was observed. `unclaimed` jobs stay in the queue since it does not serve."""

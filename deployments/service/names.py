@@ -15,7 +15,7 @@ from aiprod_components.names import find_id, suggest_name
 from deployments.jobs.keys import SECRET
 from deployments.jobs.known_names import KnownNames
 from deployments.service.auth import Caller
-from deployments.service.filters import Name, stored_name, visible_tenant
+from deployments.service.filters import Name, split_model, visible_tenant
 from deployments.service.reading.model_names import ModelNames
 from deployments.service.reports import ReportQueue
 from deployments.storage.stores import Storage
@@ -64,11 +64,11 @@ class NameService:
             way_out = suggest_name(tenant, everyones.read("tenant")) or "`aiprod tenants list` shows their names"
             raise NotFoundError(f"there is no tenant {shown(tenant)}; {way_out}", field="tenant")
         key = asked.key and self._find_key(asked.key, tenant)
-        model = stored_name(asked.model, self._models)
+        model, pipeline = split_model(asked.model, self._models)
         names = Names(tenant=asked.tenant, key=key, user=asked.user, model=model, error=asked.error)
         if faults := dict(self._find_faults(names, tenant)):
             raise NotFoundError("; and ".join(faults.values()), field=next(iter(faults)))
-        return names
+        return names if pipeline is None else {**names, "model": f"{model}/{pipeline}"}
 
     def _find_key(self, typed: str, tenant: str | None) -> str:
         newest_first = (key.id for key in reversed(self._storage.keys.list(tenant)))

@@ -22,7 +22,7 @@ from deployments.jobs.threads import in_database_thread
 from deployments.service.answers import whole_seconds
 from deployments.service.auth import OPERATOR, Caller
 from deployments.service.dispatchers import Dispatchers
-from deployments.service.filters import read_period, stored_name
+from deployments.service.filters import read_period, split_model
 from deployments.service.operator_documents import (
     BulkFields,
     BulkResult,
@@ -100,9 +100,9 @@ class OperatorService:
         if asked.error is not None:
             message = f"error {shown(asked.error)} selects jobs that have ended; leave it out"
             raise InvalidRequestError(message, field="error")
-        selection = self._select(asked)
+        selection = replace(self._select(asked), confirmed=asked.confirmed)
         if asked.dry_run:
-            return _counted(*await in_database_thread(self._bulk.count_cancellable, selection))
+            return _found(*await in_database_thread(self._bulk.find_cancellable, selection))
         if asked.after is not None:  # a refused request must not cancel any batch
             await in_database_thread(self._bulk.check_cursor, asked.after)
         act = await self._log(caller, "cancel", asked.given())
@@ -124,9 +124,9 @@ class OperatorService:
     async def retry(self, asked: BulkFields, *, caller: Caller) -> BulkResult:
         """Return a page of ended jobs to the queue."""
         _check_bulk(asked, statuses=(FAILED, CANCELLED))
-        selection = self._select(asked)
+        selection = replace(self._select(asked), confirmed=asked.confirmed)
         if asked.dry_run:
-            return _counted(await in_database_thread(self._bulk.count_retryable, selection))
+            return _found(await in_database_thread(self._bulk.find_retryable, selection))
         await in_database_thread(self._storage.check_space)
         act = await self._log(caller, "retry", asked.given())
         outcome = await in_database_thread(
@@ -172,14 +172,15 @@ class OperatorService:
         after: str | None,
         limit: int,
         action: Action | None,
+        reads: bool,
     ) -> Page[OperatorAct]:
-        acts, has_more = await in_database_thread(self._acts.page, after, limit, action)
+        acts, has_more = await in_database_thread(self._acts.page, after, limit, action, reads)
         return page_of([act_object(act) for act in acts], has_more=has_more)
 
     def _select(self, asked: Filters) -> Selection:
         since, until = read_period(asked.since, asked.until)
-        model = stored_name(asked.model, self._names)
-        fields: dict[str, Any] = {**asked.given(), "model": model, "since": since, "until": until}
+        model, pipeline = split_model(asked.model, self._names)
+        fields: dict[str, Any] = {**asked.given(), "model": model, "pipeline": pipeline, "since": since, "until": until}
         if asked.id is not None:
             fields["id"] = _read_beginning(asked.id)
         return Selection(**fields)
@@ -229,8 +230,8 @@ def _check_bulk(asked: BulkFields, *, statuses: Sequence[str]) -> None:
         raise InvalidRequestError(message, field="status")
 
 
-def _counted(jobs: int, batches: int = 0) -> BulkResult:
-    return {"jobs": jobs, "batches": batches, "ids": [], "next_after": None}
+def _found(jobs: Sequence[str], batches: Sequence[str] = ()) -> BulkResult:
+    return {"jobs": len(jobs), "batches": len(batches), "ids": [*batches, *jobs], "next_after": None}
 
 
 def _changed(outcome: Outcome, batches: Sequence[str] = ()) -> BulkResult:

@@ -27,7 +27,7 @@ class Filters(BaseModel, extra="forbid"):
     tenant: Name | None = Field(default=None, description="Jobs of this tenant.")
     key: KeyId | None = Field(default=None, description="Jobs of the API key with this id.")
     user: Name | None = Field(default=None, description="Jobs with this `user` in their request.")
-    model: Name | None = Field(default=None, description="Jobs of this model, served or not.")
+    model: Name | None = Field(default=None, description="Jobs of this model, served or not, or of MODEL/PIPELINE.")
     status: Status | None = Field(default=None, description="Jobs with this status.")
     error: Id | None = Field(default=None, description="Jobs that failed with this code.")
     since: Name | None = Field(
@@ -59,7 +59,11 @@ class BulkFields(Filters, strict=True):
         description="Jobs with these ids.",
     )
     all: bool = Field(default=False, description="Must be true if no filter is given.")
-    dry_run: bool = Field(default=False, description="Count the jobs, and change nothing.")
+    dry_run: bool = Field(default=False, description="Find the jobs, and change nothing.")
+    confirmed: Annotated[list[Id], Field(min_length=1, max_length=AT_ONCE)] | None = Field(
+        default=None,
+        description="Change only jobs and batches among these `ids` of a dry run, whatever else matches by now.",
+    )
     after: Id | None = Field(default=None, description="The previous answer's `next_after`.")
 
 
@@ -68,7 +72,7 @@ class BulkResult(TypedDict):
 
     jobs: int
     batches: int
-    ids: Annotated[list[str], Field(description="Of these jobs and batches; empty for a dry run.")]
+    ids: Annotated[list[str], Field(description="Of these batches, then of these jobs.")]
     next_after: Annotated[
         str | None,
         Field(description="Unless null, send the request again with this as `after`."),

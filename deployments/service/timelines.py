@@ -151,7 +151,9 @@ def _other_steps(job: Job, sent: Sequence[SentStep], seconds: float) -> Iterator
     for step in sent:
         if step["state"] == "done" and step["step"] in stored:
             continue
-        waited = step["seconds"] if step["state"] == "waiting" else step["waited_seconds"]
+        # A step says late that it has begun. Until then only a wait that is certain counts.
+        waited = step["waited_seconds"]
+        ran = 0.0 if step["state"] == "waiting" else max(step["seconds"] - waited, 0.0)
         yield TimelineStep(
             step=step["step"],
             stage=step["stage"],
@@ -160,5 +162,5 @@ def _other_steps(job: Job, sent: Sequence[SentStep], seconds: float) -> Iterator
             replica=None,
             at_seconds=seconds - step["age"],
             waited_seconds=round(waited, 4),
-            ran_seconds=round(max(step["seconds"] - waited, 0.0), 4),
+            ran_seconds=round(ran, 4),
         )

@@ -28,7 +28,7 @@ from deployments.jobs.spans import record_job
 from deployments.jobs.threads import in_database_thread, in_writing_thread
 from deployments.results.erasing import Eraser
 from deployments.service.answers import DeletedVideo, Video, video_object
-from deployments.service.auth import ADMIN, WRITE, Authenticator, Caller
+from deployments.service.auth import ADMIN, READ, WRITE, Authenticator, Caller
 from deployments.service.batches import BatchService
 from deployments.service.catalogue import describe_family, describe_plan, list_models
 from deployments.service.catalogue_documents import Model
@@ -50,6 +50,7 @@ from deployments.service.reading.body import Body
 from deployments.service.reading.derived_requests import DerivedRequests, split_source
 from deployments.service.reading.request_reader import PlannedRequest, RequestReader
 from deployments.service.reports import ReportQueue
+from deployments.service.stored_requests import StoredRequest, describe_stored, find_upload
 from deployments.service.streaming import Piece, Streams
 from deployments.service.timelines import Timelines
 from deployments.service.upload_room import CountBytes
@@ -108,7 +109,7 @@ class VideoService:
         self._args = args
         self._eraser = Eraser(storage)
         self._intake = Intake(args, reader, storage)
-        self._authenticator = Authenticator(storage.keys, args)
+        self.authenticator = Authenticator(storage.keys, args)
         self._positions = QueuePositions(storage.jobs)
         self._watcher = Watcher(storage, self._positions)
         self._threads = self._intake.threads
@@ -117,7 +118,7 @@ class VideoService:
         self.timelines = Timelines(storage)
         self._reports = ReportQueue()
         self._describing = asyncio.Lock()  # listing LoRAs must not fill the threads that all tenants share
-        self.links = Links(storage.pepper, self._authenticator)
+        self.links = Links(storage.pepper, self.authenticator)
         self.upload_room = self._intake.room
         self.batches = BatchService(storage, dispatchers.wake, self.upload_room)
         self.operator = OperatorService(storage, dispatchers, self._positions, reader.names)
@@ -138,7 +139,7 @@ class VideoService:
         count: bool = True,
         is_poll: bool = False,
     ) -> Caller:
-        return await self._authenticator.caller(key, scope=scope, count=count, is_poll=is_poll)
+        return await self.authenticator.caller(key, scope=scope, count=count, is_poll=is_poll)
 
     async def plan(self, body: Body, *, caller: Caller) -> PlannedRequest:
         with self.upload_room.hold(caller.tenant) as count:
@@ -147,7 +148,7 @@ class VideoService:
 
     async def describe_plan(self, body: Body, *, caller: Caller) -> dict[str, Any]:
         """Describe the plan that a dispatcher would run for a body."""
-        self._authenticator.count(caller, WRITE)  # it reads uploads, as creating does
+        self.authenticator.count(caller, WRITE)  # it reads uploads, as creating does
         asked = await self.plan(body, caller=caller)
         described = describe_plan(replace(asked, plan=moderated(asked.plan, asked.request, args=self._args)))
         return {**described, "expected": await self._estimator.expect(asked.plan)}
@@ -334,6 +335,22 @@ class VideoService:
             await self._want_previews(job)
         content = await self.content_of(job, variant)
         return content if caller.link is None else for_viewer(content, variant, caller.link)
+
+    async def request_of(self, video_id: str, *, caller: Caller) -> StoredRequest:
+        """Describe the request that makes a video again."""
+        self.authenticator.count(caller, READ)  # it plans, so the higher rate of polls is not enough
+        job = await self._find_job(video_id, caller)
+        async with self._threads.reserve(caller.tenant, media=False) as run:
+            return await run(describe_stored, job, self._reader, self._args)
+
+    async def upload(self, video_id: str, name: str, *, caller: Caller) -> Content:
+        """Find a file that came with a video's request."""
+        job = await self._find_job(video_id, caller)
+        return await in_store_thread(find_upload, job, name, self._storage.artifacts, seconds=CONTENT_SECONDS)
+
+    async def is_held(self, *, caller: Caller) -> bool:
+        """Return whether an operator lets none of the caller's jobs start."""
+        return caller.tenant in (await in_database_thread(self._storage.jobs.read_holds)).tenants
 
     async def content_of(self, job: Job, variant: str = "video") -> Content:
         return await in_store_thread(find_content, job, variant, self._storage, self._args.checks_frames, seconds=CONTENT_SECONDS)

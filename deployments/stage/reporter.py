@@ -71,7 +71,12 @@ class JobReporter:
 
     def _set_timer(self) -> None:
         if self._is_quiet and self._timer is None:
-            self._timer = self._loop.call_later(0 if self.progress.is_watched else QUIET_SECONDS, self._send, self._report())
+            self._timer = self._loop.call_later(0 if self.progress.is_watched else QUIET_SECONDS, self._send_begin)
+
+    def _send_begin(self) -> None:
+        """Say for how long the step has run by now, or the dispatcher would count that time as waiting."""
+        report = self._report()
+        self._send(replace(report, worked=max(report.worked, time.monotonic() - self.began_at)))
 
     async def end(self, written: Future[int] | None, *, may_wait: bool, **what: Any) -> tuple[Report, ...]:
         """Report the step's end, after its result is `written`, with the fields `what`. Return the reports that travel with the result.

@@ -2,13 +2,13 @@
 
 from typing import Annotated, Literal
 
-from fastapi import Header, Query, Request
+from fastapi import Header, Path, Query, Request
 from fastapi.responses import JSONResponse, RedirectResponse, Response, StreamingResponse
 
 from aiprod_components.errors import ConflictError
 from aiprod_components.pipelines.field_errors import validated
 from deployments.api.http.bodies import read_body
-from deployments.api.http.documents import FILES, JSON, OF_BODIES, answers, ref, takes
+from deployments.api.http.documents import BINARY, FILES, JSON, OF_BODIES, answers, ref, takes
 from deployments.api.http.downloads import cache_headers, file_response
 from deployments.api.http.etags import is_known
 from deployments.api.http.link_urls import TOKEN_PARAMETER
@@ -52,10 +52,12 @@ class ContentRoutes:
         token = {"parameters": [TOKEN_PARAMETER]}
         links = answers({JSON: ref("VideoLinks")}, *OF_BODIES, 404)
         lifetime = takes("LinkFields", required=False)
+        upload = answers({"application/octet-stream": BINARY}, 404, 409)
         return [
             Route("GET", "/v1/videos/{video_id}/content", self.download_video, READ, content, token),
             Route("GET", "/v1/videos/{video_id}/stream", self.stream_video, READ, whole, token),
             Route("GET", "/v1/videos/{video_id}/events", self.watch_video, READ, events, token),
+            Route("GET", "/v1/videos/{video_id}/uploads/{name}", self.download_upload, READ, upload),
             Route("POST", "/v1/videos/{video_id}/links", self.create_links, READ, links, lifetime),
         ]
 
@@ -93,6 +95,17 @@ class ContentRoutes:
         if content.link:
             return RedirectResponse(content.link, 302)
         return file_response(content, wanted if if_range in (None, tag) else None, tag=tag)
+
+    async def download_upload(
+        self,
+        request: Request,
+        caller: Authorized,
+        video_id: VideoId,
+        name: Annotated[str, Path(description="One of the `files` of the video's request.")],
+    ) -> Response:
+        """Download a file that came with a video's request. No signed link opens it."""
+        content = await self._service.upload(video_id, name, caller=caller)
+        return file_response(content, None, tag=f'"{content.etag}"', is_head=request.method == "HEAD")
 
     async def stream_video(
         self,

@@ -16,7 +16,7 @@ from deployments.service.catalogue_documents import ModelInfo, ModelList, VideoP
 from deployments.service.following import LONGEST_ID, MOST_IN_FLIGHT, EndedVideos
 from deployments.service.image_answers import Images
 from deployments.service.links import LinkedVideo, LinkFields, VideoLinks
-from deployments.service.live_graph import Graph
+from deployments.service.live_graph import TenantGraph
 from deployments.service.names import Names
 from deployments.service.operator_documents import BulkFields, BulkResult, OperatorAct, OperatorJob, OperatorStatus
 from deployments.service.pages import Page
@@ -25,6 +25,7 @@ from deployments.service.reading.derived_requests import ExtensionFields, Finish
 from deployments.service.reading.image_requests import ImageFields
 from deployments.service.reading.request_reader import RequestReader
 from deployments.service.reading.uploads import URL_KEYS
+from deployments.service.stored_requests import StoredRequest
 from deployments.service.timelines import TimelineList
 from deployments.service.usage import UsageReport
 
@@ -67,6 +68,7 @@ SCHEMAS: Mapping[str, Any] = {
     "VideoIds": VideoIds,
     "EndedVideos": EndedVideos,
     "DeletedVideo": DeletedVideo,
+    "StoredRequest": StoredRequest,
     "OpenRouterVideo": OpenRouterVideo,
     "LinkFields": LinkFields,
     "VideoLinks": VideoLinks,
@@ -84,7 +86,7 @@ SCHEMAS: Mapping[str, Any] = {
     "ModelList": ModelList,
     "ModelInfo": ModelInfo,
     "VideoPlan": VideoPlan,
-    "Graph": Graph,
+    "Graph": TenantGraph,
     "TimelineList": TimelineList,
     "UsageReport": UsageReport,
     "Names": Names,

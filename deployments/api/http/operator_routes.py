@@ -103,9 +103,10 @@ class OperatorRoutes:
         after: Annotated[str | None, Query(description="The previous page's `last_id`.")] = None,
         limit: Annotated[int, Query(ge=1, le=MOST_LISTED, description="Per page.")] = USUAL_LIMIT,
         action: Annotated[Action | None, Query(description="Return only such acts.")] = None,
+        reads: Annotated[bool, Query(description="Return the acts `list` and `show` too.")] = True,
     ) -> Response:
         """List what operators have done, the newest first."""
-        return JSONResponse(await self._service.list_acts(after=after, limit=limit, action=action))
+        return JSONResponse(await self._service.list_acts(after=after, limit=limit, action=action, reads=reads))
 
 
 async def _read_filters(request: Request) -> BulkFields:

@@ -15,7 +15,7 @@ from deployments.api.metrics_page import CONTENT_TYPE_LATEST
 from deployments.config.settings import MOST_DAYS
 from deployments.jobs.analytics import EPOCH
 from deployments.service.auth import METRICS, READ
-from deployments.service.live_graph import Graph
+from deployments.service.live_graph import Graph, TenantGraph
 from deployments.service.timelines import FindSteps
 from deployments.service.videos import VideoService
 
@@ -66,9 +66,10 @@ class ServerRoutes:
             Route("GET", "/readyz", self.get_readiness, None, {200: ready, 503: unready}),
         ]
 
-    async def get_graph(self) -> Response:
+    async def get_graph(self, caller: Authorized) -> Response:
         """Get each model's stages with their replicas, busy shares, queues and waits, and its bottleneck."""
-        return JSONResponse(await self._cluster.graph())
+        graph: TenantGraph = {**await self._cluster.graph(), "held": await self._service.is_held(caller=caller)}
+        return JSONResponse(graph)
 
     async def list_timelines(
         self,

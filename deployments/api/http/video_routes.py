@@ -61,6 +61,7 @@ class VideoRoutes:
             Route("POST", "/v1/videos/characters", self.create_character, READ, absent),
             Route("GET", "/v1/videos/characters/{character_id}", self.get_character, READ, absent),
             Route("GET", one, self.get_video, READ, answers(video, 404)),
+            Route("GET", f"{one}/request", self.get_request, READ, answers({JSON: ref("StoredRequest")}, 404)),
             Route("DELETE", one, self.delete_video, WRITE, deleted),
             Route("POST", f"{one}/cancel", self.cancel_video, WRITE, answers(video, 404, 409)),
             Route("POST", f"{one}/remix", self.remix_video, WRITE, created, remix),
@@ -139,6 +140,10 @@ class VideoRoutes:
         if self._cancelled_as == FAILED:
             video = cancelled_as_failed(video)
         return JSONResponse(video, headers=_poll_hint(video))
+
+    async def get_request(self, caller: Authorized, video_id: VideoId) -> Response:
+        """Get the request that makes a video again, the steps of its plan, and how far it can be extended."""
+        return JSONResponse(await self._service.request_of(video_id, caller=caller))
 
     async def wait_for_videos(
         self,

@@ -23,6 +23,8 @@ ROUTES = {
         *LINKED,
         "GET /v1/videos",
         "GET /v1/videos/{video_id}",
+        "GET /v1/videos/{video_id}/request",
+        "GET /v1/videos/{video_id}/uploads/{name}",
         "POST /v1/videos/{video_id}/links",
         "POST /v1/videos/wait",
         "POST /v1/videos/characters",

@@ -33,6 +33,7 @@ VIDEO = {"id": "$video_id"}
 STORED = {"input_reference": {"file_id": "$file_id"}}
 BATCH = {"endpoint": "/v1/videos", "completion_window": "24h"}
 IN_PATH = {"video_id": "$video_id", "image_id": "$video_id", "file_id": "$file_id", "batch_id": "$batch_id", "model": "miniature"}
+IN_PATH["name"] = "input_reference"
 # A parameter with a list of choices takes each of them, and needs no row.
 IN_QUERY = {
     "after": ["$video_id", "$file_id", "$batch_id", "0"],

@@ -94,7 +94,7 @@ def test_a_selection_that_is_unclear_changes_nothing(site):
         ("cancel", {"ids": [], "all": True}, "ids"),
         ("cancel", {"status": "failed"}, "status"),
         ("cancel", {"error": "worker_lost"}, "error"),
-        ("cancel", {"model": "miniature/distilled"}, "model"),
+        ("cancel", {"model": "miniature/destilled"}, "model"),
         ("cancel", {"key": site.secret}, "key"),
         ("retry", {"status": "completed"}, "status"),
         ("retry", {"since": "yesterday"}, "since"),
@@ -285,3 +285,21 @@ def test_a_change_that_cannot_be_logged_is_not_made(site, monkeypatch):
     monkeypatch.setattr(ActLog, "note_changed", refuse)
     assert site.operator.post("/v1/operator/cancel", json={"all": True}).status_code == 503
     assert site.jobs.get(video).status == "queued"
+
+
+def test_an_act_changes_only_the_jobs_that_were_confirmed(site):
+    site.failed("bob")
+    to_retry = site.act("retry", all=True, dry_run=True)["ids"]
+    site.failed("bob")
+    site.queued()
+    to_cancel = site.act("cancel", tenant="ada", dry_run=True)["ids"]
+    site.queued()
+    assert site.act("cancel", tenant="ada", confirmed=to_cancel)["ids"] == to_cancel
+    assert site.act("retry", all=True, confirmed=to_retry)["ids"] == to_retry
+    assert [act["selection"] for act in site.get("operator/log", reads=False)["data"]] == [{}, {"tenant": "ada"}]
+
+
+def test_a_model_with_its_pipeline_selects_only_those_jobs(site):
+    fast = site.queued(pipeline="distilled")
+    site.queued(pipeline="retake")
+    assert site.listed(model=site.get("names", model="Miniature/distilled")["model"]) == {fast}

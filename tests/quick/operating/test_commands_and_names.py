@@ -3,9 +3,11 @@
 import asyncio
 import json
 from contextlib import aclosing
+from types import SimpleNamespace
 
 import pytest
 
+from aiprod_cli.serving import operating
 from aiprod_client import AiprodClientError, Client, JobFilter
 from deployments.jobs.tenants import Tenant
 from deployments.service import watching
@@ -160,3 +162,15 @@ def test_who_watches_a_job_learns_of_a_pause_and_of_its_end(site, monkeypatch):
                     pass
 
     asyncio.run(watch())
+
+
+def test_a_job_that_arrives_while_the_question_is_open_is_not_cancelled(site, run, monkeypatch):
+    def answer_late(question, **_):
+        site.queued()
+        return True
+
+    monkeypatch.setattr(operating, "sys", SimpleNamespace(stdin=SimpleNamespace(isatty=lambda: True)))
+    monkeypatch.setattr(operating.typer, "confirm", answer_late)
+    shown = site.queued()
+    assert run("operator cancel --tenant ada").stdout == "1 job cancelled\n"
+    assert site.listed(status="cancelled") == {shown}

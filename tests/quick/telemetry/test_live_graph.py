@@ -89,7 +89,7 @@ def test_a_real_server_shows_a_held_step_in_its_graph_and_timeline(tmp_path, mon
     monkeypatch.setattr(live_graph, "LONG_WAIT_SECONDS", 0.05)
     with whole_server(tmp_path) as server:
 
-        def read(path="/v1/graph", kind=live_graph.Graph):
+        def read(path="/v1/graph", kind=live_graph.TenantGraph):
             return TypeAdapter(kind).validate_json(server.http.get(path).content, extra="forbid")
 
         server.make(SHORT | {"seed": 4})  # which loads the stages

@@ -3,6 +3,10 @@
 import pytest
 
 from deployments.dispatcher.stage_load import StageLoad, StepTimer
+from deployments.service.timelines import timeline_of
+from testbed.servers.api import make_api
+from tests.support.api.asking import SMALL
+from tests.support.api.databases import add_empty_database
 from tests.support.receipts import receipt
 
 
@@ -82,3 +86,17 @@ def test_a_first_frame_loads_the_model_that_makes_it(scene):
     scene.times.note_sent("picture", "flux.denoiser")
     scene.at(3).note_receipt(receipt("picture", run_seconds=3))
     assert scene.load.measure([scene.times])["flux"]["denoiser"]["busy_seconds"] == 3
+
+
+def test_a_live_timeline_counts_no_time_as_waiting_in_which_a_step_may_have_run(scene, tmp_path):
+    add_empty_database(tmp_path)
+    api = make_api(tmp_path)
+    api.client().post("/v1/videos", json=SMALL)
+    job = api.claim()
+
+    def times_at(seconds):
+        (step,) = timeline_of(job, scene.at(seconds).describe(), now=job.started_at + seconds)["steps"]
+        return step["waited_seconds"], step["ran_seconds"]
+
+    assert times_at(0.4) == (0, 0)
+    assert times_at(5) == (5, 0)

@@ -22,6 +22,7 @@ OTHER_NAMES = {
 }
 ONLY_HTTP = {
     "for operators": ("/v1/operator/", "/v1/graph", "/v1/timelines", "/v1/analytics", "/v1/names", "/metrics"),
+    "for the playground": ("/v1/videos/{video_id}/request", "/v1/videos/{video_id}/uploads/"),
     "for other servers' clients": ("/v1/openrouter/", "/v1/model_info", "/v1/videos/characters", "/v1/images/{"),
 }
 ONLY_GRPC = {

@@ -1,0 +1,190 @@
+"""Describe a job as the request that makes its video again, and find the files that came with it."""
+
+import math
+from bisect import bisect_left
+from collections.abc import Iterator, Mapping
+from typing import Annotated, Any, Literal, cast
+
+from pydantic import Field
+from typing_extensions import TypedDict
+
+from aiprod_components.errors import ConflictError, InvalidRequestError, ModerationError, NotFoundError, shown
+from aiprod_components.families.base import Family, listing_loras_once
+from aiprod_components.pipelines import with_defaults
+from aiprod_components.pipelines.derived import extend_request
+from aiprod_components.pipelines.first_frame import plan_video
+from aiprod_components.pipelines.storage import MEDIA, dump_request, load_request
+from aiprod_components.pipelines.video_request import VideoRequest
+from aiprod_components.plan import describe
+from deployments.config.settings import ApiArgs
+from deployments.jobs.records import COMPLETED, Job
+from deployments.service.content import Content
+from deployments.service.job_plans import moderated
+from deployments.service.reading.job_options import inherited_options
+from deployments.service.reading.request_reader import RENAMED, RequestReader
+from deployments.storage.artifacts import ArtifactStore, upload_key
+
+# Always named: left out, they would be drawn at random or follow from the media.
+EXPLICIT = ("prompt", "seed", "num_frames", "frame_rate", "width", "height")
+STRENGTHS = {"image": "image_strength", "reference_video": "reference_strength"}
+
+Fields = dict[str, Any]
+
+
+class StoredStep(TypedDict):
+    """A step of a job's plan."""
+
+    name: str
+    stage: str
+    inputs: list[str]
+    cost: float
+
+
+class StoredRequest(TypedDict):
+    """The request that makes a video again, with its seed."""
+
+    id: str
+    object: Literal["video.request"]
+    path: Annotated[str, Field(description="Where to POST it: `/v1/videos`, or the route of extensions or remixes.")]
+    fields: Annotated[Fields, Field(description="Its body, without the settings that are the model's defaults.")]
+    files: Annotated[
+        dict[str, str],
+        Field(description="The files to send with it as a form: `image`, `video` or `audio`, by their names."),
+    ]
+    steps: Annotated[list[StoredStep] | None, Field(description="Its plan; null if the model now refuses it.")]
+    max_extension_seconds: Annotated[float, Field(description="How much an extension can add; 0 if there can be none.")]
+
+
+KINDS = {"picture": "image", "footage": "video", "sound": "audio"}
+
+
+@listing_loras_once()
+def describe_stored(job: Job, reader: RequestReader, args: ApiArgs) -> StoredRequest:
+    """Describe a job's request without reading its files. Raises NotFoundError if its model is gone."""
+    reader.check_fault(job.family)
+    if job.family not in reader.families:
+        raise NotFoundError(f"model {job.family} of video {job.id} is not served any more", field="model")
+    family = reader.families[job.family]
+    # The record has the shape of each file, which is all that planning reads. So a digest stands in for the content.
+    request = load_request(job.record, media=str.encode, family=family)
+    path, fields, files = _repeat(job, request, family)
+    can_be_extended = job.status == COMPLETED and not job.is_draft
+    return {
+        "id": job.id,
+        "object": "video.request",
+        "path": path,
+        "fields": fields,
+        "files": files,
+        "steps": _plan_steps(request, family, reader, args),
+        "max_extension_seconds": _max_extension(request, family, reader.families) if can_be_extended else 0.0,
+    }
+
+
+def find_upload(job: Job, name: str, store: ArtifactStore) -> Content:
+    """Find a file of a job's request by its name there. Raises NotFoundError or ConflictError."""
+    if job.error is not None and job.error["code"] == ModerationError.code:
+        raise ConflictError(f"moderation has refused video {job.id}, so its files are not shown; send them again", field="video_id")
+    uploads = {place: digest for place, _, digest in _uploads(job.record)}
+    if name not in uploads:
+        there = f"its files are {', '.join(uploads)}" if uploads else "it has none"
+        raise NotFoundError(f"the request of video {job.id} has no file {shown(name)}; {there}", field="name")
+    key = upload_key(job.id, uploads[name])
+    if (stat := store.stat(key)) is None:
+        raise NotFoundError(f"the file {name} of video {job.id} does not exist any more", field="name")
+    return Content(name, key, "application/octet-stream", stat.size, stat.etag, store)
+
+
+def _repeat(job: Job, request: VideoRequest, family: Family) -> tuple[str, Fields, dict[str, str]]:
+    """Return the path, the fields and the files of the request. No plain one has the chunks of an extension."""
+    if not job.record.get("extends"):
+        files = {place: KINDS[kind] for place, kind, _ in _uploads(job.record)}
+        fields = _client_fields(_without_defaults(request, family))
+        return "/v1/videos", {"model": f"{job.family}/{job.pipeline}", **fields, **inherited_options(job)}, files
+    if job.extended_from is None:
+        return f"/v1/videos/{job.id}/remix", {"prompt": request.prompt}, {}
+    seconds = (request.num_frames - job.record["extends"][-1]) / request.frame_rate
+    return "/v1/videos/extensions", {"video": {"id": job.extended_from}, "prompt": request.prompts[-1], "seconds": seconds}, {}
+
+
+def _without_defaults(request: VideoRequest, family: Family) -> Fields:
+    """Return the record without the fields that make no difference. Some defaults are refused beside other fields."""
+
+    def complete(given: Fields) -> VideoRequest | None:
+        try:
+            return with_defaults(request.pipeline, given, family=family).drop_unused_defaults(given)
+        except InvalidRequestError:
+            return None
+
+    needed = {name: value for name, value in request if value is not None and name != "pipeline"}
+    whole = complete(needed)
+    for name in [name for name in needed if name not in EXPLICIT]:
+        others = {other: value for other, value in needed.items() if other != name}
+        if whole is not None and complete(others) == whole:
+            needed = others
+    record, _ = dump_request(request)
+    return {name: value for name, value in record.items() if name in needed}
+
+
+def _client_fields(record: Fields) -> Fields:
+    """Give a record's fields the names of a body. Lists name their files, and other files go by their fields' names."""
+    fields: Fields = {}
+    for name, value in record.items():
+        if name in ("width", "height"):
+            fields["size"] = f"{record['width']}x{record['height']}"
+        elif not any(_uploads({name: value})):
+            fields[RENAMED.get(name, name)] = _without_empty_lists(value)
+        elif isinstance(value, list):
+            rows = enumerate(cast("list[Fields]", value))
+            fields[name] = [{"file": f"{name}_{index}", **_settings_of(row)} for index, row in rows]
+        elif name in STRENGTHS and value["strength"] != 1:
+            fields[STRENGTHS[name]] = value["strength"]
+    return fields
+
+
+def _without_empty_lists(value: Any) -> Any:
+    return {name: inner for name, inner in cast(Fields, value).items() if inner != []} if isinstance(value, dict) else value
+
+
+def _settings_of(row: Fields) -> Fields:
+    return {name: value for name, value in row.items() if name not in (*MEDIA, "known")}
+
+
+def _uploads(record: Fields) -> Iterator[tuple[str, str, str]]:
+    """Yield the name in a body, the kind and the digest of each file."""
+    for name, value in record.items():
+        places: Fields = {RENAMED.get(name, name): value}
+        if isinstance(value, list):
+            places = {f"{name}_{index}": row for index, row in enumerate(cast("list[Any]", value))}
+        for place, medium in places.items():
+            for kind in MEDIA:
+                if isinstance(medium, dict) and kind in medium:
+                    stored = cast(Fields, medium)[kind]  # inside a part with its settings, or by itself
+                    yield place, kind, stored if isinstance(stored, str) else stored[kind]
+
+
+def _plan_steps(request: VideoRequest, family: Family, reader: RequestReader, args: ApiArgs) -> list[StoredStep] | None:
+    try:
+        plan = moderated(plan_video(request, family=family, families=reader.families), request, args=args)
+    except InvalidRequestError:  # as when its LoRA was deleted; the settings are still of use
+        return None
+    steps = describe(plan)["steps"]
+    return [StoredStep(name=step["name"], stage=step["stage"], inputs=step["inputs"], cost=step["cost"]) for step in steps]
+
+
+def _max_extension(request: VideoRequest, family: Family, families: Mapping[str, Family]) -> float:
+    """Return the most seconds for which an extension is planned. Its reference, audio or flow may end first."""
+
+    def is_refused(num_frames: int) -> bool:
+        try:
+            longer = extend_request(request, prompt=request.prompt, num_frames=num_frames, family=family)
+            plan_video(longer, family=family, families=families)
+        except InvalidRequestError:
+            return True
+        return False
+
+    step = family.grid.time
+    lengths = range(step, family.limits.max_frames - request.num_frames + 1, step)
+    if not lengths or is_refused(lengths[0]):
+        return 0.0
+    possible = bisect_left(lengths, True, key=is_refused) if is_refused(lengths[-1]) else len(lengths)
+    return math.floor(100 * lengths[possible - 1] / request.frame_rate) / 100
