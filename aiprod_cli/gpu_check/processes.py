@@ -31,6 +31,7 @@ class Child:
     def __init__(self, maker: str, *arguments: Any, log: Path | None = None) -> None:
         self._line, theirs = PROCESSES.Pipe()
         self._process, self._log = PROCESSES.Process(target=_answer, args=(theirs, log, maker, arguments)), log
+        os.environ["PYTHONSAFEPATH"] = "1"  # multiprocessing starts `python -c`, which would import from the current folder
         self._process.start()
         theirs.close()
         self._asked = 1  # it says when it is made

@@ -3,6 +3,7 @@
 These commands open the database itself, so they need no server and no key.
 """
 
+import sys
 from collections.abc import Sequence
 from dataclasses import asdict, replace
 from enum import StrEnum
@@ -12,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from aiprod_cli.durations import read_expires_in
-from aiprod_cli.exits import AsJson, err, print_json, print_result, warn
+from aiprod_cli.exits import FAILED, AsJson, err, print_json, print_result, warn
 from aiprod_cli.groups import group
 from aiprod_cli.serving.local_server import CONFIG
 from aiprod_cli.terminal import moment, print_rows
@@ -100,6 +101,23 @@ def revoke_key(
         raise InvalidRequestError(f"{fault}; `aiprod keys list` shows the keys", field="key")
     print_result(f"{key} is revoked", {"id": key, "revoked": True}, as_json=as_json)
     err.say(f"its jobs and batches go on; this ends them: aiprod operator cancel --key {key}")
+
+
+@keys.command("clear")
+def clear_keys(
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask. Needed in a script.")] = False,
+    config: Config = CONFIG,
+    as_json: AsJson = False,
+) -> None:
+    """Delete all API keys, so that the server can start without authentication."""
+    if not (yes or sys.stdin.isatty()):
+        raise InvalidRequestError("this ends the keys and links of all tenants, and cannot be undone; add --yes", field="yes")
+    if not (yes or typer.confirm("Delete the API keys of all tenants? This cannot be undone.", err=True)):
+        raise typer.Exit(FAILED)
+    storage = find_storage(config)
+    count = 0 if storage is None else storage.keys.clear()
+    print_result(f"keys deleted: {count}", {"deleted": count}, as_json=as_json)
+    err.say("a running server still asks for keys; restart it without --keys and `keys: true`")
 
 
 @keys.command("webhook-secret")

@@ -128,7 +128,7 @@ class Ingress(Stoppable):
         return health_of(self._report.states(known), weakened=known.survey.weakened)
 
     async def _health(self) -> dict[str, Any]:
-        return self._health_of(await self._head.get())
+        return self._health_of(await self._head.get()) | await self._report.check_database()
 
     async def _readiness(self) -> dict[str, Any]:
         known = await self._head.get()
@@ -138,7 +138,8 @@ class Ingress(Stoppable):
             "this cluster is drained, and leaves all jobs to another; `aiprod drain --undo` reverses that": known.is_draining,
         }
         warning = "; ".join(text for text, holds in warnings.items() if holds)
-        return {**self._health_of(known), "unplaced": dict(known.survey.unplaced), **({"warning": warning} if warning else {})}
+        health = self._health_of(known) | await self._report.check_database()
+        return {**health, "unplaced": dict(known.survey.unplaced), **({"warning": warning} if warning else {})}
 
 
 def _most_streams() -> int:

@@ -18,14 +18,13 @@ from sqlalchemy import ColumnElement, Connection, and_, bindparam, delete, func,
 from aiprod_components.errors import ConflictError, IdempotencyError, InvalidRequestError, NotFoundError, QueueFullError, shown
 from deployments.jobs.clock import Clock
 from deployments.jobs.database import Database
-from deployments.jobs.files import INPUT, FileStore, find_file
+from deployments.jobs.files import INPUT, MONTH, FileStore, find_file
 from deployments.jobs.pages import read_page
 from deployments.jobs.records import CANCELLED, COMPLETED, FINAL, IN_PROGRESS, QUEUED, Job
 from deployments.jobs.tables import batch_lines, batches, is_unended, jobs
 from deployments.jobs.tenants import lock_tenant
 
 EXPIRED = "expired"
-MONTH = 30 * 86_400  # seconds that ended batches are kept, and files at most
 AT_ONCE = 500  # lines that are read or deleted in one transaction
 # The `place` of a deferred line. An older release takes it neither for open nor for ended, and leaves it alone.
 DEFERRED = 0
@@ -425,10 +424,10 @@ class BatchStore:
             return connection.execute(ended.values(**files, ended_at=Clock(), failed=batch.total - batch.completed)).rowcount == 1
 
     def purge(self) -> None:
-        """Delete the lines of ended batches, whose results are in their files, and batches that ended a MONTH ago."""
+        """Delete the lines of ended batches, whose results are in their files, and after a MONTH those batches whose files expire."""
         has_lines = select(batch_lines.c.number).where(batch_lines.c.batch == batches.c.id).exists()
         with self._database.write() as connection:
-            connection.execute(delete(batches).where(batches.c.ended_at < Clock() - MONTH, ~has_lines))
+            connection.execute(delete(batches).where(batches.c.ended_at < Clock() - MONTH, batches.c.kept_seconds <= MONTH, ~has_lines))
             ids = connection.scalars(select(batches.c.id).where(~is_unended, has_lines)).all()
         for ended in ids:
             self.delete_lines(ended)

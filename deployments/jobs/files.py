@@ -17,6 +17,8 @@ from deployments.jobs.tenants import lock_tenant
 
 INPUT, OUTPUT = "batch", "batch_output"  # purposes; any other is that of a medium
 MOST_FILES = 10_000  # of a tenant
+MONTH = 30 * 86_400  # the most seconds that a client may name, and for which a batch with expiring results is kept
+FOREVER = 50 * 365 * 86_400  # seconds; every file has a time in the tables, and a batch's must fit 32 bits
 
 _is_read = select(batches.c.id).where(is_unended, batches.c.input_file == files.c.id).exists()
 
@@ -40,6 +42,10 @@ class File(NewFile):
     created_at: float
     expires_at: float
 
+    @property
+    def expires(self) -> bool:
+        return round(self.expires_at - self.created_at) != FOREVER
+
 
 FILE = [files.c[field.name] for field in fields(File)]
 
@@ -51,7 +57,8 @@ def new_file_id() -> str:
 class FileStore:
     """The files of all tenants. One that has expired, or is another tenant's, is not found: methods raise NotFoundError."""
 
-    def __init__(self, database: Database, *, max_bytes: int) -> None:
+    def __init__(self, database: Database, *, max_bytes: int, has_retention: bool = False) -> None:
+        self.default_seconds = MONTH if has_retention else FOREVER  # for a file whose client names no time
         self._database, self._max_bytes = database, max_bytes
 
     def create(self, file: NewFile, kept_seconds: int) -> File:

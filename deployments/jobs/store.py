@@ -64,7 +64,7 @@ class JobStore:
     """The jobs of all tenants, for any number of threads and processes.
 
     Methods that take a claim return the changed job. They change nothing, and return None or False, if the claim has been lost.
-    Failed and cancelled jobs expire after `retention_hours` as videos do, since they have uploads; after a week at the latest.
+    With `retention_hours`, failed and cancelled jobs expire as videos do, since they have uploads; after a week at the latest.
     """
 
     def __init__(self, database: Database, limits: QueueArgs, *, retention_hours: float | None = None) -> None:
@@ -73,7 +73,7 @@ class JobStore:
         self._room = QueueRoom(limits.max_queued_of_all)
         self._to_dispatchers = Announcer(database, notifications.QUEUED)
         self._to_watchers = Announcer(database, notifications.CHANGED)
-        self._kept_seconds = KEPT_SECONDS if retention_hours is None else min(retention_hours * 3600, KEPT_SECONDS)
+        self._kept_seconds = None if retention_hours is None else min(retention_hours * 3600, KEPT_SECONDS)
 
     def create(self, job: NewJob) -> tuple[Job, bool]:
         """Create a job. Return it, and whether its idempotency key had created it before.
@@ -387,7 +387,7 @@ def _retry(
     *,
     max_attempts: int,
     delay: float,
-    kept_seconds: float,
+    kept_seconds: float | None,
     **parameters: Any,
 ) -> list[Job]:
     """Requeue jobs after an attempt that counts, or fail those for which it was the last of `max_attempts`."""

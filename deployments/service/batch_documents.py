@@ -7,7 +7,8 @@ from pydantic import AfterValidator, BaseModel, Field, WithJsonSchema
 from typing_extensions import TypedDict
 
 from deployments.jobs import batches, files
-from deployments.jobs.batches import EXPIRED, MONTH
+from deployments.jobs.batches import EXPIRED
+from deployments.jobs.files import MONTH
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, IN_PROGRESS, Holds
 from deployments.service.answers import whole_seconds
 
@@ -26,12 +27,15 @@ class ExpiresAfter(BaseModel, extra="forbid", frozen=True):
     seconds: int = Field(default=MONTH, ge=3600, le=MONTH)
 
 
+Lifetime = Annotated[ExpiresAfter | None, Field(description="By default until it is deleted; 30 days where videos expire.")]
+
+
 class FileForm(BaseModel, extra="forbid"):
     """A file of requests for a batch, or a medium for requests."""
 
     file: Annotated[Any, WithJsonSchema({"type": "string", "format": "binary"})] = Field(description="JSON lines, or a medium.")
     purpose: Literal["batch", "vision", "user_data"] = Field(description='Requests name a medium as `{"file_id": ID}`.')
-    expires_after: ExpiresAfter = ExpiresAfter()
+    expires_after: Lifetime = None
 
 
 def _check_window(text: str) -> str:
@@ -52,7 +56,7 @@ class BatchFields(BaseModel, extra="forbid"):
         default="24h", description=f"`1h` to `{MOST_HOURS}h`. Lines that are not finished by then expire."
     )
     metadata: Labels | None = Field(default=None, description="Up to 16 texts of your own.")
-    output_expires_after: ExpiresAfter = ExpiresAfter()
+    output_expires_after: Lifetime = None
 
 
 class File(TypedDict):
@@ -62,7 +66,7 @@ class File(TypedDict):
     object: Literal["file"]
     bytes: int
     created_at: int
-    expires_at: int
+    expires_at: int | None
     filename: str
     purpose: Purpose
     status: Literal["processed"]
@@ -134,7 +138,7 @@ def file_object(file: files.File) -> File:
         "object": "file",
         "bytes": file.bytes,
         "created_at": int(file.created_at),
-        "expires_at": int(file.expires_at),
+        "expires_at": int(file.expires_at) if file.expires else None,
         "filename": file.filename,
         "purpose": cast(Purpose, file.purpose),
         "status": "processed",

@@ -16,7 +16,17 @@ from deployments.jobs.batches import NewBatch
 from deployments.jobs.files import INPUT, MOST_FILES, OUTPUT, NewFile, new_file_id
 from deployments.jobs.threads import in_database_thread
 from deployments.service.auth import Caller
-from deployments.service.batch_documents import Batch, BatchFields, BatchResults, DeletedFile, File, FileForm, batch_object, file_object
+from deployments.service.batch_documents import (
+    Batch,
+    BatchFields,
+    BatchResults,
+    DeletedFile,
+    ExpiresAfter,
+    File,
+    FileForm,
+    batch_object,
+    file_object,
+)
 from deployments.service.batch_input import MOST_LINES, copy_lines
 from deployments.service.content import Content
 from deployments.service.idempotency import check_key
@@ -76,10 +86,13 @@ class BatchService:
             stored.seek(0)
             self._storage.artifacts.put(batch_file_key(file.id), stored)
         try:
-            return file_object(self._storage.files.create(file, form.expires_after.seconds))
+            return file_object(self._storage.files.create(file, self._seconds_of(form.expires_after)))
         except (QuotaError, StorageFullError):  # another upload has taken the room
             self._storage.artifacts.delete(batch_file_key(file.id))
             raise
+
+    def _seconds_of(self, lifetime: ExpiresAfter | None) -> int:
+        return self._storage.files.default_seconds if lifetime is None else lifetime.seconds
 
     async def get_file(self, file_id: str, *, caller: Caller) -> File:
         return file_object(await in_database_thread(self._storage.files.get, caller.tenant, file_id))
@@ -112,7 +125,7 @@ class BatchService:
         asked = _validate(BatchFields, {name: value for name, value in fields.items() if value is not None})
         if idempotency_key is not None:
             check_key(idempotency_key)
-        hours, kept = int(asked.completion_window.removesuffix("h")), asked.output_expires_after.seconds
+        hours, kept = int(asked.completion_window.removesuffix("h")), self._seconds_of(asked.output_expires_after)
         new = NewBatch(caller.tenant, asked.input_file_id, hours, asked.metadata, kept, idempotency_key, asked.endpoint)
         batch = await in_database_thread(self._create_if_space, new, caller.key_id)
         await self._wake()

@@ -11,6 +11,7 @@ from pathlib import Path
 from sqlalchemy import URL, Connection, func, select, text
 from sqlalchemy.exc import DBAPIError
 
+from aiprod_components.private_files import make_private_folder
 from deployments.config.settings import ApiArgs
 from deployments.jobs.database_url import parse_url, show_url
 from deployments.jobs.postgresql_engine import make_postgresql_engine
@@ -36,7 +37,7 @@ def claim_storage(args: ApiArgs, *, url: str) -> Iterator[None]:
 @contextmanager
 def _claim_sqlite(file: Path, *, url: str) -> Iterator[None]:
     with data_errors(file.parent):
-        file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_private_folder(file.parent)
     with claim_file(file.with_name(f"{file.name}-{OWNER}"), url=url, what=f"the job database {file}", way_out=WAY_OUT):
         yield
 

@@ -7,6 +7,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from aiprod_components.errors import ConfigError
+from aiprod_components.private_files import make_private_folder
 
 OWNER = "server"  # the file that the server holds locked, with its URL
 
@@ -25,7 +26,7 @@ def data_errors(folder: Path) -> Iterator[None]:
 def claim_folder(folder: Path, *, url: str) -> Iterator[None]:
     """Make the folder and hold it for the server at `url`. Raises ConfigError if another server has it."""
     with data_errors(folder):
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_private_folder(folder)
     way_out = "give this one a folder and a port of its own: --data FOLDER --port PORT"
     with claim_file(folder / OWNER, url=url, what=f"the data folder {folder}", way_out=way_out):
         yield

@@ -107,7 +107,7 @@ def find_or_create_storage(args: ApiArgs) -> Storage:
 
 
 def _assemble(args: ApiArgs, database: Database, pepper: bytes) -> Storage:
-    files = FileStore(database, max_bytes=args.queue.max_file_bytes)
+    files = FileStore(database, max_bytes=args.queue.max_file_bytes, has_retention=args.retention_hours is not None)
     return Storage(
         database=database,
         jobs=JobStore(database, args.queue, retention_hours=args.retention_hours),

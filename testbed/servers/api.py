@@ -140,7 +140,7 @@ def make_api(
         return {"miniature": "RUNNING", "api": "RUNNING"}
 
     async def readiness() -> dict[str, Any]:
-        return {**health_of(await applications()), "unplaced": {}}
+        return {**health_of(await applications()), "unplaced": {}} | await report.check_database()
 
     loaded = LoadedFamilies(reader.families, reader.faults, default=args.families[0].name)
     asked: Any = cluster or IdleCluster(reader)

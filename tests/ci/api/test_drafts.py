@@ -124,7 +124,9 @@ def test_a_damaged_state_is_made_again_with_a_warning(server):
     assert finished["frames_sha256"] == server.make(BODY)["frames_sha256"]
 
 
-def test_a_draft_is_kept_for_a_week_and_its_video_for_a_day(server):
+def test_a_draft_is_kept_for_a_week_where_its_video_is_kept_for_a_day(replicas, tmp_path):
+    add_empty_database(tmp_path)
+    server = OneProcess(tmp_path, replicas, retention_hours=24)
     draft = server.make(DRAFT)
     videos = draft, server.finish(draft)
     assert [round((video["expires_at"] - video["completed_at"]) / 3600) for video in videos] == [168, 24]

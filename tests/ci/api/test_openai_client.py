@@ -59,7 +59,7 @@ def test_create_and_poll_with_a_file_and_extra_fields(client: OpenAI) -> None:
     client.videos.delete(video.id)
     done = client.videos.create_and_poll(prompt="a red ball", input_reference=file, **ASKED, extra_body=extra)
     assert (done.status, done.progress, done.error, done.to_dict()["seed"]) == ("completed", 100, None, 11)
-    assert done.completed_at is not None and done.expires_at is not None and done.created_at <= done.completed_at < done.expires_at
+    assert done.completed_at is not None and done.created_at <= done.completed_at and done.expires_at is None
     stages = {line["stage"] for line in done.to_dict()["stages"]}  # type: ignore[union-attr]
     assert stages == {"text_encoder", "vae_encoder", "denoiser", "upsampler", "refiner", "audio_decoder", "vae_decoder"}
 

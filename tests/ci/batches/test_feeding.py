@@ -12,7 +12,8 @@ from aiprod_components.errors import DatabaseUnavailableError, UnavailableError
 from deployments.batches import feeder, turns
 from deployments.dispatcher import known_stages
 from deployments.jobs import tables
-from deployments.jobs.batches import MONTH, BatchStore
+from deployments.jobs.batches import BatchStore
+from deployments.jobs.files import MONTH
 from deployments.jobs.tenants import Tenant
 from deployments.results.erasing import Eraser
 from deployments.scheduling.standing import JobClass

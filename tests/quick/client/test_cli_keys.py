@@ -61,6 +61,12 @@ def test_keys_are_listed_and_revoked(storage: Storage) -> None:
     assert mentions(refused(run("keys", "revoke", record.id), code=2), f"{record.id} ... `aiprod keys list`")
 
 
+def test_all_keys_are_cleared_only_on_purpose(storage):
+    storage.keys.create("studio", "laptop", ["read"], None)
+    assert mentions(refused(run("keys", "clear"), code=2), "add --yes") and storage.keys.has_any()
+    assert run("keys", "clear", "--yes").stdout == "keys deleted: 1\n" and not storage.keys.has_any()
+
+
 def test_a_key_s_id_may_be_typed_in_part(storage: Storage) -> None:
     _, first = storage.keys.create("studio", "a", ["read"], None)
     time.sleep(0.01)  # the database's clock counts milliseconds

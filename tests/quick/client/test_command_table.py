@@ -47,6 +47,7 @@ RESULTS = {
     "keys create ann": (A_KEY, r"\Aap_\S+\n\Z"),
     "keys list": (A_KEY, "ann"),
     "keys revoke last": (A_KEY, "revoked"),
+    "keys clear --yes": (A_KEY, "deleted"),
     "keys webhook-secret ann": (A_KEY, r"\A\S+\n\Z"),
     "tenants set ann --weight 2": (A_KEY, r"\A\Z"),
     "tenants list": (A_KEY, "ann"),

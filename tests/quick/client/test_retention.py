@@ -4,6 +4,7 @@ import pytest
 
 from aiprod_cli.serving.local_server import CONFIG
 from deployments.config.settings import ApiArgs
+from testbed.servers.api import make_api
 from tests.support.commands import run
 
 
@@ -33,3 +34,12 @@ def test_no_way_to_start_the_server_sets_a_retention(options, tmp_path, monkeypa
     monkeypatch.setattr("deployments.storage.claims.claim_storage", start_nothing)
     run("serve", *options, "--data", str(tmp_path), server="")
     assert [args.retention_hours for args in served] == [None]
+
+
+@pytest.mark.parametrize("hours", [None, 2])
+def test_files_and_cancelled_jobs_expire_only_where_videos_do(hours, tmp_path):
+    client = make_api(tmp_path, retention_hours=hours).client()
+    file = client.post("/v1/files", files={"file": b"a medium"}, data={"purpose": "user_data"}).raise_for_status().json()
+    video = client.post("/v1/videos", json={"prompt": "a red ball"}).json()
+    cancelled = client.post(f"/v1/videos/{video['id']}/cancel").json()
+    assert [each["expires_at"] is None for each in (file, cancelled)] == [hours is None] * 2

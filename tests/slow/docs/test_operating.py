@@ -44,6 +44,9 @@ def test_grpcurl(user):
 
 
 @runs("operations: keys create", "hosts", "operator", "usage", "telemetry")
-def test_a_tenant_is_added_and_the_server_operated(user):
-    _, drained, *_ = user.type_all()
+def test_a_tenant_is_added_and_the_server_operated(reader):
+    """Its first key turns authentication on, so this server is not shared."""
+    reader.serve("aiprod serve")
+    reader.variables["AIPROD_API_KEY"] = reader.run("aiprod keys create me --scope write --scope operator --scope metrics").strip()
+    _, drained, *_ = reader.type_all()
     assert drained.endswith("the cluster holds no job\n")

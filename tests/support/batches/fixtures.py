@@ -119,6 +119,7 @@ def make_world(tmp_path, monkeypatch, database):
     worlds = []
 
     def make(**settings):
+        settings.setdefault("retention_hours", 24)
         worlds.append(World(make_api(tmp_path / "data", database=database, rate="100000/second", **settings), monkeypatch))
         return worlds[-1]
 

@@ -83,6 +83,6 @@ class Jobs:
 @pytest.fixture
 def jobs(database, tmp_path):
     url = database.engine.url.render_as_string(hide_password=False)
-    jobs = Jobs(ApiArgs(families=[{"name": "miniature"}], data=str(tmp_path), database=url))
+    jobs = Jobs(ApiArgs(families=[{"name": "miniature"}], data=str(tmp_path), database=url, retention_hours=24))
     yield jobs
     jobs.storage.database.close()

@@ -84,7 +84,7 @@ class TracedServer:
         self.cluster = ServeStandIn()
         self.disk = DiskStandIn(patch)
         add_empty_database(folder)
-        settings = {"families": [args_of(self.family)], "keys": True, "rate": "100000/second", **settings}
+        settings = {"families": [args_of(self.family)], "keys": True, "retention_hours": 24, "rate": "100000/second", **settings}
         self.api = self.cluster.make_api(folder, RequestReader({self.family.name: self.family}), **settings)
         self.storage = self.api.storage
         self.keys = {tenant: self.api.key(tenant) for tenant in TENANTS}

@@ -45,7 +45,7 @@ def database(request, tmp_path):
 
 @pytest.fixture
 def store(database):
-    return JobStore(database, QueueArgs())
+    return JobStore(database, QueueArgs(), retention_hours=168)
 
 
 def empty(database):
