@@ -275,14 +275,18 @@ class Calls(OperatorCalls, BatchCalls):
         """Download the file of a complete video. A download that breaks is continued.
 
         Args:
-          video: The video, or its id.
+          video: The video, or its id. With a target, the video's `warnings` are logged.
           target: A path, which gets its file once the download is complete, or an open binary file. By default the bytes are returned.
           variant: `video`, `thumbnail`, `spritesheet` or `preview`.
 
         Returns:
           Size and media type, and the bytes in `data` if there is no target.
         """
-        return await downloads.download(self._connection, routes.content(video, variant=variant), target)
+        content = await downloads.download(self._connection, routes.content(video, variant=variant), target)
+        if isinstance(video, VideoJob) and target is not None:
+            for warning in video.warnings:
+                log.warning("%s: %s", video.id, warning)
+        return content
 
     async def links(self, video: str | VideoJob, *, expires_in: int = 3600) -> VideoLinks:
         """Get signed links, with which a browser plays or follows a video without an API key.

@@ -3,6 +3,7 @@
 The client is installed without `aiprod_components`, so this repeats the least of its `user_files`. One test covers both.
 """
 
+import errno
 import os
 import secrets
 import shutil
@@ -15,8 +16,9 @@ from typing import BinaryIO
 @contextmanager
 def writing(path: Path) -> Iterator[BinaryIO]:
     """Open a file that takes the path's place when the block has ended. Pipes and devices get the bytes at once."""
-    if str(path).startswith(("/dev/std", "/dev/fd/")) or (path.exists() and not path.is_file()):
-        with path.open("ab") as stream:
+    is_replaceable = not path.exists() or (path.is_file() and os.access(path, os.W_OK))
+    if not is_replaceable or str(path).startswith(("/dev/std", "/dev/fd/")):
+        with path.open("ab") as stream:  # which raises the usual error for a folder or a read-only file
             yield stream
         return
     target = Path(os.path.realpath(path))  # a link stays
@@ -28,7 +30,12 @@ def writing(path: Path) -> Iterator[BinaryIO]:
             yield file
             file.flush()
             os.fsync(file.fileno())
-        partial.replace(target)
+        try:
+            partial.replace(target)
+        except OSError as error:
+            if error.errno != errno.EBUSY:  # a single file that is mounted into a container
+                raise
+            shutil.copyfile(partial, target)
     finally:
         partial.unlink(missing_ok=True)
     with suppress(OSError):  # Windows and some network file systems cannot sync a folder

@@ -19,6 +19,7 @@ from pathlib import Path
 
 from aiprod_cli.videos.batch_files import WrittenFiles, add_to_journal, read_journal
 from aiprod_cli.videos.batch_requests import INLINE_DIGEST_LENGTH, Row
+from aiprod_cli.videos.outputs import ENDINGS, FORMATS
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.user_files import write_file
 
@@ -121,7 +122,7 @@ class BatchFolder:
 def _likely_ending(row: Row) -> str:
     """Return how a row's file will end, unless the model has other defaults."""
     output_format = row.body.get("output_format") or ("png" if row.body.get("num_frames") == 1 else "mp4")
-    return f".{output_format}".replace(".jpeg", ".jpg")
+    return next((ending for ending in ENDINGS.values() if FORMATS[ending] == output_format), ".mp4")
 
 
 def _with_known_digest(row: Row, inline: set[str]) -> Row:

@@ -55,6 +55,8 @@ def test_a_command_that_does_not_wait_shows_what_is_known(typed):
 def test_saving_a_video_logs_its_warnings_and_a_notebook_shows_them(typed, server, caplog):
     with Client(server.url) as client:
         video = client.generate("a red ball", VideoSettings())
+        client.download(client.retrieve(video.id), "again.mp4")
+    assert caplog.messages.count(f"{video.id}: {LATE}") == 1
     video.save("ball.mp4")
     assert f"ball.mp4: {LATE}" in caplog.messages and LATE in video._repr_html_()
 
