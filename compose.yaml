@@ -56,6 +56,7 @@ services:
 
   postgresql:  # jobs, keys and tenants
     image: postgres:17.5-bookworm
+    command: [postgres, -c, log_error_verbosity=terse]  # an error's details quote rows, which have prompts
     environment:
       POSTGRES_USER: aiprod
       POSTGRES_DB: aiprod

@@ -47,6 +47,8 @@ def usage(
             typer.echo(_for_a_terminal(text) if sys.stdout.isatty() else text.encode(), nl=False)
             if len(text.splitlines()) == 1:
                 err.say(NOTHING)
+            for warning in client.usage(where, group_by=("model",))["warnings"]:  # CSV has no place for them
+                warn(warning)
             return
         report = client.usage(where, group_by=group_by or ())
     if as_json:

@@ -124,7 +124,14 @@ class Database:
 
     def check_identity(self) -> None:
         """Raise DatabaseReplacedError if this is not the database that the server has started with. Call it before accepting work."""
-        if self.identity is not None and self.read_identity() != self.identity:
+        if self.identity is None:
+            return
+        try:
+            found = self.read_identity()
+        except DBAPIError as error:  # as when SQLite's file was overwritten
+            self._log_trouble("the job database is damaged", first_line(error))
+            raise DatabaseReplacedError(REPLACED) from error
+        if found != self.identity:
             raise DatabaseReplacedError(REPLACED)
 
     def close(self) -> None:

@@ -16,7 +16,12 @@ log = logger(__name__)
 KEPT_DAYS = 7
 UNFINISHED = ".part"
 WAIT_SECONDS = 5.0
-WITH_PROMPTS = {"jobs": "id", "kept_steps": "location", "outbox": "id"}  # tables of a job's texts, and their keys
+DELETIONS = (
+    # Not every job that the database lacks: it may have replaced a lost one, of which this copy is all that is left.
+    "DELETE FROM main.jobs WHERE id IN (SELECT id FROM live.deleted_rows)",
+    "DELETE FROM main.kept_steps WHERE location NOT IN (SELECT location FROM live.kept_steps)",  # has enhanced prompts
+    "DELETE FROM main.outbox WHERE id NOT IN (SELECT id FROM live.outbox)",
+)
 
 
 class SqliteBackups:
@@ -66,8 +71,8 @@ class SqliteBackups:
             with closing(connect(backup, seconds=WAIT_SECONDS)) as connection, connection:
                 connection.execute("PRAGMA secure_delete = ON")
                 connection.execute("ATTACH ? AS live", (f"{self._file.as_uri()}?mode=ro",))
-                for table, key in WITH_PROMPTS.items():
-                    connection.execute(f"DELETE FROM main.{table} WHERE {key} NOT IN (SELECT {key} FROM live.{table})")
+                for deletion in DELETIONS:
+                    connection.execute(deletion)
         except sqlite3.Error as error:
             log.warning("deleted jobs remain in %s until the next sweep: %s", backup, error)
 

@@ -1,13 +1,15 @@
 """Connections to a SQLite file, which the processes of one machine share."""
 
+import fcntl
 import os
 import re
 import sqlite3
 import time
 from collections.abc import Callable
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 from sqlalchemy import URL, Connection, Engine, create_engine, event
 
@@ -18,9 +20,6 @@ from deployments.jobs.database_errors import SQLITE_LOCKS, sqlite_code
 from deployments.jobs.pool import POOL
 from deployments.jobs.sqlite_files import OpenFiles
 from deployments.jobs.sqlite_writers import Turnstile
-from deployments.telemetry.logs import logger
-
-log = logger(__name__)
 
 BUSY_SECONDS = 30.0  # how long a writer waits for another one
 SQLITE_NEEDED = (3, 35)  # has RETURNING
@@ -31,6 +30,7 @@ CACHED_STATEMENTS = 32
 LOG_PAGES = 1000  # after which SQLite reuses its log by default
 LOG_SHARE = 0.05  # of a disk that is too small for those
 MOUNTS = Path("/proc/self/mounts")
+BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 NETWORK = re.compile(r"(nfs|cifs|smb|ceph|lustre|gpfs|beegfs|afs|fuse\.)")  # how the names of such file systems begin
 
 
@@ -48,21 +48,42 @@ def make_sqlite_engine(url: URL, to_json: Callable[[Any], str]) -> Engine:
         raise ConfigError(f"the job database {file} cannot be written: {error.strerror}") from error
     for suffix in ("", "-wal", "-shm", "-turn", "-spare"):  # a backup that was restored has the rights of whoever copied it
         make_private(Path(f"{file.resolve()}{suffix}"))
-    if (kind := file_system(file)) is not None and NETWORK.match(kind):
-        # SQLite cannot tell: its write-ahead log works here, until a process on another machine opens the file.
-        log.warning(
-            "the job database %s is on a network file system (%s): a server on another machine that uses it too would damage it; "
-            "set `data` or AIPROD_DATA to a folder on a local disk, or use PostgreSQL",
-            file,
-            kind,
-        )
     # Without an isolation level the driver starts no transactions by itself; `_begin` does.
     options = {"isolation_level": None, "timeout": BUSY_SECONDS, "cached_statements": CACHED_STATEMENTS}
     engine = create_engine(url, connect_args=options, json_serializer=to_json, hide_parameters=True, **POOL)
     event.listen(engine, "connect", partial(_set_up, _log_pages(file)))
     event.listen(engine, "begin", partial(_begin, Turnstile(file)))
     OpenFiles(file).watch(engine)
+    if (kind := file_system(file)) is not None and NETWORK.match(kind):
+        held = _hold_for_this_machine(file, kind)
+        event.listen(engine, "engine_disposed", lambda engine: held.close())
     return engine
+
+
+def _hold_for_this_machine(file: Path, kind: str) -> IO[bytes]:
+    """Keep other machines from a database on a network file system, until the returned file is closed. Raises ConfigError.
+
+    SQLite cannot tell: its write-ahead log works there, until a process on another machine opens the file and damages it.
+    """
+    machine = BOOT_ID.read_bytes()  # containers have names of their own, but share this
+    way_out = "set `data` or AIPROD_DATA to a folder on a local disk, or use PostgreSQL"
+    with ExitStack() as undo:
+        try:
+            descriptor = os.open(f"{file.resolve()}-machine", os.O_CREAT | os.O_RDWR, 0o600)
+            held = undo.enter_context(os.fdopen(descriptor, "r+b", buffering=0))
+            with suppress(BlockingIOError):  # else nobody has the database open
+                fcntl.flock(held, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                os.pwrite(descriptor, machine, 0)
+                os.fsync(descriptor)
+            fcntl.flock(held, fcntl.LOCK_SH)
+            user = os.pread(descriptor, len(machine), 0)
+        except OSError as error:
+            raise ConfigError(f"the job database {file} cannot be locked on {kind} ({error.strerror}); {way_out}") from error
+        if user != machine:
+            fault = f"the job database {file} is open on another machine, and using it from two over {kind} would damage it"
+            raise ConfigError(f"{fault}; run this on that machine, or {way_out}")
+        undo.pop_all()
+    return held
 
 
 def file_system(path: Path) -> str | None:

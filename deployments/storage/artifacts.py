@@ -148,11 +148,9 @@ class ArtifactStore:
         self._reserve_bytes = reserve_bytes
         self._folder = Path(url.removeprefix("file://")) if url.startswith("file://") else None
         self._linked: ObjectStore | None = None
-        self._is_open_to_others = False
         try:
             if self._folder is not None:
                 make_private_folder(self._folder)
-                self._is_open_to_others = not is_private(self._folder)
                 self._store: ObjectStore = LocalStore(self._folder, automatic_cleanup=True)
             else:
                 self._store = open_bucket(url, patience=patience)
@@ -171,10 +169,11 @@ class ArtifactStore:
                     attributes: Any = None if media_type is None else _headers(key, media_type)
                     obstore.put(self._store, key, data, attributes=attributes, max_concurrency=PARTS_AT_ONCE)
                     return
-                if self._is_open_to_others:
-                    _write_private(self._folder / key, data, mode=0o666 & ~denied_bits(self._folder))
-                else:
+                make_private_folder(self._folder)  # it may have been removed
+                if is_private(self._folder):
                     obstore.put(self._store, key, data)
+                else:
+                    _write_private(self._folder / key, data, mode=0o666 & ~denied_bits(self._folder))
                 if is_lasting:
                     sync(self._folder, key)
         except MissingArtifactError as error:  # a write misses the bucket, not the file
@@ -190,7 +189,7 @@ class ArtifactStore:
 
     def make_private(self) -> None:
         """Take other users' rights from what an earlier release or a copy has put into a folder that they may enter."""
-        if self._folder is not None and self._is_open_to_others:
+        if self._folder is not None and not is_private(self._folder):
             for name, own in OWN_ENTRIES.items():
                 with suppress(OSError):
                     for entry in (self._folder / name).iterdir():
@@ -242,7 +241,7 @@ class ArtifactStore:
     def copy(self, source: str, target: str) -> None:
         """Copy a file. Raises MissingArtifactError."""
         with translate_errors(source):
-            if self._folder is not None and self._is_open_to_others:
+            if self._folder is not None and not is_private(self._folder):
                 make_private(self._folder / source)  # the copy is a link to it
             obstore.copy(self._store, source, target)
             if self._folder is not None:

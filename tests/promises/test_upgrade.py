@@ -102,6 +102,17 @@ def test_the_copy_loses_deleted_jobs_and_goes_after_a_week(site, monkeypatch):
 
 
 @with_the_last
+def test_the_copy_of_a_lost_database_keeps_its_jobs(site):
+    (backup,) = site.start().storage.database.backups.find()
+    jobs = read_ids(backup)
+    site.stop()
+    (site.folder / "jobs.sqlite").unlink()
+    site.run("storage", "adopt")
+    site.start().storage.database.backups.sweep()
+    assert read_ids(backup) == jobs
+
+
+@with_the_last
 def test_an_erasure_leaves_no_copy_and_no_file(site):
     site.start()
     assert site.run("tenants", "erase", "local", "--yes").exit_code == 0

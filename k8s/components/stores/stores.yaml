@@ -122,6 +122,7 @@ spec:
       containers:
         - name: postgresql
           image: postgres:17.5-bookworm
+          args: [-c, log_error_verbosity=terse]  # an error's details quote rows, which have prompts
           imagePullPolicy: IfNotPresent
           env:
             - {name: POSTGRES_USER, value: aiprod}

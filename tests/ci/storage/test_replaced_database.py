@@ -1,5 +1,6 @@
 """A server whose database was removed or replaced accepts no job, and says why."""
 
+import psycopg
 import pytest
 from sqlalchemy import text
 
@@ -36,6 +37,14 @@ def test_a_backup_that_is_moved_over_the_file_is_noticed_and_opens_as_it_was(sit
     backup.replace(site.folder / "jobs.sqlite")
     assert_refuses(site)
     assert [video["id"] for video in site.start().client().get("/v1/videos").json()["data"]] == [older]
+
+
+def test_a_dropped_database_of_postgresql_is_noticed(postgres, tmp_path):
+    site = Site(tmp_path / "data", database=postgres.create_database("dropped"))
+    site.start()
+    with psycopg.connect(host=str(postgres.folder), user="postgres", autocommit=True) as connection:
+        connection.execute("DROP DATABASE dropped WITH (FORCE)")
+    assert_refuses(site)
 
 
 @pytest.mark.parametrize("is_created_anew", [False, True])

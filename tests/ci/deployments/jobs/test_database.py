@@ -27,8 +27,6 @@ from tests.support.deployments.jobs.fixtures import KINDS
 from tests.support.deployments.jobs.revisions import at_revision
 from tests.support.deployments.jobs.samples import LEASE, at_once, claim, create
 from tests.support.deployments.jobs.workers import open_only, working
-from tests.support.deployments.logged import server_messages
-from tests.support.wording import mentions
 
 SECRET = "hunter2"
 
@@ -381,12 +379,16 @@ def test_of_several_hosts_the_one_that_answers_is_used(postgres):
         assert connection.scalar(text("SELECT count(*) FROM several.jobs")) == 0
 
 
-def test_a_file_on_a_network_file_system_is_named(tmp_path, monkeypatch, caplog):
+def test_a_file_on_a_network_file_system_is_open_on_one_machine_at_a_time(tmp_path, monkeypatch):
     (tmp_path / "my home").mkdir()
     home = str(tmp_path / "my home").replace(" ", "\\040")
     (tmp_path / "mounts").write_text(f"/dev/sda / ext4 rw 0 0\nserver:/home {home} nfs4 rw 0 0\n")
     monkeypatch.setattr(sqlite_engine, "MOUNTS", tmp_path / "mounts")
-    for folder in (tmp_path, tmp_path / "my home"):
-        open_database(f"sqlite:///{folder / 'jobs.db'}").close()
-    (warning,) = server_messages(caplog)
-    assert mentions(warning, f"{tmp_path}/my home/jobs.db ... (nfs4)")
+    monkeypatch.setattr(sqlite_engine, "BOOT_ID", tmp_path / "machine")
+    url = f"sqlite:///{tmp_path}/my home/jobs.db"
+    (tmp_path / "machine").write_text("one")
+    with closing(open_database(url)), closing(open_database(url)):
+        (tmp_path / "machine").write_text("two")
+        with pytest.raises(ConfigError, match=r"open on another machine.*nfs4"):
+            open_database(url)
+    open_database(url).close()
