@@ -4,7 +4,8 @@ python -m tests.long_runs.flat_disk --jobs 20000
 python -m tests.long_runs.flat_disk --jobs 500 --retention-seconds 2 --sweep-seconds 1
 
 The server is that of the state machine, on SQLite. It prints the largest sizes during each tenth of the jobs.
-Analytics keep their rows for `analytics.kept_days`, and lists the ids of deleted jobs for a week, so these tables are counted apart.
+Analytics keep their rows for `analytics.kept_days`, lists the ids of deleted jobs for a week, and the clearing its notes for
+an hour, so these tables are counted apart.
 SQLite's files include the spare one, which grows with the database up to 64 MiB.
 Run it on a quiet machine: the disk holds the jobs of one retention, so more speed looks like growth.
 """
@@ -43,7 +44,7 @@ def measure(server):
     sizes = Counter(files=len(files), store_bytes=sum(files.values()))
     sizes["cache_bytes"] = sum(size for key, size in files.items() if key.startswith("steps/"))
     for table, size in server.read(TABLE_BYTES):
-        sizes["history_bytes" if table.startswith(("ended_", "deleted_")) else "database_bytes"] += size
+        sizes["history_bytes" if table.startswith(("ended_", "deleted_", "leftovers")) else "database_bytes"] += size
     sizes["sqlite_file_bytes"] = sum(file.stat().st_size for file in server.api.args.folder.glob("jobs.sqlite*"))
     return sizes
 

@@ -55,10 +55,11 @@ class Liveness(TypedDict):
 class Readiness(TypedDict):
     """Says whether the server can make videos."""
 
-    status: Literal["ready", "starting"]
+    status: Literal["ready", "starting", "failed"]
     applications: Annotated[dict[str, str], Field(description="Ray Serve's status of each.")]
     unplaced: NotRequired[Annotated[dict[str, str], Field(description="Why no node can host a stage.")]]
     warning: NotRequired[str]
+    error: NotRequired[Annotated[str, Field(description="Why it has failed, and accepts no job.")]]
 
 
 ANALYTICS = TypeAdapter(Analytics)
