@@ -8,6 +8,7 @@ from functools import cached_property
 
 from aiprod_components.errors import InvalidRequestError
 
+NTSC = (24, 30, 48, 60, 120)  # the frame rates that also exist at 1000/1001
 Track = tuple[tuple[int, float, float], ...]  # where a thing is: points of frame, x and y in pixels
 
 
@@ -167,6 +168,17 @@ class KeptPrompt(str):
     warning: str = ""
 
 
+class Loss(str):
+    """A warning that part of a request's `field` is not used. It ends with the way out. A new request must allow it, or is refused."""
+
+    field: str
+
+    def __new__(cls, text: str, field: str = "") -> "Loss":
+        loss = super().__new__(cls, text)
+        loss.field = field
+        return loss
+
+
 SOUND_TYPES = {"m4a": "audio/mp4", "wav": "audio/wav"}  # container of a sound file -> media type
 
 
@@ -198,6 +210,6 @@ class Video:
 
 
 def exact_rate(frame_rate: float) -> Fraction:
-    """Return the frame rate as containers store it: 23.976 is 24000/1001."""
-    ntsc = [Fraction(1000 * whole, 1001) for whole in (24, 30, 60, 120)]
-    return next((rate for rate in ntsc if abs(rate - frame_rate) < 1e-3), Fraction(frame_rate).limit_denominator(1001))
+    """Return the frame rate as containers store it: 23.976 is 24000/1001, and so is 23.98, as editors round it."""
+    ntsc = [Fraction(1000 * whole, 1001) for whole in NTSC]
+    return next((rate for rate in ntsc if abs(rate - frame_rate) < 0.005), Fraction(frame_rate).limit_denominator(1001))

@@ -1,6 +1,6 @@
 """The calls that turn latents into frames, sound and files."""
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, ClassVar
 
 from aiprod_components.calls.costs import (
@@ -12,7 +12,8 @@ from aiprod_components.calls.costs import (
     TINY_DECODER_WEIGHT,
     VAE_WEIGHT,
 )
-from aiprod_components.plan import Call, Input, Work
+from aiprod_components.calls.kept import KeptAudio, KeptFrames
+from aiprod_components.plan import OMIT_IF_NONE, Call, Input, Work
 from aiprod_components.values import Footage, LatentGrid, Video, VideoShape
 
 if TYPE_CHECKING:  # so that planning does not load torch
@@ -76,6 +77,7 @@ class DecodeVideo(Call[Video]):
     "mp4", or "png", "webp" or "jpeg" for a single frame. `sound` is as long as the video (None: silent), or the footage whose sound
     it gets, in families without stages for sound.
     `decoded` are the first clips, as far as they have been decoded already; they show `decoded_frames` frames.
+    `kept_frames` and `kept_audio` are copied from an upload over what is decoded.
 
     The rest is for what is noticed in the video: the given `picture` that it should begin with, the `drafts` that were chosen by their
     scores, and the score that would have been `enough`.
@@ -93,6 +95,8 @@ class DecodeVideo(Call[Video]):
     enough: float = 0.0
     decoded: tuple[Input["DecodedClip"], ...] = ()
     decoded_frames: int = 0
+    kept_frames: KeptFrames | None = field(default=None, metadata=OMIT_IF_NONE)
+    kept_audio: KeptAudio | None = field(default=None, metadata=OMIT_IF_NONE)
 
     def work(self, grid: LatentGrid) -> Work:
         clips = len(self.clips) - len(self.decoded)

@@ -20,10 +20,15 @@ SHORT = 2  # letters of a word that may only tell two files apart, as in style_a
 MOST_STEPS = 16  # that are few
 FEW = "|".join(str(steps) for steps in range(1, MOST_STEPS + 1))
 STEPS = re.compile(rf"(?<![a-z\d.])(?P<steps>{FEW})[ _-]?steps?(?![a-z\d])|cfg[_-]step[_-]distill")
+# A number of steps alone may name a dance, as in texas_2_step. These are methods and makers of LoRAs for few steps.
+SPEEDERS = re.compile(
+    r"distil(?!ler)|lightning|lightx2v|seko|turbo|causvid|accvid|fusionx|self.?forcing|fast.?(wan|video|h3)|schnell"
+    r"|(?<![a-z])(hyper|flash|acc|lcm|pcm|tcd|tdm|rcm|dmd)(?![a-z])"
+)
 CHECKPOINT = re.compile(r"(epoch|rank|dim)[ _-]?\d+|[ _-]steps?[ _-]\d+")  # these count the steps of training
 DISTILLED_STEPS = 4  # of lightx2v's `cfg_step_distill`
 # What a name can say of a LoRA that belongs in stage 1 alone: a refiner is distilled already, and sees no reference video.
-FOR_STAGE_1 = {"distilled": re.compile(r"(?<!un)(?<!de)(?<!non.)distil"), "in-context": re.compile(r"(?<![a-z])ic[ _-]?lora")}
+FOR_STAGE_1 = {"distilled": re.compile(r"(?<!un)(?<!de)(?<!non.)distil(?!ler)"), "in-context": re.compile(r"(?<![a-z])ic[ _-]?lora")}
 
 
 @dataclass(frozen=True)
@@ -78,7 +83,8 @@ def _marks(name: str) -> Iterator[_Mark]:
         if mark not in MARKS:
             continue
         later = [each for each in words[place + 1 :] if each.isascii() and not each.isdigit()]
-        stands_out = mark in OTHER and (written[place].isupper() or TECHNICAL.issuperset(later))
+        is_last = place == len(words) - 1 and TECHNICAL.isdisjoint(words)  # of an ordinary name, such as sky_high
+        stands_out = mark in OTHER and (written[place].isupper() or (TECHNICAL.issuperset(later) and not is_last))
         is_clear = not start and (stands_out or later[:1] == ["noise"])
         rest = (each for each in (*words[:place], start, *words[place + 1 :]) if each not in MARKS)
         before = sum(each in MARKS for each in words[:place])
@@ -120,7 +126,16 @@ def names_meant(name: str, *, known: Container[str]) -> list[str]:
 
 
 def steps_in_name(file: Path) -> int | None:
-    """Return in how few steps a LoRA samples, if its name says so, or for `high_noise_model` and its partner that of their folder."""
-    name = f"{file.stem} {file.parent.name if file.stem.endswith('_noise_model') else ''}"
-    found = STEPS.search(CHECKPOINT.sub("", name.lower()))
+    """Return in how few steps a LoRA samples, if its name says so beside a method or a maker of such LoRAs."""
+    return possible_steps(file) if SPEEDERS.search(_full_name(file)) else None
+
+
+def possible_steps(file: Path) -> int | None:
+    """Return a few steps that a LoRA's name has, whatever they mean."""
+    found = STEPS.search(CHECKPOINT.sub("", _full_name(file)))
     return None if found is None else int(found["steps"] or DISTILLED_STEPS)
+
+
+def _full_name(file: Path) -> str:
+    """Return a LoRA's name, and for `high_noise_model` and its partner also that of their folder."""
+    return f"{file.stem} {file.parent.name if file.stem.endswith('_noise_model') else ''}".lower()

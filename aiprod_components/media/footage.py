@@ -77,15 +77,17 @@ def read_footage(
     start: int = 0,
     watch: Callable[[], None] = lambda: None,
     field: str = FIELD,
+    holds_last: bool = False,
 ) -> UInt8[np.ndarray, "1 T H W 3"]:
     """Return frames at `frame_rate`, upright, cropped to the middle and resized: for each time the frame that is nearest to it.
 
-    The first `start` of these frames are left out, and do not count in `num_frames`.
+    The first `start` of these frames are left out, and do not count in `num_frames`. With `holds_last`, the last one repeats after the end.
     Raises InvalidMediaError when the footage is too short or damaged. `watch` is called at every frame; what it raises stops the work.
     """
     shape = probe_footage(footage)
     end = start + num_frames
-    check_length(shape, num_frames=end, frame_rate=frame_rate, field=field)
+    if not holds_last:
+        check_length(shape, num_frames=end, frame_rate=frame_rate, field=field)
     asked = {"num_frames": end, "start": start, "height": height, "width": width}
     period = str(1 / exact_rate(frame_rate))
     task = Task("read_footage", field, footage.data, REMEDY, {**asked, "period": period})

@@ -7,13 +7,12 @@ from fractions import Fraction
 from itertools import pairwise
 from statistics import fmean
 
-from aiprod_components.values import exact_rate
+from aiprod_components.values import NTSC, exact_rate
 
 ROUNDING = 0.002  # seconds by which containers round a time, at most
 JITTER = 1 / 3  # of a period, by which a gap between two frames may be off
 REGULAR = 0.9  # the share of the gaps that must be whole periods
 DRIFT = 0.005  # by which the clock of a phone or a browser may miss its rate
-NTSC = (24, 30, 60, 120)  # the rates that also exist at 1000/1001
 
 
 def measure_rate(times: list[float], *, stated: float, tick: float) -> Fraction | None:

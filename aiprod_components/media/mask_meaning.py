@@ -27,6 +27,7 @@ class Meaning:
 
     weights: Weights
     doubt: str | None = None
+    is_empty: bool = False
 
 
 def find_meaning(counts: Counts) -> Meaning:
@@ -35,13 +36,14 @@ def find_meaning(counts: Counts) -> Meaning:
     if highest - lowest >= DARK:
         meaning = _by_transparency(counts, lowest=lowest, highest=highest)
     elif highest < DARK:
-        return Meaning(_table(np.zeros(256)), f"is transparent everywhere, so it selects nothing; {PLAIN}")
+        return Meaning(_table(np.zeros(256)), f"is transparent everywhere, so it selects nothing; {PLAIN}", is_empty=True)
     else:
         meaning = _by_levels(counts.sum(axis=0))
     selected = counts[meaning.weights >= HALF].sum()
     if selected in (0, counts.sum()):
         what = "everything" if selected else "nothing"
-        return Meaning(meaning.weights, f"selects {what} in the part that the video shows; draw the selection in white on black")
+        doubt = f"selects {what} in the part that the video shows; draw the selection in white on black"
+        return Meaning(meaning.weights, doubt, is_empty=not selected)
     return meaning
 
 

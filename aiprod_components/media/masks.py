@@ -11,9 +11,9 @@ import numpy as np
 from jaxtyping import UInt8, UInt16
 
 from aiprod_components.media import footage, pictures
-from aiprod_components.media.mask_meaning import Counts, find_meaning
+from aiprod_components.media.mask_meaning import Counts, Meaning, find_meaning
 from aiprod_components.media.sandbox import CHECKING, Answers, Limits, Task, read_in_sandbox
-from aiprod_components.values import Footage, Picture, VideoShape, exact_rate
+from aiprod_components.values import Footage, Loss, Picture, VideoShape, exact_rate
 
 JUDGING = Limits(cpu_seconds=60, wall_seconds=180.0)  # for a video, while its client waits
 
@@ -44,7 +44,7 @@ def judge_mask(mask: Picture | Footage, video: VideoShape, *, field: str) -> lis
         return _read_still(mask, video, field=field).warnings
     task = _video_task(mask, video, field=field)
     with read_in_sandbox([task], limits=JUDGING) as answers:
-        return _as_warnings(find_meaning(_count(_receive(task, answers, video))).doubt, field=field)
+        return _as_warnings(find_meaning(_count(_receive(task, answers, video))), field=field)
 
 
 def mask_arguments(video: VideoShape) -> dict[str, Any]:
@@ -68,8 +68,8 @@ def _read_still(mask: Picture, video: VideoShape, *, field: str) -> Mask:
         is_animated = answers.header(task).get("is_animated")
         answers.fill(task, pixels.reshape(-1).data)
     read = _interpret([(_as_layers(pixels), video.num_frames)], field=field)
-    unused = "is animated, and only its first frame is used; send a mask that moves as a video" if is_animated else None
-    return Mask(read.frames, read.warnings + _as_warnings(unused, field=field))
+    unused = Loss(f"{field} is animated, and only its first frame is used; send a mask that moves as a video", field=field)
+    return Mask(read.frames, [*read.warnings, unused]) if is_animated else read
 
 
 def _receive(task: Task, answers: Answers, video: VideoShape, *, watch: Callable[[], None] = lambda: None) -> Iterator[Shown]:
@@ -94,8 +94,11 @@ def _interpret(shown: list[Shown], *, field: str) -> Mask:
     meaning = find_meaning(_count(shown))
     weights = meaning.weights.reshape(-1)
     frames = [frame for layers, times in shown for frame in [weights[layers]] * times]
-    return Mask(frames, _as_warnings(meaning.doubt, field=field))
+    return Mask(frames, _as_warnings(meaning, field=field))
 
 
-def _as_warnings(doubt: str | None, *, field: str) -> list[str]:
-    return [] if doubt is None else [f"{field} {doubt}"]
+def _as_warnings(meaning: Meaning, *, field: str) -> list[str]:
+    if meaning.doubt is None:
+        return []
+    warning = f"{field} {meaning.doubt}"
+    return [Loss(warning, field=field) if meaning.is_empty else warning]

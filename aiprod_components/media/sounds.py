@@ -178,6 +178,15 @@ def _group_continuous(blocks: list[Block]) -> list[list[Block]]:
     return runs
 
 
+def to_played(samples: Samples, *, rate: int, count: int) -> Float[np.ndarray, "2 N"]:
+    """Return mono or stereo samples as `count` stereo samples at `PLAYED_RATE`, with silence after their end."""
+    stereo = np.ascontiguousarray(np.broadcast_to(samples, (STEREO, samples.shape[1])))
+    played = np.zeros((STEREO, count), np.float32)
+    frame = av.AudioFrame.from_ndarray(stereo, format="fltp", layout="stereo")
+    _copy_into(played, _as_stereo(frame, rate=rate, sample_rate=PLAYED_RATE), first=0)
+    return played
+
+
 def _resample(run: list[Block], *, sample_rate: int, task: Task) -> Samples:
     """Join the blocks and convert them to stereo at `sample_rate`."""
     layout, rate = run[0].layout, run[0].rate
@@ -189,6 +198,10 @@ def _resample(run: list[Block], *, sample_rate: int, task: Task) -> Samples:
         frame = av.AudioFrame.from_ndarray(np.ascontiguousarray(whole.T).reshape(1, -1), format="flt", layout=layout)
     except ValueError as error:
         raise unreadable(task, "it reported an impossible channel layout") from error
+    return _as_stereo(frame, rate=rate, sample_rate=sample_rate)
+
+
+def _as_stereo(frame: av.AudioFrame, *, rate: int, sample_rate: int) -> Samples:
     frame.sample_rate, frame.pts, frame.time_base = rate, 0, Fraction(1, rate)
     resampler = av.AudioResampler(format="fltp", layout="stereo", rate=sample_rate)
     resampled = [part.to_ndarray() for part in (*resampler.resample(frame), *resampler.resample(None))]

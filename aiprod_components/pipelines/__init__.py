@@ -3,7 +3,7 @@
 A new pipeline joins `PIPELINES`.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from types import MappingProxyType
 from typing import Any
 
@@ -12,7 +12,8 @@ from pydantic.fields import FieldInfo
 from aiprod_components.errors import InvalidRequestError, UnknownModelError
 from aiprod_components.errors import shown as shown
 from aiprod_components.families.base import Family
-from aiprod_components.families.lora_names import MOST_STEPS, names_meant
+from aiprod_components.families.lora_names import MOST_STEPS, names_meant, possible_steps
+from aiprod_components.families.loras import LoraFile
 from aiprod_components.pipelines.audio_to_video import AudioToVideo
 from aiprod_components.pipelines.distilled import Distilled
 from aiprod_components.pipelines.field_errors import explain as explain
@@ -111,6 +112,17 @@ def _carried_defaults(given: Mapping[str, Any], family: Family) -> dict[str, Any
     """
     numbers = {name: value for name, value in given.items() if isinstance(value, int | float)}
     pixels = numbers.get("height", family.video.height) * numbers.get("width", family.video.width)
+    carried = [settings for _, settings in _lora_defaults(given, family)]
+    found: dict[str, Any] = {}
+    for settings in (family.published_settings(pixels), *carried, given):
+        found = {name: value for name, value in found.items() if not _yields(name, value, settings)}
+        found |= {} if settings is given else settings
+    return found
+
+
+def _lora_defaults(given: Mapping[str, Any], family: Family) -> list[tuple[LoraFile, Mapping[str, Any]]]:
+    """Return each LoRA that a request applies, with the defaults that it brings."""
+    numbers = {name: value for name, value in given.items() if isinstance(value, int | float)}
     named: list[Any] = [*given["loras"]] if isinstance(given.get("loras"), list | tuple) else []
     chosen = [dict(lora) for lora in named if isinstance(lora, Mapping | LoraChoice)]
     there = family.loras if chosen else {}
@@ -118,12 +130,24 @@ def _carried_defaults(given: Mapping[str, Any], family: Family) -> dict[str, Any
     is_guided = (
         numbers.get("guidance_scale", 1) > 1 or numbers.get("num_inference_steps", 1) > MOST_STEPS or bool(given.get("negative_prompt"))
     )
-    carried = [family.lora_settings(file, is_guided=is_guided) for file in files]
-    found: dict[str, Any] = {}
-    for settings in (family.published_settings(pixels), *carried, given):
-        found = {name: value for name, value in found.items() if not _yields(name, value, settings)}
-        found |= {} if settings is given else settings
-    return found
+    return [(file, family.lora_settings(file, is_guided=is_guided)) for file in files]
+
+
+def warn_of_guessed_settings(request: VideoRequest, given: Mapping[str, Any], family: Family) -> Iterator[str]:
+    """Say what a request has, or lacks, for the steps in the name of a LoRA. `given` are the fields that it was parsed from."""
+    own = dict(request)
+    named = {*given}
+    for file, settings in _lora_defaults({**given, "loras": own.get("loras")}, family):
+        guessed = {name: value for name, value in settings.items() if name not in (*file.settings, *named) and own.get(name) == value}
+        way_out = f"in the request, or in {file.path.stem}.json"
+        if guessed:
+            values = ", ".join(f"{name} {value}" for name, value in guessed.items())
+            yield f"lora {file.name!r} is taken for a distilled one by its name, so the request gets {values}; set others {way_out}"
+            named.update(guessed)  # the other half of a pair says the same
+        is_unset = "num_inference_steps" in own.keys() - named and not settings
+        if is_unset and file.few_steps is None and (steps := possible_steps(file.path)):
+            unused = f"lora {file.name!r} has {steps} steps in its name, which may mean something else and set nothing"
+            yield f"{unused}; if it is distilled, set num_inference_steps and guidance_scale {way_out}"
 
 
 def _yields(name: str, default: Any, settings: Mapping[str, Any]) -> bool:

@@ -1,5 +1,6 @@
 """Make pictures that go with a given sound. Its audio latents are pinned in both stages, and the video carries the sound unchanged."""
 
+import math
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, ClassVar, Literal
@@ -7,6 +8,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Literal
 from pydantic import Field, ValidationError
 
 from aiprod_components.calls import EncodeSound, ReadSound, SoundPin
+from aiprod_components.calls.kept import KeptAudio
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.families.base import Family
 from aiprod_components.media.sounds import probe_sound
@@ -14,9 +16,10 @@ from aiprod_components.pipelines.chunks import Chunk, ChunkRecorder, Conditionin
 from aiprod_components.pipelines.field_types import GivenSound
 from aiprod_components.pipelines.guided_request import GuidedVideo
 from aiprod_components.pipelines.mixins import Upscaled
+from aiprod_components.pipelines.source_clip import SMALL_CUT, covering_length
 from aiprod_components.pipelines.video_request import frame_rate_of
 from aiprod_components.plan import PlanBuilder, Ref
-from aiprod_components.values import LatentGrid
+from aiprod_components.values import Footage, LatentGrid, Sound
 
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import AudioLatents
@@ -31,7 +34,7 @@ class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
 
     @classmethod
     def derived_defaults(cls, given: Mapping[str, Any], family: Family) -> dict[str, Any]:
-        """The length of the longest video that the sound covers and the family can make.
+        """The length of the shortest video that covers the sound, as far as the family can make it. Silence fills the rest.
 
         At least two latent frames: `check` refuses a sound that is too short for them.
         """
@@ -40,7 +43,8 @@ class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
         except (KeyError, ValidationError):
             return {}
         rate = frame_rate_of(given, otherwise=family.video.frame_rate)
-        frames = int(min(seconds, family.limits.max_seconds, family.limits.max_frames / rate) * rate + 1e-6)
+        longest = int(min(family.limits.max_seconds * rate + 1e-6, family.limits.max_frames))
+        frames = min(_covering(seconds, rate, family.grid), longest)
         return {"num_frames": family.grid.frames_in(max((frames - 1) // family.grid.time, 1) + 1)}
 
     @property
@@ -48,12 +52,16 @@ class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
         """The frames that go with the given sound. Later ones belong to an extension, whose sound is generated."""
         return self.extends[0] if self.extends else self.num_frames
 
-    def given_frames(self) -> tuple[int, float]:
-        return 1, int(probe_sound(self.sound.sound) * self.frame_rate + 1e-6) + 1
+    def timed_media(self) -> dict[str, Footage | Sound]:
+        return {"sound": self.sound.sound}
+
+    def given_frames(self, family: Family) -> tuple[int, float]:
+        seconds = probe_sound(self.sound.sound)
+        return 1, max(int(seconds * self.frame_rate + 1e-6) + 1, _covering(seconds, self.frame_rate, family.grid))
 
     def check(self, family: Family) -> None:
         super().check(family)
-        seconds, (_, most) = probe_sound(self.sound.sound), self.given_frames()
+        seconds, (_, most) = probe_sound(self.sound.sound), self.given_frames(family)
         if self.source_frames > most:
             fitting = family.grid.frames_in((int(most) - 1) // family.grid.time + 1)
             raise InvalidMediaError(
@@ -76,12 +84,20 @@ class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
             return replace(given, sound_pins=(SoundPin(encoded[chunk.index], 0, (0, count)),))
 
         stage1 = Stage1(self.sampling_of(family, is_draft=True), self.loras_of("denoiser", family), condition)
-        ChunkRecorder(self, steps, family).two_stages(stage1, upscale=self.upscale, condition_refiner=condition, sound=self._sound())
+        kept = KeptAudio(self.sound.sound, ((0.0, self.source_frames / self.frame_rate),)) if self.extends else None
+        ChunkRecorder(self, steps, family, kept_audio=kept).two_stages(
+            stage1, upscale=self.upscale, condition_refiner=condition, sound=self._sound()
+        )
 
     def _encoding(self, chunk: Chunk, grid: LatentGrid) -> EncodeSound:
         start = grid.audio_latent(chunk.start, frame_rate=chunk.video.frame_rate) / grid.audio_rate
         return EncodeSound(self.sound.sound, start, chunk.video)
 
     def _sound(self) -> SoundSource | None:
-        """The given sound, unchanged. An extension's sound is decoded together with it from the latents."""
+        """The given sound, unchanged. An extension's sound is decoded from the latents, and the given one copied over it."""
         return None if self.extends else lambda steps: steps.add("sound", ReadSound(self.sound.sound, self.video))
+
+
+def _covering(seconds: float, rate: float, grid: LatentGrid) -> int:
+    """Return the shortest length of the grid that a sound fits into."""
+    return covering_length(math.ceil((seconds - SMALL_CUT) * rate), grid)

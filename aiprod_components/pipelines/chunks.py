@@ -28,6 +28,7 @@ from aiprod_components.calls import (
     SoundPin,
     Upsample,
 )
+from aiprod_components.calls.kept import KeptAudio, KeptFrames
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.loras import DISTILLED
@@ -139,10 +140,20 @@ def first_frame(request: Chunked, *, antialias: bool = True) -> Conditioner:
 
 
 class ChunkRecorder:
-    """Adds the calls of a request's chunks to a plan."""
+    """Adds the calls of a request's chunks to a plan. The video gets `kept_frames` and `kept_audio` from an upload."""
 
-    def __init__(self, request: Chunked, steps: PlanBuilder, family: Family) -> None:
+    def __init__(
+        self,
+        request: Chunked,
+        steps: PlanBuilder,
+        family: Family,
+        *,
+        kept_frames: KeptFrames | None = None,
+        kept_audio: KeptAudio | None = None,
+    ) -> None:
         self._request, self._steps, self._family = request, steps, family
+        self._kept_frames, self._kept_audio = kept_frames, kept_audio
+        self._by_chunk = request.chunk_cameras(family)
         self._chunks = chunks_of(request, family)
         self._texts = request.texts(steps, family)
         self._prompts = request.encode_texts(steps, self._texts)
@@ -205,11 +216,19 @@ class ChunkRecorder:
     def _denoise(self, target: StageChunk, stage1: Stage1, given: Conditioning) -> Ref["Latents"]:
         chunk = target.chunk
         sampling = stage1.sampling(target.video, self._seed(chunk))
-        call = Denoise(self._prompts[chunk.index], target.video, sampling, given.pins, given.guides, stage1.loras, given.sound_pins)
+        loras = self._with_own_camera(stage1.loras, chunk)
+        call = Denoise(self._prompts[chunk.index], target.video, sampling, given.pins, given.guides, loras, given.sound_pins)
         draft = self._steps.add(chunk.name("draft"), call)
         if self._request.best_of > 1 or self._request.quality_threshold is not None:
             self._chosen.append(draft := self._choose(chunk, draft, call))
         return draft
+
+    def _with_own_camera(self, loras: tuple[LoraUse, ...], chunk: Chunk) -> tuple[LoraUse, ...]:
+        """Return the first chunk's LoRAs of stage 1 as those of a chunk whose prompt may ask for another move."""
+        if self._by_chunk[chunk.index] is self._request:
+            return loras
+        first, own = (each.loras_of("denoiser", self._family) for each in (self._request, self._by_chunk[chunk.index]))
+        return loras if own == first else (*(use for use in loras if use not in first), *own)
 
     def _choose(self, chunk: Chunk, draft: Ref["Latents"], call: Denoise) -> Ref["Latents"]:
         """Add further drafts, each from other noise, and the choice of the best. If even that is not good enough, one more is made."""
@@ -220,7 +239,7 @@ class ChunkRecorder:
         def best(step: str, *drafts: Ref["Latents"]) -> Ref["Latents"]:
             if self._family.has_reward:
                 return self._steps.add(chunk.name(step), ChooseByReward(self._texts[chunk.index], drafts, call.video))
-            loras = self._request.loras_of("denoiser", self._family)  # without the pipeline's own, which samples in few steps
+            loras = self._by_chunk[chunk.index].loras_of("denoiser", self._family)  # without the pipeline's own, for few steps
             return self._steps.add(chunk.name(step), ChooseDraft(call.prompt_embeds, drafts, call.video, call.pins, call.guides, loras))
 
         others = [self._steps.add(chunk.name(f"draft_{letter}"), again(letter)) for letter in LETTERS[1 : self._request.best_of]]
@@ -232,7 +251,7 @@ class ChunkRecorder:
 
     def _refine(self, chunk: Chunk, prompt: Ref["PromptEmbeds"], doubled: Ref["Latents"], given: Conditioning) -> Ref["Latents"]:
         sampling = Sampling(self._family.sampling.refinement_sigmas, Guidance(), self._seed(chunk))
-        loras = self._request.loras_of("refiner", self._family)
+        loras = self._by_chunk[chunk.index].loras_of("refiner", self._family)
         call = Refine(prompt, doubled, chunk.video, sampling, given.pins, given.guides, loras, given.sound_pins)
         return self._steps.add(chunk.name("refined"), call)
 
@@ -302,14 +321,15 @@ class ChunkRecorder:
     def _finish(self, clips: list[Ref["Latents"]], *, sound: SoundSource) -> None:
         family, video = self._family, self._request.video
         overlap = family.grid.frames_in(family.chaining.overlap) if len(clips) > 1 else 0
-        heard = sound(self._steps) if self._request.output_format == "mp4" else None
+        heard = sound(self._steps) if self._request.has_audio_track else None
         decoded = () if self._request.double_frame_rate else tuple(self._decoded)
         if self._request.double_frame_rate:
             clips = [self._double_frames(chunk, clip) for chunk, clip in zip(self._chunks, clips, strict=True)]
             video, overlap = at_double_rate(video), max(2 * overlap - 1, 0)
         noticed = (self._picture, tuple(self._chosen), self._request.quality_threshold or 0.0)
         shown = self._chunks[len(decoded)].start + overlap if decoded else 0
-        self._steps.add("video", DecodeVideo(tuple(clips), video, overlap, self._request.output_format, heard, *noticed, decoded, shown))
+        call = DecodeVideo(tuple(clips), video, overlap, self._request.output_format, heard, *noticed, decoded, shown)
+        self._steps.add("video", replace(call, kept_frames=self._kept_frames, kept_audio=None if heard is None else self._kept_audio))
 
     def _double_frames(self, chunk: Chunk, clip: Ref["Latents"]) -> Ref["Latents"]:
         return self._steps.add(chunk.name("twice_as_many"), Upsample(clip, at_double_rate(chunk.video), TEMPORAL))

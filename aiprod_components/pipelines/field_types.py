@@ -90,7 +90,7 @@ Upscale = Annotated[float, AfterValidator(_known_upscale), WithJsonSchema({"type
 class Part(BaseModel):
     """An object in a request."""
 
-    model_config = ConfigDict(extra="forbid", frozen=True, arbitrary_types_allowed=True)
+    model_config = ConfigDict(extra="forbid", frozen=True, arbitrary_types_allowed=True, hide_input_in_errors=True)
 
 
 class FirstFrame(Part):

@@ -1,9 +1,9 @@
 """Follow a reference: stage 1 sees what a control, such as edges or motion, shows of a video, or drawn tracks."""
 
 import math
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any, Literal, Self
 
 from pydantic import Field
 
@@ -11,19 +11,20 @@ from aiprod_components.calls import DrawFlow, EncodeFootage, Guide
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.loras import SEVERAL, LoraFile
-from aiprod_components.media.footage import check_length, probe_footage
+from aiprod_components.media.footage import probe_footage
 from aiprod_components.pipelines.chunks import Chunk, ChunkRecorder, Conditioning, StageChunk, distilled_stage1, first_frame
 from aiprod_components.pipelines.field_types import UPSCALES, Reference
 from aiprod_components.pipelines.fitting import Size
 from aiprod_components.pipelines.flow_field import FlowField, check_flow, guide_by_flow
+from aiprod_components.pipelines.lora_warnings import skipped_layers
 from aiprod_components.pipelines.mixins import Upscaled
 from aiprod_components.pipelines.optical_flow import estimate_flow
 from aiprod_components.pipelines.retake import defaults_of_reference
-from aiprod_components.pipelines.source_clip import sound_warnings
+from aiprod_components.pipelines.source_clip import check_covers, has_readable_sound, longest_for, sound_warnings
 from aiprod_components.pipelines.tracks import Points, check_tracks, guide_by_lines, guide_by_pictures
 from aiprod_components.pipelines.video_request import MediaByField
 from aiprod_components.plan import PlanBuilder, Ref
-from aiprod_components.values import Footage, FootageShape, VideoShape
+from aiprod_components.values import Footage, FootageShape, Sound, VideoShape
 
 if TYPE_CHECKING:
     from aiprod_components.tensors import Latents
@@ -61,12 +62,18 @@ class ICLora(Upscaled, frozen=True):
     control_strength: float = Field(
         default=1.0, ge=0, le=1, allow_inf_nan=False, description="How closely to follow the control: 0 is not at all, 1 is closest."
     )
+    keep_sound: bool = Field(default=False, description="Keep the audio of reference_video, if it has any, instead of making new audio.")
 
     @classmethod
     def derived_defaults(cls, given: Mapping[str, Any], family: Family) -> dict[str, Any]:
         """Take size, frame rate and length of a control's pictures, or the nearest that the family supports."""
         control = next(({"control": name} for name in ("tracks", "flow") if given.get(name)), {})
-        return control | (defaults_of_reference(given, family) if given.get("reference_shows") == "control" else {})
+        shape = defaults_of_reference(given, family) if given.get("reference_shows") == "control" else {}
+        return {"keep_sound": True, **control, **shape}
+
+    def drop_unused_defaults(self, given: Collection[str]) -> Self:
+        shape = self.reference_video and probe_footage(self.reference_video.footage)
+        return self if shape and (shape.sound_tracks or shape.sound_seconds) else self.model_copy(update={"keep_sound": False})
 
     def sides(self, family: Family) -> range:
         possible, control = super().sides(family), self._find_lora(family)
@@ -87,10 +94,13 @@ class ICLora(Upscaled, frozen=True):
             return None
         return super().size_for_media(family)
 
-    def given_frames(self) -> tuple[int, float]:
+    def timed_media(self) -> dict[str, Footage | Sound]:
+        return {} if self.reference_video is None else {"reference_video": self.reference_video.footage}
+
+    def given_frames(self, family: Family) -> tuple[int, float]:
         if self.reference_video is None:
             return 1, math.inf
-        return 1, probe_footage(self.reference_video.footage).frames_at(self.frame_rate)
+        return 1, longest_for(self.reference_video.footage, frame_rate=self.frame_rate, grid=family.grid)
 
     def check(self, family: Family) -> None:
         super().check(family)
@@ -152,11 +162,11 @@ class ICLora(Upscaled, frozen=True):
         if self.reference_video is None:
             missing = "tracks" if lora.control == "tracks" else "reference_video"
             raise InvalidRequestError(f"{missing} is required for control {self.control}", field=missing)
-        shape = probe_footage(self.reference_video.footage)
-        check_length(shape, num_frames=self.num_frames, frame_rate=self.frame_rate, field="reference_video")
+        footage = self.reference_video.footage
+        check_covers(footage, num_frames=self.num_frames, frame_rate=self.frame_rate, grid=family.grid, field="reference_video")
         follows = (lora.control or "").partition(SEVERAL)[0]
         if self.reference_shows == "control":
-            self._check_shown(shape, family)
+            self._check_shown(probe_footage(footage), family)
         elif follows == "depth" and not family.has_flat_world:
             family.depth_model()
 
@@ -176,8 +186,19 @@ class ICLora(Upscaled, frozen=True):
             )
 
     def warnings_for(self, family: Family) -> list[str]:
-        lost = [] if self.reference_video is None else sound_warnings(self.reference_video.footage, is_kept=False)
-        return super().warnings_for(family) + lost
+        said = super().warnings_for(family)
+        if self.reference_video is not None and self.keep_sound and self.has_audio_track:
+            said += sound_warnings(self.reference_video.footage)
+        lora = self._find_lora(family)
+        return said if lora is None else [*said, *skipped_layers(lora, field="control")]
+
+    def idle_fields(self, family: Family) -> dict[str, str]:
+        idle = super().idle_fields(family)
+        if self.reference_video is None and self.reference_shows != "scene":
+            idle["reference_shows"] = "there is no reference_video"
+        if self.control_scale != 1 and (self._moves_pictures(family) or not self.control_strength):
+            idle["control_scale"] = "no LoRA follows the control"
+        return idle
 
     def record(self, steps: PlanBuilder, family: Family) -> None:
         first = first_frame(self, antialias=family.antialiases_keyframes)
@@ -192,7 +213,10 @@ class ICLora(Upscaled, frozen=True):
         if strength and lora is not None:
             # Beside the distilled LoRA, as in LTX-2: that follows the reference better than many guided steps without it.
             stage1 = replace(stage1, loras=(*stage1.loras, lora.use(self.control_scale)))
-        ChunkRecorder(self, steps, family).two_stages(stage1, upscale=self.upscale, condition_refiner=first)
+        footage = self.reference_video and self.reference_video.footage
+        is_kept = footage is not None and self.keep_sound and has_readable_sound(footage)
+        recorder = ChunkRecorder(self, steps, family)
+        recorder.two_stages(stage1, upscale=self.upscale, condition_refiner=first, sound=(lambda steps: footage) if is_kept else None)
 
     def _guides(
         self, steps: PlanBuilder, target: StageChunk, lora: LoraFile | None, family: Family, *, strength: float

@@ -37,7 +37,7 @@ class KeyframeInterpolation(Upscaled, GuidedVideo, frozen=True):
         keyframes = {f"keyframes.{index}": keyframe.picture for index, keyframe in in_order}
         return {**super().framed_media(), **keyframes}
 
-    def given_frames(self) -> tuple[int, float]:
+    def given_frames(self, family: Family) -> tuple[int, float]:
         return max(keyframe.frame for keyframe in self.keyframes) + 1, math.inf
 
     def check(self, family: Family) -> None:

@@ -1,4 +1,4 @@
-"""the LoRAs that a request names -> sentences on what is left out of them, and on what was guessed from their names"""
+"""Say what is left out of the LoRAs that a request names, and what was guessed from their names."""
 
 from collections.abc import Iterator, Sequence
 from itertools import combinations
@@ -6,6 +6,7 @@ from itertools import combinations
 from aiprod_components.families.base import Family
 from aiprod_components.families.lora_names import look_like_a_pair
 from aiprod_components.families.loras import DISTILLED, LoraFile
+from aiprod_components.values import Loss
 
 
 def warn_of_loras(names: Sequence[str], family: Family, *, refines: bool) -> Iterator[str]:
@@ -16,8 +17,7 @@ def warn_of_loras(names: Sequence[str], family: Family, *, refines: bool) -> Ite
             yield f"lora {name!r} is the one that {family.name} was started with{other}"
         if warning := family.warn_of_lora(lora):
             yield warning
-        if lora.skipped:
-            yield f"lora {name!r} is applied without {len(lora.skipped)} of its layers, such as {lora.skipped[0]}"
+        yield from skipped_layers(lora, field="loras")
         if refines and lora.taken_for is not None and name != DISTILLED:
             yield (
                 f"lora {name!r} is left out of the refiner, because its name says that it is {lora.taken_for}; "
@@ -27,9 +27,24 @@ def warn_of_loras(names: Sequence[str], family: Family, *, refines: bool) -> Ite
         yield from _warn_of_pairs([*loras.values()])
 
 
+def skipped_layers(lora: LoraFile, *, field: str) -> list[Loss]:
+    """Return the loss of a LoRA with layers that are not applied, if it has any."""
+    if not lora.skipped:
+        return []
+    loss = f"lora {lora.name!r} is applied without {len(lora.skipped)} of its layers, such as {lora.skipped[0]}"
+    return [Loss(f"{loss}; name one that fits the model whole", field=field)]
+
+
 def _warn_of_pairs(loras: Sequence[LoraFile]) -> Iterator[str]:
     for lora in loras:
-        if lora.partner is not None and all(other.noise in (lora.noise, "both") for other in loras):
+        is_alone = all(other.noise in (lora.noise, "both") for other in loras)
+        is_guessed = lora.noise != "both" and not lora.states_noise and "noise" not in lora.path.stem.lower()
+        if is_alone and lora.partner is None and is_guessed:
+            yield (
+                f"lora {lora.name!r} changes only the transformer for {lora.noise} noise, because of its name; "
+                f'to decide that yourself, write "transformer": "high", "low" or "both" into {lora.path.stem}.json'
+            )
+        if is_alone and lora.partner is not None:
             yield (
                 f"lora {lora.name!r} changes only the transformer for {lora.noise} noise, because it looks like the other half of "
                 f'{lora.partner!r}; add that one, or write "transformer": "both" into {lora.path.stem}.json'

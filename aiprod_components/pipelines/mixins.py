@@ -7,7 +7,7 @@ whose `title` labels it in the form. gRPC (`settings`), the client (`more`) and 
 from collections.abc import Sequence
 from dataclasses import replace
 from itertools import pairwise
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import TYPE_CHECKING, Annotated, Literal, Self
 
 from pydantic import Field
 
@@ -15,10 +15,11 @@ from aiprod_components.calls import EncodePrompt, EnhancePrompt, LoraUse
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import ACCELERATIONS, EXACT, FAST, Family
 from aiprod_components.families.loras import LoraFile
-from aiprod_components.pipelines.camera import CAMERAS, choose_camera
+from aiprod_components.pipelines.camera import CAMERAS, choose_camera, guess_camera
 from aiprod_components.pipelines.drafts import as_draft
 from aiprod_components.pipelines.field_types import UPSCALES, FirstFrame, LoraChoice, OneOf, Prompt, Upscale
-from aiprod_components.pipelines.lora_warnings import warn_of_loras
+from aiprod_components.pipelines.lora_warnings import skipped_layers, warn_of_loras
+from aiprod_components.pipelines.prompt_warnings import unread_end, warn_of_syntax
 from aiprod_components.pipelines.skipping import with_skips
 from aiprod_components.pipelines.tiny_decoding import with_tiny_decoder
 from aiprod_components.pipelines.video_request import MediaByField, VideoRequest, check_text
@@ -76,14 +77,24 @@ class Prompted(VideoRequest, frozen=True):
             family.language_model()
 
     def warnings_for(self, family: Family) -> list[str]:
-        negative = "" if self.negative in (None, family.sampling.negative_prompt) else self.negative
-        texts = dict.fromkeys((*self.prompts, negative))
-        said = [f"{cut}; shorten it: {text[:40]}…" for text in texts if (cut := family.truncation(text))]
+        said: list[str] = []
+        for field, text in self.own_texts(family):
+            said += [*unread_end(text, field=field, family=family), *warn_of_syntax(text, field=field)]
         trained = family.frame_rates
-        if self.has_pictures and trained and not any(abs(self.frame_rate / rate - 1) < RATE_SLACK for rate in trained):
+        is_moving = self.has_pictures and self.num_frames > 1
+        if is_moving and trained and not any(abs(self.frame_rate / rate - 1) < RATE_SLACK for rate in trained):
             rates = ", ".join(f"{rate:g}" for rate in trained)
-            said.append(f"{family.name} was trained at {rates} frames per second; at {self.frame_rate:g} its motion may jump")
+            said.append(f"{family.name} was trained at {rates} frames per second; at {self.frame_rate:g} {self.effect_of_rate(trained[0])}")
         return said
+
+    def own_texts(self, family: Family) -> list[tuple[str, str]]:
+        """Return each text that the client wrote and the model reads, after its field."""
+        texts = [("prompt", self.prompt), *(("next_prompts", text) for text in dict.fromkeys(self.prompts[1:]) if text != self.prompt)]
+        return texts if self.negative in (None, family.sampling.negative_prompt) else [*texts, ("negative_prompt", self.negative)]
+
+    def effect_of_rate(self, trained: float) -> str:
+        """Say what another frame rate than the `trained` one does to the video."""
+        return "its motion may jump"
 
     def chunk_prompts(self, family: Family) -> list[str]:
         """The prompt of each chunk."""
@@ -151,7 +162,10 @@ class WithLoras(VideoRequest, frozen=True):
                 raise InvalidRequestError(f"lora {name!r} changes the {file.component}, which {self.pipeline} does not use", field="loras")
 
     def warnings_for(self, family: Family) -> list[str]:
-        return [*super().warnings_for(family), *warn_of_loras([lora.name for lora in self.loras], family, refines=self.refines)]
+        return [
+            *super().warnings_for(family),
+            *warn_of_loras([lora.name for lora in self.loras if lora.scale], family, refines=self.refines),
+        ]
 
     def camera_lora(self, named: Sequence[LoraFile], family: Family) -> LoraFile | None:
         """The LoRA that moves the camera, if the request needs one beside those that it has `named`."""
@@ -176,6 +190,18 @@ class WithCamera(WithLoras, frozen=True):
     def camera_lora(self, named: Sequence[LoraFile], family: Family) -> LoraFile | None:
         return choose_camera(self.camera, prompt=self.prompt, named=named, family=family)
 
+    def warnings_for(self, family: Family) -> list[str]:
+        said = super().warnings_for(family)
+        if any(family.lora(lora.name).camera for lora in self.loras):
+            return said
+        if self.camera != "auto":
+            chosen = self.camera_lora((), family)
+            return said if chosen is None else [*said, *skipped_layers(chosen, field="camera")]
+        for guess in (guess_camera(text, family) for text in dict.fromkeys(self.prompts)):
+            said += [] if guess.note is None else [guess.note]
+            said += [] if guess.lora is None else skipped_layers(guess.lora, field="camera")
+        return said
+
 
 class AsMp4(Sized, frozen=True):
     """The result is always an mp4, which a request may say: the command line does, for `-o NAME.mp4`."""
@@ -190,6 +216,12 @@ class WithFormat(Sized, frozen=True):
         default_factory=lambda fields: "png" if fields.get("num_frames") == 1 else "mp4",
         description="mp4; for a single frame png (the default) or webp, both lossless, or jpeg.",
     )
+    mute: bool = Field(default=False, description="Deliver the video without audio.")
+
+    @property
+    def has_audio_track(self) -> bool:
+        """Whether the file gets audio, if there is any."""
+        return self.output_format == "mp4" and not self.mute
 
     def check(self, family: Family) -> None:
         super().check(family)
@@ -283,11 +315,15 @@ class Chunked(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=T
         said = super().warnings_for(family)
         if self.draft and (shown := self.spans(family)[0][1]) < self.num_frames:
             said.append(f"the draft shows the first {shown} of {self.num_frames} frames; the others are made when it is finished")
-        if self.camera == "auto" and self.next_prompts:
-            first, *later = (choose_camera("auto", prompt=text, named=(), family=family) for text in self.prompts)
-            if other := next((lora for lora in later if lora and lora != first), None):
-                said.append(f"a later prompt asks for lora {other.name!r}, but the first one decides the camera of the whole video")
         return said
+
+    def chunk_cameras(self, family: Family) -> list[Self]:
+        """Return for each chunk the request whose LoRAs it has. A later prompt that says nothing of the camera keeps the move."""
+        requests = [self]
+        for text in self.chunk_prompts(family)[1:]:
+            decides = self.camera == "auto" and text != requests[-1].prompt and guess_camera(text, family).note is not None
+            requests.append(self.model_copy(update={"prompt": text}) if decides else requests[-1])
+        return requests
 
     def spans(self, family: Family) -> list[tuple[int, int]]:
         """For each chunk its first frame, and the first frame after it."""

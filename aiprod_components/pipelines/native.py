@@ -9,6 +9,7 @@ from typing import Annotated, Any, ClassVar, Literal, Self
 from pydantic import Field
 
 from aiprod_components.calls import DecodeAudio, DecodeVideo, EncodeFirstFrame, EncodePrompt, Sample, SampleRest, Schedule
+from aiprod_components.calls.kept import KeptFrames
 from aiprod_components.calls.partial_guidance import ALL_LEVELS, PartialGuidance
 from aiprod_components.calls.pictures import EncodePictures, EncodePromptWithPictures, Pictures
 from aiprod_components.calls.sampling import OWN_SAMPLERS
@@ -16,19 +17,17 @@ from aiprod_components.diffusion.schedulers import check_sigmas
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.ranges import FlowShift, NoiseLevel, Scale
-from aiprod_components.media.footage import check_length, probe_footage
+from aiprod_components.media.footage import probe_footage
 from aiprod_components.media.masks import judge_mask
-from aiprod_components.media.sounds import probe_sound
 from aiprod_components.pipelines.field_types import FootageField, OneOf, PictureField, Reference, SoundField
 from aiprod_components.pipelines.mixins import FromPicture, Prompted, WithCamera, WithDraft, WithFormat
-from aiprod_components.pipelines.source_clip import has_readable_sound, sound_warnings
+from aiprod_components.pipelines.source_clip import check_covers, has_readable_sound, longest_for, sound_warnings
 from aiprod_components.pipelines.video_request import MediaByField, check_interval, check_steps, check_text, warn_of_untrained_levels
 from aiprod_components.plan import PlanBuilder, Ref
-from aiprod_components.values import Footage
+from aiprod_components.values import Footage, Loss, Sound
 
 SMALLEST_STEP = 1e-5  # between two sigmas: diffusers' samplers divide by it, in float32
 MOST_REFERENCES = {"reference_images": 9, "reference_videos": 3, "reference_sounds": 3}  # of any model
-SMALL_CUT = 0.1  # seconds that a reference may lose without a warning
 NEED_GUIDANCE = ("negative_prompt", "guidance_interval", "guidance_reuse_after")
 
 
@@ -102,8 +101,14 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
         given = {field: picture for field, picture in pictures.items() if picture is not None}
         return {**self._footage(), **super().framed_media(), **given}
 
-    def given_frames(self) -> tuple[int, float]:
-        most = min((probe_footage(footage).frames_at(self.frame_rate) for footage in self._footage().values()), default=math.inf)
+    def timed_media(self) -> dict[str, Footage | Sound]:
+        videos = {f"reference_videos.{index}": footage for index, footage in enumerate(self.reference_videos)}
+        sounds = {f"reference_sounds.{index}": sound for index, sound in enumerate(self.reference_sounds)}
+        return {**self._footage(), **videos, **sounds}
+
+    def given_frames(self, family: Family) -> tuple[int, float]:
+        lengths = (longest_for(footage, frame_rate=self.frame_rate, grid=family.grid) for footage in self._footage().values())
+        most = min(lengths, default=math.inf)
         return 1 if self.last_frame is None else 2, most
 
     def check(self, family: Family) -> None:
@@ -137,7 +142,7 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
         if self.show_masked and self.mask is None and self.mask_video is None:
             raise InvalidRequestError("show_masked needs a mask; send mask or mask_video too, or leave it out", field="show_masked")
         for field, footage in self._footage().items():
-            check_length(probe_footage(footage), num_frames=self.num_frames, frame_rate=self.frame_rate, field=field)
+            check_covers(footage, num_frames=self.num_frames, frame_rate=self.frame_rate, grid=family.grid, field=field)
 
     def _check_guidance_is_used(self) -> None:
         """Raise InvalidRequestError for fields that have no effect without guidance."""
@@ -153,33 +158,28 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
             *super().warnings_for(family),
             *warn_of_untrained_levels(self.sigmas, trained=trained, family=family),
             *self._schedule_warnings(family),
-            *self._reference_warnings(family),
             *family.warn_of_pictures(self._pictures),
         ]
+        for index, footage in enumerate(self.reference_videos):
+            said += sound_warnings(footage, field=f"reference_videos.{index}")
         if self.reference_video is None:
             return said
         for field, mask in (("mask", self.mask), ("mask_video", self.mask_video)):
             said += [] if mask is None else judge_mask(mask, self.video, field=field)
-        return said + self._mask_rate_warnings(self.reference_video.footage) + sound_warnings(self.reference_video.footage, is_kept=True)
+        footage = self.reference_video.footage
+        return said + self._mask_rate_warnings(footage) + (sound_warnings(footage) if self.has_audio_track else [])
+
+    def effect_of_rate(self, trained: float) -> str:
+        """The model is not told the rate, so its frames are only shown sooner or later."""
+        if self.reference_video is not None:
+            return "it still follows reference_video, but what it adds moves at another speed"
+        speed = f"{self.frame_rate / trained:.3g}"
+        return f"it makes the same frames, which play {speed} times as fast; leave the rate out for their natural speed"
 
     def _schedule_warnings(self, family: Family) -> Iterator[str]:
         for field, trained in family.trained_settings.items():
             if (asked := getattr(self, field)) not in (None, trained):
                 yield f"{family.name} is trained for {field} {trained:g}, and this request has {asked:g}; leave it out for the best quality"
-
-    def _reference_warnings(self, family: Family) -> Iterator[str]:
-        """Say what the model does not get of reference videos and sounds."""
-        lengths = {f"reference_sounds.{index}": probe_sound(sound) for index, sound in enumerate(self.reference_sounds)}
-        for index, footage in enumerate(self.reference_videos):
-            shape = probe_footage(footage)
-            lengths[f"reference_videos.{index}"] = shape.seconds
-            if shape.sound_tracks and not shape.sound_seconds:
-                yield f"reference_videos.{index}: its sound cannot be decoded, so it counts as silent; save the clip with AAC sound"
-        for field, seconds in lengths.items():
-            if seconds > self.video.seconds + SMALL_CUT:
-                is_longest = self.num_frames == self.lengths(family)[-1]
-                way_out = "cut it to the part that counts" if is_longest else "set seconds for more"
-                yield f"{field}: only the first {self.video.seconds:.2f} s of its {seconds:.2f} s are used; {way_out}"
 
     def _mask_rate_warnings(self, footage: Footage) -> list[str]:
         """Warn of a mask that was drawn frame by frame, and saved at another rate."""
@@ -190,7 +190,8 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
         if not is_frame_by_frame or abs(mask.seconds - clip.seconds) < 0.5 / clip.frame_rate:
             return []
         rates = f"{mask.frame_rate:.5g} a second instead of {clip.frame_rate:.5g}"
-        return [f"mask_video has as many frames as reference_video, but {rates}, so they drift apart; save it at the same rate"]
+        drift = f"mask_video has as many frames as reference_video, but {rates}, so they drift apart; save it at the same rate"
+        return [Loss(drift, field="mask_video")]
 
     @property
     def _pictures(self) -> Pictures:
@@ -246,8 +247,18 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
             call = SampleRest(**vars(call), begun=steps.add("draft_high", replace(call, loras=loras)))
         picture = None if self.image is None else given
         footage = self._footage().get("reference_video")
-        sound = footage if footage is not None and self.output_format == "mp4" and has_readable_sound(footage) else None
+        sound = footage if footage is not None and self.has_audio_track and has_readable_sound(footage) else None
         clips = (steps.add("draft", call),)
-        if family.makes_sound:
+        if family.makes_sound and not self.mute:
             sound = steps.add("sound", DecodeAudio(clips, self.video))
-        steps.add("video", DecodeVideo(clips, self.video, container=self.output_format, sound=sound, picture=picture))
+        decode = DecodeVideo(clips, self.video, container=self.output_format, sound=sound, picture=picture)
+        steps.add("video", replace(decode, kept_frames=self._kept_frames()))
+
+    def _kept_frames(self) -> KeptFrames | None:
+        """Return what a mask leaves of the clip, unless a strength below 1 lets the model change it. Given images replace whole frames."""
+        mask = self.mask or self.mask_video
+        if mask is None or self.reference_video is None or self.reference_video.strength != 1:
+            return None
+        first = 0 if self.image is None else 1
+        end = self.num_frames - (0 if self.last_frame is None else 1)
+        return KeptFrames(self.reference_video.footage, ((first, end),), mask)

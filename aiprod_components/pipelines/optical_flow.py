@@ -17,7 +17,7 @@ from aiprod_components.pipelines.mixins import AsMp4
 from aiprod_components.pipelines.retake import shape_of_reference
 from aiprod_components.pipelines.video_request import MAX_SEED
 from aiprod_components.plan import PlanBuilder, Ref
-from aiprod_components.values import Footage, VideoShape
+from aiprod_components.values import Footage, Sound, VideoShape
 
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components import tensors
@@ -59,7 +59,10 @@ class OpticalFlow(AsMp4, frozen=True):
         sides = self.sides(family)
         return Sizes(sides, sides, family.limits.max_pixels)
 
-    def given_frames(self) -> tuple[int, float]:
+    def timed_media(self) -> dict[str, Footage | Sound]:
+        return {"reference_video": self.reference_video.footage}
+
+    def given_frames(self, family: Family) -> tuple[int, float]:
         return 2, probe_footage(self.reference_video.footage).frames_at(self.frame_rate)
 
     def check_shape(self, family: Family) -> None:

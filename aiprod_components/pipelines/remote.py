@@ -26,6 +26,7 @@ class Remote(AsMp4, FromPicture, Prompted, frozen=True):
     guidance_scale: float | None = Field(
         default=None, ge=1, le=20, allow_inf_nan=False, description="How closely to follow the prompt. Default: the server's."
     )
+    mute: bool = Field(default=False, description="Deliver the video without audio.")
 
     @classmethod
     def derived_defaults(cls, given: Mapping[str, Any], family: Family) -> dict[str, Any]:
@@ -35,6 +36,10 @@ class Remote(AsMp4, FromPicture, Prompted, frozen=True):
     def drop_unused_defaults(self, given: Collection[str]) -> Self:
         is_emptied = "negative_prompt" in given and self.negative_prompt == ""
         return self.model_copy(update={"negative_prompt": BLANK if is_emptied else self.negative_prompt or ""})
+
+    @property
+    def negative(self) -> str | None:
+        return self.negative_prompt
 
     def check_shape(self, family: Family) -> None:
         """A job that was stored under a smaller `size_multiple` gets the nearest size."""
@@ -49,4 +54,4 @@ class Remote(AsMp4, FromPicture, Prompted, frozen=True):
         (text,) = self.texts(steps, family)
         picture = None if self.image is None else self.image.picture
         settings = (self.negative_prompt or None, self.num_inference_steps, self.guidance_scale)
-        steps.add("video", RequestVideo(text, self.fitted(family).video, self.seed, *settings, picture))
+        steps.add("video", RequestVideo(text, self.fitted(family).video, self.seed, *settings, picture, self.mute or None))

@@ -1,4 +1,4 @@
-"""Regenerate a span of a video. The latents outside of the span are pinned to those of the source."""
+"""Regenerate a span of a video. Outside of it the latents are pinned to the source's, and the frames and the audio are copied."""
 
 import math
 from collections.abc import Mapping
@@ -8,17 +8,18 @@ from typing import Any, ClassVar, Literal
 from pydantic import Field, ValidationError
 
 from aiprod_components.calls import EncodeFootage, EncodeSound, Pin, ReadSound, SoundPin
+from aiprod_components.calls.kept import KeptAudio, KeptFrames
 from aiprod_components.errors import InvalidMediaError, InvalidRequestError
 from aiprod_components.families.base import Family
-from aiprod_components.media.footage import check_length, probe_footage
+from aiprod_components.media.footage import probe_footage
 from aiprod_components.pipelines.chunks import Chunk, ChunkRecorder, Conditioning, SoundSource, Stage1, StageChunk, first_frame
 from aiprod_components.pipelines.field_types import Reference
 from aiprod_components.pipelines.fitting import Size
 from aiprod_components.pipelines.guided_request import GuidedVideo
-from aiprod_components.pipelines.source_clip import has_readable_sound, sound_warnings
+from aiprod_components.pipelines.source_clip import check_covers, covering_length, has_readable_sound, longest_for, sound_warnings
 from aiprod_components.pipelines.video_request import MediaByField, frame_rate_of
 from aiprod_components.plan import PlanBuilder
-from aiprod_components.values import FootageShape, LatentGrid, VideoShape
+from aiprod_components.values import Footage, FootageShape, LatentGrid, Sound, VideoShape
 
 
 class Retake(GuidedVideo, frozen=True):
@@ -54,13 +55,17 @@ class Retake(GuidedVideo, frozen=True):
         """Keep the source's own size."""
         return None
 
-    def given_frames(self) -> tuple[int, float]:
-        return 1, probe_footage(self.reference_video.footage).frames_at(self.frame_rate)
+    def timed_media(self) -> dict[str, Footage | Sound]:
+        return {"reference_video": self.reference_video.footage}
+
+    def given_frames(self, family: Family) -> tuple[int, float]:
+        return 1, longest_for(self.reference_video.footage, frame_rate=self.frame_rate, grid=family.grid)
 
     def check(self, family: Family) -> None:
         super().check(family)
-        shape = probe_footage(self.reference_video.footage)
-        check_length(shape, num_frames=self.source_frames, frame_rate=self.frame_rate, field="reference_video")
+        footage = self.reference_video.footage
+        shape = probe_footage(footage)
+        check_covers(footage, num_frames=self.source_frames, frame_rate=self.frame_rate, grid=family.grid, field="reference_video")
         length, (begin, end) = self.source_frames / self.frame_rate, self.span
         if self.to_seconds > max(length, shape.seconds) + 1e-6:
             raise InvalidRequestError(
@@ -86,7 +91,13 @@ class Retake(GuidedVideo, frozen=True):
             raise InvalidMediaError("keep_sound needs a sound to keep, and reference_video has none; leave it out", field="keep_sound")
 
     def warnings_for(self, family: Family) -> list[str]:
-        return super().warnings_for(family) + sound_warnings(self.reference_video.footage, is_kept=True)
+        return super().warnings_for(family) + (sound_warnings(self.reference_video.footage) if self.has_audio_track else [])
+
+    def made_frames(self, grid: LatentGrid) -> tuple[int, int]:
+        """Return the span in whole latent frames, which is what the model makes anew."""
+        begin, end = self.span
+        first = grid.latent_frame(begin)
+        return grid.frames_in(first) if first else 0, grid.frames_in(grid.latent_frame(end - 1) + 1)
 
     def record(self, steps: PlanBuilder, family: Family) -> None:
         first = first_frame(self)
@@ -100,7 +111,25 @@ class Retake(GuidedVideo, frozen=True):
             return replace(given, pins=pins, sound_pins=self._sound_pins(steps, target.chunk, family.grid) if has_sound else ())
 
         stage1 = Stage1(self.sampling_of(family, is_draft=False), self.loras_of("denoiser", family), condition)
-        ChunkRecorder(self, steps, family).one_stage(stage1, sound=self._sound(family))
+        sound = self._sound(family)
+        kept_audio = self._kept_audio() if sound is None else None
+        recorder = ChunkRecorder(self, steps, family, kept_frames=self._kept_frames(family.grid), kept_audio=kept_audio)
+        recorder.one_stage(stage1, sound=sound)
+
+    def _around(self, begin: int, end: int) -> tuple[tuple[int, int], ...]:
+        """Return the source's frames before and after these. A strength below 1 asks the model to change them too."""
+        spans = ((0, begin), (end, self.source_frames)) if self.reference_video.strength == 1 else ()
+        return tuple((first, behind) for first, behind in spans if first < behind)
+
+    def _kept_frames(self, grid: LatentGrid) -> KeptFrames | None:
+        """None are copied at a doubled rate, where they would flicker against the decoded frames between them."""
+        spans = self._around(*self.made_frames(grid))
+        return KeptFrames(self.reference_video.footage, spans) if spans and not self.double_frame_rate else None
+
+    def _kept_audio(self) -> KeptAudio | None:
+        spans = ((0, self.source_frames),) if self.keep_sound else self._around(*self.span)
+        seconds = tuple((first / self.frame_rate, behind / self.frame_rate) for first, behind in spans)
+        return KeptAudio(self.reference_video.footage, seconds) if seconds else None
 
     def _sound(self, family: Family) -> SoundSource | None:
         """The source's sound if it is kept or the family makes none; none for a silent source. None: decode it from the latents."""
@@ -148,7 +177,8 @@ def defaults_of_reference(given: Mapping[str, Any], family: Family) -> dict[str,
     """Return size, frame rate and length of the given `reference_video`, or the nearest that the family supports."""
     if (own := shape_of_reference(given, family)) is None:
         return {}
-    return {**asdict(own), "num_frames": family.grid.frames_in(max(own.num_frames - 1, 0) // family.grid.time + 1)}
+    frames = min(covering_length(own.num_frames, family.grid), family.limits.max_frames)
+    return {**asdict(own), "num_frames": family.grid.frames_in((frames - 1) // family.grid.time + 1)}
 
 
 def shape_of_reference(given: Mapping[str, Any], family: Family) -> VideoShape | None:

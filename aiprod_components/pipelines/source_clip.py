@@ -1,26 +1,50 @@
-"""Say what becomes of the sound of a clip that a request edits or follows."""
+"""Say how long a video may be for an uploaded clip or sound, and what becomes of a clip's sound."""
 
+import math
+
+from aiprod_components.errors import InvalidMediaError
 from aiprod_components.media.footage import probe_footage
-from aiprod_components.values import Footage
+from aiprod_components.values import Footage, LatentGrid, Loss
 
 STEREO = 2
+SMALL_CUT = 0.1  # seconds by which encoders pad a sound; to cut them loses nothing
+
+
+def covering_length(frames: int, grid: LatentGrid) -> int:
+    """Return the shortest length of a model's grid that has so many frames."""
+    least = grid.frames_in(1)
+    return least + max(math.ceil((frames - least) / grid.time), 0) * grid.time
+
+
+def longest_for(footage: Footage, *, frame_rate: float, grid: LatentGrid) -> int:
+    """Return the most frames of a video for a clip. Its last frame is held up to the next length that the model makes."""
+    covered = probe_footage(footage).frames_at(frame_rate)  # one more than it has
+    return max(covered, covering_length(covered - 1, grid))
+
+
+def check_covers(footage: Footage, *, num_frames: int, frame_rate: float, grid: LatentGrid, field: str) -> None:
+    """Raise InvalidMediaError for a clip that is too short for a video."""
+    if num_frames > (most := longest_for(footage, frame_rate=frame_rate, grid=grid)):
+        raise InvalidMediaError(
+            f"{field} must last {num_frames / frame_rate:.2f} s for num_frames {num_frames} at frame_rate {frame_rate:g}, "
+            f"got {probe_footage(footage).seconds:.2f} s; ask for num_frames at most {most}, or send a longer video",
+            field=field,
+        )
 
 
 def has_readable_sound(footage: Footage) -> bool:
     return probe_footage(footage).sound_seconds > 0
 
 
-def sound_warnings(footage: Footage, *, is_kept: bool) -> list[str]:
-    """Return a warning for each part of a clip's sound that the video loses. `is_kept`: whether its pipeline keeps sound."""
-    shape = probe_footage(footage)
-    if not shape.sound_tracks and not shape.sound_seconds:
-        return []
-    if not is_kept:
-        losses = ["its sound is not in the result; add it afterwards, or use pipeline retake, which keeps it"]
-    elif not shape.sound_seconds:
-        losses = ["its sound cannot be decoded, so the result is silent; save the clip with AAC sound"]
-    else:
-        tracks = f"only one of its {shape.sound_tracks} sound tracks is kept, the first that can be decoded; remove the others to choose"
-        channels = f"the {shape.sound_channels} channels of its sound are mixed down to stereo"
-        losses = [loss for loss, applies in ((tracks, shape.sound_tracks > 1), (channels, shape.sound_channels > STEREO)) if applies]
-    return [f"reference_video: {loss}" for loss in losses]
+def sound_warnings(footage: Footage, *, field: str = "reference_video") -> list[str]:
+    """Say what a video that keeps or follows a clip's sound loses of it."""
+    shape, name = probe_footage(footage), field.partition(".")[0]
+    if shape.sound_tracks and not shape.sound_seconds:
+        return [Loss(f"{field}: its sound cannot be decoded, so it counts as silent; save the clip with AAC sound", field=name)]
+    said: list[str] = []
+    if shape.sound_tracks > 1:
+        tracks = f"only one of its {shape.sound_tracks} sound tracks is kept, the first that can be decoded; remove the others"
+        said.append(Loss(f"{field}: {tracks}", field=name))
+    if shape.sound_channels > STEREO:
+        said.append(f"{field}: the {shape.sound_channels} channels of its sound are mixed down to stereo")
+    return said

@@ -28,6 +28,8 @@ STORED_IF_USED = (
     "acceleration",
     "reference_videos",
     "reference_sounds",
+    "mute",
+    "keep_sound",
 )
 
 
@@ -51,7 +53,9 @@ def load_request(record: dict[str, Any], *, media: Callable[[str], bytes], famil
         raise UnknownModelError(f"pipeline {shown(name)} is unknown; the pipelines are {', '.join(PIPELINES)}", field="pipeline")
     # A job that is older than `camera` was made without such LoRAs, and so must its extensions be.
     # One without `acceleration` is exact, whatever the model's default is.
-    fields, own = {"camera": "none", "acceleration": EXACT, **_load(record, media)}, PIPELINES[name].model_fields
+    own = PIPELINES[name].model_fields
+    unkept = {"keep_sound": False} if "keep_sound" in own else {}  # it is stored if it is true
+    fields = {"camera": "none", "acceleration": EXACT, **unkept, **_load(record, media)}
     kept = {field: value for field, value in fields.items() if field in own or field not in IN_ANY_RECORD}
     return with_defaults(name, kept, family=family)
 

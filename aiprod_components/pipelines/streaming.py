@@ -32,6 +32,7 @@ def with_parts(plan: Plan) -> Plan:
             sound = Ref[Any](f"{name}_sound")
             sound_start = plan.grid.audio_latent(begins[first], frame_rate=shape.frame_rate) / plan.grid.audio_rate
         chunk = type(video)((clip,), shape, sound=sound, decoded=video.decoded[number : number + 1])
+        chunk = replace(chunk, kept_frames=video.kept_frames, kept_audio=video.kept_audio)
         repeated = video.overlap if number else 0
         part = encode(number, chunk, begins[number] + repeated, 0 if chunk.decoded else repeated, sound_start, clip == video.clips[-1])
         steps.append(Step(name, part, is_aside=True))

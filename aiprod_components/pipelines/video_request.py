@@ -13,7 +13,7 @@ from aiprod_components.families.base import REFINING, Family, listing_loras_once
 from aiprod_components.pipelines.field_types import FrameRate, Prompt
 from aiprod_components.pipelines.fitting import OPENAI_SIZES, Size, Sizes, nearest
 from aiprod_components.plan import Plan, PlanBuilder
-from aiprod_components.values import Footage, Picture, VideoShape
+from aiprod_components.values import Footage, Picture, Sound, VideoShape
 
 MAX_SEED = 2**63 - 1
 
@@ -26,7 +26,7 @@ class VideoRequest(BaseModel, frozen=True):
     Defaults are filled in when a request is made. So it is complete, its seed included, and can be planned again after a crash.
     """
 
-    model_config = ConfigDict(extra="forbid")
+    model_config = ConfigDict(extra="forbid", hide_input_in_errors=True)  # a logged error must not quote the prompt
     needs_sound: ClassVar[bool] = False  # whether only families with sound have it
     has_pictures: ClassVar[bool] = True  # False: the result is a sound file
     refines: ClassVar[bool] = True  # whether a draft is upsampled and refined
@@ -146,7 +146,11 @@ class VideoRequest(BaseModel, frozen=True):
             return None
         return self.sizes(family).shaped(medium.aspect, area=usual.width * usual.height)
 
-    def given_frames(self) -> tuple[int, float]:
+    def timed_media(self) -> dict[str, Footage | Sound]:
+        """Return the media that are read only as far as the video lasts."""
+        return {}
+
+    def given_frames(self, family: Family) -> tuple[int, float]:
         """The fewest and the most frames that the video may have for its keyframes, reference or sound to fit."""
         return 1, math.inf
 
@@ -156,7 +160,7 @@ class VideoRequest(BaseModel, frozen=True):
         What is beyond its limits stays as it is, except for OpenAI's sizes.
         `frames` is the exact length where `num_frames` is rounded.
         """
-        lengths, (fewest, most) = self.lengths(family), self.given_frames()
+        lengths, (fewest, most) = self.lengths(family), self.given_frames(family)
         fields: dict[str, int] = {}
         if 0 < self.num_frames < lengths.stop and self.num_frames not in lengths:
             fields["num_frames"] = nearest(
@@ -206,8 +210,12 @@ class VideoRequest(BaseModel, frozen=True):
         """Raises InvalidRequestError for fields that the family does not support as they are."""
         check_text(self.prompt, family=family, field="prompt")
 
+    def idle_fields(self, family: Family) -> dict[str, str]:
+        """Return the fields that are set but change nothing, each with the reason. A new request with one is refused; a stored one runs."""
+        return {}
+
     def warnings_for(self, family: Family) -> list[str]:
-        """Say in sentences what makes the result other than its client expects."""
+        """Say in sentences what makes the result other than its client expects. Those on unused input are of the class `Loss`."""
         return []
 
 

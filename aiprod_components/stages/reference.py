@@ -128,6 +128,7 @@ def read_reference(call: EncodeFootage | EstimateFlow, progress: Progress) -> Pi
         height=call.video.height,
         width=call.video.width,
         frame_rate=call.video.frame_rate,
+        holds_last=True,
         watch=lambda: progress.advance(0, 1),
     )
     return torch.from_numpy(frames)

@@ -106,11 +106,11 @@ FLUX = Pipeline("FluxPipeline", "FluxLoraLoaderMixin", _call(28, guidance_scale=
 FLUX_2 = Pipeline("Flux2Pipeline", "Flux2LoraLoaderMixin", _call(50, guidance_scale=4.0))
 KLEIN = replace(FLUX_2, name="Flux2KleinPipeline")
 
-# The negative prompts of the examples in diffusers: settings of the models, which were tuned with these very words.
+# The negative prompts of Wan's own configs, and of the examples in diffusers: the models were tuned with these very words.
 WAN_NEGATIVE = (
-    "Bright tones, overexposed, static, blurred details, subtitles, style, works, paintings, images, static, overall gray, worst quality, "
-    "low quality, JPEG compression residue, ugly, incomplete, extra fingers, poorly drawn hands, poorly drawn faces, deformed, disfigured, "
-    "misshapen limbs, fused fingers, still picture, messy background, three legs, many people in the background, walking backwards"
+    "色调艳丽，过曝，静态，细节模糊不清，字幕，风格，作品，画作，画面，静止，整体发灰，最差质量，低质量，JPEG压缩残留，"
+    "丑陋的，残缺的，多余的手指，画得不好的手部，画得不好的脸部，畸形的，毁容的，形态畸形的肢体，手指融合，"
+    "静止不动的画面，杂乱的背景，三条腿，背景人很多，倒着走"
 )
 KANDINSKY_NEGATIVE = (
     "Static, 2D cartoon, cartoon, 2d animation, paintings, images, worst quality, low quality, ugly, deformed, walking backwards"

@@ -170,7 +170,7 @@ def _frame(picture: Picture, video: VideoShape) -> Image.Image:
 
 
 def _frames(footage: Footage, video: VideoShape, progress: Progress) -> UInt8[np.ndarray, "T H W 3"]:
-    return read_footage(footage, **asdict(video), watch=lambda: progress.advance(0, 1))[0]
+    return read_footage(footage, **asdict(video), holds_last=True, watch=lambda: progress.advance(0, 1))[0]
 
 
 def _reference(picture: Picture, video: VideoShape) -> Image.Image:

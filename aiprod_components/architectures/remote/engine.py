@@ -82,7 +82,8 @@ class RemoteEngine:
                 self._places.give_back(job.server)
                 self._deleter.delete(job, when=notes.is_over)
             if isinstance(data, bytes):
-                return read_made_video(data, name=self._name, picture=None if call.picture is None else as_picture(call.picture))
+                picture = None if call.picture is None else as_picture(call.picture)
+                return read_made_video(data, name=self._name, picture=picture, mute=bool(call.mute))
             losses += data is Spoilt.LOST
             if self._engine.ends_on_error and losses == MOST_ENDINGS:
                 raise EngineError(

@@ -2,6 +2,8 @@
 
 import hashlib
 import io
+import tempfile
+from pathlib import Path
 
 import av
 import torch
@@ -15,10 +17,10 @@ from aiprod_components.media.video_probe import ANY_METADATA
 from aiprod_components.values import Picture, Video, VideoShape
 
 
-def read_made_video(data: bytes, *, name: str, picture: Picture | None = None) -> Video:
+def read_made_video(data: bytes, *, name: str, picture: Picture | None = None, mute: bool = False) -> Video:
     """Return the file with its shape, the digest of its frames and what the technical check finds. Raises EngineError if it is no video.
 
-    `picture` should be its first frame.
+    `picture` should be its first frame. With `mute` the file loses its audio.
     """
     digest, count = hashlib.sha256(), 0
     try:
@@ -32,7 +34,23 @@ def read_made_video(data: bytes, *, name: str, picture: Picture | None = None) -
                 check.see(pixels[None, None])
                 count += 1
             shape = VideoShape(count, stream.height, stream.width, rate)
+            has_audio = bool(container.streams.audio)
+        if mute and has_audio:
+            data = _without_audio(data)
     except (FFmpegError, IndexError) as error:
         raise EngineError(f"{name}'s server sent {len(data)} bytes that are no video; see that its url leads to its API") from error
     first = None if picture is None else cells_of(torch.from_numpy(read_picture(picture, height=shape.height, width=shape.width))[0])[0]
     return Video(data, shape, digest.hexdigest(), findings=check.findings(picture=first))
+
+
+def _without_audio(data: bytes) -> bytes:
+    """Copy the frames of an mp4 into a new one, without decoding them."""
+    with tempfile.TemporaryDirectory() as folder:
+        path = Path(folder) / "video.mp4"  # a real file, which FFmpeg reads again to move the index to the front
+        with av.open(io.BytesIO(data), "r") as source, av.open(str(path), "w", options={"movflags": "+faststart"}) as target:
+            stream = target.add_stream_from_template(source.streams.video[0])
+            for packet in source.demux(source.streams.video[0]):
+                if packet.size:
+                    packet.stream = stream
+                    target.mux(packet)
+        return path.read_bytes()

@@ -13,14 +13,16 @@ from aiprod_components.pipelines.derived import extend_request, remix_request
 from aiprod_components.pipelines.field_errors import Model, validated
 from aiprod_components.pipelines.first_frame import plan_video
 from aiprod_components.pipelines.fitting import nearest
+from aiprod_components.pipelines.prompt_warnings import unread_end
 from aiprod_components.pipelines.video_request import VideoRequest
 from deployments.jobs.records import Job
 from deployments.service.answers import requested_of
 from deployments.service.job_plans import load_job_request, read_counted
 from deployments.service.reading.body import Body, drop_unknown_empty
 from deployments.service.reading.job_options import JobFields, inherited_options
-from deployments.service.reading.other_clients import translate
+from deployments.service.reading.other_clients import errors_as_sent, translate
 from deployments.service.reading.request_reader import (
+    AllowPartial,
     PlannedRequest,
     RequestReader,
     Seconds,
@@ -29,6 +31,7 @@ from deployments.service.reading.request_reader import (
     client_names,
     describe_changes,
     plan_request,
+    refuse_losses,
 )
 from deployments.service.reading.shapes import SHAPE_FIELDS
 from deployments.service.reading.uploads import unwrap_medium
@@ -38,7 +41,7 @@ from deployments.storage.stores import Storage
 
 REFERENCE = "reference_video"
 # An edit has these fields of its source, unless the body has them, or others that say the same.
-INHERITED = {"size": ("width", "height", *SHAPE_FIELDS), "num_frames": ("seconds",), "fps": ()}
+INHERITED = {"size": ("width", "height", *SHAPE_FIELDS), "num_frames": ("seconds", "fps", "model"), "fps": ()}
 
 Changed = tuple[VideoRequest, list[str]]  # a new request, and what its client should know
 
@@ -51,6 +54,7 @@ class RemixFields(JobFields):
     """The body of a remix."""
 
     prompt: str = Field(min_length=1, description="What the new video shows.")
+    allow_partial: AllowPartial = False
 
 
 class ExtensionFields(RemixFields):
@@ -145,7 +149,10 @@ class DerivedRequests:
                 request, warnings = change(stored, family)
             except MissingArtifactError as error:
                 raise NotFoundError(f"the uploads of video {source.id} do not exist any more", field="video") from error
-            return plan_request(request, family=family, families=self._reader.families, options=fields, warnings=warnings)
+            planned = plan_request(request, family=family, families=self._reader.families, options=fields, warnings=warnings)
+        if isinstance(fields, RemixFields):  # the rest of its input is the source's, which was accepted
+            refuse_losses(unread_end(fields.prompt, field="prompt", family=family), allowed=fields.allow_partial)
+        return planned
 
     def _video(self, source: Job) -> bytes:
         assert source.output is not None, "a completed job has an output"
@@ -161,4 +168,5 @@ def _validate(kind: type[Model], body: Body) -> Model:
     if body.files:
         name = next(iter(body.files))
         raise InvalidRequestError(f"{name} is a file, and this request takes none; leave it out", field=name)
-    return validated(kind, body.fields)
+    with errors_as_sent(body):
+        return validated(kind, body.fields)

@@ -25,7 +25,7 @@ def _read_format(value: object) -> object:
     return "jpeg" if value == "jpg" else value
 
 
-class ImageFields(BaseModel, extra="allow"):
+class ImageFields(BaseModel, extra="allow", hide_input_in_errors=True):
     """The body of a request for images. It also takes the fields of a video request, but for its length."""
 
     prompt: str = Field(min_length=1, description="What the images show.")
@@ -35,7 +35,7 @@ class ImageFields(BaseModel, extra="allow"):
     seed: int = Field(default=-1, ge=-1, le=MAX_SEED, description="Seed of the first image; the others count on from it. -1: any.")
     output_format: Annotated[Literal["png", "webp", "jpeg"], BeforeValidator(_read_format)] = "png"
     response_format: Literal["b64_json", "url"] = Field(default="b64_json", description="A `url` opens without an API key for an hour.")
-    quality: Quality = Field(default="auto", description="Has no effect; `num_inference_steps` has.")
+    quality: Quality = Field(default="auto", description="`low` and `medium` are `acceleration: regular`; `high` and above are `none`.")
     background: Literal["auto", "opaque"] = "auto"
     moderation: Literal["auto", "low"] = Field(default="auto", description="The operator decides.")
     stream: Annotated[Literal[False], BeforeValidator(_read_boolean)] = False

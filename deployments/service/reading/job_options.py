@@ -16,7 +16,7 @@ LONGEST_USER = 256
 class JobFields(BaseModel):
     """The fields of a body that are about its job, whatever that makes."""
 
-    model_config = ConfigDict(extra="forbid", frozen=True)
+    model_config = ConfigDict(extra="forbid", frozen=True, hide_input_in_errors=True)
 
     priority: int = Field(default=0, ge=-100, le=100, description="Higher runs earlier, among your own waiting videos.")
     deadline_seconds: float | None = Field(

@@ -3,16 +3,22 @@
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.media.footage import probe_footage
+from aiprod_components.media.sounds import probe_sound
 from aiprod_components.pipelines.keyframe_interpolation import KeyframeInterpolation
-from aiprod_components.pipelines.retake import possible_rate
+from aiprod_components.pipelines.retake import Retake, possible_rate
+from aiprod_components.pipelines.source_clip import SMALL_CUT
 from aiprod_components.pipelines.video_request import VideoRequest
-from aiprod_components.values import Footage
+from aiprod_components.values import Footage, Loss
 from deployments.service.reading.body import Body
+from deployments.service.reading.shapes import Change
 
 SAME_RATE = 0.002  # as 29.97 and 30 are
 LARGE_CROP = 0.15  # of a medium's width or height
+SMALL_MOVE = 0.2  # seconds by which a span may grow without a warning
+CUT_IT = "cut it, or set seconds to use its beginning"
 
 
 def large_crops(request: VideoRequest) -> Iterator[tuple[str, str]]:
@@ -30,7 +36,7 @@ def large_crops(request: VideoRequest) -> Iterator[tuple[str, str]]:
 
 
 def is_edit(body: Body, record: Mapping[str, Any]) -> bool:
-    """Return whether a request changes its reference video, and so has its length and rate. Others only follow it."""
+    """Return whether a request changes its reference video, and so has its rate. Others only follow it."""
     return body.is_edit or record["pipeline"] == "retake" or "mask" in record or "mask_video" in record
 
 
@@ -59,30 +65,58 @@ def with_keyframe_last(request: VideoRequest) -> VideoRequest:
     return request.model_copy(update={"keyframes": (last,)})
 
 
-def at_clip_length(request: VideoRequest, clip: Footage, *, family: Family, whole: bool) -> tuple[VideoRequest, list[str]]:
-    """Fit the default length of a request to its reference video, and warn if that is longer.
-
-    The video is at most one frame longer than the clip. With `whole` it is as long, as far as the model can.
-    """
+def at_clip_length(request: VideoRequest, clip: Footage, *, family: Family) -> tuple[VideoRequest, list[str]]:
+    """Give a request the shortest length that has all frames of its reference video, and say what differs."""
     rate, lengths = request.frame_rate, request.lengths(family)
     own = probe_footage(clip).frames_at(rate) - 1
-    _, covered = request.given_frames()  # one more than the clip has, or than a shorter mask
-    # To repeat the last frame loses less than to cut down to the next length.
-    wanted = (own if own in lengths else own + 1) if whole else request.num_frames
-    possible = [length for length in lengths if 1 < length <= min(wanted, covered)]
+    _, covered = request.given_frames(family)  # by the clip, or by a shorter mask
+    possible = [length for length in lengths if 1 < length <= covered]
     if not possible:
         return request, []  # planning refuses the clip
-    frames = possible[-1]
+    frames = next((length for length in possible if length >= own), possible[-1])
     request = request.model_copy(update={"num_frames": frames})
+    if frames > own + 1:
+        held = f"its {own} frames become {frames}, the next length that {family.name} can make, so its last frame is held"
+        return request, [f"reference_video: {held}"]
     if frames >= own:
         return request, []
-    if frames == lengths[-1]:
-        way_out = f"{family.name} makes no longer video"
-    elif frames + lengths.step <= covered:
-        way_out = "set seconds for more"
-    elif covered <= own:
-        way_out = "mask_video is too short for more"
-    else:
-        way_out = f"the next length that {family.name} makes is {frames + lengths.step} frames"
+    reason = f"{family.name} makes no longer video" if frames == lengths[-1] else "mask_video is too short for more"
     used = f"only the first {frames / rate:.2f} s of its {own / rate:.2f} s are used, {frames} of {own} frames"
-    return request, [f"reference_video: {used}; {way_out}"]
+    return request, [Loss(f"reference_video: {used}, since {reason}; {CUT_IT}", field="reference_video")]
+
+
+def cut_media(request: VideoRequest, *, family: Family, has_length: bool, strict: bool) -> Iterator[str]:
+    """Say which other media last longer than the video. With `has_length` the client has chosen where it ends."""
+    seconds = request.video.seconds
+    for field, medium in request.timed_media().items():
+        own = probe_footage(medium).seconds if isinstance(medium, Footage) else probe_sound(medium)
+        if field == "reference_video" or own <= seconds + SMALL_CUT:
+            continue
+        name, is_listed, _ = field.partition(".")
+        used = f"{field}: only the first {seconds:.2f} s of its {own:.2f} s are used"
+        can_grow = is_listed and request.num_frames < request.lengths(family)[-1]
+        if not has_length:
+            yield Loss(f"{used}; {'set seconds for more, or for that part' if can_grow else CUT_IT}", field=name)
+        elif is_listed:  # the video does not play along with these, so its length may not be meant for them
+            warning = f"{used}; {'set seconds for more' if can_grow else 'cut it to the part that counts'}"
+            yield Loss(warning, field=name) if strict else warning
+
+
+def size_warnings(request: VideoRequest, clip: Footage, *, strict: bool) -> list[str]:
+    """Warn if an edit does not have the size of its clip. Raises InvalidRequestError instead for a `strict` request."""
+    own, size = (f"{each.width}x{each.height}" for each in (probe_footage(clip), request.video))
+    if own == size:
+        return []
+    warning = f"size: the clip's {own} becomes {size}; set size to choose it yourself"
+    if strict:
+        raise InvalidRequestError(warning, field="size")
+    return [warning]
+
+
+def changed_span(request: VideoRequest, *, family: Family, strict: bool) -> list[Change]:
+    """Return how the ends of a retake's span move to whole latent frames. Small moves count only for a `strict` request."""
+    if not isinstance(request, Retake) or request.span[0] >= request.span[1]:
+        return []
+    rate, slack = request.frame_rate, 1 if strict else SMALL_MOVE * request.frame_rate
+    ends = zip(("from_seconds", "to_seconds"), request.span, request.made_frames(family.grid), strict=True)
+    return [(field, f"{getattr(request, field):g}", f"{made / rate:.4g}") for field, asked, made in ends if abs(made - asked) > slack]

@@ -11,7 +11,7 @@ from pathlib import PurePosixPath
 from typing import Any, Literal, get_args
 
 from aiprod_components.errors import InvalidRequestError, shown
-from aiprod_components.families.base import Family
+from aiprod_components.families.base import EXACT, FAST, Family
 from aiprod_components.families.lora_names import names_meant
 from aiprod_components.families.loras import LoraFile
 from aiprod_components.pipelines import pipelines_of
@@ -24,13 +24,21 @@ LORA_PATHS = ("path", "local_path", "lora_path", "lora_local_path")
 LORA_SCALES = ("scale", "lora_scale")
 LORA_KEYS = (*LORA_NAMES, *LORA_PATHS, *LORA_SCALES, "target", "int_id", "lora_int_id")
 LORA_TARGETS = {"high": "transformer", "low": "transformer_2"}
-TASKS = ("T2V", "I2V", "TI2V", "S2V", "V2V", "T2I")
+PICTURES = ("input_reference", "first_frame_model", "last_frame", "keyframes", "reference_images")
+# A `task_type` -> the fields of which it needs one, and those that contradict it.
+TASKS: Mapping[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
+    "T2V": ((), ("input_reference", "reference_video", "sound")),
+    "I2V": (PICTURES, ()),
+    "TI2V": ((), ()),
+    "S2V": (("sound", "reference_sounds"), ()),
+    "V2V": (("reference_video", "reference_videos"), ()),
+    "T2I": ((), ("input_reference", "reference_video", "sound", "seconds")),
+}
 # The types of OpenRouter's references, other than pictures -> our field.
 REFERENCE_TYPES = {"video_url": "reference_video", "audio_url": "sound"}
 # Our field for one video or sound -> that for several.
 SEVERAL = {"reference_video": "reference_videos", "sound": "reference_sounds"}
 
-# Every request gets the model's full quality, whichever level it names.
 Quality = Literal[
     "auto",
     "default",
@@ -45,6 +53,11 @@ Quality = Literal[
     "exact",
     "extra-high",
 ]
+# A `quality` -> its `acceleration`. The other levels have the model's default.
+QUALITIES = {
+    **dict.fromkeys(("low", "medium"), FAST),
+    **dict.fromkeys(("high", "xhigh", "extra-high", "max", "hd", "lossless", "exact"), EXACT),
+}
 
 
 @dataclass(frozen=True)
@@ -102,10 +115,17 @@ class Neutral:
 
 @dataclass(frozen=True)
 class Ignored:
-    """A field that changes nothing, whatever its value."""
+    """A field that changes no video, whatever its value: it tunes a feature that is off, or concerns only the other server."""
 
     def apply(self, name: str, value: Any, rest: Body) -> Body:
         return rest
+
+
+@dataclass(frozen=True)
+class ByValue:
+    """A field whose value decides what it means, for every model."""
+
+    apply: Callable[[str, Any, Body], Body]
 
 
 @dataclass(frozen=True)
@@ -200,15 +220,43 @@ def _read_text_length(name: str, value: Any, rest: Body, family: Family) -> Body
     return rule.apply(name, value, rest)
 
 
-def _read_sound(name: str, value: Any, rest: Body, family: Family) -> Body:
-    """Accept false from every model: it is vLLM-Omni's default, also for those with sound."""
-    rule = Neutral((False, family.makes_sound), f"{family.name} makes no sound; leave it out")
-    return rule.apply(name, value, rest)
-
-
 def _read_audio(name: str, value: Any, rest: Body, family: Family) -> Body:
-    rule = Neutral((family.makes_sound,), "the model decides whether there is sound; leave it out")
-    return rule.apply(name, value, rest)
+    """Mute a video whose model would make audio. Uploaded audio is not generated, so it stays."""
+    wants_audio = parse_text(value, field=name)
+    if wants_audio not in (False, family.makes_sound):
+        raise _unsupported(name, value, f"send true or false; {family.name} makes {'' if family.makes_sound else 'no '}sound")
+    may_make_audio = family.makes_sound or "remote" in family.architecture.pipelines
+    if not may_make_audio or "sound" in (*rest.fields, *rest.files):
+        return rest
+    if wants_audio and "mute" not in rest.fields:
+        return rest
+    return _rename(rest, "mute", not wants_audio, source=name)
+
+
+def _read_quality(name: str, value: Any, rest: Body) -> Body:
+    if value not in get_args(Quality):
+        raise _unsupported(name, value, "num_inference_steps sets the quality")
+    return _rename(rest, "acceleration", QUALITIES[value], source=name) if value in QUALITIES else rest
+
+
+def _read_provider(name: str, value: Any, rest: Body) -> Body:
+    """Accept OpenRouter's choice among providers, but not the settings that it passes on to them."""
+    if options := _read_object(value, field=name).get("options"):
+        raise _unsupported(f"{name}.options", options, "send these settings as fields of the request")
+    return rest
+
+
+def _read_task(name: str, value: Any, rest: Body, family: Family) -> Body:
+    """Check that a request has the media of its task, since they decide what is made."""
+    if (task := str(value).upper()) not in TASKS:
+        raise _unsupported(name, value, "the media decide; leave it out")
+    needed, excluded = TASKS[task]
+    sent = {*rest.fields, *rest.files}
+    if needed and sent.isdisjoint(needed):
+        raise InvalidRequestError(f"{name} {task} needs {needed[0]}; send that too, or leave {name} out", field=name)
+    if other := next((field for field in excluded if field in sent), None):
+        raise InvalidRequestError(f"{name} {task} takes no {other}; leave one out", field=name)
+    return _rename(rest, "num_frames", 1, source=name) if task == "T2I" else rest
 
 
 ENCODING = "the operator sets the encoding, by video_crf and video_preset; leave it out"
@@ -216,7 +264,7 @@ CACHING = "send acceleration: regular instead, which skips passes"
 PROFILING = "each video has the seconds of its steps in `stages`; leave it out"
 
 # Rules apply in this order, so a field comes before those that it may turn into.
-FIELDS: Mapping[str, Wrapper | Synonym | Neutral | Ignored | ByModel] = {
+FIELDS: Mapping[str, Wrapper | Synonym | Neutral | Ignored | ByValue | ByModel] = {
     "extra_body": Wrapper(),
     "extra_json": Wrapper(),
     "extra_args": Wrapper(),
@@ -236,10 +284,9 @@ FIELDS: Mapping[str, Wrapper | Synonym | Neutral | Ignored | ByModel] = {
     "safety_identifier": Synonym("user", yields=True),
     "num_outputs_per_prompt": Synonym("n"),
     "n": Neutral((1,), "a request makes one video; send a request for each"),
-    "quality": Neutral(get_args(Quality), "num_inference_steps sets the quality"),
+    "quality": ByValue(_read_quality),
     "style": Neutral(("vivid",), "describe the style in the prompt"),
     "partial_images": Neutral((0,), "pictures are not streamed; leave it out"),
-    "task_type": Neutral((*TASKS, *map(str.lower, TASKS)), "the media decide; leave it out"),
     "generator_device": Neutral(("cpu", "cuda"), "noise is drawn on the CPU; leave it out"),
     "enable_teacache": Neutral((False,), CACHING),
     "enable_cache_dit": Neutral((False,), CACHING),
@@ -274,7 +321,7 @@ FIELDS: Mapping[str, Wrapper | Synonym | Neutral | Ignored | ByModel] = {
     "return_stage_metrics": Ignored(),
     "vae_use_slicing": Ignored(),
     "vae_use_tiling": Ignored(),
-    "provider": Ignored(),
+    "provider": ByValue(_read_provider),
     "session_id": Ignored(),
     "trace": Ignored(),
     "previous_job_id": Neutral((), "ask POST /v1/videos/edits or POST /v1/videos/extensions"),
@@ -284,7 +331,8 @@ FIELDS: Mapping[str, Wrapper | Synonym | Neutral | Ignored | ByModel] = {
     "lora": ByModel(_read_loras),
     "true_cfg_scale": ByModel(_read_true_cfg),
     "max_sequence_length": ByModel(_read_text_length),
-    "generate_sound": ByModel(_read_sound),
+    "task_type": ByModel(_read_task),
+    "generate_sound": ByModel(_read_audio),
     "generate_audio": ByModel(_read_audio),
 }
 # Our own fields that some models lack -> the values that ask nothing of them.
@@ -293,6 +341,7 @@ TURNED_OFF: Mapping[str, tuple[object, ...]] = {
     "guidance_rescale": (0,),
     "guidance_reuse_after": (1,),
     "enhance_prompt": (False,),
+    "acceleration": (EXACT,),
 }
 MAY_HOLD_MEDIA = {"frame_images"} | frozenset(
     name for name, rule in FIELDS.items() if isinstance(rule, Wrapper) or (isinstance(rule, Synonym) and rule.ours in MEDIA_NAMES)

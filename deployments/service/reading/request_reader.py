@@ -26,16 +26,26 @@ from pydantic.fields import FieldInfo
 
 from aiprod_components.errors import InvalidRequestError, UnavailableError, UnknownModelError, shown
 from aiprod_components.families.base import Family, listing_loras_once
-from aiprod_components.pipelines import PIPELINES, choose_pipeline, defaults_of, fields_of, parse_request, pipelines_of
+from aiprod_components.pipelines import (
+    PIPELINES,
+    choose_pipeline,
+    defaults_of,
+    fields_of,
+    parse_request,
+    pipelines_of,
+    warn_of_guessed_settings,
+)
 from aiprod_components.pipelines.field_errors import explain
 from aiprod_components.pipelines.first_frame import makes_stills, plan_video
 from aiprod_components.pipelines.guided_request import GuidedRequest
-from aiprod_components.pipelines.mixins import Prompted
+from aiprod_components.pipelines.mixins import FromPicture, Prompted
 from aiprod_components.pipelines.native import Native
+from aiprod_components.pipelines.prompt_warnings import unread_end
 from aiprod_components.pipelines.skipping import warn_of_acceleration
 from aiprod_components.pipelines.streaming import with_parts
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import Plan
+from aiprod_components.values import Loss
 from deployments.service.reading.body import (
     JSON_BEGINS,
     Body,
@@ -47,7 +57,17 @@ from deployments.service.reading.body import (
     whole_numbers,
 )
 from deployments.service.reading.job_options import JobFields
-from deployments.service.reading.media_fit import at_clip_length, clip_rate, is_edit, large_crops, rate_warnings, with_keyframe_last
+from deployments.service.reading.media_fit import (
+    at_clip_length,
+    changed_span,
+    clip_rate,
+    cut_media,
+    is_edit,
+    large_crops,
+    rate_warnings,
+    size_warnings,
+    with_keyframe_last,
+)
 from deployments.service.reading.model_names import ModelNames
 from deployments.service.reading.other_clients import errors_as_sent, list_references, translate, translate_for
 from deployments.service.reading.shapes import Change, Shape, split_shape
@@ -80,6 +100,14 @@ Seconds = Annotated[float, Field(gt=0, allow_inf_nan=False), BeforeValidator(_re
 
 
 Strict = Annotated[bool, Field(description="Refuse a length or size that the model cannot make exactly, instead of taking the nearest.")]
+AllowPartial = Annotated[
+    bool,
+    Field(
+        title="Allow partial use of the input",
+        description="Make the video even if part of the input cannot be used, such as the end of a long prompt or layers of a LoRA. "
+        "By default such a request is refused.",
+    ),
+]
 Size = Annotated[str, AfterValidator(_read_size)]
 
 
@@ -91,13 +119,14 @@ class VideoFields(JobFields):
         default=None, description="Length; the nearest that the model can make. Beside num_frames, that counts."
     )
     strict: Strict = False
+    allow_partial: AllowPartial = False
 
 
 @dataclass(frozen=True)
 class PlannedRequest:
     """A validated request with its plan, the options of its job, and what its client should know.
 
-    `finishes` are the id and the plan of the draft that it goes on from.
+    `finishes` are the id and the plan of the draft that it goes on from. `losses` are those `warnings` that tell of unused input.
     """
 
     family: Family
@@ -112,6 +141,7 @@ class PlannedRequest:
     user: str | None = None
     metadata: Mapping[str, str] | None = None
     deadline_seconds: float | None = None
+    losses: tuple[Loss, ...] = ()
 
 
 @listing_loras_once()
@@ -123,8 +153,10 @@ def plan_request(
     One of the `families` may make its first frame.
     """
     plan = plan_video(request, family=family, families=families)
-    crops = [f"{RENAMED.get(field, field)}: {loss}" for field, loss in large_crops(request)]
+    crops = [Loss(f"{RENAMED.get(field, field)}: {loss}", field="size") for field, loss in large_crops(request)]
     said = [*warnings, *crops, *request.warnings_for(family)]
+    if isinstance(request, FromPicture) and request.first_frame_model not in (None, family.name):
+        said += unread_end(request.prompt, field="prompt", family=families[request.first_frame_model])
     if isinstance(request, Prompted) and request.is_accelerated:
         said += warn_of_acceleration(plan, family)
     if (warn := family.architecture.warnings) is not None:
@@ -136,12 +168,19 @@ def plan_request(
         plan,
         priority=options.priority,
         webhook_url=options.webhook_url or None,
-        warnings=tuple(said),
+        warnings=tuple(map(str, said)),
         stream=options.stream,
         user=options.user or None,
         metadata=options.metadata or None,
         deadline_seconds=options.deadline_seconds,
+        losses=tuple(warning for warning in said if isinstance(warning, Loss)),
     )
+
+
+def refuse_losses(losses: Iterable[Loss], *, allowed: bool) -> None:
+    """Raise InvalidRequestError for the first loss of a new request, unless it has `allow_partial`."""
+    if not allowed and (loss := next(iter(losses), None)):
+        raise InvalidRequestError(f"{loss}; or set allow_partial to true to accept that", field=loss.field)
 
 
 @contextmanager
@@ -154,7 +193,9 @@ def client_names(renamed: Mapping[str, str] = RENAMED) -> Iterator[None]:
         if field in PART_OF:
             raise type(error)(f"{PART_OF[field]}: {error.message}", field=PART_OF[field]) from error
         if field in renamed:
-            raise type(error)(renamed[field] + error.message.removeprefix(field), field=renamed[field]) from error
+            begins_with_field = re.match(rf"{field}\b", error.message)
+            rest = error.message.removeprefix(field) if begins_with_field else f": {error.message}"
+            raise type(error)(renamed[field] + rest, field=renamed[field]) from error
         raise
 
 
@@ -275,27 +316,22 @@ class RequestReader:
             given = _request_fields(fields, body, family=family, pipeline=pipeline)
             with client_names():
                 request, reshaped = _parse_with_shape(given, shape, family=family)
-                request, warnings = _drop_unused_negative(request)
+                request, warnings = _drop_unused_negative(request, given, family=family, strict=fields.strict)
+                warnings += warn_of_guessed_settings(request, given, family)
                 warnings += describe_changes(reshaped, family=family, strict=fields.strict)
                 if overruled_seconds is not None:
                     warnings += _check_seconds(overruled_seconds, request, strict=fields.strict)
                 fitted, changes = _fit(request, fields, family=family)
-                if "reference_video" in given:
-                    edits = is_edit(body, given)
-                    if "num_frames" not in given:
-                        fitted, unused = at_clip_length(fitted, given["reference_video"].footage, family=family, whole=edits)
-                        changes += unused
-                    if edits or "fps" not in fields.model_fields_set:
-                        changes += rate_warnings(fitted, given["reference_video"].footage)
+                has_size = "width" in given or shape is not None  # which asks for any crop
+                fitted, of_media = _fit_to_media(fitted, given, body, fields, family=family, has_size=has_size)
                 if body.ends_with_keyframe:
                     fitted = with_keyframe_last(fitted)
-                return plan_request(
-                    fitted,
-                    family=family,
-                    families=self.families,
-                    options=fields,
-                    warnings=[*changes, *warnings],
-                )
+                said = [*changes, *of_media, *warnings]
+                planned = plan_request(fitted, family=family, families=self.families, options=fields, warnings=said)
+                for field, reason in fitted.idle_fields(family).items():
+                    raise InvalidRequestError(f"{field} changes nothing, since {reason}; leave it out", field=field)
+                refuse_losses((loss for loss in planned.losses if loss.field != "size" or not has_size), allowed=fields.allow_partial)
+                return planned
 
     def _family_of(self, body: Body) -> Family:
         model = body.fields.get("model", self._default)
@@ -365,14 +401,36 @@ def _parse_with_shape(given: dict[str, Any], shape: Shape | None, *, family: Fam
     return request, shape.changes((width, height))
 
 
-def _drop_unused_negative(request: VideoRequest) -> tuple[VideoRequest, list[str]]:
-    """Drop a negative prompt without guidance, with a warning: many clients always send one."""
+def _drop_unused_negative(
+    request: VideoRequest, given: Mapping[str, Any], *, family: Family, strict: bool
+) -> tuple[VideoRequest, list[str]]:
+    """Drop a negative prompt without guidance. Many clients always send one, so to turn guidance off asks for that."""
     if not isinstance(request, Native | GuidedRequest):
         return request, []
     if not request.negative_prompt or request.negative is not None:
         return request, []
     warning = f"negative_prompt has no effect, since guidance_scale is {request.guidance_scale:g}"
+    is_asked = "guidance_scale" in given or request.negative_prompt == family.sampling.negative_prompt
+    if strict or not is_asked:
+        warning = Loss(f"{warning}; raise that, or leave negative_prompt out", field="negative_prompt")
     return request.model_copy(update={"negative_prompt": ""}), [warning]
+
+
+def _fit_to_media(
+    request: VideoRequest, given: Mapping[str, Any], body: Body, asked: VideoFields, *, family: Family, has_size: bool
+) -> tuple[VideoRequest, list[str]]:
+    """Give a request the length of its clip unless it has its own, and say what its media lose to its length, rate and size."""
+    said: list[str] = []
+    if "reference_video" in given:
+        clip, edits = given["reference_video"].footage, is_edit(body, given)
+        if "num_frames" not in given:
+            request, said = at_clip_length(request, clip, family=family)
+        if edits or "fps" not in asked.model_fields_set:
+            said += rate_warnings(request, clip)
+        if edits and not has_size:
+            said += size_warnings(request, clip, strict=asked.strict)
+        said += describe_changes(changed_span(request, family=family, strict=asked.strict), family=family, strict=asked.strict)
+    return request, [*said, *cut_media(request, family=family, has_length="num_frames" in given, strict=asked.strict)]
 
 
 def _check_seconds(seconds: float, request: VideoRequest, *, strict: bool) -> list[str]:

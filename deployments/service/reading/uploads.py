@@ -179,7 +179,7 @@ def _references(name: str, sent: type[_Sent], description: str) -> dict[str, Any
 MEDIA: dict[str, dict[str, Any]] = {
     "image": {
         "input_reference": _medium(PictureReference, "image/png", "Image to use as the first frame."),
-        "image_strength": Annotated[Strength, Field(1.0, description="How closely the first frame matches the image; 1 is exact.")],
+        "image_strength": Annotated[Strength, Field(1.0, description="How closely the first frame matches the image; 1 is closest.")],
     },
     "keyframes": {
         "keyframes": Annotated[

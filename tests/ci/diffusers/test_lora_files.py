@@ -206,14 +206,15 @@ def test_differences_are_added_to_norms_biases_and_tables(wan):
     torch.testing.assert_close(answer_with(wan, tensors, scale=3.0), answer(changed), rtol=1e-4, atol=1e-4)
 
 
-def test_layers_of_another_version_are_skipped_and_said_and_those_of_another_model_refused(folder_of, tmp_path):
+def test_layers_of_another_version_are_skipped_on_request_and_those_of_another_model_refused(folder_of, tmp_path):
     served = Served(folder_of("wan-2.1"), loras=str(tmp_path))
     for name, other in (("i2v", "blocks.0.cross_attn.k_img"), ("large", "blocks.39.cross_attn.k")):
         pairs = {f"{layer}.lora_{kind}.weight": each.clone() for layer in (LAYER, other) for kind, each in (("A", DOWN), ("B", UP))}
         save_file(pairs, tmp_path / f"{name}.safetensors")
-    assert served.read(loras=[{"name": "i2v"}]).warnings == (
-        "lora 'i2v' is applied without 1 of its layers, such as blocks.0.cross_attn.k_img",
-    )
+    with pytest.raises(InvalidRequestError, match="allow_partial"):
+        served.read(loras=[{"name": "i2v"}])
+    (warning,) = served.read(loras=[{"name": "i2v"}], allow_partial=True).warnings
+    assert warning.startswith("lora 'i2v' is applied without 1 of its layers, such as blocks.0.cross_attn.k_img")
     with pytest.raises(InvalidRequestError, match=r"it changes blocks\.39\.cross_attn\.k, which this network lacks"):
         served.read(loras=[{"name": "large"}])
 
@@ -292,6 +293,18 @@ def test_receipts_say_where_the_halves_of_a_pair_act_and_warnings_what_is_guesse
     for name, noise in (("dance_t1", "high"), ("dance_t2", "both")):
         (tmp_path / f"{name}.json").write_text(json.dumps({"transformer": noise}))
     assert ask("dance_t1", "dance_t2").warnings == ()
+
+
+def test_what_is_made_of_a_name_is_said(folder_of, tmp_path):
+    served = Served(folder_of("wan-2.2-a14b"), loras=str(tmp_path))
+    for name, steps, said in (
+        ("texas_2_step", 40, "set nothing"),
+        ("lightning_4steps", 4, "gets num_inference_steps 4, guidance_scale 1"),
+        ("film_high_v2", 40, "only the transformer for high noise"),
+    ):
+        write_lora(tmp_path / f"{name}.safetensors", served.family)
+        asked = served.read(loras=[{"name": name}])
+        assert asked.request.num_inference_steps == steps and said in asked.warnings[0]
 
 
 def test_a_file_that_comes_or_is_replaced_is_served_by_its_content(folder_of, tmp_path):

@@ -1,4 +1,4 @@
-"""VACE gets a masked clip as its authors' tools prepare it: grey under a mask of black and white."""
+"""VACE gets a masked clip as its authors' tools prepare it: grey under a mask of black and white. The rest is copied."""
 
 import numpy as np
 import pytest
@@ -18,4 +18,5 @@ def test_vace_sees_grey_under_the_mask_unless_the_request_shows_it(folder_of):
     frames = read_footage(served.read(**edit).request.reference_video.footage, num_frames=5, height=32, width=32, frame_rate=16)[0]
     whole, mask = served.whole(), [Image.fromarray(spot[..., 0]).convert("L")] * 5
     for shown, video in ((False, np.where(spot, np.uint8(128), frames)), (True, frames)):  # InpaintingAnnotator of ali-vilab/VACE
-        assert served.make(**edit, show_masked=shown) == served.drawn(whole, video=list(map(Image.fromarray, video)), mask=mask, **asked)
+        given = {"video": list(map(Image.fromarray, video)), "mask": mask, **asked}
+        assert served.make(**edit, show_masked=shown) == served.drawn(whole, finish=lambda made: np.where(spot, made, frames), **given)

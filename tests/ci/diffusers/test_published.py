@@ -138,8 +138,8 @@ def test_vace_gets_first_and_last_frame_as_its_example_prepares_them_and_referen
 def test_a_prompt_that_is_cut_is_said(folder_of):
     served = Served(folder_of("wan-2.1"))
     assert served.read().warnings == ()
-    (warning,) = served.read(prompt="a red ball " * 60).warnings
-    assert re.match(r"it reads 512 tokens of a prompt, and this has 6\d\d; shorten it", warning)
+    (warning,) = served.read(prompt="a red ball " * 60, allow_partial=True).warnings
+    assert re.match(r"prompt: it reads 512 tokens of a prompt, and this has 6\d\d: a red ball", warning)
 
 
 def test_learned_positions_are_for_one_size(tmp_path):

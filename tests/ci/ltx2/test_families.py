@@ -95,7 +95,7 @@ def test_a_prompt_that_is_cut_is_said_to_be(folder_of: FolderOf):
     """The tokenizer of these checkpoints has a token for each byte, and adds one."""
     family = family_of(folder_of("2.3"))
     warnings = [parse_request({**PROMPT, "prompt": "x" * length}, family=family).warnings_for(family) for length in (1023, 1024)]
-    assert warnings == [[], [f"ltx2 reads 1024 tokens of a prompt, and this has 1025; shorten it: {'x' * 40}…"]]
+    assert warnings == [[], [f"prompt: ltx2 reads 1024 tokens of a prompt, and this has 1025: {'x' * 40}…; shorten it"]]
 
 
 @pytest.mark.parametrize(("rate", "is_known"), [(24, True), (23.976, True), (60, True), (48, False), (120, False)])

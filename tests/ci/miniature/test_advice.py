@@ -29,6 +29,7 @@ BALL = Thing("ball", "red", "big", "moves right", "slowly", (0.0, 0.0))
 
 def warnings(prompt="a red ball", **fields):
     said = READER.read(Body({"prompt": prompt, **fields}, is_json=True)).warnings
+    said = tuple(each for each in said if not each.startswith("camera: "))  # which name the move that a prompt has chosen
     assert all(re.search(r"`aiprod serve (.+?)`", each)[1] in CATALOGUE for each in said)
     return said
 

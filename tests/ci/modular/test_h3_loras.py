@@ -61,6 +61,7 @@ def test_a_name_tells_the_steps_and_the_workflow(h3, tmp_path):
     own, other = ([{"name": name}] for name in names)
     assert model.call(loras=own).num_inference_steps == 8
     assert model.call(loras=own, num_inference_steps=6).num_inference_steps == 6
-    assert model.read(loras=own).warnings == ()
-    (warning,) = model.read(loras=other).warnings
+    (guess,) = model.read(loras=own).warnings
+    assert "by its name, so the request gets num_inference_steps 8" in guess
+    _, warning = model.read(loras=other).warnings
     assert "workflow ref2va" in warning

@@ -266,6 +266,8 @@ def test_what_is_longer_than_the_video_is_cut_with_a_warning(model):
     files = {VIDEOS: [clip(moving(12), fps=Fraction(3, 2))], SOUNDS: [voice(2), voice(6)]}
     assert {each.partition(":")[0] for each in planned(model, files).warnings} == {f"{VIDEOS}.0", f"{SOUNDS}.1"}
     assert not planned(model, files, num_frames=192).warnings
+    with pytest.raises(InvalidRequestError, match="only the first"):
+        planned(model, files, num_frames=None)
 
 
 REFUSED = {

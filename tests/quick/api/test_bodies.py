@@ -133,6 +133,7 @@ def test_as_many_tracks_and_points_as_the_schema_allows_are_read_by_http_and_grp
 def test_sixteen_tracks_with_a_point_in_each_frame_are_planned() -> None:
     tracks = [[[frame, 10 + frame, 8 + 7 * track] for frame in range(33)] for track in range(16)]
     fields = {"prompt": "a red ball", "pipeline": "ic_lora", "input_reference": {"image_url": data_url(picture())}, "tracks": tracks}
+    fields["size"] = "128x128"
     form = [(name, value if isinstance(value, str) else json.dumps(value)) for name, value in fields.items() if name != "input_reference"]
     for sent in (parse_json(json.dumps(fields).encode()), parse_form([*form, ("input_reference", picture())])):
         assert len(READER.read(sent).request.tracks) == 16

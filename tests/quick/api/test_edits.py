@@ -1,4 +1,4 @@
-"""An edit keeps the frames, the rate and the sound of its clip, or a warning says what it loses."""
+"""An edit keeps the frames, the rate and the sound of its clip, or is refused for what it would lose."""
 
 import io
 
@@ -59,7 +59,7 @@ def losses(found):
 
 
 @pytest.mark.parametrize("fields", [RETAKE, MASKED, {"is_edit": True}], ids=["retake", "a mask", "the route for edits"])
-@pytest.mark.parametrize(("frames", "made", "loss"), [(25, 25, ""), (24, 25, ""), (23, 21, "21 of 23 frames")])
+@pytest.mark.parametrize(("frames", "made", "loss"), [(25, 25, ""), (24, 25, ""), (23, 25, "its last frame is held")])
 def test_an_edit_has_the_rate_and_the_frames_of_its_clip(fields, frames, made, loss):
     found = planned(clip(frames, rate=24), **fields)
     assert (found.request.num_frames, found.request.frame_rate) == (made, 24)
@@ -77,9 +77,35 @@ def test_frames_that_come_too_soon_for_the_rate_of_their_clip_get_a_warning(tmp_
     assert found.request.frame_rate == 25 and "1 of them" in losses(found)
 
 
-def test_a_mask_that_does_not_last_as_its_clip_is_named():
-    assert "mask_video is too short" in losses(planned(clip(17), model="vace", size="64x64", mask_video=video_url(clip(9))))
-    assert "drift apart" in losses(planned(clip(17), model="vace", size="64x64", mask_video=video_url(clip(17, rate=12))))
+def assert_needs_allowing(loss, data, **fields):
+    with pytest.raises(InvalidRequestError, match="allow_partial"):
+        planned(data, **fields)
+    assert loss in losses(planned(data, **fields, allow_partial=True))
+
+
+@pytest.mark.parametrize(
+    ("mask", "loss"), [({"frames": 9}, "mask_video is too short"), ({"frames": 33}, "only the first"), ({"rate": 12}, "drift apart")]
+)
+def test_a_mask_that_does_not_last_as_its_clip_is_refused(mask, loss):
+    assert_needs_allowing(loss, clip(17), model="vace", size="64x64", mask_video=video_url(clip(**mask)))
+
+
+def test_a_mask_that_selects_nothing_is_refused():
+    assert_needs_allowing("selects nothing", clip(), **MASKED | {"mask": image_url(as_file(Image.new("L", (64, 64))))})
+
+
+@pytest.mark.parametrize("fields", [RETAKE, MASKED, {"model": "vace"}, {}], ids=["retake", "a mask", "following", "a control"])
+def test_a_clip_is_used_whole_unless_a_length_says_otherwise(fields):
+    assert planned(clip(49), **fields).request.num_frames == 49
+    assert_needs_allowing("only the first", too_long := clip(250), **fields)
+    assert not losses(planned(too_long, **fields, seconds=1))
+
+
+def test_an_edit_says_when_it_has_another_size_than_its_clip():
+    fields = {"model": "vace", "mask": MASKED["mask"]}
+    assert any(warning.startswith("size: the clip's 64x64 becomes") for warning in planned(clip(), **fields).warnings)
+    with pytest.raises(InvalidRequestError, match="set size"):
+        planned(clip(), **fields, strict=True)
 
 
 def test_to_show_what_is_masked_needs_a_mask():
@@ -87,7 +113,7 @@ def test_to_show_what_is_masked_needs_a_mask():
         planned(clip(), model="vace", show_masked=True)
 
 
-@pytest.mark.parametrize("fields", [RETAKE, MASKED, MASKED | {"draft": True}], ids=["retake", "VACE", "a draft"])
+@pytest.mark.parametrize("fields", [RETAKE, MASKED, MASKED | {"draft": True}, {}], ids=["retake", "VACE", "a draft", "a control"])
 def test_a_model_without_sound_passes_that_of_the_clip_on(fields):
     found = planned(data := clip(sounds=["ac3"]), **fields)
     assert found.plan.steps[-1].call.sound == Footage(data) and not losses(found)
@@ -108,12 +134,20 @@ def test_the_finished_video_has_the_tone_of_the_clip(codec, layout):
         ({"sounds": ["wavpack"]}, RETAKE, "cannot be decoded"),
         ({"sounds": ["wavpack"]}, MASKED, "cannot be decoded"),
         ({"sounds": ["ac3", "mp2"]}, RETAKE, "2 sound tracks"),
-        ({"sounds": ["ac3"], "layout": "5.1(side)"}, MASKED, "6 channels"),
-        ({"sounds": ["ac3"]}, {"is_edit": True}, "sound is not in the result"),
+        ({"sounds": ["wavpack"]}, {"is_edit": True}, "cannot be decoded"),
     ],
 )
-def test_sound_that_is_lost_gets_a_warning(sound, fields, loss):
-    assert loss in losses(planned(clip(**sound), **fields))
+def test_sound_that_would_be_lost_is_refused_unless_the_video_is_muted(sound, fields, loss):
+    assert_needs_allowing(loss, clip(**sound), **fields)
+    assert not losses(planned(clip(**sound), **fields, mute=True))
+
+
+def test_surround_sound_is_mixed_down_with_a_warning():
+    assert "6 channels" in losses(planned(clip(sounds=["ac3"], layout="5.1(side)"), **MASKED))
+
+
+def test_a_control_gets_new_sound_on_request():
+    assert planned(clip(sounds=["ac3"]), keep_sound=False).plan.steps[-1].call.sound is None
 
 
 @pytest.mark.parametrize(("field", "media"), [("reference_images", [MASKED["mask"]] * 6), ("reference_videos", [{"file": "a"}])])

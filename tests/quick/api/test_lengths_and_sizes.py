@@ -87,7 +87,7 @@ def test_a_draft_too_large_for_the_miniature_is_said_with_a_size_that_works(fiel
 @pytest.mark.parametrize("frames", range(17, 21))
 def test_the_length_that_is_taken_from_a_control_clip_is_accepted(frames: int) -> None:
     clip = {"video_url": data_url(footage(num_frames=frames))}
-    assert asked(reference_video=clip, control="canny", reference_shows="control").request.num_frames == 17
+    assert asked(reference_video=clip, control="canny", reference_shows="control").request.num_frames == (17 if frames == 17 else 21)
 
 
 def test_a_small_draft_of_other_weights_is_not_remarked_on() -> None:
@@ -145,7 +145,7 @@ def test_a_reference_may_have_another_aspect() -> None:
 @pytest.mark.parametrize(("source", "size"), [((64, 96), (64, 96)), ((320, 640), (128, 256)), ((1280, 32), (256, 32))])
 def test_a_retake_has_the_size_of_its_video_or_the_largest_of_its_aspect(source: tuple[int, int], size: tuple[int, int]) -> None:
     span = (("pipeline", "retake"), ("from_seconds", "0"), ("to_seconds", "0.25"))
-    request = asked_by_form(("reference_video", footage(*source)), *span).request
+    request = asked_by_form(("reference_video", footage(*source)), ("allow_partial", "true"), *span).request
     assert (request.width, request.height) == size
 
 

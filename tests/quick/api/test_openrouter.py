@@ -70,7 +70,7 @@ def test_a_shape_that_the_model_cannot_make_gets_a_warning():
             {"frame_images": [LAST, FIRST], "duration": 1},
             {"input_reference": URL, "keyframes": [{"frame": 16, "image_url": URL}], "num_frames": 17},
         ),
-        ({"generate_audio": True, "provider": {"options": {"a": {"b": 1}}}, "session_id": "7"}, {}),
+        ({"generate_audio": True, "provider": {"order": ["a"]}, "session_id": "7"}, {}),
     ],
     ids="-".join,
 )

@@ -27,10 +27,11 @@ def test_a_prompt_is_enough() -> None:
     assert (request.prompt, request.video, request.num_inference_steps) == ("a red ball", FAMILY.video, 30)
 
 
-def test_a_prompt_that_the_model_cuts_has_a_warning() -> None:
+def test_a_prompt_that_the_model_may_cut_has_a_warning() -> None:
     """At random weights the text encoder of `aiprod` reads bytes, and an end."""
     reader = RequestReader({"aiprod": make_family("aiprod", weights="random")})
-    of_longest, (warning,) = [reader.read(parse_json(json.dumps({"prompt": "x" * length}).encode())).warnings for length in (511, 512)]
+    bodies = [json.dumps({"prompt": "x" * length, "allow_partial": True}) for length in (511, 512)]
+    of_longest, (warning,) = [reader.read(parse_json(body.encode())).warnings for body in bodies]
     assert of_longest == () and mentions(warning, f"512 tokens ... 513 ... : {'x' * 40}…")
 
 

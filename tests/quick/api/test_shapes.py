@@ -92,13 +92,13 @@ def test_a_large_crop_gets_a_warning_even_with_strict():
 
 def test_the_earliest_keyframe_gives_the_shape_and_others_may_be_cropped():
     keyframes = [{"frame": 8, **image_url(picture(160, 90))}, {"frame": 0, **image_url(UPRIGHT)}]
-    found = planned(model="miniature", keyframes=keyframes)
+    found = planned(model="miniature", keyframes=keyframes, allow_partial=True)
     assert size_of(found.request) == "96x160"
     assert [warning.partition(":")[0] for warning in found.warnings if "%" in warning] == ["keyframes.0"]
 
 
 def test_tracks_keep_the_size_whose_pixels_they_name():
-    found = planned(model="miniature", input_reference=image_url(UPRIGHT), tracks=[[[0, 10, 10], [8, 120, 10]]])
+    found = planned(model="miniature", input_reference=image_url(UPRIGHT), tracks=[[[0, 10, 10], [8, 120, 10]]], allow_partial=True)
     assert size_of(found.request) == "128x128"
 
 
@@ -116,8 +116,6 @@ def test_an_edit_has_the_shape_and_length_of_its_upload(api, frames):
     assert (video["size"], video["num_frames"], video["warnings"]) == ("160x96", frames, [])
 
 
-def test_a_reference_that_outlasts_the_default_length_gets_a_warning():
+def test_a_reference_that_outlasts_the_default_length_is_followed_to_its_end():
     found = planned(model="miniature", reference_video=video_url(footage(160, 96, num_frames=65)))
-    (warning,) = found.warnings
-    assert found.request.num_frames == 33
-    assert warning.startswith("reference_video") and "4.06" in warning
+    assert (found.request.num_frames, found.warnings) == (65, ())

@@ -1,10 +1,11 @@
 """The halves of a pair find their transformers by their names, and other names are left alone."""
 
 import random
+from pathlib import Path
 
 import pytest
 
-from aiprod_components.families.lora_names import Half, find_halves, look_like_a_pair
+from aiprod_components.families.lora_names import Half, find_halves, look_like_a_pair, stage_1_kind, steps_in_name
 
 
 def noises(*names):
@@ -35,8 +36,15 @@ def test_each_half_finds_its_transformer(pair):
 
 def test_a_word_that_is_no_mark_by_itself_needs_a_partner():
     names = ("say_hi", "high_heels", "low_angle", "yellow_car", "thigh", "glow", "film_LoRA", "highres_fix", "lowres_fix", "x_h264")
+    names += ("sky_high", "GetLow")
     assert set(noises(*names)) == {"both"}
     assert find_halves(frozenset(("say_hi", "say_lo")))["say_hi"] == Half("high", partner="say_lo")
+
+
+@pytest.mark.parametrize("name", ["texas_2_step", "12steps_recovery", "dance-4-steps", "old_distillery", "lightning_storm"])
+def test_a_name_that_may_say_what_a_lora_shows_sets_nothing(name):
+    file = Path(f"{name}.safetensors")
+    assert (steps_in_name(file), stage_1_kind(file)) == (None, None)
 
 
 def test_a_word_of_the_subject_does_not_pair_with_another_files_mark():

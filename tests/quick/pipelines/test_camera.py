@@ -70,9 +70,57 @@ def test_a_first_frame_is_made_without_the_loras_that_its_video_declines():
     assert not any(getattr(step.call, "loras", ()) for step in plan.steps)
 
 
-def test_another_move_in_a_later_prompt_is_warned_of():
-    request = parse_request({"prompt": "dolly in", "next_prompts": ["dolly out"], "num_frames": 57}, family=MINIATURE)
-    assert "the first one decides the camera" in request.warnings_for(MINIATURE)[0]
+def notes_of(prompt):
+    return [each for each in parse_request({"prompt": prompt}, family=MINIATURE).warnings_for(MINIATURE) if each.startswith("camera")]
+
+
+@pytest.mark.parametrize(
+    "prompt",
+    [
+        "a ball, no dolly in",
+        "Don't use a slow dolly-in.",
+        "a ball without any pan, tilt or dolly in",
+        "no zoom, dolly in, or shake",
+        "avoid: jib up",
+        "a dolly in is not wanted",
+        "pan instead of dolly in",
+        '{"scene": "a ball", "dolly in": false}',
+        "ein Ball, keine Kamerafahrt nach vorn",
+        "una pelota, sin dolly in",
+        "pas de travelling vers la gauche",
+        "мяч, без dolly in",
+        "一个球，不要 dolly in",
+        "Dolly in a red dress sings",
+        "he rolls the dolly out.",
+        "dolly in, then dolly out",
+    ],
+)
+def test_a_move_that_is_denied_or_unclear_is_not_made_and_the_answer_says_so(prompt):
+    assert loras_of(prompt=prompt) == {}
+    (note,) = notes_of(prompt)
+    assert "no move is applied" in note
+
+
+@pytest.mark.parametrize(
+    "prompt",
+    [
+        "no people, dolly in",
+        "He is not sad. A dolly in shot.",
+        "a dim hall as the camera dollies in",
+        "no dolly out; slow dolly in on a ball",
+    ],
+)
+def test_a_move_that_is_asked_for_is_made_and_named(prompt):
+    assert "camera_dolly_in" in loras_of(prompt=prompt)["denoiser"]
+    (note,) = notes_of(prompt)
+    assert "applies lora 'camera_dolly_in'" in note
+
+
+def test_each_chunk_has_the_move_of_its_prompt_or_keeps_the_one_before():
+    fields = {"prompt": "dolly in", "next_prompts": ["a ball", "dolly out", "no dolly out"], "num_frames": 105}
+    calls = calls_of(parse_request(fields, family=MINIATURE).plan(MINIATURE))
+    moves = [[use.name for use in calls[name].loras if "camera" in use.name] for name in ("draft", "draft_2", "draft_3", "draft_4")]
+    assert moves == [["camera_dolly_in"], ["camera_dolly_in"], ["camera_dolly_out"], []]
 
 
 def test_a_lora_with_a_wrong_header_displaces_none(tmp_path):

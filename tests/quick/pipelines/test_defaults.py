@@ -76,12 +76,12 @@ def test_a_frame_rate_in_quotes_counts_as_much_as_one_without(pipeline: str) -> 
 
 
 def test_a_sound_too_short_for_a_video_is_refused_with_a_length_that_can_be_made() -> None:
-    sound = {"pipeline": "audio_to_video", "sound": {"sound": Sound(b"a sound", 0.2)}}
+    sound = {"pipeline": "audio_to_video", "sound": {"sound": Sound(b"a sound", 0.1)}}
     message, field = refusal(LTX2, **sound)
     assert field == "sound"
-    assert mentions(message, "0.38 s ... got 0.20 s ... num_frames at most 1")
+    assert mentions(message, "0.38 s ... got 0.10 s ... num_frames at most 1")
     message, _ = refusal(LTX2, **sound, frame_rate=60, num_frames=25)
-    assert "num_frames at most 9" in message, "of 1 + multiples of 8"
+    assert "num_frames at most 1," in message, "of 1 + multiples of 8"
     assert parse_request({**SMALL, **sound, "num_frames": 1}, family=LTX2).plan(LTX2).steps
 
 

@@ -39,6 +39,7 @@ SHARED: dict[str, Any] = {
     "extends": [33],
     "camera": "jib_up",
     "acceleration": "regular",
+    "mute": True,
 }
 GUIDED: dict[str, Any] = {
     **SHARED,
@@ -53,7 +54,7 @@ GUIDED: dict[str, Any] = {
     "sigmas": [1.0, THIRD, 5e-324, 0.0],
 }
 UPSCALED = {"upscale": 1.5}
-OWN = {name: SHARED[name] for name in ("prompt", "num_frames", "height", "width", "frame_rate", "seed", "acceleration")} | {
+OWN = {name: SHARED[name] for name in ("prompt", "num_frames", "height", "width", "frame_rate", "seed", "acceleration", "mute")} | {
     "negative_prompt": "blur",
     "guidance_scale": 2 + THIRD,
     "image": {"picture": PICTURE},
@@ -71,6 +72,7 @@ FULL: dict[str, dict[str, Any]] = {
         "control_scale": -THIRD,
         "control_strength": THIRD,
         "reference_shows": "scene",
+        "keep_sound": False,
     },
     "audio_to_video": {**GUIDED, **UPSCALED, "sound": {"sound": Sound(b"a sound", 3 + THIRD)}},
     "text_to_audio": {name: value for name, value in GUIDED.items() if name in TEXT_TO_AUDIO.model_fields},

@@ -36,7 +36,7 @@ while (["pending", "in_progress"].includes(job.status)) {
 }
 assert.equal(job.unsignedUrls.length, 1);
 const file = await new Response(await videos.getVideoContent({ jobId: job.id })).arrayBuffer();
-const refused = videos.generate({ videoGenerationRequest: { ...request, generateAudio: false } });
-await assert.rejects(refused, (error) => error.statusCode === 400 && error.body.includes("generate_audio"));
+const refused = videos.generate({ videoGenerationRequest: { ...request, aspectRatio: "1:1", size: "64x128" } });
+await assert.rejects(refused, (error) => error.statusCode === 400 && error.body.includes("aspect_ratio"));
 
 console.log(JSON.stringify([video.uint8Array.length, file.byteLength]));

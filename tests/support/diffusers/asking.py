@@ -50,13 +50,13 @@ class Served:
         pipeline.set_progress_bar_config(disable=True)
         return pipeline
 
-    def drawn(self, pipeline, **arguments):
-        """Return the digest of the frames that diffusers makes at the same size and seed."""
+    def drawn(self, pipeline, *, finish=lambda frames: frames, **arguments):
+        """Return the digest of the frames that diffusers makes at the same size and seed, after `finish`."""
         shape = {"height": self.side, "width": self.side} | ({"num_frames": self.frames} if self.family.limits.max_frames > 1 else {})
         pipeline.vae.requires_grad_(False)  # see Apart.whole
         made = pipeline(prompt=PROMPT, generator=torch.Generator().manual_seed(SEED), output_type="np", **shape, **arguments)[0][0]
         made = made[-self.frames :] if made.ndim == 4 else made  # CogVideoX may begin with three frames more
-        return hashlib.sha256((made * 255).round().astype("uint8").tobytes()).hexdigest()
+        return hashlib.sha256(finish((made * 255).round().astype("uint8")).tobytes()).hexdigest()
 
 
 def pattern(side, *, shift=0):

@@ -1,0 +1,43 @@
+"""Find the words that deny or forbid something in a prompt, in the languages that camera LoRAs have phrases in.
+
+A prompt's language is unknown. A word that denies in one language and is common in another may keep a LoRA from being guessed; the
+answer then says so, and the field `camera` decides.
+"""
+
+import re
+
+ENGLISH = """
+no not never without nor neither none nothing cannot dont doesnt avoid avoids avoiding avoided except exclude excluding
+zero forbid forbidden prohibited banned disable disabled remove skip omit refrain unlike negative unwanted false
+"""
+OTHER_LATIN = """
+nicht kein keine keinen keinem keiner ohne nie niemals statt anstatt vermeide vermeiden keng ouni niet geen zonder nooit gjin sûnder
+sonder ikke ikkje ingen uden uten utan inte aldrig aldri ekki engin án ikki uttan pas sans aucun aucune jamais éviter évitez évite ni
+nunca jamás ningún ninguna evita evitar evite não nenhum nenhuma senza nessun nessuna evitare sen sens ensin
+chentza nu fără ne ni nije nema bez brez żadnego żadnej nikdy žádný žiadny nem nélkül nincs ilman älä ilma ära ez gabe nuk
+mhux mingħajr heb ddim níl gan hep ket yok değil olmadan olmasın hayır deyil emas däl bê tidak tanpa bukan jangan
+teu walang huwag dili không đừng bila hakuna hapana tsy babu kò láìsí kāore kaua
+"""
+OTHER_SCRIPTS = """
+не нет без ни никаких никакого ніяких ні няма нема нест жоқ емес жок эмес юк түгел үгүй δεν χωρίς όχι μην μη ոչ չի առանց არ გარეშე
+לא בלי ללא אין ניט נישט لا بدون دون لن لم ليس بلا نه نہیں بغیر بێ नहीं न बिना मत नाही छैन না নয় ছাড়া নহয় નથી વગર ਨਹੀਂ ਬਿਨਾਂ ନାହିଁ
+இல்லை இல்லாமல் வேண்டாம் లేదు లేకుండా వద్దు ಇಲ್ಲ ಬೇಡ ഇല്ല വേണ്ട නැත නෑ 안 말고 금지
+"""
+# These are common words in English or another language, so they count only next to what they deny.
+ALSO_OTHER_WORDS = "ba chan dim ei gun hindi mai mana net ní non nun ora pa sem sense sin sine stop stops tak"
+ONLY_NEXT_TO = frozenset(ALSO_OTHER_WORDS.split())
+WORDS = frozenset((ENGLISH + OTHER_LATIN + OTHER_SCRIPTS).split())
+# English n't, French n', and the scripts that join their words.
+JOINED = re.compile(
+    r"n ['’] t | n ['’] | instead of | rather than "
+    r"|不|没|沒|无|無|禁止|避免|勿|别|別|唔|冇|ない|なし|なく|せず|ません|않|없|하지 마|ไม่|ห้าม|ບໍ່|មិន|គ្មាន|မပါ"
+)
+
+
+def find_negation(before: str, after: str) -> str | None:
+    """Return a word that may deny what stands between two texts, which are in the form of `cameras.spaced`."""
+    if joined := JOINED.search(f" {before} {after} "):
+        return joined[0].strip().replace(" ' ", "'")
+    earlier, later = before.split(), after.split()
+    near = (word for word in (*earlier[-2:], *later[:1]) if word in ONLY_NEXT_TO)
+    return next((word for word in (*earlier, *later) if word in WORDS), None) or next(near, None)
