@@ -34,7 +34,6 @@ NO_TABLES = {b"PK\3\4": "a spreadsheet or an archive", b"\xd0\xcf\x11\xe0": "a s
 REMARK = re.compile(r"""\s*((#+|//)(\s|$)|```|"?sep=."?\W*$|\|[-:| ]+$)""", re.IGNORECASE)
 BETWEEN_VALUES = re.compile(r"([\s,]+|(#|//|```).*)*+")
 NEXT_OBJECT = re.compile(r"\n[ \t]*(?={)")
-JSON_DECODER = json.JSONDecoder(strict=False)
 JSON_PART = 1024  # characters of a value that are parsed at first
 JSON_TOKEN = 16  # at least as long as any word or escape of JSON
 JSON_START = re.compile(r"""{|\[\s*([][{"\d]|//|#)""")
@@ -124,7 +123,10 @@ def read_table(path: str | Path, *, columns: Columns = ()) -> list[Record]:
     if (begin := _next_value(text, 0)) == len(text):
         raise InvalidRequestError(f"{path} is empty; write a line with the names of its columns, and one for each row", field=str(path))
     records = _json_records(text, begin, columns) if JSON_START.match(text, begin) else _csv_records(lines, path, columns)
-    return [_judged(record, note=note) for record in records]
+    try:
+        return [_judged(record, note=note) for record in records]
+    except _RepeatedNameError as error:
+        raise InvalidRequestError(f"{path} {error}", field=str(path)) from error
 
 
 def read_lines(path: str | Path) -> tuple[list[str], str]:
@@ -192,6 +194,21 @@ class _Parsed:
     fault: str = ""
 
 
+class _RepeatedNameError(ValueError):
+    """A JSON object has two values for one name. Python would drop the first, which may be a whole row."""
+
+
+def _as_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    found: dict[str, Any] = {}
+    for name, value in pairs:
+        if found.setdefault(name, value) is not value and found[name] != value:
+            raise _RepeatedNameError(f"has the key {shown(name)} twice; give each value its own")
+    return found
+
+
+JSON_DECODER = json.JSONDecoder(strict=False, object_pairs_hook=_as_object)
+
+
 def _parse_json(text: str, begin: int, limit: int) -> _Parsed:
     """Parse a value from ever longer parts of the text, since an error of `json` counts all the lines above it."""
     size = JSON_PART
@@ -203,6 +220,8 @@ def _parse_json(text: str, begin: int, limit: int) -> _Parsed:
         except json.JSONDecodeError as error:
             length = len(part) if error.msg.startswith("Unterminated") else error.pos
             parsed = _Parsed(None, begin + error.pos, f"is not JSON: {error.msg}; correct it there")
+        except _RepeatedNameError:
+            raise
         except (ValueError, RecursionError):
             return _Parsed(None, begin + len(part), "has a value that is too long or too deep; remove it")
         if begin + size >= limit or length < size - JSON_TOKEN:
@@ -303,6 +322,9 @@ def name_cells(pairs: Iterable[tuple[str, str]]) -> dict[str, Any]:
 
 def _csv_records(lines: Sequence[str], path: str | Path, columns: Columns) -> Iterator[Record]:
     at, separator, names = _find_names(lines, path, columns)
+    if columns and (first := _earlier_header(lines[:at], columns[0])) is not None:
+        message = f"{path}: lines {first + 1} and {at + 1} both name columns, so the rows between them would be lost; keep one such line"
+        raise InvalidRequestError(message, field=str(path))
     named = len(names) - next(number for number, name in enumerate(reversed(names)) if name)
     swallowed = 0  # an open quote has reached this line, as would any other that is open above it
     while (at := at + 1) < len(lines):
@@ -323,6 +345,15 @@ def _csv_records(lines: Sequence[str], path: str | Path, columns: Columns) -> It
         elif any(cells) and cells != names:  # files that were joined repeat their names
             fault = f"has {len(cells)} fields, and {named} are named; put texts in quotes" if any(cells[named:]) else ""
             yield Record(line, name_cells(zip(names, cells, strict=False)), fault)
+
+
+def _earlier_header(above: Sequence[str], needed: Names) -> int | None:
+    """Return the index of a line above a table's names that has the needed column too, and rows below it, as in joined files."""
+    filled = [(at, line) for at, line in enumerate(above) if line.strip(f"{SEPARATORS} ") and not REMARK.match(line)]
+    for at, line in filled[:-1]:
+        if any(find_column(split_line(line, separator), needed[:1]) for separator in SEPARATORS):
+            return at
+    return None
 
 
 def _cells(lines: Sequence[str], numbers: range, separator: str) -> tuple[list[str] | None, int]:

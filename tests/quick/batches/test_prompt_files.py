@@ -99,6 +99,7 @@ def test_keywords_far_down_a_list_do_not_make_it_a_table(read):
 def test_numbers_are_read_as_people_type_them_unless_they_are_ambiguous(read, cell, value):
     assert read("a.csv", f"prompt;seconds\na ball;{cell}\n")[0].body["seconds"] == value
     assert read("a.csv", "prompt;seed\na ball;1,000\n")[0].body["seed"] == "1,000"  # which the server refuses
+    assert read("a.csv", f"prompt;fps\na ball;{cell}\n")[0].body["fps"] == value
 
 
 def test_a_table_of_one_column_keeps_its_commas_and_quotes(read):

@@ -51,6 +51,20 @@ def test_a_table_is_read_in_every_dress_and_encoding(dress, tmp_path):
         assert [fields for _, fields in read_records(tmp_path / "table", columns=COLUMNS)] == ROWS, encoding
 
 
+@pytest.mark.parametrize(
+    ("text", "said"),
+    [
+        ('{"a.mp4": "a cat", "a.mp4": "a dog"}', "the key 'a.mp4' twice"),
+        ('{"video": "a.mp4", "caption": "a cat", "caption": "a dog"}', "the key 'caption' twice"),
+        ("video\na.mp4\nvideo,caption\nb.mp4,a dog\n", "lines 1 and 3 both name columns"),
+    ],
+)
+def test_a_table_that_would_lose_a_row_or_a_value_is_refused(text, said, tmp_path):
+    (tmp_path / "table").write_text(text)
+    with pytest.raises(InvalidRequestError, match=said):
+        read_table(tmp_path / "table", columns=COLUMNS)
+
+
 @pytest.mark.parametrize(("caption", "code_page"), [("Katė bėga per pievą", "cp1257"), ("egy nő sétál", "cp1250")])
 def test_a_text_with_two_readings_is_refused_and_not_guessed(caption, code_page, tmp_path):
     (tmp_path / "table").write_bytes(f"video,caption\na.mp4,{caption}\n".encode(code_page))

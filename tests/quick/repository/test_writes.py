@@ -22,6 +22,7 @@ EXCEPTIONS = {
     "aiprod_components/families/trained_loras.py": "the data folder",
     "aiprod_components/architectures/ltx2/negative_prompt.py": "a cache",
     "aiprod_components/models/raft_published.py": "a cache",
+    "aiprod_components/digests.py": "a cache",
     "aiprod_components/hub": "a cache",
     "aiprod_components/start_cache.py": "a cache",
     "aiprod_capacity/shipped_configs.py": "a temporary folder",
