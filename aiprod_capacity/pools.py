@@ -14,7 +14,7 @@ from pydantic import Field, model_validator
 
 from aiprod_capacity.cards import CardKind, find_card
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.written_values import Strict
+from aiprod_components.written_values import Strict, matching
 
 LABEL = "aiprod-pool"
 EDGE = 1e-9  # rounding errors in sums of shares
@@ -60,7 +60,7 @@ class Pool(Strict):
     min: int = Field(default=0, ge=0)
     max: int = Field(default=1, ge=1)
     cpus: int | None = Field(default=None, ge=1)
-    memory: str | None = Field(default=None, pattern=r"^\d+Gi$")
+    memory: Annotated[str, matching(r"\d+Gi", words="a whole number of Gi, such as 64Gi")] | None = None
     price_per_hour: Price | None = None
 
     stages: Mapping[str, Share] = {}

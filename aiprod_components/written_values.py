@@ -9,7 +9,7 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, TypeVar, get_args
 
-from pydantic import BaseModel, ConfigDict, ValidationError
+from pydantic import AfterValidator, BaseModel, ConfigDict, ValidationError
 from pydantic_core import ErrorDetails
 
 from aiprod_components.errors import InvalidRequestError, shown
@@ -55,6 +55,17 @@ def correct(content: Any, model: type[BaseModel], *, strict: bool = False) -> li
         corrected = [_correct(content, fault, model) for fault in faults]
         if not any(corrected):
             return faults
+
+
+def matching(pattern: str, *, words: str) -> AfterValidator:
+    """Return a check for texts, whose error says in `words` what they must be. pydantic's own would show the regular expression."""
+
+    def check(text: str) -> str:
+        if re.fullmatch(pattern, text) is None:
+            raise ValueError(f"must be {words}")
+        return text
+
+    return AfterValidator(check)
 
 
 def describe(content: Any, fault: ErrorDetails, model: type[BaseModel], *, at: str = "") -> tuple[str, str]:

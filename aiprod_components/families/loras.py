@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
 from pydantic import BaseModel, Field, ValidationError
 
@@ -21,6 +21,7 @@ from aiprod_components.hub import HubName
 from aiprod_components.media.controls import KNOWN
 from aiprod_components.models.lora_headers import Layout, Shapes, misfit, names_beside, read_beside, read_metadata
 from aiprod_components.models.lora_layers import SECOND
+from aiprod_components.written_values import matching
 
 DISTILLED = "distilled"  # the LoRA for sampling in few steps
 REFERENCE_FACTOR = "reference_downscale_factor"  # LTX-2's name for `downscale`
@@ -32,6 +33,7 @@ NOISES = ("high", "low", BOTH)
 ANSWERS = {"yes": True, "true": True, "no": False, "false": False}  # of `refines`
 DIGITS = 12  # of a digest
 
+SAMPLERS = tuple(dict.fromkeys((*OWN_SAMPLERS, *EVALUATIONS)))
 MOTION_TRACK = "motion-track"
 SEVERAL = "+"  # between the controls of a LoRA for several, and between those that it needs
 
@@ -44,7 +46,7 @@ class Settings(BaseModel, allow_inf_nan=False):
     guidance_scale: Scale | None = None
     guidance_scale_2: Scale | None = None
     flow_shift: FlowShift | None = None
-    sampler: str | None = Field(default=None, pattern=f"^({'|'.join(dict.fromkeys((*OWN_SAMPLERS, *EVALUATIONS)))})$")
+    sampler: Annotated[str, matching("|".join(SAMPLERS), words=f"one of {', '.join(SAMPLERS)}")] | None = None
     boundary_ratio: NoiseLevel | None = None
 
 
@@ -178,7 +180,9 @@ def _read_settings(beside: Mapping[str, Any]) -> dict[str, Any]:
         check_sigmas(settings.sigmas or (1.0, 0.0))
     except ValidationError as error:
         first = error.errors()[0]
-        raise CheckpointError(f"its JSON file has {first['loc'][0]} {str(first['input'])[:40]}: {first['msg']}") from error
+        raise CheckpointError(
+            f"its JSON file has {first['loc'][0]} {str(first['input'])[:40]}: {first['msg'].removeprefix('Value error, ')}"
+        ) from error
     except InvalidRequestError as error:
         raise CheckpointError(f"in its JSON file, {error.message}") from error
     return settings.model_dump(exclude_none=True)

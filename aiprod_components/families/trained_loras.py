@@ -13,6 +13,7 @@ from itertools import pairwise
 from pathlib import Path
 
 from aiprod_components.digests import digest_of_file
+from aiprod_components.private_files import make_private_folder
 from aiprod_components.user_files import replacing, write_file
 
 DIGITS = 12  # of the hash
@@ -28,8 +29,8 @@ def key_of_weights(identity: str) -> str:
 def publish(file: Path, *, family: str, run: Path | None = None) -> None:
     """Make a copy of a LoRA known to running servers. `run` is the folder that has its name from now on."""
     folder = _folder_of(family)
-    folder.parents[1].mkdir(mode=0o700, parents=True, exist_ok=True)  # the data folder
-    folder.mkdir(parents=True, exist_ok=True)
+    for each in (folder.parents[1], folder.parent, folder):  # from the data folder down
+        make_private_folder(each)
     place = folder / f"{file.stem}@{digest_of_file(file)[:DIGITS]}{file.suffix}"
     if _newest(family).get(file.stem) != place:
         _remove_replaced(folder, file.stem)

@@ -32,7 +32,7 @@ def begin_run(settings: dict[str, Any], *, folder: Path, output: Path, step: int
     now = {name: value for name, value in settings.items() if name not in MACHINE} | {"output": str(output.resolve())}
     if step and (folder / SETTINGS).is_file():
         then = json.loads((folder / SETTINGS).read_bytes())
-        changeable = ("schedule",) if step < now["schedule"]["steps"] else ()
+        changeable = ("schedule",) if step < settings["schedule"]["steps"] else ()
         if name := next((name for name in now if name not in changeable and then.get(name, now[name]) != now[name]), None):
             message = f"{folder} has taken {step} steps with {name} {then[name]}, and not {now[name]}; name another --folder"
             raise InvalidRequestError(message, field="folder")

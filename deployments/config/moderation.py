@@ -4,6 +4,8 @@ from typing import Annotated, Self
 
 from pydantic import BaseModel, ConfigDict, Field, model_validator
 
+from aiprod_components.written_values import matching
+
 
 class ScorerArgs(BaseModel):
     """What scores texts or images: a `transformers` classifier, or with `url` a server that answers as OpenAI's moderations do.
@@ -19,7 +21,7 @@ class ScorerArgs(BaseModel):
 
     model: str | None = Field(default=None, min_length=1)
     refuse: dict[str, Annotated[float, Field(gt=0, le=1)]] = {}
-    url: str | None = Field(default=None, pattern=r"^https?://[^/\s]\S*$")
+    url: Annotated[str, matching(r"https?://[^/\s]\S*", words="a URL that begins with http:// or https://")] | None = None
     key_variable: str | None = None
     timeout_s: float = Field(default=30.0, gt=0)
 

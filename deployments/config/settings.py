@@ -15,6 +15,7 @@ from aiprod_components.errors import CheckpointError
 from aiprod_components.families.base import Family
 from aiprod_components.stage_table import STAGES
 from aiprod_components.stages import stages_of
+from aiprod_components.written_values import matching
 from deployments.config.moderation import ModerationArgs
 from deployments.outgoing import OutgoingPolicy
 from deployments.scheduling.state import JOBS_PER_ROUND
@@ -207,7 +208,7 @@ class ApiArgs(_Strict):
     data: str | None = None
     database: str | None = None
     artifacts: str | None = None
-    links: bool | Annotated[str, Field(pattern=r"^https?://[^/]")] = True
+    links: bool | Annotated[str, matching(r"https?://[^/].*", words="a URL that begins with http:// or https://")] = True
     public_url: str | None = None
     keys: bool = False
     allowed_origins: list[str] = []

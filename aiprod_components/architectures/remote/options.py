@@ -6,6 +6,7 @@ from typing import Annotated, Literal
 from pydantic import BaseModel, ConfigDict, Field, JsonValue
 
 from aiprod_components.families.options import Options
+from aiprod_components.written_values import matching
 
 FieldName = Annotated[str, Field(min_length=1)]
 
@@ -15,7 +16,7 @@ class VideoDefaults(BaseModel):
 
     model_config = ConfigDict(extra="forbid", frozen=True)
 
-    size: str = Field(pattern=r"^[1-9]\d{1,4}x[1-9]\d{1,4}$")
+    size: Annotated[str, matching(r"[1-9]\d{1,4}x[1-9]\d{1,4}", words="WIDTHxHEIGHT, such as 1280x704")]
     num_frames: int = Field(ge=1)
     fps: float = Field(ge=1, le=120)
 

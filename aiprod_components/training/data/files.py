@@ -5,14 +5,14 @@ import unicodedata
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import chain, count
+from itertools import chain
 from pathlib import Path
 
 from aiprod_components.code_pages import from_code_page, old_spellings
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.media.film_formats import FILM_ENDINGS
 from aiprod_components.media.films import PICTURE_ENDINGS, is_picture
-from aiprod_components.user_files import write_file
+from aiprod_components.user_files import numbered, write_file
 
 MEDIA_ENDINGS = (*FILM_ENDINGS, ".gif", *PICTURE_ENDINGS)
 SYSTEM_FILES = {"thumbs.db", "desktop.ini", "__macosx", "@eadir", "$recycle.bin", "system volume information", "lost+found"}
@@ -56,8 +56,7 @@ def mark_as_output(files: Iterable[Path], folder: Path) -> None:
 def free_output(file: Path) -> Path:
     """Return this file, or if that is the user's, one with a number: a file that is missing, or was marked as output."""
     own = _own_files(file.parent)
-    files = (file if number == 1 else file.with_stem(f"{file.stem}-{number}") for number in count(1))
-    return next(each for each in files if each.name in own or not os.path.lexists(each))
+    return next(each for each in numbered(file) if each.name in own or not os.path.lexists(each))
 
 
 def _own_files(folder: Path) -> list[str]:

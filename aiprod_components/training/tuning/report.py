@@ -3,14 +3,13 @@
 import re
 from collections.abc import Sequence
 from html import escape
-from itertools import count
 from pathlib import Path
 
 from aiprod_components.training.data.files import readable
 from aiprod_components.training.tuning.loop import LOG, read_log
 from aiprod_components.training.tuning.recipe import TuningRecipe
 from aiprod_components.training.tuning.samples import FOLDER, WITHOUT, prompt_of
-from aiprod_components.user_files import CHECKSUM, is_foreign, with_checksum, write_file
+from aiprod_components.user_files import CHECKSUM, is_foreign, numbered, with_checksum, write_file
 
 REPORT = "report.html"
 CURVES = {"loss": "error of the velocity", "gradient_norm": "length of the gradient", "seconds": "seconds of a step"}
@@ -52,8 +51,7 @@ def write_report(recipe: TuningRecipe, prompts: Sequence[str], *, folder: Path, 
 
 def report_in(folder: Path) -> Path:
     """Return the file of a run's report. One that the user has edited stays, and the report then has a number."""
-    files = (folder / (REPORT if number == 1 else f"report-{number}.html") for number in count(1))
-    return next(file for file in files if not is_foreign(file) or _lacks_only_checksum(file))
+    return next(file for file in numbered(folder / REPORT) if not is_foreign(file) or _lacks_only_checksum(file))
 
 
 def save_report(page: str, folder: Path) -> None:

@@ -167,7 +167,7 @@ def _train(
                 trained = result.export(run.folder / CHECKPOINTS / ("latest" if recipe.kind == "full" else name_of_step(step, label)))
             if is_first():  # for which the others' next step waits
                 with _out_of_the_way(network.module, recipe):
-                    sampler.make(step, trained, expert=label)
+                    sampler.make(step, trained, expert=label, is_new=True)
                 _report(run, sampler)
             if _moves_for_samples(recipe) and recipe.kind == "full":
                 loop.connect()

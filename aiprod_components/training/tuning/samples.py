@@ -96,11 +96,14 @@ class Sampler:
         self._pipeline, self._steps = recipe.samples.pipeline, recipe.samples.steps
         self.prompts = tuple(example.caption for example in chosen)
 
-    def make(self, step: int, trained: Trained | None, *, expert: str = "") -> None:
-        """Write the videos of a step: with what was trained so far, or with the model as it was. Those of these prompts stay."""
+    def make(self, step: int, trained: Trained | None, *, expert: str = "", is_new: bool = False) -> None:
+        """Write the videos of a step: with what was trained so far, or with the model as it was.
+
+        Those of these prompts stay, unless the step `is_new`: an earlier start may have taken it with other clips or settings.
+        """
         folder = self._folder / (WITHOUT if trained is None else name_of_step(step, expert))
         files = [folder / f"{number}.mp4" for number in range(1, len(self._examples) + 1)]
-        if tuple(map(prompt_of, files)) == self.prompts:
+        if not is_new and tuple(map(prompt_of, files)) == self.prompts:
             return
         family, loras = (self._family, ()) if trained is None else (trained.family, trained.loras)
         family = for_samples(family, self._recipe)

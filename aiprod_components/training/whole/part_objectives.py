@@ -8,6 +8,7 @@ from typing import Any, Protocol
 
 import torch
 
+from aiprod_components.errors import InvalidRequestError
 from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.video_vae import VideoVAE, VideoVAEConfig
 from aiprod_components.training.objectives.base import Objective, Place
@@ -203,6 +204,9 @@ class PartObjectives:
             with self._watcher.counted("reading sounds", len(missing)) as watch:
                 self._sounds.add(missing, watch=watch, warn=self._watcher.say, threads=torch.get_num_threads())
         wait_for_all()
+        trained, unseen = ([span for span in spans if not self._sounds.is_damaged(span)] for spans in (trained, unseen))
+        if not trained:
+            raise InvalidRequestError("the sound of no trained clip can be decoded; add a clip with sound", field="data")
         return trained, unseen
 
     def _encoded(self, place: Place, view: str, spans: Sequence[Span]) -> Stores:

@@ -134,6 +134,8 @@ def plan_model(
         if folder != source:
             _check_repeated(run, begun, wishes)
         _check_seen(run, begun)
+        if recipe.held_out != begun.held_out:
+            _check_never_trained(footage, rows)
         networks = {PARTS[part].network for part in left} | ({TEXT_ENCODER} if set(left) & set(PHASES) else set[str]())
         ModelFolder(run.output, progress).check_replaceable(
             f"{name}.{kind}" for name in sorted(networks) for kind in ("safetensors", "json")
@@ -173,6 +175,13 @@ def _check_seen(run: ModelRun, begun: ModelRecipe) -> None:
             f"the denoiser of {run.folder} has ended, and since then {changes[0]}; give it more steps, as by adding {more}, or {ANEW}",
             field="steps",
         )
+
+
+def _check_never_trained(footage: Footage, noted: Sequence[Row]) -> None:
+    trained = (row for row in noted if row["reason"] is None and not row["is_held_out"])
+    if name := next((row["video"] for row in trained if row["digest"] in footage.unseen), None):
+        message = f"held_out has {name}, which the run has trained on, so its figures would be too good; take it out of that folder"
+        raise InvalidRequestError(message, field="held_out")
 
 
 def _steps_taken(progress: Progress) -> dict[str, int]:

@@ -12,6 +12,7 @@ import numpy as np
 import torch
 import torch.nn.functional as F
 from jaxtyping import Float
+from safetensors import SafetensorError, safe_open
 from scipy.signal import resample_poly
 from torch import Tensor
 
@@ -39,6 +40,14 @@ class SoundStore:
         samples = read_entry(self._file(span), name=f"the sound of {span.file.name}")["samples"][:, first : first + count].float()
         return F.pad(samples, (0, count - samples.shape[1]))
 
+    def is_damaged(self, span: Span) -> bool:
+        """Return whether a span that was added has no sound that could be decoded."""
+        try:
+            with safe_open(self._file(span), "pt") as file:
+                return not file.get_slice("samples").get_shape()[1]
+        except (FileNotFoundError, SafetensorError):  # reading it says so, and makes it again
+            return False
+
     def missing(self, spans: Sequence[Span]) -> list[Span]:
         return [span for span in spans if not is_cached(self._file(span))]
 
@@ -54,16 +63,16 @@ class SoundStore:
 
     def _add_clip(self, spans: Sequence[Span], *, warn: Callable[[str], None]) -> None:
         times = [(span.start / span.video.frame_rate, span.start / span.video.frame_rate + span.video.seconds) for span in spans]
-        for span, samples in zip(spans, _sound_or_silence(spans[0].file, times, warn), strict=True):
-            resampled = torch.as_tensor(resample_poly(samples, self.rate, SAMPLE_RATE, axis=1))
+        for span, samples in zip(spans, _sound_until_damage(spans[0].file, times, warn), strict=True):
+            resampled = torch.as_tensor(resample_poly(samples, self.rate, SAMPLE_RATE, axis=1) if samples.size else samples)
             save_whole({"samples": resampled.half().contiguous()}, self._file(span))
 
     def _file(self, span: Span) -> Path:
         return self.folder / span.digest[:2] / f"{span.name}.safetensors"
 
 
-def _sound_or_silence(file: Path, times: Sequence[tuple[float, float]], warn: Callable[[str], None]) -> Iterator[np.ndarray]:
-    """Yield the sound of each span, and silence from a damage on: the check has heard only the first."""
+def _sound_until_damage(file: Path, times: Sequence[tuple[float, float]], warn: Callable[[str], None]) -> Iterator[np.ndarray]:
+    """Yield the sound of each span, and no samples from a damage on: the check has heard only the first."""
     done = 0
     try:
         for done, samples in enumerate(stream_film_sound(file, times), 1):  # noqa: B007 - the count is read below
@@ -71,8 +80,8 @@ def _sound_or_silence(file: Path, times: Sequence[tuple[float, float]], warn: Ca
     except InvalidMediaError as error:
         if not file.is_file():
             raise
-        warn(f"warning: {error.message.partition('; ')[0]}; {len(times) - done} of its spans are trained as silent")
-        yield from (np.zeros((2, round((end - begin) * SAMPLE_RATE)), np.float32) for begin, end in times[done:])
+        warn(f"warning: {error.message.partition('; ')[0]}; {len(times) - done} of its spans are trained without their sound")
+        yield from (np.zeros((2, 0), np.float32) for _ in times[done:])
 
 
 @dataclass(frozen=True)

@@ -381,6 +381,14 @@ def test_a_finished_model_is_not_ready_for_what_no_step_has_seen(change, made, f
     assert "complex" in plan(made.run, wishes | {"complex": {"steps": 4}}, folder=None).left
 
 
+def test_a_clip_that_was_trained_is_not_measured_as_held_out(made, tmp_path):
+    clip = plan(made.run, {}, folder=None).footage.trained[0].file
+    for file in (clip, clip.with_suffix(".txt")):
+        shutil.copy(file, tmp_path)
+    with pytest.raises(InvalidRequestError, match="which the run has trained on"):
+        plan(made.run, {"held_out": str(tmp_path)}, folder=None)
+
+
 def test_a_trial_does_not_pass_for_the_model(made, footage):
     wishes = {"new_model": "tiny", "output": str(made.model)}
     assert plan(footage, wishes | {"steps": 2}, folder=made.run).left == []

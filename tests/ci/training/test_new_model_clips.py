@@ -11,11 +11,12 @@ import pytest
 import torch
 from einops import rearrange
 
-from aiprod_components.errors import InvalidRequestError
+from aiprod_components.errors import InvalidMediaError, InvalidRequestError
 from aiprod_components.media.films import read_film
 from aiprod_components.media.frames import to_unit
 from aiprod_components.training.objectives.base import Place
 from aiprod_components.training.objectives.vae import VAEObjective
+from aiprod_components.training.whole import sounds
 from aiprod_components.training.whole.footage import Span, check_footage, warnings_of
 from aiprod_components.training.whole.part_recipes import RECIPES
 from aiprod_components.training.whole.parts import PHASES
@@ -81,6 +82,19 @@ def test_held_out_clips_are_never_trained_and_sound_is_on_both_sides(tmp_path):
     trained, held_out = ({span.digest for span in spans} for spans in (footage.trained, footage.held_out))
     assert (len(trained), len(held_out), trained & held_out) == (9, 1, set())
     assert footage.has_sound and footage.held_out[0].has_sound
+
+
+def test_spans_after_a_damage_of_the_sound_are_not_taken_for_silence(tmp_path, monkeypatch):
+    def break_off(file, times):
+        yield np.ones((2, 4800), np.float32)
+        raise InvalidMediaError("a.mp4 is damaged")
+
+    monkeypatch.setattr(sounds, "stream_film_sound", break_off)
+    (file := tmp_path / "a.mp4").touch()
+    spans = [replace(some_spans(1)[0], file=file, start=start) for start in (0, 17)]
+    store = sounds.SoundStore(tmp_path / "sounds", 16_000)
+    store.add(spans, watch=lambda done: None)
+    assert list(map(store.is_damaged, spans)) == [False, True]
 
 
 def test_two_clips_are_enough_and_one_is_not(tmp_path):
