@@ -12,7 +12,7 @@ import os
 import re
 import shutil
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from difflib import get_close_matches
@@ -140,6 +140,12 @@ class HubName:
             way_out = f"`aiprod pull {self}` replaces it; to serve a file that you have edited, name the folder {self.root} instead"
             raise CheckpointError(f"{self.root / wrong[0]} is cut off, or not as the hub has it; {way_out}")
         return self.place
+
+    def fetch_notes(self, files: Collection[str]) -> None:
+        """Fetch those of these files that are published, such as the model card. Nothing computes with them, so they may fail."""
+        if not is_silent() and (wanted := [file for file in files if file in self.sizes]):
+            with suppress(CheckpointError):
+                self.fetch(wanted)
 
     def files_here(self) -> list[str]:
         """Return the files below `path` that the cache has, named as in `sizes`."""

@@ -5,7 +5,7 @@ Two processes with equal fingerprints compute equal results from equal calls, on
 
 import hashlib
 import json
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import cache
@@ -27,10 +27,10 @@ READERS = 16
 Files = Iterable[tuple[str, Path]]
 
 
-def fingerprint_of(tables: dict[str, Any], files: Files, *, digest: Callable[[Path], str] | None = None) -> str:
-    """Hash a family's tables (as JSON), its named files (by `digest`; None: their whole content), the code and its packages."""
+def fingerprint_of(tables: dict[str, Any], files: Files) -> str:
+    """Hash a family's tables (as JSON), its named files whole, the code and its packages."""
     versions = {package: _version_of(package) for package in PACKAGES}
-    contents = sorted(hash_files(files).items() if digest is None else ((name, digest(file)) for name, file in files))
+    contents = sorted(hash_files(files).items())
     return hashlib.sha256(json.dumps([tables, versions, digest_of_code(CODE), contents], sort_keys=True).encode()).hexdigest()
 
 

@@ -9,6 +9,7 @@ import torch
 from jaxtyping import Float
 from torch import Tensor, nn
 
+from aiprod_components.downloads import check_download
 from aiprod_components.errors import CheckpointError, ConfigError
 from aiprod_components.extras import install_command
 
@@ -67,6 +68,7 @@ def load_lpips(alexnet: Path) -> LPIPS:
 
 def _convolutions(alexnet: Path) -> dict[str, Any]:
     """Read the weights below `features`, by their names there. What is damaged has none."""
+    check_download(alexnet)
     try:
         published: Any = torch.load(alexnet, map_location="cpu", weights_only=True)
     except (pickle.UnpicklingError, EOFError, LookupError, ValueError, TypeError):  # as the bytes of another file may have it

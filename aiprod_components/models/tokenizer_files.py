@@ -16,14 +16,18 @@ def read_tokenizer(folder: Path | str, **options: Any) -> Any:
     from transformers import AutoTokenizer
 
     folder = Path(folder)
-    has_whole = (folder / WHOLE).is_file()
-    vocabulary = [folder / WHOLE] if has_whole else [file for pattern in SEPARATE for file in folder.glob(pattern)]
+    vocabulary = [folder / WHOLE] if (folder / WHOLE).is_file() else [file for pattern in SEPARATE for file in folder.glob(pattern)]
     for file in (*vocabulary, *(folder / name for name in SETTINGS)):
         check_download(file)
     tokenizer: Any = AutoTokenizer.from_pretrained(folder, **options | {"local_files_only": True, "trust_remote_code": False})
-    if not has_whole and (missing := _find_missing(folder, tokenizer)):
-        raise CheckpointError(f"{folder} lacks the tokenizer's vocabulary ({WHOLE}, or {' and '.join(missing)}); fetch the whole folder")
+    check_vocabulary(folder, tokenizer)
     return tokenizer
+
+
+def check_vocabulary(folder: Path, tokenizer: Any) -> None:
+    """Raise CheckpointError for a tokenizer that was loaded from a folder without its vocabulary."""
+    if not (folder / WHOLE).is_file() and (missing := _find_missing(folder, tokenizer)):
+        raise CheckpointError(f"{folder} lacks the tokenizer's vocabulary ({WHOLE}, or {' and '.join(missing)}); fetch the whole folder")
 
 
 def _find_missing(folder: Path, tokenizer: Any) -> list[str]:

@@ -29,7 +29,7 @@ def fetch_weights(weights: str) -> Path:
         patterns = (*LORA_FILES, *TOKENIZER_FILES)
         below = [file for file in name.sizes if file.count("/") == 1]
         name.fetch([file for file in below if any(map(PurePosixPath(file).match, patterns))])
-        name.fetch(["README.md"] if "README.md" in name.sizes else [])
+        name.fetch_notes(["README.md"])
     return fetch_model(name)
 
 

@@ -4,6 +4,7 @@ So each node gets what its stages need, and the API's nodes no weights at all.
 """
 
 import os
+from contextlib import suppress
 from pathlib import Path
 
 from aiprod_components.architectures.hf.folder import LICENCES, check_weights, read_index, read_json, stem_of, weight_names
@@ -69,14 +70,17 @@ def open_folder(weights: str, *, takes_modular: bool = False) -> tuple[Path, Hub
         raise _other_layout_error(weights, title=name.repository)
     parts = {*(part for part, kind in read_json(index).items() if _is_part(kind)), *UNLISTED}
     configs = [file for file in name.sizes if file.partition("/")[0] in parts and file.endswith(SMALL) and ".index." not in file]
-    return name.fetch([*configs, *(file for file in (*LICENCES, "README.md") if file in name.sizes)]), name
+    folder = name.fetch(configs)
+    name.fetch_notes((*LICENCES, "README.md"))
+    return folder, name
 
 
 def check_not_original(folder: Path) -> None:
     """Raise CheckpointError if a folder without an index has weights as their authors publish them: beside each other, not in parts."""
-    has_weights = any(any(folder.glob(f"*{ending}")) for ending in (".safetensors", ".pth", ".pt", ".ckpt"))
-    if has_weights and not any(folder.glob("transformer*/config.json")):
-        raise _other_layout_error(str(folder), title=repository_of(folder) or title_of(folder))
+    with suppress(OSError):  # the folder's reader says why it cannot be read
+        has_weights = any(any(folder.glob(f"*{ending}")) for ending in (".safetensors", ".pth", ".pt", ".ckpt"))
+        if has_weights and not any(folder.glob("transformer*/config.json")):
+            raise _other_layout_error(str(folder), title=repository_of(folder) or title_of(folder))
 
 
 def _other_layout_error(weights: str, *, title: str) -> CheckpointError:
@@ -116,10 +120,25 @@ def fetch_weights(name: HubName, *parts: str) -> None:
 
 
 def _weight_files(name: HubName, part: str) -> list[str]:
-    for variant in VARIANTS:
-        whole, *indexes = (f"{part}/{file}" for file in weight_names(stem_of(Path(part)), variant))
-        if index := next((file for file in indexes if file in name.sizes), None):
-            return [f"{part}/{shard}" for shard in sorted(set(read_index(name.fetch([index]) / index).values()))]
-        if whole in name.sizes:
-            return [whole]
-    raise CheckpointError(f"{name.repository} has no .safetensors weights of {part}; name a model that has them")
+    """Return the files of the first variant that is published, or the plain ones if they are here: those are loaded first."""
+    variants = {variant: file for variant in VARIANTS if (file := _first_file(name, part, variant))}
+    if not variants:
+        raise CheckpointError(f"{name.repository} has no .safetensors weights of {part}; name a model that has them")
+    if None in variants and (name.place / variants[None]).is_file():
+        plain = _files_by(name, variants[None])
+        if all((name.place / file).is_file() for file in plain):
+            return plain
+    return _files_by(name, next(iter(variants.values())))
+
+
+def _first_file(name: HubName, part: str, variant: str | None) -> str | None:
+    """Return a variant's index, or its only file; None if it is not published."""
+    whole, *indexes = (f"{part}/{file}" for file in weight_names(stem_of(Path(part)), variant))
+    return next((file for file in (*indexes, whole) if file in name.sizes), None)
+
+
+def _files_by(name: HubName, first: str) -> list[str]:
+    if not first.endswith(".json"):
+        return [first]
+    part = first.rpartition("/")[0]
+    return [f"{part}/{shard}" for shard in sorted(set(read_index(name.fetch([first]) / first).values()))]

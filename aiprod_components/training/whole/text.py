@@ -17,10 +17,11 @@ from aiprod_components.hub import fetch_folder
 from aiprod_components.models.backbone import Context
 from aiprod_components.models.checkpoint import load_model, save_model
 from aiprod_components.models.configs import TextEncoderConfig, read_config
-from aiprod_components.models.pretrained import FAULTS, LOCAL, first_sentence
+from aiprod_components.models.pretrained import FAULTS, first_sentence
 from aiprod_components.models.published_encoder import ALIGNED
 from aiprod_components.models.tensor_file import TensorFile
 from aiprod_components.models.text_encoder import TextEncoder, frozen_config, make_tokenizer, project_states
+from aiprod_components.models.tokenizer_files import read_tokenizer
 from aiprod_components.models.video_vocabulary import NUM_TERMS, match_terms
 from aiprod_components.training.data.entries import is_cached, read_entry, save_whole
 from aiprod_components.training.objectives.prompts import context_of
@@ -53,11 +54,9 @@ def write_untrained(name: str, folder: Path, *, seed: int) -> None:
 
 
 def _read_tokenizer(published: Path, *, name: str) -> Any:
-    from transformers import AutoTokenizer
-
     way_out = f"name a model with a tokenizer.json, such as {ALIGNED}"
     try:
-        tokenizer: Any = AutoTokenizer.from_pretrained(published, use_fast=True, **LOCAL)
+        tokenizer: Any = read_tokenizer(published, use_fast=True)
     except FAULTS as error:
         raise CheckpointError(f"text_encoder {name} has no readable tokenizer ({first_sentence(error)}); {way_out}") from error
     if not tokenizer.is_fast:

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 import torch
 import yaml
-from huggingface_hub import constants, file_download
+from huggingface_hub import constants, file_download, snapshot_download
 from safetensors.torch import load_file
 from transformers import Qwen3Config, Qwen3ForCausalLM
 
@@ -196,6 +196,16 @@ def test_a_cache_from_another_machine_is_served_offline(hub, folder_of, tmp_path
     monkeypatch.setattr(constants, "HF_HUB_CACHE", str(moved))
     monkeypatch.setattr(constants, "HF_HUB_OFFLINE", True)
     assert Served(SHORT).make(**ASKED) == Served(folder_of("wan-2.1")).make(**ASKED)
+
+
+def test_what_another_program_has_fetched_is_served_offline(hub, folder_of, tmp_path, monkeypatch):
+    folder = shutil.copytree(folder_of("wan-2.1"), tmp_path / "published")
+    shutil.copy(folder / VAE, folder / VAE.replace(".safetensors", ".bf16.safetensors"))
+    (folder / "README.md").write_text("A model.")
+    hub.publish(WAN, folder)
+    snapshot_download(WAN, ignore_patterns=["*.md", "*.bf16.*"])
+    monkeypatch.setattr(constants, "HF_HUB_OFFLINE", True)
+    assert make_family(SHORT).load("vae")
 
 
 def test_loras_that_were_pulled_are_served_offline(hub, folder_of, tmp_path, monkeypatch):

@@ -88,7 +88,7 @@ CUT_OFF: dict[str, Callable[[bytes], bytes]] = {
     f"audio_vae/{WEIGHTS}": lambda content: content[:-1],
     f"latent_upsampler/{WEIGHTS}": lambda content: content[: header(content)],
     f"vocoder/{WEIGHTS}": lambda _content: b"",
-    f"connectors/{WEIGHTS}": lambda _content: b"version https://git-lfs.github.com/spec/v1\noid sha256:0\nsize 1\n",
+    f"connectors/{WEIGHTS}": lambda _content: b"Entry not found",
 }
 # How a JSON file is damaged, which it is, and what is said of it.
 DAMAGED: list[tuple[Harm, str, str]] = [

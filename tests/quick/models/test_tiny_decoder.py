@@ -106,7 +106,7 @@ def test_weights_that_are_no_numbers_are_refused(tmp_path):
 @pytest.mark.parametrize("content", [b"", b"junk", b"<!DOCTYPE html>", b"version https://git-lfs", b"PK\x03\x04 cut", b"cos\ngetcwd\n(tR."])
 def test_a_pth_that_holds_no_weights_is_refused(content, tmp_path):
     (file := tmp_path / "taew2_1.pth").write_bytes(content)
-    with pytest.raises(CheckpointError, match=r"taew2_1\.pth (is not a whole|holds something other)"):
+    with pytest.raises(CheckpointError, match=r"taew2_1\.pth (is not a whole|holds something other|is a web page)"):
         read_tiny_decoder(file, latents_of("taew2_1"))
 
 
