@@ -1,21 +1,27 @@
 """Refuse the mistakes in a query that FastAPI would ignore.
 
-Any other unknown parameter is the client's own, such as `t`, `api-version` or `utm_source`.
+A parameter that is named like a field or filter of this API would seem to have an effect, such as
+`user` on a list. Any other unknown parameter is the client's own, such as `t`, `api-version` or `utm_source`.
 """
 
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any
 
 from starlette.datastructures import QueryParams
 
 from aiprod_components.errors import InvalidRequestError, shown
 
+LISTED = ("Video", "File", "Batch")  # clients expect to filter a list by the fields of its items
+OWNERS = ("tenant", "key", "user", "model", "batch")  # also written with `_id` or `_name`
+CREDENTIAL = "token"  # of signed links, and of many gateways
 
-def check_query(query: QueryParams, *, known: Mapping[str, Any], of_body: Collection[str] = ()) -> None:
-    """Raise InvalidRequestError for a misspelt parameter, one with two values, or one like a field `of_body`.
 
-    `known` has the schema of each of the route's parameters.
+def check_query(query: QueryParams, *, known: Mapping[str, Any], of_body: Collection[str], of_api: Callable[[], Collection[str]]) -> None:
+    """Raise InvalidRequestError for a parameter that is misspelt, has two values, or belongs elsewhere.
+
+    `known` has the schema of each of the route's parameters, and `of_body` the filters in its body.
+    `of_api` returns the result of `collect_field_names`.
     """
     absent = [name for name in known if name not in query]
     for name in query:
@@ -27,6 +33,37 @@ def check_query(query: QueryParams, *, known: Mapping[str, Any], of_body: Collec
         elif meant := next((each for each in absent if is_misspelling(name, each)), None):
             message = f"{shown(name)} is not a query parameter of this route; did you mean {meant}?"
             raise InvalidRequestError(message, field=name[:60])
+        elif _is_named_like(name, of_api()):
+            taken = ", ".join(known) or "none"
+            message = f"{shown(name)} would have no effect; remove it. The query parameters of this route are: {taken}"
+            raise InvalidRequestError(message, field=name[:60])
+
+
+def collect_field_names(document: Mapping[str, Any]) -> frozenset[str]:
+    """Return the names of the fields and filters in an OpenAPI document, without case and separators."""
+    schemas = document["components"]["schemas"]
+    names = {name for listed in LISTED for name in schemas[listed]["properties"]}
+    names |= {f"{owner}{suffix}" for owner in OWNERS for suffix in ("", "_id", "_name")}
+    for path in document["paths"].values():
+        for operation in path.values():
+            names |= {each["name"] for each in operation.get("parameters", ()) if each["in"] == "query"}
+            for body in operation.get("requestBody", {}).get("content", {}).values():
+                names.update(_fields_of(body["schema"], schemas))
+    return frozenset(map(_letters, names - {CREDENTIAL}))
+
+
+def _fields_of(schema: Mapping[str, Any], schemas: Mapping[str, Any]) -> Iterator[str]:
+    if "$ref" in schema:
+        schema = schemas[schema["$ref"].rpartition("/")[2]]
+    yield from schema.get("properties", ())
+    for choice in schema.get("anyOf", ()):
+        yield from _fields_of(choice, schemas)
+
+
+def _is_named_like(name: str, fields: Collection[str]) -> bool:
+    """Return whether a name is a field, its plural, or has it as a part, as `filter[user]` and `metadata.order` do."""
+    parts = map(_letters, re.split(r"[\[\].]", name))
+    return any(part in fields or part.removesuffix("s") in fields for part in parts)
 
 
 def is_misspelling(name: str, known: str) -> bool:

@@ -14,7 +14,7 @@ from fastapi.responses import Response
 
 from deployments.api.http.access import Access
 from deployments.api.http.documents import tag_of
-from deployments.api.http.queries import check_query
+from deployments.api.http.queries import check_query, collect_field_names
 from deployments.service.auth import OPERATOR, READ, Caller
 from deployments.service.idempotency import LONGEST_KEY
 from deployments.service.operator_documents import BulkFields
@@ -71,13 +71,17 @@ def add_route(app: FastAPI, route: Route, access: Access) -> None:
         parameters = path[route.method.lower()].get("parameters", ())
         return {each["name"]: each["schema"] for each in parameters if each["in"] == "query"}
 
+    @cache
+    def field_names() -> frozenset[str]:
+        return collect_field_names(app.openapi())
+
     async def admit(request: Request) -> None:
         if route.scope is None:
             return
         caller = await access.authorize(request, route.scope, is_poll=route.is_poll)
         request.state.caller = caller
         if request.query_params and caller.link is None:  # a viewer cannot mend what a mailer adds
-            check_query(request.query_params, known=query_schemas(), of_body=route.body_filters)
+            check_query(request.query_params, known=query_schemas(), of_body=route.body_filters, of_api=field_names)
 
     extra = dict(route.extra)
     if route.scope is not None:

@@ -38,7 +38,26 @@ def test_a_misspelt_parameter_is_refused_with_the_right_name(api, path, name, me
 
 
 def test_a_name_beside_the_one_that_it_resembles_is_the_clients_own(api):
-    assert api.client().get("/v1/videos?limit=1&limits=none").is_success
+    assert api.client().get("/v1/videos?limit=1&limbit=none&token=of-a-gateway").is_success
+
+
+@pytest.mark.parametrize(
+    "name", ["user", "User", "users", "user_id", "userId", "filter[user]", "metadata[order]", "metadata.order", "pipeline", "created_at"]
+)
+def test_a_list_refuses_a_filter_that_it_would_ignore(api, name):
+    error = api.client().get("/v1/videos", params={name: "anna"}).json()["error"]
+    assert error["param"] == name
+    assert "status, model" in error["message"]
+
+
+@pytest.mark.parametrize("name", ["user", "tenant", "since", "status", "seed", "dry_run", "wait"])
+def test_every_route_takes_or_refuses_a_field_of_the_api(api, name):
+    with api.client() as client:
+        for path, operations in api.app.openapi()["paths"].items():
+            for method, operation in operations.items():
+                is_taken = any(each["name"] == name for each in operation.get("parameters", ()))
+                if "x-scope" in operation and not is_taken:
+                    assert client.request(method, path, params={name: 1}).json()["error"]["param"] == name, path
 
 
 def test_a_query_may_repeat_itself_but_not_contradict_itself(api):
