@@ -11,7 +11,7 @@ INSTALL := PIP_CONSTRAINT=constraints.txt PIP_BUILD_CONSTRAINT=constraints.txt $
 WITH_CUDA := with torch's CUDA build, which is pip's default on Linux
 WITH_CPU := with its CPU build (docs/installing.md says how to choose it)
 
-.PHONY: venv help demo serve check check-source check-tiers docs test test-ci test-merge test-slow test-torchvision test-cluster test-central test-image test-kuberay test-cuda faults faults-cluster loadtest bench quality lock clean
+.PHONY: venv help demo serve check check-source check-tiers docs test test-ci test-merge test-slow test-torchvision test-install test-cluster test-central test-image test-kuberay test-cuda faults faults-cluster loadtest bench quality lock clean
 
 venv: $(DEVELOPMENT)  ## install everything into .venv, developers' tools included
 	@echo "$(VENV) is ready; next: make serve (make help lists the rest), or: source $(BIN)/activate && aiprod --help"
@@ -75,6 +75,9 @@ $(TORCHVISION): $(DEVELOPMENT)
 
 test-torchvision: $(TORCHVISION)  ## comparisons with what needs torchvision: Qwen's processor, and timm
 	PYTHONPATH=$(TORCHVISION) $(BIN)/pytest -m torchvision tests/ci/modular/test_qwen_vision.py tests/quick/moderation/test_moderator.py
+
+test-install:  ## the wheel with the newest libraries, outside the checkout: generate, split a film, train, serve, upload
+	tests/install/run $(PYTHON)
 
 test-cluster: $(DEVELOPMENT)  ## hosts in network namespaces, and a real Kubernetes API server; Linux, as root, with micromamba
 	tests/cluster/run $(BIN)/pytest -m hosts tests/cluster

@@ -1,4 +1,5 @@
 # The targets of .ci/run for every change, each in a job of its own. The others run once a week, and on request.
+# test-install runs then too: a new release of a library can break it without any change here.
 # test-kuberay is not among them, since its programs are built by hand.
 name: CI
 
@@ -30,8 +31,8 @@ jobs:
       matrix:
         target: >-
           ${{ (github.event_name == 'push' || github.event_name == 'pull_request')
-          && fromJSON('["check", "test-merge", "test-torchvision", "test-central"]')
-          || fromJSON('["test-slow", "test-cluster", "test-image", "test-cuda", "faults"]') }}
+          && fromJSON('["check", "test-merge", "test-torchvision", "test-central", "test-install"]')
+          || fromJSON('["test-slow", "test-cluster", "test-image", "test-cuda", "test-install", "faults"]') }}
     env:
       PIP_EXTRA_INDEX_URL: https://download.pytorch.org/whl/cpu
       TORCH_INDEX: https://download.pytorch.org/whl/cpu
