@@ -153,7 +153,7 @@ def caption(
         str | None,
         typer.Option(
             help="A vision-language model: its folder, its name on the Hugging Face Hub, or with --url its name there. "
-            "[default: Qwen/Qwen3-VL-4B-Instruct on a GPU with 11 GB free, else HuggingFaceTB/SmolVLM-256M-Instruct]"
+            "[default: Qwen/Qwen3-VL-4B-Instruct on a GPU with 11 GB free (20 without BF16), else HuggingFaceTB/SmolVLM-256M-Instruct]"
         ),
     ] = None,
     url: Annotated[str | None, typer.Option(help="A server with OpenAI's chat API, such as http://127.0.0.1:11434/v1.")] = None,

@@ -13,6 +13,7 @@ from jaxtyping import UInt8
 from PIL import Image
 
 from aiprod_components.cores import usable_cores
+from aiprod_components.devices import attention_for_any_length, lacks_bfloat16
 from aiprod_components.errors import AiprodError, CheckpointError, ConfigError, shown
 from aiprod_components.media.films import watch_film
 from aiprod_components.models.pretrained import first_sentence, load_unmapped
@@ -30,7 +31,8 @@ MOST_TRANSLATED_TOKENS = 1200  # other scripts take several times those of Engli
 CUTTING = ("do_image_splitting", "crop_to_patches", "split_image")
 # Both are under Apache-2.0. The first is made for sequences of frames and follows instructions, but takes minutes for a clip on a CPU.
 LARGE, SMALL = "Qwen/Qwen3-VL-4B-Instruct", "HuggingFaceTB/SmolVLM-256M-Instruct"
-LARGE_NEEDS = 11e9  # bytes of a GPU: 9 GB of weights, and eight pictures
+LARGE_WEIGHTS = 9e9  # bytes, in bfloat16
+PICTURES_NEED = 2e9  # bytes of a GPU beside the weights
 WAY_OUT = f"name another one, such as {SMALL}"
 # Small models answer to a longer list of what to tell with one word, or with the list.
 INSTRUCTION = (
@@ -80,7 +82,10 @@ class Remarks:
 
 def default_model(device: torch.device) -> str:
     """Return the best model that describes a clip within about a minute on this device."""
-    return LARGE if device.type == "cuda" and torch.cuda.mem_get_info(device)[0] >= LARGE_NEEDS else SMALL
+    if device.type != "cuda":
+        return SMALL
+    weights = 2 * LARGE_WEIGHTS if lacks_bfloat16(device) else LARGE_WEIGHTS
+    return LARGE if torch.cuda.mem_get_info(device)[0] >= weights + PICTURES_NEED else SMALL
 
 
 def write_captions(rows: Sequence[Row], captioner: Captioner, *, hint: str = "", watch: Callable[[int], None]) -> Remarks:
@@ -204,7 +209,8 @@ class LocalCaptioner:
         from transformers import AutoModelForImageTextToText
 
         local: dict[str, Any] = {"local_files_only": True, "trust_remote_code": False}
-        dtype = torch.float32 if device.type == "cpu" else "auto"  # many processors only emulate half precision
+        # Many processors only emulate half precision, and old GPUs may refuse bfloat16.
+        dtype = torch.float32 if device.type == "cpu" or lacks_bfloat16(device) else "auto"
         try:
             self._processor: Any = _load_processor(folder, **local)
             model, _ = load_unmapped(AutoModelForImageTextToText, folder, dtype=dtype)
@@ -227,8 +233,9 @@ class LocalCaptioner:
             [{"role": "user", "content": content}], add_generation_prompt=True, tokenize=True, return_dict=True, return_tensors="pt"
         ).to(self._model.device, self._model.dtype)
         most = MOST_TOKENS if pictures else MOST_TRANSLATED_TOKENS
-        # Without the penalty small models end up in a circle.
-        answer = self._model.generate(**asked, max_new_tokens=most, do_sample=False, repetition_penalty=1.1)
+        with attention_for_any_length(self._model.device):
+            # Without the penalty small models end up in a circle.
+            answer = self._model.generate(**asked, max_new_tokens=most, do_sample=False, repetition_penalty=1.1)
         ids = answer[0, asked["input_ids"].shape[1] :]
         text = self._processor.decode(ids, skip_special_tokens=True)
         is_thinking = self._processor.decode(asked["input_ids"][0, -4:]).rstrip().endswith(THINKING)

@@ -174,3 +174,10 @@ def test_a_model_that_is_neither_a_folder_nor_a_name_is_refused(model: str, tmp_
     write(tmp_path / "new.mp4", moving(9), caption=None)
     result = caption(tmp_path, model)
     assert result.exit_code == 2 and f"--model {model} is neither a folder" in result.stderr
+
+
+@pytest.mark.parametrize(("free", "model"), [(31e9, captions.LARGE), (15e9, captions.SMALL)])
+def test_on_a_gpu_without_bfloat16_the_default_must_fit_in_float32(free, model, monkeypatch):
+    monkeypatch.setattr(captions, "lacks_bfloat16", lambda device: True)
+    monkeypatch.setattr(torch.cuda, "mem_get_info", lambda device: (free, 32e9))
+    assert captions.default_model(torch.device("cuda")) == model
