@@ -105,6 +105,16 @@ def test_a_reference_lies_on_its_clip_and_has_the_noise_that_the_network_is_told
             assert torch.equal(values, as_tokens(REFERENCES)) and not levels.any()
 
 
+def test_a_control_in_its_own_steps_sees_its_reference_and_in_training_given_first_frames(tiny):
+    objective = oracles.flow(tiny, control=CONTROL | {"own_steps": True}, given=NOTHING_GIVEN | {"first": 1})
+    tokens, _ = asked_by(objective)
+    assert torch.equal(tokens.values[:, GRID:], as_tokens(REFERENCES))
+    assert torch.equal(tokens.values[:, :FRAME], as_tokens(LATENTS)[:, :FRAME])
+    assert not tokens.sigmas[:, :FRAME].any() and tokens.sigmas[:, FRAME:GRID].all()
+    objective.held_out()
+    assert objective.model.asked[-1][0].sigmas[:, :GRID].all()
+
+
 def test_a_keyframe_stands_at_the_time_of_its_frame(tiny):
     objective = oracles.flow(tiny, given=NOTHING_GIVEN | {"stills": 1})
     asked = (asked_by(objective, step)[0] for step in range(10))
@@ -139,6 +149,16 @@ def test_the_lora_trainer_weights_a_hard_clip_against_the_others_and_logs_the_pl
     loss = oracles.tuning(tiny, BY_CLIP, stress={"hard_clips": 0.5}).loss(0)
     assert loss.value.item() == pytest.approx((1 * 1 + 3 * 9) / (1 + 3), rel=1e-4)
     assert loss.figures["loss"].item() == pytest.approx((1 + 9) / 2, rel=1e-4)
+
+
+def test_the_lora_trainer_adds_the_error_of_audio_at_its_videos_noise_level(tiny):
+    objective = oracles.tuning(tiny, 0.5, audio_error=2.0, given={"first_frame": 1})
+    assert objective.loss(0).value.item() == pytest.approx(0.5**2 + 2**2, rel=1e-4)
+
+
+def test_a_hard_clip_is_weighted_also_among_errors_below_one(tiny):
+    loss = oracles.tuning(tiny, BY_CLIP / 10, stress={"hard_clips": 0.5}).loss(0)
+    assert loss.value.item() == pytest.approx((1 * 0.01 + 3 * 0.09) / (1 + 3), rel=1e-3)
 
 
 @pytest.mark.parametrize(

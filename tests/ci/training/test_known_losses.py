@@ -36,7 +36,7 @@ ORACLES = {
     "RAFT": (lab_oracles.raft, 2 * 2 * (0.8 * 2 * ERROR + ERROR)),  # things and ground, x and y
     "reward": (lab_oracles.reward, 3 * (ERROR - 0.3 / 2) + 30 * SQUARED),  # smooth L1 of faults, MSE of the cover
 }
-OTHER_FIGURES = ("control in its own steps", "RAFT", "reward")  # on held-out clips, they report no loss
+OTHER_FIGURES = ("control in its own steps", "text encoder", "RAFT", "reward")  # on held-out clips, they report no loss
 
 
 def test_every_objective_has_an_oracle(tiny):
@@ -55,6 +55,7 @@ def test_the_loss_follows_from_the_error_in_training_and_on_held_out_clips(name,
         losses = [objective.loss(step).value.item() for step in range(4)]
     else:
         held_out = {} if name in OTHER_FIGURES else objective.held_out()
+        assert held_out or name in OTHER_FIGURES
         losses = [objective.loss(step)["loss"].item() for step in range(4)]
         losses += [loss.item() for loss in held_out.values()]
     assert losses == pytest.approx([wanted if error else 0] * len(losses), abs=ROUNDING)

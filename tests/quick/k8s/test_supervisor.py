@@ -246,3 +246,14 @@ def test_a_changed_variable_starts_an_upgrade_after_a_pause_and_spares_the_activ
     assert site.read().template != template
     (source,) = site.add_pod("old-later")["spec"]["containers"][0]["envFrom"]
     assert site.find(f"{MAPS}/{source['configMapRef']['name']}")["data"] == {"GREETING": "hello"}
+
+
+def test_the_supervisor_rests_only_while_no_deadline_runs(site):
+    site.run(5)
+    assert site.supervisor.is_idle
+    site.upgrade()
+    site.run(5)
+    assert not site.supervisor.is_idle
+    site.service["spec"].update(suspend=True)
+    site.run(5)
+    assert site.supervisor.is_idle

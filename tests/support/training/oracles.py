@@ -189,17 +189,25 @@ def tuning_recipe(family, **wishes):
     return make_recipe(usual | wishes, family)
 
 
-def tuning(folder, error=0.0, *, clean=LATENTS[:1], mask=None, asked=None, **wishes):
-    """The LoRA trainer's objective on copies of a clip. The list `asked` gets the noisy latents and their levels."""
+def tuning(folder, error=0.0, *, clean=LATENTS[:1], mask=None, asked=None, audio_error=None, **wishes):
+    """The LoRA trainer's objective on copies of a clip. The list `asked` gets the noisy latents and their levels.
 
-    def predict(noisy, *, levels, **_):
+    With `audio_error`, the clip has audio.
+    """
+
+    def predict(noisy, *, levels, sound, **_):
         if asked is not None:
             asked.append((noisy, levels))
-        return as_tokens(true_velocity(noisy, levels, clean) + error)
+        of_video = as_tokens(true_velocity(noisy, levels, clean) + error)
+        if sound is None:
+            return of_video
+        return torch.cat([of_video, true_velocity(sound, levels[:, :, -1, :1, 0], audio) + audio_error], dim=1)
 
     family = make_family("aiprod", weights=str(folder))
+    audio = noise(1, family.grid.audio_tokens_of(VIDEO), CHANNELS, seed=106)
+    heard = None if audio_error is None else cached(folder, latents=audio)
     recipe = tuning_recipe(family, **wishes)
     weights = None if mask is None else cached(folder, weights=mask)
-    example = Example("clip", "a ball", VIDEO, cached(folder, latents=clean), mask=weights)
+    example = Example("clip", "a ball", VIDEO, cached(folder, latents=clean), mask=weights, sound=heard)
     prompts = {"a ball": cached(folder, embeds=torch.ones(1, 1, 1), mask=torch.ones(1, 1, dtype=torch.bool))}
     return Flow(recipe, family, SimpleNamespace(predict=predict), [example] * recipe.batch, prompts)
