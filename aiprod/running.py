@@ -32,7 +32,10 @@ def read_request(prompt: str, settings: VideoSettings, *, reader: RequestReader)
     except WRONG_TYPE:
         _check_types(settings)  # only now, since it reads the files again
         raise
-    return reader.read(parse_json(text.encode()))
+    planned = reader.read(parse_json(text.encode()))
+    if planned.webhook_url is not None:
+        raise InvalidRequestError("webhook_url needs a server, which sends the event; leave it out", field="webhook_url")
+    return planned
 
 
 def _check_types(settings: VideoSettings) -> None:

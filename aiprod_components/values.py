@@ -120,6 +120,7 @@ class Picture(Upload):
     """An encoded still image. `aspect` is its upright width over its height, set once the file has been checked."""
 
     aspect: float | None = field(default=None, compare=False)
+    is_animated: bool = field(default=False, compare=False)  # only its first frame is read
 
 
 @dataclass(frozen=True)
@@ -157,9 +158,10 @@ class Footage(Upload):
 
 @dataclass(frozen=True, repr=False)
 class Sound(Upload):
-    """An encoded sound. `seconds` is set once the file has been checked."""
+    """An encoded sound. `seconds` and `tracks`, of which one is read, are set once the file has been checked."""
 
     seconds: float | None = field(default=None, compare=False)
+    tracks: int = field(default=1, compare=False)
 
 
 class KeptPrompt(str):

@@ -134,6 +134,11 @@ class Family(LoraLookup):
         """Each list of references that the model may take -> how many it may have."""
         return {"reference_images": 5}
 
+    @property
+    def crops_references(self) -> bool:
+        """Whether reference images are cropped to the video's frame, instead of being shown whole."""
+        return False
+
     def check_pictures(self, pictures: Pictures) -> None:
         """Raise InvalidRequestError for pictures that the model cannot read."""
 
@@ -402,12 +407,17 @@ class Family(LoraLookup):
         """
         return None
 
+    @property
+    def template_tokens(self) -> int:
+        """The most tokens that the model's pipeline puts before a prompt, and counts among those that it reads."""
+        return 0
+
     def truncation(self, text: str) -> str | None:
         """Return a sentence on a prompt whose end is not read, or None."""
         # Only a text with more bytes than tokens are read can have too many; tokenizers add two at most.
-        if self.text_window is None or len(text.encode()) + 2 <= self.text_window[1]:
+        if self.text_window is None or len(text.encode()) + 2 <= self.text_window[1] - self.template_tokens:
             return None
-        tokenizer, most = self.text_window
+        tokenizer, most = self.text_window[0], self.text_window[1] - self.template_tokens
         tokens = count_tokens(text.strip(), tokenizer)
         return f"{self.name} reads {most} tokens of a prompt, and this has {tokens}" if tokens > most else None
 

@@ -81,10 +81,11 @@ def decode_mask(data: bytes, *, field: str, height: int, width: int) -> tuple[Im
 
 
 def is_animated(data: bytes) -> bool:
-    """Return whether further frames follow the first of a PNG, WebP or AVIF that `decode_picture` has read."""
+    """Return whether further frames follow the first of a PNG, WebP, AVIF or GIF that `decode_picture` has read."""
     bare, metadata = split_metadata(data)
     with suppress(Exception):  # the second picture of a JPEG or a HEIC is a preview or a depth map
-        return metadata.is_animated or getattr(Image.open(io.BytesIO(bare), formats=("PNG", "WEBP", "AVIF")), "is_animated", False)
+        formats = ("PNG", "WEBP", "AVIF", "GIF")
+        return metadata.is_animated or getattr(Image.open(io.BytesIO(bare), formats=formats), "is_animated", False)
     return False
 
 

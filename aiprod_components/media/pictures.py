@@ -43,8 +43,8 @@ def picture_task(data: bytes, *, field: str) -> Task:
 def picture_from_answer(task: Task, answers: Answers) -> Picture:
     """Return the checked picture from the sandbox's answer. Raises InvalidMediaError, also when all pictures together are too large."""
     match answers.header(task):
-        case {"width": int(width), "height": int(height)} if 0 < width <= MAX_SIDE and 0 < height <= MAX_SIDE:
-            return Picture(task.data, width / height)
+        case {"width": int(width), "height": int(height)} as facts if 0 < width <= MAX_SIDE and 0 < height <= MAX_SIDE:
+            return Picture(task.data, width / height, facts.get("is_animated") is True)
         case _:
             raise unreadable(task, "it reported an impossible size")
 

@@ -25,7 +25,7 @@ class PictureReaders:
     def check_picture(self, upload: Upload) -> Iterator[Answer]:
         image = decode_picture(upload.data, field=upload.field, most=MAX_PIXELS_TOGETHER - self._pixels)
         self._pixels += image.width * image.height
-        yield {"width": image.width, "height": image.height}, b""
+        yield {"width": image.width, "height": image.height, "is_animated": is_animated(upload.data)}, b""
 
     def read_picture(self, upload: Upload, *, height: int, width: int) -> Iterator[Answer]:
         image = decode_picture(upload.data, field=upload.field)

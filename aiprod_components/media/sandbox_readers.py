@@ -60,7 +60,8 @@ class Readers(PictureReaders):
             yield _as_block(*answer) if isinstance(answer, Heard) else answer
 
     def check_sound(self, upload: Upload) -> Iterator[Answer]:
-        yield {"seconds": measure_sound(upload.data, field=upload.field)}, b""
+        seconds, tracks = measure_sound(upload.data, field=upload.field)
+        yield {"seconds": seconds, "tracks": tracks}, b""
 
     def read_sound(self, upload: Upload) -> Iterator[Answer]:
         yield from _as_blocks(decode_sound(upload.data, field=upload.field))

@@ -58,15 +58,15 @@ STARTS: tuple[tuple[re.Pattern[bytes], str], ...] = (
 SAMPLE_BYTES: dict[str, int] = {"u8": 1, "s16": 2, "s32": 4, "flt": 4, "dbl": 8}
 
 
-def measure_sound(data: bytes, *, field: str) -> float:
-    """Return the seconds of sound by its packets, and decode the first of them. Raises InvalidMediaError naming field and way out."""
+def measure_sound(data: bytes, *, field: str) -> tuple[float, int]:
+    """Return the seconds of sound by its packets, and the number of tracks. Decodes the first packet. Raises InvalidMediaError."""
     with _open_sound(data, field=field) as (container, stream):
         seconds = _measure_seconds(container, stream, field=field)
         if seconds > MAX_SECONDS:
             raise InvalidMediaError(f"{field} must be at most {MAX_SECONDS} s long, got {seconds:.0f} s; cut it", field=field)
         if seconds < MIN_SECONDS:
             raise InvalidMediaError(f"{field} must be at least {MIN_SECONDS} s long, got {seconds:.2g} s; send a longer one", field=field)
-        return seconds
+        return seconds, len(container.streams.audio)
 
 
 def measure_sound_of_video(data: bytes, *, field: str) -> tuple[float, int, int]:

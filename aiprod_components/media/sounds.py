@@ -63,8 +63,8 @@ def sound_task(data: bytes, *, field: str) -> Task:
 def sound_from_answer(task: Task, answers: Answers) -> Sound:
     """Return the checked sound from the sandbox's answer. Raises InvalidMediaError."""
     match answers.header(task):
-        case {"seconds": float(seconds)} if isfinite(seconds) and seconds > 0:
-            return Sound(task.data, seconds)
+        case {"seconds": float(seconds), "tracks": int(tracks)} if isfinite(seconds) and seconds > 0:
+            return Sound(task.data, seconds, tracks)
         case _:
             raise unreadable(task, "it reported an impossible length")
 

@@ -255,6 +255,10 @@ class DiffusersFamily(FolderFamily):
         tokenizer = self.part(self.kind.tokenizer)
         return (str(tokenizer), self.kind.call["max_sequence_length"]) if can_count(tokenizer) else None
 
+    @property
+    def template_tokens(self) -> int:
+        return self.kind.pipeline.template_tokens
+
     def changeable_shapes(self, name: str) -> Shapes:
         return self._lora_reader.known
 

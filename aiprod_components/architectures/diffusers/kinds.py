@@ -30,6 +30,7 @@ class Pipeline:
     name: str
     lora_loader: str | None
     call: Values
+    template_tokens: int = 0  # of its chat template, at most, that stand before the prompt within `max_sequence_length`
 
 
 @dataclass(frozen=True)
@@ -101,10 +102,10 @@ KANDINSKY = Pipeline(
 )
 KANDINSKY_PICTURE = replace(KANDINSKY, name="Kandinsky5I2VPipeline")
 LTX = Pipeline("LTXPipeline", "LTXVideoLoraLoaderMixin", _call(50, tokens=128, guidance_scale=3, height=512, width=704, num_frames=161))
-ZIMAGE = Pipeline("ZImagePipeline", "ZImageLoraLoaderMixin", _call(50, guidance_scale=5.0))
+ZIMAGE = Pipeline("ZImagePipeline", "ZImageLoraLoaderMixin", _call(50, guidance_scale=5.0), template_tokens=3)
 FLUX = Pipeline("FluxPipeline", "FluxLoraLoaderMixin", _call(28, guidance_scale=3.5))
-FLUX_2 = Pipeline("Flux2Pipeline", "Flux2LoraLoaderMixin", _call(50, guidance_scale=4.0))
-KLEIN = replace(FLUX_2, name="Flux2KleinPipeline")
+FLUX_2 = Pipeline("Flux2Pipeline", "Flux2LoraLoaderMixin", _call(50, guidance_scale=4.0), template_tokens=40)  # with a system message
+KLEIN = replace(FLUX_2, name="Flux2KleinPipeline", template_tokens=3)
 
 # The negative prompts of Wan's own configs, and of the examples in diffusers: the models were tuned with these very words.
 WAN_NEGATIVE = (

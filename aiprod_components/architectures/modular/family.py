@@ -115,6 +115,10 @@ class ModularFamily(FolderFamily):
             return self.kind.references.most
         return {IMAGES: self.kind.memory_pictures} if self.kind.memory_pictures else {}
 
+    @property
+    def crops_references(self) -> bool:
+        return self.kind.references is None
+
     def references_of(self, pictures: Pictures) -> References | None:
         """Return a request's references as the model reads them, or None if it takes none."""
         rules = self.kind.references

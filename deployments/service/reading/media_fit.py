@@ -8,10 +8,11 @@ from aiprod_components.families.base import Family
 from aiprod_components.media.footage import probe_footage
 from aiprod_components.media.sounds import probe_sound
 from aiprod_components.pipelines.keyframe_interpolation import KeyframeInterpolation
+from aiprod_components.pipelines.native import Native
 from aiprod_components.pipelines.retake import Retake, possible_rate
 from aiprod_components.pipelines.source_clip import SMALL_CUT
 from aiprod_components.pipelines.video_request import VideoRequest
-from aiprod_components.values import Footage, Loss
+from aiprod_components.values import Footage, Loss, Picture, Sound
 from deployments.service.reading.body import Body
 from deployments.service.reading.shapes import Change
 
@@ -21,10 +22,12 @@ SMALL_MOVE = 0.2  # seconds by which a span may grow without a warning
 CUT_IT = "cut it, or set seconds to use its beginning"
 
 
-def large_crops(request: VideoRequest) -> Iterator[tuple[str, str]]:
+def large_crops(request: VideoRequest, family: Family) -> Iterator[tuple[str, str]]:
     """Yield the field of each medium of which much is cut off, and a sentence on it."""
-    video = request.video
-    for field, medium in request.framed_media().items():
+    video, framed = request.video, request.framed_media()
+    if isinstance(request, Native) and family.crops_references:
+        framed |= _reference_images(request)
+    for field, medium in framed.items():
         if medium.aspect is None:
             continue
         wider = medium.aspect * video.height / video.width
@@ -33,6 +36,20 @@ def large_crops(request: VideoRequest) -> Iterator[tuple[str, str]]:
             side = "width" if wider > 1 else "height"
             loss = f"{100 * lost:.0f} % of its {side} is cropped to fit {video.width}x{video.height}"
             yield field, f"{loss}; choose a size of its shape, or crop it yourself"
+
+
+def unread_parts(request: VideoRequest) -> Iterator[tuple[str, str]]:
+    """Yield the field of each image with further frames and each sound with further tracks, and a sentence on it."""
+    for field, medium in {**request.framed_media(), **_reference_images(request), **request.timed_media()}.items():
+        if isinstance(medium, Picture) and medium.is_animated and field != "mask":  # which is judged when it is read
+            yield field, "it is animated, and only its first frame is used; send a still image"
+        if isinstance(medium, Sound) and medium.tracks > 1:
+            yield field, f"only one of its {medium.tracks} sound tracks is used, the first that can be decoded; remove the others"
+
+
+def _reference_images(request: VideoRequest) -> dict[str, Picture]:
+    images = request.reference_images if isinstance(request, Native) else ()
+    return {f"reference_images.{index}": image for index, image in enumerate(images)}
 
 
 def is_edit(body: Body, record: Mapping[str, Any]) -> bool:

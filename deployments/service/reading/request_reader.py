@@ -66,6 +66,7 @@ from deployments.service.reading.media_fit import (
     large_crops,
     rate_warnings,
     size_warnings,
+    unread_parts,
     with_keyframe_last,
 )
 from deployments.service.reading.model_names import ModelNames
@@ -116,7 +117,7 @@ class VideoFields(JobFields):
 
     model: str = Field(default="", description="A model family, or FAMILY/PIPELINE.")
     seconds: Seconds | None = Field(
-        default=None, description="Length; the nearest that the model can make. Beside num_frames, that counts."
+        default=None, description="Length; the nearest that the model can make. Beside num_frames it must agree."
     )
     strict: Strict = False
     allow_partial: AllowPartial = False
@@ -153,8 +154,10 @@ def plan_request(
     One of the `families` may make its first frame.
     """
     plan = plan_video(request, family=family, families=families)
-    crops = [Loss(f"{RENAMED.get(field, field)}: {loss}", field="size") for field, loss in large_crops(request)]
-    said = [*warnings, *crops, *request.warnings_for(family)]
+    crops = [Loss(f"{RENAMED.get(field, field)}: {loss}", field="size") for field, loss in large_crops(request, family)]
+    parts = ((RENAMED.get(field, field), loss) for field, loss in unread_parts(request))
+    unread = [Loss(f"{field}: {loss}", field=field.partition(".")[0]) for field, loss in parts]
+    said = [*warnings, *crops, *unread, *request.warnings_for(family)]
     if isinstance(request, FromPicture) and request.first_frame_model not in (None, family.name):
         said += unread_end(request.prompt, field="prompt", family=families[request.first_frame_model])
     if isinstance(request, Prompted) and request.is_accelerated:
@@ -434,12 +437,12 @@ def _fit_to_media(
 
 
 def _check_seconds(seconds: float, request: VideoRequest, *, strict: bool) -> list[str]:
-    """Warn of `seconds` that contradict `num_frames`. Other servers take only whole seconds."""
+    """Refuse `seconds` that contradict `num_frames`. Other servers take only whole seconds, so less than one gets a warning."""
     rate = request.frame_rate
     if (seconds - 0.5) * rate <= request.num_frames <= (seconds + 0.5) * rate:
         return []
     message = f"seconds {seconds:g} and num_frames {request.num_frames} disagree at {rate:g} fps"
-    if strict:
+    if strict or abs(request.num_frames / rate - seconds) >= 1:
         raise InvalidRequestError(f"{message}; leave one out", field="seconds")
     return [f"{message}; num_frames counts"]
 

@@ -62,7 +62,7 @@ def parts(call: Denoise) -> list[tuple[int, tuple[int, int] | None]]:
 
 def test_a_retake_has_the_size_rate_and_length_of_its_video():
     assert calls_of(plan_of())["draft"].video == VideoShape(33, 64, 64, 16.0)
-    assert calls_of(plan_of(filmed(96, 64, num_frames=31), to_seconds=0.9))["draft"].video == VideoShape(29, 64, 96, 16.0)
+    assert calls_of(plan_of(filmed(96, 64, num_frames=31), to_seconds=0.9))["draft"].video == VideoShape(33, 64, 96, 16.0)
     assert calls_of(plan_of(num_frames=25))["source"] == EncodeFootage(clip(), 0, VideoShape(25, 64, 64, 16.0), None)
 
 

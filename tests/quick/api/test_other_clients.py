@@ -137,6 +137,7 @@ def test_a_seed_of_minus_one_is_any() -> None:
     ("fields", "field"),
     [
         ({"num_outputs_per_prompt": 2}, "num_outputs_per_prompt"),
+        ({"seconds": 4, "num_frames": 9}, "seconds"),
         ({"task_type": "I2V"}, "task_type"),
         ({"task_type": "T2V", "input_reference": PICTURE}, "task_type"),
         ({"quality": "lossless", "acceleration": "regular"}, "quality"),
@@ -191,7 +192,7 @@ def test_a_picture_by_a_foreign_name_waits_with_the_other_media():
 
 @pytest.mark.parametrize(
     ("counts", "field", "value"),
-    [({"guidance_scale": 1}, "negative_prompt", "blue"), ({"num_frames": 9}, "seconds", 4)],
+    [({"guidance_scale": 1}, "negative_prompt", "blue"), ({"num_frames": 5}, "seconds", 1)],
 )
 def test_a_field_that_another_overrules_gives_a_warning(counts, field, value):
     planned = asked(seed=7, **counts, **{field: value})

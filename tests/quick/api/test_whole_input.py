@@ -6,8 +6,12 @@ import wave
 from dataclasses import replace
 from fractions import Fraction
 
+import av
+import numpy as np
 import pytest
+from PIL import Image
 
+from aiprod import VideoGenerator, VideoSettings
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.diffusers.family import describe_model
 from aiprod_components.architectures.diffusers.kinds import KINDS
@@ -100,6 +104,33 @@ def test_a_crop_that_no_size_asks_for_is_refused():
     assert any("is cropped" in warning for warning in read(keyframes=keyframes, size="128x128").warnings)
 
 
+@pytest.mark.parametrize("format", ["GIF", "WEBP", "PNG"])
+def test_an_animated_image_is_refused_unless_its_first_frame_is_enough(format):
+    frames = [Image.new("RGB", (64, 64), colour) for colour in ("red", "blue")]
+    frames[0].save(animated := io.BytesIO(), format, save_all=True, append_images=frames[1:])
+    frames[0].save(still := io.BytesIO(), format)
+    with pytest.raises(InvalidRequestError, match=r"^input_reference: it is animated") as refused:
+        read(input_reference=image_url(animated.getvalue()))
+    assert refused.value.field == "input_reference"
+    assert read(input_reference=image_url(animated.getvalue()), allow_partial=True) and read(input_reference=image_url(still.getvalue()))
+
+
+def test_a_sound_with_several_tracks_is_refused():
+    with av.open(file := io.BytesIO(), "w", format="matroska") as container:
+        for track in [container.add_stream("flac", rate=8000, layout="mono") for _ in range(2)]:
+            frame = av.AudioFrame.from_ndarray(np.zeros((1, 8000), np.int16), format="s16", layout="mono")
+            frame.sample_rate, frame.pts = 8000, 0
+            container.mux([*track.encode(frame), *track.encode(None)])
+    with pytest.raises(InvalidRequestError, match="only one of its 2 sound tracks"):
+        read(sound={"audio_url": f"data:audio/webm;base64,{base64.b64encode(file.getvalue()).decode()}"})
+
+
+def test_the_tokens_of_a_chat_template_count_among_those_that_are_read():
+    flux = reading(describe_model("flux", next(each for each in KINDS if each.pipeline.name == "Flux2Pipeline")), 512)
+    with pytest.raises(InvalidRequestError, match="reads 472 tokens"):
+        read(RequestReader({"flux": flux}), prompt="x" * 500)
+
+
 def test_a_negative_prompt_is_dropped_only_where_the_request_itself_turns_guidance_off():
     fast = reading(describe_model("fast", kind("FastWan 2.1")), 512)
     with pytest.raises(InvalidRequestError, match="negative_prompt has no effect"):
@@ -173,6 +204,11 @@ def test_no_audio_is_made_for_a_client_that_wants_none(pipeline, name):
 def test_a_field_of_another_server_is_refused_with_a_value_that_would_change_something(name):
     with pytest.raises(InvalidRequestError, match="is not supported"):
         read(**{name: 7})
+
+
+def test_a_webhook_is_refused_where_no_server_would_send_it():
+    with pytest.raises(InvalidRequestError, match="webhook_url needs a server"):
+        VideoGenerator("miniature").plan("a red ball", VideoSettings(more={"webhook_url": "http://127.0.0.1:1/done"}))
 
 
 def test_only_fields_that_cannot_change_a_video_are_ignored():
