@@ -55,13 +55,14 @@ def create_key(
     expires_in: Annotated[
         str | None, typer.Option(metavar="TIME", help="When the key expires, such as 90d or 12h. [default: never]")
     ] = None,
+    returning: Annotated[bool, typer.Option("--returning", help="The tenant was erased, and this is the same customer.")] = False,
     config: Config = CONFIG,
     as_json: AsJson = False,
 ) -> None:
     """Create an API key. It is printed once and not stored."""
     seconds = None if expires_in is None else read_expires_in(expires_in)
     storage = open_storage(config)
-    news = _admit_tenant(storage, tenant)
+    news = _admit_tenant(storage, tenant, is_returning=returning)
     secret, record = storage.keys.create(tenant, name, [one.value for one in scope or (Scope.READ, Scope.WRITE)], seconds)
     if news is not None:
         warn(news)
@@ -206,7 +207,7 @@ def require_tenant(storage: "Storage | None", tenant: str) -> None:
         raise InvalidRequestError(f"there is no tenant {shown(tenant)}; {way_out}", field="tenant")
 
 
-def _admit_tenant(storage: "Storage", tenant: str) -> str | None:
+def _admit_tenant(storage: "Storage", tenant: str, *, is_returning: bool = False) -> str | None:
     """Check the name of a tenant that may be new, and return what to say if it is. Raises InvalidRequestError.
 
     A stored tenant passes with any name: an earlier release may have created it.
@@ -217,7 +218,11 @@ def _admit_tenant(storage: "Storage", tenant: str) -> str | None:
         return None
     known = _tenant_names(storage)
     if tenant in known:
-        return f"{show_name(tenant)} is a new tenant, with the usage records and the webhook secret of an erased one"
+        if is_returning:
+            return None
+        fault = f"TENANT {show_name(tenant)} was erased, and a new one would get its usage records and its webhook secret"
+        way_out = "choose another name, or for the same customer run `aiprod keys create` with --returning"
+        raise InvalidRequestError(f"{fault}; {way_out}", field="tenant")
     _refuse_blank(tenant)
     if alike := find_look_alikes(tenant, known):
         fault = f"TENANT {show_name(tenant)} looks like the tenant {show_name(alike[0])}"

@@ -11,7 +11,8 @@ from sqlalchemy.exc import DBAPIError
 from deployments.jobs.database import open_database
 from tests.promises.surface import RELEASED
 from tests.support.bodies import image_url, picture
-from tests.support.storage import Site, find_readable
+from tests.support.commands import refused
+from tests.support.storage import BODY, Site, find_readable
 
 SECRET = "a secret launch"
 
@@ -89,3 +90,10 @@ def test_a_database_error_and_its_causes_have_no_prompt(kind, statement, postgre
         connection.execute(text(statement), {"prompt": SECRET}).all()
     database.close()
     assert "secret" not in "".join(traceback.format_exception(raised.value))
+
+
+def test_an_erased_tenants_name_is_given_only_to_the_same_customer(site):
+    site.api.client(site.api.key("acme")).post("/v1/videos", json=BODY).raise_for_status()
+    assert site.run("tenants", "erase", "acme", "--yes").exit_code == 0
+    assert "--returning" in refused(site.run("keys", "create", "acme"), code=2)
+    assert site.run("keys", "create", "acme", "--returning").exit_code == 0

@@ -54,6 +54,6 @@ def test_dropped_tables_of_postgresql_are_noticed(postgres, tmp_path, is_created
     with site.start().storage.database.write() as connection:
         connection.execute(text(f"DROP SCHEMA {schema} CASCADE; CREATE SCHEMA {schema}"))
     if is_created_anew:
-        assert site.run("keys", "create", "acme").exit_code == 0
+        assert site.run("tenants", "set", "acme", "--weight", "2").exit_code == 0
     assert_refuses(site)
     site.stop()
