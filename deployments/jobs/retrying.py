@@ -6,7 +6,7 @@ It was admitted once, so no limit refuses it, and its cost counts once.
 
 from collections.abc import Collection, Sequence
 
-from sqlalchemy import Connection, and_, bindparam, update
+from sqlalchemy import Connection, and_, bindparam, or_, update
 
 from deployments.jobs.admission import readmit
 from deployments.jobs.clock import Clock
@@ -18,7 +18,7 @@ from deployments.jobs.transitions import WAITING, apply, change
 can_be_retried = and_(
     jobs.c.status.in_((FAILED, CANCELLED)),
     is_interactive,
-    jobs.c.expires_at > Clock(),
+    or_(jobs.c.expires_at.is_(None), jobs.c.expires_at > Clock()),
 )
 REVIVE = change(
     and_(jobs.c.id.in_(bindparam("ids", expanding=True)), can_be_retried),

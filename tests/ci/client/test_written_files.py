@@ -36,8 +36,9 @@ WITHOUT_PATHS = (
     *(f"operator {name}" for name in ("status", "jobs", "show", "cancel", "retry", "pause", "resume", "log")),
 )
 ON_THE_DATABASE = (
-    *(f"keys {name}" for name in ("create", "list", "revoke", "webhook-secret")),
+    *(f"keys {name}" for name in ("create", "list", "revoke", "clear", "webhook-secret")),
     *(f"tenants {name}" for name in ("set", "list", "erase")),
+    *(f"storage {name}" for name in ("adopt", "prune")),
     "webhooks list",
 )
 COMMANDS = {
