@@ -53,6 +53,16 @@ class Stamp(NamedTuple):
         return cls(file.name, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
 
 
+class Note(NamedTuple):
+    """What `hf download --local-dir ROOT` has noted of the file at `path`."""
+
+    root: Path
+    path: str
+    commit: str
+    digest: str
+    time: float
+
+
 class Digests:
     """Stores a list for each folder of files in the first of `caches` that can be written. Threads may share it.
 
@@ -197,6 +207,17 @@ def is_as_downloaded(link: Path) -> bool:
     return link.is_symlink() and link.readlink().parent.name == "blobs" and link.stat().st_ctime_ns <= link.lstat().st_mtime_ns
 
 
+def read_note(file: Path) -> Note | None:
+    """Return the note of a file's download, or None."""
+    file = file.absolute()
+    for root in file.parents:
+        path = file.relative_to(root).as_posix()
+        with suppress(OSError, ValueError):
+            commit, digest, noted = (root / ".cache/huggingface/download" / f"{path}.metadata").read_text().split()
+            return Note(root, path, commit, digest, float(noted))
+    return None
+
+
 def hashed_bytes() -> int:
     """Return a count that grows while this process hashes, or waits for another that does."""
     return _progress["bytes"]
@@ -232,14 +253,10 @@ def _find_downloaded(file: Path, stamp: Stamp) -> str | None:
         return None
     if is_as_downloaded(file) and SHA256.fullmatch(blob := file.readlink().name):
         return blob
-    file = file.absolute()
-    for root in file.parents:
-        note = root / ".cache/huggingface/download" / f"{file.relative_to(root)}.metadata"
-        with suppress(OSError, ValueError):
-            _, digest, noted = note.read_text().split()
-            # A later note has been renewed by a download that left the file as it was, also if it was edited.
-            return digest if SHA256.fullmatch(digest) and 0 <= float(noted) - stamp.changed / 1e9 <= DOWNLOAD_SECONDS else None
-    return None
+    if (note := read_note(file)) is None or not SHA256.fullmatch(note.digest):
+        return None
+    # A later note has been renewed by a download that left the file as it was, also if it was edited.
+    return note.digest if 0 <= note.time - stamp.changed / 1e9 <= DOWNLOAD_SECONDS else None
 
 
 def _hash(file: Path, stamp: Stamp, show_life: Callable[[], None] = lambda: None) -> str:

@@ -270,9 +270,11 @@ def _resolve(repository: str, revision: str, path: str) -> HubName:
         commit = kept or fullest_commit(cache, path, revision)
         return None if commit is None else HubName(repository, commit, path)
 
-    is_given_up = is_silent() or (fallback and fallback.is_used)
-    if is_given_up and (found := find_here() or (fallback and fallback.find(repository, path))):
-        return found
+    if is_silent() or (fallback and fallback.is_used):
+        if here := find_here():
+            return here
+        if fallback and (found := fallback.find(repository, path)):
+            return found
     try:
         newest = _ask_for_newest(repository, revision, path)
     except CheckpointError as error:

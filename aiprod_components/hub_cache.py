@@ -14,7 +14,7 @@ from typing import NamedTuple
 from urllib.parse import quote
 from uuid import uuid4
 
-from aiprod_components.digests import SHA256, checked_digests, is_as_downloaded, is_planning
+from aiprod_components.digests import SHA256, checked_digests, is_as_downloaded, is_planning, read_note
 
 COMMIT = re.compile(r"[0-9a-f]{40}")
 MAIN = "main"
@@ -35,12 +35,13 @@ def cache_of(repository: str) -> Path:
     return Path(HF_HUB_CACHE).expanduser() / f"models--{repository.replace('/', '--')}"
 
 
-def cached_list(repository: str, commit: str) -> dict[str, Listed]:
+def cached_list(repository: str, commit: str, *, local_dir: Path | None = None) -> dict[str, Listed]:
     """Return the hub's list of a commit's files; nothing where the cache has none, as an older library leaves it."""
     from huggingface_hub import errors, get_cached_repo_tree
 
     with suppress(errors.CachedRepoTreeNotFoundError, errors.HFValidationError):
-        return {file.path: Listed(file.size, file.blob_id) for file in get_cached_repo_tree(repository, revision=commit)}
+        tree = get_cached_repo_tree(repository, revision=commit, local_dir=local_dir)
+        return {file.path: Listed(file.size, file.blob_id) for file in tree}
     return {}
 
 
@@ -95,7 +96,8 @@ def link_unchanged(repository: str, commit: str, listed: Mapping[str, Listed]) -
                 if is_same and twin.is_file() and twin.readlink().parent.name == "blobs":
                     link.parent.mkdir(parents=True, exist_ok=True)
                     link.symlink_to(twin.readlink())
-                    os.utime(link, ns=(twin.lstat().st_mtime_ns,) * 2, follow_symlinks=False)  # for `is_as_downloaded`
+                    linked_at = twin.lstat().st_mtime_ns  # which `is_as_downloaded` reads
+                    os.utime(link, ns=(linked_at, linked_at), follow_symlinks=False)
 
 
 def find_wrong(root: Path, paths: Iterable[str], listed: Mapping[str, Listed], *, reads_all: bool) -> list[str]:
@@ -104,6 +106,17 @@ def find_wrong(root: Path, paths: Iterable[str], listed: Mapping[str, Listed], *
     doubted = [path for path in paths if path not in wrong and (reads_all or not (is_planning() or is_as_downloaded(root / path)))]
     digests = checked_digests([root / path for path in doubted]) if doubted else []
     return wrong + [path for path, digest in zip(doubted, digests, strict=True) if not _is_right(root / path, digest, listed.get(path))]
+
+
+def are_of_two_versions(shards: Iterable[Path]) -> bool:
+    """Return whether `hf download` has broken off while it replaced these files of a folder: none of their commits has them all."""
+    notes = [note for file in shards if (note := read_note(file)) is not None]
+    if len(commits := {note.commit for note in notes}) < 2:
+        return False
+    lists = [cached_list("any/name", commit, local_dir=notes[0].root) for commit in commits]
+    return all(
+        listed and not all(each.path in listed and _is_blob_of(each.digest, listed[each.path]) for each in notes) for listed in lists
+    )
 
 
 def _is_right(file: Path, digest: str, entry: Listed | None) -> bool:

@@ -7,12 +7,9 @@ so it is in the frames' digest and in every file made from them.
 import hashlib
 import os
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
 from importlib import import_module
-from importlib.util import find_spec
-from pathlib import Path
 from typing import Protocol, runtime_checkable
 
 import numpy as np
@@ -24,7 +21,6 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from aiprod_components.errors import ConfigError
-from aiprod_components.families.fingerprint import files_below, fingerprint_of
 
 Pixels = UInt8[Tensor, "1 t H W 3"]
 
@@ -102,10 +98,10 @@ def detect(frames: UInt8[Tensor, "T H W 3"], *, key: str) -> float:
 
 def make_invisible() -> Watermark:
     """Make the mark of the key in $AIPROD_WATERMARK_KEY. The default key is public, so its mark informs but proves nothing."""
-    return Invisible(_read_key())
+    return Invisible(read_key())
 
 
-def _read_key() -> str:
+def read_key() -> str:
     return os.environ.get(KEY_VARIABLE) or PUBLIC_KEY
 
 
@@ -128,21 +124,6 @@ def make_watermark(name: str) -> Watermark:
     if not isinstance(made, Watermark):
         raise ConfigError(f"watermark {name!r} is a {type(made).__name__}, which has no apply(frames, *, start)")
     return made
-
-
-def hash_watermark(name: str) -> str:
-    """Hash a watermark's name and key, and of an operator's own the Python files of its package. Nothing is imported."""
-    package = "" if name in WATERMARKS else name.partition(":")[0].partition(".")[0]
-    found = None
-    with suppress(ValueError):  # `make_watermark` says what is wrong with the name
-        found = find_spec(package)
-    files: list[tuple[str, Path]] = []
-    if found is not None and found.submodule_search_locations:
-        files = [file for folder in found.submodule_search_locations for file in files_below("code", Path(folder), ".py")]
-    elif found is not None and found.origin is not None:
-        files = [("code", Path(found.origin))]
-    key = None if name == "visible" else _read_key()
-    return fingerprint_of({"name": name, "key": key}, [(each, file) for each, file in files if file.is_file()])
 
 
 def _margin(height: int, width: int) -> int:

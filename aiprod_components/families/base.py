@@ -20,7 +20,7 @@ from aiprod_components.families.chaining import Chaining as Chaining
 from aiprod_components.families.components import Description
 from aiprod_components.families.content import Content
 from aiprod_components.families.division import Division
-from aiprod_components.families.fingerprint import files_below, hash_files
+from aiprod_components.families.fingerprint import files_below, files_of_package, fingerprint_of, hash_files
 from aiprod_components.families.limits import Limits as Limits
 from aiprod_components.families.lora_lookup import LoraLookup
 from aiprod_components.families.lora_lookup import listing_loras_once as listing_loras_once
@@ -312,12 +312,14 @@ class Family(LoraLookup):
         return self.prompt_enhancer
 
     def describe_watermark(self) -> str | None:
-        """Return a hash of what its watermark is made from, or None without one."""
+        """Hash its watermark's name and key, and the code of an operator's own. None: it has no watermark."""
         if self.watermark is None:
             return None
-        from aiprod_components.watermarks import hash_watermark
+        from aiprod_components.watermarks import WATERMARKS, read_key
 
-        return hash_watermark(self.watermark)
+        package = "" if self.watermark in WATERMARKS else self.watermark.partition(":")[0].partition(".")[0]
+        key = None if self.watermark == "visible" else read_key()
+        return fingerprint_of({"name": self.watermark, "key": key}, files_of_package(package))
 
     def hash_helpers(self) -> dict[str, str]:
         """Hash the files of the helper models. One on the hub counts by its commit, whatever this node has of it."""

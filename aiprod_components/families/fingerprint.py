@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import cache
 from importlib.metadata import PackageNotFoundError, version
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -52,6 +53,19 @@ def files_below(kind: str, folder: Path | None, *endings: str) -> Iterator[tuple
     if folder is not None:
         files = (file for file in walk(folder) if file.name.endswith(endings) and file.is_file())
         yield from ((f"{kind}/{file.relative_to(folder).as_posix()}", file) for file in files)
+
+
+def files_of_package(name: str) -> Files:
+    """Return the Python files of a top-level package or module, without importing it; none if it is not installed."""
+    try:
+        found = find_spec(name)
+    except ValueError:  # it is no name
+        return []
+    if found is None:
+        return []
+    if folders := found.submodule_search_locations:
+        return [file for folder in map(Path, folders) if folder.is_dir() for file in files_below("code", folder, ".py")]
+    return [("code", Path(found.origin))] if found.origin and Path(found.origin).is_file() else []
 
 
 def sample_of_file(file: Path) -> str:

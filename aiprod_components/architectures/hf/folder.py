@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 from aiprod_components.downloads import check_download
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.fingerprint import Files, files_below, files_in
+from aiprod_components.hub_cache import are_of_two_versions
 from aiprod_components.models.tensor_file import TensorFile
 
 Config = dict[str, Any]
@@ -145,6 +146,8 @@ def check_weights(part: Path) -> set[str]:
     for file in files:
         if not file.is_file():
             raise CheckpointError(f"{file} is missing, which {index.name} names; fetch it")
+    if are_of_two_versions(files):
+        raise CheckpointError(f"{part} has shards of two versions, since an update broke off; run `hf download` again to finish it")
     held = {file.name: read_shapes(file) for file in files}
     for key, name in places.items():
         if key not in held[name]:

@@ -11,6 +11,7 @@ from huggingface_hub import constants, file_download
 
 from aiprod_components.errors import CheckpointError
 from aiprod_components.hub import cache_of, fetch_folder, find_name
+from aiprod_components.hub_cache import are_of_two_versions
 from tests.support.commands import refused, run
 from tests.support.hub import running_hub
 
@@ -110,6 +111,17 @@ def test_a_copied_cache_is_right(keeps_links, hub, tmp_path, monkeypatch):
     monkeypatch.setattr(constants, "HF_HUB_CACHE", str(shutil.copytree(tmp_path / "cache", tmp_path / "copy", symlinks=keeps_links)))
     hub.outage = 503
     assert weights_of(NAME) == "first"
+
+
+@pytest.mark.parametrize(("weights", "is_mixed"), [("second", True), ("first", False)])
+def test_an_update_of_a_folder_that_has_replaced_only_one_shard_is_noticed(weights, is_mixed, hub, tmp_path):
+    shards = [tmp_path / "local" / name for name in ("README.md", WEIGHTS)]
+    huggingface_hub.snapshot_download(NAME, local_dir=tmp_path / "local")
+    hub.commit(weights)
+    huggingface_hub.snapshot_download(NAME, local_dir=tmp_path / "local", allow_patterns="README.md")
+    assert are_of_two_versions(shards) == is_mixed
+    huggingface_hub.snapshot_download(NAME, local_dir=tmp_path / "local")
+    assert not are_of_two_versions(shards)
 
 
 def test_an_address_and_a_folder_of_the_cache_name_the_model(hub):
