@@ -72,7 +72,7 @@ class Ingress(Stoppable):
         self._head = self._report.head
         dispatchers = Dispatchers(self._wake, self._cancel, ClusterDrain(cluster, self._dispatcher))
         self._service = VideoService(args, self._reader, storage, dispatchers, most_streams=_most_streams())
-        needs_keys = self._service.links.authenticator.are_needed
+        needs_keys = self._service.authenticator.are_needed
         check_exposure(needs_keys=needs_keys)
         self._front_calls = FrontCalls(storage, needs_keys=needs_keys)
         self.grpc_service = GrpcService(self._service, health=self._health, local_only=not needs_keys, public_url=args.public_url)
@@ -83,7 +83,6 @@ class Ingress(Stoppable):
             self._report.graph,
             self._report.metrics,
             self._report.sent_steps,
-            keys=self._args.keys,
             allowed_origins=self._args.allowed_origins,
             public_url=self._args.public_url,
             cancelled_as=self._args.cancelled_as,

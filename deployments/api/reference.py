@@ -164,7 +164,7 @@ def describe_miniature() -> dict[str, Any]:
     with TemporaryDirectory() as folder:
         args = ApiArgs.model_validate({"families": [{"name": miniature.name}], "data": folder, "keys": True})
         service = VideoService(args, reader, open_storage(args), Dispatchers(_nothing, _nothing, cast(Any, None)))
-        return make_app(service, reader, ClusterStatus(_nothing, _nothing, _nothing, _nothing, keys=args.keys)).openapi()
+        return make_app(service, reader, ClusterStatus(_nothing, _nothing, _nothing, _nothing)).openapi()
 
 
 async def _nothing(*arguments: Any) -> Any:

@@ -86,7 +86,7 @@ class Links:
 
     def __init__(self, pepper: bytes, authenticator: Authenticator) -> None:
         self._secret = hmac.digest(pepper, b"link\0", "sha256")
-        self.authenticator = authenticator
+        self._authenticator = authenticator
 
     def sign(self, link: Link, target: str, *, key_id: str | None) -> str:
         """Return a token. It opens the video only if that belongs to the key's tenant."""
@@ -106,7 +106,7 @@ class Links:
         if link.expires_at <= time.time():
             moment = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(link.expires_at))
             raise ExpiredLinkError(f"the link expired at {moment}; ask for a new one", field="token")
-        return await self.authenticator.viewer(link, key_id=key_id)
+        return await self._authenticator.viewer(link, key_id=key_id)
 
 
 def _altered() -> InvalidLinkError:

@@ -151,7 +151,6 @@ def make_api(
         report.graph,
         report.metrics,
         report.sent_steps,
-        keys=args.keys,
         cancelled_as=args.cancelled_as,
         allowed_origins=args.allowed_origins,
         public_url=args.public_url,

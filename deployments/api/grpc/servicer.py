@@ -344,7 +344,7 @@ class GrpcService:
         is_poll: bool = False,
     ) -> Caller:
         key = bearer_key(read_metadata(context, "authorization"))
-        if self._local_only and not await self._service.links.authenticator.needs_keys(key):
+        if self._local_only and not await self._service.authenticator.needs_keys(key):
             check_local(is_local=is_local(context.peer()), headers=context.invocation_metadata())
             check_owner(is_owner=_is_owners(context))
         return await self._service.authenticate(key, scope=scope, count=count, is_poll=is_poll)

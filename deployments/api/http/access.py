@@ -30,12 +30,12 @@ class Access:
 
     @property
     def needs_keys(self) -> bool:
-        return self.service.links.authenticator.are_needed
+        return self.service.authenticator.are_needed
 
     async def authorize(self, request: Request, scope: str, *, is_poll: bool) -> Caller:
         """Return the caller. Raises UnauthenticatedError, ForbiddenError or RateLimitedError."""
         key = bearer_key(request.headers.get("authorization"))
-        is_keyless = not await self.service.links.authenticator.needs_keys(key)
+        is_keyless = not await self.service.authenticator.needs_keys(key)
         if is_keyless:
             _check_machine(request)
         if scope == READ and (link := read_link(request)) is not None:

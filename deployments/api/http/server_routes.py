@@ -27,14 +27,13 @@ USUAL_DAYS = 30
 class ClusterStatus:
     """Questions of the routes to the cluster: the answer of `/readyz`, the graph, the metrics, the steps of live jobs.
 
-    `keys` and `allowed_origins` say who is answered (`access.py`), and `public_url` where (`proxies.py`).
+    `allowed_origins` says whose pages are answered (`access.py`), and `public_url` where (`proxies.py`).
     """
 
     readiness: Callable[[], Awaitable[dict[str, Any]]]
     graph: Callable[[], Awaitable[Graph]]
     metrics: Callable[[], Awaitable[bytes]]
     sent_steps: FindSteps
-    keys: bool
     allowed_origins: Sequence[str] = ()
     public_url: str | None = None
     cancelled_as: str = "cancelled"  # as in `ApiArgs`
