@@ -74,6 +74,8 @@ def folder(release: str, tmp_path: Path) -> Path:
 
 @pytest.fixture
 def api(folder: Path) -> Api:
+    """The API without authentication, as the release gave its answers."""
+    make_api(folder).storage.keys.clear()
     return make_api(folder)
 
 
@@ -113,7 +115,7 @@ def test_figures_of_ended_jobs_stay(api: Api, answers: Answers) -> None:
 
 @with_tenants
 def test_a_key_still_opens_its_tenant_s_videos(folder: Path, answers: Answers) -> None:
-    answer = make_api(folder, keys=True).client(answers["key"]).get("/v1/videos")
+    answer = make_api(folder).client(answers["key"]).get("/v1/videos")
     assert within(answers["videos of the key"], answer.json()) == answers["videos of the key"]
 
 
@@ -200,10 +202,11 @@ def test_the_killed_servers_videos_are_in_its_log_alone(folder: Path) -> None:
 @pytest.mark.timeout(4 * PATIENCE)
 @pytest.mark.parametrize("release", [KILLED])
 def test_a_server_makes_the_videos_that_the_killed_one_had_begun(folder: Path, answers: Answers, tmp_path: Path) -> None:
+    key = make_api(folder).key("local")  # its database has keys
     with (
         (tmp_path / "log").open("wb") as log,
         running_server(CONFIG, port=free_port(), patience=PATIENCE, log=log, data=folder) as server,
-        Client(server.url, api_key="") as client,
+        Client(server.url, api_key=key) as client,
     ):
         for video_id in unfinished(answers):
             client.download(client.wait(video_id, timeout=2 * PATIENCE), tmp_path / f"{video_id}.mp4")
