@@ -1,6 +1,7 @@
 """The routes that report usage, and look up the names by which it is filtered."""
 
 import asyncio
+import json
 from typing import Annotated
 
 from fastapi import Query
@@ -45,9 +46,14 @@ class UsageRoutes:
         caller: Authorized,
         asked: Annotated[UsageFields, Query()],
     ) -> Response:
-        """Add up the jobs that ended in a period: your own, or with scope `admin` all tenants'."""
+        """Add up the jobs that ended in a period: your own, or with scope `admin` all tenants'.
+
+        With CSV, any `warnings` are a JSON list in the header `x-aiprod-warnings`.
+        """
         report = await self._service.report(asked, caller=caller)
         if asked.format == "json":
             return JSONResponse(report)
         headers = {"content-disposition": 'attachment; filename="usage.csv"'}
+        if report["warnings"]:
+            headers["x-aiprod-warnings"] = json.dumps(report["warnings"])
         return Response(await asyncio.to_thread(to_csv, report), media_type=CSV, headers=headers)

@@ -97,6 +97,7 @@ def test_csv_keeps_any_user_in_one_cell_and_has_no_formula(site):
         end_at(site, "2025-11-05T12:00Z", end_user=user)
     answer = site.operator.get("/v1/usage", params={**NOVEMBER, "format": "csv"})
     assert answer.headers["content-type"] == "text/csv; charset=utf-8"
+    assert "earlier jobs are missing" in answer.headers["x-aiprod-warnings"]
     rows = csv.DictReader(io.StringIO(answer.text, newline=""))
     assert {row["user"]: row["money"] for row in rows} == dict.fromkeys(cells.values(), "4.0")
 
