@@ -17,6 +17,7 @@ from aiprod_components.devices import attention_for_any_length, lacks_bfloat16
 from aiprod_components.errors import AiprodError, CheckpointError, ConfigError, shown
 from aiprod_components.media.films import watch_film
 from aiprod_components.models.pretrained import first_sentence, load_unmapped
+from aiprod_components.models.tokenizer_files import check_vocabulary
 from aiprod_components.training.data.files import MEDIA_ENDINGS, Folders, readable
 from aiprod_components.training.data.hints import unheeded, with_names
 from aiprod_components.training.data.rows import Row
@@ -213,6 +214,7 @@ class LocalCaptioner:
         dtype = torch.float32 if device.type == "cpu" or lacks_bfloat16(device) else "auto"
         try:
             self._processor: Any = _load_processor(folder, **local)
+            check_vocabulary(folder, self._processor.tokenizer)
             model, _ = load_unmapped(AutoModelForImageTextToText, folder, dtype=dtype)
         except ImportError as error:
             raise ConfigError(f"{folder} needs a package that is not installed: {first_sentence(error)}") from error
