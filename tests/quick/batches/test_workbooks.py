@@ -12,7 +12,7 @@ from python_calamine import CalamineWorkbook
 from aiprod_cli.videos.batch_rows import read_rows
 from aiprod_cli.videos.workbooks import read_workbook
 from aiprod_client import VideoSettings
-from aiprod_components.errors import InvalidRequestError
+from aiprod_components.errors import DecoderError, InvalidRequestError
 
 # Cells by row and column, counted from 0.
 SHOTS = {
@@ -210,3 +210,10 @@ def test_cells_are_where_calamine_finds_them(cells, kind, tmp_path):
         rows = book.get_sheet_by_name("A").to_python(skip_empty_area=False)
     filled = [(number, {column: str(cell) for column, cell in enumerate(row, 1) if cell}) for number, row in enumerate(rows, 1) if any(row)]
     assert read_workbook(path) == {"A": filled}
+
+
+def test_a_broken_library_is_not_blamed_on_the_workbook(tmp_path, monkeypatch):
+    (tmp_path / "python_calamine.py").write_text("")
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    with pytest.raises(DecoderError, match="ImportError"):
+        read_workbook(write_xlsb(tmp_path / "a.xlsb", {"Shots": SHOTS}))
