@@ -143,4 +143,8 @@ class VideoPlan(Requested):
     output: Annotated[str, Field(description="The step that makes the file.")]
     steps: list[PlannedStep]
     totals: PlannedWork
+    sampling: Annotated[
+        dict[str, float | str],
+        Field(description="Steps, guidance and schedule as they take effect. A LoRA or a size may bring other defaults."),
+    ]
     expected: Annotated[Expected | None, Field(description="Null until a job has used its stages.")]

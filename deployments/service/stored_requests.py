@@ -10,7 +10,7 @@ from typing_extensions import TypedDict
 
 from aiprod_components.errors import ConflictError, InvalidRequestError, ModerationError, NotFoundError, shown
 from aiprod_components.families.base import Family, listing_loras_once
-from aiprod_components.pipelines import with_defaults
+from aiprod_components.pipelines import SCHEDULE, with_defaults
 from aiprod_components.pipelines.derived import extend_request
 from aiprod_components.pipelines.first_frame import plan_video
 from aiprod_components.pipelines.storage import MEDIA, dump_request, load_request
@@ -27,6 +27,8 @@ from deployments.storage.artifacts import ArtifactStore, upload_key
 # Always named: left out, they would be drawn at random or follow from the media.
 EXPLICIT = ("prompt", "seed", "num_frames", "frame_rate", "width", "height")
 STRENGTHS = {"image": "image_strength", "reference_video": "reference_strength"}
+KINDS = {"picture": "image", "footage": "video", "sound": "audio"}
+SAMPLING = ("num_inference_steps", "guidance_scale", "guidance_scale_2", "flow_shift", "boundary_ratio", "sampler", "scheduler")
 
 Fields = dict[str, Any]
 
@@ -55,9 +57,6 @@ class StoredRequest(TypedDict):
     max_extension_seconds: Annotated[float, Field(description="How much an extension can add; 0 if there can be none.")]
 
 
-KINDS = {"picture": "image", "footage": "video", "sound": "audio"}
-
-
 @listing_loras_once()
 def describe_stored(job: Job, reader: RequestReader, args: ApiArgs) -> StoredRequest:
     """Describe a job's request without reading its files. Raises NotFoundError if its model is gone."""
@@ -78,6 +77,14 @@ def describe_stored(job: Job, reader: RequestReader, args: ApiArgs) -> StoredReq
         "steps": _plan_steps(request, family, reader, args),
         "max_extension_seconds": _max_extension(request, family, reader.families) if can_be_extended else 0.0,
     }
+
+
+def sampling_of(request: VideoRequest) -> dict[str, float | str]:
+    """Return the settings of sampling that a request has, be they given or defaults."""
+    fields = dict(request)
+    if sigmas := fields.get("sigmas"):  # they replace the schedule
+        fields |= dict.fromkeys(SCHEDULE) | {"num_inference_steps": len(sigmas) - 1}
+    return {name: fields[name] for name in SAMPLING if fields.get(name) is not None}
 
 
 def find_upload(job: Job, name: str, store: ArtifactStore) -> Content:

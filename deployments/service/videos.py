@@ -50,7 +50,7 @@ from deployments.service.reading.body import Body
 from deployments.service.reading.derived_requests import DerivedRequests, split_source
 from deployments.service.reading.request_reader import PlannedRequest, RequestReader
 from deployments.service.reports import ReportQueue
-from deployments.service.stored_requests import StoredRequest, describe_stored, find_upload
+from deployments.service.stored_requests import StoredRequest, describe_stored, find_upload, sampling_of
 from deployments.service.streaming import Piece, Streams
 from deployments.service.timelines import Timelines
 from deployments.service.upload_room import CountBytes
@@ -151,7 +151,7 @@ class VideoService:
         self.authenticator.count(caller, WRITE)  # it reads uploads, as creating does
         asked = await self.plan(body, caller=caller)
         described = describe_plan(replace(asked, plan=moderated(asked.plan, asked.request, args=self._args)))
-        return {**described, "expected": await self._estimator.expect(asked.plan)}
+        return {**described, "sampling": sampling_of(asked.request), "expected": await self._estimator.expect(asked.plan)}
 
     async def create(self, body: Body, *, caller: Caller, idempotency_key: str | None = None, with_position: bool = True) -> Created:
         async def plan(count: CountBytes) -> Planned:

@@ -4,14 +4,16 @@ from typing import Any
 
 from aiprod_client import Client
 from deployments.jobs.batches import OpenLine
-from tests.support.playground.actions import expect, violations
+from tests.support.playground.actions import LOOK, expect, press, violations
 from tests.support.playground.fixtures import Open, drawing_server
 
 
-def test_a_batch_shows_its_progress_and_is_cancelled(open_page: Open) -> None:
+def test_a_batch_without_a_video_shows_its_progress_and_is_cancelled_after_a_question(open_page: Open) -> None:
     with drawing_server() as server, Client(server.url) as client:
-        batch = client.create_batch(client.upload_requests((str(number), {"prompt": "a ball"}) for number in range(3)))
         page = open_page(server.url)
+        expect(page.locator(".gallery")).to_contain_text("Nothing yet")
+        batch = client.create_batch(client.upload_requests((str(number), {"prompt": "a ball"}) for number in range(3)))
+        page.evaluate(LOOK)
         row = page.get_by_role("region", name="Batches").get_by_role("listitem")
         expect(row).to_contain_text("Running: 0 of 3 made")
         store, result = server.api.storage.batches, dict[str, Any](line=1, error=None)
@@ -20,5 +22,8 @@ def test_a_batch_shows_its_progress_and_is_cancelled(open_page: Open) -> None:
         expect(row).to_contain_text("1 of 3 made")
         assert violations(page, within=".batches") == []
         row.get_by_role("button", name="Cancel").click()
+        expect(page.get_by_role("dialog")).to_contain_text("cannot be restarted")
+        assert client.retrieve_batch(batch).status == "in_progress"
+        press(page, "Cancel the batch")
         expect(row).to_contain_text("Cancelling")
         assert client.retrieve_batch(batch).status == "cancelling"

@@ -63,14 +63,14 @@ def test_a_length_may_be_that_of_the_whole_clip_and_snaps_in_another_task(page):
 
 
 @pytest.mark.slow
-def test_a_span_outlasts_other_tasks_and_its_open_end_follows_a_new_clip(page):
+def test_a_span_outlasts_other_tasks_and_its_open_end_follows_the_length_and_a_new_clip(page):
     choose(page, "Retake")
     give_clip(page, frames=75, rate=25.0)
     fill(page, PROMPT, seconds=1.5, from_seconds=0.5)
     for task in ("Optical flow", "Retake"):
         with page.expect_response("**/v1/plans"):
             choose(page, task)
-    expect(page.locator("#field-to_seconds")).to_have_value("2.06")
+    expect(page.locator("#field-to_seconds")).to_have_value("1.5")
     give_clip(page, frames=25, rate=25.0)
     expect(page.locator("#field-to_seconds")).to_have_value("1")
     expect(page.locator("#field-from_seconds")).to_have_value("0.5")
@@ -99,3 +99,16 @@ def test_an_upright_photo_keeps_its_shape_until_a_size_is_chosen_even_the_defaul
     assert made(page)[0] == "96x160"
     page.get_by_role("radio", name="Square").check()
     assert made(page)[0] == "128x128"
+
+
+def test_nothing_of_an_earlier_file_stays_in_the_form(page):
+    choose(page, "Follow a video")
+    give_clip(page, frames=16, rate=16.0)
+    expect(page.locator("#field-num_frames")).to_have_value("0.81")
+    choose(page, "Image")
+    expect(page.locator("#field-num_frames")).to_have_value("2.06")
+    page.locator("#field-input_reference").set_input_files(picture("red", size=(160, 90)))
+    expect(page.get_by_role("radio", name="As given 160")).to_be_checked()
+    page.route("**/v1/plans", lambda route: route.abort())
+    page.locator("#field-input_reference").set_input_files(picture("green", size=(90, 160)))
+    expect(page.get_by_role("radio", name="As given", exact=True)).to_be_checked()

@@ -2,6 +2,8 @@
 
 import csv
 import threading
+from datetime import datetime
+from zoneinfo import ZoneInfo
 
 import pytest
 
@@ -9,9 +11,9 @@ from deployments.jobs import bulk
 from testbed.servers.api import make_api
 from tests.support.api.databases import add_empty_database
 from tests.support.operating.fixtures import Site
-from tests.support.playground.actions import expect, violations
+from tests.support.playground.actions import LOOK, expect, press, violations
 from tests.support.playground.fixtures import PATIENCE
-from tests.support.scripted import json_answer, problem
+from tests.support.scripted import Answer, json_answer, problem
 from tests.support.served import Server
 
 MARKUP = "<b>a red ball</b>"
@@ -35,12 +37,8 @@ def site(tmp_path):
     server.stop()
 
 
-def press(page, name):
-    page.get_by_role("button", name=name, exact=True).click()
-
-
-def visit(open_page, site, name, key):
-    page = open_page(site.url)
+def visit(open_page, site, name, key, **window):
+    page = open_page(site.url, **window)
     page.locator("#api-key").fill(key)
     press(page, "Use this key")
     page.get_by_role("link", name=name, exact=True).click()
@@ -157,3 +155,68 @@ def test_an_id_leads_to_its_timeline_and_back_and_long_texts_fit_a_phone(open_pa
     page.get_by_role("link", name="Usage").click()
     expect(page.locator(".total")).to_be_visible()
     assert_fits(page)
+
+
+def type_filter(page, label, text):
+    page.get_by_role("textbox", name=label, exact=True).fill(text)
+    page.keyboard.press("Enter")
+
+
+def test_filters_take_what_the_table_shows_and_an_act_changes_only_what_was_confirmed(open_page, site):
+    earlier = {site.queued("acme", pipeline="distilled") for _ in range(3)}
+    page = visit(open_page, site, "Operator", site.secret, timezone_id="Asia/Tokyo")
+    rows = page.get_by_role("region", name="Jobs", exact=True).locator("tbody tr")
+    type_filter(page, "Tenant", "Acme")
+    type_filter(page, "Model", "miniature/distilled")
+    expect(rows).to_have_count(3)
+    newest, *_, oldest = rows.locator(".time").all_inner_texts()
+    assert datetime.fromisoformat(oldest).replace(tzinfo=ZoneInfo("Asia/Tokyo")).timestamp() in {
+        job["created_at"] for job in site.get("operator/jobs", tenant="acme")["data"]
+    }
+    type_filter(page, "Since", oldest)
+    with page.expect_response(lambda answer: "until=" in answer.url):
+        type_filter(page, "Until", newest)
+    expect(rows).to_have_count(3)
+    with page.expect_response(lambda answer: "since=" in answer.url and "until=" not in answer.url):
+        type_filter(page, "Until", "")
+    press(page, "Cancel all that match")
+    expect(page.get_by_role("dialog")).to_contain_text("Cancel 3 jobs?")
+    site.queued("acme", pipeline="distilled")
+    press(page, "Cancel 3 jobs")
+    expect(page.locator(".outcome")).to_have_text("3 jobs cancelled.")
+    assert site.listed(status="cancelled") == earlier
+
+    press(page, "Retry all that match")
+    press(page, "Retry 3 jobs")
+    expect(page.locator(".outcome")).to_have_text("3 jobs retried.")
+    acts = page.get_by_role("region", name="Acts", exact=True).locator("tbody tr")
+    expect(acts).to_have_count(2)
+    acts.first.locator("summary").click()
+    assert set(acts.first.get_by_role("link").all_inner_texts()) == {job[:14] for job in earlier}
+    type_filter(page, "Tenant", "")
+    type_filter(page, "Key id", site.key.id[:8])
+    expect(page.get_by_role("region", name="Jobs of all tenants")).to_contain_text("There are none.")
+
+
+def test_errors_go_when_their_cause_has_gone(open_page, site):
+    page = visit(open_page, site, "Operator", site.secret)
+    expect(page.get_by_role("region", name="Jobs", exact=True)).to_be_visible()
+    for path in ("videos", "graph", "operator/status", "operator/jobs"):
+        site.answers[f"GET /v1/{path}"] = Answer(b"Path not found", 404)  # as Serve's proxy answers while it starts
+    page.evaluate(LOOK)
+    expect(page.locator(".banner.alert")).to_contain_text("404")
+    site.answers.clear()
+    page.evaluate(LOOK)
+    expect(page.locator(".alert")).to_have_count(0)
+
+    page.get_by_role("link", name="Usage").click()
+    page.get_by_label("First day").fill("2100-01-01")
+    expect(page.locator(".alert")).to_contain_text("“Last day” must be later than “First day”")
+    page.get_by_label("First day").fill("2025-01-01")
+    site.answers["GET /v1/usage"] = problem(429, "slow down", code="rate_limited")
+    press(page, "Download CSV")
+    expect(page.locator(".over .alert")).to_have_text("slow down")
+    site.answers.clear()
+    page.get_by_label("First day").fill("2025-01-02")
+    expect(page.locator(".total")).to_be_visible()
+    expect(page.locator(".alert")).to_have_count(0)

@@ -9,14 +9,16 @@ from typing import Any
 
 import pytest
 
+from aiprod_components.architectures.diffusers.family import describe_model
+from aiprod_components.architectures.diffusers.kinds import KINDS
+from deployments.service.reading.request_reader import RequestReader
+from tests.support.bodies import footage
 from tests.support.parameters import slow_but
-from tests.support.playground.actions import PROMPT, ask_for, choose, create, expect, fill, play
+from tests.support.playground.actions import LOOK, PROMPT, ask_for, choose, create, expect, fill, play
 from tests.support.playground.fixtures import Open, drawing_server, picture
 from tests.support.served import Server
 
 QUICK = {"seconds": 0.5, "num_inference_steps": 3}
-# Returns at once to a page that looks for news every few seconds, as somebody does who was on another tab.
-LOOK = "document.dispatchEvent(new Event('visibilitychange'))"
 
 
 @pytest.fixture
@@ -306,3 +308,55 @@ def test_curl_sends_every_text_and_file_as_it_was_given(open_page: Open, server:
     page.locator("#field-input_reference").set_input_files([{**picture("green"), "name": name}])
     for prompt in (tricky, "<notes.txt", "@notes.txt"):
         assert sent(prompt) == (prompt, True)
+
+
+@pytest.mark.filterwarnings("ignore:The Sora API:DeprecationWarning")
+@pytest.mark.skipif(not (shutil.which("curl") and shutil.which("node")), reason="there is no curl or no node here")
+@pytest.mark.parametrize("task", slow_but(["Image", "Text"], "Image"))
+def test_all_code_sends_the_pages_request_with_its_files_line_breaks_and_empty_texts(open_page: Open, run_code: Any, task: str) -> None:
+    pytest.importorskip("openai")
+    vace = describe_model("vace", next(kind for kind in KINDS if kind.title == "Wan VACE"))
+    clip = {"name": "clip.mp4", "mimeType": "video/mp4", "buffer": footage()}
+    files = {
+        "Image": {"input_reference": picture("green"), "last_frame": picture("red")},
+        "Text": {"reference_video": clip, "mask": picture("white")},
+    }
+    with drawing_server(reader=RequestReader({"vace": vace}), step_seconds=0) as server:
+        page = open_page(server.url)
+        choose(page, task)
+        page.locator("[data-path=reference_images] .add").click()
+        for field, file in {**files[task], "reference_images-0-image_url": picture("blue")}.items():
+            page.locator(f"#field-{field}").set_input_files(file)
+            Path(file["name"]).write_bytes(file["buffer"])
+        for section in ("Guidance", "Use it from code"):
+            page.locator("summary", has_text=section).click()
+        page.get_by_label("No negative prompt").check()
+        fill(page, "a ball\nbounces", seed=3, seconds=0.3, num_inference_steps=2)
+        with page.expect_response("**/v1/videos") as answer:
+            create(page)
+        assert answer.value.ok, answer.value.text()
+        (sent,) = jobs(server)
+        assert (sent.record["prompt"], sent.record["negative_prompt"]) == ("a ball\nbounces", "")
+        for language in ("curl", "Python, openai", "Python, aiprod_client", "JavaScript"):
+            choose(page, language)
+            run_code(page.locator("pre").inner_text(), language)
+        assert [job.record for job in jobs(server)] == [sent.record] * 5
+
+
+@pytest.mark.skipif(shutil.which("curl") is None, reason="there is no curl here")
+@pytest.mark.slow
+def test_the_code_of_a_drawn_path_makes_its_first_frame_and_then_the_video(open_page: Open, server: Server, run_code: Any) -> None:
+    page = open_page(server.url)
+    choose(page, "Draw a path")
+    fill(page, PROMPT, seconds=0.5, seed=3)
+    page.get_by_role("button", name="Add a straight path").click()
+    page.locator("summary", has_text="Use it from code").click()
+    run_code(page.locator("pre").inner_text(), "curl")
+    page.get_by_role("button", name="Create only the first frame").click()
+    with page.expect_download() as download:
+        page.get_by_role("link", name="from-the-prompt.png").click()
+    download.value.save_as("from-the-prompt.png")
+    run_code(page.locator("pre").inner_text(), "curl")
+    ask_for(page, PROMPT)
+    video, by_code, frame, frame_by_code = (job.record for job in jobs(server))
+    assert (by_code, frame_by_code) == (video, frame)

@@ -52,7 +52,7 @@ def test_a_video_of_every_pipeline_is_made_again(api):
 
 
 def test_only_the_settings_that_differ_are_named_beside_the_shape_and_the_seed(api):
-    chosen = {**SMALL, "negative_prompt": "blurry", "skip_guidance": {"scale": 0.0}, "image_strength": 0.5, "user": "Zoë"}
+    chosen = {**SMALL, "negative_prompt": "blurry", "skip_guidance": {"scale": 1.5, "blocks": [1]}, "image_strength": 0.5, "user": "Zoë"}
     chosen["loras"] = [{"name": "distilled", "scale": 0.5}]
     request = assert_is_made_again(api, make(api, {**chosen, "input_reference": image_url(picture())}))
     assert {name: request["fields"].get(name) for name in chosen} == chosen

@@ -8,6 +8,8 @@ from tests.support.playground.fixtures import PATIENCE
 
 expect = pytest.importorskip("playwright.sync_api", reason="pip install playwright").expect
 PROMPT = "a big red ball bounces on a navy background"
+# Returns at once to a page that looks for news every few seconds, as somebody does who was on another tab.
+LOOK = "document.dispatchEvent(new Event('visibilitychange'))"
 RULES = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa", "best-practice"]
 # Plays the file of the video that the address names, once it is there, and returns its duration.
 PLAY = """async ([player, patience]) => {
@@ -39,6 +41,10 @@ def fill(page: Any, prompt: str, **settings: Any) -> None:
 def choose(page: Any, name: str) -> None:
     """Choose one of the form's tasks, or how well it is done."""
     page.get_by_role("radio", name=name, exact=True).check(force=True)
+
+
+def press(page: Any, name: str) -> None:
+    page.get_by_role("button", name=name, exact=True).click()
 
 
 def create(page: Any) -> None:

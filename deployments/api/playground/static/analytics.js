@@ -1,8 +1,8 @@
 // The analytics page: jobs per day, times of stages, usage and failures, as tables with bars
 import { read } from "./api.js";
-import { useKept } from "./hooks.js";
+import { useKept, useResult } from "./hooks.js";
 import { Name, Table, heads, names } from "./table.js";
-import { Button, Select, count, duration, html, useEffect, useRef, useResult, useState, words } from "./view.js";
+import { Alert, Button, Select, count, duration, html, useEffect, useRef, useState, words } from "./view.js";
 
 const SPANS = [7, 30, 90, 400];
 const ENDS = ["completed", "failed", "cancelled"];
@@ -13,7 +13,7 @@ const sum = (rows, name) => rows.reduce((all, row) => all + row[name], 0);
 
 export function Analytics({ graph }) {
   const [days, setDays] = useKept("analytics days", 30), [asked, ask] = useState(0), title = useRef(null);
-  const { value: found, error } = useResult(() => read(`v1/analytics?days=${days}`), [days, asked]);
+  const { value: found, error } = useResult(signal => read(`v1/analytics?days=${days}`, { signal }), [days, asked]);
   useEffect(() => title.current.focus(), []);
   return html`
     <main class="analytics">
@@ -22,7 +22,7 @@ export function Analytics({ graph }) {
         <${Select} id="analytics-days" label="Look back" value=${days} options=${SPANS.map(span => [span, count(span, "day")])} choose=${setDays} />
         <${Button} icon="again" class="quiet" onClick=${() => ask(asked + 1)}>Refresh<//>
       </div>
-      ${error && html`<p class="alert" role="alert">${error.message}</p>`}
+      <${Alert} problem=${error} />
       <p class="away" role="status">${found ? "Counted." : error ? "" : "Counting…"}</p>
       ${found && html`<${Figures} found=${found} graph=${graph} />`}
     </main>`;

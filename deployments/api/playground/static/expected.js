@@ -3,9 +3,9 @@ import { count, duration, html } from "./view.js";
 
 const about = seconds => (seconds >= 120 ? `${Math.round(seconds / 60)} min` : duration(+seconds.toPrecision(2)));
 
-/** `times`: how many videos are asked for. */
-export function Expected({ plan, graph, times }) {
-  const parts = plan ? [timeOf(plan.expected, times), delayOf(plan, graph)] : [];
+/** `times`: how many videos are asked for. `problem`: why there is no plan, if not for the request's own fault. */
+export function Expected({ plan, problem, graph, times }) {
+  const parts = plan ? [timeOf(plan.expected, times), delayOf(plan, graph)] : [problem && `No expected time: ${problem.message}`];
   return html`<p class="expected">${parts.filter(Boolean).join(" ")}</p>`;
 }
 
@@ -19,6 +19,7 @@ function delayOf({ family, steps }, graph) {
   const model = graph?.families[family];
   if (!model) return "";
   if (graph.paused) return "The server is paused.";
+  if (graph.held) return "Your jobs are held by an operator.";
   const stages = model.stages.filter(({ name }) => steps.some(({ stage }) => stage === name));
   if (stages.some(({ replicas }) => !replicas)) return "The model has to start first.";
   const wait = stages.reduce((sum, stage) => sum + (stage.wait_seconds ?? 0), 0);

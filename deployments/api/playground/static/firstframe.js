@@ -1,9 +1,12 @@
 // The first frame of a drawn path, which the page has the model make when none is given
-import { call } from "./api.js";
+import { create, read, readBlob } from "./api.js";
 import { isDemo } from "./ideas.js";
-import { requestOf, snappedSize } from "./schema.js";
+import { snappedSize } from "./schema.js";
+import { isLive } from "./stream.js";
 
 const made = new WeakMap(); // a frame that the page has made -> its request as text, and the point that its thing was moved to
+export const FRAME_NAME = "from-the-prompt.png";
+const WAIT_SECONDS = 20; // of one request: proxies end those that are silent for long
 const THING = 0.7; // pixels that differ from the ground by this share of the largest difference
 
 /** The request for a first frame, if paths need one, and there is none or the page's own is of another prompt. */
@@ -15,13 +18,18 @@ export function stillFor({ family, task, fields, body: { record } }, values) {
   return !frame || isStale ? { record: still, files: {} } : undefined;
 }
 
-export async function makeFrame(still) {
-  const answer = await call("v1/videos/sync", { method: "POST", ...requestOf(still) });
-  return keep(await answer.blob(), { asked: JSON.stringify(still.record) });
+/** Have a frame made, and wait for it. `onCreated` gets the id of its job. Throws an AbortError if that is cancelled. */
+export async function makeFrame(still, onCreated) {
+  let job = await create("v1/videos", still.record);
+  onCreated(job.id);
+  while (isLive(job)) job = await read(`v1/videos/${job.id}?wait=${WAIT_SECONDS}`);
+  if (job.status === "cancelled" || job.error?.code === "cancelled") throw new DOMException("It was cancelled.", "AbortError");
+  if (job.error) throw new Error(`The first frame failed: ${job.error.message}`);
+  return keep(await readBlob(`v1/videos/${job.id}/content`), { asked: JSON.stringify(still.record) });
 }
 
 function keep(picture, facts) {
-  const frame = new File([picture], "from-the-prompt.png", { type: picture.type });
+  const frame = new File([picture], FRAME_NAME, { type: picture.type });
   made.set(frame, facts);
   return frame;
 }

@@ -1,17 +1,11 @@
 // The form's controls. Each has the path of its field, so that errors are shown at the right one
-import { Button, Icon, IconButton, reducesMotion, duration, html, useEffect, useMemo, useRef, useState, words } from "./view.js";
+import { Button, Icon, IconButton, Typed, reducesMotion, duration, html, numberOf, useEffect, useMemo, useRef, words } from "./view.js";
 import { Keyframes } from "./keyframes.js";
 import { PICTURE_TYPES, mediumOf } from "./pictures.js";
 import { Tracks } from "./tracks.js";
-import { GIVEN, applies, groupOf, groupsOf, numberOf, snapped, snappedSize } from "./schema.js";
+import { GIVEN, applies, groupOf, groupsOf, snapped, snappedSize } from "./schema.js";
 
 const idOf = path => `field-${path.replaceAll(".", "-")}`;
-
-/** The path of the control that shows an error at `path`: its own or the nearest parent's, if there is one. */
-export function placeOf(path) {
-  for (let at = path; at; at = at.includes(".") ? at.slice(0, at.lastIndexOf(".")) : "") if (elementAt(at)) return at;
-  return undefined;
-}
 
 const elementAt = path => document.querySelector(`[data-path="${CSS.escape(path)}"]`);
 
@@ -49,11 +43,14 @@ export function Settings({ more, ...shared }) {
   });
 }
 
-function Controls({ fields, inside, values, faults, set, planned }) {
+/** `sampling`: what the server's plan has. It is shown in place of the schema's defaults, which a LoRA or a size may change. */
+function Controls({ fields, inside, values, faults, set, planned, sampling = {} }) {
   const [frames, rate, size] = ["num_frames", "fps", "size"].map(name => values[name] ?? fields.find(field => field.name === name)?.initial);
   const video = { frames: frames > 0 ? frames : 1, rate: rate > 0 ? rate : 1, size, planned, picture: values.input_reference };
+  const isPlanned = ({ name }) => name in sampling && values[name] === undefined;
+  const shown = field => (isPlanned(field) ? { ...field, initial: sampling[field.name] } : field);
   return inside.filter(field => applies(field, values)).map(field => html`
-    <${Field} key=${field.name} field=${field} path=${field.name} value=${values[field.name]} faults=${faults} video=${video}
+    <${Field} key=${field.name} field=${shown(field)} path=${field.name} value=${values[field.name]} faults=${faults} video=${video}
       set=${value => set(field.name, value)} />`);
 }
 
@@ -91,6 +88,9 @@ function Emptiable({ field, value, set, common }) {
     </label>`;
 }
 
+/** A negative seed means a random one. No other seed is near to one, so none is snapped. */
+const seedOf = text => (text < 0 ? undefined : numberOf(text));
+
 /** A number field, with a slider if it has a minimum and a maximum. When it is left, its number becomes one that the model takes. */
 function NumberControl({ field, value, set, common }) {
   const { minimum, exclusiveMinimum, maximum, exclusiveMaximum, every, type } = field.schema;
@@ -100,9 +100,9 @@ function NumberControl({ field, value, set, common }) {
   const random = field.name === "seed";
   return html`
     <${Label} field=${field} common=${common}>
-      <input type="text" inputmode=${type === "integer" ? "numeric" : "decimal"} autocomplete="off" ...${common} value=${shown ?? ""}
-        placeholder=${random ? "random" : field.asGiven ? "as given" : ""} onInput=${e => set(numberOf(e.target.value))}
-        onChange=${e => set(random && e.target.value < 0 ? undefined : snapped(field.schema, numberOf(e.target.value)))} />
+      <${Typed} inputmode=${type === "integer" ? "numeric" : "decimal"} ...${common} shown=${shown}
+        placeholder=${random ? "random" : field.asGiven ? "as given" : field.initial} take=${text => set(numberOf(text))}
+        settle=${text => set(random ? seedOf(text) : snapped(field.schema, numberOf(text)))} />
     <//>
     ${high - low <= 1000 && html`
       <input type="range" aria-label=${field.label} min=${low} max=${high} step=${step} value=${shown ?? low}
@@ -111,18 +111,18 @@ function NumberControl({ field, value, set, common }) {
 
 /** The video's length in seconds. Its value is a number of frames that the model makes. */
 function Length({ field, value, set, common, rate }) {
-  const [typed, type] = useState(null), frames = value ?? field.initial, { minimum, maximum, every } = field.schema;
-  const take = text => { type(text); set(isNaN(text) ? text : text.trim() ? snapped(field.schema, text * rate) : undefined); };
+  const frames = value ?? field.initial, { minimum, maximum, every } = field.schema;
+  const take = text => set(typeof numberOf(text) === "number" ? snapped(field.schema, numberOf(text) * rate) : numberOf(text));
+  const seconds = typeof frames === "number" ? +(frames / rate).toFixed(2) : frames;
   const isGiven = field.asGiven && value === undefined;
   const shown = isGiven ? "As given" : frames === 1 ? "Still image" : duration(frames / rate);
   return html`
     <${Label} field=${field} common=${common}>
-      <input type="text" inputmode="decimal" autocomplete="off" ...${common} value=${typed ?? (isGiven ? "" : +(frames / rate).toFixed(2))}
-        placeholder=${isGiven ? "as given" : ""} onInput=${e => take(e.target.value)} onBlur=${() => typeof frames === "number" && type(null)} />
+      <${Typed} inputmode="decimal" ...${common} shown=${isGiven ? "" : seconds} placeholder=${isGiven ? "as given" : seconds} take=${take} />
       <span class="note">${frames === 1 ? "s, a still" : "seconds"}</span>
     <//>
     <input type="range" aria-label="Length" aria-valuetext=${shown} min=${minimum} max=${maximum} step=${every} value=${frames}
-      style=${{ "--at": (frames - minimum) / (maximum - minimum) || 0 }} onInput=${e => { type(null); set(Number(e.target.value)); }} />`;
+      style=${{ "--at": (frames - minimum) / (maximum - minimum) || 0 }} onInput=${e => set(Number(e.target.value))} />`;
 }
 
 function Choice({ field, value, set, common }) {
@@ -131,7 +131,9 @@ function Choice({ field, value, set, common }) {
   return html`
     <${Label} field=${field} common=${common}>
       <select ...${common} value=${options.indexOf(chosen)} onChange=${pick}>
-        ${field.initial === undefined && html`<option value="-1">${field.required ? "Choose…" : "Automatic"}</option>`}
+        ${chosen !== undefined && !options.includes(chosen)
+          ? html`<option value="-1">${String(chosen).replaceAll("_", " ")}</option>`
+          : field.initial === undefined && html`<option value="-1">${field.required ? "Choose…" : "Automatic"}</option>`}
         ${options.map((option, place) => html`<option key=${option} value=${place}>${String(option).replaceAll("_", " ")}</option>`)}
       </select>
     <//>`;
@@ -189,8 +191,8 @@ function Pair({ field, value, set, common }) {
       <legend>${field.label}</legend>
       <span class="pair">
         ${both.map((number, place) => html`
-          <input type="text" inputmode="decimal" aria-label=${["Lowest", "Highest"][place]} aria-invalid=${common["aria-invalid"]}
-            value=${number} onInput=${e => put(place, numberOf(e.target.value))} />`)}
+          <${Typed} inputmode="decimal" aria-label=${["Lowest", "Highest"][place]} aria-invalid=${common["aria-invalid"]}
+            shown=${number} take=${text => put(place, numberOf(text))} />`)}
       </span>
     </fieldset>`;
 }

@@ -4,21 +4,21 @@ import { GREETING, ideasOf, introOf, isDemo } from "./ideas.js";
 import { PAGES } from "./pages.js";
 import { ServeReal } from "./samples.js";
 import { isLive } from "./stream.js";
-import { Button, Dialog, Ideas, IconButton, faultAttributes, html, useState } from "./view.js";
+import { Button, Confirm, Dialog, Ideas, IconButton, faultAttributes, html, useState } from "./view.js";
 
 /** The server's state in a word. Without its graph, the page knows only that it answers. */
-function healthOf({ online, starting }, graph, isHeld) {
+function healthOf({ online, starting }, graph) {
   if (!online) return "Offline";
   if (starting) return "Starting";
   if (!graph) return "Online";
   if (graph.paused) return "Paused";
-  if (isHeld) return "Held";
+  if (graph.held) return "Held";
   return graph.dispatchers ? "Ready" : "Stalled";
 }
 
-/** `video`: the video that was selected before another `page`. `isHeld`: an operator lets none of the tenant's jobs start. */
-export function Header({ state, graph, isHeld, video = "", page }) {
-  const word = healthOf(state, graph, isHeld);
+/** `video`: the video that was selected before another `page`. */
+export function Header({ state, graph, video = "", page }) {
+  const word = healthOf(state, graph);
   const { jobs = {} } = graph ?? {};
   const load = [jobs.in_progress && `${jobs.in_progress} running`, jobs.queued && `${jobs.queued} queued`].filter(Boolean).join(", ");
   return html`
@@ -37,7 +37,8 @@ export function Header({ state, graph, isHeld, video = "", page }) {
     </header>`;
 }
 
-export function Banners({ state, notice, dismiss }) {
+/** `problem`: why the last poll has failed, which goes with the next that succeeds. `notice` stays until it is dismissed. */
+export function Banners({ state, problem, notice, dismiss }) {
   const word = !state.online
     ? "The server does not answer. Trying again by itself; nothing is lost."
     : state.starting && `The server is starting: ${state.starting}. This page goes on when it is ready.`;
@@ -46,6 +47,8 @@ export function Banners({ state, notice, dismiss }) {
       <div role="status">${word && html`<p class="banner">${word}</p>`}</div>
       ${state.locked && html`
         <p class="banner">The server wants an API key. <${Button} class="quiet" onClick=${wantKey}>Enter a key<//></p>`}
+      ${problem && !word && problem.code !== "locked" && html`
+        <p class="banner alert" role="alert">This page may be out of date. ${problem.message}</p>`}
       ${notice && html`
         <p class="banner alert" role="alert"><span>${notice}</span><${IconButton} icon="close" label="Dismiss" onClick=${dismiss} /></p>`}
     </div>`;
@@ -91,9 +94,8 @@ function KeyDialog({ refused }) {
 
 export function DeleteDialog({ video, onClose, onDelete }) {
   return html`
-    <${Dialog} label="Delete this video?" onClose=${onClose}>
+    <${Confirm} label="Delete this video?" yes="Delete" no="Keep" act=${onDelete} onClose=${onClose}>
       <p class="prompt">${video.prompt}</p>
       <p>${isLive(video) ? "It is stopped first. " : ""}It cannot be brought back.</p>
-      <div class="actions"><${Button} class="danger" onClick=${onDelete}>Delete<//><${Button} onClick=${onClose}>Keep<//></div>
     <//>`;
 }

@@ -1,5 +1,5 @@
 // The strip of earlier videos: cards that open and play them, their buttons, and a search by words, id or favourites
-import { Button, Icon, IconButton, reducesMotion, count, html, useEffect, useState } from "./view.js";
+import { ActButton, Alert, Button, Icon, IconButton, reducesMotion, count, html, useAct, useEffect, useState } from "./view.js";
 import { isLive, isSound } from "./stream.js";
 import { stateOf, useMedia } from "./job.js";
 
@@ -12,13 +12,15 @@ const ID_BEGINNING = /^(?:video_|(?=[0-9a-f]{6}))([0-9a-f]*)$/; // fewer digits 
 const hasId = (id, words) => id.startsWith(`video_${ID_BEGINNING.exec(words.trim())?.[1]}`);
 const hasWords = (prompt, words) => words.toLowerCase().split(/\s+/).every(word => prompt.toLowerCase().includes(word));
 
-/** `chosen`: the ids of the videos that are shown. `act(name, video)` runs the action of a card's button. `seek()` loads older videos. */
-export function Gallery({ videos, isLoaded, chosen, hasMore, onOpen, onMore, seek, act }) {
+/** `chosen`: the ids of the videos that are shown. `act(name, video)` runs the action of a card's button. `more` loads older videos. */
+export function Gallery({ videos, isLoaded, chosen, hasMore, onOpen, more, endSearch, act }) {
   const [words, search] = useState(""), [favourites, setFavourites] = useState(readFavourites), [isPicky, pick] = useState(false);
   const matches = ({ id, prompt }) => hasWords(prompt, words) || hasId(id, words);
   const found = videos.filter(video => matches(video) && (!isPicky || favourites.includes(video.id)));
   const isSeeking = hasMore && found.length < Math.min(videos.length, isPicky ? favourites.length : ENOUGH);
-  useEffect(() => { if (isSeeking) seek(); }, [isSeeking, videos.length]);
+  const older = useAct(more), isSearching = Boolean(words.trim()) || isPicky;
+  useEffect(() => { if (isSeeking && !older.problem) older.run({ isSearch: true }); }, [isSeeking, older.busy, videos.length]);
+  useEffect(() => { if (!isSearching) endSearch(); }, [isSearching]);
   const favour = ({ id }) => {
     const old = readFavourites(), now = old.includes(id) ? old.filter(other => other !== id) : [...old, id];
     localStorage.setItem(FAVOURITES, JSON.stringify(now));
@@ -27,7 +29,7 @@ export function Gallery({ videos, isLoaded, chosen, hasMore, onOpen, onMore, see
   const status = () => {
     if (!videos.length) return isLoaded ? "Nothing yet. What you make appears here." : "Loading…";
     if (found.length) return found.length < videos.length && `${count(found.length, "video")} found`;
-    if (isSeeking) return "Searching…";
+    if (isSeeking) return older.problem ? "Older videos are not searched yet." : "Searching…";
     return isPicky && !favourites.length ? "No favourites yet. The star below a video makes it one, in this browser." : "None found.";
   };
   return html`
@@ -43,8 +45,9 @@ export function Gallery({ videos, isLoaded, chosen, hasMore, onOpen, onMore, see
       ${found.map(video => html`
         <${Card} key=${video.id} video=${video} chosen=${chosen.includes(video.id)} onOpen=${onOpen} act=${act}
           isFavourite=${favourites.includes(video.id)} favour=${favour} />`)}
-      ${hasMore && html`<li class="more"><${Button} class="quiet" onClick=${onMore}>Show older videos<//></li>`}
+      ${hasMore && html`<li class="more"><${Button} class="quiet" onClick=${() => older.run()}>Show older videos<//></li>`}
     </ul>
+    <${Alert} problem=${older.problem} />
     <${Expiry} video=${videos.find(({ status, draft }) => status === "completed" && !draft)} />`;
 }
 
@@ -71,7 +74,7 @@ function Card({ video, chosen, onOpen, act, isFavourite, favour }) {
         <${IconButton} icon="star" title="Favourite" label="Favourite: ${video.prompt}" aria-pressed=${String(isFavourite)}
           onClick=${() => favour(video)} />
         ${offered.map(([name, [icon, label]]) => html`
-          <${IconButton} key=${name} icon=${icon} title=${label} label="${label}: ${video.prompt}" onClick=${() => act(name, video)} />`)}
+          <${ActButton} as=${IconButton} key=${name} icon=${icon} title=${label} label="${label}: ${video.prompt}" act=${() => act(name, video)} />`)}
       </div>
     </li>`;
 }

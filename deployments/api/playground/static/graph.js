@@ -15,7 +15,7 @@ const targetName = place => place.replace(/^(?:(.*)\.)?(\w+)$/, (_, model, name)
 const waitOf = ({ wait_seconds: wait }) => (wait === null ? "–" : duration(wait));
 
 /** `detail`: the id of a job whose timeline is shown first. */
-export function GraphPage({ graph, detail }) {
+export function GraphPage({ graph, problem, detail }) {
   const page = useRef(null);
   const title = useRef(null);
   const { history, isStale } = useHistory(graph);
@@ -28,7 +28,7 @@ export function GraphPage({ graph, detail }) {
         ${document.fullscreenEnabled && html`
           <${Button} icon="expand" class="quiet" onClick=${() => page.current.requestFullscreen()}>Full screen<//>`}
       </div>
-      ${isStale && html`<p class="alert" role="alert">The server gives no new figures. This page keeps asking.</p>`}
+      ${isStale && html`<p class="alert" role="alert">The server gives no new figures. This page keeps asking. ${problem?.message}</p>`}
       ${graph && html`<${Summary} graph=${graph} />`}
       <div class="models">${graph && html`<${Models} graph=${graph} history=${history} />`}</div>
       <${Timelines} chosen=${detail} pollMs=${POLL_MS} />

@@ -1,10 +1,7 @@
-// Hooks for state that changes by itself: the session, the address, polling, and a running video
-import { pause, read, session, subscribe } from "./api.js";
+// Hooks for state that changes by itself: the session, the address, the server's answers, and a running video
+import { pause, persist, read, session, subscribe } from "./api.js";
 import { keep, recall } from "./kept.js";
-import { bodyOf, fieldsOf, requestOf } from "./schema.js";
 import { watch } from "./stream.js";
-import { TASKS, taskOf } from "./tasks.js";
-import { draftOf, isDerived } from "./videos.js";
 import { useEffect, useLayoutEffect, useRef, useState } from "./view.js";
 
 export function useSession() {
@@ -49,24 +46,37 @@ export function usePolling(look, milliseconds) {
   }, [milliseconds]);
 }
 
+/** Poll a route, unless `path` is missing. Returns its latest `value`, the `problem` of the last try, and a function to `renew` them.
+ *
+ * It asks at once when `path` or `version` changes. The `pace`, in milliseconds, may be a function of the value. */
+export function usePolled(path, pace, version) {
+  const [result, setResult] = useState({}), asked = useRef(0), { value, problem } = result.path === path ? result : {};
+  const renew = async () => {
+    const number = ++asked.current;
+    if (!path) return;
+    const found = await read(path, { isPoll: true }).then(value => ({ value }), problem => ({ problem }));
+    if (number === asked.current) setResult(old => ({ path, value: old.path === path ? old.value : undefined, ...found }));
+  };
+  useEffect(() => { if (asked.current) renew(); }, [path, version]);
+  usePolling(renew, typeof pace === "function" ? pace(value) : pace);
+  return { value, problem, renew };
+}
+
+/** The `value` of the async `make(signal)` for these `inputs`, or its `error`. After a transient error it is tried again. */
+export function useResult(make, inputs) {
+  const [result, setResult] = useState({});
+  useEffect(() => {
+    const stop = new AbortController();
+    persist(make, found => setResult({ ...found, inputs }), stop.signal);
+    return () => { stop.abort(); setResult({}); };
+  }, inputs);
+  return result.inputs?.every((input, place) => input === inputs[place]) ? result : {};
+}
+
 /** Watch a video until it ends. Returns its latest preview. */
 export function useWatching(id, live, { onVideo, onProblem }) {
   const [preview, setPreview] = useState(null);
   useEffect(() => setPreview(null), [id]);
   useEffect(() => (id && live ? watch(id, { onVideo, onPreview: setPreview, onProblem }) : undefined), [id, live]);
   return preview;
-}
-
-/** The plan of a video, requested once; nothing if not all of its settings are known. */
-export function useJobPlan(video, families) {
-  const [plans, setPlans] = useState({});
-  useEffect(() => {
-    if (!video || video.id in plans || isDerived(video) || video.finished_from_video_id) return; // that costs less than its plan
-    const draft = draftOf(video, families), { model, pipeline, prompt, values } = draft;
-    const family = families.find(({ id }) => id === model), fields = fieldsOf(family, pipeline, TASKS[taskOf(draft, family)], values);
-    const body = bodyOf(fields, values, { model: `${model}/${pipeline}`, prompt, ...(video.draft && { draft: true }) });
-    const note = plan => setPlans(old => ({ ...old, [video.id]: plan }));
-    read("v1/plans", { method: "POST", quiet: true, ...requestOf(body) }).then(note, () => note(undefined));
-  }, [video?.id]);
-  return plans[video?.id];
 }

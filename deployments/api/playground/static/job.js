@@ -1,6 +1,10 @@
 // The panel of one video: its picture, progress, actions and facts
-import { hasKey, media } from "./api.js";
-import { Button, Icon, Warnings, reducesMotion, copied, count, day, duration, faultAttributes, html, shortId, useEffect, useRef, useResult, useState, words } from "./view.js";
+import { Problem, hasKey, media } from "./api.js";
+import {
+  ActButton, Alert, Button, Icon, Typed, Warnings, reducesMotion, copied, count, day, duration, faultAttributes, html, numberOf, shortId, useAct,
+  useEffect, useRef, useState, words,
+} from "./view.js";
+import { useResult } from "./hooks.js";
 import { SignedLink } from "./links.js";
 import { usePlaying } from "./playing.js";
 import { isLive, isSound } from "./stream.js";
@@ -38,13 +42,12 @@ export function useMedia(video, variant) {
   return result;
 }
 
-const WHOLE = new Set(["native", "remote", "optical_flow"]); // pipelines whose videos cannot be extended
-/** Whether an action works for a video: sound files and drafts cannot be extended either. */
-export const isOffered = (name, video) =>
-  video.status === "completed" && !(name === "extend" && (isSound(video) || video.draft || WHOLE.has(video.pipeline)));
-
-export function Job({ video, preview, act, make }) {
+/** `stored`: the `value` of the video's request, or the `error` in reading it. `reused`: the `kind` and the fields of a form to open. */
+export function Job({ video, stored, reused, preview, act, make }) {
   const [panel, setPanel] = useState(null); // the form that is open below the video: remix, extend, link or none
+  useEffect(() => { if (reused) setPanel(reused.kind); }, [reused]);
+  const isMade = video.status === "completed", maxSeconds = stored.value?.max_extension_seconds;
+  const offered = { remix: isMade, extend: maxSeconds > 0, link: isMade }, given = reused?.kind === panel ? reused : undefined;
   const content = useMedia(video, "video"), playing = usePlaying(video);
   const [width, height] = isSound(video) ? [2, 1] : video.size.split("x").map(Number), [notice, setNotice] = useState("");
   const share = async () => {
@@ -59,11 +62,13 @@ export function Job({ video, preview, act, make }) {
         <p class="prompt">${video.prompt}</p>
         <${Warnings} of=${video.warnings} />
         <${Progress} video=${video} />
-        <${Actions} video=${video} content=${content.value} panel=${panel} setPanel=${setPanel} act=${act} share=${share} />
+        <${Actions} video=${video} content=${content.value} offered=${offered} panel=${panel} setPanel=${setPanel} act=${act} share=${share} />
         <p class="help" role="status">${notice}</p>
         <${Enhanced} texts=${(video.stages ?? []).flatMap(({ text }) => text ?? [])} />
-        ${panel && isOffered(panel, video) && html`
-          <${panel === "link" ? SignedLink : Next} key=${panel} kind=${panel} video=${video} make=${make} />`}
+        ${isMade && stored.error && html`<p class="help">Its settings could not be read: ${stored.error.message}</p>`}
+        ${panel && (offered[panel] || given) && html`
+          <${panel === "link" ? SignedLink : Next} key=${given ?? panel} kind=${panel} video=${video} given=${given} maxSeconds=${maxSeconds}
+            make=${make} />`}
         <${Facts} video=${video} />
       </div>
     </article>`;
@@ -71,6 +76,7 @@ export function Job({ video, preview, act, make }) {
 
 /** What a player or a picture shows now, as a file. */
 export async function frameOf(shown) {
+  if (!(shown?.videoWidth ?? shown?.naturalWidth)) throw new Error("No frame is shown yet. Try again when the video plays.");
   const canvas = new OffscreenCanvas(shown.videoWidth ?? shown.naturalWidth, shown.videoHeight ?? shown.naturalHeight);
   canvas.getContext("2d").drawImage(shown, 0, 0);
   const at = shown.currentTime === undefined ? "" : `-at-${shown.currentTime.toFixed(2)}s`;
@@ -79,12 +85,17 @@ export async function frameOf(shown) {
 
 export function Screen({ video, preview, content: { value, error } }) {
   const poster = useMedia(video, "thumbnail").value?.url;
-  if (error) return html`<p class="word" role="alert">The video could not be fetched. ${error.message}</p>`;
+  const [unplayable, giveUp] = useState();
+  if (error) {
+    return html`<p class="word" role="alert">The video could not be fetched. ${error.message} ${error.isTransient && "This page tries again."}</p>`;
+  }
+  if (value && value.url === unplayable) return html`<p class="word" role="alert">This browser cannot play the file. Download it.</p>`;
   if (value?.type.startsWith("audio/")) return html`<audio controls src=${value.url} aria-label=${video.prompt}></audio>`;
   if (value?.type.startsWith("image/")) return html`<img src=${value.url} alt=${video.prompt} />`;
   if (value) {
     return html`
-      <video controls loop muted playsinline autoplay=${!reducesMotion()} src=${value.url} poster=${poster} aria-label=${video.prompt}></video>`;
+      <video controls loop muted playsinline autoplay=${!reducesMotion()} src=${value.url} poster=${poster} aria-label=${video.prompt}
+        onError=${() => isLive(video) || giveUp(value.url)}></video>`;
   }
   if (preview && isLive(video)) return html`<img class="preview" src=${preview} alt="Preview of the video so far" />`;
   const kind = isSound(video) ? "audio" : "video";
@@ -109,7 +120,7 @@ function Progress({ video }) {
     </div>`;
 }
 
-function Actions({ video, content, panel, setPanel, act, share }) {
+function Actions({ video, content, offered, panel, setPanel, act, share }) {
   const download = () => html`
     <a class="button ${video.draft ? "" : "primary"}" href=${content.url} download=${fileName(video, content.type)}><${Icon} name="down" />Download</a>`;
   const next = (name, text = words(name)) => html`
@@ -118,62 +129,60 @@ function Actions({ video, content, panel, setPanel, act, share }) {
     <//>`;
   return html`
     <div class="actions">
-      ${isLive(video) && html`<${Button} icon="close" onClick=${() => act("cancel", video)}>Cancel<//>`}
+      ${isLive(video) && html`<${ActButton} icon="close" act=${() => act("cancel", video)}>Cancel<//>`}
       <${Finish} video=${video} act=${act} />
       ${content && download()}
-      ${["remix", "extend"].filter(name => isOffered(name, video)).map(name => next(name))}
+      ${["remix", "extend"].filter(name => offered[name]).map(name => next(name))}
       ${content && !isSound(video) && html`
-        <${Button} icon="picture" title="Use the frame that is shown as first frame" onClick=${() => act("frame", video)}>Use frame<//>`}
-      <${Button} icon="again" aria-label="Reuse settings" onClick=${() => act("rerun", video)}>Reuse<//>
-      ${isOffered("link", video) && next("link", "Signed link")}
+        <${ActButton} icon="picture" title="Use the frame that is shown as first frame" act=${() => act("frame", video)}>Use frame<//>`}
+      <${ActButton} icon="again" aria-label="Reuse settings" act=${() => act("rerun", video)}>Reuse<//>
+      ${offered.link && next("link", "Signed link")}
       ${content && html`<${Button} icon="copy" class="quiet" onClick=${share}>Copy link<//>`}
       ${!isLive(video) && html`<${Button} icon="trash" class="quiet" onClick=${() => act("remove", video)}>Delete<//>`}
     </div>`;
 }
 
 /** The button that has a completed draft finished. */
-export function Finish({ video, act }) {
-  const [busy, setBusy] = useState(false);
-  const finish = async () => {
-    if (busy) return;
-    setBusy(true);
-    await act("finish", video);
-    setBusy(false);
-  };
-  return video.draft && video.status === "completed" && html`
-    <${Button} class="primary" aria-busy=${String(busy)} aria-label="Finish the draft with seed ${video.seed}" onClick=${finish}>Finish<//>`;
+export const Finish = ({ video, act }) => video.draft && video.status === "completed" && html`
+  <${ActButton} class="primary" aria-label="Finish the draft with seed ${video.seed}" act=${() => act("finish", video)}>Finish<//>`;
+
+/** Throw the error of a form's prompt or seconds that the page can tell by itself. */
+function checkNext({ prompt, seconds }, maxSeconds) {
+  const refuse = (param, message) => { throw new Problem(message, { status: 400, param }); };
+  if (typeof seconds === "string" || seconds <= 0) refuse("seconds", `Must be a number above 0, such as 1.5, got “${seconds}”.`);
+  if (seconds > maxSeconds + 0.01) refuse("seconds", `At most ${maxSeconds} can be added to this video, got ${seconds}.`);
+  if (!prompt.trim()) refuse("prompt", "Say what the video shows.");
 }
 
-/** The form to remix or extend this video. */
-function Next({ kind, video, make }) {
-  const first = useRef(null);
-  const [prompt, setPrompt] = useState(video.prompt), [seconds, setSeconds] = useState("1");
-  const [busy, setBusy] = useState(false), [problem, setProblem] = useState(null);
-  useEffect(() => first.current.focus(), []);
-  const submit = async event => {
-    event.preventDefault();
-    setBusy(true);
-    const wrong = await (kind === "remix"
-      ? make(`v1/videos/${video.id}/remix`, { prompt }, video)
-      : make("v1/videos/extensions", { prompt, seconds, video: { id: video.id } }, video));
-    setBusy(false);
-    setProblem(wrong);
-  };
-  const faults = problem ? { [problem.param === "seconds" ? "seconds" : "prompt"]: problem.message } : {};
+/** The form to remix or extend this video. `given`: the fields that it begins with. */
+function Next({ kind, video, given, maxSeconds, make }) {
+  const form = useRef(null);
+  const [prompt, setPrompt] = useState(given?.prompt ?? video.prompt);
+  const [seconds, setSeconds] = useState(given?.seconds ?? Math.min(1, maxSeconds));
+  useEffect(() => form.current.querySelector("input, textarea").focus(), []);
+  const { run, busy, problem } = useAct(async () => {
+    const record = kind === "remix" ? { prompt } : { prompt, seconds, video: { id: video.id } };
+    checkNext(record, maxSeconds);
+    await make(kind === "remix" ? `v1/videos/${video.id}/remix` : "v1/videos/extensions", record);
+  });
+  const submit = event => { event.preventDefault(); run(); };
+  const isAtField = problem?.param === "prompt" || (kind === "extend" && problem?.param === "seconds");
+  const faults = isAtField ? { [problem.param]: problem.message } : {};
   const faultOf = name => faults[name] && html`<p class="fault" id="next-${name}-fault" role="alert">${faults[name]}</p>`;
   const shared = name => ({ id: `next-${name}`, ...faultAttributes(faults[name], `next-${name}-fault`) });
   return html`
-    <form class="next" aria-label=${words(kind)} onSubmit=${submit} noValidate>
+    <form class="next" ref=${form} aria-label=${words(kind)} onSubmit=${submit} noValidate>
       ${kind === "extend" && html`
         <div class="label"><label for="next-seconds">Go on for how many seconds?</label>
-          <input ...${shared("seconds")} ref=${first} type="text" inputmode="decimal" value=${seconds}
-            onInput=${e => setSeconds(e.target.value)} /></div>
+          <${Typed} ...${shared("seconds")} inputmode="decimal" shown=${typeof seconds === "number" ? +seconds.toFixed(3) : seconds}
+            take=${text => setSeconds(numberOf(text) ?? "")} /></div>
         ${faultOf("seconds")}`}
       <label for="next-prompt">${kind === "remix" ? "New prompt, same seed and settings" : "What the rest shows"}</label>
-      <textarea ...${shared("prompt")} ref=${kind === "remix" ? first : undefined} rows="2" value=${prompt}
+      <textarea ...${shared("prompt")} rows="2" value=${prompt}
         onInput=${e => setPrompt(e.target.value)}></textarea>
       ${faultOf("prompt")}
       <button class="primary" disabled=${busy}>${kind === "remix" ? "Create remix" : "Create extension"}</button>
+      <${Alert} problem=${!isAtField && problem} />
     </form>`;
 }
 

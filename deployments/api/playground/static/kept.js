@@ -1,4 +1,4 @@
-// What the tab keeps for its API key, such as filters and the settings of videos. It outlasts a reload, but not the key
+// What the tab keeps for its API key, such as filters and what was typed into the form. It outlasts a reload, but not the key
 
 // Servers under different prefixes of one origin share the storage, and must not get each other's data.
 export const PREFIX = new URL(".", document.baseURI).pathname.slice(0, -1);

@@ -1,7 +1,7 @@
 // Pictures on a timeline
 import { PICTURE_TYPES } from "./pictures.js";
-import { numberOf, placed } from "./schema.js";
-import { Icon, IconButton, duration, html, useEffect, useMemo, useRef } from "./view.js";
+import { placed } from "./schema.js";
+import { Icon, IconButton, Typed, duration, faultAttributes, html, numberOf, useEffect, useMemo, useRef } from "./view.js";
 
 export function Keyframes({ field, path, value = [], faults, set, common, frames, rate }) {
   const input = useRef(null), rows = placed(value, frames);
@@ -25,11 +25,10 @@ export function Keyframes({ field, path, value = [], faults, set, common, frames
             <li key=${place} data-path="${path}.${place}">
               <span>${row.image_url?.name} <small>${row.frame ? `at ${duration(row.frame / rate)}` : "at the start"}</small></span>
               <label>Strength
-                <input type="text" inputmode="decimal" value=${row.strength ?? 1} data-path="${path}.${place}.strength"
-                  aria-invalid=${faults[`${path}.${place}.strength`] ? "true" : undefined}
-                  onInput=${e => change(place, { strength: numberOf(e.target.value) })} /></label>
+                <${Typed} inputmode="decimal" shown=${row.strength ?? 1} ...${faultAttributes(faults[`${path}.${place}`], `keyframe-${place}-fault`)}
+                  take=${text => change(place, { strength: numberOf(text) })} /></label>
               <${IconButton} icon="close" label="Remove keyframe ${place + 1}" onClick=${() => remove(place)} />
-              ${faults[`${path}.${place}.strength`] && html`<p class="fault">${faults[`${path}.${place}.strength`].message}</p>`}
+              ${faults[`${path}.${place}`] && html`<p class="fault" id="keyframe-${place}-fault">${faults[`${path}.${place}`].message}</p>`}
             </li>`)}
         </ul>`}
       <label class="file">

@@ -1,6 +1,7 @@
 // The form that signs a link to a video, for viewers without an API key
 import { hasKey, send } from "./api.js";
-import { CopyButton, Select, day, html, useResult, useState } from "./view.js";
+import { useResult } from "./hooks.js";
+import { CopyButton, Select, day, html, useState } from "./view.js";
 
 const HOUR = 3600;
 const LIFETIMES = [[HOUR, "1 hour"], [24 * HOUR, "1 day"], [168 * HOUR, "1 week"]];

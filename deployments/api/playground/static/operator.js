@@ -2,12 +2,15 @@
 import { Card } from "./analytics.js";
 import { read, send, wantKey } from "./api.js";
 import { Filters, given } from "./filters.js";
-import { useKept, usePolling } from "./hooks.js";
+import { useKept, usePolled, useResult } from "./hooks.js";
 import { HOLDS } from "./job.js";
 import { Name, Table, heads, names } from "./table.js";
-import { Button, Dialog, count, html, shortId, useEffect, useRef, useState, words } from "./view.js";
+import { ZONE, timeOf, withZone } from "./times.js";
+import { Alert, Button, Dialog, count, html, shortId, useEffect, useRef, useState, words } from "./view.js";
 
 const POLL_MILLISECONDS = 5000;
+const MAX_IDS = 500; // of one request
+const NAMES = ["tenant", "key", "user", "model", "error"]; // the filters that v1/names checks
 const LIVE = ["queued", "in_progress"];
 const RETRYABLE = ["failed", "cancelled"];
 const DONE = { cancel: "cancelled", retry: "retried" };
@@ -20,11 +23,9 @@ const FIELDS = [
   { name: "key", label: "Key id" },
   { name: "user", label: "End user" },
   { name: "since", label: "Since", placeholder: "such as 2h" },
-  { name: "until", label: "Until" },
+  { name: "until", label: "Until", placeholder: "2026-11-30 17:00" },
 ];
 
-const timeOf = seconds =>
-  new Date(1000 * seconds).toLocaleString(undefined, { dateStyle: "short", timeStyle: "medium" });
 const describe = filters => Object.entries(filters).map(pair => pair.join(": ")).join(", ");
 const amountOf = ({ jobs, batches }) =>
   count(jobs, "job") + (batches ? ` and ${count(batches, "batch", "batches")}` : "");
@@ -34,7 +35,7 @@ export function Operator({ detail, renewGraph }) {
   const [filters, setFilters] = useKept("operator filters", {});
   const [question, setQuestion] = useState(null);
   const [outcome, setOutcome] = useState({}); // of the last act: a new one reloads all lists
-  const { value: status, error } = useLive("status", {}, outcome);
+  const { value: status, problem: error } = usePolled("v1/operator/status", POLL_MILLISECONDS, outcome);
   const title = useRef(null);
   useEffect(() => title.current.focus(), []);
   useEffect(() => {
@@ -49,13 +50,16 @@ export function Operator({ detail, renewGraph }) {
     renewGraph();
   });
   const propose = (action, selection) => perform(async () => {
-    const counted = await send(`v1/operator/${action}`, { ...selection, all: true, dry_run: true });
-    setQuestion({ action, selection, counted });
+    // Unless they are named, the server leaves out the cancelled jobs that the table shows.
+    const isUnnamed = action === "retry" && !(selection.ids || selection.status || selection.error);
+    const selections = isUnnamed ? [selection, { ...selection, status: "cancelled" }] : [selection];
+    const find = async each => ({ selection: each, ...await send(`v1/operator/${action}`, { ...each, all: true, dry_run: true }) });
+    setQuestion({ action, parts: await Promise.all(selections.map(find)) });
   });
-  const confirm = () => {
+  const confirm = parts => {
     setQuestion(null);
     setOutcome({ text: "Working…" });
-    perform(async () => `${amountOf(await changeAll(question))} ${DONE[question.action]}.`);
+    changeAll(question.action, parts).then(setOutcome);
   };
   const acts = { propose, filter: setFilters };
 
@@ -71,7 +75,8 @@ export function Operator({ detail, renewGraph }) {
         </p>`}
       <div class="outcome" role="status">
         ${outcome.text && html`<p class="banner">${outcome.text}</p>`}
-        ${outcome.fault && html`<p class="alert">${outcome.fault.message}</p>`}
+        ${outcome.fault && html`
+          <p class="alert">${outcome.fault.message} <${Button} class="quiet" onClick=${() => setOutcome({})}>Dismiss<//></p>`}
       </div>
       ${status && html`
         <div class="halves">
@@ -79,8 +84,7 @@ export function Operator({ detail, renewGraph }) {
           <${Card} id="live" title="Live jobs"><${Tenants} rows=${status.tenants} ...${acts} /><//>
         </div>
         <${Card} id="jobs" title="Jobs of all tenants">
-          <${Filters} fields=${FIELDS} values=${filters} apply=${setFilters} />
-          <${Jobs} key=${describe(filters)} filters=${filters} version=${outcome} ...${acts} />
+          <${Jobs} filters=${filters} version=${outcome} ...${acts} />
         <//>
         <${Card} id="acts" title="Log of operators"><${Log} version=${outcome} /><//>`}
       ${question && html`
@@ -88,32 +92,39 @@ export function Operator({ detail, renewGraph }) {
     </main>`;
 }
 
-/** Poll a route, and ask at once when the query or `version` changes. Late answers are dropped. */
-function useLive(route, query, version) {
-  const path = `v1/operator/${route}?${new URLSearchParams(given(query))}`;
-  const [result, setResult] = useState({});
-  const asked = useRef(0);
-  const look = async () => {
-    const number = ++asked.current;
-    const found = await read(path, { quiet: true }).then(value => ({ value }), error => ({ error }));
-    if (number === asked.current) setResult(found);
-  };
-  useEffect(() => { if (asked.current) look(); }, [path, version]);
-  usePolling(look, POLL_MILLISECONDS);
-  return result;
+/** Cancel or retry the jobs that dry runs have found, and no other. Returns a `text` on what was changed, and perhaps a `fault`. */
+async function changeAll(action, parts) {
+  const total = { jobs: 0, batches: 0 }, told = () => `${amountOf(total)} ${DONE[action]}.`;
+  try {
+    for (const { selection, ids } of parts) {
+      for (let at = 0, after = null; at < ids.length; at += after ? 0 : MAX_IDS) {
+        const page = await send(`v1/operator/${action}`, { ...selection, all: true, confirmed: ids.slice(at, at + MAX_IDS), after });
+        total.jobs += page.jobs;
+        total.batches += page.batches;
+        after = page.next_after;
+      }
+    }
+  } catch (fault) {
+    return { text: total.jobs + total.batches > 0 && `${told()} Then it broke off.`, fault };
+  }
+  const others = sumOf(parts).jobs - total.jobs;
+  return { text: others ? `${told()} ${count(others, "job")} had changed meanwhile.` : told() };
 }
 
-/** Cancel or retry page after page, and add up the answers. */
-async function changeAll({ action, selection }) {
-  const total = { jobs: 0, batches: 0 };
-  let after = null;
-  do {
-    const page = await send(`v1/operator/${action}`, { ...selection, all: true, after });
-    total.jobs += page.jobs;
-    total.batches += page.batches;
-    after = page.next_after;
-  } while (after);
-  return total;
+const sumOf = parts => parts.reduce((sum, part) => ({ jobs: sum.jobs + part.jobs, batches: sum.batches + part.batches }), { jobs: 0, batches: 0 });
+
+/** Typed filters as the routes take them: times with their zone, and names as the server has them. Throws for an unknown name. */
+async function selectionOf({ since, until, ...typed }, signal) {
+  const times = { since: since && withZone(since), until: until && withZone(until, { isEnd: true }) };
+  const asked = given(Object.fromEntries(NAMES.map(name => [name, typed[name]])));
+  try {
+    const found = Object.keys(asked).length ? await read(`v1/names?${new URLSearchParams(asked)}`, { quiet: true, signal }) : {};
+    return given({ ...typed, ...found, ...times });
+  } catch (problem) {
+    const [, meant] = /did you mean (.+?)\?/.exec(problem.message) ?? [], mistyped = asked[problem.param];
+    if (!meant || meant === mistyped || meant.toLowerCase() !== mistyped?.toLowerCase()) throw problem;
+    return selectionOf({ ...typed, since, until, [problem.param]: meant }, signal); // only its case differs
+  }
 }
 
 function stateOf({ paused, paused_at: since, draining, held_jobs: held, claimed_jobs: claimed, held_tenants: tenants }) {
@@ -172,16 +183,20 @@ function Tenants({ rows, propose, filter }) {
     <//>`;
 }
 
-/** A list of the server as a table, with buttons for its other pages. */
-function Paged({ route, query = {}, version, label, head, row, children }) {
-  const [kept, keep] = useKept(`operator pages of ${route}`, {});
-  const cursors = kept.query === describe(query) ? kept.cursors : [];
-  const setCursors = next => keep({ query: describe(query), cursors: next });
-  const { value: page, error } = useLive(route, { ...query, after: cursors.at(-1) }, version);
+/** A page of one of the server's lists, with the `cursors` of the pages before it. Without a `query` nothing is asked. */
+function usePages(route, query, version) {
+  const [kept, keep] = useKept(`operator pages of ${route}`, {}), asked = query && describe(query);
+  const cursors = asked !== undefined && kept.query === asked ? kept.cursors : [];
+  const path = query && `v1/operator/${route}?${new URLSearchParams(given({ ...query, after: cursors.at(-1) }))}`;
+  const { value: page, problem } = usePolled(path, POLL_MILLISECONDS, version);
+  return { page, problem, cursors, setCursors: next => keep({ query: asked, cursors: next }) };
+}
+
+/** Such a page as a table, with buttons for the others. Its `problem` is shown above. */
+function Paged({ page, problem, cursors, setCursors, label, head, row, children }) {
   const toNewest = cursors.length > 0 && html`
     <p class="hint">Page ${cursors.length + 1} <${Button} class="quiet" onClick=${() => setCursors([])}>Show the newest<//></p>`;
-  if (error) return html`${toNewest}<p class="alert" role="alert">${error.message}</p>`;
-  if (!page) return html`<p class="hint">Loading…</p>`;
+  if (!page) return problem ? toNewest : html`<p class="hint">Loading…</p>`;
   const newer = () => setCursors(cursors.slice(0, -1));
   const older = () => setCursors([...cursors, page.last_id]);
   return html`
@@ -196,19 +211,24 @@ function Paged({ route, query = {}, version, label, head, row, children }) {
     </div>`;
 }
 
-function Jobs({ filters, version, propose }) {
+/** The table, and the acts below it, take one and the same selection. */
+function Jobs({ filters, filter, version, propose }) {
   const [shown, show] = useState(null);
+  const { value: selection, error } = useResult(signal => selectionOf(filters, signal), [filters]);
+  const pages = usePages("jobs", selection, version), problem = error ?? pages.problem;
   const allows = statuses => !filters.status || statuses.includes(filters.status);
-  const head = [names("Id", "Status", "Created", "Tenant", "Model", "Prompt"), actionsHead()];
+  const head = [names("Id", "Status", "Time", "Tenant", "Model", "Prompt"), actionsHead()];
   const row = job => html`<${JobRow} key=${job.id} job=${job} show=${show} propose=${propose} />`;
   return html`
-    <${Paged} route="jobs" query=${filters} version=${version} label="Jobs" head=${head} row=${row}>
+    <${Filters} fields=${FIELDS} values=${filters} apply=${filter} problem=${problem} />
+    <p class="help">Times are those of ${ZONE}, also in Since and Until: when a job ended, or when a live one was created.</p>
+    <${Paged} ...${pages} problem=${problem} label="Jobs" head=${head} row=${row}>
       ${allows(RETRYABLE) && html`
-        <${Button} onClick=${() => propose("retry", filters)}>Retry all that match<//>`}
+        <${Button} onClick=${() => propose("retry", selection)}>Retry all that match<//>`}
       ${allows(LIVE) && !filters.error && html`
-        <${Button} onClick=${() => propose("cancel", filters)}>Cancel all that match<//>`}
+        <${Button} onClick=${() => propose("cancel", selection)}>Cancel all that match<//>`}
     <//>
-    ${shown && html`<${Details} job=${shown} onClose=${() => show(null)} />`}`;
+    ${shown && html`<${Details} job=${pages.page?.data.find(({ id }) => id === shown.id) ?? shown} onClose=${() => show(null)} />`}`;
 }
 
 function JobRow({ job, show, propose }) {
@@ -219,7 +239,7 @@ function JobRow({ job, show, propose }) {
     <tr>
       <th scope="row"><a class="id" href="#graph/${job.id}" title="Timeline of ${job.id}">${shortId(job.id)}</a></th>
       <td class="name status ${job.error ? "bad" : ""}">${words(job.status)}<small>${job.error?.code ?? HOLDS[job.queue_hold]}</small></td>
-      <td class="name time">${timeOf(job.created_at)}</td>
+      <td class="name time">${timeOf(job.ended_at ?? job.created_at)}</td>
       <${Name}>${job.tenant}<//>
       <${Name}>${job.model}<//>
       <td class="name cut"><div>${job.prompt}</div></td>
@@ -239,6 +259,7 @@ function Details({ job, onClose }) {
     Model: `${job.model}/${job.pipeline}`,
     Size: job.size && `${job.size}, ${count(job.num_frames, "frame")}`,
     Attempts: job.attempts,
+    Created: timeOf(job.created_at),
     Retried: job.retried_at && timeOf(job.retried_at),
     Ended: job.ended_at && timeOf(job.ended_at),
   });
@@ -256,7 +277,15 @@ function Details({ job, onClose }) {
     <//>`;
 }
 
+const Changed = ({ ids }) => html`
+  <details class="changed">
+    <summary>${ids.length}</summary>
+    ${ids.map(id => (id.startsWith("video_") ? html`<a class="id" href="#operator/${id}">${shortId(id)}</a>` : html`<code>${shortId(id)}</code>`))}
+  </details>`;
+
 function Log({ version }) {
+  const [hasReads, setReads] = useKept("operator reads", false);
+  const pages = usePages("log", { reads: String(hasReads) }, version);
   const head = [names("Time", "Key", "Action", "Selection"), heads("Changed")];
   const row = act => html`
     <tr key=${act.id}>
@@ -264,21 +293,31 @@ function Log({ version }) {
       <${Name}>${act.key ?? "none"}<small>${act.key_name}</small><//>
       <${Name}>${words(act.action)}<//>
       <td class="name cut">${describe(act.selection) && html`<div>${describe(act.selection)}</div>`}</td>
-      <td>${act.action in DONE && act.changed.length}</td>
+      <td>${act.changed.length > 0 ? html`<${Changed} ids=${act.changed} />` : act.action in DONE && 0}</td>
     </tr>`;
-  return html`<${Paged} route="log" version=${version} label="Acts" head=${head} row=${row} />`;
+  return html`
+    <label class="toggle"><input type="checkbox" checked=${hasReads} onChange=${() => setReads(!hasReads)} />Also who has looked at jobs</label>
+    <${Alert} problem=${pages.problem} />
+    <${Paged} ...${pages} label="Acts" head=${head} row=${row} />`;
 }
 
-function Question({ action, selection, counted, onYes, onClose }) {
-  const isEmpty = !counted.jobs && !counted.batches;
-  const order = `${words(action)} ${amountOf(counted)}`;
+/** `parts`: what dry runs have found. A second one has the cancelled jobs, which a retry may leave out. */
+function Question({ action, parts, onYes, onClose }) {
+  const all = sumOf(parts), [first, cancelled] = parts, { selection } = first;
+  const isEmpty = !all.jobs && !all.batches;
+  const order = `${words(action)} ${amountOf(all)}`;
   const style = action === "cancel" ? "danger" : "primary";
+  const leftOut = `Jobs of batches and expired jobs are left out${selection.ids || selection.error ? "" : ", and so are those that moderation has refused"}.`;
   return html`
     <${Dialog} label=${isEmpty ? `No such job can be ${DONE[action]}` : `${order}?`} onClose=${onClose}>
       <p>${describe(selection) || "Of all tenants and models."}</p>
+      ${cancelled?.jobs > 0 && html`<p>${first.jobs} failed, and ${cancelled.jobs} cancelled by an operator or a tenant.</p>`}
+      ${all.batches > 0 && html`<p>A cancelled batch cannot be restarted.</p>`}
+      ${action === "retry" && html`<p class="help">${leftOut}</p>`}
       <div class="actions">
         <${Button} onClick=${onClose}>Back<//>
-        ${!isEmpty && html`<${Button} class=${style} onClick=${onYes}>${order}<//>`}
+        ${first.jobs > 0 && cancelled?.jobs > 0 && html`<${Button} onClick=${() => onYes([first])}>Retry only the ${first.jobs} failed<//>`}
+        ${!isEmpty && html`<${Button} class=${style} onClick=${() => onYes(parts)}>${order}<//>`}
       </div>
     <//>`;
 }

@@ -4,7 +4,7 @@ import { GraphPage, POLL_MS } from "./graph.js";
 import { Operator } from "./operator.js";
 import { Usage } from "./usage.js";
 
-/** By their names in the address, #NAME or #NAME/DETAIL. A `View` renders a <main>, and gets `graph`, `renewGraph` and `detail`.
+/** By their names in the address, #NAME or #NAME/DETAIL. A `View` renders a <main>, and gets `graph`, its `problem`, `renewGraph` and `detail`.
  *
  * A page with `pollMs` gets the graph so often, and says by itself when none comes. */
 export const PAGES = new Map([

@@ -47,7 +47,7 @@ async function* pieces(id, signal) {
       }
       if (offset === before) return;
     } catch (problem) {
-      if (signal.aborted || (problem.status >= 400 && problem.status < 500 && problem.status !== 429)) throw problem;
+      if (signal.aborted || problem.isTransient === false) throw problem;
       await pause(Math.min(500 * 2 ** failures, 8000), signal);
     }
   }

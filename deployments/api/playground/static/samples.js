@@ -1,7 +1,7 @@
 // A sample for each task that needs a file, and what the demo model cannot do with other files
 import { ideasOf, isDemo, samplePromptOf } from "./ideas.js";
 import SAMPLES from "./samples/tasks.js";
-import { Button, html } from "./view.js";
+import { ActButton, html } from "./view.js";
 
 const TYPES = { png: "image/png", mp4: "video/mp4" };
 const PHOTOS = ["Photos", "wan2.2-5b"], FOOTAGE = ["Real videos", "ltx2.3"];
@@ -24,18 +24,18 @@ async function valuesOf({ files = {}, keyframes, tracks }) {
   return tracks ? { ...values, tracks } : values;
 }
 
-/** A prompt that somebody has written stays. `refuse` gets a message when the files do not come. */
-export function Sample({ family, task, setDraft, refuse }) {
+/** A prompt that somebody has written stays. */
+export function Sample({ family, task, setDraft }) {
   if (!(task in SAMPLES)) return null;
   const shown = samplePromptOf(family), [beyond, model] = BEYOND[task] ?? [];
   const isOwn = prompt => prompt.trim() && !ideasOf(family).some(({ text }) => text === prompt);
   const use = values => setDraft(old => ({
     ...old, prompt: isOwn(old.prompt) ? old.prompt : shown, values: { ...old.values, input_reference: undefined, ...values },
   }));
-  const fetchSample = () => valuesOf(SAMPLES[task]).then(use, () => refuse("The sample could not be fetched. Try again."));
+  const fetchSample = () => valuesOf(SAMPLES[task]).then(use, () => { throw new Error("The sample could not be fetched. Try again."); });
   return html`
     <div class="sample">
-      <${Button} icon="picture" class="quiet add" onClick=${fetchSample}>Use a sample<//>
+      <${ActButton} icon="picture" class="quiet add" act=${fetchSample}>Use a sample<//>
       ${isDemo(family) && beyond && html`<p class="help">${beyond} are beyond this demo model. They need <${ServeReal} model=${model} /></p>`}
     </div>`;
 }

@@ -1,4 +1,5 @@
 // Turn a pipeline's JSON schema into form fields, check their values, and make the request body. Does not touch the page
+import { randomKey } from "./api.js";
 import { timed } from "./tracks.js";
 import { words } from "./view.js";
 
@@ -28,7 +29,10 @@ const ORDER = Object.entries(GROUPS).flatMap(([group, names]) => names.map(name 
 const GROUP_OF = Object.fromEntries(ORDER);
 const PLACE = Object.fromEntries(ORDER.map(([name], place) => [name, place]));
 const MEDIA = { video_url: "footage", audio_url: "sound", image_url: "picture" };
-const FILES = Object.values(MEDIA);
+export const FILES = Object.values(MEDIA);
+/** The key under which a body has the data URL of a field's file. */
+export const urlKeyOf = ({ kind }) => Object.keys(MEDIA).find(key => MEDIA[key] === kind);
+export const labelOf = name => LABELS[name] ?? words(name);
 const NEEDS = { image_strength: "input_reference", reference_strength: "reference_video", show_masked: "reference_video" };
 const INSTEAD = { first_frame_model: "input_reference" }; // one or the other is given
 const SHAPE = ["size", "num_frames", "fps"];
@@ -175,6 +179,26 @@ export function check(fields, values, at = "") {
   return wrong;
 }
 
+/** The paths at which the form's controls show errors. */
+function* placesIn(fields, values, at = "") {
+  for (const { name, kind, children } of fields.filter(field => applies(field, values))) {
+    const path = at + name, value = values[name];
+    yield path;
+    if (kind === "group" && value) yield* placesIn(children, value, `${path}.`);
+    if (!["rows", "keyframes", "tracks"].includes(kind)) continue;
+    for (const [place, row] of (value ?? []).entries()) {
+      yield `${path}.${place}`;
+      if (kind === "rows") yield* placesIn(children, row, `${path}.${place}.`);
+    }
+  }
+}
+
+/** The path of the control that shows an error of `param`: its own or the nearest parent's. Nothing if the form has neither. */
+export function placeOf(param, fields, values) {
+  const path = `${param === "seconds" ? "num_frames" : param}.`;
+  return ["prompt", ...placesIn(fields, values)].findLast(place => path.startsWith(`${place}.`));
+}
+
 /** The nearest number that the model takes, for a number that was typed. */
 export function snapped({ minimum = -Infinity, maximum = Infinity, every = 1, type }, value) {
   if (typeof value !== "number" || !Number.isFinite(value)) return value;
@@ -210,13 +234,10 @@ export function fitted(fields, values, { width, height, seconds }) {
   if (isOpen("num_frames") && most < initial && most > 0) change.num_frames = most;
   const length = Math.min(seconds, (change.num_frames ?? values.num_frames ?? initial) / rate);
   const cut = time => Math.floor(time * 100) / 100;
-  if (isOpen("from_seconds")) change.from_seconds = cut((values.to_seconds || length) / 2);
+  if (isOpen("from_seconds")) change.from_seconds = cut((Number(values.to_seconds) || length) / 2);
   if (isOpen("to_seconds")) change.to_seconds = cut(values.from_seconds >= length ? seconds : length);
   return change;
 }
-
-/** What a control's text stands for: nothing, a number, or the text if it is none. */
-export const numberOf = text => (text.trim() === "" ? undefined : isNaN(text) ? text : Number(text));
 
 const fault = (path, message) => ({ [path]: { message } });
 const each = (values, make) => Object.assign({}, ...values.map(make));
@@ -231,6 +252,7 @@ const CHECKS = {
     listFault({ minItems: required ? 1 : 0, ...schema }, value, path, "entries")
     ?? each(value, (row, place) => check(children, row, `${path}.${place}.`)),
   size: ({ limits }, value, path) => sizeFault(limits, value, path),
+  tracks: (_, value, path) => each(value, ({ message }, place) => message && fault(`${path}.${place}`, message)),
 };
 CHECKS.length = CHECKS.number;
 CHECKS.keyframes = CHECKS.rows;
@@ -273,7 +295,7 @@ export function bodyOf(fields, values, basics) {
   const files = {}, field = name => fields.find(one => one.name === name), valueOr = name => values[name] ?? field(name)?.initial;
   const keyframes = values.keyframes && placed(values.keyframes, valueOr("num_frames"));
   const size = field("size") && snappedSize(field("size"), valueOr("size"));
-  const tracks = field("tracks") && values.tracks && timed(values.tracks, valueOr("num_frames"), size);
+  const tracks = field("tracks") && values.tracks && timed(values.tracks.filter(Array.isArray), valueOr("num_frames"), size);
   const record = { ...basics, ...recordOf(fields, { ...values, keyframes, tracks }, files), ...(tracks && { size }) };
   const { num_frames, ...others } = record;
   const lacksRate = num_frames > 1 && field("fps")?.asGiven && !record.fps; // browsers do not tell a clip's frame rate
@@ -289,7 +311,9 @@ export function placed(keyframes, frames) {
 function recordOf(fields, values, files, at = "") {
   const given = fields.filter(field => values[field.name] !== undefined && applies(field, values));
   const entries = given.map(field => [field.name, valueOf(field, values[field.name], files, at + field.name)]);
-  const differing = entries.filter(([, value], place) => value !== undefined && !isDefault(given[place], value));
+  const mayDiffer = name => (values.loras ? !SHAPE.includes(name) : name === "flow_shift"); // a LoRA or a size brings other defaults
+  const isUsual = (field, value) => !mayDiffer(field.name) && isDefault(field, value);
+  const differing = entries.filter(([, value], place) => value !== undefined && !isUsual(given[place], value));
   return Object.fromEntries(differing.map(([name, value]) => (name in MEDIA ? ["file", value] : [name, value])));
 }
 
@@ -304,18 +328,15 @@ function valueOf(field, value, files, path) {
   return field.name in MEDIA ? path : undefined; // files in a list need names, others are sent under their field's name
 }
 
-/** Options for fetch: JSON, or with files a form whose objects and lists are JSON texts. */
+/** Options for fetch: JSON, or with files a form whose objects and lists are JSON texts. FormData would change its line breaks. */
 export function requestOf({ record, files }) {
   if (Object.keys(files).length === 0) return { body: JSON.stringify(record), headers: { "content-type": "application/json" } };
-  const body = new FormData();
-  for (const [name, value] of Object.entries(record)) body.append(name, typeof value === "string" ? value : JSON.stringify(value));
-  for (const [name, file] of Object.entries(files)) body.append(name, file, file.name);
-  return { body, headers: {} };
-}
-
-/** A video's settings as values of the form, without defaults. */
-export function valuesFrom(video, fields) {
-  const isKnown = name => video[name] != null && !(video.draft && SHAPE.includes(name)); // a draft shows its own
-  const plain = fields.filter(({ name, kind }) => isKnown(name) && ![...FILES, "rows", "keyframes", "tracks"].includes(kind));
-  return Object.fromEntries(plain.filter(field => !isDefault(field, video[field.name])).map(({ name }) => [name, video[name]]));
+  const boundary = randomKey();
+  const part = (name, content, more = "") => [`--${boundary}\r\ncontent-disposition: form-data; name="${name}"${more}\r\n\r\n`, content, "\r\n"];
+  const body = new Blob([
+    ...Object.entries(record).flatMap(([name, value]) => part(name, typeof value === "string" ? value : JSON.stringify(value))),
+    ...Object.entries(files).flatMap(([name, file]) => part(name, file, `; filename="${name}"`)),
+    `--${boundary}--\r\n`,
+  ]);
+  return { body, headers: { "content-type": `multipart/form-data; boundary=${boundary}` } };
 }

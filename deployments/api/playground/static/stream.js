@@ -1,5 +1,5 @@
 // Watch a video by server-sent events until it ends, and reconnect if the stream breaks. Uses fetch: EventSource cannot send a key
-import { call, pause } from "./api.js";
+import { call, parse, pause } from "./api.js";
 
 const FINAL = new Set(["completed", "failed", "cancelled"]);
 /** Whether a video is a sound file, without pictures. */
@@ -22,14 +22,13 @@ async function follow(id, { onVideo, onPreview, onProblem }, signal) {
         if (signal.aborted) return;
         if (event === "preview") onPreview(JSON.parse(data).image);
         if (event !== "video") continue;
-        const video = JSON.parse(data);
+        const video = parse(data);
         onVideo(video);
         if (FINAL.has(video.status)) return;
       }
     } catch (problem) {
       if (signal.aborted) return;
-      const lasting = problem.status >= 400 && problem.status < 500 && ![408, 429].includes(problem.status);
-      if (lasting && problem.code !== "locked") return onProblem(problem);
+      if (problem.isTransient === false && problem.code !== "locked") return onProblem(problem);
     }
     await pause(Math.min(500 * 2 ** failures, 8000), signal);
   }

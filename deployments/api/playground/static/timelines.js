@@ -1,10 +1,9 @@
 // The timelines of jobs: when each waited in the queue, and when each of its steps waited and ran
-import { hasKey, read } from "./api.js";
-import { usePolling } from "./hooks.js";
-import { duration, html, plain, shortId, useEffect, useRef, useState, words } from "./view.js";
+import { hasKey } from "./api.js";
+import { usePolled } from "./hooks.js";
+import { duration, html, plain, shortId, useEffect, useRef, words } from "./view.js";
 
 const LISTED = 7; // running jobs, and ended ones
-const ANSWER_MS = 15_000;
 
 /** The latest jobs, after the one that is `chosen` by its id. */
 export function Timelines({ chosen, pollMs }) {
@@ -36,19 +35,6 @@ export function Timelines({ chosen, pollMs }) {
     </section>`;
 }
 
-/** A route's latest answer, and the problem of the last try. */
-function usePolled(path, pollMs) {
-  const [result, setResult] = useState({});
-  usePolling(async () => {
-    try {
-      setResult({ value: await read(path, { quiet: true, signal: AbortSignal.timeout(ANSWER_MS) }) });
-    } catch (problem) {
-      setResult(old => ({ ...old, problem }));
-    }
-  }, pollMs);
-  return result;
-}
-
 function Heading({ job: { id, model, tenant, status, error, steps, seconds } }) {
   const step = steps.find(({ state }) => state === "running") ?? steps.find(({ state }) => state === "waiting");
   const doing = step && `${words(step.stage)}, ${step.state}`;
@@ -78,7 +64,7 @@ function Track({ queue = 0, steps = [], whole, seconds = whole }) {
 
 /** `tenant`: whose jobs the key may see; null for an operator, who cannot open the videos of others. */
 function Chosen({ id, pollMs, tenant }) {
-  const { value: job, problem } = usePolled(`v1/timelines/${encodeURIComponent(id)}`, pollMs);
+  const { value, problem } = usePolled(`v1/timelines/${encodeURIComponent(id)}`, pollMs), job = problem?.isGone ? undefined : value;
   const box = useRef(null);
   useEffect(() => { if (job || problem) box.current.focus(); }, [Boolean(job || problem)]);
   return html`

@@ -1,5 +1,6 @@
-// Paths drawn on the first frame. A path is a list of points [x, y], from 0 to 1 across and down
-import { Button, IconButton, html, useEffect, useMemo, useState } from "./view.js";
+// Paths drawn on the first frame. A path is a list of points [x, y], from 0 to 1 across and down.
+// The points of a reused path also have their time, from 0 to 1. A typed text that is no path is { text, message }
+import { Button, IconButton, Typed, faultAttributes, html, useEffect, useMemo, useState } from "./view.js";
 
 const MOST_POINTS = 24, LEAST_MOVE = 0.01;
 const STRAIGHT = [[0.3, 0.5], [0.7, 0.5]]; // what somebody without a mouse begins with
@@ -8,16 +9,25 @@ const STRAIGHT = [[0.3, 0.5], [0.7, 0.5]]; // what somebody without a mouse begi
 export function timed(paths, frames, size) {
   const [width, height] = size.split("x").map(Number);
   return paths.map(path => {
+    if (path[0].length > 2) return onePerFrame(path.map(([x, y, at]) => [Math.round(at * (frames - 1)), exact(x * width), exact(y * height)]));
     const steps = path.map(([x, y], place) => (place ? Math.hypot((x - path[place - 1][0]) * width, (y - path[place - 1][1]) * height) : 0));
     const whole = steps.reduce((sum, step) => sum + step, 0);
     let gone = 0;
-    const points = path.map(([x, y], place) => {
+    return onePerFrame(path.map(([x, y], place) => {
       gone += steps[place];
       const frame = whole ? Math.round((gone / whole) * (frames - 1)) : 0;
-      return [frame, [frame, Math.round(x * width * 10) / 10, Math.round(y * height * 10) / 10]];
-    });
-    return [...new Map(points).values()]; // one place for each frame
+      return [frame, Math.round(x * width * 10) / 10, Math.round(y * height * 10) / 10];
+    }));
   });
+}
+
+const onePerFrame = points => [...new Map(points.map(point => [point[0], point])).values()];
+const exact = number => +number.toPrecision(12); // without the error of dividing and multiplying
+
+/** The paths of a request's tracks, which keep their times. */
+export function untimed(tracks, frames, size) {
+  const [width, height] = size.split("x").map(Number);
+  return tracks.map(track => track.map(([frame, x, y]) => [x / width, y / height, frame / (frames - 1 || 1)]));
 }
 
 const inside = value => Math.min(Math.max(value, 0), 1);
@@ -28,7 +38,7 @@ function thinned(path) {
   return Array.from({ length: Math.min(path.length, MOST_POINTS) }, (_, place) => path[Math.round(place * step)]);
 }
 
-export function Tracks({ field, path, value = [], set, common, size, picture }) {
+export function Tracks({ field, path, value = [], faults, set, common, size, picture }) {
   const [drawn, draw] = useState(null), [width, height] = size.split("x").map(Number);
   const url = useMemo(() => picture && URL.createObjectURL(picture), [picture]);
   useEffect(() => () => url && URL.revokeObjectURL(url), [url]);
@@ -52,28 +62,32 @@ export function Tracks({ field, path, value = [], set, common, size, picture }) 
         ${url && html`<img src=${url} alt="" draggable=${false} />`}
         ${!value.length && !drawn && html`<p aria-hidden="true"><span>${field.help}</span></p>`}
         <svg viewBox="0 0 1 1" preserveAspectRatio="none" aria-hidden="true">
-          ${[...value, ...(drawn ? [drawn] : [])].map((points, place) => html`<polyline key=${place} points=${points.join(" ")} />`)}
+          ${[...value, drawn].filter(Array.isArray).map((points, place) => html`
+            <polyline key=${place} points=${points.map(([x, y]) => `${x},${y}`).join(" ")} />`)}
         </svg>
       </div>
       ${value.map((points, place) => html`
-        <div class="label points" key=${place}>
-          <${Points} label="Path ${place + 1}, in pixels" points=${points} width=${width} height=${height}
-            set=${changed => set(value.map((old, number) => (number === place ? changed : old)))} />
+        <div class="label points" key=${place} data-path="${path}.${place}">
+          <${Typed} aria-label="Path ${place + 1}, in pixels" shown=${points.text ?? textOf(points, width, height)}
+            ...${faultAttributes(faults[`${path}.${place}`], `path-${place}-fault`)}
+            take=${text => set(value.with(place, pathOf(text, width, height)))} />
           <${IconButton} icon="close" label="Remove path ${place + 1}" onClick=${() => put(value.filter((_, number) => number !== place))} />
+          ${faults[`${path}.${place}`] && html`<p class="fault" id="path-${place}-fault">${faults[`${path}.${place}`].message}</p>`}
         </div>`)}
       <${Button} icon="plus" class="quiet add" onClick=${() => set([...value, STRAIGHT])}>Add a straight path<//>
     </fieldset>`;
 }
 
-/** A path as text, for those who do not draw: x,y x,y and so on. What is no path stays as it was. */
-function Points({ label, points, width, height, set }) {
-  const shown = points.map(([x, y]) => `${Math.round(x * width)},${Math.round(y * height)}`).join(" ");
-  const [typing, type] = useState(null); // or the page would write over it whenever it is drawn anew
-  const take = text => {
-    type(null);
-    const typed = text.trim().split(/\s+/).map(pair => pair.split(",").map(Number));
-    if (typed.every(pair => pair.length === 2 && pair.every(Number.isFinite))) set(typed.map(([x, y]) => [inside(x / width), inside(y / height)]));
-  };
-  return html`<input type="text" autocomplete="off" aria-label=${label} value=${typing ?? shown}
-    onInput=${event => type(event.target.value)} onChange=${event => take(event.target.value)} />`;
+const textOf = (points, width, height) => points.map(([x, y]) => `${Math.round(x * width)},${Math.round(y * height)}`).join(" ");
+
+/** The path of a text, for those who do not draw: x,y x,y and so on, with any spaces, commas, semicolons or brackets between. */
+function pathOf(text, width, height) {
+  const numbers = text.split(/[\s,;()[\]]+/).filter(Boolean).map(Number);
+  if (!numbers.length || numbers.length % 2 || !numbers.every(Number.isFinite)) {
+    return { text, message: "Give x and y of each point, such as 20,30 60,30." };
+  }
+  const points = Array.from({ length: numbers.length / 2 }, (_, place) => numbers.slice(2 * place, 2 * place + 2));
+  const outside = points.find(([x, y]) => x < 0 || y < 0 || x > width || y > height);
+  if (outside) return { text, message: `The point ${outside} lies outside of the frame, which has ${width} × ${height} pixels.` };
+  return points.map(([x, y]) => [x / width, y / height]);
 }

@@ -1,9 +1,9 @@
 // The page of usage: any period by tenant, key, end user, model and day, also as a CSV file
-import { call, read } from "./api.js";
+import { read, readBlob } from "./api.js";
 import { Filters } from "./filters.js";
-import { useKept } from "./hooks.js";
+import { useKept, useResult } from "./hooks.js";
 import { Name, Table, heads, names } from "./table.js";
-import { Button, Warnings, html, useEffect, useRef, useResult, useState } from "./view.js";
+import { ActButton, Warnings, html, useEffect, useRef } from "./view.js";
 
 const MOST_ROWS = 500; // in the table; the file has all
 const GROUPS = { tenant: "Tenant", key: "Key", user: "End user", model: "Model", day: "Day" };
@@ -23,6 +23,10 @@ const FIELDS = [
 
 const number = value => value.toLocaleString(undefined, { maximumFractionDigits: 2 });
 
+const dayOf = seconds => new Date(1000 * seconds).toISOString().slice(0, 10);
+/** The days that a report covers. The server chooses one that is left out. */
+const daysOf = ({ since, until }) => `from ${dayOf(since)} to ${dayOf(until - 1)}`;
+
 function thisMonth() {
   const today = new Date().toISOString().slice(0, 10);
   return { since: `${today.slice(0, 7)}-01`, until: today };
@@ -31,24 +35,21 @@ function thisMonth() {
 export function Usage() {
   const [period, setPeriod] = useKept("usage period", thisMonth);
   const [groups, setGroups] = useKept("usage groups", ["tenant", "key", "user"]);
-  const [fault, setFault] = useState(null);
   const path = `v1/usage?${new URLSearchParams({ ...period, group_by: groups })}`;
-  const { value: report, error = fault } = useResult(signal => read(path, { signal }), [path]);
+  const { value: report, error } = useResult(signal => read(path, { signal }), [path]);
   const title = useRef(null);
   useEffect(() => title.current.focus(), []);
   const name = `${["usage", period.since, period.until].filter(Boolean).join("_")}.csv`;
-  const download = () => saveCsv(path, name).then(() => setFault(null), setFault);
   return html`
     <main class="analytics operator">
       <div class="over">
-        <h2 tabindex="-1" ref=${title}>Usage <small>of the jobs that ended on these days (UTC)</small></h2>
-        <${Button} icon="down" onClick=${download}>Download CSV<//>
+        <h2 tabindex="-1" ref=${title}>Usage <small>of the jobs that ended ${report ? daysOf(report) : "on these days"} (UTC)</small></h2>
+        <${ActButton} key=${path} icon="down" disabled=${error?.status === 400} act=${() => saveCsv(path, name)}>Download CSV<//>
       </div>
       <section class="card-box">
-        <${Filters} fields=${FIELDS} values=${period} apply=${setPeriod}>
+        <${Filters} fields=${FIELDS} values=${period} apply=${setPeriod} problem=${error}>
           <${Groups} chosen=${groups} choose=${setGroups} />
         <//>
-        ${error && html`<p class="alert" role="alert">${error.message}</p>`}
         <${Warnings} of=${report?.warnings} />
         ${report && html`<${Report} ...${report} />`}
       </section>
@@ -92,7 +93,7 @@ function Report({ columns, data }) {
 }
 
 async function saveCsv(path, name) {
-  const csv = await (await call(`${path}&format=csv`)).blob();
+  const csv = await readBlob(`${path}&format=csv`);
   const file = new Blob(["\ufeff", csv], { type: csv.type }); // the mark tells Excel that it is UTF-8
   const link = Object.assign(document.createElement("a"), { href: URL.createObjectURL(file), download: name });
   link.click();

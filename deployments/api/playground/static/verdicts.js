@@ -19,7 +19,7 @@ export function verdictsOf(graph) {
   return ["bad", "slow"].flatMap(gravity => found.filter(({ tone }) => tone === gravity));
 }
 
-function* ofServer({ dispatchers, paused, head_silent_seconds: silence }) {
+function* ofServer({ dispatchers, paused, held, head_silent_seconds: silence }) {
   if (!dispatchers) {
     yield { tone: "bad", title: "No dispatcher answers", text: "The load of the stages is unknown." };
   }
@@ -30,6 +30,10 @@ function* ofServer({ dispatchers, paused, head_silent_seconds: silence }) {
   if (paused) {
     const text = "No queued job starts until an operator resumes it.";
     yield { tone: "slow", title: "The server is paused or drained", text };
+  }
+  if (held) {
+    const text = "None of them starts until an operator raises your tenant's max_running, which is 0.";
+    yield { tone: "slow", title: "Your jobs are held", text };
   }
 }
 
@@ -61,7 +65,7 @@ function ofBottleneck({ state, reason, replicas, busy, queued, wait_seconds: wai
 
 function ofFlow({ queued, in_progress: running }) {
   if (!queued && !running) return { tone: "fine", title: "Idle", text: "No job runs or waits." };
-  const text = queued > running + 1
+  const text = queued > running + 1 || !running
     ? "If the queue stays, the limit is the dispatchers' slots or a tenant's max_running."
     : "Every stage keeps up with its jobs.";
   return { tone: "fine", title: "No stage is a bottleneck", text };

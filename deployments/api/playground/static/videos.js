@@ -1,89 +1,108 @@
-// The list of videos, and the drafts of those that this tab created, to create them again
+// The list of videos: the server's newest ones, read again and again, and those that the address names
 import { read } from "./api.js";
-import { keep, recall } from "./kept.js";
-import { fieldsOf, valuesFrom } from "./schema.js";
-import { isLive } from "./stream.js";
-import { useRef, useState } from "./view.js";
+import { useMemo, useState } from "./view.js";
 
 const PAGE = 24;
-export const MOST_LISTED = 100; // videos that the server sends at once
-const MOST_RECIPES = 100; // that outlast a reload
+const MAX_LISTED = 100; // videos that the server sends at once
+export const WHOLE_ID = /^video_[0-9a-f]{32}$/;
 
-// --- drafts of videos
-const recipeOf = id => recall("recipes")?.[id];
+const readPage = (after, limit) => read(`v1/videos?limit=${limit}&order=desc${after ? `&after=${after.id}` : ""}`, { isPoll: true });
 
-export function remember(id, draft) {
-  const recipes = { ...recall("recipes"), [id]: draft };
-  const plain = Object.entries(recipes).slice(-MOST_RECIPES).map(([name, kept]) => [name, { ...kept, values: withoutFiles(kept.values) }]);
-  keep("recipes", recipes, Object.fromEntries(plain));
+/** The server's newest `count` videos. */
+async function readNewest(count) {
+  const listed = [];
+  for (let hasMore = true; ; ) {
+    if (!hasMore || listed.length >= count) return { listed, hasMore };
+    const page = await readPage(listed.at(-1), Math.min(count - listed.length, MAX_LISTED));
+    listed.push(...page.data);
+    hasMore = page.has_more;
+  }
 }
 
-const holdsFile = value => value instanceof Blob || (Array.isArray(value) && value.some(row => row && Object.values(row).some(holdsFile)));
-const withoutFiles = values => Object.fromEntries(Object.entries(values).filter(([, value]) => !holdsFile(value)));
-
-/** The draft of a remix: its source's with another prompt, if that is known. */
-export function remixed({ id, seed }, prompt) {
-  const recipe = recipeOf(id);
-  return recipe && { ...recipe, prompt, values: { ...recipe.values, seed } };
+/** The videos with these ids as `apart`, and the ids that the server does not know as `gone`. */
+async function readApart(ids) {
+  const found = await Promise.all(ids.map(id => read(`v1/videos/${id}`, { isPoll: true }).catch(problem => {
+    if (!problem.isGone) throw problem;
+  })));
+  return { apart: found.filter(Boolean), gone: ids.filter((_, place) => !found[place]) };
 }
 
-/** A video's draft: the stored one, else what the Video object contains. */
-export function draftOf(video, families) {
-  if (recipeOf(video.id)) return recipeOf(video.id);
-  const family = families.find(({ id }) => video.model?.split("/")[0] === id) ?? families[0];
-  const pipeline = video.pipeline in family.pipelines ? video.pipeline : family.default_pipeline;
-  return { model: family.id, task: "text", pipeline, prompt: video.prompt, values: valuesFrom(video, fieldsOf(family, pipeline)) };
+/** The last reading, newest first, with the `news` that have come since it began: a video, or null for one that was deleted. */
+function merged({ listed, apart, news }) {
+  const known = new Map([...listed, ...apart].map(video => [video.id, video]));
+  const ids = [...[...news.keys()].filter(id => !known.has(id)).reverse(), ...known.keys()];
+  const videos = ids.map(id => (news.has(id) ? news.get(id).video : known.get(id))).filter(Boolean);
+  return videos.sort((one, other) => other.created_at - one.created_at);
 }
 
-/** Whether the Video object lacks settings that the video was made with. */
-export const isDerived = video => Boolean(video.remixed_from_video_id || video.draft) && !recipeOf(video.id);
+/** Each reading replaces the whole list, so it has no gaps and no old states. Readings take turns. */
+class VideoList {
+  named = [];
+  #state = { listed: [], apart: [], gone: [], news: new Map(), hasMore: false, isLoaded: false, problem: undefined };
+  #asked = PAGE; // as many as the user has asked to see
+  #count = PAGE; // with those that a search has needed
+  #clock = 0;
+  #turn = Promise.resolve();
+  #show;
 
-// --- the list, in the server's order: newest first
-const later = (old, seen) => (old && !isLive(old) ? old : seen); // a late answer cannot restart a video that has ended
-const without = (list, gone) => list.filter(({ id }) => id !== gone);
+  constructor(show) {
+    this.#show = show;
+  }
 
-function withVideo(list, video) {
-  if (list.some(({ id }) => id === video.id)) return list.map(old => (old.id === video.id ? later(old, video) : old));
-  const place = list.findIndex(old => old.created_at <= video.created_at);
-  return place < 0 ? [...list, video] : list.toSpliced(place, 0, video);
-}
+  get state() {
+    return { ...this.#state, pages: Math.ceil(this.#count / MAX_LISTED) };
+  }
 
-/** Merge a new first page: the watched video is newer than any page, and older videos stay. */
-function withPage(list, { data, has_more: hasMore }, watched) {
-  const known = Object.fromEntries(list.map(video => [video.id, video])), fresh = new Set(data.map(({ id }) => id));
-  const older = hasMore ? list.filter(video => !fresh.has(video.id) && video.created_at <= data.at(-1).created_at) : [];
-  return [...data.map(video => (video.id === watched && known[watched]) || later(known[video.id], video)), ...older];
-}
+  #change(fields) {
+    this.#state = { ...this.#state, ...fields };
+    this.#show(this.state);
+  }
 
-export function useVideos() {
-  const [list, setList] = useState([]), [hasMore, setMore] = useState(false), [loaded, setLoaded] = useState(false);
-  const changes = useRef(0); // counts changes of the list: pages requested before one are out of date
-  const apart = useRef(new Set()); // videos older than the listed ones, which a link named
-  const fetchPage = (after, limit, options) => read(`v1/videos?limit=${limit}&order=desc${after ? `&after=${after}` : ""}`, options);
-  return {
-    list, hasMore, loaded,
-    upsert(video) {
-      if (!list.some(({ id }) => id === video.id)) changes.current++;
-      if (hasMore && list.every(old => old.created_at > video.created_at)) apart.current.add(video.id);
-      setList(old => withVideo(old, video));
-    },
-    drop(id) {
-      changes.current++;
-      setList(old => without(old, id));
-    },
-    async refresh(watched) {
-      const before = changes.current, page = await fetchPage(null, PAGE, { quiet: true });
-      if (changes.current !== before) return;
-      setList(old => withPage(old, page, watched));
-      if (list.length <= PAGE) setMore(page.has_more);
-      setLoaded(true);
-    },
-    async more(limit = PAGE) {
-      const page = await fetchPage(list.findLast(({ id }) => !apart.current.has(id)).id, limit);
-      const fresh = old => page.data.filter(({ id }) => !old.some(video => video.id === id));
-      setList(old => [...old, ...fresh(old)].toSorted((one, other) => other.created_at - one.created_at));
-      setMore(page.has_more);
-      return page.data[0];
-    },
+  #inTurn(work) {
+    const done = this.#turn.then(work);
+    this.#turn = done.catch(() => {});
+    return done;
+  }
+
+  #hear(id, video) {
+    this.#change({ news: new Map(this.#state.news).set(id, { video, at: ++this.#clock }) });
+  }
+
+  note = video => this.#hear(video.id, video);
+  drop = id => this.#hear(id, null);
+
+  refresh = () => this.#inTurn(async () => {
+    const began = ++this.#clock;
+    try {
+      const newest = await readNewest(this.#count);
+      const others = await readApart(this.named.filter(id => WHOLE_ID.test(id) && !newest.listed.some(video => video.id === id)));
+      const news = new Map([...this.#state.news].filter(([, { at }]) => at > began));
+      this.#change({ ...newest, ...others, news, isLoaded: true, problem: undefined });
+    } catch (problem) {
+      this.#change({ problem });
+    }
+  });
+
+  /** Add older videos, and return the first of them. Those of a search are kept until `endSearch`. */
+  more = ({ isSearch = false } = {}) => this.#inTurn(async () => {
+    const limit = isSearch ? MAX_LISTED : PAGE, { listed } = this.#state;
+    const page = await readPage(listed.at(-1), limit);
+    this.#count = listed.length + limit;
+    if (!isSearch) this.#asked = this.#count;
+    this.#change({ listed: [...listed, ...page.data], hasMore: page.has_more });
+    return page.data[0];
+  });
+
+  endSearch = () => {
+    this.#inTurn(() => { this.#count = this.#asked; });
   };
+}
+
+/** `named`: the ids of videos to have in the list however old they are. */
+export function useVideos(named) {
+  const [, setState] = useState(), videos = useMemo(() => new VideoList(setState), []), { state } = videos;
+  videos.named = named;
+  const list = useMemo(() => merged(state), [state.listed, state.apart, state.news]);
+  const { note, drop, refresh, more, endSearch } = videos;
+  return { ...state, list, note, drop, refresh, more, endSearch };
 }

@@ -91,19 +91,52 @@ export async function copied(text) {
   }
 }
 
-/** The result of the async `make()`, or its error. Runs again when `inputs` change. */
-export function useResult(make, inputs) {
-  const [result, setResult] = useState({});
-  useEffect(() => {
-    const stop = new AbortController();
-    setResult({});
-    Promise.resolve(make(stop.signal)).then(
-      value => stop.signal.aborted || setResult({ value }),
-      error => stop.signal.aborted || setResult({ error }),
-    );
-    return () => stop.abort();
-  }, inputs);
-  return result;
+/** An error that belongs to no field. Nothing without one. */
+export const Alert = ({ problem }) => problem && html`<p class="alert" role="alert">${problem.message}</p>`;
+
+/** Something that the user has the server do. `run` starts it, unless it is `busy`. Its `problem` stays until the next try. */
+export function useAct(act) {
+  const [state, setState] = useState({ busy: false }), isRunning = useRef(false);
+  const run = async (...given) => {
+    if (isRunning.current) return;
+    isRunning.current = true;
+    setState({ busy: true });
+    const problem = await (async () => act(...given))().then(() => undefined, error => (error.name === "AbortError" ? undefined : error));
+    isRunning.current = false;
+    setState({ busy: false, problem });
+  };
+  return { ...state, run };
+}
+
+/** A button that runs the async `act`, and has its error beside it. */
+export function ActButton({ act, as: Kind = Button, ...more }) {
+  const { run, busy, problem } = useAct(act);
+  return html`<${Kind} ...${more} aria-busy=${String(busy)} onClick=${() => run()} /><${Alert} problem=${problem} />`;
+}
+
+/** The question before an `act` that cannot be undone. It stays open, with the error, until that has succeeded. */
+export const Confirm = ({ label, yes, no, act, onClose, children }) => html`
+  <${Dialog} label=${label} onClose=${onClose}>
+    ${children}
+    <div class="actions"><${ActButton} class="danger" act=${() => act().then(onClose)}>${yes}<//><${Button} onClick=${onClose}>${no}<//></div>
+  <//>`;
+
+/** A text field for a value that is `shown` in its own way. What is typed stays until the field is left, and then it may `settle`. */
+export function Typed({ shown, take, settle, ...more }) {
+  const [typed, setTyped] = useState(null);
+  const leave = () => {
+    if (typed !== null) settle?.(typed);
+    setTyped(null);
+  };
+  return html`
+    <input type="text" autocomplete="off" ...${more} value=${typed ?? shown ?? ""} onChange=${leave} onBlur=${leave}
+      onInput=${({ target }) => { setTyped(target.value); take(target.value); }} />`;
+}
+
+/** What a typed text stands for: nothing, a number, or the text if it is none. 1,5 is 1.5, but 1,000 may be a thousand. */
+export function numberOf(text) {
+  const plain = /^[1-9]\d{0,2},\d{3}$/.test(text.trim()) ? text : text.replace(",", ".");
+  return text.trim() === "" ? undefined : isNaN(plain) ? text : Number(plain);
 }
 
 export const NARROW = 900; // px; narrower pages show the form above the video
