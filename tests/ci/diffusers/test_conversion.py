@@ -85,8 +85,7 @@ def test_layers_are_narrow_before_they_are_placed(precision, cache, tmp_path, mo
         assert bits(placed(network, family, name)) == bits(placed(by_the_library(family, name), family, name))
 
 
-def test_a_change_between_the_samples_of_a_file_is_noticed(folder_of, cache, tmp_path, monkeypatch):
-    monkeypatch.setattr("aiprod_components.families.fingerprint.sample_of_file", lambda file: "the same")
+def test_a_changed_file_gets_a_new_entry(folder_of, cache, tmp_path):
     folder = shutil.copytree(folder_of("wan-2.1"), tmp_path / "model")
     family = make_family("it", weights=str(folder))
     family.load("transformer")
