@@ -38,7 +38,8 @@ def main() -> None:
         chain = serve.run(serve.deployment(**NO_CPUS)(Chain).bind(*links), name="chain", route_prefix=None)
         for name, (has_server, dispatchers) in CASES.items():
             if options.only in ("", name):
-                deploy_api(api_args(Path(data), postgres if has_server else None), dispatchers=dispatchers)
+                folder = Path(data, "postgresql" if has_server else "sqlite")  # a store belongs to one database
+                deploy_api(api_args(folder, postgres if has_server else None), dispatchers=dispatchers)
                 walk = lambda jobs: chain.walk.remote(jobs, AT_ONCE).result()  # noqa: E731
                 result[name] = _measure(partial(make_videos, url), walk, jobs=options.jobs, repeats=options.repeats)
                 sys.stdout.write(f"{name}: {json.dumps(result[name])}\n")

@@ -40,7 +40,7 @@ def main() -> None:
     result: dict[str, dict[int, dict[str, float]]] = {}
     with database_server() as postgres, tempfile.TemporaryDirectory() as data:
         for name, url in (("sqlite", None), ("postgresql", postgres)):
-            storage, result[name] = open_storage(api_args(Path(data), url)), {}
+            storage, result[name] = open_storage(api_args(Path(data, name), url)), {}
             watched = fill(storage, SHORT)[-WATCHED:]
             result[name][SHORT] = asyncio.run(_measure(storage, watched, repeats=options.repeats))
             watched = fill(storage, options.long - SHORT)[-WATCHED:]

@@ -71,7 +71,8 @@ def main() -> None:
         tempfile.TemporaryDirectory() as data,
     ):
         for name, has_one_lock in CASES.items():
-            args = api_args(Path(data), postgres.create_schema(f"case{len(cases)}"))
+            schema = f"case{len(cases)}"
+            args = api_args(Path(data, schema), postgres.create_schema(schema))
             write_seconds = _add_tenants(args, tenants)
             start = time.monotonic() + WARM_UP_SECONDS
             run = Run(args, has_one_lock, start, start + options.seconds)
