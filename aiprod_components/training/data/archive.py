@@ -3,6 +3,7 @@
 OUTPUT/.aiprod-split/ has a record for each film, by its content. So a second command resumes, also after films were renamed or added.
 """
 
+import glob
 import re
 import threading
 from collections import defaultdict
@@ -112,6 +113,9 @@ class _Order:
         for folder in (name_clip(1).parent, self.file.parent):
             folder.mkdir(parents=True, exist_ok=True)
         write_file(self.file, record.model_dump_json())
+        # What a killed command left of this film. Other films are being written beside it.
+        for left in name_clip(1).parent.glob(f".{glob.escape(Path(record.prefix).name)}-[0-9][0-9][0-9][0-9].mp4.*.partial"):
+            left.unlink(missing_ok=True)
         try:
             outcome = split_film(self.film, name_clip, longest=record.longest, side=record.side, watch=watch)
         except InvalidMediaError as error:
