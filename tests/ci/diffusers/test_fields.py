@@ -35,6 +35,8 @@ ELSEWHERE = {
     "metadata",
     "webhook_url",
     "strict",
+    "allow_partial",
+    "mute",
     "output_format",
     "enhance_prompt",
     "acceleration",
@@ -52,7 +54,7 @@ def changes_for(served):
     half.paste(255, (0, 0, side // 2, side))
     lengths = {limits.min_frames, min(frames + served.family.grid.time, limits.max_frames)} - {frames}
     return {
-        "prompt": [{"prompt": "ü " * 1333}],
+        "prompt": [{"prompt": "ü " * 1333, "allow_partial": True}],
         "seed": [{"seed": 0}, {"seed": 2**63 - 1}],
         "size": [{"size": f"{side + served.family.grid.space}x{side}"}],
         "num_frames": [{"num_frames": length} for length in lengths],

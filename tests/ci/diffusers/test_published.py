@@ -10,6 +10,7 @@ import pytest
 import torch
 from PIL import Image
 
+from aiprod_components.architectures.diffusers.kinds import WAN_NEGATIVE
 from aiprod_components.errors import InvalidRequestError
 from testbed.models import tiny_diffusers as models
 from tests.support.diffusers.asking import Served, pattern, sent
@@ -19,15 +20,16 @@ from tests.support.parameters import slow_but
 
 EXAMPLE = object()  # the negative prompt in the example of the pipeline's module
 # Model -> the shift that is set by hand, and the arguments of the call. Each is that of diffusers' example, or of the source beside it.
+# Wan's negative prompt is that of wan/configs/shared_config.py.
 PUBLISHED = {
-    "wan-2.1": (3.0, {"negative_prompt": EXAMPLE, "guidance_scale": 5.0}),
-    "wan-2.1-i2v": (None, {"negative_prompt": EXAMPLE, "guidance_scale": 5.0}),
-    "wan-vace": (3.0, {"negative_prompt": EXAMPLE, "num_inference_steps": 30, "guidance_scale": 5.0}),
+    "wan-2.1": (3.0, {"negative_prompt": WAN_NEGATIVE, "guidance_scale": 5.0}),
+    "wan-2.1-i2v": (None, {"negative_prompt": WAN_NEGATIVE, "guidance_scale": 5.0}),
+    "wan-vace": (3.0, {"negative_prompt": WAN_NEGATIVE, "num_inference_steps": 30, "guidance_scale": 5.0}),
     # wan/configs/wan_t2v_A14B.py, wan_i2v_A14B.py and wan_ti2v_5B.py of Wan-Video/Wan2.2
-    "wan-2.2-a14b": (12.0, {"negative_prompt": EXAMPLE, "num_inference_steps": 40, "guidance_scale": 4.0, "guidance_scale_2": 3.0}),
-    "wan-2.2-a14b-i2v": (5.0, {"negative_prompt": EXAMPLE, "num_inference_steps": 40, "guidance_scale": 3.5}),
-    "wan-2.2-5b": (5.0, {"negative_prompt": EXAMPLE, "num_inference_steps": 50, "guidance_scale": 5.0}),
-    "wan-flf2v": (16.0, {"negative_prompt": EXAMPLE}),  # generate.py of Wan-Video/Wan2.1
+    "wan-2.2-a14b": (12.0, {"negative_prompt": WAN_NEGATIVE, "num_inference_steps": 40, "guidance_scale": 4.0, "guidance_scale_2": 3.0}),
+    "wan-2.2-a14b-i2v": (5.0, {"negative_prompt": WAN_NEGATIVE, "num_inference_steps": 40, "guidance_scale": 3.5}),
+    "wan-2.2-5b": (5.0, {"negative_prompt": WAN_NEGATIVE, "num_inference_steps": 50, "guidance_scale": 5.0}),
+    "wan-flf2v": (16.0, {"negative_prompt": WAN_NEGATIVE}),  # generate.py of Wan-Video/Wan2.1
     "skyreels-v2": (8.0, {"num_inference_steps": 50, "guidance_scale": 6.0}),
     "skyreels-v2-i2v": (5.0, {"num_inference_steps": 50, "guidance_scale": 5.0}),
     "hunyuan-video-1.5": (None, {"num_inference_steps": 50}),

@@ -104,10 +104,10 @@ def test_a_given_sound_is_held_in_both_stages_and_heard_as_it_is(version: str, d
     request = here.ask(**GIVEN)
     results = here.run(request.plan(here.family))
     heard = cast(AudioLatents, results["heard"]).audio
-    assert (request.pipeline, request.num_frames, heard.shape) == ("audio_to_video", 17, (1, 8, 18, 16))
+    assert (request.pipeline, request.num_frames, heard.shape) == ("audio_to_video", 25, (1, 8, 26, 16))
     assert close(sound_of(results["draft"]), heard) and close(sound_of(results["refined"]), heard)
-    sound, length = cast(Waveform, results["sound"]), 34_000  # of 17 frames at 24 a second
-    assert (sound.samples[0].numpy() == read_sound(SOUND, sample_rate=48_000, start=0.0, seconds=17 / 24)).all()
+    sound, length = cast(Waveform, results["sound"]), 50_000  # of 25 frames at 24 a second
+    assert (sound.samples[0].numpy() == read_sound(SOUND, sample_rate=48_000, start=0.0, seconds=25 / 24)).all()
     with av.open(io.BytesIO(cast(Video, results["video"]).data)) as container:
         (stream,) = container.streams.audio
         assert stream.sample_rate == sound.sample_rate and sound.samples.shape[2] == length
@@ -141,7 +141,7 @@ def test_what_is_wholly_held_is_no_noise_to_the_network(desk: Callable[..., Desk
     assert given and asked
     for question in given:
         assert not question["audio_timestep"].any() and not question["audio_sigma"].any()
-        assert question["timestep"].all() and question["audio_timestep"].shape[1] == 18
+        assert question["timestep"].all() and question["audio_timestep"].shape[1] == 26
     assert all(torch.equal(question["audio_timestep"], question["timestep"]) for question in asked)
 
 

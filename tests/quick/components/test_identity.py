@@ -43,6 +43,7 @@ from aiprod_components.calls import (
     SoundPin,
     Upsample,
 )
+from aiprod_components.calls.kept import KeptAudio, KeptFrames
 from aiprod_components.calls.partial_guidance import PartialGuidance
 from aiprod_components.calls.pictures import EncodePictures, EncodePromptWithPictures, Pictures
 from aiprod_components.calls.skips import Skips
@@ -62,6 +63,7 @@ GIVEN: dict[str, Any] = {
 }
 # One of every kind, with something in every field; between them they refer to every step of `SOURCES`.
 SCHEDULE = calls.Schedule(5.0, "euler", (1.0, 0.0), 0.9, 3.0, PartialGuidance((0.2, 0.8), 0.5, (2, 1)), SKIPS)
+KEPT = (KeptFrames(Footage(b"clip"), ((0, 5),), Picture(b"mask")), KeptAudio(Footage(b"clip"), ((0.0, 0.5),)))
 DECODED = ((Ref("tail"), Ref("picture")), VIDEO, 9, "mp4", Ref("tail"), Ref("picture"), (Ref("tail"),), 0.5, (Ref("prompt"),), 9)
 PICTURES = Pictures(VIDEO, Picture(b"picture"), Picture(b"last"), (Picture(b"thing"),), (Footage(b"footage"),), (Sound(b"sound"),))
 SAMPLES: tuple[Call[Any], ...] = (
@@ -92,15 +94,15 @@ SAMPLES: tuple[Call[Any], ...] = (
     Refine(Ref("prompt"), Ref("tail"), VIDEO, SAMPLING, **GIVEN),
     DecodeAudio((Ref("tail"), Ref("picture")), VIDEO, (0, 9)),
     DecodeSound(Ref("tail"), VIDEO, "wav"),
-    DecodeVideo(*DECODED),
-    calls.DecodeTiny(*DECODED),
+    DecodeVideo(*DECODED, *KEPT),
+    calls.DecodeTiny(*DECODED, *KEPT),
     calls.DecodeClip(Ref("tail"), VIDEO, 9, 5),
     calls.EncodeDecodedTail(Ref("tail"), VIDEO),
     DenoiseAgain(Ref("prompt"), VIDEO, SAMPLING, **GIVEN, best=Ref("tail"), enough=0.5),
     ChooseDraft(Ref("prompt"), (Ref("tail"), Ref("picture")), VIDEO, **{name: GIVEN[name] for name in ("pins", "guides", "loras")}),
     ChooseByReward("a ball", (Ref("tail"), Ref("picture")), VIDEO),
     EstimateFlow(Footage(b"footage"), 24, VIDEO, both_ways=True),
-    RequestVideo("a prompt", VIDEO, 7, "dull", 8, 3.0, Picture(b"picture")),
+    RequestVideo("a prompt", VIDEO, 7, "dull", 8, 3.0, Picture(b"picture"), True),
     DrawFlow((Ref("tail"), Ref("picture")), VIDEO),
 )
 SOURCES: tuple[str, ...] = ("enhanced", "prompt", "picture", "tail", "other")

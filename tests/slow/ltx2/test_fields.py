@@ -40,6 +40,7 @@ ELSEWHERE = {
     "webhook_url",
     "stream",
     "strict",
+    "allow_partial",
     "enhance_prompt",
     "acceleration",
     "first_frame_model",
@@ -59,6 +60,7 @@ class Asked:
         self.fields = list_models(self.reader)["data"][0]["pipelines"][pipeline]["fields"]["properties"]
         usual = {"prompt": "a red ball", "seed": 3, "size": f"{SIDE}x{SIDE}", "num_frames": FRAMES, "fps": 24, "num_inference_steps": 3}
         self.base = {name: value for name, value in usual.items() if name in self.fields} | {"pipeline": pipeline}
+        self.base["allow_partial"] = True  # of the longest prompt
         self.base |= {name: value for name, value in needed().items() if name in self.fields}
 
     def read(self, change):
@@ -149,7 +151,7 @@ def changes_for(fields):
 
 def ends_of(field):
     kind = field.get("anyOf", [field])[0]
-    ends = [True] if kind["type"] == "boolean" else kind.get("enum") or [kind.get("minimum", 0.01), kind["maximum"]]
+    ends = [True, False] if kind["type"] == "boolean" else kind.get("enum") or [kind.get("minimum", 0.01), kind["maximum"]]
     return [value for value in ends if value != field.get("default")]
 
 
@@ -179,7 +181,8 @@ def first_changes(asked):
     found = {}
     for pipeline in PIPELINES:
         for field, changes in changes_for(asked(pipeline).fields).items():
-            found.setdefault(f"{field} of sound" if (field, pipeline) == ("output_format", "text_to_audio") else field, (pipeline, changes))
+            is_own = field == "keep_sound" or (field, pipeline) == ("output_format", "text_to_audio")
+            found.setdefault(f"{field} of {pipeline}" if is_own else field, (pipeline, changes))
     return found
 
 
@@ -201,6 +204,7 @@ def go_together(case, fields):
         or (case.get("guidance_scale") == 1 and (case.get("negative_prompt") or case.keys() & NEED_GUIDANCE))
         or (case.get("modality_guidance_scale") == 1 and "modality_direction" in case)
         or ("draft" in case and case.keys() & {"best_of", "quality_threshold"})
+        or (case.get("control_strength") == 0 and "control_scale" in case)
         or {"tracks", "flow"} <= case.keys()
         or {"from_seconds", "input_reference"} <= case.keys()
         or {"scheduler", "sigmas"} <= case.keys()
