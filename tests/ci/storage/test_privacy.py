@@ -14,7 +14,7 @@ from tests.support.bodies import image_url, picture
 from tests.support.commands import refused
 from tests.support.storage import BODY, Site, find_readable
 
-SECRET = "a secret launch"
+SECRET = "secret launch"
 
 
 def mode_of(path):
