@@ -128,8 +128,8 @@ def _without_defaults(request: VideoRequest, family: Family) -> Fields:
         others = {other: value for other, value in needed.items() if other != name}
         if whole is not None and complete(others) == whole:
             needed = others
-    record, _ = dump_request(request)
-    return {name: value for name, value in record.items() if name in needed}
+    record, _ = dump_request(request)  # it lacks some values that are the class's defaults, but not the model's
+    return {name: record.get(name, value) for name, value in needed.items()}
 
 
 def _client_fields(record: Fields) -> Fields:

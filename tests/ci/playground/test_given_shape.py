@@ -104,7 +104,7 @@ def test_an_upright_photo_keeps_its_shape_until_a_size_is_chosen_even_the_defaul
 def test_nothing_of_an_earlier_file_stays_in_the_form(page):
     choose(page, "Follow a video")
     give_clip(page, frames=16, rate=16.0)
-    expect(page.locator("#field-num_frames")).to_have_value("0.81")
+    expect(page.locator("#field-num_frames")).to_have_value("")
     choose(page, "Image")
     expect(page.locator("#field-num_frames")).to_have_value("2.06")
     page.locator("#field-input_reference").set_input_files(picture("red", size=(160, 90)))

@@ -240,7 +240,7 @@ def test_every_field_of_every_pipeline_has_a_control(page: Any, server_url: str)
     apart = {"model", "pipeline", "seconds", "strict", "flow", "draft", "metadata", "input_reference", "first_frame_model"} | {
         name for name, able in family["abilities"].items() if able is False
     }
-    conditional = {"image_strength", "reference_strength", "tracks"}  # shown with their file, or in a task of their own
+    conditional = {"image_strength", "reference_strength", "keep_sound", "tracks"}  # shown with their file, or in a task of their own
     for pipeline, described in family["pipelines"].items():
         page.locator("#field-pipeline").select_option(pipeline)
         expect(page.locator("#pipeline-help")).to_have_text(described["description"])

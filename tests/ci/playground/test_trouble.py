@@ -319,7 +319,7 @@ def test_all_code_sends_the_pages_request_with_its_files_line_breaks_and_empty_t
     clip = {"name": "clip.mp4", "mimeType": "video/mp4", "buffer": footage()}
     files = {
         "Image": {"input_reference": picture("green"), "last_frame": picture("red")},
-        "Text": {"reference_video": clip, "mask": picture("white")},
+        "Text": {"reference_video": clip, "mask": picture("white", size=(64, 64))},
     }
     with drawing_server(reader=RequestReader({"vace": vace}), step_seconds=0) as server:
         page = open_page(server.url)

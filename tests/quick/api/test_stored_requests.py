@@ -1,6 +1,7 @@
 """A tenant reads a video's request and its files back, and makes the same video with them."""
 
 import json
+from dataclasses import replace
 
 import pytest
 
@@ -58,6 +59,11 @@ def test_only_the_settings_that_differ_are_named_beside_the_shape_and_the_seed(a
     assert {name: request["fields"].get(name) for name in chosen} == chosen
     assert "sampler" not in request["fields"]
     assert request["files"] == {"input_reference": "image"}
+
+
+def test_a_setting_that_the_record_leaves_out_comes_back(make_api):
+    api = make_api(RequestReader({"fast": replace(FAMILY, name="fast", acceleration="regular")}))
+    assert assert_is_made_again(api, make(api, {**SMALL, "acceleration": "none"}))["fields"]["acceleration"] == "none"
 
 
 def test_masks_and_reference_images_come_back(make_api):

@@ -198,7 +198,7 @@ function useFiles(take) {
   }, []);
 }
 
-/** The values, and where nobody chose any those that suit a given picture or clip: the size of drawn paths, the length, a retake's span. */
+/** The values, and where nobody chose any those that suit a given picture or clip: the size of drawn paths, and a retake's span. */
 function useFitted(fields, values) {
   const file = ["reference_video", "input_reference", "keyframes"].filter(name => fields.some(field => field.name === name))
     .map(name => (name === "keyframes" ? values.keyframes?.[0]?.image_url : values[name])).find(Boolean);

@@ -150,7 +150,7 @@ export const Finish = ({ video, act }) => video.draft && video.status === "compl
 function checkNext({ prompt, seconds }, maxSeconds) {
   const refuse = (param, message) => { throw new Problem(message, { status: 400, param }); };
   if (typeof seconds === "string" || seconds <= 0) refuse("seconds", `Must be a number above 0, such as 1.5, got “${seconds}”.`);
-  if (seconds > maxSeconds + 0.01) refuse("seconds", `At most ${maxSeconds} can be added to this video, got ${seconds}.`);
+  if (seconds > maxSeconds + 0.01) refuse("seconds", `At most ${maxSeconds} s can be added to this video, got ${seconds}.`);
   if (!prompt.trim()) refuse("prompt", "Say what the video shows.");
 }
 
@@ -159,9 +159,10 @@ function Next({ kind, video, given, maxSeconds, make }) {
   const form = useRef(null);
   const [prompt, setPrompt] = useState(given?.prompt ?? video.prompt);
   const [seconds, setSeconds] = useState(given?.seconds ?? Math.min(1, maxSeconds));
+  const [allowsPartial, allowPartial] = useState(false);
   useEffect(() => form.current.querySelector("input, textarea").focus(), []);
   const { run, busy, problem } = useAct(async () => {
-    const record = kind === "remix" ? { prompt } : { prompt, seconds, video: { id: video.id } };
+    const record = { prompt, ...(kind === "extend" && { seconds, video: { id: video.id } }), ...(allowsPartial && { allow_partial: true }) };
     checkNext(record, maxSeconds);
     await make(kind === "remix" ? `v1/videos/${video.id}/remix` : "v1/videos/extensions", record);
   });
@@ -181,6 +182,8 @@ function Next({ kind, video, given, maxSeconds, make }) {
       <textarea ...${shared("prompt")} rows="2" value=${prompt}
         onInput=${e => setPrompt(e.target.value)}></textarea>
       ${faultOf("prompt")}
+      ${(allowsPartial || problem?.message.includes("allow_partial")) && html`
+        <label class="toggle"><input type="checkbox" checked=${allowsPartial} onChange=${() => allowPartial(!allowsPartial)} />Allow partial</label>`}
       <button class="primary" disabled=${busy}>${kind === "remix" ? "Create remix" : "Create extension"}</button>
       <${Alert} problem=${!isAtField && problem} />
     </form>`;

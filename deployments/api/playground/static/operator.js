@@ -23,7 +23,7 @@ const FIELDS = [
   { name: "key", label: "Key id" },
   { name: "user", label: "End user" },
   { name: "since", label: "Since", placeholder: "such as 2h" },
-  { name: "until", label: "Until", placeholder: "2026-11-30 17:00" },
+  { name: "until", label: "Until", placeholder: "2026-11-30" },
 ];
 
 const describe = filters => Object.entries(filters).map(pair => pair.join(": ")).join(", ");

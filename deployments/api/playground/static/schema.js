@@ -22,7 +22,7 @@ const GROUPS = {
   Guidance: ["negative_prompt", "guidance_scale_2", "guidance_rescale", "guidance_interval", "guidance_reuse_after",
     "skip_guidance", "projected_guidance"],
   Sampling: ["acceleration", "best_of", "quality_threshold", "sampler", "scheduler", "flow_shift", "boundary_ratio", "sigmas"],
-  Output: ["fps", "upscale", "double_frame_rate", "output_format", "stream"],
+  Output: ["fps", "upscale", "double_frame_rate", "output_format", "mute", "stream"],
   More: [],
 };
 const ORDER = Object.entries(GROUPS).flatMap(([group, names]) => names.map(name => [name, group]));
@@ -33,7 +33,9 @@ export const FILES = Object.values(MEDIA);
 /** The key under which a body has the data URL of a field's file. */
 export const urlKeyOf = ({ kind }) => Object.keys(MEDIA).find(key => MEDIA[key] === kind);
 export const labelOf = name => LABELS[name] ?? words(name);
-const NEEDS = { image_strength: "input_reference", reference_strength: "reference_video", show_masked: "reference_video" };
+const NEEDS = {
+  image_strength: "input_reference", reference_strength: "reference_video", show_masked: "reference_video", keep_sound: "reference_video",
+};
 const INSTEAD = { first_frame_model: "input_reference" }; // one or the other is given
 const SHAPE = ["size", "num_frames", "fps"];
 // Pipeline -> what the server takes from the given clip or sound, in place of the defaults in its schema.
@@ -55,7 +57,8 @@ export function fieldsOf(family, pipeline, { hides = [], needs } = {}, values = 
   const fields = shown.map(name => bounded(describe(name, root.properties[name], root, required), { ...family, grid, unit }));
   // Paths are in pixels, so the page has to know their size.
   const isShaped = !shown.includes("tracks") && SHAPING.some(name => shown.includes(name) && values[name]);
-  for (const field of fields) field.asGiven = taken.includes(field.name) || (isShaped && field.name === "size");
+  const follows = { size: isShaped, num_frames: shown.includes("reference_video") && Boolean(values.reference_video) };
+  for (const field of fields) field.asGiven = taken.includes(field.name) || Boolean(follows[field.name]);
   return fields.sort((one, other) => (PLACE[one.name] ?? 99) - (PLACE[other.name] ?? 99));
 }
 
@@ -228,11 +231,9 @@ export function fitted(fields, values, { width, height, seconds }) {
   const isOpen = name => field(name) && !field(name).asGiven && values[name] === undefined;
   const change = {};
   if (width && isOpen("size")) change.size = usualSize(field("size"), width / height);
-  if (!(seconds > 0)) return change; // a picture or a sound
-  const { schema, initial } = field("num_frames"), rate = values.fps ?? field("fps").initial;
-  const most = 1 + Math.floor((seconds * rate + 0.01 - 1) / schema.every) * schema.every;
-  if (isOpen("num_frames") && most < initial && most > 0) change.num_frames = most;
-  const length = Math.min(seconds, (change.num_frames ?? values.num_frames ?? initial) / rate);
+  if (!(seconds > 0)) return change; // a picture
+  const rate = values.fps ?? field("fps").initial;
+  const length = Math.min(seconds, (values.num_frames ?? field("num_frames").initial) / rate);
   const cut = time => Math.floor(time * 100) / 100;
   if (isOpen("from_seconds")) change.from_seconds = cut((Number(values.to_seconds) || length) / 2);
   if (isOpen("to_seconds")) change.to_seconds = cut(values.from_seconds >= length ? seconds : length);

@@ -94,23 +94,30 @@ export async function copied(text) {
 /** An error that belongs to no field. Nothing without one. */
 export const Alert = ({ problem }) => problem && html`<p class="alert" role="alert">${problem.message}</p>`;
 
+const acts = new EventTarget(); // says when any act starts
+
 /** Something that the user has the server do. `run` starts it, unless it is `busy`. Its `problem` stays until the next try. */
 export function useAct(act) {
   const [state, setState] = useState({ busy: false }), isRunning = useRef(false);
   const run = async (...given) => {
     if (isRunning.current) return;
     isRunning.current = true;
+    acts.dispatchEvent(new Event("start"));
     setState({ busy: true });
     const problem = await (async () => act(...given))().then(() => undefined, error => (error.name === "AbortError" ? undefined : error));
     isRunning.current = false;
     setState({ busy: false, problem });
   };
-  return { ...state, run };
+  return { ...state, run, forget: () => setState(old => (old.problem ? { busy: false } : old)) };
 }
 
-/** A button that runs the async `act`, and has its error beside it. */
+/** A button that runs the async `act`, and has its error beside it until the user does this or something else. */
 export function ActButton({ act, as: Kind = Button, ...more }) {
-  const { run, busy, problem } = useAct(act);
+  const { run, busy, problem, forget } = useAct(act);
+  useEffect(() => {
+    acts.addEventListener("start", forget);
+    return () => acts.removeEventListener("start", forget);
+  }, []);
   return html`<${Kind} ...${more} aria-busy=${String(busy)} onClick=${() => run()} /><${Alert} problem=${problem} />`;
 }
 
