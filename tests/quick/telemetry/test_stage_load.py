@@ -1,9 +1,14 @@
 """Busy seconds and waits, by a clock that the test sets."""
 
+import asyncio
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
+
 import pytest
 
 from deployments.dispatcher.stage_load import StageLoad, StepTimer
 from deployments.service.timelines import timeline_of
+from deployments.stage import reporter
 from testbed.servers.api import make_api
 from tests.support.api.asking import SMALL
 from tests.support.api.databases import add_empty_database
@@ -100,3 +105,17 @@ def test_a_live_timeline_counts_no_time_as_waiting_in_which_a_step_may_have_run(
 
     assert times_at(0.4) == (0, 0)
     assert times_at(5) == (5, 0)
+
+
+def test_the_late_report_of_a_steps_begin_has_the_time_that_it_has_run(monkeypatch):
+    monkeypatch.setattr(reporter, "QUIET_SECONDS", 0.02)
+
+    async def first_report():
+        heard = asyncio.Queue()
+        handle = SimpleNamespace(report=SimpleNamespace(remote=heard.put))
+        dispatcher = SimpleNamespace(handle=AsyncMock(return_value=handle))  # a stand-in for Serve's handle
+        job = SimpleNamespace(is_watched=False)
+        reporter.JobReporter(job, step="draft", stage="denoiser", write=None, count=None, dispatcher=dispatcher).begin()
+        return await heard.get()
+
+    assert asyncio.run(first_report()).worked >= 0.01, "the timer is never early by half"
