@@ -1,5 +1,6 @@
 """The checkpoints of a folder: `checkpoint.pt` is the newest, and two older ones stand in for it when it is damaged."""
 
+import hashlib
 import re
 import shutil
 import zipfile
@@ -11,11 +12,13 @@ from typing import Any
 
 import torch
 
+from aiprod_components.digests import checked_digests
 from aiprod_components.errors import CheckpointError
 from aiprod_components.user_files import remove_partials, replacing
 
 CHECKPOINT = "checkpoint.pt"
 FROZEN = "frozen.pt"
+SHARD_DIGESTS = "shard_digests"  # in a checkpoint: the SHA-256 of each file in its folder of shards
 KEPT = 3
 OLDER = re.compile(r"checkpoint-(\d+)\.pt")
 SHARDS = re.compile(r"shards-(\d+)")
@@ -25,6 +28,12 @@ NAMES = (CHECKPOINT, FROZEN, "checkpoint-[0-9]*.pt", "shards-[0-9]*")  # of all 
 def name_of_shards(step: int) -> str:
     """Return the folder with the shards of a step's checkpoint."""
     return f"shards-{step:06}"
+
+
+def hash_shard(file: Path) -> str:
+    """Return the SHA-256 of a shard that was just written. It is not remembered, so the next start reads the file itself."""
+    with file.open("rb") as content:
+        return hashlib.file_digest(content, "sha256").hexdigest()
 
 
 def list_checkpoints(folder: Path) -> list[Path]:
@@ -109,8 +118,13 @@ def _load(file: Path, *, mmap: bool) -> dict[str, Any]:
 def _is_usable(file: Path) -> bool:
     if not _is_whole(file):
         return False
-    shards = _load(file, mmap=True).get("shards")
-    return shards is None or (file.parent / shards / ".metadata").is_file()
+    state = _load(file, mmap=True)
+    if state.get("shards") is None:
+        return True
+    folder = file.parent / state["shards"]
+    digests: dict[str, str] = state.get(SHARD_DIGESTS, {})  # checkpoints of earlier releases have none
+    shards = [folder / name for name in digests]
+    return all(each.is_file() for each in (folder / ".metadata", *shards)) and checked_digests(shards) == list(digests.values())
 
 
 def _is_whole(file: Path) -> bool:

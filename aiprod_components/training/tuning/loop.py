@@ -25,7 +25,15 @@ from torch.optim.swa_utils import get_ema_multi_avg_fn
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.training.offloading import MasterWeights
 from aiprod_components.training.precision import autocast
-from aiprod_components.training.tuning.checkpoints import drop_damaged, name_of_shards, read_frozen, write_checkpoint, write_frozen
+from aiprod_components.training.tuning.checkpoints import (
+    SHARD_DIGESTS,
+    drop_damaged,
+    hash_shard,
+    name_of_shards,
+    read_frozen,
+    write_checkpoint,
+    write_frozen,
+)
 from aiprod_components.training.tuning.ranks import (
     Gradients,
     decide,
@@ -251,12 +259,15 @@ class Loop:
         if frozen and not self._has_saved_frozen and is_first():
             write_frozen(frozen, self.folder)
             self._has_saved_frozen = True
-        state = {"step": self.step, "trained": weights, "averages": self._averages, "optimizer": self.optimizer.state_dict()}
+        optimizer = self.optimizer.state_dict()
+        state: dict[str, Any] = {"step": self.step, "trained": weights, "averages": self._averages, "optimizer": optimizer}
         shards = name_of_shards(self.step) if any(map(is_sharded, self._averages)) else None
         if shards is not None:
             from torch.distributed.checkpoint.state_dict_saver import save
 
             save(_tensors_of(state), checkpoint_id=self.folder / shards)
+            files = own_share(sorted((self.folder / shards).iterdir()))  # PyTorch compares no checksums when it loads them
+            state[SHARD_DIGESTS] = dict(from_all_ranks([(file.name, hash_shard(file)) for file in files]))
         if is_first():
             write_checkpoint({**without_shards(state), "shards": shards, **self.kept}, self.folder, after_step=self.saved_step)
 

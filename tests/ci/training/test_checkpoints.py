@@ -1,8 +1,10 @@
 """The training loop outlasts damaged checkpoints, bad batches and a full disk, and a hang is reported."""
 
 import os
+import shutil
 import threading
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -10,9 +12,11 @@ import torch
 
 from aiprod_components.errors import CheckpointError, NumericalError, StorageFullError
 from aiprod_components.training.disk import full_disk_errors
+from aiprod_components.training.tuning.checkpoints import saved_step
 from aiprod_components.training.tuning.loop import Observer, read_log
 from aiprod_components.training.tuning.supervision import HangReporter
-from tests.support.training.line import Line, not_finite, unreadable
+from tests.support.training.line import Line, not_finite, train_sharded, unreadable
+from tests.support.training.ranks import on_ranks
 from tests.support.training.runs import Killed
 
 EVERY_STEP = {"checkpoint_every_seconds": 1e-9}
@@ -62,6 +66,24 @@ def test_a_run_does_not_begin_anew_unasked_when_all_checkpoints_are_damaged(stop
     with pytest.raises(CheckpointError, match=r"all checkpoints .* are damaged .* restore one"):
         Line(12).train(stopped)
     assert len(list(stopped.glob("*.pt"))) == 3
+
+
+def flip_a_bit(file):
+    content = bytearray(file.read_bytes())
+    content[len(content) // 2] ^= 1
+    file.write_bytes(content)
+
+
+def test_a_run_falls_back_from_a_shard_that_is_changed_cut_or_missing(tmp_path):
+    on_ranks(partial(train_sharded, tmp_path / "run", steps=3), meeting=tmp_path / "meeting")
+    assert saved_step(tmp_path / "run") == 3
+    names = [file.name for file in (tmp_path / "run/shards-000003").iterdir()]
+    assert len(names) > 2
+    for name in names:
+        for number, damage in enumerate((flip_a_bit, lambda file: os.truncate(file, 100), Path.unlink)):
+            copy = shutil.copytree(tmp_path / "run", tmp_path / f"{name}-{number}")
+            damage(copy / "shards-000003" / name)
+            assert saved_step(copy) == 2, (name, damage)
 
 
 def test_a_full_disk_is_named_and_leaves_the_last_checkpoint(stopped, monkeypatch):

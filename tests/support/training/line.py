@@ -9,7 +9,8 @@ from torch import nn
 
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.training.objectives.base import BaseRecipe, Objective, Place, RecipeSchedule
-from aiprod_components.training.tuning.ranks import is_first
+from aiprod_components.training.tuning.loop import Loop, Loss, Schedule
+from aiprod_components.training.tuning.ranks import is_first, shard
 
 
 class Line(Objective):
@@ -51,3 +52,14 @@ def train_line(folder, *, steps, **settings):
     line.train(folder)
     if is_first():
         torch.save(line.weights(), folder / "weights.pt")
+
+
+def train_sharded(folder, *, steps):
+    """Train a `Line` whose weights are sharded among the ranks, with a checkpoint after each step."""
+    line = Line()
+    shard(line.model, [])
+    folder.mkdir(exist_ok=True)
+    schedule = Schedule(steps=steps, learning_rate=1e-2, checkpoint_every_seconds=1e-9)
+    optimizer = torch.optim.AdamW(line.model.parameters())
+    loop = Loop(line.model, lambda step: Loss(line.loss(step)["loss"], {}), optimizer, schedule, folder, torch.device("cpu"), torch.float32)
+    loop.run(watch=lambda step, figures: None)
