@@ -1,11 +1,11 @@
 """`aiprod generate`, `plan` and `models`: the commands that need no server"""
 
 import os
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from contextlib import nullcontext
 from dataclasses import asdict, replace
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -35,6 +35,10 @@ from aiprod_client.connection import DEFAULT_SERVER
 from aiprod_client.settings import VideoSettings
 from aiprod_client.video import GeneratedVideo
 from aiprod_components.errors import InvalidRequestError
+
+if TYPE_CHECKING:
+    from aiprod_components.families.base import Family
+    from aiprod_components.plan import Plan
 
 Prompt = Annotated[str, typer.Argument(help="What the video shows, in any language.", show_default=False)]
 Weights = Annotated[
@@ -187,12 +191,30 @@ def _ask(server: str, prompt: str, settings: VideoSettings, *, warn: Warn) -> Ge
     return video
 
 
+def _check_lora_folder(family: "Family", plan: "Plan", *, asked_for: Container[str]) -> None:
+    """Raise InvalidRequestError where a video uses nothing of --arg loras=FOLDER, but a trained LoRA: that folder's was meant."""
+    from deployments.messages.receipts import applied_loras
+
+    if family.lora_folder is None:
+        return
+    used = {use["name"] for step in plan.steps for use in applied_loras(step.call)}
+    own = [name for name, file in family.lora_files.items() if file.parent == family.lora_folder]
+    served = [name for name, file in family.trained_lora_files.items() if file.stem in used and file.stem not in asked_for]
+    if served and used.isdisjoint(own):
+        raise InvalidRequestError(
+            f"lora {served[0]!r} is not in {family.lora_folder}, which has {', '.join(own) or 'none'}; name one of that folder, or leave "
+            "out --arg loras to use the one that was trained here",
+            field="loras",
+        )
+
+
 def _run_here(prompt: str, settings: VideoSettings, *, weights: str | None, more: Sequence[str], warn: Warn) -> GeneratedVideo:
     from aiprod_cli.videos import inprocess
 
     asked = inprocess.understand_for(
         prompt, settings, make=lambda model: named_models.make_with(named_models.family_args(model, weights, more)), weights=weights
     )
+    _check_lora_folder(asked.family, asked.plan, asked_for=settings.loras or ())
     if asked.family.warning:
         exits.warn(f"{asked.family.name}: {asked.family.warning}")
     warn(asked.warnings)

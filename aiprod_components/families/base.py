@@ -358,7 +358,10 @@ class Family(LoraLookup):
             return {}
         folders = [*([] if self.weights is None else [self.weights / "loras"]), *([] if self.lora_folder is None else [self.lora_folder])]
         files = (file for folder in folders for file in sorted(folder.glob("*.safetensors")))
-        return {file.stem: file for file in files if file in self.named or file.parent not in self.named}  # the cache may hold others
+        found = {file.stem: file for file in files if file in self.named or file.parent not in self.named}  # the cache may hold others
+        if (run := self.lora_run) is not None and any(half in found for half in run.halves):  # a step's folder may have one of a pair
+            found = {half: file for half in run.halves if (file := run.folder / f"{half}.safetensors").is_file()} | found
+        return found
 
     @property
     def has_two_transformers(self) -> bool:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.architecture import Architecture
 from aiprod_components.families.loras import COMPONENTS, LoraFile, Shapes, by_control, describe_lora, stamp_of, with_noise
-from aiprod_components.families.trained_loras import key_of_weights, published, version_named
+from aiprod_components.families.trained_loras import LoraRun, find_run, key_of_weights, published, version_named
 from aiprod_components.hub import HubName, repository_of
 from aiprod_components.models.lora_headers import Layout, read_layout
 from aiprod_components.models.lora_layers import LayerNames
@@ -38,6 +38,7 @@ class LoraLookup:
     architecture: ClassVar[Architecture[Any]]
     name: str
     weights: Path | None
+    lora_folder: Path | None
     named: Mapping[Path, HubName]
 
     @property
@@ -57,6 +58,11 @@ class LoraLookup:
         source = repository_of(self.weights) or str(self.weights.resolve())
         return self.name, key_of_weights(source)
 
+    @cached_property
+    def lora_run(self) -> LoraRun | None:
+        """The training run that `lora_folder` belongs to. The name of its LoRA then means no other file."""
+        return None if self.lora_folder is None else find_run(self.lora_folder)
+
     @property
     def trained_lora_files(self) -> dict[str, Path]:
         """The newest version of each LoRA that was trained for it on this machine."""
@@ -71,7 +77,10 @@ class LoraLookup:
         listed = _listed.get({})
         if id(self) not in listed:
             given, trained = self._describe_loras(self.lora_files), self._describe_loras(self.trained_lora_files)
-            listed[id(self)] = self, trained | given | {lora.name: lora for name, lora in trained.items() if name in given}
+            of_run = () if self.lora_run is None else (self.lora_run.name, *self.lora_run.halves)
+            free = {name: lora for name, lora in trained.items() if name not in of_run}
+            versions = {lora.name: lora for name, lora in trained.items() if name in given or name in of_run}
+            listed[id(self)] = self, free | given | versions
         return listed[id(self)][1]
 
     def other_lora(self, name: str) -> str:
@@ -133,6 +142,9 @@ class LoraLookup:
         loras = self.loras
         if name not in loras and (version := version_named(name, self.name, *self.lora_keys)) is not None:
             loras = {name: self._describe_lora(version)}
+        if name not in loras and self.lora_run is not None and name in (self.lora_run.name, *self.lora_run.halves):
+            way_out = f"name the folder of a finished run, or of one step in its checkpoints{self.other_lora(name)}"
+            raise InvalidRequestError(f"lora {name!r} is not in {self.lora_folder}; {way_out}", field="loras")
         if name not in loras:
             message = f"lora {name!r} is unknown to {self.name}; there is {', '.join(loras) or 'none'}"
             of_file = "; for a file, give the model its folder by --arg loras=FOLDER, and name it without folder and ending"

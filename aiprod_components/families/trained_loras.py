@@ -11,14 +11,37 @@ import time
 from collections.abc import Iterable, Iterator
 from itertools import pairwise
 from pathlib import Path
+from typing import NamedTuple
 
 from aiprod_components.digests import digest_of_file
 from aiprod_components.private_files import make_private_folder
+from aiprod_components.text_files import read_yaml
 from aiprod_components.user_files import replacing, write_file
 
 DIGITS = 12  # of the hash
 HOLDER = ".run"  # NAME.run has the folder of the run that the name belongs to
 KEPT_SECONDS = 24 * 3600  # of older versions, for videos that were planned with them
+
+
+class LoraRun(NamedTuple):
+    """The folder of a training run, and the name of its LoRA."""
+
+    folder: Path
+    name: str
+
+    @property
+    def halves(self) -> tuple[str, ...]:
+        """The names of its LoRAs if it trains a pair."""
+        return f"{self.name}_high_noise", f"{self.name}_low_noise"
+
+
+def find_run(folder: Path) -> LoraRun | None:
+    """Return the run that a folder is, or whose `checkpoints` it is or lies in."""
+    nearby = (folder, *(each.parent for each in (folder, folder.parent) if each.name == "checkpoints"))
+    for place in nearby:
+        if (place / "recipe.yaml").is_file() and (place / "data.jsonl").is_file():
+            return LoraRun(place, str(read_yaml(place / "recipe.yaml").content.get("name")))
+    return None
 
 
 def key_of_weights(identity: str) -> str:

@@ -104,6 +104,32 @@ def test_a_name_stays_with_its_run_until_it_is_moved():
     assert served() == trial
 
 
+@pytest.mark.parametrize("folder", ["runs/clips", "runs/clips/checkpoints", "runs/clips/checkpoints/000009"])
+def test_a_folder_of_a_run_that_lacks_its_lora_does_not_give_the_served_one(folder):
+    Path(folder).mkdir(parents=True, exist_ok=True)
+    (RUN / "clips.safetensors").unlink()
+    with pytest.raises(InvalidRequestError, match=f"'clips' is not in {folder}.*'clips@"):
+        make_family("miniature", loras=folder).lora("clips")
+
+
+def test_half_a_pair_in_a_checkpoint_gets_the_other_half_of_its_own_run():
+    (step := RUN / "checkpoints/high_noise-000001").mkdir(parents=True)
+    for file in (step / "clips_high_noise.safetensors", RUN / "clips_high_noise.safetensors", RUN / "clips_low_noise.safetensors"):
+        shutil.copy(RUN / "clips.safetensors", file)
+    family = make_family("miniature", loras=str(step))
+    assert [family.lora_files[f"clips_{noise}_noise"].parent for noise in ("high", "low")] == [step, RUN]
+
+
+def test_a_command_that_uses_nothing_of_its_folder_of_loras_does_not_take_the_served_one():
+    Path("mine").mkdir()
+    shutil.copy(RUN / "clips.safetensors", "mine/clisp.safetensors")
+    small = ("--frames", "9", "--steps", "1", "--seed", "0", "--model", "miniature/ti2vid_one_stage", "-o", "made.mp4")
+    command = ("generate", "a square", "--arg", "loras=mine", "--lora", "clips", *small)
+    assert "which has clisp" in run(*command).stderr and not Path("made.mp4").exists()
+    assert run(*command, "--lora", "clisp").exit_code == 0
+    assert make_family("miniature", loras="mine").lora("clips")  # as a server has it
+
+
 @pytest.mark.parametrize("name", ["data.jsonl", "log.jsonl", "report.html", "samples", "checkpoint.pt", "clips.safetensors"])
 def test_a_run_does_not_begin_where_it_would_replace_a_file(name):
     Path(name).write_text("mine")
