@@ -11,6 +11,7 @@ from aiprod_components.media.films import Film, measure_peaks
 from aiprod_components.training.data.buckets import Misfit, choose_bucket, enlargement, frames_at
 from aiprod_components.training.data.files import readable
 from aiprod_components.training.data.looking import Looked, Pixels, look_at
+from aiprod_components.training.data.parts import columns_of_part
 from aiprod_components.training.data.rows import Row
 from aiprod_components.training.hooks import hooks_of
 from aiprod_components.values import VideoShape
@@ -109,6 +110,9 @@ def _check(row: Row, seen: Seen, buckets: Sequence[VideoShape], *, needs_referen
     clip = Clip(row, looked.digest, looked.film)
     if not row.caption:
         return replace(clip, reason="; ".join(("has no caption", *row.notes, *_name_mask(row))))
+    if columns := columns_of_part(dict(row.part), looked.film):
+        way_out = "save that part as a file of its own, or remove the column if the file is that part already"
+        return replace(clip, reason=f"means a part of its file by the column {', '.join(columns)}, and files are not cut; {way_out}")
     bucket = choose_bucket(looked.film, buckets)
     if isinstance(bucket, Misfit):
         return replace(clip, reason=bucket.reason)

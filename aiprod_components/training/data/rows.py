@@ -35,6 +35,7 @@ from aiprod_components.training.data.layout import (
     find_places,
     find_set_aside,
 )
+from aiprod_components.training.data.parts import PART_COLUMNS
 from aiprod_components.training.data.translations import ENDING, read_translations
 
 # What people call the columns of such tables; other columns are theirs.
@@ -51,9 +52,7 @@ FILE_COLUMNS = {
     **{kind: COLUMNS[kind] for kind in ("video", "reference", "mask")},
     "first_frame": ("first_frame", "input_image", "reference_image", "image", "image_path", "image_file_name"),
 }
-# Columns of other trainers that choose some seconds or an area of a file; and a cell that lists several spans.
-PART_COLUMNS = ("cut", "crop", "timestamp", "timestamps", "start", "end", "start_time", "end_time", "start_frame", "end_frame")
-SEVERAL_PARTS = re.compile(r"[\])]\s*,\s*[\[(]")
+SEVERAL_PARTS = re.compile(r"[\])]\s*,\s*[\[(]")  # a cell that lists several spans
 SHOWN_COLUMNS = 12
 NUMBERED_CAPTION = re.compile(r"(caption|prompt|text)[ _.-]?\d+", re.IGNORECASE)
 TABLES = ("metadata", "captions", "dataset")  # names of the tables that describe the folder which they are in
@@ -85,6 +84,7 @@ class Row:
     notes: tuple[str, ...] = ()
     first_frame: Path | None = None
     languages: tuple[str, ...] = ()  # into which `other_captions` translate the caption
+    part: tuple[tuple[str, str], ...] = ()  # its cells in `PART_COLUMNS`, which only the decoded file can explain
 
     @property
     def captions(self) -> tuple[str, ...]:
@@ -227,7 +227,7 @@ def _joined(own: Row, listed: Sequence[Row]) -> Iterator[Row]:
         return
     differs = any(row.caption not in ("", own.caption) for row in rows)
     notes = (*own.notes, "has the caption beside it, and not that of the table") if differs else own.notes
-    yield replace(own, reference=rows[0].reference, mask=rows[0].mask, notes=notes)
+    yield replace(own, reference=rows[0].reference, mask=rows[0].mask, notes=notes, part=rows[0].part if len(rows) == 1 else ())
 
 
 def _where_else(lost: str | None, tables: Sequence[Path], others: Sequence[Path]) -> Iterator[str]:
@@ -331,36 +331,35 @@ def _in_table(table: Path, folders: Folders) -> list[Row]:
         table = next(filter(None, (folders.find(table.parent, name) for name in VIDEO_LISTS)), table)
     records = list(_in_lists(table, folders)) if _is_list(table) else read_table(table, columns=tuple(COLUMNS.values()))
     files = _files_of(records, table.parent, folders)
-    rows = [_row_of(record, table, files) for record in records]
+    rows = _with_parts([_row_of(record, table, files) for record in records], records, table)
     if not any(map(_caption_cells, records)) and (unknown := _unknown_columns(records)):
         note = (
             f"{readable(table.name)} has nothing in a column `caption`; if one of these has the captions, rename it: {', '.join(unknown)}"
         )
         return [replace(row, notes=(*row.notes, note)) for row in rows]
-    rows = _without_parts(rows, records, table)
     if rows and (unknown := _unknown_columns(records)):
         rows[0] = replace(rows[0], notes=(*rows[0].notes, f"these columns of {readable(table.name)} are not read: {', '.join(unknown)}"))
     return rows
 
 
-def _without_parts(rows: Sequence[Row], records: Sequence[Record], table: Path) -> list[Row]:
-    """Give a fault to the rows that mean different parts of one file: all of them would be trained with its first frames."""
+def _with_parts(rows: Sequence[Row], records: Sequence[Record], table: Path) -> list[Row]:
+    """Give rows their `part`, and a fault to those that mean different parts of one file: all would be trained with the same frames."""
     parts = defaultdict[Path, set[str]](set)
     headers = {tuple(record.fields) for record in records}
-    found = {header: [name for known in PART_COLUMNS if (name := find_column(header, (known,)))] for header in headers}
-    columns = [found[tuple(record.fields)] for record in records]
-    for row, record, names in zip(rows, records, columns, strict=True):
-        cells = [str(record.fields[name]) for name in names]
-        parts[row.video] |= {repr(cells), *(cell for cell in cells if SEVERAL_PARTS.search(cell))}
+    found = {header: {known: name for known in PART_COLUMNS if (name := find_column(header, (known,)))} for header in headers}
+    cells = [{known: str(record.fields[name]) for known, name in found[tuple(record.fields)].items()} for record in records]
+    for row, own in zip(rows, cells, strict=True):
+        parts[row.video] |= {repr(own), *filter(SEVERAL_PARTS.search, own.values())}
 
-    def fault_of(names: Sequence[str]) -> str:
+    def completed(row: Row, own: Mapping[str, str]) -> Row:
+        if not own or len(parts[row.video]) == 1 or row.fault or not row.caption:
+            return replace(row, part=tuple(own.items()))
         way_out = "save each part as a file of its own, or divide the film with `aiprod data split`"
-        return f"has several parts by the column {', '.join(names)} of {readable(table.name)}, which is not read; {way_out}"
+        return replace(
+            row, fault=f"has several parts by the column {', '.join(own)} of {readable(table.name)}, which is not read; {way_out}"
+        )
 
-    return [
-        replace(row, fault=fault_of(names)) if names and len(parts[row.video]) > 1 and not row.fault else row
-        for row, names in zip(rows, columns, strict=True)
-    ]
+    return list(map(completed, rows, cells))
 
 
 def _files_of(records: Sequence[Record], folder: Path, folders: Folders) -> dict[str, Path]:

@@ -6,7 +6,7 @@ neither do files that are left out. So a run whose clips are the same takes the 
 
 import json
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import asdict, replace
 from pathlib import Path
@@ -47,6 +47,7 @@ def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, fol
             f"{recipe.data} does not exist; name the place that the clips have now: aiprod train {folder} data=CLIPS", field="data"
         )
     rows = [with_prompts(row, family, trigger=recipe.trigger, common=recipe.caption) for row in read_rows(Path(recipe.data))]
+    rows = without_noted_parts(rows, read_noted_clips(folder))
     if is_begun and recipe.directory is None:
         rows = list(_as_noted(rows, Path(recipe.data), folder=folder))
     with watcher.counted("checking clips", len(rows)) as watch:
@@ -73,6 +74,12 @@ def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, fol
     if len(noted) > SHOWN_NOTES:
         watcher.say(f"{len(noted) - SHOWN_NOTES} more captions have notes; `aiprod data check` shows them")
     return clips
+
+
+def without_noted_parts(rows: Sequence[Row], noted: Sequence[Mapping[str, Any]]) -> list[Row]:
+    """Let a run go on with the files that it has used, also where their rows choose a part of them."""
+    used = {line["video"] for line in noted if line.get("reason") is None}
+    return [replace(row, part=()) if row.part and row.name in used else row for row in rows]
 
 
 def _as_noted(rows: Sequence[Row], data: Path, *, folder: Path) -> Iterator[Row]:

@@ -20,6 +20,7 @@ from aiprod_components.media.films import read_film
 from aiprod_components.pipelines import WITH_MEDIA, default_pipeline, pipelines_of
 from aiprod_components.training.data.buckets import frames_at, trained_shape
 from aiprod_components.training.data.check import Clip, trains_sound, warn_of
+from aiprod_components.training.data.split import SHORTEST
 from aiprod_components.training.devices import check_device, device_fault
 from aiprod_components.training.hooks import choose_trainable, hooks_of
 from aiprod_components.training.precision import check_precision, fastest_dtype
@@ -57,6 +58,7 @@ SAMPLINGS = 4  # of a run, beside the one before it begins
 # Of the clips, in a run that teaches a trigger. Where the first frame is given, it shows what the word means, and the word is not learnt.
 PRESERVED, FIRST_FRAMES = 0.2, 0.1
 LOOKED_AT, GLANCE = 3, VideoShape(1, 64, 64, 16.0)  # clips, and the size at which their first frames are
+SPLIT_SECONDS = 5.5  # a clip of `aiprod data split` is shorter, unless --longest is raised
 SOUND_LAYERS = {"sound", "both"}  # groups with layers that learn from sound alone
 
 
@@ -94,8 +96,8 @@ class Run:
     @property
     def warnings_of_clips(self) -> list[str]:
         """What the model would learn wrongly of the clips, and what it would not see."""
-        loss = "are trained for less than a third of their length, which their captions may not describe; use `aiprod data split --longest`"
-        return warn_of(self.clips, {loss: lambda clip: clip.film is not None and clip.seconds < clip.film.seconds / 3})
+        loss = "are trained only at their beginning, which their captions may not describe; use `aiprod data split --longest`"
+        return warn_of(self.clips, {loss: _is_long})
 
     @property
     def used(self) -> list[Clip]:
@@ -228,6 +230,7 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
     content: dict[str, Any] = {
         "name": as_name(wishes.get("trigger") or Path(wishes["data"]).absolute().stem),
         "model": family.name,
+        "long_clips": "refused",
         "steps": 1,  # until the clips are counted
         "batch": max(suited.batch, workers),
         "learning_rate": suited.learning_rate * (FULL_RATE if wishes.get("kind") == "full" else 1),
@@ -356,7 +359,31 @@ def _check(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, folde
             field="batch",
         )
     recipe, needs = fit_memory(recipe, family, clips, workers=workers)
+    if recipe.long_clips == "refused":
+        _check_lengths(clips)
     return Run(recipe, open_family(recipe), clips, folder, needs)
+
+
+def _is_long(clip: Clip) -> bool:
+    """Return whether under half of a clip is trained, or under a third of a short one."""
+    if clip.film is None or clip.bucket is None:
+        return False
+    return clip.film.seconds > clip.seconds * (2 if clip.film.seconds > SPLIT_SECONDS else 3)
+
+
+def _check_lengths(clips: Sequence[Clip]) -> None:
+    """Raise InvalidRequestError for clips whose captions would be learnt with a small part of what they describe."""
+    if not (long := [clip for clip in clips if _is_long(clip)]):
+        return
+    first = long[0]
+    assert first.film is not None
+    longest = max(ceil(10 * first.seconds) / 10, SHORTEST)
+    raise InvalidRequestError(
+        f"{len(long)} of {len(clips)} clips are much longer than what is trained, such as {first.row.name} with its first "
+        f"{first.seconds:.1f} of {first.film.seconds:.1f} s; divide them with `aiprod data split CLIPS -o FOLDER --longest {longest:g}` "
+        "and caption the parts, or add long_clips=beginning to train only the beginning of each",
+        field="long_clips",
+    )
 
 
 def _shortened(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, workers: int) -> TuningRecipe | None:

@@ -27,7 +27,7 @@ ALIASES = {"fetched": "offloaded", "divided": "sharded"}  # other names of field
 PATHS = ("data", "weights", "denoiser")  # fields that may name a file or a folder
 # The fields that may change between two starts. The others decide what the checkpoint holds, or what the result is for.
 CHANGEABLE = {
-    *("data", "caption", "steps", "batch", "accumulation", "learning_rate", "warmup", "gradient_clip"),
+    *("data", "caption", "long_clips", "steps", "batch", "accumulation", "learning_rate", "warmup", "gradient_clip"),
     *("device", "threads", "precision", "memory", "checkpointing", "stored_as", "offloaded", "sharded"),
     *("save_every_seconds", "samples", "report_to"),
 }
@@ -120,6 +120,8 @@ class TuningRecipe(Strict):
     transformer: Literal["high", "low", "both"] = "both"  # of the two of Wan 2.2 A14B, by their noise; each takes `steps`
     trigger: str | None = None
     caption: str | None = None  # of clips that have none
+    # Clips that are much longer than `size`. A new run refuses them; a recipe without the field trains their beginning.
+    long_clips: Literal["refused", "beginning"] = "beginning"
     size: Size
     steps: PositiveInt
     batch: PositiveInt

@@ -21,7 +21,7 @@ from aiprod_components.training.data.files import readable
 from aiprod_components.training.data.prompts import as_prompt
 from aiprod_components.training.data.rows import UNTRANSLATED, Row, read_rows
 from aiprod_components.training.data.triggers import PLACEHOLDER
-from aiprod_components.training.tuning.dataset import Watcher, check_captions
+from aiprod_components.training.tuning.dataset import Watcher, check_captions, without_noted_parts
 from aiprod_components.training.whole.parts import PHASES
 from aiprod_components.training.whole.recipe import ModelRecipe
 from aiprod_components.values import VideoShape
@@ -100,9 +100,9 @@ def check_footage(recipe: ModelRecipe, watcher: Watcher, *, noted: Sequence[Mapp
 
     Raises InvalidRequestError where too few can be used, or captions are missing.
     """
-    given = _check(Path(recipe.data), recipe, watcher)
+    given = _check(Path(recipe.data), recipe, watcher, noted=noted)
     used = _used(given, recipe.data)
-    apart = [] if recipe.held_out is None else _check(Path(recipe.held_out), recipe, watcher)
+    apart = [] if recipe.held_out is None else _check(Path(recipe.held_out), recipe, watcher, noted=noted)
     earlier = _still_held_out([*used, *apart], noted)
     if recipe.held_out is not None:
         unseen = _used(apart, recipe.held_out)
@@ -184,7 +184,7 @@ def _frames_of(clip: Clip) -> int:
     return max(frames_at(clip.film, clip.bucket.frame_rate) - 1, clip.bucket.num_frames) if clip.bucket.num_frames > 1 else 1
 
 
-def _check(place: Path, recipe: ModelRecipe, watcher: Watcher) -> list[Clip]:
+def _check(place: Path, recipe: ModelRecipe, watcher: Watcher, *, noted: Sequence[Mapping[str, Any]]) -> list[Clip]:
     family, video = make_family(FAMILY, weights=RANDOM), recipe.video
     family = replace(family, limits=replace(family.limits, max_side=max(video.width, video.height), max_pixels=video.width * video.height))
 
@@ -194,7 +194,7 @@ def _check(place: Path, recipe: ModelRecipe, watcher: Watcher) -> list[Clip]:
         is_shortened = any(len(caption.encode()) > family.limits.max_prompt_bytes for caption in written)
         return replace(row, caption=first, other_captions=tuple(others), notes=(*row.notes, *([SHORTENED] if is_shortened else [])))
 
-    rows = [captioned(row) for row in read_rows(place)]
+    rows = [captioned(row) for row in without_noted_parts(read_rows(place), noted)]
     buckets = [each for each in make_buckets(family, largest=video) if (each.width, each.height) == (video.width, video.height)]
     with watcher.counted("checking clips", len(rows)) as watch:
         clips = check_clips(rows, buckets, facts=default_facts(), sound=recipe.sound, with_pictures=False, watch=watch)

@@ -116,7 +116,7 @@ def test_cached_sound_is_what_a_server_encodes_of_the_same_clip(cached: Cached) 
 def test_cached_clips_are_written_back_with_their_sound(cached: Cached, tmp_path: Path) -> None:
     run, examples, _ = cached
     Cache(default_cache(), run.family, device=CPU).decode(examples[1:], tmp_path, watch=lambda done: None)
-    assert [watch_film(file, side=16).has_sound for file in sorted(tmp_path.iterdir())] == [True, False]
+    assert [watch_film(file, side=16).has_sound for file in sorted(tmp_path.glob("*.mp4"))] == [True, False]
 
 
 def test_broken_sound_stops_the_run_by_the_name_of_the_clip(cached: Cached, tmp_path: Path) -> None:

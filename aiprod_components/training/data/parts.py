@@ -1,0 +1,76 @@
+"""Tell whether a row of a table means only some seconds or an area of its file.
+
+The same columns often say where a finished clip was cut from, and seldom name their unit. So the numbers are compared with the file.
+"""
+
+import re
+from collections.abc import Iterator, Mapping
+from math import inf, isclose
+
+from aiprod_components.media.films import Film
+
+# Columns of other trainers that choose a part of a file.
+STARTS = ("start", "start_time", "start_sec", "start_seconds", "start_ms", "start_frame", "frame_start")
+ENDS = ("end", "end_time", "end_sec", "end_seconds", "end_ms", "end_frame", "frame_end")
+SPANS = ("cut", "timestamp", "timestamps")
+CROP = "crop"
+PART_COLUMNS = (*SPANS, CROP, *STARTS, *ENDS)
+NUMBER = re.compile(r"-?\d+(?::\d+)*(?:\.\d+)?")  # also a time, such as 0:01:02.5
+DATE = re.compile(r"\d+[-/.]\d+[-/.]\d+")
+SLACK_SECONDS = 0.25  # since a cut moves to a frame or a keyframe
+SLACK = 0.1  # of a clip's length
+MIN_MILLISECONDS = 500  # of a part; smaller numbers have another unit
+
+
+def columns_of_part(cells: Mapping[str, str], film: Film) -> list[str]:
+    """Return the columns that choose a part of this very file. `cells` has the row's text for each of its `PART_COLUMNS`."""
+    numbers = {column: found for column, cell in cells.items() if (found := _numbers_in(cell))}
+    columns = [CROP] if _is_area(numbers.get(CROP, []), film) else []
+    if film.num_frames == 1:
+        return columns
+    spans: dict[tuple[str, ...], list[float]] = {(column,): numbers[column][:2] for column in SPANS if len(numbers.get(column, ())) > 1}
+    start, end = (next((column for column in known if column in numbers), "") for known in (STARTS, ENDS))
+    if start or end:
+        spans[tuple(filter(None, (start, end)))] = [numbers.get(start, [0.0])[0], numbers.get(end, [inf])[0]]
+    for names, (begins, stated) in spans.items():
+        ends = stated if stated > begins else inf  # -1 and 0 stand for the file's end
+        units = _units_of(names[0], cells[names[0]], length=ends - begins, film=film)
+        readings = [(begins * unit, ends * unit) for unit in units]
+        is_whole = any(_is_whole(*reading, film=film) for reading in readings)
+        if not is_whole and any(at < film.seconds for at, _ in readings):
+            columns += names
+    return columns
+
+
+def _numbers_in(cell: str) -> list[float]:
+    found = [] if DATE.search(cell) else NUMBER.findall(re.sub(r"(:\d\d),(?=\d{3}\b)", r"\1.", cell))  # subtitles have a decimal comma
+    return [sum(float(part) * 60**place for place, part in enumerate(number.split(":")[::-1][:3])) for number in found]
+
+
+def _units_of(column: str, cell: str, *, length: float, film: Film) -> Iterator[float]:
+    """Yield the seconds of each unit that a column may count in."""
+    frame = film.seconds / film.num_frames
+    if "frame" in column:
+        yield frame
+    elif column.endswith("_ms"):
+        yield 1e-3
+    else:
+        yield 1.0
+        if "sec" not in column and not re.search(r":|\.\d*[1-9]", cell):
+            yield from [frame] if "time" not in column else []
+            yield from [1e-3] if MIN_MILLISECONDS <= length < inf else []
+
+
+def _is_whole(start: float, end: float, *, film: Film) -> bool:
+    if start <= 0 and end == inf:
+        return True
+    return isclose(end - start, film.seconds, rel_tol=SLACK, abs_tol=SLACK_SECONDS)
+
+
+def _is_area(numbers: list[float], film: Film) -> bool:
+    """Return whether four numbers are a box of another size than the file's, in any of the usual orders."""
+    if len(numbers) != 4 or not any(numbers):
+        return False
+    a, b, c, d = numbers
+    sizes = ((b - a, d - c), (c - a, d - b), (c, d), (a, b))
+    return not any(abs(width - film.width) <= 2 and abs(height - film.height) <= 2 for width, height in sizes)  # encoders round sides
