@@ -37,7 +37,7 @@ REQUESTS = {
     "one_stage": "--model model/ti2vid_one_stage --steps 3 --image first.png",
     "distilled": "--model model/distilled",
     "keyframes": "--model model/keyframe_interpolation --steps 3 --keyframe 0=first.png --keyframe 8=first.png",
-    "canny": "--model model/ic_lora --reference-video clips/0.mp4 --control canny",
+    "canny": "--model model/ic_lora --reference-video clips/0.mp4 --control canny --set keep_sound=false",
     "lora": "--model model/distilled --lora zorb",
 }
 DENOISER = "half-made/denoiser.safetensors"

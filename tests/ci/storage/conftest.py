@@ -1,3 +1,5 @@
+"""Offer this subject's fixtures."""
+
 import os
 
 import pytest

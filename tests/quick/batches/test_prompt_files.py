@@ -207,7 +207,7 @@ def test_keywords_with_commas_are_no_names_of_columns(read, above):
 def test_a_line_for_pictures_makes_pictures_and_another_route_nothing(read):
     pictures = {"custom_id": "a", "url": "/v1/images/generations", "body": {**BALL, "n": 2, "quality": "high"}}
     *rows, chat = read("a.jsonl", json.dumps([pictures, {"url": "/v1/responses", "body": BALL}]), seconds=5, seed=7)
-    still = {**BALL, "num_frames": 1, "output_format": "png"}
+    still = {**BALL, "num_frames": 1, "output_format": "png", "acceleration": "none"}
     assert {row.id: row.body for row in rows} == {"a": {**still, "seed": 7}, "a-2": {**still, "seed": 8}}
     assert "/v1/responses" in chat.error
 
