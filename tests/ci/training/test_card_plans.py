@@ -12,7 +12,7 @@ from aiprod_capacity import training_host
 from aiprod_capacity.training_cards import target_of
 from aiprod_capacity.training_plan import fit_recipe, needs_of
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.training.tuning.checkpoints import CHECKPOINT
+from aiprod_components.training.tuning.checkpoints import write_checkpoint
 from aiprod_components.training.whole.footage import check_footage
 from aiprod_components.training.whole.planning import note_run, plan_model
 from aiprod_components.training.whole.times import seconds_in
@@ -133,7 +133,7 @@ def test_a_run_has_the_settings_of_its_plan_and_keeps_size_and_steps_when_it_goe
     assert first.recipe.parts["simple"].steps != first.recipe.sized.steps["simple"]
     (folder / "vae").mkdir(parents=True)
     note_run(first)
-    (folder / "vae" / CHECKPOINT).touch()
+    write_checkpoint({"step": 1}, folder / "vae", after_step=0)
     assert plan(clips, **wishes).recipe == plan(folder).recipe == first.recipe
     assert plan(clips, **wishes | {"card": "h100"}).recipe.parts == first.recipe.parts
     with pytest.raises(InvalidRequestError, match="was begun with time 10 min"):

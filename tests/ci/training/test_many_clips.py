@@ -59,6 +59,7 @@ def test_a_process_that_is_lost_costs_only_the_file_that_ends_it(clips, children
         if path.name == "1.mp4":  # as if its decoder crashed
             children[-1].send_signal(signal.SIGSEGV)
             children[-1].wait()
+            children[-1].returncode = -signal.SIGSEGV  # a quick one has read these small files, and ended, before the signal
             while children[-1].stdout.read(1 << 20):
                 pass
         return decode(lambda at, picture: None).num_frames
