@@ -91,12 +91,13 @@ def test_the_folder_makes_videos_with_sound_in_all_five_pipelines(made, footage,
     moved = shutil.copytree(made.model, tmp_path / "elsewhere")
     with VideoGenerator.from_pretrained(moved, device="cpu") as generator:
         generator.generate(STREET, VideoSettings(num_frames=1, output_format="png")).save(picture := tmp_path / "still.png")
+        followed = {"reference_video": footage / "rabbit-1.mp4", "size": "64x64"}  # a size asks for the crop
         asked = [
             ("ti2vid_two_stages", {"num_frames": 29, "num_inference_steps": 2}),
             ("ti2vid_one_stage", {"num_frames": 17, "num_inference_steps": 2}),
             ("distilled", {"num_frames": 17}),
-            ("ic_lora", {"num_frames": 17, "reference_video": footage / "rabbit-1.mp4", "control": "canny"}),
-            ("ic_lora", {"num_frames": 5, "reference_video": footage / "rabbit-1.mp4", "control": "flow"}),
+            ("ic_lora", {"num_frames": 17, "control": "canny", **followed}),
+            ("ic_lora", {"num_frames": 5, "control": "flow", **followed}),
             ("keyframe_interpolation", {"num_frames": 17, "num_inference_steps": 2, "keyframes": (Keyframe(picture, 16),)}),
         ]
         for pipeline, fields in asked:
