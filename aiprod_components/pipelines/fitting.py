@@ -10,6 +10,8 @@ Size = tuple[int, int]  # width and height
 
 SAME_SHAPE = 0.05  # how far the logarithms of two aspect ratios may be apart
 SHAPE_WEIGHT = 2  # cropping 1 % of a medium is as bad as giving up 2 % of the area
+LARGE_CROP = 0.15  # of a medium's width or height
+MAX_GROWTH = 3  # of an area that is only a few steps of the grid wide, so that no size in it has a medium's shape
 # OpenAI's clients offer only these, so they are fitted even where they exceed a model's limits.
 OPENAI_SIZES = {
     *((1280, 720), (1536, 1024), (1792, 1024)),
@@ -52,21 +54,29 @@ class Sizes:
     def shaped(self, aspect: float, *, area: int) -> Size:
         """Return the size that best fills an area with this width over height.
 
-        It never exceeds the area, for which the GPU's memory was planned, unless all sizes do.
+        It exceeds the area, for which the GPU's memory was planned, only if all sizes do, or all in it need a large crop.
         """
 
         def loss(size: Size) -> float:
             return SHAPE_WEIGHT * _apart(size[0] / size[1], aspect) + _apart(math.prod(size), area)
 
-        within = (size for size in self._around(aspect, area) if math.prod(size) <= area)
+        def uncropped(sizes: Iterable[Size]) -> list[Size]:
+            return [size for size in sizes if math.exp(-_apart(size[0] / size[1], aspect)) >= 1 - LARGE_CROP]
+
+        within = list(self._around(aspect, area))
+        if fitting := uncropped(within):
+            return min(fitting, key=loss)
+        if larger := uncropped(self._around(aspect, min(MAX_GROWTH * area, self.max_pixels))):
+            return min(larger, key=math.prod)
         return min(within, key=loss, default=(self.widths[0], self.heights[0]))
 
     def _around(self, aspect: float, area: int) -> Iterator[Size]:
-        """Yield each width with the heights just below and above its ideal one."""
+        """Yield each width with the heights just below and above its ideal one, as far as they fit into the area."""
         for width in self.widths:
             above = bisect_right(self.heights, min(width / aspect, area / width))
             for height in self.heights[max(above - 1, 0) : above + 1]:
-                yield width, height
+                if width * height <= area:
+                    yield width, height
 
 
 def _apart(one: float, other: float) -> float:

@@ -112,7 +112,7 @@ def main():
 
     with serving("my-model") as url:
         aiprod(f"generate '{CAPTIONS[0]}' --server {url} -o from-text.mp4")
-        aiprod(f"generate '{CAPTIONS[1]}' --server {url} --reference-video from-text.mp4 -o from-video.mp4")
+        aiprod(f"generate '{CAPTIONS[1]}' --server {url} --reference-video film.mp4 --frames 17 -o from-video.mp4")
     assert count_frames("from-text.mp4") == count_frames("from-video.mp4") == 17
 
 

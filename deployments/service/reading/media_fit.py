@@ -7,6 +7,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.media.footage import probe_footage
 from aiprod_components.media.sounds import probe_sound
+from aiprod_components.pipelines.fitting import LARGE_CROP
 from aiprod_components.pipelines.keyframe_interpolation import KeyframeInterpolation
 from aiprod_components.pipelines.native import Native
 from aiprod_components.pipelines.retake import Retake, possible_rate
@@ -17,7 +18,6 @@ from deployments.service.reading.body import Body
 from deployments.service.reading.shapes import Change
 
 SAME_RATE = 0.002  # as 29.97 and 30 are
-LARGE_CROP = 0.15  # of a medium's width or height
 SMALL_MOVE = 0.2  # seconds by which a span may grow without a warning
 CUT_IT = "cut it, or set seconds to use its beginning"
 
