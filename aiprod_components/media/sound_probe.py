@@ -66,7 +66,7 @@ def measure_sound(data: bytes, *, field: str) -> tuple[float, int]:
             raise InvalidMediaError(f"{field} must be at most {MAX_SECONDS} s long, got {seconds:.0f} s; cut it", field=field)
         if seconds < MIN_SECONDS:
             raise InvalidMediaError(f"{field} must be at least {MIN_SECONDS} s long, got {seconds:.2g} s; send a longer one", field=field)
-        return seconds, len(container.streams.audio)
+        return seconds, _count_tracks(container)
 
 
 def measure_sound_of_video(data: bytes, *, field: str) -> tuple[float, int, int]:
@@ -76,7 +76,7 @@ def measure_sound_of_video(data: bytes, *, field: str) -> tuple[float, int, int]
     """
     tracks = 0
     with suppress(InvalidMediaError), _open_file(data, field=field) as container:
-        tracks = len(container.streams.audio)
+        tracks = _count_tracks(container)
         if (stream := find_sound(container)) is not None:
             return _measure_seconds(container, stream, field=field), tracks, stream.channels
     return 0.0, tracks, 0
@@ -142,6 +142,12 @@ def find_sound(container: InputContainer, *, codecs: Collection[str] = (*SOUND_C
     if stream is not None:
         stream.codec_context.thread_count = 1  # the sandbox allows no other threads
     return stream
+
+
+def _count_tracks(container: InputContainer) -> int:
+    """Count the audio tracks. Beside others, one that FFmpeg has no decoder for is their copy, as is the spatial audio of an iPhone."""
+    tracks = container.streams.audio
+    return sum(getattr(track, "codec", None) is not None for track in tracks) or len(tracks)
 
 
 def _is_known(stream: AudioStream, codecs: Collection[str]) -> bool:

@@ -31,11 +31,11 @@ RETAKE = {"from_seconds": 0.1, "to_seconds": 0.2}
 MASKED = {"model": "vace", "size": "64x64", "mask": image_url(as_file(Image.linear_gradient("L").point(lambda level: 255 * (level > 99))))}
 
 
-def clip(frames=17, *, rate=16, sounds=(), layout="mono"):
-    """Return a Matroska file with a tone in each of these codecs. Its left half is white."""
+def clip(frames=17, *, rate=16, sounds=(), layout="mono", format="matroska"):
+    """Return a file with a tone in each of these codecs. Its left half is white."""
     pixels = np.zeros((64, 64, 3), np.uint8)
     pixels[:, :32] = 255
-    with av.open(file := io.BytesIO(), "w", format="matroska") as container:
+    with av.open(file := io.BytesIO(), "w", format=format) as container:
         stream = container.add_stream("libx264", rate=rate, options={"preset": "ultrafast"})
         stream.width, stream.height = 64, 64
         tracks = [container.add_stream(codec, rate=48_000, layout=layout, options={"b": "192000"}) for codec in sounds]
@@ -140,6 +140,12 @@ def test_the_finished_video_has_the_tone_of_the_clip(codec, layout):
 def test_sound_that_would_be_lost_is_refused_unless_the_video_is_muted(sound, fields, loss):
     assert_needs_allowing(loss, clip(**sound), **fields)
     assert not losses(planned(clip(**sound), **fields, mute=True))
+
+
+def test_the_spatial_copy_of_a_phones_audio_is_no_second_track():
+    data = clip(sounds=["aac", "pcm_s16le"], format="mov").replace(b"sowt", b"apac")
+    assert not losses(planned(data, **RETAKE))
+    assert RequestReader({"miniature": FAMILY}).read(Body({"prompt": "a ball"}, files={"sound": data}, is_json=False))
 
 
 def test_surround_sound_is_mixed_down_with_a_warning():
