@@ -17,7 +17,10 @@ SENTENCE_END, CLAUSE_END = re.compile(r"[.!?;。؟।]"), re.compile(r"[,、،]|
 IS_LIST = re.compile(r" (n?or|oder|noch|ou|ni|или|pans?|panning|tilts?|zooms?|zooming|dolly|jib|avoid|negative|without) |或")
 # A dolly and a jib are things too, and Dolly is a name. These words show that a phrase with them is a move.
 ALSO_THINGS = (" dolly ", " jib ", " dollies ", " jibs ")
-AFTER_MOVE = re.compile(r"$|\W|(shots?|moves?|movement|motion|camera|on|onto|to|towards?|from|as|while|and|then|over|past|with|\w+ly) ")
+AFTER_MOVE = re.compile(
+    r"$|\W|(shots?|moves?|movement|motion|camera|on|onto|to|towards?|from|as|while|and|then|over|past|with|\w+ly"
+    r"|across|along|around|through|revealing|showing|following|tracking) "
+)
 SPACES_END_CLAUSES = re.compile(r"[\u0e00-\u0eff\u1780-\u17ff]")  # Thai, Lao and Khmer
 WORDS_AFTER = 4
 ARTICLE = re.compile(r" (the|his|her|their|my|its)$")

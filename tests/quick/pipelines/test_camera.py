@@ -38,6 +38,11 @@ def test_other_requests_get_no_lora(fields):
     assert loras_of(**fields) == {}
 
 
+@pytest.mark.parametrize("words", ["across the room", "along a wall", "through a door", "revealing a cube", "following it"])
+def test_a_move_may_go_on_with_its_way_or_its_aim(words):
+    assert loras_of(prompt=f"a ball, dolly out {words}") == loras_of(camera="dolly_out")
+
+
 def test_the_field_counts_before_the_prompt():
     assert loras_of(prompt="a ball, dolly in", camera="jib_up") == loras_of(prompt="A JIB-UP shot of a ball")
 
