@@ -39,6 +39,7 @@ class AiprodVideo(io.ComfyNode):
                 Loras.Input("loras", optional=True),
                 # A socket, since a text box cannot tell an empty text from none.
                 io.String.Input("negative_prompt", optional=True, force_input=True, tooltip="Not connected: the model's own. Empty: none."),
+                io.Boolean.Input("allow_partial", default=False, optional=True, tooltip="Go on if part of the input cannot be used."),
             ],
             outputs=[io.Video.Output()],
         )
@@ -59,6 +60,8 @@ class AiprodVideo(io.ComfyNode):
         body |= {side: pixels for side, pixels in {"width": width, "height": height}.items() if pixels}
         if frames:
             body["num_frames"] = frames
+        if given.get("allow_partial"):
+            body["allow_partial"] = True
         if (picture := given.get("picture")) is not None:
             body["input_reference"] = {"image_url": _data_url("image/png", _png(picture))}
         if (reference := given.get("reference")) is not None:

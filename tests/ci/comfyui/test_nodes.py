@@ -67,6 +67,15 @@ def test_one_side_beside_a_picture_keeps_the_planned_proportions(comfy: Any, api
     assert [(body["width"], body["height"]) for body in created(api)] == [(64, 64)]
 
 
+def test_a_workflow_can_allow_what_the_server_refuses_as_partial(comfy: Any, api: Server) -> None:
+    assert comfy.video.define_schema().inputs[-1].id == "allow_partial"  # saved workflows have their values by position
+    media = {"picture": torch.ones(1, 64, 32, 3), "reference": comfy.module.InputImpl.VideoFromFile(BytesIO(footage()))}
+    with pytest.raises(comfy.server.ServerError, match="allow_partial"):
+        run(comfy, **media, allow_partial=False)
+    assert run(comfy, **media, allow_partial=True)
+    assert "allow_partial" not in created(api)[0]  # older servers do not know it
+
+
 def test_a_lora_node_without_a_choice_adds_none(comfy: Any) -> None:
     assert comfy.lora.execute("default", 1.0, (("film", 0.5),)).args == ((("film", 0.5),),)
 
