@@ -28,6 +28,7 @@ EXTENDED_FROM = "extended_from_video_id"
 STREAM_BROKEN = "stream_broken"
 METADATA = "metadata"
 DEADLINE_SECONDS = "deadline_seconds"
+IS_PARTIAL = "is_partial"  # its request needs `allow_partial`; no answer has this key
 
 
 class AppliedLora(TypedDict):

@@ -17,7 +17,7 @@ from aiprod_components.pipelines.mixins import Chunked, WithDraft
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import Plan
 from aiprod_components.values import VideoShape
-from deployments.jobs.records import COMPLETED, IN_PROGRESS, QUEUED, Hold, Job
+from deployments.jobs.records import COMPLETED, IN_PROGRESS, IS_PARTIAL, QUEUED, Hold, Job
 
 RATE_SLACK = 0.0005  # a file has 23.976 as 24000/1001
 
@@ -195,7 +195,9 @@ def _length(video: VideoShape) -> str:
 
 def requested_of(job: Job) -> Requested:
     """Return what `describe_request` has said of a job, with defaults for what old rows lack."""
-    return cast(Requested, {"draft": False, "warnings": [], **job.shown})
+    requested = {"draft": False, "warnings": [], **job.shown}
+    requested.pop(IS_PARTIAL, None)
+    return cast(Requested, requested)
 
 
 def _as_made(job: Job) -> Requested:

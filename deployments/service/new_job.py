@@ -6,7 +6,7 @@ from dataclasses import replace
 from aiprod_components.pipelines.drafts import lasting_steps
 from aiprod_components.pipelines.storage import dump_request
 from aiprod_components.plan import Plan, cost_of
-from deployments.jobs.records import DEADLINE_SECONDS, EXTENDED_FROM, FINISHED_FROM, METADATA, NewJob
+from deployments.jobs.records import DEADLINE_SECONDS, EXTENDED_FROM, FINISHED_FROM, IS_PARTIAL, METADATA, NewJob
 from deployments.jobs.work import graph_of, to_text
 from deployments.service.answers import describe_request
 from deployments.service.reading.request_reader import PlannedRequest
@@ -35,6 +35,8 @@ def new_job(planned: PlannedRequest, *, tenant: str) -> tuple[NewJob, dict[str, 
         job = replace(job, shown={**job.shown, METADATA: dict(planned.metadata)})
     if planned.deadline_seconds is not None:
         job = replace(job, shown={**job.shown, DEADLINE_SECONDS: planned.deadline_seconds})
+    if any(loss.field != "size" for loss in planned.losses):  # a repeated request names its size
+        job = replace(job, shown={**job.shown, IS_PARTIAL: True})
     if planned.extends is not None:
         job = replace(job, shown={**job.shown, EXTENDED_FROM: planned.extends})
     return job if planned.finishes is None else _finishing(job, planned.plan, *planned.finishes), media

@@ -17,7 +17,7 @@ from aiprod_components.pipelines.storage import MEDIA, dump_request, load_reques
 from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import describe
 from deployments.config.settings import ApiArgs
-from deployments.jobs.records import COMPLETED, Job
+from deployments.jobs.records import COMPLETED, IS_PARTIAL, Job
 from deployments.service.content import Content
 from deployments.service.job_plans import moderated
 from deployments.service.reading.job_options import inherited_options
@@ -67,6 +67,8 @@ def describe_stored(job: Job, reader: RequestReader, args: ApiArgs) -> StoredReq
     # The record has the shape of each file, which is all that planning reads. So a digest stands in for the content.
     request = load_request(job.record, media=str.encode, family=family)
     path, fields, files = _repeat(job, request, family)
+    if job.shown.get(IS_PARTIAL):
+        fields["allow_partial"] = True
     can_be_extended = job.status == COMPLETED and not job.is_draft
     return {
         "id": job.id,

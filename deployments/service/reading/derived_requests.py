@@ -13,7 +13,6 @@ from aiprod_components.pipelines.derived import extend_request, remix_request
 from aiprod_components.pipelines.field_errors import Model, validated
 from aiprod_components.pipelines.first_frame import plan_video
 from aiprod_components.pipelines.fitting import nearest
-from aiprod_components.pipelines.prompt_warnings import unread_end
 from aiprod_components.pipelines.video_request import VideoRequest
 from deployments.jobs.records import Job
 from deployments.service.answers import requested_of
@@ -150,8 +149,9 @@ class DerivedRequests:
             except MissingArtifactError as error:
                 raise NotFoundError(f"the uploads of video {source.id} do not exist any more", field="video") from error
             planned = plan_request(request, family=family, families=self._reader.families, options=fields, warnings=warnings)
-        if isinstance(fields, RemixFields):  # the rest of its input is the source's, which was accepted
-            refuse_losses(unread_end(fields.prompt, field="prompt", family=family), allowed=fields.allow_partial)
+            if isinstance(fields, RemixFields) and planned.losses:
+                accepted = plan_request(stored, family=family, families=self._reader.families, options=fields).losses
+                refuse_losses((loss for loss in planned.losses if loss not in accepted), allowed=fields.allow_partial)
         return planned
 
     def _video(self, source: Job) -> bytes:

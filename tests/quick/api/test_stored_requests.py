@@ -66,6 +66,16 @@ def test_a_setting_that_the_record_leaves_out_comes_back(make_api):
     assert assert_is_made_again(api, make(api, {**SMALL, "acceleration": "none"}))["fields"]["acceleration"] == "none"
 
 
+def test_a_video_that_needed_allow_partial_is_made_again(api, monkeypatch):
+    monkeypatch.setitem(vars(FAMILY), "text_window", ("bytes", 32))
+    video = make(api, {**SMALL, "num_frames": 17, "allow_partial": True})
+    assert "allow_partial" not in stored(api.client(), video)["fields"]
+    long = {"prompt": "a red ball bounces " * 3, "allow_partial": True}
+    assert_is_made_again(api, make(api, {**SMALL, **long}))
+    assert_is_made_again(api, extension := make(api, {"video": {"id": video}, "seconds": 0.5, **long}, "/v1/videos/extensions"))
+    assert "allow_partial" not in api.client().get(f"/v1/videos/{extension}").json()
+
+
 def test_masks_and_reference_images_come_back(make_api):
     vace = describe_model("vace", next(kind for kind in KINDS if kind.title == "Wan VACE"))
     api = make_api(RequestReader({"vace": vace}))

@@ -86,6 +86,21 @@ def test_a_remix_is_refused_for_its_own_prompt_but_not_for_what_its_source_has_a
     assert [api.client().post(f"/v1/videos/{source['id']}/remix", json=body).status_code for body in bodies] == [200, 400, 200]
 
 
+def test_an_extension_may_go_on_with_the_long_prompt_that_its_source_has_allowed(api, monkeypatch):
+    monkeypatch.setitem(vars(FAMILY), "text_window", ("bytes", 32))
+    source = made(api, prompt=LONG, num_frames=17, allow_partial=True)
+    api.finish(api.claim())
+    bodies = ({"video": {"id": source["id"]}, "seconds": 0.5, "prompt": prompt} for prompt in (LONG, LONG + "again"))
+    assert [api.client().post("/v1/videos/extensions", json=body).status_code for body in bodies] == [200, 400]
+
+
+def test_a_remix_is_refused_if_the_model_of_its_first_frame_does_not_read_the_whole_prompt(make_api):
+    api = make_api(RequestReader({"miniature": FAMILY, "stills": reading(replace(FAMILY, name="stills"), 32)}))
+    source = made(api, first_frame_model="stills")
+    api.finish(api.claim())
+    assert "stills reads 32 tokens" in api.client().post(f"/v1/videos/{source['id']}/remix", json={"prompt": LONG}).text
+
+
 def test_a_video_lasts_to_the_end_of_its_sound():
     assert 2.2 <= read(sound=silence(2.2)).request.video.seconds < 2.5
 
@@ -102,6 +117,15 @@ def test_a_crop_that_no_size_asks_for_is_refused():
     with pytest.raises(InvalidRequestError, match=r"keyframes\.1: 50 % of its height"):
         read(keyframes=keyframes)
     assert any("is cropped" in warning for warning in read(keyframes=keyframes, size="128x128").warnings)
+
+
+@pytest.mark.parametrize("shape", [(160, 90), (90, 160), (160, 120), (120, 160), (192, 80), (90, 196), (96, 96)], ids=str)
+@pytest.mark.parametrize(("width", "height"), [(128, 96), (64, 64)])
+def test_a_small_model_finds_a_size_for_film_and_photos_of_the_usual_shapes(width, height, shape):
+    reader = RequestReader({"miniature": replace(FAMILY, video=replace(FAMILY.video, width=width, height=height))})
+    for medium in ({"input_reference": image_url(picture(*shape))}, {"control": "flow", "reference_video": video_url(footage(*shape))}):
+        video = read(reader, **medium).request.video
+        assert video.width * video.height <= 3 * width * height
 
 
 @pytest.mark.parametrize("format", ["GIF", "WEBP", "PNG"])
