@@ -25,15 +25,15 @@ DELETIONS = (
 
 
 class SqliteBackups:
-    """The copies beside one database, such as `jobs.sqlite-backup-2027-01-05-0011`: the day, and the revision that it has."""
+    """The copies beside one database, such as `jobs.sqlite-premigration-2027-01-05-rev0011`: a name that no user's backup has."""
 
     def __init__(self, file: Path) -> None:
         self._file = file.resolve()
-        self._name = re.compile(rf"{re.escape(self._file.name)}-backup-(\d{{4}}-\d\d-\d\d)-\d{{4}}({re.escape(UNFINISHED)})?")
+        self._name = re.compile(rf"{re.escape(self._file.name)}-premigration-(\d{{4}}-\d\d-\d\d)-rev\d{{4}}({re.escape(UNFINISHED)})?")
 
     def make(self, revision: str) -> None:
         """Copy the database, with what is in its log. Hold its lock for writing meanwhile. Raises ConfigError."""
-        backup = Path(f"{self._file}-backup-{_today()}-{revision}")
+        backup = Path(f"{self._file}-premigration-{_today()}-rev{revision}")
         part = Path(f"{backup}{UNFINISHED}")
         try:
             part.unlink(missing_ok=True)

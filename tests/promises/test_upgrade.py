@@ -46,7 +46,7 @@ def test_commands_leave_the_revision_and_a_start_keeps_a_copy_and_all_files(site
     assert read_revision(database) == revision
     site.start()
     site.pass_hours()
-    (backup,) = site.folder.glob("jobs.sqlite-backup-*")
+    (backup,) = site.folder.glob("jobs.sqlite-premigration-*")
     assert (read_revision(database), read_revision(backup), read_ids(backup)) == (list_revisions()[0], revision, jobs)
     assert list_videos(files) <= list_files(root)
     assert all(map(OWN_KEY.fullmatch, files)), "a deletion would leave such a file"

@@ -136,6 +136,16 @@ def test_the_users_files_stay_wherever_they_are_in_the_store(site):
     assert {str(file.relative_to(root)) for file in root.rglob("*") if file.is_file()} == {*names, MARKER}
 
 
+def test_the_users_own_backups_beside_the_database_stay(site):
+    video = site.make_video()
+    backups = [site.back_up(site.folder / f"jobs.sqlite-backup-{time}") for time in ("2020-01-05-0300", "2999-01-05-0011")]
+    contents = [backup.read_bytes() for backup in backups]
+    site.api.client().delete(f"/v1/videos/{video}").raise_for_status()
+    site.api.storage.database.backups.sweep()
+    assert site.run("tenants", "erase", "local", "--yes").exit_code == 0
+    assert [backup.read_bytes() for backup in backups] == contents
+
+
 def test_uploads_whose_rows_were_never_written_are_removed(site, monkeypatch):
     def lose_connection(*arguments):
         raise DatabaseUnavailableError("away")
