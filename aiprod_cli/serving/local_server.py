@@ -300,7 +300,14 @@ def _private_temp() -> Iterator[dict[str, str]]:
 
     The folder is kept after a ServerError, for its logs.
     """
-    private = Path(tempfile.mkdtemp(prefix="aiprod-", dir=os.environ.get("RAY_TMPDIR") or None)).absolute()
+    parent = Path(os.environ.get("RAY_TMPDIR") or tempfile.gettempdir())
+    try:
+        parent.mkdir(parents=True, exist_ok=True)
+        private = Path(tempfile.mkdtemp(prefix="aiprod-", dir=parent)).absolute()
+    except OSError as error:
+        raise ServerError(
+            f"Ray cannot keep its files in {parent} ({error.strerror}); set RAY_TMPDIR to a folder that it can write"
+        ) from error
     has_failed = False
     try:
         with _short_name(private) as name:

@@ -306,6 +306,15 @@ def test_other_users_cannot_enter_rays_folder_which_goes_with_the_server(note):
     assert not folder.exists()
 
 
+def test_a_folder_for_ray_is_created_or_refused_by_its_variable(note, tmp_path, monkeypatch):
+    monkeypatch.setenv("RAY_TMPDIR", str(tmp_path / "scratch/ray"))
+    start()
+    assert Path(note.with_name("temp").read_text().splitlines()[1]).parent == tmp_path / "scratch/ray"
+    monkeypatch.setenv("RAY_TMPDIR", str(note))
+    with pytest.raises(ServerError, match="set RAY_TMPDIR to a folder"):
+        start()
+
+
 def test_a_data_folder_that_cannot_be_used_starts_nothing(note: Path, tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(ConfigError, match=r"data folder '.*/file'.*File exists"):
