@@ -52,11 +52,12 @@ class BatchCalls:
 
     _connection: Connection
 
-    async def upload_requests(self, requests: Iterable[tuple[str, Mapping[str, Any]]]) -> str:
+    async def upload_requests(self, requests: Iterable[tuple[str, Mapping[str, Any]]], *, expires_after: int | None = None) -> str:
         """Upload the requests of a batch, and return the id of their file.
 
         Args:
           requests: At most 50,000 pairs of an id of your own and a body, as `VideoSettings.body(prompt)` returns it.
+          expires_after: Seconds after which the server deletes the file, from an hour to 30 days. By default the server decides.
         """
         content = bytearray()
         for count, (custom_id, body) in enumerate(requests, 1):
@@ -64,19 +65,23 @@ class BatchCalls:
             if count > MOST_LINES or len(content) > MOST_BYTES:
                 message = f"a batch has at most {MOST_LINES} requests and {MOST_BYTES} bytes; split it before request {count}"
                 raise AiprodClientError(message, code="invalid_request", param="requests")
-        return await self._upload(bytes(content), name="requests.jsonl", purpose="batch")
+        return await self._upload(bytes(content), name="requests.jsonl", purpose="batch", expires_after=expires_after)
 
-    async def upload_media(self, media: Media) -> str:
+    async def upload_media(self, media: Media, *, expires_after: int | None = None) -> str:
         """Upload an image, a video or an audio file once for many requests, and return the id of its file.
 
         Args:
           media: The file's bytes or its path. Requests name it as in `{"input_reference": {"file_id": ID}}`.
+          expires_after: Seconds after which the server deletes the file, from an hour to 30 days. By default the server decides.
         """
-        return await self._upload(read_media(media), name="medium", purpose="user_data")
+        return await self._upload(read_media(media), name="medium", purpose="user_data", expires_after=expires_after)
 
-    async def _upload(self, content: bytes, *, name: str, purpose: str) -> str:
+    async def _upload(self, content: bytes, *, name: str, purpose: str, expires_after: int | None) -> str:
+        fields = {"purpose": purpose}
+        if expires_after is not None:
+            fields |= {"expires_after[anchor]": "created_at", "expires_after[seconds]": str(expires_after)}
         files = {"file": (name, content)}
-        form = httpx2.Request("POST", "http://encoded.invalid", data={"purpose": purpose}, files=files)
+        form = httpx2.Request("POST", "http://encoded.invalid", data=fields, files=files)
         request = Request("POST", "/v1/files", content=form.read(), headers={"content-type": form.headers["content-type"]})
         return (await self._record(request))["id"]
 

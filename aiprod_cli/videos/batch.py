@@ -28,6 +28,7 @@ SHOWN_MESSAGES = 5
 # The media of one batch: half of what a tenant may store by default.
 MOST_MEDIA = 5000
 MOST_MEDIA_BYTES = 1_000_000_000
+UPLOAD_SECONDS = 30 * 86_400  # else the uploads of an abandoned run would take from the tenant's limit for good
 
 batches = group("batches", help="List and cancel the batches of a server.")
 
@@ -159,9 +160,9 @@ def _upload(client: Client, rows: Sequence[Row], *, hours: int) -> Pending:
     try:
         with progress_lines(console=err) as show:
             for medium in media:
-                file_ids[medium] = client.upload_media(medium.source)
+                file_ids[medium] = client.upload_media(medium.source, expires_after=UPLOAD_SECONDS)
                 show("media", "uploading", len(file_ids), len(media))
-        file_id = client.upload_requests((row.id, row.body_with(file_ids)) for row in rows)
+        file_id = client.upload_requests(((row.id, row.body_with(file_ids)) for row in rows), expires_after=UPLOAD_SECONDS)
     except BaseException:
         _delete_files(client, file_ids.values())
         raise

@@ -60,9 +60,9 @@ def test_a_file_that_cannot_be_a_batch_is_refused_before_anything_is_sent(tmp_pa
 
 
 def test_photos_are_uploaded_once_keep_their_shape_and_warnings_are_shown(world, tmp_path, monkeypatch):
-    def upload(client, media):
+    def upload(client, media, **options):
         uploads.append(media.name)
-        return original(client, media)
+        return original(client, media, **options)
 
     uploads = []
     original = command.Client.upload_media
@@ -131,6 +131,18 @@ def test_the_command_goes_on_where_it_was_and_makes_only_what_is_missing(world, 
     assert (batch().exit_code, len(world.videos()), list(world.openai.files.list())) == (0, 5, [])
     prompts.write_text(f"a square\n{prompts.read_text()}")
     assert (batch().exit_code, len(world.videos()), len(list(folder.glob("*.mp4")))) == (0, 6, 4)
+
+
+def test_the_uploads_of_an_abandoned_run_expire_on_a_server_without_a_retention(make_world, tmp_path, monkeypatch):
+    def interrupt(*arguments):
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(command, "_collect", interrupt)
+    (tmp_path / "photo").write_bytes(picture())
+    (tmp_path / "rows.csv").write_text("prompt,image\na ball,photo\n")
+    world = make_world(retention_hours=None)
+    run("batch", str(tmp_path / "rows.csv"), "-o", str(tmp_path / "videos"), server=world.server.url)
+    assert [file.expires_at is not None for file in world.openai.files.list()] == [True, True]
 
 
 @pytest.fixture
