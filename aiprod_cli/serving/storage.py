@@ -1,4 +1,4 @@
-"""`aiprod storage …`: pair the artifact store with the database after one of them was lost, and delete the files that this leaves"""
+"""`aiprod storage …`: pair the artifact store with the database after one of them was lost, and delete unknown files and old videos"""
 
 import sys
 from typing import Annotated
@@ -7,12 +7,12 @@ import typer
 
 from aiprod_cli.exits import FAILED, AsJson, err, print_json, print_result
 from aiprod_cli.groups import group
-from aiprod_cli.serving.keys import Config, open_storage
+from aiprod_cli.serving.keys import Config, find_storage, open_storage
 from aiprod_cli.serving.local_server import CONFIG
 from aiprod_cli.terminal import print_facts
 from aiprod_components.errors import InvalidRequestError
 
-storage = group("storage", help="The artifact store, after it or the database was lost or restored.")
+storage = group("storage", help="The artifact store, when it is full, or after it or the database was lost or restored.")
 
 
 @storage.command()
@@ -62,3 +62,33 @@ def prune(
         raise typer.Exit(FAILED)
     delete_unknown(opened, found)
     err.say("deleted")
+
+
+@storage.command()
+def expire(
+    days: Annotated[float, typer.Option(min=0, help="Keep the jobs of so many days.", show_default=False)],
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Count, and change nothing.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask. Needed in a script.")] = False,
+    config: Config = CONFIG,
+    as_json: AsJson = False,
+) -> None:
+    """Let the old jobs of all tenants expire now, with their videos. The server then deletes them.
+
+    It takes drafts and failed jobs too. Days count from a job's end, and in a batch from the end of its window.
+    """
+    if not (dry_run or yes or sys.stdin.isatty()):
+        raise InvalidRequestError("a deletion cannot be undone; add --yes, or --dry-run to count first", field="yes")
+    from deployments.results.erasing import AT_ONCE
+
+    opened = find_storage(config)
+    if opened is None:
+        raise InvalidRequestError("there is no job database; run this with the server's --config and AIPROD_DATA", field="config")
+    ids = opened.jobs.older_than(days * 86_400)
+    print_result(f"jobs older than {days:g} days: {len(ids)}", {"jobs": len(ids)}, as_json=as_json)
+    if dry_run or not ids:
+        return
+    if not (yes or typer.confirm(f"Delete these of {opened.database.name}, with their videos? This cannot be undone.", err=True)):
+        raise typer.Exit(FAILED)
+    for start in range(0, len(ids), AT_ONCE):
+        opened.database.run_deletion(opened.jobs.expire, ids[start : start + AT_ONCE])
+    err.say("they have expired; a running server begins to delete them within a minute")

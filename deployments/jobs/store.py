@@ -314,6 +314,13 @@ class JobStore:
         with self._database.write(lasts=False) as connection:
             connection.execute(update(jobs).where(jobs.c.id.in_(ids), jobs.c.status.in_(FINAL)).values(expires_at=Clock()))
 
+    def older_than(self, seconds: float) -> list[str]:
+        """Return the ids of the ended jobs that a retention of so many seconds would have erased, oldest first."""
+        retained_from = func.coalesce(jobs.c.deadline, jobs.c.completed_at)
+        old = select(jobs.c.id).where(jobs.c.status.in_(FINAL), retained_from <= Clock() - seconds).order_by(jobs.c.completed_at)
+        with self._database.read() as connection:
+            return list(connection.scalars(old))
+
     def expired(self, limit: int) -> list[Job]:
         """Return expired jobs, oldest first. Delete their files, then call `purge`."""
         due = select(*JOB).where(jobs.c.expires_at <= Clock(), jobs.c.status.in_(FINAL)).order_by(jobs.c.expires_at, jobs.c.id).limit(limit)

@@ -38,7 +38,7 @@ WITHOUT_PATHS = (
 ON_THE_DATABASE = (
     *(f"keys {name}" for name in ("create", "list", "revoke", "clear", "webhook-secret")),
     *(f"tenants {name}" for name in ("set", "list", "erase")),
-    *(f"storage {name}" for name in ("adopt", "prune")),
+    *(f"storage {name}" for name in ("adopt", "prune", "expire")),
     "webhooks list",
 )
 COMMANDS = {
