@@ -65,7 +65,8 @@ class AiprodVideo(io.ComfyNode):
         if (picture := given.get("picture")) is not None:
             body["input_reference"] = {"image_url": _data_url("image/png", _png(picture))}
         if (reference := given.get("reference")) is not None:
-            body["reference_video"] = {"video_url": _data_url(*as_upload(reference))}
+            upload = as_upload(reference, may_cut=bool(frames or given.get("allow_partial")))
+            body["reference_video"] = {"video_url": _data_url(*upload)}
         if given.get("control", ANY) != ANY:
             body["control"] = given["control"]
         if loras := given.get("loras"):

@@ -1,7 +1,7 @@
-"""ComfyUI's VIDEO -> a file that the server takes: the loaded one, or its frames in H.264
+"""ComfyUI's VIDEO -> a file that the server takes: the loaded one, or its frames in H.264 and its audio in AAC
 
 ComfyUI's `save_to` does not serve. It copies codecs that the server refuses, drops the first key frame of an mkv with B-frames, and cannot
-encode odd sides. Sound is not encoded, since no pipeline of the node reads it.
+encode odd sides.
 """
 
 import io
@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from fractions import Fraction
-from itertools import chain
+from itertools import chain, groupby
 from math import inf
 from pathlib import Path
 from typing import Any
@@ -40,6 +40,7 @@ X264_OPTIONS = {
 }
 TICK = Fraction(1, 120_000)  # of a second; a frame of each usual rate lasts a whole number of them
 BT709, UNSPECIFIED = 1, 2  # colour tags (ITU-T H.273)
+SAMPLE_RATE = 48_000
 HD_LINES = 720  # players take a video without tags for BT.709 from this height up
 
 
@@ -54,14 +55,19 @@ class Frame:
     transfer: int = BT709
 
 
-def as_upload(video: Any) -> tuple[str, bytes]:
-    """Return the media type and the content of a file with the video's first minute."""
+def as_upload(video: Any, *, may_cut: bool = False) -> tuple[str, bytes]:
+    """Return the media type and the content of a file with the video. With `may_cut`, a longer one gives its first minute."""
     trim = _trim_of(video)
     if trim == {} and (upload := _read_if_accepted(video.get_stream_source())):
         return upload
     for quality in QUALITIES:
-        frames = _component_frames(video.get_components()) if trim is None else _file_frames(video.get_stream_source(), **trim)
-        if data := _encode(frames, quality):
+        if trim is None:
+            components = video.get_components()
+            frames, audio = _component_frames(components), _component_audio(components)
+        else:
+            source = video.get_stream_source()
+            frames, audio = _file_frames(source, **trim), _file_audio(source)
+        if data := _encode(frames, audio, quality, may_cut=may_cut):
             return "video/mp4", data
     raise ValueError(f"AIPROD: the reference does not fit in {MAX_BYTES} bytes; make it smaller or shorter")
 
@@ -100,6 +106,41 @@ def _component_frames(components: Any) -> Iterator[Frame]:
     period = 1 / Fraction(components.frame_rate)
     for index, image in enumerate(components.images):
         yield Frame(_on_white(as_picture(image)), index * period, period)
+
+
+def _component_audio(components: Any) -> Iterator[av.AudioFrame]:
+    if components.audio is None or not components.audio["waveform"].numel():
+        return
+    samples = components.audio["waveform"][0].float().cpu().numpy()
+    frame = av.AudioFrame.from_ndarray(np.ascontiguousarray(samples.T).reshape(1, -1), format="flt", layout=f"{len(samples)}c")
+    frame.sample_rate = components.audio["sample_rate"]
+    yield frame
+
+
+def _file_audio(source: str | io.BytesIO) -> Iterator[av.AudioFrame]:
+    """Decode the first track that has a decoder."""
+    own = io.BytesIO(source.getvalue()) if isinstance(source, io.BytesIO) else source  # the reader of frames has its place in the other
+    with av.open(own, "r", **ANY_METADATA) as container:
+        for stream in [stream for stream in container.streams.audio if stream.codec_context][:1]:
+            for packet in container.demux(stream):
+                with suppress(InvalidDataError):
+                    yield from stream.decode(packet)
+
+
+def _stereo_from(audio: Iterator[av.AudioFrame], start: float) -> np.ndarray | None:
+    """Return a minute of samples from second `start` on, with silence where there are none. None: the audio has no frames."""
+    samples = None
+    for _, run in groupby(audio, key=lambda frame: (frame.format.name, frame.layout.name, frame.sample_rate)):
+        samples = np.zeros((2, MAX_SECONDS * SAMPLE_RATE), np.float32) if samples is None else samples
+        first, resampler = next(run), av.AudioResampler(format="fltp", layout="stereo", rate=SAMPLE_RATE)
+        at = round(((first.time or 0) - start) * SAMPLE_RATE)
+        for block in (each.to_ndarray() for frame in chain([first], run, [None]) for each in resampler.resample(frame)):
+            if at >= samples.shape[1]:
+                return samples
+            heard = block[:, max(-at, 0) : samples.shape[1] - at]
+            samples[:, max(at, 0) : max(at, 0) + heard.shape[1]] = heard
+            at += block.shape[1]
+    return samples
 
 
 def _file_frames(source: str | io.BytesIO, start_time: float = 0, duration: float = 0) -> Iterator[Frame]:
@@ -156,11 +197,12 @@ def _on_white(picture: Image.Image) -> Image.Image:
     return picture.convert("RGB")
 
 
-def _encode(frames: Iterator[Frame], quality: int) -> bytes | None:
+def _encode(frames: Iterator[Frame], audio: Iterator[av.AudioFrame], quality: int, *, may_cut: bool) -> bytes | None:
     """Return an mp4 of the first minute, or None when it is too large."""
     if (first := next(frames, None)) is None:
         raise ValueError("AIPROD: the reference has no frames; check its file and how it is trimmed")
     file, converter = io.BytesIO(), VideoReformatter()
+    samples, end = _stereo_from(audio, float(first.start)), 0
     with av.open(file, "w", format="mp4") as container:
         options = {**X264_OPTIONS, "crf": str(quality)}
         stream = container.add_stream("libx264", rate=(1 / first.seconds).limit_denominator(1001), options=options)
@@ -169,9 +211,12 @@ def _encode(frames: Iterator[Frame], quality: int) -> bytes | None:
         coded.pix_fmt, coded.time_base = "yuv444p", TICK  # 4:2:0 needs even sides
         coded.colorspace, coded.color_range = BT709, ColorRange.MPEG
         coded.color_primaries, coded.color_trc = first.primaries, first.transfer
+        track = None if samples is None else container.add_stream("aac", rate=SAMPLE_RATE, layout="stereo")
         for frame in chain([first], frames):
             if processing_interrupted():
                 raise InterruptProcessingException
+            if frame.start - first.start >= MAX_SECONDS and not may_cut:
+                raise ValueError(f"AIPROD: the reference is longer than {MAX_SECONDS} s; trim it, or set frames to use its beginning")
             start, end = (round(min(time - first.start, MAX_SECONDS) / TICK) for time in (frame.start, frame.start + frame.seconds))
             if start == end or file.tell() > MAX_BYTES:
                 break
@@ -181,4 +226,9 @@ def _encode(frames: Iterator[Frame], quality: int) -> bytes | None:
             (packet,) = stream.encode(yuv)
             packet.duration = end - start
             container.mux(packet)
+        if track is not None and samples is not None:
+            heard = np.ascontiguousarray(samples[:, : round(end * TICK * SAMPLE_RATE)])
+            block = av.AudioFrame.from_ndarray(heard, format="fltp", layout="stereo")
+            block.sample_rate, block.pts = SAMPLE_RATE, 0
+            container.mux([*track.encode(block), *track.encode(None)])
     return data if len(data := file.getvalue()) <= MAX_BYTES else None

@@ -15,6 +15,7 @@ import torch
 from aiprod_components.media import video_probe
 from aiprod_components.media.colour_tags import BT2020, HLG
 from aiprod_components.media.footage import read_footage
+from aiprod_components.media.sounds import probe_sound, read_sound
 from aiprod_components.values import Footage, FootageShape
 from tests.support.comfyui.clips import CLIPS, COUNT, RATE, TRIMMED, TRIMS, Clip, assert_shows
 from tests.support.comfyui.loaded import PACK, load
@@ -33,9 +34,9 @@ def from_file(pack: Any, file: str | io.BytesIO, **edits: Any) -> bytes:
     return pack.as_upload(pack.InputImpl.VideoFromFile(file, **edits))[1]
 
 
-def from_images(pack: Any, frames: np.ndarray, rate: float = RATE) -> bytes:
-    components = SimpleNamespace(images=torch.from_numpy(frames) / 255, frame_rate=Fraction(rate))
-    return pack.as_upload(pack.InputImpl.VideoFromComponents(components))[1]
+def from_images(pack: Any, frames: np.ndarray, rate: float = RATE, *, audio: Any = None, **options: Any) -> bytes:
+    components = SimpleNamespace(images=torch.from_numpy(frames) / 255, frame_rate=Fraction(rate), audio=audio)
+    return pack.as_upload(pack.InputImpl.VideoFromComponents(components), **options)[1]
 
 
 @pytest.mark.parametrize("name", slow_but(CLIPS, "h264.mp4", "raw.h264", "odd.webm", "turned.mp4", "full-range.mkv", "variable-rate.mkv"))
@@ -83,8 +84,33 @@ def test_what_is_transparent_arrives_white(pack: Any) -> None:
     assert_shows(from_images(pack, np.zeros((2, 64, 64, 4), np.uint8)), np.full((2, 64, 64, 3), 255))
 
 
-def test_the_first_minute_of_a_longer_video_is_sent(pack: Any) -> None:
-    assert_shows(from_images(pack, CLIP.drawn(), 0.25), CLIP.drawn()[:15], 0.25)
+def test_a_video_beyond_a_minute_is_refused_unless_it_may_be_cut(pack: Any) -> None:
+    with pytest.raises(ValueError, match="longer than 60 s"):
+        from_images(pack, CLIP.drawn(), 0.25)
+    assert_shows(from_images(pack, CLIP.drawn(), 0.25, may_cut=True), CLIP.drawn()[:15], 0.25)
+    minute = from_images(pack, CLIP.drawn()[:15], 0.25, audio={"waveform": torch.zeros(1, 1, 70 * 8000), "sample_rate": 8000})
+    assert probe_sound(Footage(minute)) == pytest.approx(60, abs=0.03)
+
+
+def loud_span(data: bytes) -> tuple[float, float]:
+    (loud,) = np.nonzero(np.abs(read_sound(Footage(data), sample_rate=8000, start=0, seconds=1)[0]) > 0.15)
+    return loud[0] / 8000, loud[-1] / 8000
+
+
+@pytest.mark.parametrize("channels", [1, 2, 6])
+def test_the_audio_of_images_and_of_a_trimmed_file_arrives_in_time(channels: int, pack: Any) -> None:
+    times = torch.arange(44_100) / 44_100
+    tone = 0.5 * torch.sin(2 * torch.pi * 440 * times) * ((times > 0.4) & (times < 0.6))
+    whole = from_images(pack, CLIP.drawn(), audio={"waveform": tone.expand(1, channels, -1), "sample_rate": 44_100})
+    assert loud_span(whole) == pytest.approx((0.4, 0.6), abs=0.01)
+    assert loud_span(from_file(pack, io.BytesIO(whole), start_time=0.2, duration=0.6)) == pytest.approx((0.2, 0.4), abs=0.01)
+
+
+@pytest.mark.parametrize("name", ["b-frames.ts", "mpeg2.mpg", "mjpeg.avi", "ffv1.mkv"])
+def test_an_encoded_file_has_audio_if_its_source_has(name: str, pack: Any, tmp_path: Path) -> None:
+    data = from_file(pack, CLIPS[name].write(tmp_path / name))
+    assert_shows(data, CLIPS[name].shown())
+    assert probe_sound(Footage(data)) == pytest.approx(COUNT / RATE if CLIPS[name].sound else 0, abs=0.03)
 
 
 def test_the_same_video_gives_the_same_bytes_so_that_its_job_is_found_again(pack: Any) -> None:

@@ -54,7 +54,7 @@ class VideoFromFile:
             frames = [frame for frame in container.decode(stream) if 0 <= frame.time - start < (self.__duration or float("inf"))]
             images = torch.stack([torch.from_numpy(frame.to_ndarray(format="rgb24", threads=1)) for frame in frames]) / 255
             x, y, width, height = self.__crop or (0, 0, stream.width, stream.height)
-            return SimpleNamespace(images=images[:, y : y + height, x : x + width], frame_rate=stream.average_rate)
+            return SimpleNamespace(images=images[:, y : y + height, x : x + width], frame_rate=stream.average_rate, audio=None)
 
 
 class VideoFromComponents:
