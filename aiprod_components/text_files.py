@@ -177,6 +177,10 @@ def _json_records(text: str, begin: int, columns: Columns) -> Iterator[Record]:
         at = parsed.end
         is_all = counted == begin and _next_value(text, at) == len(text)
         for key, fields in _rows_of(parsed.value, columns) if is_all else [("", parsed.value)]:
+            if isinstance(fields, _Unread):
+                way_out = f"remove it, or make it a list of objects with `{columns[0][0]}`"
+                yield Record(line, {}, f"has {shown(key)} beside its lists of rows, which is not read; {way_out}")
+                continue
             named = {str(columns[0][0]): fields} if columns and isinstance(fields, str) else fields
             yield (
                 Record(line, named, key=key)
@@ -192,6 +196,10 @@ class _Parsed:
     value: Any
     end: int
     fault: str = ""
+
+
+class _Unread:
+    """A value of a JSON object that is no list of rows, and may have been meant as one."""
 
 
 class _RepeatedNameError(ValueError):
@@ -247,10 +255,13 @@ def _rows_of(whole: dict[str, Any], columns: Columns) -> list[tuple[str, Any]]:
         return list(whole.items())
     needed = find_column(whole, columns[0])
     lists = {name: cells for name, cells in whole.items() if isinstance(cells, list)}
-    tables = {name: rows for name, rows in lists.items() if rows and _is_row(rows[0], columns)}
+    tables = {name: rows for name, rows in lists.items() if _has_rows(rows, columns)}
     if tables and (needed is None or (len(tables) == len(lists) and needed in tables)):
         # Prompts are grouped by their subjects, but a dataset by its splits, of which the first is for training.
-        return [("", row) for rows in islice(tables.values(), None if len(columns) < 2 else 1) for row in rows]
+        if len(columns) > 1:
+            return [("", row) for row in next(iter(tables.values()))]
+        unread = [(name, _Unread()) for name, value in whole.items() if name not in tables and _may_have_rows(value, columns)]
+        return [*(("", row) for rows in tables.values() for row in rows), *unread]
     if needed is not None:
         return [("", row) for row in _side_by_side(whole, needed)]
     if len(columns) < 2 or any(find_column(whole, names) for names in columns):
@@ -261,6 +272,16 @@ def _rows_of(whole: dict[str, Any], columns: Columns) -> list[tuple[str, Any]]:
 
 def _is_row(value: Any, columns: Columns) -> bool:
     return isinstance(value, dict) and find_column(value, columns[0]) is not None
+
+
+def _has_rows(value: Any, columns: Columns) -> bool:
+    return isinstance(value, list) and any(_is_row(row, columns) for row in value)
+
+
+def _may_have_rows(value: Any, columns: Columns) -> bool:
+    if isinstance(value, dict):
+        return _is_row(value, columns) or any(_is_row(each, columns) or _has_rows(each, columns) for each in value.values())
+    return isinstance(value, list) and any(isinstance(each, str | list | dict) for each in value)
 
 
 def _side_by_side(whole: dict[str, Any], needed: str) -> list[dict[str, Any]]:

@@ -177,6 +177,26 @@ def test_an_object_of_rows_gives_all_of_them(read, whole, ids):
 
 
 @pytest.mark.parametrize(
+    ("others", "prompts", "faults"),
+    [
+        (["a star", {"prompt": "a moon"}], ["a star", "a moon"], 0),
+        ([None, {"prompt": "a moon"}], ["a moon"], 1),
+        (["a star", "a moon"], [], 1),
+        ([{"idea": "a star"}], [], 1),
+        ([[{"prompt": "a star"}]], [], 1),
+        ({"prompt": "a star"}, [], 1),
+        ({"night": [{"prompt": "a star"}]}, [], 1),
+        ([1280, 704], [], 0),
+        ({"author": "Ada"}, [], 0),
+    ],
+)
+def test_what_may_be_prompts_beside_a_list_of_rows_is_read_or_fails(read, others, prompts, faults):
+    rows = read("a.json", json.dumps({"round": [BALL], "others": others}))
+    assert [row.body["prompt"] for row in rows if row.error is None] == ["a ball", *prompts]
+    assert sum(row.error is not None for row in rows) == faults
+
+
+@pytest.mark.parametrize(
     "table", ["prompt,seed\na ball,7", "Seed\tCaption\n7\ta ball", "Prompt, Seed\na ball, 7", "| text | seed |\n|-|-|\n| a ball | 7 |"]
 )
 @pytest.mark.parametrize("title", ["", "Shots for May, second try\nby Ada\n\n", "Prompts\n"])

@@ -51,6 +51,11 @@ def test_a_table_is_read_in_every_dress_and_encoding(dress, tmp_path):
         assert [fields for _, fields in read_records(tmp_path / "table", columns=COLUMNS)] == ROWS, encoding
 
 
+def test_a_faulty_first_row_does_not_let_another_split_be_trained(tmp_path):
+    (tmp_path / "table").write_text(json.dumps({"train": [None, ROWS[0]], "test": [ROWS[1]]}))
+    assert [record.fields for record in read_table(tmp_path / "table", columns=COLUMNS)] == [{}, ROWS[0]]
+
+
 @pytest.mark.parametrize(
     ("text", "said"),
     [
