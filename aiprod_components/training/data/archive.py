@@ -33,9 +33,13 @@ RECORDS = ".aiprod-split"
 
 
 class Record(Strict):
-    """How a film is divided. Its clips are `PREFIX-0001.mp4` and so on, below the output. `outcome` is there once it has ended."""
+    """How a film is divided. Its clips are `PREFIX-0001.mp4` and so on, below the output. `outcome` is there once it has ended.
+
+    `earlier` are the prefixes of its deleted clips of other settings. Captions anywhere may still name these, so no clip gets them again.
+    """
 
     prefix: str
+    earlier: tuple[str, ...] = ()
     longest: float
     side: int
     outcome: dict[str, Any] | None = None
@@ -161,7 +165,8 @@ class _Records:
         self._longest = longest
         self._side = side
         self._known = {file: Record.model_validate_json(file.read_bytes()) for file in (output / RECORDS).glob("*.json")}
-        self._prefixes = {record.prefix.casefold() for record in self._known.values()}  # some file systems ignore case
+        # Some file systems ignore case.
+        self._prefixes = {prefix.casefold() for record in self._known.values() for prefix in (record.prefix, *record.earlier)}
         self._files = list(list_files(output)) if output.is_dir() else []
         self._clips = defaultdict[str, list[Path]](list)  # by their prefixes
         for file in self._files:
@@ -188,19 +193,21 @@ class _Records:
             clips = [clip for clip in numbered if clip.exists()]
         is_same = (known.longest, known.side) == (self._longest, self._side)
         if not clips:  # they were deleted, or it had none. Other clips must not get their names, and so their captions
-            prefix = known.prefix if is_same else self._new_prefix(readable(name), own=known.prefix)
-            return order(Record(prefix=prefix, longest=self._longest, side=self._side))
+            had_none = known.outcome is not None and not outcome.clips
+            keeps_prefix = is_same or had_none
+            prefix = known.prefix if keeps_prefix else self._new_prefix(readable(name))
+            earlier = known.earlier if keeps_prefix else (*known.earlier, known.prefix)
+            return order(Record(prefix=prefix, earlier=earlier, longest=self._longest, side=self._side))
         if not is_same:
             settings = f"--longest {known.longest:g} --side {known.side}"
             raise InvalidRequestError(f"{clips[0]} exists already, made with {settings}; name another folder with -o", field="output")
         return order(known) if known.outcome is None else Split(film, clips, outcome, was_done=True)
 
-    def _new_prefix(self, name: str, *, own: str = "") -> str:
-        """Return a prefix that no other film has, and no caption, mask or table in the output. `own` is the film's earlier one."""
-        taken = self._prefixes - {own.casefold()}
+    def _new_prefix(self, name: str) -> str:
+        """Return a prefix that no film has had, and no caption, mask or table in the output has."""
         prefixes = (name if number == 1 else f"{name}_{number}" for number in count(1))
         while True:
-            prefix = next(each for each in prefixes if each.casefold() not in taken)
+            prefix = next(each for each in prefixes if each.casefold() not in self._prefixes)
             if (first := _clip_file(self._output, prefix, 1)).exists():
                 raise InvalidRequestError(f"{first} exists already; name another folder with -o", field="output")
             if prefix.casefold() not in self._clips and self._mentioned.isdisjoint(_prefixes_in(f"{prefix}-0001")):

@@ -163,6 +163,16 @@ def test_other_clips_do_not_get_the_names_of_deleted_ones_that_had_captions(left
     assert [row.caption for row in read_rows(clips) if row.video.exists()] == ["", ""]
 
 
+def test_a_table_elsewhere_names_no_clip_of_a_later_split(tmp_path):
+    film, names = write_film(tmp_path / "film.mp4", scene(0, 50)), []
+    for longest in ("2", "1", "1.5"):
+        split(film, tmp_path, "--longest", longest)
+        for clip in (tmp_path / "clips").glob("*.mp4"):
+            names.append(clip.name)
+            clip.unlink()
+    assert len(set(names)) == len(names) > 3
+
+
 @pytest.mark.parametrize("name", ["film.mp4", "film.mkv", "film.ts"])
 def test_frames_from_the_middle_of_a_film_are_those_of_reading_it_whole(name, tmp_path):
     film = write_film(tmp_path / name, scene(0, 200, size=(64, 36)), options={"g": "25"})
