@@ -4,14 +4,17 @@ import json
 import runpy
 import shutil
 import sys
+from functools import partial
 from pathlib import Path
 
 import pytest
 
+from aiprod_components.errors import InvalidRequestError
 from aiprod_components.lab.quality.page import SECTIONS, render_sheets, render_tables
 from aiprod_components.lab.quality.report import MEASURES, digest_of_weights
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.training import report
+from aiprod_components.training.recipe_runs import begin_run
 from tests.support.parameters import slow_but
 
 RECIPES = Path(report.__file__).parent / "recipes"
@@ -66,3 +69,14 @@ def test_a_recipe_changes_a_copy_of_the_installed_weights_and_resumes_no_other_r
     sys.argv.append("seed=7")
     with pytest.raises(SystemExit, match="2"):
         runpy.run_module("aiprod_components.training", run_name="__main__")
+
+
+@pytest.mark.parametrize("carry", [shutil.move, shutil.copytree])
+def test_a_recipe_resumes_in_a_moved_or_copied_project_but_with_no_other_weights(carry, tmp_path: Path):
+    begin = partial(begin_run, {"component": "vae", "schedule": {"steps": 9}})
+    (tmp_path / "old/weights").mkdir(parents=True)
+    begin(folder=tmp_path / "old/run", output=tmp_path / "old/weights", step=0)
+    carry(tmp_path / "old", tmp_path / "new")
+    begin(folder=tmp_path / "new/run", output=tmp_path / "new/weights", step=3)
+    with pytest.raises(InvalidRequestError, match="with output"):
+        begin(folder=tmp_path / "new/run", output=tmp_path / "new/other", step=3)
