@@ -32,10 +32,10 @@ def count_ended():
 
 def kill_soon(*, after_parts, seconds):
     """Start the run, and kill it some seconds after so many parts have ended, once it has begun to write."""
-    recipe = Path("runs/killed/recipe.yaml")
+    clips = Path("runs/killed/data.jsonl")  # which each start writes
     began = time.time()
     with subprocess.Popen([*TRAIN, "--output", "killed"], stdout=subprocess.DEVNULL) as run:
-        while run.poll() is None and not (recipe.exists() and recipe.stat().st_mtime > began and count_ended() >= after_parts):
+        while run.poll() is None and not (clips.exists() and clips.stat().st_mtime > began and count_ended() >= after_parts):
             time.sleep(0.02)
         time.sleep(seconds)
         run.kill()
