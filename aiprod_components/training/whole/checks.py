@@ -21,11 +21,14 @@ from aiprod_components.pipelines import parse_request
 from aiprod_components.training.tuning import starts
 from aiprod_components.training.whole.progress import NAMES, SET_ASIDE, UNTRAINED, WEIGHTS, Progress
 from aiprod_components.training.whole.recipe import ModelRecipe
-from aiprod_components.user_files import check_folder
+from aiprod_components.user_files import PARTIAL, check_folder
 
 
-def check_output(output: Path, progress: Progress, *, former: Path | None) -> None:
-    """Raise InvalidRequestError unless a run may write its model there. `former` is where it has written so far, if it has."""
+def check_output(output: Path, progress: Progress, *, former: Path | None, is_copy: bool = False) -> None:
+    """Raise InvalidRequestError unless a run may write its model there. `former` is where it has written so far, if it has.
+
+    A run that `is_copy` of another may leave that folder to the other.
+    """
     folder = progress.folder
     if folder.resolve().is_relative_to(output.resolve()):
         message = f"the run's folder {folder} has your captions, and lies in the model's; name another --folder"
@@ -36,9 +39,9 @@ def check_output(output: Path, progress: Progress, *, former: Path | None) -> No
     if own is not None and (former is None or former.resolve() != output.resolve()):
         raise InvalidRequestError(f"the run needs {folder / own} for itself; name another --output or --folder", field="output")
     is_moved = former is not None and former.resolve() != output.resolve()
-    if former is not None and is_moved and _has_model_of(former, progress) and progress.has_begun("vae"):
+    if former is not None and is_moved and not is_copy and _has_model_of(former, progress) and progress.has_begun("vae"):
         raise InvalidRequestError(f"{folder} is the run of {former}; name that as --output, or another --folder", field="output")
-    is_empty = not output.exists() or (output.is_dir() and not any(output.iterdir()))
+    is_empty = not output.exists() or (output.is_dir() and all(PARTIAL.fullmatch(file.name) for file in output.iterdir()))
     is_own = former is not None and _has_model_of(output, progress) and (not is_moved or progress.has_ended("vae"))
     if not is_empty and not is_own:
         way_out = "name an empty or new --output, or the --folder of the run that has made it"

@@ -12,7 +12,7 @@ from aiprod_components.digests import digest_of_file
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.model_file import MAGNITUDES_FILE, MODEL_FILE
 from aiprod_components.training.whole.progress import INSTALLED, SAMPLES, SET_ASIDE, WEIGHTS, Progress
-from aiprod_components.user_files import remove_partials, replacing, sync, write_file, write_new
+from aiprod_components.user_files import PARTIAL, remove_partials, replacing, sync, write_file, write_new
 
 ROUNDS = ("*", "*/round-*", f"{SET_ASIDE}/*/*", f"{SET_ASIDE}/*/*/round-*")  # the folders in a run that have weights
 
@@ -27,7 +27,7 @@ def link_all(folders: Iterable[Path], model: Path) -> None:
     files = files_in(folders)
     for name, file in files_in([model]).items():
         is_outdated = not filecmp.cmp(files[name], file) if name in files else name.suffix in (".safetensors", ".json")
-        if is_outdated:
+        if is_outdated or PARTIAL.fullmatch(name.name):
             file.unlink()
     for name, file in files.items():
         if not (target := model / name).exists():
@@ -77,7 +77,8 @@ class ModelFolder:
         edited = set(filter(self.is_foreign, differing))
         outdated = {name for name in edited if digest_of_file(files[name]) != self._digests.get(name)}
         self.check_replaceable(sorted(outdated - {MODEL_FILE, MAGNITUDES_FILE}))
-        remove_partials(self._output)
+        for folder in {(self._output / name).parent for name in files}:
+            remove_partials(folder)
         with ExitStack() as renamed_at_end:
             for name in differing.keys() - edited:
                 (self._output / name).parent.mkdir(parents=True, exist_ok=True)

@@ -1,6 +1,8 @@
 """clips and wishes -> the recipe of a new model, its checked footage, and the parts that are left to train"""
 
+import os
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -12,6 +14,7 @@ from aiprod_components.text_files import read_yaml
 from aiprod_components.training.data.files import readable
 from aiprod_components.training.devices import check_device
 from aiprod_components.training.labels import lack_of_labels
+from aiprod_components.training.model_upload import CARD
 from aiprod_components.training.tuning.checkpoints import list_checkpoints
 from aiprod_components.training.tuning.dataset import Watcher
 from aiprod_components.training.tuning.recipe import is_run
@@ -29,10 +32,11 @@ from aiprod_components.training.whole.first_weights import check_fits, fields_of
 from aiprod_components.training.whole.footage import Footage, check_footage, warnings_of
 from aiprod_components.training.whole.model_folder import ModelFolder
 from aiprod_components.training.whole.parts import GROUPS, PARTS, PHASES, built_on
-from aiprod_components.training.whole.progress import Progress, Round
+from aiprod_components.training.whole.progress import PLACE, Progress, Round
 from aiprod_components.training.whole.recipe import ESTIMATORS, SHORTEST_SIDE, ModelRecipe, PartSettings, default_fields, with_wishes
 from aiprod_components.training.whole.text import NAME as TEXT_ENCODER
 from aiprod_components.training.whole.text import config_of
+from aiprod_components.user_files import write_file
 from aiprod_components.written_values import meant_or_all, read_model
 
 # The fields that all parts depend on. The others are about the machine, the report, or one part.
@@ -107,7 +111,14 @@ def plan_model(
     fields = _first_fields(wishes) if begun is None else begun.model_dump(mode="json")
     recipe = with_wishes(fields, wishes, chosen=named)
     check_device(recipe.device, gpu_is_elsewhere=True)
-    check_output(Path(recipe.output), progress, former=None if noted is None else Path(noted.output))
+    original = None if noted is None else _original_of(folder, noted)
+    check_output(Path(recipe.output), progress, former=None if noted is None else Path(noted.output), is_copy=original is not None)
+    if original is not None and "output" not in wishes and Path(recipe.output, CARD).is_file():
+        raise InvalidRequestError(
+            f"{folder} is a copy of {original}, and would change that run's model {recipe.output}; add --output with a new folder, "
+            "a copy of the model, or that very one",
+            field="output",
+        )
     check_report(recipe)
     if recipe.weights is None:
         recipe = _with_text_encoder(recipe, begun, is_wished="text_encoder" in wishes)
@@ -195,7 +206,9 @@ def note_run(run: ModelRun) -> list[str]:
     if steps or run.outdated:  # a held-out clip stays so when it comes back
         present = {row["digest"] for row in rows}
         rows += [row | {"reason": GONE} for row in read_noted_clips(run.folder) if row["is_held_out"] and row["digest"] not in present]
-    return note_start(run.recipe.model_dump(mode="json"), rows, run.folder, steps=steps)
+    changes = note_start(run.recipe.model_dump(mode="json"), rows, run.folder, steps=steps)
+    write_file(run.folder / PLACE, os.fsencode(run.folder.resolve()))
+    return changes
 
 
 def named_parts(parts: Sequence[str]) -> list[str]:
@@ -240,6 +253,17 @@ def _noted_in(folder: Path) -> ModelRecipe | None:
     if not is_model_run(folder):
         raise InvalidRequestError(f"{folder} is the run of a LoRA or a denoiser; name another --folder", field="folder")
     return read_model(folder / RECIPE, ModelRecipe)
+
+
+def _original_of(folder: Path, noted: ModelRecipe) -> Path | None:
+    """Return the run that a folder is a copy of, while that is still there and writes the same model."""
+    if not (folder / PLACE).is_file():
+        return None
+    place = Path(os.fsdecode((folder / PLACE).read_bytes()))
+    with suppress(OSError, InvalidRequestError):  # it is gone, or another user's
+        if not place.samefile(folder) and read_model(place / RECIPE, ModelRecipe).output == noted.output:
+            return place
+    return None
 
 
 def _with_text_encoder(recipe: ModelRecipe, begun: ModelRecipe | None, *, is_wished: bool) -> ModelRecipe:

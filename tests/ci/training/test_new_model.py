@@ -25,6 +25,7 @@ from aiprod_components.pipelines import parse_request
 from aiprod_components.stages.reference import PreparedFrames, apply_estimators
 from aiprod_components.training.model_upload import model_files
 from aiprod_components.training.whole import sizes
+from aiprod_components.training.whole.model_folder import ModelFolder, link_all
 from aiprod_components.training.whole.parts import PARTS, built_on
 from aiprod_components.training.whole.pixels import FrameReader, halved
 from aiprod_components.training.whole.planning import note_run, plan_model
@@ -367,6 +368,27 @@ def test_a_run_follows_its_moved_model_but_writes_into_no_other_folder(copied, t
     (moved / "vae.safetensors").write_bytes(b"of another model")
     with pytest.raises(InvalidRequestError, match="is not empty"):
         plan(copied.run, {"output": str(moved)}, folder=None)
+
+
+def test_a_copy_of_a_run_changes_the_finished_model_of_the_first_only_when_it_is_named(made, tmp_path):
+    model, folder = (shutil.copytree(each, tmp_path / each.name) for each in (made.model, made.run))
+    with pytest.raises(InvalidRequestError, match=r"is a copy of .* add --output"):
+        plan(folder, {"complex": {"steps": 4}}, folder=None)
+    for output in (made.model, model, tmp_path / "new"):
+        assert plan(folder, {"output": str(output)}, folder=None).output == output
+
+
+def test_what_a_killed_command_has_half_written_is_removed_and_in_no_runs_way(copied, footage, t5, tmp_path):
+    places = (copied.model / "loras", copied.run / "model", tmp_path / "new")
+    left = [place / ".model.json.0123abcd.partial" for place in places]
+    for file in left:
+        file.parent.mkdir(exist_ok=True)
+        file.write_text("{")
+    progress = plan(copied.run, {}, folder=None).progress
+    link_all(progress.latest_weights(), progress.model)
+    ModelFolder(copied.model, progress).install()
+    assert list(tmp_path.rglob("*.partial")) == left[-1:]
+    assert plan(footage, quick_wishes(t5, tmp_path / "new"), folder=tmp_path / "new-run").left
 
 
 @pytest.mark.parametrize("change", ["clip", "caption", "phase_share"])
