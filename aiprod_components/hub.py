@@ -30,6 +30,7 @@ from aiprod_components.hub_cache import COMMIT as COMMIT
 from aiprod_components.hub_cache import (
     MAIN,
     Listed,
+    brought_commit,
     cached_list,
     files_in_snapshot,
     find_wrong,
@@ -189,6 +190,13 @@ class Pull:
     newest: dict[tuple[str, str, str], HubName] = field(default_factory=dict[tuple[str, str, str], HubName])
     former: dict[HubName, HubName] = field(default_factory=dict[HubName, HubName])
 
+    def note(self, name: HubName, revision: str, *, kept: str | None) -> HubName:
+        """Note the new commit of a name in place of the `kept` one, and return the name."""
+        self.newest[name.repository, name.path, revision] = name
+        if kept:
+            self.former[name] = replace(name, commit=kept)
+        return name
+
 
 _PULL = ContextVar[Pull | None]("pull", default=None)
 
@@ -267,6 +275,8 @@ def _resolve(repository: str, revision: str, path: str) -> HubName:
     fallback = FALLBACK.get() if revision == MAIN else None
 
     def find_here() -> HubName | None:
+        if pull is not None and kept and (brought := brought_commit(repository, path, revision, kept=kept)):
+            return pull.note(HubName(repository, brought, path), revision, kept=kept)  # as on a machine without a network
         commit = kept or fullest_commit(cache, path, revision)
         return None if commit is None else HubName(repository, commit, path)
 
@@ -286,9 +296,7 @@ def _resolve(repository: str, revision: str, path: str) -> HubName:
             return found
         raise
     if pull is not None:
-        pull.newest[repository, path, revision] = newest
-        pull.former |= {newest: HubName(repository, kept, path)} if kept else {}
-        return newest
+        return pull.note(newest, revision, kept=kept)
     note_newest(cache, revision, newest.commit, replaces=False)
     if not is_planning():
         keep_commit(cache, path, revision, newest.commit)

@@ -49,6 +49,21 @@ def kept_commit(cache: Path, path: str, revision: str) -> str | None:
     """Return the commit that a name has kept, or else the one whose weights another program has fetched for it."""
     if own := _read_ref(_own_ref(cache, path, revision)):
         return own
+    return _fetched_by_others(cache, path, revision)
+
+
+def brought_commit(repository: str, path: str, revision: str, *, kept: str) -> str | None:
+    """Return a commit that another program has fetched for a name, if it lacks none of its files that the `kept` one has here."""
+    cache = cache_of(repository)
+    if (theirs := _fetched_by_others(cache, path, revision)) is None or theirs == kept:
+        return None
+    listed = cached_list(repository, theirs)
+    used = (file.relative_to(cache / "snapshots" / kept).as_posix() for file in files_in_snapshot(cache, kept, path))
+    is_whole = all((cache / "snapshots" / theirs / file).is_file() for file in used if file in listed or not listed)
+    return theirs if is_whole else None
+
+
+def _fetched_by_others(cache: Path, path: str, revision: str) -> str | None:
     theirs = _read_ref(cache / "refs" / revision)
     has_weights = theirs and any(file.name.endswith(TENSOR_ENDINGS) for file in files_in_snapshot(cache, theirs, path))
     return theirs if has_weights else None

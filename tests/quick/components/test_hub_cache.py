@@ -46,6 +46,18 @@ def test_a_name_keeps_its_commit_until_it_is_pulled_and_a_named_commit_for_ever(
     assert (weights_of(NAME), weights_of(f"{NAME}@{hub.first}")) == ("second", "first")
 
 
+@pytest.mark.parametrize("is_offline", [True, False])
+@pytest.mark.parametrize(("brought", "served"), [("*", "second"), (WEIGHTS, "first")])
+def test_without_the_hub_a_pull_takes_a_whole_commit_that_was_brought_into_the_cache(brought, served, is_offline, hub, monkeypatch):
+    weights_of(NAME)
+    hub.commit("second")
+    huggingface_hub.snapshot_download(NAME, allow_patterns=brought)
+    hub.outage = 503
+    monkeypatch.setattr(constants, "HF_HUB_OFFLINE", is_offline)
+    assert weights_of(NAME) == "first"
+    assert run("pull", NAME).exit_code == 0 and weights_of(NAME) == served
+
+
 def test_a_pull_that_breaks_off_leaves_the_old_commit(hub, monkeypatch):
     monkeypatch.setattr(file_download, "time", SimpleNamespace(sleep=lambda seconds: None))
     weights_of(NAME)
