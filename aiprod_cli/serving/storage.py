@@ -66,7 +66,7 @@ def prune(
 
 @storage.command()
 def expire(
-    days: Annotated[float, typer.Option(min=0, help="Keep the jobs of so many days.", show_default=False)],
+    days: Annotated[int, typer.Option(min=0, max=36_500, help="Keep the jobs of so many days.", show_default=False)],
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Count, and change nothing.")] = False,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask. Needed in a script.")] = False,
     config: Config = CONFIG,
@@ -84,7 +84,7 @@ def expire(
     if opened is None:
         raise InvalidRequestError("there is no job database; run this with the server's --config and AIPROD_DATA", field="config")
     ids = opened.jobs.older_than(days * 86_400)
-    print_result(f"jobs older than {days:g} days: {len(ids)}", {"jobs": len(ids)}, as_json=as_json)
+    print_result(f"jobs older than {days} days: {len(ids)}", {"jobs": len(ids)}, as_json=as_json)
     if dry_run or not ids:
         return
     if not (yes or typer.confirm(f"Delete these of {opened.database.name}, with their videos? This cannot be undone.", err=True)):
