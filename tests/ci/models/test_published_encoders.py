@@ -78,12 +78,12 @@ def test_the_planner_can_run_it_without_weights(written):
     assert outline(tokenize(["a red ball"]).to(torch.device("meta"))).shape == (1, 3, 256)
 
 
-@pytest.mark.parametrize(("tokenizer", "fault"), [(None, "no vocabulary"), (hf.ByT5Tokenizer, "no fast tokenizer")])
+@pytest.mark.parametrize(("tokenizer", "fault"), [(None, "lacks the tokenizer.s vocabulary"), (hf.ByT5Tokenizer, "has no fast tokenizer")])
 def test_a_tokenizer_that_cannot_read_captions_is_refused_before_training(tokenizer, fault, tmp_path):
     hf.BertModel(hf.BertConfig(**TEXT)).save_pretrained(tmp_path / "source")
     if tokenizer is not None:
         tokenizer().save_pretrained(tmp_path / "source")
-    with pytest.raises(CheckpointError, match=f"text_encoder .* has {fault}; name a model"):
+    with pytest.raises(CheckpointError, match=fault):
         write_untrained(str(tmp_path / "source"), tmp_path / "model", seed=0)
 
 
