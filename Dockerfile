@@ -1,7 +1,7 @@
 # One image for every pod: the graph, the API and Ray. Non-root, and its file system may be read-only but for /tmp and /var/lib/aiprod.
 #   docker build --target cpu -t aiprod:0.5.0-cpu --build-arg TORCH_INDEX=URL .
 #   docker build --target gpu -t aiprod:0.5.0-gpu --build-arg EXTRAS=gpu,diffusers,train,postgresql,c2pa,telemetry .
-# Built from `git archive`, the image also knows its commit: docs/operating/versions.md#images
+# Built from `git archive`, the image also knows its commit: docs/operating/upgrading.md#images
 # TORCH_INDEX is where PyTorch's project serves its builds for CPUs. Without it pip takes the build for CUDA, which is gigabytes larger.
 # Every image has the extra k8s, for the supervisor's pod.
 # The extra gpu needs the build for CUDA. It brings xFormers only on x86-64, where that has a wheel.

@@ -109,9 +109,8 @@ nav:
           - clusters/restoring.md
           - clusters/load-tests.md
       - Upgrade:
-          - operating/versions.md
-          - operating/upgrade-notes.md
-          - operating/upgrades.md
+          - operating/upgrading.md
+          - operating/swapping-weights.md
   - Reference and internals:
       - Reference:
           - HTTP API: reference/api.md
