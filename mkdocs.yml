@@ -72,13 +72,13 @@ nav:
           - JoyAI-Echo: models/joyai-echo.md
           - Other models of diffusers: models/models.md
           - models/other-engines.md
-          - models/fitting.md
+          - models/memory.md
           - models/acceleration.md
       - Train models:
           - training/training.md
           - training/own-model.md
           - training/splitting.md
-          - training/training-cards.md
+          - training/hardware.md
           - training/long-runs.md
           - The folder of a trained model: training/model-folder.md
   - Operating:
@@ -131,6 +131,5 @@ nav:
           - internals/developing.md
           - internals/scheduling.md
           - internals/reliability.md
-          - internals/memory.md
           - internals/vae.md
           - internals/training-miniature.md

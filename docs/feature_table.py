@@ -165,11 +165,11 @@ FEATURES = (
     ),
     Feature("LoRA", _takes_field("loras"), "Name up to eight [`loras`](../models/models.md#loras) in a request."),
     Feature("LoRA training", _training, "Run [`aiprod train`](../training/training.md) on your clips."),
-    Feature("FP8", _takes_option(precision=FLOAT8), "Set [`precision: float8`](../models/fitting.md) to store the weights in FP8."),
+    Feature("FP8", _takes_option(precision=FLOAT8), "Set [`precision: float8`](../models/memory.md) to store the weights in FP8."),
     Feature(
         "offloading",
         _takes_option(offload=GROUP),
-        "Set [`offload: group`](../models/fitting.md) to keep the weights in RAM instead of VRAM.",
+        "Set [`offload: group`](../models/memory.md) to keep the weights in RAM instead of VRAM.",
     ),
     Feature(
         "sequence parallelism",
@@ -184,7 +184,7 @@ FEATURES = (
         "*calibrate*: no table is shipped for them, so make one with `aiprod calibrate`.",
     ),
     Feature(
-        "block cache", _takes_option(cache=0.1), "Set [`cache: 0.1`](../models/fitting.md#block-cache) to skip blocks that change little."
+        "block cache", _takes_option(cache=0.1), "Set [`cache: 0.1`](../models/memory.md#block-cache) to skip blocks that change little."
     ),
     Feature("CUDA graphs", _takes_option(cuda_graphs=True), "Set [`cuda_graphs: true`](../tuning/performance.md#cuda-graphs)."),
 )

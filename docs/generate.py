@@ -218,7 +218,7 @@ def features() -> Iterator[str]:
     yield _table(("model", *(feature.title for feature in FEATURES)), derive_rows())
     yield "## Using a feature"
     yield "Options such as `precision` are [a model's args](config.md): `aiprod serve MODEL --arg precision=float8`."
-    yield "Some of them [exclude each other](../models/fitting.md), such as offloading and the block cache."
+    yield "Some of them [exclude each other](../models/memory.md), such as offloading and the block cache."
     yield _table(("feature", "how"), ((feature.title, feature.use) for feature in FEATURES))
 
 

@@ -1,4 +1,4 @@
-"""Write the table of docs/models/fitting.md that has, for each model and size of card, what `aiprod serve` chooses and its memory.
+"""Write the table of docs/models/memory.md that has, for each model and size of card, what `aiprod serve` chooses and its memory.
 
 python -m benchmarks.fitting_configs [--models wan2.2-5b,mochi]
 
@@ -17,7 +17,7 @@ from testbed.instruments.fitting_configs import CARDS, MODELS, row_of
 from testbed.models.tiny_diffusers import write_model
 from testbed.models.true_sizes import write_true_model
 
-PAGE = ROOT / "docs/models/fitting.md"
+PAGE = ROOT / "docs/models/memory.md"
 HEAD = "| model | default video |"
 TABLE = re.compile(rf"{re.escape(HEAD)}.*\n(?:\|.*\n)*")
 

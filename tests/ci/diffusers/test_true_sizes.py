@@ -300,7 +300,7 @@ def test_offloading_is_counted_with_two_pinned_blocks(name: str, true_folder: Fo
 @pytest.mark.slow
 @pytest.mark.parametrize("name", fitting_configs.MODELS)
 def test_the_table_of_configs_is_current(name: str, true_folder: FolderOf):
-    row, page = fitting_configs.row_of(true_folder(name)), (ROOT / "docs/models/fitting.md").read_text(encoding="utf-8")
+    row, page = fitting_configs.row_of(true_folder(name)), (ROOT / "docs/models/memory.md").read_text(encoding="utf-8")
     named = re.findall(rf"^\| (.*) \| {re.escape(row)} \|$", page, re.MULTILINE)
     assert f"`{name}`" in "".join(named), f"{name} has {row}; run python -m benchmarks.fitting_configs"
 

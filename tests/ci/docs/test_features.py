@@ -8,7 +8,7 @@ from tests.support.docs.pages import ROOT, TEXTS
 # A model, a feature, its cell, and the page that says so.
 EXPECTED = [
     ("`miniature`", "step skipping", "yes", "acceleration.md"),
-    ("`miniature`", "offloading", "no", "fitting.md"),
+    ("`miniature`", "offloading", "no", "memory.md"),
     ("`wan2.2-5b`", "image-to-video", "yes", "models.md"),
     ("`wan2.2-5b`", "LoRA training", "yes", "training.md"),
     ("`wan2.2-5b`", "step skipping", "yes", "acceleration.md"),

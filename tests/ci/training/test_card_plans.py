@@ -21,7 +21,7 @@ from tests.support.models.t5 import write_mt5
 from tests.support.training.cards import new_recipe, pretend_card, pretend_gtx_1070
 from tests.support.training.new_models import SIZE, Watching, write_footage
 
-PAGE = Path(__file__).parents[3] / "docs/training/training-cards.md"
+PAGE = Path(__file__).parents[3] / "docs/training/hardware.md"
 OWNER = {"card": "gtx1070", "time": "6 weeks"}
 
 

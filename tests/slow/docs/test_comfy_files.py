@@ -20,7 +20,7 @@ def named_files(reader):
     return {part: hub_path(reader, name) for part, name in args}
 
 
-@runs("fitting: serve ltx2.5")
+@runs("memory: serve ltx2.5")
 def test_ltx2(reader, tmp_path):
     folder = publish_tiny(reader, "ltx2.5")
     gemma = make_family("ltx2", weights=str(folder)).load("text_encoder")

@@ -18,7 +18,7 @@ def test_replicas_for_a_traffic(reader):
     assert "num_replicas" in (reader.folder / "planned.yaml").read_text()
 
 
-@runs("fitting: aiprod fit")
+@runs("memory: aiprod fit")
 def test_fitting_wan_on_24_gb(reader):
     publish_true_size(reader, "wan2.2-t2v")
     reader.type_all()

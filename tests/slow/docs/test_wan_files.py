@@ -24,7 +24,7 @@ def test_loras_from_the_hub(reader):
     assert len({file for file in reader.hub.sent if "noise_model" in file}) == 2
 
 
-@runs("fitting: lora_gpu_bytes")
+@runs("memory: lora_gpu_bytes")
 def test_a_folder_of_loras(reader):
     family = make_family("wan", weights=str(publish_tiny(reader, "wan2.2-5b")))
     write_lora(reader.folder / "my-loras/style.safetensors", family)

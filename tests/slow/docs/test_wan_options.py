@@ -20,7 +20,7 @@ def test_the_quality_of_the_file(reader):
     assert b"crf=20.0" in (reader.folder / "asked.mp4").read_bytes()  # x264 notes its settings
 
 
-@runs("fitting: tiling=always")
+@runs("memory: tiling=always")
 def test_small_tiles(reader):
     reader.type_all()
     assert make_video(reader) == 9

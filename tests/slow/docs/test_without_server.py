@@ -44,7 +44,7 @@ def test_weights_of_raft_are_converted(reader):
     assert (model / "raft.safetensors").exists()
 
 
-@runs("training-cards", "own-model: --plan")
+@runs("hardware", "own-model: --plan")
 def test_training_is_planned_without_clips_and_with_them(reader):
     write_mt5(hub_path(reader, "google/mt5-base/config.json").parent)
     reader.type_next()
