@@ -112,17 +112,17 @@ bench: $(DEVELOPMENT)  ## measure the speed on this machine, in several hours: d
 	$(BIN)/python -m benchmarks.control_plane soak
 	$(BIN)/python -m benchmarks.control_plane routing
 	$(BIN)/python -m benchmarks.control_plane overload
-	$(BIN)/python -m benchmarks.startup
-	$(BIN)/python -m benchmarks.servers
+	$(BIN)/python -m benchmarks.serving.startup
+	$(BIN)/python -m benchmarks.serving.servers
 	$(if $(SGLANG),$(BIN)/python -m benchmarks.rivals --sglang $(SGLANG))
-	$(BIN)/python -m benchmarks.true_size --write
+	$(BIN)/python -m benchmarks.sizing.true_size --write
 	$(BIN)/python -m benchmarks.idle_cards
-	$(BIN)/python -m benchmarks.uploads
-	$(BIN)/python -m benchmarks.encoding
-	$(BIN)/python -m benchmarks.full_card
-	$(BIN)/python -m benchmarks.loading
-	$(BIN)/python -m benchmarks.pipelines
-	$(BIN)/python -m benchmarks.growth
+	$(BIN)/python -m benchmarks.sizing.uploads
+	$(BIN)/python -m benchmarks.serving.encoding
+	$(BIN)/python -m benchmarks.sizing.full_card
+	$(BIN)/python -m benchmarks.serving.loading
+	$(BIN)/python -m benchmarks.networks.pipelines
+	$(BIN)/python -m benchmarks.networks.growth
 	$(BIN)/python -m benchmarks.page
 
 quality: $(DEVELOPMENT)  ## measure the shipped weights on held-out seeds: docs/benchmarks.md

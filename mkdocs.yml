@@ -6,20 +6,6 @@ use_directory_urls: false
 exclude_docs: |
   *.py
   __pycache__/
-  # These only forward the links in released messages and configs.
-  /capacity.md
-  /hosts.md
-  /judging.md
-  /kubernetes.md
-  /ltx2.md
-  /models.md
-  /operations.md
-  /other-engines.md
-  /own-model.md
-  /performance.md
-  /reliability.md
-  /starting.md
-  /telemetry.md
 hooks: [docs/site_links.py]
 extra_css: [site.css]
 watch: [README.md, ARCHITECTURE.md, CONTRIBUTING.md]

@@ -1,6 +1,6 @@
 """Measure what each threshold of the miniature's `cache` saves, and what it costs in quality; writes results/block_cache_miniature.json.
 
-python -m benchmarks.block_cache [--thresholds 0.05,0.1,0.2] [--count 32]
+python -m benchmarks.networks.block_cache [--thresholds 0.05,0.1,0.2] [--count 32]
 
 Each held-out prompt of the quality report is made by the default pipeline without the cache and with each threshold, in turns and on one
 thread. `cpu_seconds` is the process's time for a draft, and `psnr` compares the decoded video with that without the cache, in dB.

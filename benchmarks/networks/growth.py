@@ -1,6 +1,6 @@
 """How the seconds and the memory of a video grow with its frames and its size, and what a batch gains; writes results/growth.json.
 
-python -m benchmarks.growth [--repeats 2 --threads 2]
+python -m benchmarks.networks.growth [--repeats 2 --threads 2]
 """
 
 import ctypes

@@ -1,6 +1,6 @@
 """Measure how much of a LoRA is left in weights that are stored in float8, with nearest and with stochastic rounding.
 
-python -m benchmarks.lora_rounding
+python -m benchmarks.networks.lora_rounding
 
 Prints a table. The layer is 1024 x 1024 with normal weights of deviation 0.02, and the LoRA is random, of rank 16. A cell
 has the share of the change that is kept, and the distance from the exact sum as a share of the weights' norm.

@@ -1,6 +1,6 @@
 """Compare the network calls and seconds of all pipelines for the same video; writes results/pipelines.json.
 
-python -m benchmarks.pipelines [--repeats 5 --threads 2]
+python -m benchmarks.networks.pipelines [--repeats 5 --threads 2]
 """
 
 import sys

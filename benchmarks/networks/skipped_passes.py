@@ -1,6 +1,6 @@
 """Measure what the miniature's skipped passes save and lose, beside fewer exact steps; writes results/skipped_passes.json.
 
-python -m benchmarks.skipped_passes [--count 6]
+python -m benchmarks.networks.skipped_passes [--count 6]
 
 Each held-out prompt of the quality report is made by the default pipeline in each way, on one thread. `relative_seconds` is the process's
 time for stage 1, and `psnr` compares the decoded video with the exact one, in dB.

@@ -1,6 +1,6 @@
 """Compare autoscaling policies on one simulated trace of bursts; writes results/autoscaling.json.
 
-python -m benchmarks.autoscaling
+python -m benchmarks.scaling.autoscaling
 
 Serve's own wrappers call the policies once a second, with the simulation's clock. A stage's ongoing requests are the unfinished steps
 whose inputs are made.

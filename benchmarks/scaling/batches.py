@@ -1,6 +1,6 @@
 """Other requests beside a batch, on a real Serve cluster whose cards are simulated; writes results/batches.json. About 3 minutes.
 
-python -m benchmarks.batches [--seconds 30 --faster 3 --clients 1 --lines 500,50000]
+python -m benchmarks.scaling.batches [--seconds 30 --faster 3 --clients 1 --lines 500,50000]
 
 Ingress, dispatcher and replicas are the real ones, with their default options. The stages wait as long as distilled LTX-2 would compute on
 an H100 (`simulated_cards.py`); with two refiners the one denoiser is the narrowest stage. Each client asks for one video after the other,

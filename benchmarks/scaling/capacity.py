@@ -1,8 +1,8 @@
 """Measure the capacity planner: speed, pools against monoliths, and predictions for shared cores; writes results/capacity.json.
 
-python -m benchmarks.capacity scale       simulates a day with a million videos on 10,000 GPUs
-python -m benchmarks.capacity monolith    compares pools and monoliths for LTX-2 on the same traffic
-python -m benchmarks.capacity validate    load-tests the miniature on this machine, which must be idle, for about 40 minutes
+python -m benchmarks.scaling.capacity scale       simulates a day with a million videos on 10,000 GPUs
+python -m benchmarks.scaling.capacity monolith    compares pools and monoliths for LTX-2 on the same traffic
+python -m benchmarks.scaling.capacity validate    load-tests the miniature on this machine, which must be idle, for about 40 minutes
 
 Each part replaces its own section of the file.
 """

@@ -1,6 +1,6 @@
 """Compare the CPU seconds of a draft and of finishing it with those of the same video made at once; writes results/drafts.json.
 
-python -m benchmarks.drafts [--repeats 3 --pipelines ti2vid_two_stages,distilled]
+python -m benchmarks.serving.drafts [--repeats 3 --pipelines ti2vid_two_stages,distilled]
 
 The API, the database, the files and the replicas are the server's, in one process on one thread. The step cache is empty before each job.
 """

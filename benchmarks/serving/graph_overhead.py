@@ -1,6 +1,6 @@
 """Compare requests over HTTP with the same plans in one process, and measure the step cache and hops; writes results/graph_overhead.json.
 
-python -m benchmarks.graph_overhead [--num-frames 5 --size 64x64 --steps 2 3 --repeats 1 --megabytes 1 --forms pools]
+python -m benchmarks.serving.graph_overhead [--num-frames 5 --size 64x64 --steps 2 3 --repeats 1 --megabytes 1 --forms pools]
 """
 
 import argparse

@@ -1,6 +1,6 @@
 """Measure the start of a true-size Wan 2.1 1.3B denoiser that is stored in float32; writes results/loading.json.
 
-python -m benchmarks.loading [--beside CHECKOUT]
+python -m benchmarks.serving.loading [--beside CHECKOUT]
 
 Each start is a new process with one thread on the CPU, whose files are not in the page cache. The
 weights are random. `--beside` also prints another checkout's figures in bfloat16. It needs Linux, 11 GB

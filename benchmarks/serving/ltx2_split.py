@@ -1,6 +1,6 @@
 """Measure the milliseconds that splitting LTX-2 into stages adds per stage and per hop; writes results/ltx2_split.json.
 
-python -m benchmarks.ltx2_split [--repeats 9]
+python -m benchmarks.serving.ltx2_split [--repeats 9]
 
 Ratios would be meaningless with a tiny model, so the result is the added time. That depends on the size of the tensors between stages;
 stages that only wait pass on tensors of LTX-2's real size.

@@ -1,6 +1,6 @@
 """Measure when a long video begins to play in the playground, in Chromium, as a share of the time that it takes to make.
 
-python -m benchmarks.playing [--frames 241 --size 128 --steps 30]   # benchmarks/results/playing.json; on a quiet machine
+python -m benchmarks.serving.playing [--frames 241 --size 128 --steps 30]   # benchmarks/results/playing.json; on a quiet machine
 """
 
 import os

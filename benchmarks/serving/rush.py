@@ -4,7 +4,7 @@ The server's two forms take turns with the whole pipeline behind FastAPI, on the
 Replicas of the whole pipeline on Ray Serve are measured after them.
 `--seconds 0` leaves out the traffic at random times, and `--whole 0` the replicas. Writes results/rush.json.
 
-python -m benchmarks.rush [--each 8 --seconds 25 --rounds 5 --forms pools,shared --whole 1]
+python -m benchmarks.serving.rush [--each 8 --seconds 25 --rounds 5 --forms pools,shared --whole 1]
 """
 
 import asyncio

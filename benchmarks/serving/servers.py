@@ -2,7 +2,7 @@
 
 Of `rush` it leaves out the traffic at random times and the whole pipelines on Ray Serve, and of `graph_overhead` the hops.
 
-python -m benchmarks.servers [--rounds 3 --forms pools,shared --videos 96 --alone 32 --idle 4 --each 8 --steps 30,8 --size 128]
+python -m benchmarks.serving.servers [--rounds 3 --forms pools,shared --videos 96 --alone 32 --idle 4 --each 8 --steps 30,8 --size 128]
 """
 
 from contextlib import ExitStack

@@ -1,6 +1,6 @@
 """Measure what stepping adds to a draft of Wan, and how long a short request waits behind a long one; writes results/stepping.json.
 
-python -m benchmarks.stepping [--repeats 3] [--steps 4] [--layers 2]
+python -m benchmarks.serving.stepping [--repeats 3] [--steps 4] [--layers 2]
 
 The baseline is diffusers' own loop with the same transformer, random and wide enough that a pass takes about a second on one core. Noise
 between runs is larger than the difference, so the time outside the transformer's passes is given too.

@@ -2,7 +2,7 @@
 
 The idle server is measured after each round, and is not subtracted. Writes results/tiny_videos.json.
 
-python -m benchmarks.tiny_videos [--videos 96 --alone 32 --idle 4 --rounds 3 --forms pools,shared]
+python -m benchmarks.serving.tiny_videos [--videos 96 --alone 32 --idle 4 --rounds 3 --forms pools,shared]
 """
 
 import asyncio

@@ -1,6 +1,6 @@
 """Write the table of docs/models/memory.md that has, for each model and size of card, what `aiprod serve` chooses and its memory.
 
-python -m benchmarks.fitting_configs [--models wan2.2-5b,mochi]
+python -m benchmarks.sizing.fitting_configs [--models wan2.2-5b,mochi]
 
 The models have their published widths and no weights, so every figure is computed. A model takes about half a minute,
 and its row is written at once.

@@ -1,6 +1,6 @@
 """Count the weights that a video moves, and the jobs that LoRAs fail, on a simulated card.
 
-python -m benchmarks.full_card [--card 80] [--jobs 200]
+python -m benchmarks.sizing.full_card [--card 80] [--jobs 200]
 
 Tiny models run through the real stages and the real `Card`. For the first count, their networks and
 calls take a hundredth of the rehearsed bytes of distilled LTX-2.3. Writes results/full_card.json.

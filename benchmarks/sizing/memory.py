@@ -1,6 +1,6 @@
 """Compare the memory that `aiprod fit` computes with what PyTorch's allocator gives out on this CPU; writes results/memory.json.
 
-python -m benchmarks.memory [--model miniature] [--size 256x256] [--frames 33]
+python -m benchmarks.sizing.memory [--model miniature] [--size 256x256] [--frames 33]
 
 The request is made in two steps, with random weights where the family ships none. What the last stage takes to encode the file is left out.
 """

@@ -1,6 +1,6 @@
 """Compare the memory that `aiprod fit` computes for a model of diffusers with the peak of a process; writes results/process_memory.json.
 
-python -m benchmarks.process_memory [--model wan2.1-1.3b] [--size 320x192] [--frames 17]
+python -m benchmarks.sizing.process_memory [--model wan2.1-1.3b] [--size 320x192] [--frames 17]
 
 The networks have their published widths and zeros for weights, and compute in float32. The transformer has two blocks, which take as much
 beside their weights as all. Compared is what denoiser and decoder take beside their weights, each in a child process. Linux only.

@@ -1,6 +1,6 @@
 """Rehearse the published models, and keep their costs for the tests of layouts and the shipped overlays.
 
-python -m benchmarks.stage_costs [--models wan2.2-5b,mochi]
+python -m benchmarks.sizing.stage_costs [--models wan2.2-5b,mochi]
 
 The models have their published widths and no weights, so every figure is computed.
 """

@@ -1,7 +1,7 @@
 """Count the work of whole videos at true size, by default, with `reference` and with `cuda_graphs`, and compute an H100's seconds.
 
-python -m benchmarks.true_size [NAME] [--only default] [--arg precision=float8_products | --write]
-python -m benchmarks.true_size published [--write]
+python -m benchmarks.sizing.true_size [NAME] [--only default] [--arg precision=float8_products | --write]
+python -m benchmarks.sizing.true_size published [--write]
 
 It prints each step with the seconds and launches of its costliest operations. The models have their published widths and no weights.
 `published` puts computed seconds beside times that others have measured. Without a name it does both, in about ten minutes.

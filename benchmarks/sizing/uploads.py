@@ -1,6 +1,6 @@
 """Measure what uploads cost the host in LTX-2's VAE encoder; writes results/uploads.json.
 
-python -m benchmarks.uploads
+python -m benchmarks.sizing.uploads
 
 PyTorch's meta device stands for the card, so what is sent to it takes no main memory. Each case
 runs in a new process. CPU seconds and memory include the sandbox's child. Linux only.

@@ -1,7 +1,7 @@
 """Train a new denoiser for the miniature through the five phases of the curriculum, and measure it after each.
 
-python -m benchmarks.curriculum [--steps 40] [--clips 12]      # benchmarks/results/curriculum.json
-python -m benchmarks.curriculum --run RUN --films FOLDER       # benchmarks/results/real_film.json
+python -m benchmarks.training.curriculum [--steps 40] [--clips 12]      # benchmarks/results/curriculum.json
+python -m benchmarks.training.curriculum --run RUN --films FOLDER       # benchmarks/results/real_film.json
 
 The recipe is examples/training/curriculum.yaml with smaller batches, and each phase has mp4 files of its own part of the
 miniature's world. Measured is the error of the velocity on held-out clips of all phases, always with the same noise and without `stress`.

@@ -1,6 +1,6 @@
 """Measure how long a large dataset takes to list and to check: small clips that all differ, each with a caption and a mask.
 
-python -m benchmarks.dataset [CLIPS]
+python -m benchmarks.training.dataset [CLIPS]
 """
 
 import json

@@ -1,6 +1,6 @@
 """Train narrow backbones of two depths on real film for equal steps, and compare their losses on other films; writes results/depth.json.
 
-python -m benchmarks.depth --films FOLDER [--steps 1000 --seeds 2]
+python -m benchmarks.training.depth --films FOLDER [--steps 1000 --seeds 2]
 
 `real_film.py` says where the films are. Objective, loop and optimizer are those of the specified size, at width 64 on a linear code
 of 16 channels. Every step has new windows, so that little can be memorized.

@@ -1,6 +1,6 @@
 """Train a new model on rendered clips by the public command, and let the judge read its videos for prompts that it has never seen.
 
-python -m benchmarks.generalisation --folder FOLDER [--prompts 200 --withheld development --settings "complex.steps=9000"]
+python -m benchmarks.training.generalisation --folder FOLDER [--prompts 200 --withheld development --settings "complex.steps=9000"]
 
 Repeating it resumes. Tune with `--withheld development`. Only `--withheld final`, which has other pairs, another phrasing and other seeds,
 writes results/generalisation.json and docs/generalisation.png.

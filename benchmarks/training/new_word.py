@@ -1,6 +1,6 @@
 """Teach the miniature a new thing by a trigger word, as a user would, and measure what it then draws.
 
-python -m benchmarks.new_word           # benchmarks/results/new_word.json; some twenty minutes of two cores
+python -m benchmarks.training.new_word           # benchmarks/results/new_word.json; some twenty minutes of two cores
 
 A zorb is a purple triangle, or another pair of shape and colour that the miniature's own training never showed. Clips are mp4 files with
 captions beside them.

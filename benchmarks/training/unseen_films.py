@@ -1,6 +1,6 @@
 """Train a tiny model on crops of six films by the public command. Measure its VAE and stage 2 on two other films, and its camera LoRAs.
 
-python -m benchmarks.unseen_films --films FILMS --folder FOLDER [--settings "refiner.steps=2000"]
+python -m benchmarks.training.unseen_films --films FILMS --folder FOLDER [--settings "refiner.steps=2000"]
 
 `real_film.py` says where the films are. Repeating it resumes. Writes results/unseen_films.json.
 """

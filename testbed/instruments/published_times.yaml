@@ -1,4 +1,4 @@
-# Times that others have measured and published, for `python -m benchmarks.true_size published`.
+# Times that others have measured and published, for `python -m benchmarks.sizing.true_size published`.
 # Of the first 13, every second one is fitted, beginning with the first. Tuned ones that are added later are held out.
 lightx2v-step:
   title: Wan 2.1 I2V 14B, 480p, one step

@@ -94,10 +94,10 @@ def test_a_true_model_is_accepted_planned_priced_and_rehearsed(name: str, true_f
     assert max(each.ways[-1].working for each in stages.values()) < AMPLE
     for stage, kept in recorded(name).models[0].variants[0].stages.items() if name in NAMED else ():
         now, then = ((each.least, each.ways[0].seconds["H100"]) for each in (stages[stage], kept))
-        assert now == pytest.approx(then, rel=0.05), f"run python -m benchmarks.stage_costs --models {name}"
+        assert now == pytest.approx(then, rel=0.05), f"run python -m benchmarks.sizing.stage_costs --models {name}"
     if name in NAMED:
         now, then = ([each.stages["denoiser"].weights for each in listed] for listed in (variants, recorded(name).models[0].variants))
-        assert now == pytest.approx(then, rel=0.05), f"run python -m benchmarks.stage_costs --models {name}"
+        assert now == pytest.approx(then, rel=0.05), f"run python -m benchmarks.sizing.stage_costs --models {name}"
 
 
 @pytest.mark.parametrize("name", one_of_each_class("wan-2.1-i2v", turn=1))
@@ -110,7 +110,7 @@ def test_the_smallest_video_of_every_class_is_rehearsed(name: str, folder_of: Fo
 def test_a_video_takes_the_work_that_the_docs_state(name: str, true_folder: FolderOf):
     counted = true_size.figures_of(*true_size.rehearse_workload(true_size.WORKLOADS[name], true_folder))
     stated = STATED[name]["default"]
-    assert counted == pytest.approx(stated, rel=0.02), f"run python -m benchmarks.true_size {name} --write"
+    assert counted == pytest.approx(stated, rel=0.02), f"run python -m benchmarks.sizing.true_size {name} --write"
 
 
 @pytest.mark.parametrize("name", GOALS)
@@ -302,7 +302,7 @@ def test_offloading_is_counted_with_two_pinned_blocks(name: str, true_folder: Fo
 def test_the_table_of_configs_is_current(name: str, true_folder: FolderOf):
     row, page = fitting_configs.row_of(true_folder(name)), (ROOT / "docs/models/memory.md").read_text(encoding="utf-8")
     named = re.findall(rf"^\| (.*) \| {re.escape(row)} \|$", page, re.MULTILINE)
-    assert f"`{name}`" in "".join(named), f"{name} has {row}; run python -m benchmarks.fitting_configs"
+    assert f"`{name}`" in "".join(named), f"{name} has {row}; run python -m benchmarks.sizing.fitting_configs"
 
 
 @pytest.mark.slow

@@ -20,7 +20,7 @@ def test_published_work_computes_to_the_seconds_that_the_docs_state(reader):
     computed = computed_seconds(reader.type_next())
     stated = computed_seconds((ROOT / "docs/benchmarks.md").read_text(encoding="utf-8"))
     assert len(computed) == len(PUBLISHED)
-    assert computed == pytest.approx(stated, rel=0.02), "run python -m benchmarks.true_size published --write"
+    assert computed == pytest.approx(stated, rel=0.02), "run python -m benchmarks.sizing.true_size published --write"
 
 
 def computed_seconds(text):

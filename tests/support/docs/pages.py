@@ -8,9 +8,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[3]
 GENERATED = re.compile(r"\A# .*\n\n(Generated|Written) ")
-FORWARDS = re.compile(r"\A# .*\n\nThis page is at ")
-FILES = {path: path.read_text(encoding="utf-8") for path in (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")))}
-TEXTS = {path: text for path, text in FILES.items() if not FORWARDS.match(text)}
+TEXTS = {path: path.read_text(encoding="utf-8") for path in (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")))}
 PAGES = {path.stem: text for path, text in TEXTS.items() if not GENERATED.match(text)}
 ASSIGNMENT = re.compile(r"[A-Z_]+=")
 FENCED = re.compile(
