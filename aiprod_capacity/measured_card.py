@@ -6,8 +6,8 @@ from typing import Literal
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
+from aiprod_components.config_files import read_json
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.text_files import read_json
 
 Numbers = Literal["float8", "16 bits", "tf32", "float32"]  # in which a card multiplies
 MEASURE_AGAIN = "run `aiprod doctor --gpu` on the card to write a new report"

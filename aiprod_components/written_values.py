@@ -7,19 +7,22 @@ import re
 from collections.abc import Collection, Iterable, Mapping
 from difflib import get_close_matches
 from pathlib import Path
-from typing import Any, TypeVar, get_args
+from typing import Annotated, Any, TypeVar, get_args
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, ValidationError
 from pydantic_core import ErrorDetails
 
+from aiprod_components.config_files import YamlFile, read_yaml
 from aiprod_components.errors import InvalidRequestError, shown
-from aiprod_components.text_files import Refusal, YamlFile, read_yaml, same_name
+from aiprod_components.text_files import Refusal, check_encoding, same_name
 
 M = TypeVar("M", bound=BaseModel)
 AROUND = " \t\n\u00a0\u202f'\"“”„‘’«»"  # what may stand around a value without meaning anything
 NUMBER = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d+)?", re.IGNORECASE)
 DECIMAL_COMMA = re.compile(r"[+-]?(0|\d+),(\d+)")
 SWITCHES = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
+
+EncodingName = Annotated[str, AfterValidator(check_encoding)]
 
 
 class Strict(BaseModel):

@@ -12,8 +12,9 @@ from typing import Any
 import yaml
 
 from aiprod_cli.k8s.api_server import KubernetesError, Object
+from aiprod_components.config_files import YamlLoader
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.text_files import YamlLoader, read_text
+from aiprod_components.text_files import read_text
 
 KUSTOMIZE_SECONDS = 120  # an overlay may fetch its base
 

@@ -28,9 +28,9 @@ from aiprod_cli.k8s.site import Site, ports_of
 from aiprod_cli.k8s.weights import Args, download_gigabytes, hub_names, paths
 from aiprod_cli.serving import server_setup
 from aiprod_components.architectures import ON_THE_HUB
+from aiprod_components.config_files import read_yaml
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.start_cache import FREE_SHARE
-from aiprod_components.text_files import read_yaml
 from aiprod_components.written_values import read_model
 from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY_BUILDER, INGRESS, with_defaults
 

@@ -23,8 +23,9 @@ import yaml
 from aiprod_capacity.pools import LABEL, Pools
 from aiprod_cli.k8s.config_check import check_on_pools
 from aiprod_cli.k8s.pods import CACHE_CLAIM, DOWNLOAD, PART_OF, SUPERVISOR, Object, Pods
+from aiprod_components.config_files import FAST_LOADER, read_yaml
 from aiprod_components.errors import ConfigError, InvalidRequestError
-from aiprod_components.text_files import FAST_LOADER, read_text, read_yaml
+from aiprod_components.text_files import read_text
 from aiprod_components.user_files import write_file
 from aiprod_components.written_values import read_model
 from deployments.config.serve_config import load_config

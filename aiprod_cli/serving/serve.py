@@ -94,7 +94,7 @@ def _api_args(*, keys: bool, origins: list[str] | None, data: Path | None, moder
     if data is not None:
         args["data"] = str(data.absolute())
     if moderation is not None:
-        from aiprod_components.text_files import read_yaml
+        from aiprod_components.config_files import read_yaml
 
         args["moderation"] = read_yaml(moderation, refuse=ConfigError).content or {}  # `null` is refused, not taken for off
     return args

@@ -206,7 +206,7 @@ def calibrate(
     from aiprod_capacity.pools import Pools
     from aiprod_capacity.serve_config import read_served
     from aiprod_capacity.traffic import Traffic
-    from aiprod_components.text_files import read_json
+    from aiprod_components.config_files import read_json
     from aiprod_components.written_values import read_model
 
     check_output(output)

@@ -13,6 +13,7 @@ import typer
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
 from aiprod_cli import exits
+from aiprod_cli.encoding_option import Encoding
 from aiprod_cli.exits import FAILED, AsJson, err, print_json, print_result, warn
 from aiprod_cli.groups import group
 from aiprod_cli.interrupts import interruptible
@@ -66,6 +67,7 @@ def check(
     clips: Source,
     model: Model = "miniature",
     sheet: Annotated[Path | None, typer.Option(help="The contact sheet to write. [default: CLIPS-sheet.png beside CLIPS]")] = None,
+    encoding: Encoding = None,
     as_json: AsJson = False,
 ) -> None:
     """Decode every file once, and say what is trained of it, or why it is left out."""
@@ -79,7 +81,7 @@ def check(
         from aiprod_components.training.data.sheet import choose_sheet, make_sheet, save_sheet
 
         family = family_named(model)
-        rows = [with_prompts(row, family) for row in read_rows(clips)]
+        rows = [with_prompts(row, family) for row in read_rows(clips, encoding=encoding)]
         place = choose_sheet(clips, rows, named=sheet)
     with counted("checking", len(rows)) as watch:
         checked = check_clips(rows, make_buckets(family), sound=trains_sound(family), watch=watch)
@@ -90,7 +92,8 @@ def check(
         show_clips(checked)
     err.say(f"{len(rows)} given: {used} used, {len(checked) - used} left out")
     if any(clip.film is not None and not clip.row.caption for clip in checked):
-        warn(f"training needs a caption for each clip: run `aiprod data caption {shlex.quote(str(clips))}`, or train with --caption")
+        command = shlex.join(["aiprod", "data", "caption", str(clips), *(["--encoding", encoding] if encoding else [])])
+        warn(f"training needs a caption for each clip: run `{command}`, or train with --caption")
     if (picture := make_sheet(checked)) is not None:
         save_sheet(picture, place)
         err.say(f"{readable(place)} shows what the model will see")
@@ -109,6 +112,7 @@ def cache(
         Path | None, typer.Option(help="Write the cached clips to this folder as videos, to see what the model sees.")
     ] = None,
     workers: Workers = None,
+    encoding: Encoding = None,
     as_json: AsJson = False,
 ) -> None:
     """Encode the clips as training does, which then starts at once."""
@@ -120,7 +124,7 @@ def cache(
         from aiprod_components.training.data.check import check_clips, trains_sound
         from aiprod_components.training.data.rows import read_rows
 
-        family, rows, folder = make_with(family_args(model, weights)), read_rows(clips), default_cache()
+        family, rows, folder = make_with(family_args(model, weights)), read_rows(clips, encoding=encoding), default_cache()
         kept = Cache(folder, family, device=best_device())
     with counted("checking", len(rows)) as watch:
         checked = check_clips(
@@ -159,17 +163,19 @@ def caption(
     url: Annotated[str | None, typer.Option(help="A server with OpenAI's chat API, such as http://127.0.0.1:11434/v1.")] = None,
     hint: Annotated[str, typer.Option(help="What the model cannot see, such as: The pink cross is called zorb.")] = "",
     workers: Workers = None,
+    encoding: Encoding = None,
     as_json: AsJson = False,
     languages: Annotated[str, typer.Option(help="Also translate every caption into these languages, such as de,ja,Swahili.")] = "",
 ) -> None:
     """Let a vision-language model describe the clips that have no caption. It is written beside the clip, as NAME.txt."""
     with err.status("reading the clips"):
         from aiprod_components.training.data.captions import Remarks, caption_into, with_caption_files, write_captions
-        from aiprod_components.training.data.rows import ON_PURPOSE, read_rows
+        from aiprod_components.training.data.rows import ON_PURPOSE, check_decoded, read_rows
         from aiprod_components.training.data.translating import name_languages, untranslated
 
         wanted = name_languages(languages)
-        rows = read_rows(clips)
+        rows = read_rows(clips, encoding=encoding)
+        check_decoded(rows)  # a new caption would go before that of a table which cannot be read
     open_captioner = partial(_open_captioner, model, url=url, translates=bool(wanted))
     if workers is None:
         open_captioner = lru_cache(open_captioner)
@@ -193,7 +199,7 @@ def caption(
     record = {"had": had, "written": written, "missing": missing, "faults": faults}
     summary = f"{had} had captions, {written} were written, {missing} are missing"
     if wanted:
-        lacking = untranslated(read_rows(clips) if written else rows, wanted)
+        lacking = untranslated(read_rows(clips, encoding=encoding) if written else rows, wanted)
         failed = _translate(lacking, wanted, open_captioner, workers=workers, runs_model=url is None)
         faults.update(failed)
         record["translated"] = len(lacking) - len(failed)

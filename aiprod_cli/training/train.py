@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 import yaml
 
+from aiprod_cli.encoding_option import Encoding
 from aiprod_cli.exits import AsJson, err, json_result, print_result, warn
 from aiprod_cli.interrupts import interruptible
 from aiprod_cli.models.named_models import family_args, names_weights
@@ -20,8 +21,8 @@ from aiprod_cli.training.new_model import train_new_model
 from aiprod_cli.training.supervised import supervised
 from aiprod_cli.training.workers import train_on
 from aiprod_cli.videos.outputs import refuse_dash
+from aiprod_components.config_files import read_yaml
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.text_files import read_yaml
 
 if TYPE_CHECKING:
     from aiprod_components.training.tuning.dataset import Watcher
@@ -72,6 +73,7 @@ def train(
         int | None, typer.Option(help="The steps of the whole run, or of each part of a new model. [default: by the number of clips]")
     ] = None,
     caption: Annotated[str | None, typer.Option(help="The caption of all clips that have none.")] = None,
+    encoding: Encoding = None,
     prompt: Annotated[list[str] | None, typer.Option(help="What the samples show. Can be repeated. [default: captions of clips]")] = None,
     folder: Annotated[Path | None, typer.Option(help="The folder of the run. [default: runs/NAME]")] = None,
     workers: Annotated[
@@ -103,7 +105,7 @@ def train(
         if other := next((name for name, value in for_loras.items() if value), None):
             raise InvalidRequestError(f"--{other} is not for a new model; leave it out", field=other)
         places = {"output": output and str(output), "weights": weights}
-        options = {"new_model": new_model, **places, "steps": steps, "caption": caption, "prompts": prompt}
+        options = {"new_model": new_model, **places, "steps": steps, "caption": caption, "encoding": encoding, "prompts": prompt}
         wishes = {name: value for name, value in options.items() if value is not None}
         for setting in settings or []:
             _add(wishes, setting)
@@ -117,6 +119,7 @@ def train(
             raise InvalidRequestError(f"--steps is for clips, and {source} is a recipe; write schedule.steps={steps}", field="steps")
         for_clips = {"model": model, "weights": weights, "trigger": trigger, "control": control, "full": full, "from-lora": from_lora}
         for_clips |= {"caption": caption, "prompt": prompt, "workers": workers > 1, "plan": only_plan, "take-name": take_name}
+        for_clips["encoding"] = encoding
         if other := next((name for name, value in for_clips.items() if value), None):
             raise InvalidRequestError(f"--{other} is for clips, and {source} is a recipe; leave it out", field=other)
         folders = [part for name, place in (("--folder", folder), ("--output", output)) if place for part in (name, str(place))]
@@ -133,7 +136,7 @@ def train(
     if full and control:
         raise InvalidRequestError("--full trains no LoRA, and --control needs one; leave one of them out", field="control")
     options = {"model": model, "weights": weights, "trigger": trigger, "caption": caption, "from_lora": from_lora, "steps": steps}
-    wishes = _given(options)
+    wishes = _given(options | {"encoding": encoding})
     if control:
         wishes |= {"kind": "control", "reference": {"control": control}}
     if full:
@@ -300,7 +303,7 @@ def _show(run: "Run") -> None:
     for warning in run.warnings_of_clips:
         warn(f"warning: {warning}")
     if warning := run.warning:
-        words = {"--trigger": recipe.trigger, "--caption": recipe.caption, "--model": REAL_MODEL}
+        words = {"--trigger": recipe.trigger, "--caption": recipe.caption, "--encoding": recipe.encoding, "--model": REAL_MODEL}
         command = ["aiprod", "train", recipe.data, *(part for option, value in words.items() if value for part in (option, value))]
         apart = ["--folder", f"{run.folder}-{REAL_MODEL}"]  # this run's folder may be taken by then
         warn(f"warning: {warning}. Train a real model, on a GPU: {shlex.join(command + apart)}")

@@ -9,6 +9,7 @@ from typing import Annotated
 
 import typer
 
+from aiprod_cli.encoding_option import Encoding
 from aiprod_cli.exits import FAILED, RETURN_SECONDS, AsJson, ServerUrl, err, print_json, print_result, warn
 from aiprod_cli.groups import group
 from aiprod_cli.terminal import moment, print_rows, progress_lines
@@ -47,6 +48,7 @@ def batch(
     plain_prompts: Annotated[
         bool, typer.Option("--plain-prompts", help="Send prompts as they are written, also where they seem to have settings in them.")
     ] = False,
+    encoding: Encoding = None,
     as_json: AsJson = False,
     *,
     settings: VideoSettings,
@@ -66,6 +68,7 @@ def batch(
         prompt_column=prompt_column,
         image_column=image_column,
         plain_prompts=plain_prompts,
+        encoding=encoding,
         say=warn,
     )
     if refused := [row for row in rows if row.error]:  # now, and not only after the other rows' hours

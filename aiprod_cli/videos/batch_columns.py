@@ -1,4 +1,4 @@
-"""the names and cells that people write -> the fields and values of a request"""
+"""Turn the column names and cells that people write into the fields and values of a request."""
 
 import json
 import math

@@ -27,7 +27,8 @@ from aiprod_client.settings import VideoSettings
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.media.video_probe import MAX_BYTES
 from aiprod_components.pipelines import PIPELINES, SCHEDULE
-from aiprod_components.text_files import Record, same_name
+from aiprod_components.tables.records import Record
+from aiprod_components.text_files import same_name
 from aiprod_components.words import words_in
 from deployments.service.batch_input import ENDPOINT, IMAGES_ENDPOINT
 from deployments.service.reading.body import Body
@@ -62,13 +63,14 @@ def read_rows(
     prompt_column: str | None = None,
     image_column: str | None = None,
     plain_prompts: bool = False,
+    encoding: str | None = None,
     say: Say = lambda note: None,
 ) -> list[Row]:
     """Read a file's rows without the `ignored` columns; `settings` fill in what they leave out.
 
     With `plain_prompts`, no settings are looked for in prompts. Raises InvalidRequestError for a file that cannot be a batch.
     """
-    records = read_prompt_file(path, say, column=prompt_column)
+    records = read_prompt_file(path, say, column=prompt_column, encoding=encoding, ignored=ignored)
     if not 1 <= len(records) <= MOST_LINES:
         way_out = "split it" if records else "write a prompt on each line"
         message = f"{path} has {len(records)} rows, and a batch 1 to {MOST_LINES}; {way_out}"

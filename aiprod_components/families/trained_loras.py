@@ -13,9 +13,9 @@ from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
+from aiprod_components.config_files import read_yaml
 from aiprod_components.digests import digest_of_file
 from aiprod_components.private_files import make_private_folder
-from aiprod_components.text_files import read_yaml
 from aiprod_components.user_files import replacing, write_file
 
 DIGITS = 12  # of the hash

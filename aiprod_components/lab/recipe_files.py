@@ -7,9 +7,9 @@ from typing import Any
 import yaml
 from pydantic import BaseModel
 
+from aiprod_components.config_files import read_yaml
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.lab.objectives import COMPONENTS
-from aiprod_components.text_files import read_yaml
 from aiprod_components.training.labels import lack_of_labels
 from aiprod_components.written_values import correct, fit
 

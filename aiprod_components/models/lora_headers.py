@@ -12,11 +12,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from aiprod_components.config_files import read_json
 from aiprod_components.errors import CheckpointError
 from aiprod_components.file_changes import cut_off_error
 from aiprod_components.models.lora_layers import LayerNames, Shape, Shapes, is_of_other_part
 from aiprod_components.models.tensor_file import TensorFile
-from aiprod_components.text_files import read_json
 
 # The usual prefixes, which messages and PEFT's patterns leave out. `LayerNames` finds a layer behind any other, too.
 PREFIXES = re.compile(r"^(base_model\.model\.|transformer\.|pipe\.dit\.|(model\.)?diffusion_model\.)+")

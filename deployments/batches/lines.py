@@ -90,7 +90,8 @@ class Line:
         try:
             record = from_json(self.text)
         except ValueError as error:
-            raise InvalidRequestError(f"the line is not JSON in UTF-8 ({error}); write lines such as {EXAMPLE}") from error
+            way_out = f"save the file as UTF-8, with lines such as {EXAMPLE}"
+            raise InvalidRequestError(f"the line is not JSON in UTF-8 ({error}); {way_out}") from error
         if not isinstance(record, dict):
             raise InvalidRequestError(f"the line must be a JSON object, got {shown(record)}; write lines such as {EXAMPLE}")
         return record

@@ -21,13 +21,13 @@ from ray.serve.schema import (
 )
 
 from aiprod_components.calls import Sample, SampleRest
+from aiprod_components.config_files import YamlFile, read_yaml
 from aiprod_components.errors import AiprodError, ConfigError, shown
 from aiprod_components.families.base import VIDEO_REWARD_FILES, Family
 from aiprod_components.families.stage_weights import with_weights
 from aiprod_components.hub import is_named
 from aiprod_components.stage_table import STAGES
 from aiprod_components.stages import stages_of
-from aiprod_components.text_files import YamlFile, read_yaml
 from aiprod_components.written_values import correct, describe, meant_or_all, named
 from deployments.addresses import LOOPBACK, is_local_host
 from deployments.config.cards import cards_faults

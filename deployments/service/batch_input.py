@@ -1,10 +1,11 @@
-"""an uploaded file of requests -> the same in UTF-8 with Unix line ends, counted"""
+"""Copy an uploaded file of requests into UTF-8 with Unix line ends, and count its lines."""
 
 import io
+from collections.abc import Iterator
 from typing import IO
 
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.text_files import MARKS
+from aiprod_components.text_files import SAVE_AS_UTF8, marked_encoding
 from deployments.service.reading.body import MAX_BYTES
 
 ENDPOINT = "/v1/videos"
@@ -21,14 +22,9 @@ def copy_lines(source: IO[bytes], target: IO[bytes]) -> int:
 
     Raises InvalidRequestError as soon as it meets a limit. Bytes that are not UTF-8 stay, so that their line fails alone.
     """
-    head = source.read(4)
-    encoding = next((name for mark, name in MARKS.items() if head.startswith(mark)), "utf-8")
-    source.seek(0)
-    text = io.TextIOWrapper(source, encoding, errors="surrogateescape" if encoding.startswith("utf-8") else "replace")  # pyright: ignore
-    number = count = 0
-    while line := text.readline(MAX_BYTES + 1):
+    count = 0
+    for number, line in enumerate(_read_lines(source), 1):
         data = line.lstrip("\ufeff").encode(errors="surrogateescape")
-        number += 1
         count += bool(data.strip())
         if len(line) > MAX_BYTES or len(data) > MAX_BYTES:
             raise InvalidRequestError(f"file: line {number} has more than {MAX_BYTES} bytes; send smaller media", field="file")
@@ -40,3 +36,15 @@ def copy_lines(source: IO[bytes], target: IO[bytes]) -> int:
     if not count:
         raise InvalidRequestError(f"file has no requests; write one on each line, such as {EXAMPLE}", field="file")
     return count
+
+
+def _read_lines(source: IO[bytes]) -> Iterator[str]:
+    encoding = marked_encoding(source.read(4)) or "utf-8"
+    source.seek(0)
+    text = io.TextIOWrapper(source, encoding, errors="surrogateescape" if encoding == "utf-8" else "strict")  # pyright: ignore
+    try:
+        while line := text.readline(MAX_BYTES + 1):
+            yield line
+    except UnicodeDecodeError as error:
+        message = f"file is not in {encoding.upper()}, which its byte-order mark names; {SAVE_AS_UTF8}"
+        raise InvalidRequestError(message, field="file") from error

@@ -1,4 +1,4 @@
-"""a cell of a table, as pandas, NumPy, R or Excel wrote it -> the name or the texts that it means"""
+"""Read the name or the captions in a table's cell, as pandas, NumPy, R or Excel wrote it."""
 
 import ast
 import json

@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
 
-from aiprod_components.code_pages import from_code_page, old_spellings
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.media.film_formats import FILM_ENDINGS
 from aiprod_components.media.films import PICTURE_ENDINGS, is_picture
@@ -22,6 +21,11 @@ RUN_FOLDERS = ("samples", "checkpoints")
 OWN_FILES = ".aiprod-output"  # lists the files beside it that a command wrote to be looked at
 SHEET_MARK = "AIPROD contact sheet"  # stands in its header
 SHEET_ENDING = "-sheet.png"
+# A zip file from Windows has its names in one of these. They serve only to find a file that a table names, by its exact bytes.
+ZIP_ENCODINGS = (
+    *(f"cp{number}" for number in range(1250, 1258)),
+    *("cp866", "gb18030", "cp950", "cp932", "euc_jp", "cp949", "cp874", "koi8_r", "cp437", "cp850"),
+)
 
 
 def list_files(folder: Path, above: frozenset[Path] = frozenset()) -> Iterator[Path]:
@@ -93,8 +97,7 @@ def has_sheet_mark(file: Path) -> bool:
 
 def readable(name: str | Path) -> str:
     """Return a name that can be printed and written, also where its bytes are not UTF-8."""
-    parts = str(name).split("/")
-    return "/".join(from_code_page(part) or part.encode(errors="surrogateescape").decode(errors="backslashreplace") for part in parts)
+    return str(name).encode(errors="surrogateescape").decode(errors="backslashreplace")
 
 
 @dataclass(frozen=True)
@@ -106,9 +109,13 @@ class _Listing:
 
 
 class Folders:
-    """Finds files by name, however their accents, capitals and code page were saved. Lists each folder once."""
+    """Finds files by name, however their accents, capitals and code page were saved. Lists each folder once.
 
-    def __init__(self) -> None:
+    `encoding` is that of the captions and tables in these folders which are not UTF-8.
+    """
+
+    def __init__(self, encoding: str | None = None) -> None:
+        self.encoding = encoding
         self._listed = dict[Path, _Listing]()
 
     def find(self, folder: Path, name: str) -> Path | None:
@@ -143,8 +150,14 @@ class Folders:
 
 def _look_up(entries: dict[str, list[Path]], name: str) -> list[Path]:
     """Return the entries under a name, or else under its bytes in an old code page."""
-    spellings = chain([name], () if name.isascii() else old_spellings(name))
+    spellings = chain([name], () if name.isascii() else _zipped_names(name))
     return next(filter(None, (entries.get(_folded(spelling)) for spelling in spellings)), [])
+
+
+def _zipped_names(name: str) -> Iterator[str]:
+    for encoding in ZIP_ENCODINGS:
+        with suppress(UnicodeError):
+            yield name.encode(encoding).decode(errors="surrogateescape")
 
 
 def _folded(name: str) -> str:

@@ -1,4 +1,4 @@
-"""a folder, a table or a list of clips -> one row for each clip: its file, captions, reference video and mask
+"""List the clips of a folder, a table or a list: a row for each, with its file, captions, reference video and mask.
 
 A row that cannot be read is returned with its fault, so that it costs no other.
 """
@@ -11,11 +11,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Any
 
-from aiprod_components.code_pages import NOT_UTF8, from_code_page, guess_code_page, was_read_as
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.generated import is_generated
-from aiprod_components.text_files import Record, find_column, read_old_text, read_table, read_text
+from aiprod_components.tables import read_table
+from aiprod_components.tables.records import Record, Table, find_column
+from aiprod_components.text_files import EncodingError, read_user_text
 from aiprod_components.training.data.cells import is_missing, name_in, texts_in
 from aiprod_components.training.data.files import MEDIA_ENDINGS, Folders, is_sheet, is_side_file, list_files, readable
 from aiprod_components.training.data.layout import (
@@ -85,6 +87,7 @@ class Row:
     first_frame: Path | None = None
     languages: tuple[str, ...] = ()  # into which `other_captions` translate the caption
     part: tuple[tuple[str, str], ...] = ()  # its cells in `PART_COLUMNS`, which only the decoded file can explain
+    needs_encoding: bool = False  # its fault is a text that cannot be decoded
 
     @property
     def captions(self) -> tuple[str, ...]:
@@ -92,13 +95,16 @@ class Row:
         return (self.caption, *self.other_captions) if self.caption else ()
 
 
-def read_rows(source: Path) -> list[Row]:
-    """List the clips of a folder, a table or a list. Raises InvalidRequestError when there are none, or the table cannot be read."""
+def read_rows(source: Path, *, encoding: str | None = None) -> list[Row]:
+    """List the clips of a folder, a table or a list. Raises InvalidRequestError when there are none, or the table cannot be read.
+
+    `encoding` is that of the captions and tables which are not UTF-8.
+    """
     if not source.exists():
         raise InvalidRequestError(f"{source} does not exist; name a folder of clips, or a table in JSON, JSON lines or CSV", field="data")
     if source.suffix.lower() in CONFIG_ENDINGS and source.is_file():
         raise InvalidRequestError(f"{source} is a config, and lists no clips; name the folder or the table of your clips", field="data")
-    folders = Folders()
+    folders = Folders(encoding)
     if source.is_dir():
         rows, root = list(_in_folder(source, folders)), source
         way_out = "put mp4, mov or webm files there, each with its caption in a .txt"
@@ -115,6 +121,14 @@ def read_rows(source: Path) -> list[Row]:
     return [replace(row, fault=aside[row.video]) if row.video in aside else row for row in rows]
 
 
+def check_decoded(rows: Sequence[Row], *, noted: Sequence[Mapping[str, Any]] = ()) -> None:
+    """Raise EncodingError if a caption or a table cannot be decoded, unless a run has `noted` that it leaves the clip out."""
+    left_out = {line["video"] for line in noted if line.get("reason") is not None}
+    if failed := [row for row in rows if row.needs_encoding and row.name not in left_out]:
+        more = f" and {len(failed) - 1} more" if failed[1:] else ""
+        raise EncodingError(f"{failed[0].name}{more}: {failed[0].fault}", field="encoding")
+
+
 def plain_caption(text: str) -> str:
     """Return a caption on one line, with its accents as one character each."""
     return unicodedata.normalize("NFC", " ".join(UNPRINTED.sub("", text).split()))
@@ -123,7 +137,7 @@ def plain_caption(text: str) -> str:
 def _in_folder(folder: Path, folders: Folders) -> Iterator[Row]:
     """Yield a row for each file, with what the folder's own tables say of it, and then the rows of these tables that have no file here."""
     files = sorted(list_files(folder), key=lambda file: file.parts)
-    tables = [file for file in files if _describes_its_folder(file)]
+    tables = [file for file in files if _describes_its_folder(file, folders)]
     first_frames = {table for table in tables if _lists_first_frames(table, folders)}
     tables = [table for table in tables if table not in first_frames]
     listed = dict[str, list[Row]]()
@@ -189,7 +203,7 @@ def _lists_first_frames(table: Path, folders: Folders) -> bool:
     """Return whether a table is CogVideoX's images.txt, which has a picture for each line of videos.txt and prompts.txt."""
     has_prompts = any(folders.find(table.parent, name) for name in PROMPT_LISTS)
     videos = folders.find(table.parent, "videos.txt") if has_prompts and table.name.lower() == "images.txt" else None
-    return videos is not None and _is_list(videos) and len(_names_in(videos)) == len(_names_in(table))
+    return videos is not None and _is_list(videos, folders) and len(_names_in(videos, folders)) == len(_names_in(table, folders))
 
 
 def _may_be_table(file: Path, folders: Folders) -> bool:
@@ -200,12 +214,14 @@ def _may_be_table(file: Path, folders: Folders) -> bool:
     return not has_clip and not file.name.endswith(ENDING)
 
 
-def _describes_its_folder(file: Path) -> bool:
-    if file.name.lower() in VIDEO_LISTS:
-        return _is_list(file)  # and not the caption of videos.mp4
-    if file.name.lower() in TEXT_TABLES:
-        with suppress(InvalidRequestError):
-            return any(_caption_cells(record) for record in read_table(file, columns=tuple(COLUMNS.values())))
+def _describes_its_folder(file: Path, folders: Folders) -> bool:
+    try:
+        if file.name.lower() in VIDEO_LISTS:
+            return _begins_with_clips(_names_in(file, folders))  # and is not the caption of videos.mp4
+        if file.name.lower() in TEXT_TABLES:
+            return any(map(_caption_cells, _read_clip_table(file, folders).records))
+    except InvalidRequestError as error:
+        return isinstance(error, EncodingError)  # which is then reported
     return file.stem.lower() in TABLES and file.suffix.lower() in TABLE_ENDINGS
 
 
@@ -214,7 +230,7 @@ def _in_own_table(table: Path, folders: Folders) -> list[Row]:
     try:
         return _in_table(table, folders)
     except InvalidRequestError as error:
-        return [Row(readable(table.name), table, fault=_without_path(error, table))]
+        return [_failed(Row(readable(table.name), table), error)]
 
 
 def _joined(own: Row, listed: Sequence[Row]) -> Iterator[Row]:
@@ -223,7 +239,7 @@ def _joined(own: Row, listed: Sequence[Row]) -> Iterator[Row]:
         replace(row, name=own.name, video=own.video, reference=row.reference or own.reference, mask=row.mask or own.mask) for row in listed
     ]
     if not own.caption:
-        yield from (row if row.caption or row.fault else replace(row, fault=own.fault) for row in rows)
+        yield from (row if row.caption or row.fault else replace(row, fault=own.fault, needs_encoding=own.needs_encoding) for row in rows)
         return
     differs = any(row.caption not in ("", own.caption) for row in rows)
     notes = (*own.notes, "has the caption beside it, and not that of the table") if differs else own.notes
@@ -243,16 +259,16 @@ def _where_else(lost: str | None, tables: Sequence[Path], others: Sequence[Path]
 
 def _with_captions_beside(rows: Sequence[Row], folders: Folders) -> list[Row]:
     """Give the rows without a caption the text beside their video."""
-    found = [_find_text(row, [row.video.parent], folders) for row in rows]
-    users = Counter((video.parent, name) for video, name in {(row.video, name) for row, name, _ in found if name})
-    shared = [users[row.video.parent, name] > 1 and f"shares {name} with another file" for row, name, _ in found]
-    return [replace(row, notes=(*row.notes, note)) if note else row for row, note in zip(_with_texts(found), shared, strict=True)]
+    found = [_with_text(row, [row.video.parent], folders) for row in rows]
+    users = Counter((video.parent, name) for video, name in {(row.video, name) for row, name in found if name})
+    shared = [users[row.video.parent, name] > 1 and f"shares {name} with another file" for row, name in found]
+    return [replace(row, notes=(*row.notes, note)) if note else row for (row, _), note in zip(found, shared, strict=True)]
 
 
 def _with_other_captions(rows: Sequence[Row], root: Path, folders: Folders) -> list[Row]:
     """Give the rows that still have no caption that of captions/NAME.txt, or else of NAME.json."""
     places = find_places([row.video for row in rows], root, CAPTION_FOLDERS, folders)
-    rows = _with_texts([_find_text(row, list(places[row.video]), folders) for row in rows])
+    rows = [_with_text(row, list(places[row.video]), folders)[0] for row in rows]
     return [row if row.caption or row.fault else _with_json_beside(row, folders) for row in rows]
 
 
@@ -276,40 +292,32 @@ def _with_json_beside(row: Row, folders: Folders) -> Row:
     file = next(filter(None, (folders.find(row.video.parent, f"{name}.json") for name in (row.video.name, row.video.stem))), None)
     if file is None:
         return row
-    with suppress(InvalidRequestError):
-        # Not by the other names of that column: here `text` is a transcript, `description` a download's, and `prompt` ComfyUI's graph.
-        if len(records := read_table(file)) == 1 and (key := find_column(records[0].fields, ("caption", "captions"))):
-            found = _with_captions_of(replace(records[0], fields={key: records[0].fields[key]}), row, file, {})
-            if found.caption:
-                return found
+    try:
+        records = read_table(file, encoding=folders.encoding).records
+    except EncodingError as error:
+        return _failed(row, error, about="its caption ")
+    except InvalidRequestError:
+        records = []
+    # Not by the other names of that column: here `text` is a transcript, `description` a download's, and `prompt` ComfyUI's graph.
+    if len(records) == 1 and (key := find_column(records[0].fields, ("caption", "captions"))):
+        found = _with_captions_of(replace(records[0], fields={key: records[0].fields[key]}), row, file, {}, folders)
+        if found.caption:
+            return found
     return replace(row, notes=(*row.notes, f'{readable(file.name)} has no caption that can be read; write it as {{"caption": "a text"}}'))
 
 
-def _with_texts(found: Sequence[tuple[Row, str, str]]) -> list[Row]:
-    """Give each row the text that was found for it as its caption. One code page is guessed for all these texts."""
-    code_page = guess_code_page(written for _, _, written in found)
-
-    def with_caption(row: Row, name: str, written: str) -> Row:
-        if (meant := from_code_page(written, code_page)) is None:
-            return replace(row, fault=f"its caption {name} {NOT_UTF8}")
-        notes = () if meant == written else (f"its caption {name} {was_read_as(code_page)}",)
-        return replace(row, caption=plain_caption(meant), notes=notes) if written else row
-
-    return [with_caption(*each) for each in found]
-
-
-def _find_text(row: Row, places: Sequence[Path], folders: Folders) -> tuple[Row, str, str]:
-    """Return the row, and the name and text of the first filled one of NAME.mp4.txt, NAME.txt, and these with the ending .caption."""
+def _with_text(row: Row, places: Sequence[Path], folders: Folders) -> tuple[Row, str]:
+    """Give a row the first filled one of NAME.mp4.txt, NAME.txt, and these with the ending .caption. Also return that file's name."""
     names = (name + ending for ending in CAPTION_ENDINGS for name in (row.video.name, row.video.stem))
     for file in () if row.caption or row.fault else filter(None, (folders.find(place, name) for name in names for place in places)):
         if _is_of_another(file, row.video, folders):
             continue
         try:
-            if (written := read_old_text(file)).strip():
-                return row, readable(file.name), written
+            if (written := read_user_text(file, encoding=folders.encoding)).strip():
+                return replace(row, caption=plain_caption(written)), readable(file.name)
         except InvalidRequestError as error:
-            return replace(row, fault=f"its caption {readable(file.name)} {_without_path(error, file)}"), "", ""
-    return row, "", ""
+            return _failed(row, error, about="its caption "), ""
+    return row, ""
 
 
 def _is_of_another(caption: Path, video: Path, folders: Folders) -> bool:
@@ -322,16 +330,24 @@ def _is_of_another(caption: Path, video: Path, folders: Folders) -> bool:
     )
 
 
-def _without_path(error: InvalidRequestError, file: Path) -> str:
-    return readable(error.message.removeprefix(str(file)).lstrip(": "))
+def _failed(row: Row, error: InvalidRequestError, *, about: str = "") -> Row:
+    """Give a row the fault of a file that cannot be read. `about` leads up to the file's name."""
+    return replace(row, fault=about + readable(error.message), needs_encoding=isinstance(error, EncodingError))
+
+
+def _read_clip_table(file: Path, folders: Folders) -> Table:
+    return read_table(file, columns=tuple(COLUMNS.values()), encoding=folders.encoding)
 
 
 def _in_table(table: Path, folders: Folders) -> list[Row]:
     if table.name.lower() in PROMPT_LISTS:
         table = next(filter(None, (folders.find(table.parent, name) for name in VIDEO_LISTS)), table)
-    records = list(_in_lists(table, folders)) if _is_list(table) else read_table(table, columns=tuple(COLUMNS.values()))
+    content = Table(_in_lists(table, folders)) if _is_list(table, folders) else _read_clip_table(table, folders)
+    records = content.records
     files = _files_of(records, table.parent, folders)
-    rows = _with_parts([_row_of(record, table, files) for record in records], records, table)
+    rows = _with_parts([_row_of(record, table, files, folders) for record in records], records, table)
+    if rows and content.note:
+        rows[0] = replace(rows[0], notes=(*rows[0].notes, f"{readable(table.name)} {content.note}"))
     if not any(map(_caption_cells, records)) and (unknown := _unknown_columns(records)):
         note = (
             f"{readable(table.name)} has nothing in a column `caption`; if one of these has the captions, rename it: {', '.join(unknown)}"
@@ -376,35 +392,34 @@ def _unknown_columns(records: Sequence[Record]) -> list[str]:
     return [plain_caption(name) for name in names if name and not any(find_column([name], each) for each in known)][:SHOWN_COLUMNS]
 
 
-def _is_list(file: Path) -> bool:
-    """Return whether a file begins with nothing but names of clips."""
+def _is_list(file: Path, folders: Folders) -> bool:
+    """Return whether a file can be read, and begins with nothing but names of clips."""
     with suppress(InvalidRequestError):
-        names = [name.lower() for _, name in _names_in(file)[:2]]
-        return bool(names) and all(name.endswith(MEDIA_ENDINGS) for name in names)
+        return _begins_with_clips(_names_in(file, folders))
     return False
 
 
-def _names_in(videos: Path) -> list[tuple[int, str]]:
-    lines = enumerate((line.strip().strip('"') for line in read_old_text(videos).split("\n")), 1)
+def _begins_with_clips(names: Sequence[tuple[int, str]]) -> bool:
+    return bool(names) and all(name.lower().endswith(MEDIA_ENDINGS) for _, name in names[:2])
+
+
+def _names_in(videos: Path, folders: Folders) -> list[tuple[int, str]]:
+    text = read_user_text(videos, encoding=folders.encoding)
+    lines = enumerate((line.strip().strip('"') for line in text.split("\n")), 1)
     return [(number, name) for number, name in lines if name and not name.startswith("# ")]
 
 
-def _in_lists(videos: Path, folders: Folders) -> Iterator[Record]:
-    """Yield the clips of a list, each with the line of prompts.txt that stands where its own does."""
-    names = _names_in(videos)
+def _in_lists(videos: Path, folders: Folders) -> list[Record]:
+    """Return the clips of a list, each with the line of prompts.txt that stands where its own does."""
+    names = _names_in(videos, folders)
     prompts = next(filter(None, (folders.find(videos.parent, name) for name in PROMPT_LISTS)), None)
-    lines = [""] * len(names) if prompts is None else read_old_text(prompts).rstrip().split("\n")
+    lines = [""] * len(names) if prompts is None else read_user_text(prompts, encoding=folders.encoding).rstrip().split("\n")
     if len(filled := [line for line in lines if line.strip()]) == len(names):
         lines = filled
     if prompts is not None and len(lines) != len(names):
         message = f"{videos} names {len(names)} clips, and {prompts.name} has {len(filled)} captions; give each clip one line in both"
         raise InvalidRequestError(message, field="data")
-    code_page = guess_code_page([*lines, *(name for _, name in names)])
-    for (number, name), written in zip(names, lines, strict=True):
-        meant = from_code_page(written, code_page)
-        about = f"has a caption in {prompts.name if prompts else ''} that"
-        fault, note = f"{about} {NOT_UTF8}" if meant is None else "", "" if meant == written else f"{about} {was_read_as(code_page)}"
-        yield Record(number, {"video": from_code_page(name, code_page) or name, "caption": meant}, fault, note)
+    return [Record(number, {"video": name, "caption": line}) for (number, name), line in zip(names, lines, strict=True)]
 
 
 def _file_cells(record: Record) -> dict[str, str]:
@@ -421,7 +436,7 @@ def _caption_cells(record: Record) -> list[object]:
     return [record.fields[name] for name in names if name is not None]
 
 
-def _row_of(record: Record, table: Path, files: Mapping[str, Path]) -> Row:
+def _row_of(record: Record, table: Path, files: Mapping[str, Path], folders: Folders) -> Row:
     place, names = f"{readable(table.name)}: line {record.line}", _file_cells(record)
     if "video" not in names:
         fault = record.fault or f"names no video; add it as `video`, beside {', '.join(record.fields) or 'its caption'}"
@@ -430,21 +445,20 @@ def _row_of(record: Record, table: Path, files: Mapping[str, Path]) -> Row:
     row = Row(plain_caption(readable(names["video"])), files[names["video"]])
     if record.fault:  # its cells may be shifted
         return replace(row, fault=f"{place} {record.fault}")
-    return _with_captions_of(record, replace(row, reference=reference, mask=mask, first_frame=first_frame), table, files)
+    return _with_captions_of(record, replace(row, reference=reference, mask=mask, first_frame=first_frame), table, files, folders)
 
 
-def _with_captions_of(record: Record, row: Row, table: Path, files: Mapping[str, Path]) -> Row:
+def _with_captions_of(record: Record, row: Row, table: Path, files: Mapping[str, Path], folders: Folders) -> Row:
     place = f"{readable(table.name)}: line {record.line}"
     texts = [text for cell in _caption_cells(record) for text in texts_in(cell)]
     if wrong := [text for text in texts if not isinstance(text, str)]:
         return replace(row, fault=f"{place} has the caption {shown(wrong[0])}; write a text, or a list of texts")
     try:
-        captions = [plain_caption(_text_or_file(str(text), row.video, files)) for text in texts]
+        captions = [plain_caption(_text_or_file(str(text), row.video, files, folders)) for text in texts]
     except InvalidRequestError as error:
-        return replace(row, fault=f"{place} {error.message}")
+        return _failed(row, error, about=f"{place} names a caption file: ")
     first, *others = dict.fromkeys(filter(None, captions)) or [""]
-    notes = (f"{readable(table.name)} {record.note}",) if record.note else ()
-    return replace(row, caption=first, other_captions=tuple(others), notes=notes)
+    return replace(row, caption=first, other_captions=tuple(others))
 
 
 def _caption_files(record: Record) -> list[str]:
@@ -453,14 +467,11 @@ def _caption_files(record: Record) -> list[str]:
     return [name for name in names if name.lower().endswith(CAPTION_ENDINGS)]
 
 
-def _text_or_file(text: str, video: Path, files: Mapping[str, Path]) -> str:
+def _text_or_file(text: str, video: Path, files: Mapping[str, Path], folders: Folders) -> str:
     """Return a caption, or the text of the file that it names. Raises InvalidRequestError where that cannot be read."""
     if not (name := name_in(text)).lower().endswith(CAPTION_ENDINGS) or (file := files.get(name)) is None:
         return text
     is_path = " " not in name or "/" in name or "\\" in name or file.stem == video.stem
     if not is_path and not os.path.lexists(file):  # a sentence may end in the name of a file
         return text
-    try:
-        return read_text(file)
-    except InvalidRequestError as error:
-        raise InvalidRequestError(f"names a caption file: {readable(name)} {_without_path(error, file)}", field="data") from error
+    return read_user_text(file, encoding=folders.encoding)

@@ -4,8 +4,8 @@ from pathlib import Path
 
 from pydantic import Field, ValidationError
 
+from aiprod_components.config_files import read_json
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.text_files import read_json
 from aiprod_components.training.data.files import readable
 from aiprod_components.written_values import Strict
 

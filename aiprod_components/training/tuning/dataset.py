@@ -12,16 +12,17 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any, Protocol
 
-from aiprod_components.errors import InvalidRequestError
+from aiprod_components.config_files import read_yaml
+from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.families.base import Family
 from aiprod_components.training.data.buckets import make_buckets
 from aiprod_components.training.data.cache import default_facts
 from aiprod_components.training.data.check import Clip, check_clips
 from aiprod_components.training.data.prompts import as_prompt, with_prompts
-from aiprod_components.training.data.rows import Row, plain_caption, read_rows
+from aiprod_components.training.data.rows import Row, check_decoded, plain_caption, read_rows
 from aiprod_components.training.data.triggers import PLACEHOLDER
 from aiprod_components.training.tuning.recipe import TuningRecipe
-from aiprod_components.training.tuning.starts import ROWS, read_noted_clips, write_noted_clips
+from aiprod_components.training.tuning.starts import RECIPE, ROWS, read_noted_clips, write_noted_clips
 from aiprod_components.values import VideoShape
 
 SHOWN_NOTES = 5  # clips whose captions are remarked on; `aiprod data check` has all
@@ -46,10 +47,13 @@ def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, fol
         raise InvalidRequestError(
             f"{recipe.data} does not exist; name the place that the clips have now: aiprod train {folder} data=CLIPS", field="data"
         )
-    rows = [with_prompts(row, family, trigger=recipe.trigger, common=recipe.caption) for row in read_rows(Path(recipe.data))]
-    rows = without_noted_parts(rows, read_noted_clips(folder))
+    rows = read_rows(Path(recipe.data), encoding=recipe.encoding)
+    rows = [with_prompts(row, family, trigger=recipe.trigger, common=recipe.caption) for row in rows]
+    earlier = read_noted_clips(folder)
+    rows = without_noted_parts(rows, earlier)
     if is_begun and recipe.directory is None:
         rows = list(_as_noted(rows, Path(recipe.data), folder=folder))
+    check_decoded(rows, noted=earlier)
     with watcher.counted("checking clips", len(rows)) as watch:
         clips = check_clips(
             rows,
@@ -62,6 +66,7 @@ def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, fol
     if recipe.sound and recipe.kind != "full" and set(recipe.layers) == {"sound"}:
         reason = "has no sound, and only the layers of the sound are trained"
         clips = [clip if clip.with_sound or clip.bucket is None else clip.left_out(reason) for clip in clips]
+    check_new_encoding(clips, recipe.encoding, folder=folder)
     if not is_begun:
         check_captions(clips)
     elif recipe.directory is not None:
@@ -74,6 +79,24 @@ def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, fol
     if len(noted) > SHOWN_NOTES:
         watcher.say(f"{len(noted) - SHOWN_NOTES} more captions have notes; `aiprod data check` shows them")
     return clips
+
+
+def check_new_encoding(clips: Sequence[Clip], encoding: str | None, *, folder: Path) -> None:
+    """Raise InvalidRequestError if an encoding that a begun run is given turns its captions into other text."""
+    if encoding is None or not (folder / ROWS).is_file() or read_yaml(folder / RECIPE).content.get("encoding") == encoding:
+        return
+    trained = defaultdict[str, list[str]](list)
+    for line in read_noted_clips(folder):
+        if line.get("reason") is None:  # the run of a new model notes `captions`, and that of a LoRA the other two
+            trained[line["digest"]] += line.get("captions") or [line.get("caption", ""), *line.get("other_captions", ())]
+    for clip in clips:
+        before = trained.get(clip.digest) if clip.bucket is not None else None
+        if before and (other := next((text for text in clip.row.captions if not text.isascii() and text not in before), None)):
+            raise InvalidRequestError(
+                f"with --encoding {encoding}, {clip.row.name} has the caption {shown(other)}, but the run began with {shown(before[0])}; "
+                f"name the encoding that gives that text, or to train on the new one, write `encoding: {encoding}` in {folder / RECIPE}",
+                field="encoding",
+            )
 
 
 def without_noted_parts(rows: Sequence[Row], noted: Sequence[Mapping[str, Any]]) -> list[Row]:

@@ -20,14 +20,14 @@ from aiprod_components.training.stress import Stress
 from aiprod_components.training.tuning.checkpoints import saved_step
 from aiprod_components.training.tuning.starts import RECIPE, write_settings
 from aiprod_components.training.tuning.trackers import TrackerName
-from aiprod_components.written_values import Strict, correct, describe, read_model
+from aiprod_components.written_values import EncodingName, Strict, correct, describe, read_model
 
 FULL_RATE = 0.1  # of a LoRA's learning rate, for all weights
 ALIASES = {"fetched": "offloaded", "divided": "sharded"}  # other names of fields
 PATHS = ("data", "weights", "denoiser")  # fields that may name a file or a folder
 # The fields that may change between two starts. The others decide what the checkpoint holds, or what the result is for.
 CHANGEABLE = {
-    *("data", "caption", "long_clips", "steps", "batch", "accumulation", "learning_rate", "warmup", "gradient_clip"),
+    *("data", "caption", "encoding", "long_clips", "steps", "batch", "accumulation", "learning_rate", "warmup", "gradient_clip"),
     *("device", "threads", "precision", "memory", "checkpointing", "stored_as", "offloaded", "sharded"),
     *("save_every_seconds", "samples", "report_to"),
 }
@@ -120,6 +120,7 @@ class TuningRecipe(Strict):
     transformer: Literal["high", "low", "both"] = "both"  # of the two of Wan 2.2 A14B, by their noise; each takes `steps`
     trigger: str | None = None
     caption: str | None = None  # of clips that have none
+    encoding: EncodingName | None = None  # of captions and tables that are not UTF-8
     # Clips that are much longer than `size`. A new run refuses them; a recipe without the field trains their beginning.
     long_clips: Literal["refused", "beginning"] = "beginning"
     size: Size

@@ -10,8 +10,8 @@ from typing import Any, cast
 
 import yaml
 
+from aiprod_components.config_files import read_yaml
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.text_files import read_yaml
 from aiprod_components.user_files import is_same_file, write_file
 
 RECIPE = "recipe.yaml"

@@ -19,7 +19,7 @@ from aiprod_components.training.data.cache import default_facts
 from aiprod_components.training.data.check import Clip, check_clips, has_note, warn_of
 from aiprod_components.training.data.files import readable
 from aiprod_components.training.data.prompts import as_prompt
-from aiprod_components.training.data.rows import UNTRANSLATED, Row, read_rows
+from aiprod_components.training.data.rows import UNTRANSLATED, Row, check_decoded, read_rows
 from aiprod_components.training.data.triggers import PLACEHOLDER
 from aiprod_components.training.tuning.dataset import Watcher, check_captions, without_noted_parts
 from aiprod_components.training.whole.parts import PHASES
@@ -194,7 +194,8 @@ def _check(place: Path, recipe: ModelRecipe, watcher: Watcher, *, noted: Sequenc
         is_shortened = any(len(caption.encode()) > family.limits.max_prompt_bytes for caption in written)
         return replace(row, caption=first, other_captions=tuple(others), notes=(*row.notes, *([SHORTENED] if is_shortened else [])))
 
-    rows = [captioned(row) for row in without_noted_parts(read_rows(place), noted)]
+    rows = [captioned(row) for row in without_noted_parts(read_rows(place, encoding=recipe.encoding), noted)]
+    check_decoded(rows, noted=noted)
     buckets = [each for each in make_buckets(family, largest=video) if (each.width, each.height) == (video.width, video.height)]
     with watcher.counted("checking clips", len(rows)) as watch:
         clips = check_clips(rows, buckets, facts=default_facts(), sound=recipe.sound, with_pictures=False, watch=watch)

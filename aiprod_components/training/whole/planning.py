@@ -8,15 +8,15 @@ from pathlib import Path
 from typing import Any
 
 from aiprod_components.catalogue import or_default
+from aiprod_components.config_files import read_yaml
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.hub import pinned
-from aiprod_components.text_files import read_yaml
 from aiprod_components.training.data.files import readable
 from aiprod_components.training.devices import check_device
 from aiprod_components.training.labels import lack_of_labels
 from aiprod_components.training.model_upload import CARD
 from aiprod_components.training.tuning.checkpoints import list_checkpoints
-from aiprod_components.training.tuning.dataset import Watcher
+from aiprod_components.training.tuning.dataset import Watcher, check_new_encoding
 from aiprod_components.training.tuning.recipe import is_run
 from aiprod_components.training.tuning.starts import (
     RECIPE,
@@ -132,6 +132,8 @@ def plan_model(
     if begun is not None and "max_spans" not in wishes and not progress.rounds_left(begun) and progress.rounds_left(recipe):
         recipe = recipe.model_copy(update={"max_spans": None})  # the limit is only for resuming
     recipe, footage = _with_footage(recipe, wishes, named=named, noted=rows, watcher=watcher, fit=fit)
+    if has_begun:
+        check_new_encoding(footage.clips, recipe.encoding, folder=folder)
     recipe = with_workers(recipe, workers)
     if anew and progress.is_beginning_anew(named):
         watcher.say(f"{', '.join(named)} began anew before, and will resume; to begin once more, delete the checkpoints")

@@ -20,7 +20,7 @@ from aiprod_components.training.whole.parts import CAMERAS, PARTS, REQUIRED
 from aiprod_components.training.whole.sizes import SIZES, Size, SizeName
 from aiprod_components.training.whole.times import seconds_in
 from aiprod_components.values import VideoShape
-from aiprod_components.written_values import Strict, correct, describe
+from aiprod_components.written_values import EncodingName, Strict, correct, describe
 
 SIDE = 32  # of which sides are multiples: stage 1 has half of them, in latents of 16 pixels
 SHORTEST_SIDE = 64
@@ -57,6 +57,7 @@ class ModelRecipe(Strict):
     weights: str | None = None  # a finished model that all parts begin with (None: untrained networks)
     held_out: str | None = None  # clips that are only measured (None: some of `data`)
     caption: str | None = None  # of clips that have none
+    encoding: EncodingName | None = None  # of captions and tables that are not UTF-8
     text_encoder: str = DEFAULT_PARTS["pretrained"]
     depth_estimator: str = DEFAULT_PARTS["depth_estimator"]
     pose_estimator: str = DEFAULT_PARTS["pose_estimator"]

@@ -170,11 +170,11 @@ def test_an_empty_text_hides_no_caption(folder):
     assert [row.caption for row in read_rows(folder)] == ["a ball", "a ring"]
 
 
-def test_a_caption_in_an_old_code_page_is_read_or_named(folder):
-    write(folder, {"a.txt": "it’s red".encode("cp1252"), "b.txt": "一个红色的球".encode("gbk")})
-    western, chinese = checked(folder).values()
-    assert (western["caption"], western["notes"]) == ("it’s red", ["its caption a.txt is not in UTF-8, and was read as Windows-1252"])
-    assert chinese["reason"] == "its caption b.txt is not in UTF-8; save it as UTF-8"
+def test_a_caption_that_is_not_utf_8_is_named(folder):
+    write(folder, {"a.txt": "it’s red".encode("cp1252"), "b.txt": "a ring"})
+    western, plain = checked(folder).values()
+    assert "a.txt: line 1 is not in UTF-8" in western["reason"] and "--encoding" in western["reason"]
+    assert plain["caption"] == "a ring"
 
 
 def test_files_are_found_however_their_names_were_saved(folder):
@@ -182,7 +182,7 @@ def test_files_are_found_however_their_names_were_saved(folder):
     (folder / "b.mp4").rename(folder / "the\u0301.mp4")
     write(folder, {"metadata.csv": "video,caption\ncafé.mp4,a cup\nthé.mp4,a pot\n", os.fsdecode("мяч.mp4".encode("cp1251")): "no film"})
     assert {name: (line["caption"], line["bucket"] is not None) for name, line in checked(folder).items()} == {
-        "café.mp4": ("a cup", True),
+        r"caf\xe9.mp4": ("a cup", True),
         "the\u0301.mp4": ("a pot", True),
         r"\xec\xff\xf7.mp4": ("", False),
     }

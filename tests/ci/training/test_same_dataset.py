@@ -191,7 +191,7 @@ def test_a_run_among_its_clips_with_names_in_latin_1_is_trained_goes_on_and_is_p
     command = ("--trigger", "<sks>", *quick, "samples.pipeline=distilled", "samples.count=1")
     aiprod("train", str(folder), *command, "--prompt", "[trigger] walks")
     assert {file.read_text() for file in folder.glob("runs/sks/samples/*/1.txt")} == {"<sks> walks"}
-    assert list(folder.glob("runs/sks/samples/*/1.mp4")) and [row.name for row in read_rows(folder)] == ["café.mp4"]
+    assert list(folder.glob("runs/sks/samples/*/1.mp4")) and [row.name for row in read_rows(folder)] == [r"caf\xe9.mp4"]
     assert "1 of 1;" in aiprod("train", ".", *command, "--plan").stdout
     card = files_to_publish(Path("runs/sks"), repository="me/it")["README.md"].decode().split("---\n", 2)[2]
     assert "<sks>" not in (page := MarkdownIt().render(card)) and page.count("&lt;sks&gt;") == 3

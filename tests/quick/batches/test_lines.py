@@ -25,7 +25,7 @@ texts = st.text(st.characters(exclude_categories=["Cs"], exclude_characters="\0"
 @quickly
 @given(
     prompts=st.lists(texts, min_size=1, max_size=5),
-    encoding=st.sampled_from(["utf-8", "utf-8-sig", "utf-16"]),
+    encoding=st.sampled_from(["utf-8", "utf-8-sig", "utf-16", "utf-32"]),
     end=st.sampled_from(["\n", "\r\n", "\r", "\n\n", "\r\n \t\r\n", "\n\ufeff"]),
     has_last_end=st.booleans(),
     chunk=st.integers(1, 200),
@@ -59,6 +59,11 @@ def test_a_line_or_blank_lines_beyond_their_limits_are_refused(monkeypatch):
     for content, message in {b"{}\n" + b" " * 11: "line 2 has more than 10 bytes", b"\n" * 4: "more than 3 blank lines"}.items():
         with pytest.raises(InvalidRequestError, match=message):
             copy_lines(io.BytesIO(content), io.BytesIO())
+
+
+def test_a_file_that_is_not_what_its_mark_says_is_refused():
+    with pytest.raises(InvalidRequestError, match="save it as UTF-8"):
+        copy_lines(io.BytesIO('{"custom_id": "\ud83d"}'.encode("utf-16", "surrogatepass")), io.BytesIO())
 
 
 def test_the_client_knows_the_servers_limits():

@@ -204,6 +204,38 @@ def test_a_table_in_a_text_file_is_found_below_its_title(read, title, table):
     assert [row.body for row in read("a.txt", title + table)] == [{**BALL, "seed": 7}]
 
 
+@pytest.mark.parametrize(
+    ("text", "said"),
+    [("a ball,7\nprompt,seed\na star,8", "line 1 looks like a row"), ("caption\na ball\ntext,photo,neon\na star", "lines 1 and 3")],
+)
+def test_rows_are_not_taken_for_a_title(read, text, said):
+    with pytest.raises(InvalidRequestError, match=said):
+        read("a.csv", text)
+
+
+def test_a_skipped_title_is_named(read, notes):
+    read("a.csv", "a star\nprompt\na ball")
+    assert "skipped as a title: 'a star'" in notes[0]
+
+
+@pytest.mark.parametrize("prompts", [[BALL], ["a ball"]])
+def test_a_setting_beside_the_rows_is_refused_unless_it_is_ignored(read, notes, prompts):
+    text = json.dumps({"seed": 7, "author": "Ada", "prompts": prompts})
+    with pytest.raises(InvalidRequestError, match="setting 'seed' beside its rows"):
+        read("a.json", text)
+    assert [row.body for row in read("a.json", text, ignored=["seed"])] == [BALL]
+    assert "not read: 'seed', 'author'" in notes[0]
+
+
+@pytest.mark.parametrize(("name", "text"), [("a.txt", "Katė bėga"), ("a.csv", "prompt\nKatė bėga"), ("a.json", '["Katė bėga"]')])
+def test_prompts_are_refused_until_their_encoding_is_named(read, tmp_path, name, text):
+    (in_utf_8,) = read(name, text)
+    (tmp_path / name).write_bytes(text.encode("windows-1257"))
+    with pytest.raises(InvalidRequestError, match=rf"{name}: line \d is not in UTF-8; .*--encoding"):
+        read_rows(tmp_path / name, VideoSettings())
+    assert read_rows(tmp_path / name, VideoSettings(), encoding="windows-1257") == [in_utf_8]
+
+
 def test_a_title_with_a_comma_does_not_name_the_columns(read):
     assert [row.body for row in read("a.txt", "Prompts, May\nseed,prompt\n7,a ball")] == [{**BALL, "seed": 7}]
 

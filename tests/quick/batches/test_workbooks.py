@@ -1,13 +1,10 @@
-"""A workbook gives the cells that calamine finds in it, however far apart they are."""
+"""A workbook gives the cells of its visible sheets, and one that needs too much memory is refused."""
 
 import struct
 import sys
 from zipfile import ZipFile
 
 import pytest
-from hypothesis import HealthCheck, given, settings
-from hypothesis import strategies as st
-from python_calamine import CalamineWorkbook
 
 from aiprod_cli.videos.batch_rows import read_rows
 from aiprod_cli.videos.workbooks import read_workbook
@@ -156,28 +153,34 @@ def test_a_sheets_prompt_column_may_have_another_name(tmp_path):
     assert rows_of(ideas, prompt_column="idea") == [ROW]
 
 
-@pytest.mark.parametrize("kind", ["xlsx", "ods"])
-def test_a_stray_cell_in_the_last_corner_changes_nothing(kind, tmp_path):
-    assert rows_of(WRITERS[kind](tmp_path / f"a.{kind}", {"Shots": SHOTS | {LAST_CELL: "x"}})) == [ROW]
+def test_a_row_above_a_sheets_header_is_refused(tmp_path):
+    with pytest.raises(InvalidRequestError, match="sheet 'Shots': line 2 looks like a row"):
+        rows_of(write_xlsx(tmp_path / "a.xlsx", {"Shots": SHOTS | {(1, 0): 11, (1, 1): "a star", (1, 3): 2}}))
+
+
+@pytest.mark.parametrize("kind", WRITERS)
+def test_a_note_at_some_distance_changes_nothing(kind, tmp_path):
+    assert rows_of(WRITERS[kind](tmp_path / f"a.{kind}", {"Shots": SHOTS | {(5000, 50): "x"}})) == [ROW]
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux limits the address space")
-def test_a_binary_workbook_with_such_a_cell_is_refused(tmp_path):
-    with pytest.raises(InvalidRequestError, match=r"far from the others.*save it again as \.xlsx"):
-        rows_of(write_xlsb(tmp_path / "a.xlsb", {"Shots": SHOTS | {LAST_CELL: "x"}}))
+@pytest.mark.parametrize("kind", WRITERS)
+def test_a_stray_cell_in_the_last_corner_is_refused(kind, tmp_path):
+    with pytest.raises(InvalidRequestError, match="CSV"):
+        rows_of(WRITERS[kind](tmp_path / f"a.{kind}", {"Shots": SHOTS | {LAST_CELL: "x"}}))
 
 
 def test_repeated_cells_are_read_unless_they_fill_the_sheet(tmp_path):
     def repeated(rows, columns):
         note = "<office:annotation><text:p>mine</text:p></office:annotation>"
         text = f"{note}<text:p>a<text:s/><text:span>b</text:span></text:p><text:p>c</text:p>"
-        cell = f'<table:table-cell table:number-columns-repeated="{columns}">{text}</table:table-cell>'
+        cell = f'<table:table-cell office:value-type="string" table:number-columns-repeated="{columns}">{text}</table:table-cell>'
         return write_ods(tmp_path / "a.ods", {"A": f'<table:table-row table:number-rows-repeated="{rows}">{cell}</table:table-row>'})
 
     cells = {1: "a b\nc", 2: "a b\nc"}
-    assert read_workbook(repeated(2, 2)) == {"A": [(1, cells), (2, cells)]}
-    with pytest.raises(InvalidRequestError, match="filled with one value"):
-        read_workbook(repeated(1_048_576, 16_384))
+    assert read_workbook(repeated(2, 2), pytest.fail) == {"A": [(1, cells), (2, cells)]}
+    with pytest.raises(InvalidRequestError, match="CSV"):
+        read_workbook(repeated(1_048_576, 16_384), pytest.fail)
 
 
 def test_excels_shared_texts_formulas_and_times_are_read(tmp_path):
@@ -194,26 +197,21 @@ def test_excels_shared_texts_formulas_and_times_are_read(tmp_path):
     files = {
         "xl/sharedStrings.xml": "<sst><si><r><t>a red</t></r><r><t>_x000D_ball</t></r><rPh><t>akai</t></rPh></si></sst>",
         "xl/styles.xml": f"<styleSheet><numFmts>{formats}</numFmts><cellXfs>{styles}</cellXfs></styleSheet>",
-        "xl/worksheets/A.xml": f"<x:worksheet><x:row>{''.join(cells)}<c t='e'><v>#REF!</v></c></x:row></x:worksheet>",
+        "xl/worksheets/A.xml": f"<worksheet><sheetData><row>{''.join(cells)}<c t='e'><v>#REF!</v></c></row></sheetData></worksheet>",
     }
-    assert read_workbook(write_xlsx(tmp_path / "a.xlsx", {"A": {}}, files)) == {"A": [(1, dict(enumerate(cells.values(), 1)))]}
+    assert read_workbook(write_xlsx(tmp_path / "a.xlsx", {"A": {}}, files), pytest.fail) == {"A": [(1, dict(enumerate(cells.values(), 1)))]}
 
 
-@settings(max_examples=40, derandomize=True, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
-@given(
-    cells=st.dictionaries(st.tuples(st.integers(0, 5), st.integers(0, 60)), st.sampled_from(["a ball", "球", "a &amp; b", 0.5, -2.25])),
-    kind=st.sampled_from(["xlsx", "ods"]),
-)
-def test_cells_are_where_calamine_finds_them(cells, kind, tmp_path):
-    path = WRITERS[kind](tmp_path / f"a.{kind}", {"A": cells})
-    with CalamineWorkbook.from_path(path) as book:
-        rows = book.get_sheet_by_name("A").to_python(skip_empty_area=False)
-    filled = [(number, {column: str(cell) for column, cell in enumerate(row, 1) if cell}) for number, row in enumerate(rows, 1) if any(row)]
-    assert read_workbook(path) == {"A": filled}
+@pytest.mark.parametrize(("cell", "warnings"), [('<c r="B1"><f>A1</f><v /></c>', 1), ('<c r="B1" t="str"><f>""</f><v></v></c>', 0)])
+def test_a_formula_that_was_never_calculated_is_an_empty_cell_with_a_warning(cell, warnings, tmp_path):
+    files = {"xl/worksheets/A.xml": f'<worksheet><sheetData><row><c r="A1"><v>7</v></c>{cell}</row></sheetData></worksheet>'}
+    said = []
+    assert read_workbook(write_xlsx(tmp_path / "a.xlsx", {"A": {}}, files), said.append) == {"A": [(1, {1: "7"})]}
+    assert sum("formulas without values" in each for each in said) == warnings
 
 
 def test_a_broken_library_is_not_blamed_on_the_workbook(tmp_path, monkeypatch):
     (tmp_path / "python_calamine.py").write_text("")
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
     with pytest.raises(DecoderError, match="ImportError"):
-        read_workbook(write_xlsb(tmp_path / "a.xlsb", {"Shots": SHOTS}))
+        read_workbook(write_xlsb(tmp_path / "a.xlsb", {"Shots": SHOTS}), pytest.fail)

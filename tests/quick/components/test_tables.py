@@ -8,9 +8,8 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from aiprod_components.code_pages import from_code_page
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.text_files import read_records, read_table
+from aiprod_components.tables import read_table
 
 COLUMNS = (("video", "file"), ("caption", "text"))
 ROWS = [{"video": "a.mp4", "caption": "a café, at night"}, {"video": "#2.mp4", "caption": "it’s red"}]
@@ -44,16 +43,23 @@ DRESSES = {
 QUICKLY = settings(max_examples=150, derandomize=True, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 
 
+def read_records(path, **options):
+    """Return the lines and fields of a table that has no faulty row."""
+    records = read_table(path, **options).records
+    assert not any(record.fault for record in records)
+    return [(record.line, record.fields) for record in records]
+
+
 @pytest.mark.parametrize("dress", DRESSES)
 def test_a_table_is_read_in_every_dress_and_encoding(dress, tmp_path):
-    for encoding in ("utf-8", "utf-8-sig", "utf-16", "cp1252"):
+    for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-32", "cp1252"):
         (tmp_path / "table").write_bytes(DRESSES[dress].replace("\n", "\r\n").encode(encoding))
-        assert [fields for _, fields in read_records(tmp_path / "table", columns=COLUMNS)] == ROWS, encoding
+        assert [fields for _, fields in read_records(tmp_path / "table", columns=COLUMNS, encoding="cp1252")] == ROWS, encoding
 
 
 def test_a_faulty_first_row_does_not_let_another_split_be_trained(tmp_path):
     (tmp_path / "table").write_text(json.dumps({"train": [None, ROWS[0]], "test": [ROWS[1]]}))
-    assert [record.fields for record in read_table(tmp_path / "table", columns=COLUMNS)] == [{}, ROWS[0]]
+    assert [record.fields for record in read_table(tmp_path / "table", columns=COLUMNS).records] == [{}, ROWS[0]]
 
 
 @pytest.mark.parametrize(
@@ -62,6 +68,10 @@ def test_a_faulty_first_row_does_not_let_another_split_be_trained(tmp_path):
         ('{"a.mp4": "a cat", "a.mp4": "a dog"}', "the key 'a.mp4' twice"),
         ('{"video": "a.mp4", "caption": "a cat", "caption": "a dog"}', "the key 'caption' twice"),
         ("video\na.mp4\nvideo,caption\nb.mp4,a dog\n", "lines 1 and 3 both name columns"),
+        ("file\na.mp4\nfile,text\nb.mp4,a dog\n", "lines 1 and 3 both name columns"),
+        ("a.mp4,a cat\nvideo,caption\nb.mp4,a dog\n", "line 1 looks like a row, but the header is line 2"),
+        ('[\n{"video": "a.mp4"},\n{"video": b.mp4}\n]', "line 3 is not JSON"),
+        ('[\n{"video": "a.mp4"},\n', "line 3 is not JSON"),
     ],
 )
 def test_a_table_that_would_lose_a_row_or_a_value_is_refused(text, said, tmp_path):
@@ -70,11 +80,18 @@ def test_a_table_that_would_lose_a_row_or_a_value_is_refused(text, said, tmp_pat
         read_table(tmp_path / "table", columns=COLUMNS)
 
 
-@pytest.mark.parametrize(("caption", "code_page"), [("Katė bėga per pievą", "cp1257"), ("egy nő sétál", "cp1250")])
-def test_a_text_with_two_readings_is_refused_and_not_guessed(caption, code_page, tmp_path):
-    (tmp_path / "table").write_bytes(f"video,caption\na.mp4,{caption}\n".encode(code_page))
-    (record,) = read_table(tmp_path / "table", columns=COLUMNS)
-    assert "save it as UTF-8" in record.fault
+@pytest.mark.parametrize(
+    ("text", "note"),
+    [
+        (CSV, ""),
+        (f"My clips\n{CSV}", "has lines above its header, which are skipped as a title: 'My clips'"),
+        (json.dumps({"fps": 8, "train": ROWS, "test": ROWS}), "has keys beside its rows, which are not read: 'fps', 'test'"),
+        (json.dumps({"video": ["a.mp4"], "caption": "a cat"}), "has keys beside its rows, which are not read: 'caption'"),
+    ],
+)
+def test_what_a_file_has_beside_its_rows_is_named(text, note, tmp_path):
+    (tmp_path / "table").write_text(text, encoding="utf-8")
+    assert read_table(tmp_path / "table", columns=COLUMNS).note == note
 
 
 @pytest.mark.parametrize(
@@ -82,35 +99,26 @@ def test_a_text_with_two_readings_is_refused_and_not_guessed(caption, code_page,
     [
         (b"b.mp4,a ball, red", "has 3 fields, and 2"),
         (b'b.mp4,"a ball', "has a quotation mark"),
-        ("b.mp4,красный мяч".encode("cp1251"), "is not in UTF-8"),
         (b'{"video": "b.mp4", "caption":', "is not JSON"),
         (b'{"video": "b.mp4", "caption": "a ball', "is not JSON"),
         (b"{'video': 'b.mp4'}", "is not JSON"),
         (b'{"video": ' + b"[" * 100_000, "has a value that is too long or too deep"),
     ],
-    ids=range(7),
+    ids=range(6),
 )
 def test_a_bad_row_is_named_by_its_line_and_costs_no_other(bad, fault, tmp_path):
     *above, last = (LINES if bad.startswith(b"{") else CSV.replace("it’s red", '"it’s red"')).encode().splitlines()
     (tmp_path / "table").write_bytes(b"\n".join([*above, bad, last]))
-    first, faulty, second = read_table(tmp_path / "table", columns=COLUMNS)
+    first, faulty, second = read_table(tmp_path / "table", columns=COLUMNS).records
     assert [first.fields, second.fields] == ROWS and (faulty.line, faulty.fault[: len(fault)]) == (len(above) + 1, fault)
-    with pytest.raises(InvalidRequestError, match=f"table: line {faulty.line} {fault}"):
-        read_records(tmp_path / "table", columns=COLUMNS)
 
 
 @pytest.mark.parametrize("bad", ['{"video": False}', '{"video": ', '{"video": [', '{"video": "a'])
 def test_many_bad_lines_of_json_are_each_named(bad, tmp_path):
     (tmp_path / "table").write_text(f"{bad}\n" * 300 + LINES, encoding="utf-8")
-    *faulty, first, second = read_table(tmp_path / "table", columns=COLUMNS)
+    *faulty, first, second = read_table(tmp_path / "table", columns=COLUMNS).records
     assert [record.line for record in faulty if record.fault] == list(range(1, 301))
     assert [first.fields, second.fields] == ROWS
-
-
-def test_a_row_of_json_is_read_wherever_its_parts_end(tmp_path):
-    rows = [{"video": "a" * length, "more": [True, None, -1.5e-7, "😀", float("-inf")]} for length in (*range(940, 1030), 70_000)]
-    (tmp_path / "table").write_text(json.dumps(rows))
-    assert [fields for _, fields in read_records(tmp_path / "table", columns=COLUMNS)] == rows
 
 
 def test_a_row_that_has_a_columns_name_as_a_cell_does_not_name_the_columns(tmp_path):
@@ -121,28 +129,6 @@ def test_a_row_that_has_a_columns_name_as_a_cell_does_not_name_the_columns(tmp_p
 def test_without_known_columns_the_first_line_names_them(tmp_path):
     (tmp_path / "table").write_text("# mine\nsep=;\nprompt;seed\na ball, red;7\n")
     assert read_records(tmp_path / "table") == [(4, {"prompt": "a ball, red", "seed": "7"})]
-
-
-@pytest.mark.parametrize("text", ["it’s “red” – très", "Größe, Übermaß und Äpfel", "¿Qué año? ¡Sí!", "créée à 20 °C…", "CAFÉ für 3 €"])
-def test_western_texts_are_read_from_their_code_page(text):
-    assert from_code_page(text.encode("cp1252").decode(errors="surrogateescape")) == text
-
-
-@pytest.mark.parametrize(
-    ("text", "code_page"),
-    [
-        ("красный мяч", "cp1251"),
-        ("一个红色的球", "gbk"),
-        ("a 球 rolls", "gbk"),
-        ("赤いボール", "cp932"),
-        ("빨간 공", "cp949"),
-        ("żółta piłka", "cp1250"),
-        ("un café", "cp850"),
-        ("un café", "mac-roman"),
-    ],
-)
-def test_other_code_pages_are_not_taken_for_western(text, code_page):
-    assert from_code_page(text.encode(code_page).decode(errors="surrogateescape")) is None
 
 
 @QUICKLY
@@ -175,7 +161,7 @@ PIECES = [
 def test_any_file_gives_records_or_a_refusal(pieces, columns, tmp_path):
     (tmp_path / "table").write_bytes(b"".join(pieces))
     try:
-        records = read_table(tmp_path / "table", columns=columns)
+        records = read_table(tmp_path / "table", columns=columns).records
     except InvalidRequestError:
         return
     assert all(isinstance(record.fields, dict) and record.line > 0 for record in records)

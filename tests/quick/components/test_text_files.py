@@ -12,10 +12,11 @@ from hypothesis import strategies as st
 from aiprod_capacity.pools import Pools
 from aiprod_capacity.times import Times
 from aiprod_capacity.traffic import Traffic
+from aiprod_components.config_files import read_json, read_yaml
 from aiprod_components.errors import ConfigError, InvalidRequestError
 from aiprod_components.lab.recipe_files import read_recipe
 from aiprod_components.lab.world.grammar import read_lexicon
-from aiprod_components.text_files import read_json, read_text, read_yaml
+from aiprod_components.text_files import read_text
 from aiprod_components.written_values import read_model
 from deployments.config.serve_config import load_config
 
@@ -32,7 +33,7 @@ KINDS: dict[str, tuple[Path, Callable[[Path], Any]]] = {
     "pools.yaml": (ROOT / "k8s/overlays/kind/pools.yaml", lambda path: read_model(path, Pools)),
     "result.json": (ROOT / "docs/loadtest/result.json", read_json),
 }
-ENCODINGS = ("utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be")
+ENCODINGS = ("utf-8", "utf-8-sig", "utf-16", "utf-32")
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -116,8 +117,17 @@ def test_a_fault_is_one_line_with_file_line_and_way_out(tmp_path: Path, as_it_is
 @pytest.mark.parametrize("read", [load_config, read_text, read_json])
 def test_an_old_code_page_is_refused_with_the_way_out(read: Callable[[Path], Any], tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes("a: 1\nb: café\n".encode("cp1252"))
-    with pytest.raises((ConfigError, InvalidRequestError), match="line 2 is not in UTF-8"):
+    with pytest.raises((ConfigError, InvalidRequestError), match=r"line 2 is not in UTF-8; save it as UTF-8$"):
         read(tmp_path / "file")
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"])
+def test_utf_16_and_utf_32_need_their_mark(encoding: str, tmp_path: Path) -> None:
+    (tmp_path / "file").write_bytes("\ufeffa: 1".encode(encoding))
+    assert read_text(tmp_path / "file") == "a: 1"
+    (tmp_path / "file").write_bytes("a: 1".encode(encoding))
+    with pytest.raises(InvalidRequestError, match="line 1 is not in UTF-8"):
+        read_text(tmp_path / "file")
 
 
 def test_a_key_may_override_a_merged_one(tmp_path):

@@ -1,0 +1,75 @@
+"""Print the filled cells of a workbook as JSON. This program takes the file and a memory limit in bytes.
+
+calamine allocates the whole rectangle around a sheet's cells, and aborts where it cannot. So it runs in a process of its own.
+"""
+
+import json
+import re
+import resource
+import sys
+from contextlib import suppress
+from zipfile import BadZipFile, ZipFile, is_zipfile
+
+from python_calamine import CalamineError, CalamineSheet, CalamineWorkbook, SheetTypeEnum, SheetVisibleEnum
+
+# Exit codes. With UNREADABLE, the output says what is wrong with the file.
+UNREADABLE = 3
+TOO_LARGE = 4
+# openpyxl and pandas save a formula without its value. Excel gives one whose value is empty the type "str".
+FORMULA_WITHOUT_VALUE = re.compile(rb'<c (?![^>]*t="str")[^>]*><f\b[^>]*>[^<]*</f>(<v ?/>|<v></v>|</c>)')
+CHUNK_BYTES = 1 << 20
+
+
+def main(path: str, memory_bytes: str) -> int:
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    with suppress(ValueError, OSError):  # a lower limit is set already, or macOS takes none
+        resource.setrlimit(resource.RLIMIT_AS, (int(memory_bytes), int(memory_bytes)))
+    try:
+        with CalamineWorkbook.from_path(path) as book:
+            tables = (each for each in book.sheets_metadata if each.typ == SheetTypeEnum.WorkSheet)
+            visible = (each.name for each in tables if each.visible == SheetVisibleEnum.Visible)
+            sheets = {name: _filled_rows(book.get_sheet_by_name(name)) for name in visible}
+        sys.stdout.write(json.dumps([sheets, _lacks_values(path)]))
+    except (CalamineError, OSError, BadZipFile) as error:
+        json.dump(str(error), sys.stdout)
+        return UNREADABLE
+    except BaseException as error:
+        # calamine panics on some huge or damaged sheets. The class of a panic cannot be imported.
+        if isinstance(error, MemoryError) or type(error).__name__ == "PanicException":
+            return TOO_LARGE
+        raise
+    return 0
+
+
+def _filled_rows(sheet: CalamineSheet) -> list[tuple[int, list[tuple[int, str]]]]:
+    """Return each filled row's number, with the columns and texts of its filled cells."""
+    first_row, first_column = sheet.start or (0, 0)
+    rows = (
+        (number, [(column, text) for column, cell in enumerate(row, first_column + 1) if cell != "" and (text := _as_text(cell))])
+        for number, row in enumerate(sheet.to_python(), first_row + 1)
+    )
+    return [(number, cells) for number, cells in rows if cells]
+
+
+def _as_text(cell: object) -> str:
+    """Return a cell as text. Workbooks store whole numbers as floats."""
+    return str(int(cell) if isinstance(cell, float) and cell.is_integer() else cell).strip()
+
+
+def _lacks_values(path: str) -> bool:
+    """Return whether an .xlsx file has a formula that was never calculated. calamine cannot tell one from an empty cell."""
+    if not is_zipfile(path):
+        return False
+    with ZipFile(path) as archive:
+        for name in (name for name in archive.namelist() if name.startswith("xl/worksheets/")):
+            with archive.open(name) as sheet:
+                last = b""
+                while chunk := sheet.read(CHUNK_BYTES):
+                    if FORMULA_WITHOUT_VALUE.search(last + chunk):
+                        return True
+                    last = chunk
+    return False
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))
