@@ -1,4 +1,7 @@
-"""The table of all metrics. No label may contain a tenant or a prompt."""
+"""The table of all metrics. No label may contain a tenant or a prompt.
+
+They bypass Ray's exporter, which only estimates the sums of histograms, adds a prefix to names, and changes its ports.
+"""
 
 from dataclasses import dataclass
 from typing import Literal
