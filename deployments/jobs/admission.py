@@ -37,7 +37,6 @@ ADD_TO_TENANT = Upsert(  # `lock_tenant` and the tenant's limits in one statemen
     tenants,
     lambda new: {**NEXT_TIME, "live_bound": tenants.c.live_bound + 1},
     returning=(tenants.c.last_created_at, tenants.c.live_bound, tenants.c.max_queued, tenants.c.max_cost_per_day),
-    finish_tag=0.0,
     last_created_at=Clock(),
 )
 _count = select(func.count()).select_from(jobs).where(is_interactive)

@@ -23,7 +23,6 @@ SETTINGS = {
     "enable_seqscan": "off",
     "enable_sort": "off",
     "jit": "off",
-    "aiprod.tenant_locks": "on",  # the triggers of revision 0009 act only for older releases, which lack this
 }
 # By default a call waits for two hours for a machine that has vanished, and so would a failover. These also bound how long calls stay
 # stuck after a broken link has healed.

@@ -127,16 +127,6 @@ _by_age = (jobs.c.created_at, jobs.c.id)  # an operator's pages
 Index(None, *_by_age)
 Index("ix_jobs_failed", *_by_age, sqlite_where=is_failed, postgresql_where=is_failed)
 
-# One row, which only older releases use. They may share the database during an upgrade.
-fairness = Table(
-    "fairness",
-    metadata,
-    Column("id", Integer, primary_key=True, autoincrement=False),
-    Column("virtual_time", Real, nullable=False),
-    Column("last_created_at", Real, nullable=False),
-    Column("live_bound", BigInteger),
-)
-
 # Missing rows and values mean the defaults of `QueueArgs`. Creating a job, a file or a batch locks its tenant's row.
 tenants = Table(
     "tenants",
@@ -146,7 +136,7 @@ tenants = Table(
     Column("max_queued", Integer),
     Column("max_running", Integer),
     Column("max_cost_per_day", Real),
-    Column("finish_tag", Real, nullable=False),  # of older releases
+    Column("finish_tag", Real, nullable=False, server_default="0"),  # unused; 0.4.0 writes it during a rolling upgrade
     Column("live_bound", BigInteger),  # it has at most so many live jobs; null: unknown
     Column("last_created_at", Real),
 )

@@ -26,9 +26,9 @@ class Tenant:
 
 
 TENANT = [tenants.c[name] for name in Tenant.__dataclass_fields__]
-PUT = Upsert(tenants, lambda new: {column.name: new[column.name] for column in TENANT}, finish_tag=0.0)
+PUT = Upsert(tenants, lambda new: {column.name: new[column.name] for column in TENANT})
 NEXT_TIME = {"last_created_at": later(tenants.c.last_created_at + TICK, Clock())}
-LOCK = Upsert(tenants, lambda new: NEXT_TIME, returning=(tenants.c.last_created_at,), finish_tag=0.0, last_created_at=Clock())
+LOCK = Upsert(tenants, lambda new: NEXT_TIME, returning=(tenants.c.last_created_at,), last_created_at=Clock())
 HELD_TENANTS = select(tenants.c.tenant).where(tenants.c.max_running == 0)
 
 

@@ -22,7 +22,7 @@ from deployments.jobs.clock import Clock
 from deployments.jobs.database import open_database
 from deployments.jobs.records import Claim
 from deployments.jobs.store import JobStore
-from deployments.jobs.tables import ended_jobs, fairness, metadata
+from deployments.jobs.tables import ended_jobs, metadata
 from tests.support.deployments.jobs.fixtures import KINDS
 from tests.support.deployments.jobs.revisions import at_revision
 from tests.support.deployments.jobs.samples import LEASE, at_once, claim, create
@@ -90,7 +90,7 @@ def test_processes_that_start_at_once_make_one_database(new_url):
         assert [worker.hear() for worker in workers] == ["opened"] * 4
     database = open_database(new_url)
     with database.read() as connection:
-        assert connection.execute(select(fairness)).all() == [(1, 0.0, 0.0, None)]
+        assert connection.scalars(text("SELECT version_num FROM alembic_version")).all() == [migrations.list_revisions()[0]]
     database.close()
 
 
@@ -133,6 +133,20 @@ OLD_JOB = """
 INSERT INTO jobs (id, tenant, status, family, pipeline, created_at, completed_at, record, shown,
                   cost, priority, rank, not_before, attempt, lost, begun, progress, stages, version)
 VALUES ('old', 'ada', 'completed', 'miniature', 'distilled', 1, 2, '{}', '{}', 1, 0, 0, 0, 1, 0, true, '{}', '[]', 1)"""
+
+
+def test_the_last_release_keeps_its_tenants_and_adds_more_after_the_migration(new_url):
+    add_tenant = text("INSERT INTO tenants (tenant, weight, finish_tag) VALUES (:tenant, 2, 0)")  # as 0.4.0 does
+    old = at_revision(new_url, "0011")
+    with old.write() as connection:
+        connection.execute(add_tenant, {"tenant": "ada"})
+    new = open_database(new_url)
+    with old.write() as connection:
+        connection.execute(add_tenant, {"tenant": "bob"})
+    with new.read() as connection:
+        assert connection.execute(text("SELECT tenant, weight FROM tenants ORDER BY tenant")).all() == [("ada", 2), ("bob", 2)]
+    old.close()
+    new.close()
 
 
 def test_an_older_version_works_on_while_a_new_one_copies_its_jobs(postgres):

@@ -1,24 +1,22 @@
-"""On PostgreSQL no tenant waits for another's commit, and an older release works on beside this one."""
+"""On PostgreSQL no tenant waits for another's commit."""
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
 import pytest
-from sqlalchemy import insert, select, text
+from sqlalchemy import func, select, text
 
 from deployments.config.settings import DispatcherConfig, QueueArgs
 from deployments.dispatcher.claim_loop import ClaimLoop
 from deployments.dispatcher.known_stages import Stages
-from deployments.jobs.admission import INITIAL
 from deployments.jobs.announcing import Announcer
 from deployments.jobs.notifications import CHANGED, Listener
 from deployments.jobs.records import Claim
-from deployments.jobs.tables import fairness, jobs
 from deployments.jobs.tenants import Tenant, TenantStore
 from deployments.scheduling.standing import JobClass, Standing
 from tests.support.deployments.jobs.fixtures import empty
-from tests.support.deployments.jobs.samples import FAMILIES, claim, create, multiply, new_job
+from tests.support.deployments.jobs.samples import FAMILIES, claim, create, multiply
 
 LIMITS = QueueArgs()
 
@@ -54,7 +52,6 @@ def test_a_tenant_creates_and_claims_while_another_has_not_committed(store, data
     create(store)
     with ThreadPoolExecutor(1) as thread, database.write() as connection:
         connection.execute(text("SET LOCAL idle_in_transaction_session_timeout = 0"))
-        connection.execute(select(fairness).with_for_update())  # as an older release does
         claim(store)
         create(store, family="other")
         for _ in range(3):
@@ -73,21 +70,7 @@ def test_a_locked_job_at_the_front_does_not_keep_the_only_slot_from_others(store
     assert [standing.tenant for standing in standings] == ["bob", "bob"]
 
 
-def create_as_older_release(database, created_at):
-    job = new_job()
-    with database.write() as connection:
-        connection.execute(text("SET LOCAL aiprod.tenant_locks = ''"))
-        connection.execute(insert(jobs), vars(job) | INITIAL | dict.fromkeys(("created_at", "not_before", "rank"), created_at))
-    return job.id
-
-
-def test_a_job_of_an_older_release_does_not_appear_behind_a_listed_page(store, database):
-    listed = create(store)
-    late = create_as_older_release(database, listed.created_at - 1)
-    assert [job.id for job in store.list("ada", listed.id, 9, "asc")[0]] == [late]
-
-
-def test_only_an_older_release_notifies_in_the_transaction_that_writes(store, database, monkeypatch):
+def test_no_transaction_that_writes_notifies(store, database, monkeypatch):
     """Such a transaction holds a lock of the whole server until it has committed."""
     monkeypatch.setattr(Announcer, "announce", lambda self, payloads: None)
 
@@ -95,13 +78,10 @@ def test_only_an_older_release_notifies_in_the_transaction_that_writes(store, da
         heard = asyncio.Queue()
         Listener(database, CHANGED, heard.put_nowait).start()
         await heard.get()
-        ours = create(store).id
+        create(store)
         store.finish(Claim.of(claim(store)), {}, [], None)
-        theirs = create(store).id
         with database.write() as connection:
-            connection.execute(text("SET LOCAL aiprod.tenant_locks = ''"))
-            store.cancel("ada", theirs)
-        while (payload := await heard.get()) != theirs:
-            assert payload != ours
+            connection.execute(select(func.pg_notify(CHANGED, "the end")))
+        assert await heard.get() == "the end"
 
     asyncio.run(asyncio.wait_for(run(), 60))

@@ -265,7 +265,7 @@ def test_jobs_that_ended_before_are_counted_when_the_database_is_brought_up_to_d
     with database.write() as connection:
         for table in ("ended_jobs", "ended_steps", "ended_findings", "files", "batches", "batch_lines"):
             connection.execute(text(f"DROP TABLE {table}"))
-        triggers = "TRIGGER note_deleted_jobs" if postgres is None else "FUNCTION announce_job, order_job, note_deleted CASCADE"
+        triggers = "TRIGGER note_deleted_jobs" if postgres is None else "FUNCTION note_deleted CASCADE"
         for later in (triggers, "INDEX ix_jobs_queued_of_batches", "TABLE result_owners", "TABLE accounts", "TABLE deleted_rows"):
             connection.execute(text(f"DROP {later}"))
         for later in ("TABLE pause", "TABLE operator_acts", "INDEX ix_jobs_failed", "INDEX ix_jobs_created_at_id"):
@@ -273,8 +273,9 @@ def test_jobs_that_ended_before_are_counted_when_the_database_is_brought_up_to_d
         for column in ("key_id", "end_user", "retried_at"):
             connection.execute(text(f"ALTER TABLE jobs DROP COLUMN {column}"))
         connection.execute(text("ALTER TABLE tenants DROP COLUMN last_created_at"))
-        for table, column in (("fairness", "live_bound"), ("tenants", "live_bound"), ("jobs", "watched"), ("jobs", "deadline")):
+        for table, column in (("tenants", "live_bound"), ("jobs", "watched"), ("jobs", "deadline")):
             connection.execute(text(f"ALTER TABLE {table} DROP COLUMN {column}"))
+        connection.execute(text("CREATE TABLE fairness (virtual_time FLOAT)"))
         connection.execute(text("UPDATE alembic_version SET version_num = '0003'"))
     database.close()
     database = open_database(url)

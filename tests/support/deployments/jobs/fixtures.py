@@ -9,7 +9,7 @@ from sqlalchemy import delete, text
 from deployments.config.settings import QueueArgs
 from deployments.jobs.database import open_database
 from deployments.jobs.store import JobStore
-from deployments.jobs.tables import database_identity, fairness, metadata
+from deployments.jobs.tables import database_identity, metadata
 
 KINDS = ("sqlite", "postgresql")
 _numbers = count()  # each folder that offers `server_database` makes its own
@@ -50,7 +50,7 @@ def store(database):
 
 def empty(database):
     """As it is when it is new."""
-    tables = [table for table in metadata.tables.values() if table not in (fairness, database_identity)]
+    tables = [table for table in metadata.tables.values() if table is not database_identity]
     with database.write() as connection:
         if connection.dialect.name == "postgresql":  # deleted rows would stay in the indexes
             connection.execute(text(f"TRUNCATE {', '.join(table.name for table in tables)}"))
