@@ -1,4 +1,4 @@
-"""a JSON schema, a function's parameters, a command's options -> each field in words; two such descriptions -> what the second lacks"""
+"""Describe JSON schemas, parameters and options in words, and find what a later description lacks."""
 
 import inspect
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,7 @@
-"""Describe all that others build on: routes, fields, commands, names, options, metrics.
+"""Describe what the user manual shows: routes, fields, commands, names, options, metrics and examples.
 
-`released/COMMIT/` holds this description of a release, its configs and a data folder that it wrote; the tests beside it fail when any of
-it is gone. After a release, run `python -m tests.promises.surface COMMIT` in a checkout of it, and commit what that writes.
+`released/COMMIT/` holds this snapshot for the last release only, and stored data for every release. After a release, run
+`python -m tests.promises.surface COMMIT` in a checkout of it, and commit the result. It replaces the previous snapshot.
 
 A field is described by its types, its values where they are few, `required` where a request must have it, and `always` where an answer
 has it. A parameter has `at-1` where it may be given by place, and `named` where it may be given by name.
@@ -11,11 +11,13 @@ import ast
 import importlib
 import inspect
 import re
+import shlex
+import shutil
 import sys
 import tomllib
 from collections.abc import Iterable, Iterator, Mapping
-from importlib.util import find_spec
 from pathlib import Path
+from pkgutil import resolve_name
 from typing import Any
 
 import typer
@@ -41,12 +43,15 @@ from deployments.service.problems import status_of
 from deployments.service.reading.request_reader import RequestReader
 from deployments.telemetry.metric_table import METRICS
 from tests.promises.schemas import fields, interface, model, options
+from tests.support.docs import pages
 
 ROOT = Path(__file__).parents[2]
 RELEASED = Path(__file__).parent / "released"
 SOURCES = ("aiprod", "aiprod_capacity", "aiprod_cli", "aiprod_client", "aiprod_components", "deployments", "k8s")
 TOOLS = ("benchmarks", "loadtests", "tests")
-CLIENT = ("aiprod_client", "aiprod_client.grpc_client")
+PUBLIC_MODULES = ("aiprod", "aiprod_client", "aiprod_client.grpc_client")
+OTHER_PUBLIC_NAMES = ("aiprod_components.watermarks:detect",)
+IMPORT_PATH = re.compile(r"(?<![\w./-])(?<!-m )(?:deployments|aiprod_(?:components|client|cli|capacity))(?:\.\w+)+(?::\w+)?")
 VARIABLE = re.compile(r"(AIPROD|OTEL)_[A-Z_]+")
 CODE = re.compile(r'\bcode"?\s*[=:]\s*"([a-z_]+)"')
 RUN_MODULE = re.compile(r"\bpython3?\s+-m\s+(\w+(?:\.\w+)*)")
@@ -69,7 +74,7 @@ def surface() -> Surface:
         "pipelines": {name: _pipeline(name) for name in PIPELINES},
         "commands": dict(_commands(typer.main.get_command(app), "aiprod")),
         "python -m": dict(_runnable_modules()),
-        "python": {f"{module}.{name}": interface(value) for module in CLIENT for name, value in _names(module)},
+        "python": _python_names(),
         "serve_config": _serve_config(),
         "files": _files(),
         "metrics": {metric.name: " ".join([metric.kind, *metric.labels]) for metric in METRICS},
@@ -196,11 +201,7 @@ def _runnable_modules() -> Iterator[tuple[str, list[str]]]:
         source = path.read_text(encoding="utf-8")
         if path.name == "__main__.py" or '\nif __name__ == "__main__":' in source:
             name = ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__main__")
-            arguments = list(_arguments(source))
-            yield name, arguments
-            short = f"{name.partition('.')[0]}.{path.stem}"  # a package's `__path__` may include its subjects
-            if (found := find_spec(short)) and found.origin == str(path):
-                yield short, list(arguments)
+            yield name, list(_arguments(source))
 
 
 def _arguments(source: str) -> Iterator[str]:
@@ -214,10 +215,10 @@ def _texts(nodes: Iterable[ast.AST]) -> Iterator[str]:
     return (node.value for node in nodes if isinstance(node, ast.Constant) and isinstance(node.value, str))
 
 
-def _documented_modules() -> set[str]:
-    """Those that a page or the Makefile runs with `python -m`."""
-    pages = [ROOT / "Makefile", *ROOT.glob("*.md"), *ROOT.glob("[a-z]*/**/*.md")]
-    return {name for page in pages for name in RUN_MODULE.findall(page.read_text(encoding="utf-8"))}
+def _python_names() -> Surface:
+    found = {f"{module}.{name}": value for module in PUBLIC_MODULES for name, value in _names(module)}
+    found |= {name.replace(":", "."): resolve_name(name) for name in OTHER_PUBLIC_NAMES}
+    return {name: interface(value) for name, value in found.items()}
 
 
 def _names(module: str) -> Iterator[tuple[str, Any]]:
@@ -253,19 +254,54 @@ def shipped_configs() -> list[Path]:
     return [ROOT / "serve_config.yaml", *ROOT.glob("examples/*/*.yaml"), *ROOT.glob("k8s/overlays/*/serve_config.yaml")]
 
 
+def _in_user_manual(path: Path) -> bool:
+    return "internals" not in path.relative_to(ROOT).parts
+
+
+def _documented_surface() -> Surface:
+    """Return the surface without the modules, variables and make targets that the user manual does not show."""
+    texts = {path: text for path, text in pages.TEXTS.items() if _in_user_manual(path)}
+    manual = "\n".join(texts.values())
+    modules = {name for text in texts.values() if not pages.GENERATED.match(text) for name in RUN_MODULE.findall(text)}
+    found = surface()
+    found["python -m"] = {name: found["python -m"].get(name, []) for name in sorted(modules) if name.partition(".")[0] in SOURCES + TOOLS}
+    found["environment"] = [name for name in found["environment"] if name in manual]
+    found["make"] = [target for target in found["make"] if f"make {target}" in manual]
+    return found
+
+
+def _examples() -> Surface:
+    """Return the user manual's command lines and YAML blocks, and the import paths in it and in the shipped manifests."""
+    texts = {path: text for path, text in pages.TEXTS.items() if _in_user_manual(path)}
+    handwritten = {path.stem for path in texts}
+    commands = [words for block in pages.blocks("sh") if block.page in handwritten for words in pages.commands(block.code)]
+    shipped = [path for folder in ("compose", "examples", "k8s") for path in (ROOT / folder).rglob("*") if path.suffix in (".yaml", ".env")]
+    named = [*texts.values(), *(path.read_text(encoding="utf-8") for path in (*shipped, ROOT / "serve_config.yaml", ROOT / "Dockerfile"))]
+    return {
+        "commands": sorted({shlex.join(words) for words in commands if words[0].removeprefix(".venv/bin/") == "aiprod"}),
+        "configs": {str(block): block.code for block in pages.blocks("yaml") if block.page in handwritten},
+        "import paths": sorted({path for text in named for path in IMPORT_PATH.findall(text)}),
+    }
+
+
 def write(commit: str) -> None:
-    """Describe this checkout as the release of that commit."""
-    folder, described, documented = RELEASED / commit, surface(), _documented_modules()
-    described["python -m"] = {name: arguments for name, arguments in described["python -m"].items() if name in documented}
+    """Replace the snapshot by one of this checkout, as the release of that commit."""
+    for file in (*RELEASED.glob("*/surface.yaml"), *RELEASED.glob("*/examples.yaml")):
+        file.unlink()
+    for configs in RELEASED.glob("*/configs"):
+        shutil.rmtree(configs)
+    folder = RELEASED / commit
     folder.mkdir(exist_ok=True)
-    text = yaml.safe_dump(described, sort_keys=False, allow_unicode=True, width=140)
     heading = "# Written by python -m tests.promises.surface, which says what the words mean."
-    (folder / "surface.yaml").write_text(f"{heading}\n{text}", encoding="utf-8")
-    for path in [*shipped_configs(), *ROOT.glob("examples/*.yaml"), ROOT / "compose/serve_config.yaml"]:
-        if "applications" in yaml.safe_load(text := path.read_text(encoding="utf-8")):
-            copy = folder / "configs" / path.relative_to(ROOT)
-            copy.parent.mkdir(parents=True, exist_ok=True)
-            copy.write_text(text, encoding="utf-8")
+    for name, described in (("surface.yaml", _documented_surface()), ("examples.yaml", _examples())):
+        text = yaml.safe_dump(described, sort_keys=False, allow_unicode=True, width=140)
+        (folder / name).write_text(f"{heading}\n{text}", encoding="utf-8")
+    candidates = [*shipped_configs(), *ROOT.glob("examples/*.yaml"), ROOT / "compose/serve_config.yaml"]
+    serve_configs = [path for path in candidates if "applications" in yaml.safe_load(path.read_bytes())]
+    for path in (*serve_configs, *ROOT.glob("k8s/overlays/*/pools.yaml")):
+        copy = folder / "configs" / path.relative_to(ROOT)
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copyfile(path, copy)
 
 
 if __name__ == "__main__":

@@ -7,9 +7,8 @@ from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
-import typer
 
-from aiprod_cli.main import app
+from tests.support.docs.checks import CLI, parse
 from tests.support.docs.pages import PAGES, ROOT, blocks, commands
 
 FOREIGN = (
@@ -17,7 +16,6 @@ FOREIGN = (
     *("base64", "cat", "openssl", "pg_dump", "pg_restore", "printf", "python3", "ray", "rsync", "serve", "sh", "systemctl", "useradd"),
 )
 OWN_FILE = re.compile(r"(?:/app/)?((?:examples|k8s|compose|docs|aiprod_components)/[\w./-]+)")
-CLI = typer.main.get_command(app)
 COMMANDS = [(block.page, words) for block in blocks("sh") for words in commands(block.code)]
 
 
@@ -36,15 +34,6 @@ def test_shell_blocks_are_valid_and_name_only_files_that_exist():
         subprocess.run(["sh", "-n"], input=block.code, text=True, check=True)
     named = {found[1] for _, words in COMMANDS for word in words if (found := OWN_FILE.fullmatch(word))}
     assert len(named) > 10 and {path for path in named if not (ROOT / path).exists()} == set()
-
-
-def parse(words):
-    """Parse a command as `aiprod` does, without running it."""
-    command, rest = CLI, words[1:]
-    while rest and rest[0] in getattr(command, "commands", {}):
-        command, rest = command.commands[rest[0]], rest[1:]
-    assert not hasattr(command, "commands") or rest[0].startswith("-"), f"no such command: {words}"
-    command.make_context(words[0], rest)
 
 
 @each("aiprod")

@@ -50,8 +50,8 @@ def test_no_two_pages_have_one_name():
     assert len({page.stem for page in TEXTS}) == len(TEXTS)
 
 
-def test_the_pages_that_source_and_released_configs_name_exist():
-    folders = [*SOURCES, "examples", "tests/promises/released"]
+def test_the_pages_that_source_and_examples_name_exist():
+    folders = [*SOURCES, "examples"]
     files = [file for folder in folders for ending in ("py", "yaml", "env") for file in (ROOT / folder).rglob(f"*.{ending}")]
     named = {page for file in files for page in re.findall(r"\bdocs/[\w/-]+\.md", file.read_text(encoding="utf-8"))}
     assert len(named) > 20

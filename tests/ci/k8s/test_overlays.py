@@ -1,6 +1,5 @@
 """`aiprod k8s init` writes whole overlays; rendering and applying refuse what would fail in pods."""
 
-import re
 import shutil
 from datetime import date
 
@@ -277,19 +276,14 @@ def test_weights_that_only_pods_may_reach_are_a_warning(overlay, weights):
 
 @pytest.mark.parametrize(
     "config",
-    sorted(ROOT.glob("tests/promises/released/*/configs/k8s/overlays/*/*.yaml")),
+    sorted(ROOT.glob("tests/promises/released/*/configs/k8s/overlays/*/serve_config.yaml")),
     ids=lambda path: f"{path.parts[-6]}-{path.parent.name}",
 )
 def test_the_config_of_a_released_overlay_is_rendered(overlay, config):
     shutil.copy(config, overlay)
-    pod = {"max": 2, "cpus": 4, "memory": "16Gi"}
-    names = sorted({"denoise", *re.findall(r"aiprod-pool: ([\w-]+)", config.read_text())} - {"cpu"})
-    with_gpus = [pod | {"name": name, "gpus": 1} for name in names]
-    edit(
-        overlay / "pools.yaml",
-        lambda it: it.update(pools=[pod | {"name": "cpu", "api": True}, *with_gpus]),
-    )
-    assert rendered_pod(overlay, "denoise")
+    pools = yaml.safe_load(config.with_name("pools.yaml").read_text())["pools"]
+    shutil.copy(config.with_name("pools.yaml"), overlay)
+    assert rendered_pod(overlay, pools[-1]["name"])
 
 
 @pytest.mark.parametrize(
