@@ -126,7 +126,7 @@ bench: $(DEVELOPMENT)  ## measure the speed on this machine, in several hours: d
 	$(BIN)/python -m benchmarks.page
 
 quality: $(DEVELOPMENT)  ## measure the shipped weights on held-out seeds: docs/benchmarks.md
-	$(BIN)/python -m aiprod_components.training.report
+	$(BIN)/python -m aiprod_components.lab.quality.report
 	$(BIN)/python -m benchmarks.page
 
 lock:  ## renew constraints.txt: the newest versions that pyproject.toml allows, except for torch

@@ -340,11 +340,10 @@ def models_table(models: Iterable[dict[str, Any]]) -> Table:
 
 
 def loras_table(models: Iterable[dict[str, Any]]) -> Table:
-    """Show where each LoRA acts, or why it cannot be used. An older server names only its first stage."""
+    """Show where each LoRA acts, or why it cannot be used."""
 
     def place(lora: dict[str, Any]) -> str:
-        stages = lora.get("stages", [lora["component"]])
-        return f"nowhere: {lora['fault']}" if lora["fault"] else _place_of_lora(stages, lora.get("transformer"))
+        return f"nowhere: {lora['fault']}" if lora["fault"] else _place_of_lora(lora["stages"], lora.get("transformer"))
 
     rows = ((model["id"], lora["name"], place(lora)) for model in models for lora in model.get("loras", ()))
     return make_table(("model", "LoRA", "acts in"), rows)

@@ -58,17 +58,12 @@ class OperatorCalls:
         """Check a filter's names, and return it with the whole id of its key, which may be a beginning or `last`.
 
         The other calls take an unknown name for an empty selection. This one raises AiprodClientError
-        for it. A server of an earlier release checks nothing.
+        for it.
         """
         asked = _given({name: getattr(where, name) for name in NAMES})
         if not asked:
             return where
-        try:
-            answer = await self._connection.send(Request("GET", "/v1/names", asked, timeout=SLOW_SECONDS))
-        except AiprodClientError as error:
-            if error.status == 404 and error.param is None:  # of the route, not of a name
-                return where
-            raise
+        answer = await self._connection.send(Request("GET", "/v1/names", asked, timeout=SLOW_SECONDS))
         return replace(where, key=read_record(answer, required="key")["key"])
 
     async def operator_status(self) -> Record:

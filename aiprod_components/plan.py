@@ -12,8 +12,6 @@ from aiprod_components.values import LatentGrid, Upload
 T = TypeVar("T")
 
 NOTHING: Mapping[str, str] = {}
-# The metadata of a field that identities and descriptions leave out while it is None, so that adding it to a call changes neither.
-OMIT_IF_NONE = {"omit_if_none": True}
 
 
 @dataclass(frozen=True)
@@ -206,16 +204,8 @@ def _as_content(value: Any, identities: Mapping[str, str]) -> Any:
     if value is None or isinstance(value, str | int):
         return value
     if is_dataclass(value):
-        return {type(value).__name__: {name: _as_content(item, identities) for name, item in _stated_fields(value)}}
+        return {type(value).__name__: {field.name: _as_content(getattr(value, field.name), identities) for field in fields(value)}}
     raise TypeError(f"a call cannot hold a {type(value).__name__}: {value!r}")
-
-
-def _stated_fields(value: Any) -> Iterator[tuple[str, Any]]:
-    """Yield the name and the value of each field of a dataclass that is not omitted."""
-    for field in fields(value):
-        item = getattr(value, field.name)
-        if item is not None or dict(field.metadata) != OMIT_IF_NONE:
-            yield field.name, item
 
 
 def uses_uploads(plan: Plan) -> dict[str, bool]:
@@ -278,5 +268,5 @@ def _describe_value(value: Any) -> Any:
     if isinstance(value, Upload):
         return {"sha256": value.digest}
     if is_dataclass(value):
-        return {name: _describe_value(item) for name, item in _stated_fields(value)}
+        return {field.name: _describe_value(getattr(value, field.name)) for field in fields(value)}
     return value

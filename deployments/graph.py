@@ -12,17 +12,12 @@
 Serve runs each builder in a process of its own before it starts any replica. So a builder imports only its own deployments.
 """
 
-from typing import Any
-
 from ray import serve
 
 from aiprod_components.stages import stages_of
 from deployments.config.defaults import DEFAULTS, DISPATCHER, FAMILY, INGRESS, MODERATOR, SHARED
-from deployments.config.serve_config import check_config
 from deployments.config.settings import ApiArgs, FamilyArgs, SharedArgs
 from deployments.start_patience import patiently
-
-__all__ = ["ApiArgs", "FamilyArgs", "SharedArgs", "api", "check_config", "family", "shared"]
 
 
 def family(args: FamilyArgs) -> serve.Application:
@@ -59,12 +54,3 @@ def api(args: ApiArgs) -> serve.Application:
         moderator = serve.deployment(name=MODERATOR, **DEFAULTS[MODERATOR])(Moderator).bind(args)
     dispatcher = serve.deployment(name=DISPATCHER, **DEFAULTS[DISPATCHER])(Dispatcher).bind(args, moderator)
     return serve.deployment(name=INGRESS, **DEFAULTS[INGRESS])(Ingress).bind(args, dispatcher)
-
-
-def __getattr__(name: str) -> Any:
-    """Build `default_family` and `default_api` when they are asked for: `serve build` takes applications, not builders."""
-    if name == "default_family":
-        return family(FamilyArgs(name="miniature"))
-    if name == "default_api":
-        return api(ApiArgs(families=[FamilyArgs(name="miniature")]))
-    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

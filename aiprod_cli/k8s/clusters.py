@@ -84,7 +84,7 @@ def move_connections(server: ApiServer, service: Service, cluster: Cluster) -> N
 
 
 def close_connections(server: ApiServer, service: Service, cluster: Cluster) -> None:
-    """End a cluster's proxies, and so the connections that have not moved, such as all those of release 0.2.0.
+    """End a cluster's proxies, and so the connections that have not moved.
 
     Otherwise a proxy could outlive the ingress, and take calls that nobody answers.
     """

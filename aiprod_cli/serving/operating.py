@@ -291,7 +291,7 @@ def _describe_state(status: Record) -> str:
         lines.append(f"paused since {moment(status['paused_at'])}, until `aiprod operator resume`")
     if status["draining"]:
         lines.append("this cluster is drained, until `aiprod drain --undo`")
-    held = ", ".join(map(show_name, status.get("held_tenants", ())))  # an earlier release does not say
+    held = ", ".join(map(show_name, status["held_tenants"]))
     if not lines:
         lines.append("the server starts jobs" + (", except those of held tenants" if held else ""))
     if held:

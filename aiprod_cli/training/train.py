@@ -123,7 +123,7 @@ def train(
         if other := next((name for name, value in for_clips.items() if value), None):
             raise InvalidRequestError(f"--{other} is for clips, and {source} is a recipe; leave it out", field=other)
         folders = [part for name, place in (("--folder", folder), ("--output", output)) if place for part in (name, str(place))]
-        command = [sys.executable, "-P", "-m", "aiprod_components.training", str(source), *folders, *(settings or [])]
+        command = [sys.executable, "-P", "-m", "aiprod_components.lab", str(source), *folders, *(settings or [])]
         with interruptible():  # or SIGTERM would leave the child training
             if code := subprocess.run(command, check=False).returncode:
                 raise typer.Exit(code)

@@ -1,6 +1,6 @@
 """The calls that turn latents into frames, sound and files."""
 
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, ClassVar
 
 from aiprod_components.calls.costs import (
@@ -13,7 +13,7 @@ from aiprod_components.calls.costs import (
     VAE_WEIGHT,
 )
 from aiprod_components.calls.kept import KeptAudio, KeptFrames
-from aiprod_components.plan import OMIT_IF_NONE, Call, Input, Work
+from aiprod_components.plan import Call, Input, Work
 from aiprod_components.values import Footage, LatentGrid, Video, VideoShape
 
 if TYPE_CHECKING:  # so that planning does not load torch
@@ -95,8 +95,8 @@ class DecodeVideo(Call[Video]):
     enough: float = 0.0
     decoded: tuple[Input["DecodedClip"], ...] = ()
     decoded_frames: int = 0
-    kept_frames: KeptFrames | None = field(default=None, metadata=OMIT_IF_NONE)
-    kept_audio: KeptAudio | None = field(default=None, metadata=OMIT_IF_NONE)
+    kept_frames: KeptFrames | None = None
+    kept_audio: KeptAudio | None = None
 
     def work(self, grid: LatentGrid) -> Work:
         clips = len(self.clips) - len(self.decoded)

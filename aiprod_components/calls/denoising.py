@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, ClassVar, cast
 from aiprod_components.calls.costs import AUDIO_LATENT_BYTES, JUDGING_LEVELS, UPSAMPLER_WEIGHT, VAE_WEIGHT, latent_work
 from aiprod_components.calls.sampling import Guidance, Guide, LoraUse, Pin, Sampling, Schedule, SoundPin
 from aiprod_components.calls.skips import word_skipped
-from aiprod_components.plan import OMIT_IF_NONE, Call, Input, Work
+from aiprod_components.plan import Call, Input, Work
 from aiprod_components.values import LatentGrid, VideoShape
 
 if TYPE_CHECKING:  # so that planning does not load torch
@@ -69,7 +69,7 @@ class Sample(Call["Latents"]):
     references: int = 0
     control_strength: float = 1.0
     high_steps: int | None = None
-    picture_tokens: int | None = field(default=None, kw_only=True, metadata=OMIT_IF_NONE)  # that given pictures add to each pass
+    picture_tokens: int | None = field(default=None, kw_only=True)  # that given pictures add to each pass
 
     @property
     def steps(self) -> int:

@@ -1,11 +1,11 @@
 """The calls of models that show a request's pictures to both their text encoder and their VAE."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, ClassVar
 
 from aiprod_components.calls.costs import EMBED_BYTES, FLOAT, VAE_WEIGHT
 from aiprod_components.calls.prompts import EncodePrompt
-from aiprod_components.plan import OMIT_IF_NONE, Call, Input, Work
+from aiprod_components.plan import Call, Input, Work
 from aiprod_components.values import Footage, LatentGrid, Picture, Sound, Video, VideoShape
 
 if TYPE_CHECKING:  # so that planning does not load torch
@@ -20,8 +20,8 @@ class Pictures:
     first: Picture | Input[Video] | None = None
     last: Picture | None = None
     references: tuple[Picture, ...] = ()
-    videos: tuple[Footage, ...] | None = field(default=None, metadata=OMIT_IF_NONE)
-    sounds: tuple[Sound, ...] | None = field(default=None, metadata=OMIT_IF_NONE)
+    videos: tuple[Footage, ...] | None = None
+    sounds: tuple[Sound, ...] | None = None
 
     @property
     def frame_count(self) -> int:

@@ -1,10 +1,10 @@
 """The call to a model on another server."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import ClassVar
 
 from aiprod_components.calls.costs import PIXELS_PER_BYTE, USUAL_STEPS, USUAL_TOKEN_PIXELS
-from aiprod_components.plan import OMIT_IF_NONE, Call, Input, Work
+from aiprod_components.plan import Call, Input, Work
 from aiprod_components.values import LatentGrid, Picture, Video, VideoShape
 
 
@@ -20,7 +20,7 @@ class RequestVideo(Call[Video]):
     num_inference_steps: int | None = None
     guidance_scale: float | None = None
     picture: Picture | Input[Video] | None = None
-    mute: bool | None = field(default=None, metadata=OMIT_IF_NONE)  # any audio of its file is removed
+    mute: bool | None = None  # any audio of its file is removed
 
     def work(self, grid: LatentGrid) -> Work:
         pixels = self.video.pixels

@@ -1,12 +1,12 @@
 """What calls say about sampling: noise levels and guidance, and the latents, LoRAs and sounds that take part in it."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Literal
 
 from aiprod_components.calls.partial_guidance import PartialGuidance
 from aiprod_components.calls.skips import Skips
-from aiprod_components.plan import OMIT_IF_NONE, Input
+from aiprod_components.plan import Input
 from aiprod_components.values import VideoShape
 
 if TYPE_CHECKING:  # so that planning does not load torch
@@ -89,7 +89,7 @@ class Sampling:
     seed: int
     sampler: str = "euler"
     audio_guidance: Guidance = Guidance()
-    skips: Skips | None = field(default=None, metadata=OMIT_IF_NONE)
+    skips: Skips | None = None
 
     @property
     def num_inference_steps(self) -> int:
@@ -160,7 +160,7 @@ class LoraUse:
     name: str
     scale: float
     digest: str = ""
-    transformer: str | None = field(default=None, metadata=OMIT_IF_NONE)
+    transformer: str | None = None
 
 
 @dataclass(frozen=True)
@@ -172,5 +172,5 @@ class Schedule:
     sigmas: tuple[float, ...] | None = None
     boundary_ratio: float | None = None
     guidance_scale_2: float | None = None
-    partial_guidance: PartialGuidance | None = field(default=None, metadata=OMIT_IF_NONE)
-    skips: Skips | None = field(default=None, metadata=OMIT_IF_NONE)
+    partial_guidance: PartialGuidance | None = None
+    skips: Skips | None = None

@@ -70,7 +70,7 @@ def load_model(model_class: type[M], config_class: type, path: Path, *, narrowed
     weights, description = path.with_suffix(".safetensors"), path.with_suffix(".json")
     for file in (weights, description):
         if not file.is_file():
-            raise CheckpointError(f"{file} does not exist; train it with `python -m aiprod_components.training` or name another folder")
+            raise CheckpointError(f"{file} does not exist; train it with `python -m aiprod_components.lab` or name another folder")
     config = read_config(config_class, description)
     with _WithoutDraws():
         model = model_class(config)

@@ -34,13 +34,11 @@ LiveWork = tuple[Group, ...]  # each job is in one group; a stage that no job ne
 
 def to_text(work: LiveWork, *, at: float) -> str:
     groups = [[jobs, {stage: round(spent, 3) for stage, spent in seconds.items()}, horizon] for jobs, seconds, horizon in work]
-    # Apart, since an older controller reads pairs.
-    return json.dumps({"at": at, "work": [each[:2] for each in groups if not each[2]], "batches": [each for each in groups if each[2]]})
+    return json.dumps({"at": at, "work": groups})
 
 
 def from_text(text: str | bytes) -> LiveWork:
-    record = json.loads(text)
-    return tuple(Group(*each) for each in (*record["work"], *record.get("batches", ())))
+    return tuple(Group(*each) for each in json.loads(text)["work"])
 
 
 def _key(application: str) -> str:

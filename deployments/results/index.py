@@ -182,7 +182,7 @@ class ResultIndex:
             self._leftovers.note([*map(job_folder, ids), *(step_key(*key) for key in keys if key.scope not in ids)])
 
     def gone_owners(self, limit: int) -> list[str]:
-        """Return owners whose jobs are gone: an older release has deleted them."""
+        """Return owners whose jobs are gone: a job can be deleted just before its dispatcher calls `own`."""
         gone = select(owners.c.job).where(~exists().where(jobs.c.id == owners.c.job)).distinct().limit(limit)
         with self._database.read() as connection:
             return list(connection.scalars(gone))

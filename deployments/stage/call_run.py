@@ -132,7 +132,7 @@ class CallRun:
                 value = await self._beside(partial(self._publish, value, job.artifacts, job.publish))
         receipt = self._receipt(value, ready_at=ready_at, run_seconds=turn.seconds)
         receipt["cache_hit"] = preset is not None
-        if shape is not None and isinstance(value, Published):  # not in `value`, whose new fields an older dispatcher would refuse
+        if shape is not None and isinstance(value, Published):
             receipt["shape"] = asdict(shape)
         seal = partial(Sealed.of, value, receipts=(*merge_receipts(opened.values()), receipt))
         sealed = seal() if is_small(value) else await self._beside(seal)

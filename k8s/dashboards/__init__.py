@@ -5,7 +5,7 @@ with a running cluster.
 """
 
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any
 
 ACROSS, HEIGHT, WIDTH = 3, 8, 24
@@ -20,17 +20,12 @@ RECENT_FAILURES = f"({FAILURES} and {IS_NEW}) or increase({FAILURES}[15m])"
 
 @dataclass(frozen=True)
 class Panel:
-    """A graph. Each query is an expression and its legend; `shows` is a released name of `queries`."""
+    """A graph. Each query is an expression and its legend."""
 
     title: str
     unit: str
-    queries: tuple[tuple[str, str], ...] = ()
+    queries: tuple[tuple[str, str], ...]
     about: str = ""
-    shows: tuple[tuple[str, str], ...] = field(default=(), kw_only=True, repr=False)
-
-    def __post_init__(self) -> None:
-        object.__setattr__(self, "queries", self.queries or self.shows)
-        object.__setattr__(self, "shows", self.queries)
 
 
 @dataclass(frozen=True)

@@ -1,5 +1,11 @@
-"""Measure the shipped weights: measures -> quality.json, quality.md and contact sheets"""
+"""Measure the shipped weights, and write docs/quality.json, and the contact sheets with their page docs/quality.md.
 
+python -m aiprod_components.lab.quality.report [--count 100] [--only NAME ...]
+
+`python -m benchmarks.page` then puts the figures into the benchmarks' page; `make quality` does both.
+"""
+
+import argparse
 import hashlib
 import json
 import sys
@@ -9,6 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import torch
 from einops import rearrange
 from PIL import Image, ImageDraw
 
@@ -36,6 +43,7 @@ from aiprod_components.miniature import SHIPPED_WEIGHTS
 # Networks that ordinary videos do not depend on.
 BESIDE = {"controls", "flow", "depth", "detail", "pose", "preview", "raft", "reward", "audio_vae", "sound_stream", "vocoder"}
 SHEET_FRAMES = 9
+DOCS = Path(__file__).parents[3] / "docs"
 
 
 def follow(examiner: Examiner, *, count: int, **fields: Any) -> tuple[Figures, list[Sample]]:
@@ -114,3 +122,19 @@ def write_report(names: Iterable[str], *, count: int, folder: Path) -> None:
         sys.stdout.write(f"{name} {json.dumps(figures[name])}\n")
         record.write_text(json.dumps(figures, indent=2) + "\n")
     (folder / "quality.md").write_text(render_sheets(figures))
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(
+        prog="python -m aiprod_components.lab.quality.report", description="Measure the miniature; write docs/quality.*"
+    )
+    parser.add_argument("--count", type=int, default=100, help="clips of the largest measure; the others take a fraction of it")
+    parser.add_argument("--only", nargs="*", choices=MEASURES, default=list(MEASURES), help="measure these again, keep the rest")
+    parser.add_argument("--threads", type=int, default=2)
+    arguments = parser.parse_args()
+    torch.set_num_threads(arguments.threads)
+    write_report(arguments.only, count=arguments.count, folder=DOCS)
+
+
+if __name__ == "__main__":
+    main()

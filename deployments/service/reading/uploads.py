@@ -206,7 +206,6 @@ MEDIA: dict[str, dict[str, Any]] = {
 
 
 MEDIA_NAMES = frozenset(name for fields in MEDIA.values() for name in fields)
-ALSO_FILE_NAMES = ("last_frame", "mask", "mask_video", *MOST_REFERENCES)  # released programs may call a keyframe's file so
 
 
 def _way_to_send(name: str) -> str:
@@ -278,7 +277,7 @@ class Uploads:
 
     def _file(self, name: str, *, field: str) -> bytes:
         """Return the file that a field names. Several fields may name the same file."""
-        if name in MEDIA_NAMES and name not in ALSO_FILE_NAMES:
+        if name in MEDIA_NAMES and name not in LISTS:  # the file would fill that field too
             raise InvalidRequestError(f"{field} names {name}, which is a field itself; give the file another name", field=field)
         if name not in self._files:
             raise InvalidRequestError(f"{field} names {shown(name)}, but the body has no file of that name", field=field)

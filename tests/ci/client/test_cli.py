@@ -367,4 +367,4 @@ def test_a_recipe_of_the_miniature_gets_its_arguments_as_they_are(monkeypatch: p
     recipe.write_text("component: vae\n")
     arguments = [str(recipe), "--folder", "runs/mine", "schedule.steps=100"]
     assert run("train", *arguments).exit_code == code
-    assert ran == [[sys.executable, "-P", "-m", "aiprod_components.training", *arguments]]
+    assert ran == [[sys.executable, "-P", "-m", "aiprod_components.lab", *arguments]]

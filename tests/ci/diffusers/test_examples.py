@@ -9,7 +9,7 @@ import yaml
 from aiprod_capacity.pools import LABEL as POOL
 from aiprod_components.architectures import make_family
 from aiprod_components.stages import stages_of
-from deployments.graph import check_config
+from deployments.config.serve_config import check_config
 from tests.support.diffusers.fixtures import FolderOf
 from tests.support.graph import ROOT
 

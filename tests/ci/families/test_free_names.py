@@ -18,8 +18,8 @@ from aiprod_components.architectures import make_family
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.trained_loras import publish
 from aiprod_components.stages import stages_of
+from deployments.config.serve_config import check_config
 from deployments.config.settings import SharedArgs
-from deployments.graph import check_config
 from deployments.service.catalogue import list_models
 from deployments.service.reading.request_reader import RequestReader
 from deployments.stage.replica import SharedReplica

@@ -17,8 +17,8 @@ from aiprod_components.room import room_in_pool
 from aiprod_components.stage_table import STAGES
 from aiprod_components.stages import stages_of
 from deployments.config.defaults import MOST_TOGETHER, with_defaults
+from deployments.config.serve_config import check_config
 from deployments.config.view import ServeConfig
-from deployments.graph import check_config
 from tests.support.graph import ROOT
 from tests.support.ltx2.examples import EXAMPLES, packed, with_weights
 from tests.support.ltx2.fixtures import FolderOf

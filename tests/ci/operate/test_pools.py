@@ -11,8 +11,8 @@ from aiprod_capacity.pools import LABEL as POOL
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import ConfigError
 from aiprod_components.stages import stages_of
+from deployments.config.serve_config import check_config
 from deployments.config.settings import ApiArgs
-from deployments.graph import check_config
 from deployments.head.cluster import RAY
 from deployments.head.unplaced import matches, unplaced
 from deployments.storage import stores as storage

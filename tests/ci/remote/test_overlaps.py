@@ -13,7 +13,7 @@ import yaml
 from aiprod_components.architectures.remote import engine as module
 from aiprod_components.architectures.remote.made_video import read_made_video
 from aiprod_components.errors import CancelledError, ConfigError, EngineError
-from deployments.graph import check_config
+from deployments.config.serve_config import check_config
 from tests.support.graph import ROOT
 from tests.support.remote.asking import Notes, Then, Until, family_at, make, start, until
 from tests.support.remote.engines import FastVideo, running

@@ -19,7 +19,7 @@ from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.storage import dump_request, load_request
 from aiprod_components.stages import make_stage
 from aiprod_components.values import Picture
-from deployments.graph import check_config
+from deployments.config.serve_config import check_config
 from deployments.service.catalogue import list_models
 from deployments.service.reading.body import Body
 from deployments.service.reading.request_reader import RequestReader

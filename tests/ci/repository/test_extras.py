@@ -18,7 +18,7 @@ RECIPE = [str(ROOT / "aiprod_components/training/recipes/reward.yaml"), "--outpu
         (["aiprod_cli.main", "serve", "wan2.2-5b"], "diffusers"),
         pytest.param(["aiprod_cli.main", "fit", "ltx2"], "diffusers", marks=pytest.mark.slow),
         pytest.param(["aiprod_cli.main", "train", *RECIPE], "train", marks=pytest.mark.slow),
-        pytest.param(["aiprod_components.training", *RECIPE], "train", marks=pytest.mark.slow),
+        pytest.param(["aiprod_components.lab", *RECIPE], "train", marks=pytest.mark.slow),
     ],
 )
 def test_a_missing_extra_is_one_line(words, extra, tmp_path):

@@ -9,15 +9,16 @@ from pathlib import Path
 
 import pytest
 
+from aiprod_components import training
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.lab.quality import report
 from aiprod_components.lab.quality.page import SECTIONS, render_sheets, render_tables
 from aiprod_components.lab.quality.report import MEASURES, digest_of_weights
 from aiprod_components.miniature import SHIPPED_WEIGHTS
-from aiprod_components.training import report
 from aiprod_components.training.recipe_runs import begin_run
 from tests.support.parameters import slow_but
 
-RECIPES = Path(report.__file__).parent / "recipes"
+RECIPES = Path(training.__file__).parent / "recipes"
 
 
 def test_the_page_shows_the_recorded_figures_of_the_shipped_weights():
@@ -47,7 +48,7 @@ def test_the_command_line_overrides_fields_of_a_recipe(tmp_path: Path, monkeypat
     places = ["--folder", str(tmp_path / "run"), "--output", str(weights), f"cache={tmp_path / 'cache'}"]
     fields = ["schedule.steps=1", "half_size=32", "half_count=4", "full_count=4", "num_frames=9", "batch=2"]
     monkeypatch.setattr(sys, "argv", ["training", str(RECIPES / "upsampler.yaml"), *places, *fields])
-    runpy.run_module("aiprod_components.training", run_name="__main__")
+    runpy.run_module("aiprod_components.lab", run_name="__main__")
     assert (weights / "upsampler.safetensors").read_bytes() != before
     assert (tmp_path / "run" / "checkpoint.pt").is_file()
 
@@ -61,14 +62,14 @@ def test_a_recipe_changes_a_copy_of_the_installed_weights_and_resumes_no_other_r
     monkeypatch.chdir(tmp_path)
     fields = ["schedule.steps=1", "half_size=32", "half_count=2", "full_count=2", "num_frames=9", "batch=1"]
     monkeypatch.setattr(sys, "argv", ["training", str(RECIPES / "upsampler.yaml"), *fields])
-    runpy.run_module("aiprod_components.training", run_name="__main__")
+    runpy.run_module("aiprod_components.lab", run_name="__main__")
     same, kept, trained = (
         Path(place, "upsampler.safetensors").read_bytes() for place in (installed, "runs/upsampler/before", "runs/miniature-weights")
     )
     assert same == kept != trained
     sys.argv.append("seed=7")
     with pytest.raises(SystemExit, match="2"):
-        runpy.run_module("aiprod_components.training", run_name="__main__")
+        runpy.run_module("aiprod_components.lab", run_name="__main__")
 
 
 @pytest.mark.parametrize("carry", [shutil.move, shutil.copytree])

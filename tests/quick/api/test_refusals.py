@@ -75,6 +75,7 @@ REFUSED: dict[str, tuple[dict[str, Any], str | None, str]] = {
         "no file of that name",
     ),
     "a keyframe's file that is a field": ({"keyframes": [{"frame": 4, "file": "input_reference"}]}, "keyframes.0.file", "another name"),
+    "a keyframe's file that is the last frame": ({"keyframes": [{"frame": 4, "file": "last_frame"}]}, "keyframes.0.file", "another name"),
     "17 keyframes": (
         {"keyframes": [{"frame": frame, "image_url": data_url(b"x")} for frame in range(17)]},
         "keyframes",

@@ -12,8 +12,9 @@ import yaml
 from aiprod_components.calls import EnhancePrompt
 from aiprod_components.errors import ConfigError
 from aiprod_components.miniature import SHIPPED_WEIGHTS
+from deployments.config.serve_config import check_config
 from deployments.config.settings import FamilyArgs
-from deployments.graph import check_config, family
+from deployments.graph import family
 from deployments.head.stages import find_stages
 from deployments.messages.orders import Order
 from deployments.stage.replica import StageReplica

@@ -13,7 +13,6 @@ from deployments.jobs.tenants import Tenant
 from deployments.service import watching
 from tests.support.commands import aiprod, refused
 from tests.support.operating.fixtures import postgresql_is_slow
-from tests.support.scripted import Answer
 from tests.support.served import Server
 from tests.support.wording import mentions
 
@@ -84,13 +83,6 @@ def test_a_tenant_learns_no_name_of_another(site):
     answers = [ada.get("/v1/names", params=query) for query in queries]
     assert [answer.status_code for answer in answers] == [404, 404, 403, 403, 400]
     assert site.secret not in answers[-1].text
-
-
-def test_names_pass_unchecked_where_the_server_is_of_an_earlier_release(server, monkeypatch):
-    absent = json.dumps({"error": {"message": "Not Found", "code": "not_found", "param": None}}).encode()
-    monkeypatch.setattr(server, "answers", {"GET /v1/names": Answer(absent, status=404)})
-    with Client(server.url) as client:
-        assert client.resolve_names(JobFilter("ada")) == JobFilter("ada")
 
 
 @pytest.mark.parametrize("dry_run", ["", "--dry-run"])

@@ -8,17 +8,14 @@ from ray.serve._private.config import ReplicaConfig
 from ray.serve._private.deployment_info import DeploymentInfo
 from ray.serve.schema import ServeApplicationSchema
 
-from aiprod_cli.k8s.overlay import DRAIN_SECONDS
 from aiprod_components.errors import ConfigError
-from aiprod_components.stage_table import STAGES
-from deployments.api.ingress import SPARE_CALLS
-from deployments.config.defaults import DEFAULTS, with_defaults
-from deployments.graph import FamilyArgs, check_config, default_api, default_family
-from tests.support.graph import CONFIG, ROOT
+from deployments.config.defaults import with_defaults
+from deployments.config.serve_config import check_config
+from deployments.config.settings import ApiArgs, FamilyArgs
+from deployments.graph import api, family
+from tests.support.graph import CONFIG
 from tests.support.stage_classes import REQUIRED
 from tests.support.wording import mentions
-
-RELEASED = ROOT / "tests/promises/released/129f7f1/configs"  # they set every option that has a default today
 
 
 def deployments(config):
@@ -52,7 +49,9 @@ def test_the_config_as_it_stands_listens_on_loopback_alone():
 def options_on_serve(config):
     """The options that Serve's controller derives from the graph's code and a config."""
     options = {}
-    for application, graph in zip(config["applications"], (default_family, default_api), strict=True):
+    miniature = FamilyArgs(name="miniature")
+    graphs = (family(miniature), api(ApiArgs(families=[miniature])))
+    for application, graph in zip(config["applications"], graphs, strict=True):
         built = build_app(graph, name=application["name"]).deployments
         infos = {
             each.name: DeploymentInfo(each._deployment_config, ReplicaConfig.create(dict, ray_actor_options=each.ray_actor_options), 0, "")
@@ -63,29 +62,6 @@ def options_on_serve(config):
                 "ray_actor_options": info.replica_config.ray_actor_options
             }
     return options
-
-
-# The planner sizes the queues of the GPU overlays; tests/ci/k8s compares them with its choice.
-WRITTEN_BY_HAND = [path for path in sorted(RELEASED.rglob("*.yaml")) if not path.match("overlays/gpu*/*")]
-
-
-@pytest.mark.parametrize("config", [str(path.relative_to(RELEASED)) for path in WRITTEN_BY_HAND])
-def test_a_config_still_has_the_queues_and_timeouts_of_its_release(config):
-    released, today = (deployments(yaml.safe_load((folder / config).read_text())) for folder in (RELEASED, ROOT))
-    assert today.keys() >= released.keys()
-    for name in released:
-        effective = with_defaults(today[name])
-        if name == "ingress":  # as many streams, and room beside them
-            effective["max_ongoing_requests"] -= SPARE_CALLS
-        shared = {"max_ongoing_requests"} if name in STAGES else set()  # their calls take turns
-        if name == "vae_decoder":  # it has more calls to finish
-            shared.add("graceful_shutdown_timeout_s")
-            assert effective["graceful_shutdown_timeout_s"] >= released[name]["graceful_shutdown_timeout_s"]
-        elif name in STAGES and config.startswith("k8s/overlays/gpu"):  # it waits for a shared card
-            drain = max(released[name]["graceful_shutdown_timeout_s"], DRAIN_SECONDS)
-            released[name]["graceful_shutdown_timeout_s"] = drain
-        same = DEFAULTS[name].keys() - shared - {"user_config", "request_router_config"}
-        assert {option: effective[option] for option in same} == {option: released[name][option] for option in same}
 
 
 def test_serve_uses_the_defaults_and_what_a_config_sets_replaces_them():
@@ -103,10 +79,6 @@ def test_serve_uses_the_defaults_and_what_a_config_sets_replaces_them():
 def test_a_familys_root_has_no_process_until_it_is_called():
     scaling = options_on_serve(check_config(CONFIG))["family"]["autoscaling_config"]
     assert (scaling["min_replicas"], scaling["initial_replicas"], scaling["max_replicas"]) == (0, 0, 1)
-
-
-def test_the_graph_has_applications_for_serve_build():
-    assert (default_family._bound_deployment.name, default_api._bound_deployment.name) == ("family", "ingress")
 
 
 def stage(config):

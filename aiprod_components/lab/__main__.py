@@ -1,4 +1,4 @@
-"""Run a training recipe: python -m aiprod_components.training RECIPE.yaml [--folder runs/NAME] [--output FOLDER] [key=value ...]"""
+"""Run a training recipe: python -m aiprod_components.lab RECIPE.yaml [--folder runs/NAME] [--output FOLDER] [key=value ...]"""
 
 import argparse
 from pathlib import Path
@@ -12,12 +12,12 @@ from aiprod_components.training.recipe_runs import DEFAULT_OUTPUT, begin_run, de
 from aiprod_components.training.tuning.checkpoints import saved_step
 from aiprod_components.user_files import sync
 
-READ_RECIPE = Lazy[Any]("aiprod_components.lab.recipe_files:read_recipe")  # this is the released name of a command of the lab
+READ_RECIPE = Lazy[Any]("aiprod_components.lab.recipe_files:read_recipe")  # late, so that a missing extra is explained
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(
-        prog="python -m aiprod_components.training", description="Run a training recipe. A stopped run resumes where it was."
+        prog="python -m aiprod_components.lab", description="Run a training recipe. A stopped run resumes where it was."
     )
     parser.add_argument("recipe", type=Path)
     parser.add_argument("--folder", type=Path, help="checkpoints and log (default: runs/RECIPE)")
