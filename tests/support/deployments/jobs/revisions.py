@@ -12,6 +12,8 @@ from deployments.jobs.database import Database
 
 def at_revision(url, revision):
     engine = create_engine(url)
+    if engine.dialect.name == "sqlite":
+        Path(engine.url.database).parent.mkdir(parents=True, exist_ok=True)
     config = Config()
     config.set_main_option("script_location", str(Path(migrations.__file__).parent))
     with engine.begin() as connection:
