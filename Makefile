@@ -104,7 +104,7 @@ faults-cluster: $(DEVELOPMENT)  ## lose hosts, links and the head under a trickl
 loadtest: $(DEVELOPMENT)  ## two minutes of traffic scaled to this machine: build/loadtest, or OUT=FOLDER; HOST=URL (GRPC=HOST:PORT) tests a running server
 	$(BIN)/python -m loadtests $(if $(HOST),--host $(HOST)) $(if $(GRPC),--grpc $(GRPC)) $(if $(OUT),--out $(OUT))
 
-bench: $(DEVELOPMENT)  ## measure the speed on this machine, in several hours: docs/benchmarks.md; SGLANG=PROGRAM measures that too
+bench: $(DEVELOPMENT)  ## measure the speed on this machine, in several hours: benchmarks/README.md; SGLANG=PROGRAM measures that too
 	$(BIN)/python -m benchmarks.control_plane costs
 	$(BIN)/python -m benchmarks.control_plane queue
 	$(BIN)/python -m benchmarks.control_plane tenants
@@ -125,7 +125,7 @@ bench: $(DEVELOPMENT)  ## measure the speed on this machine, in several hours: d
 	$(BIN)/python -m benchmarks.networks.growth
 	$(BIN)/python -m benchmarks.page
 
-quality: $(DEVELOPMENT)  ## measure the shipped weights on held-out seeds: docs/benchmarks.md
+quality: $(DEVELOPMENT)  ## measure the shipped weights on held-out seeds: benchmarks/miniature.md
 	$(BIN)/python -m aiprod_components.lab.quality.report
 	$(BIN)/python -m benchmarks.page
 

@@ -8,7 +8,7 @@ exclude_docs: |
   __pycache__/
 hooks: [docs/site_links.py]
 extra_css: [site.css]
-watch: [README.md, ARCHITECTURE.md, CONTRIBUTING.md]
+watch: [README.md, ARCHITECTURE.md, CONTRIBUTING.md, benchmarks]
 
 validation:
   omitted_files: warn
@@ -108,8 +108,16 @@ nav:
           - reference/metrics.md
       - Benchmarks:
           - benchmarks.md
-          - methods/rivals.md
-          - methods/capacity-benchmarks.md
+          - benchmarks/README.md
+          - benchmarks/server.md
+          - benchmarks/sglang.md
+          - benchmarks/control-plane.md
+          - benchmarks/gpu-times.md
+          - benchmarks/simulated-gpus.md
+          - benchmarks/planner.md
+          - benchmarks/faults.md
+          - benchmarks/model-quality.md
+          - benchmarks/miniature.md
           - quality.md
       - Internals:
           - architecture.md

@@ -1,7 +1,7 @@
 """a sampling on one card -> its seconds on several ranks, with what they exchange
 
 Ranks that divide the tokens exchange queries, keys and values before each self-attention, and its result after it.
-docs/methods/capacity-benchmarks.md, "Several cards for one video", has the sources of the constants.
+benchmarks/gpu-times.md, "Several GPUs for one video", has the sources of the constants.
 """
 
 import math

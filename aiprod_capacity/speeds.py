@@ -1,6 +1,6 @@
 """a data sheet or a measured card -> the speeds of lone large kernels -> the seconds of a network's kernels
 
-docs/methods/capacity-benchmarks.md, "How seconds are computed", has the sources. `python -m benchmarks.sizing.true_size published`
+benchmarks/gpu-times.md, "How seconds are computed", has the sources. `python -m benchmarks.sizing.true_size published`
 compares the result with published times.
 """
 

@@ -19,7 +19,7 @@ from aiprod_components.cores import usable_cores
 
 ROOT = Path(__file__).parents[1]
 RESULTS = Path(__file__).parent / "results"
-PAGE = ROOT / "docs/benchmarks.md"
+PAGES = (ROOT / "docs/benchmarks.md", *sorted((ROOT / "benchmarks").glob("*.md")))
 
 
 def read_options(description: str | None, **defaults: Any) -> Any:
@@ -52,13 +52,15 @@ def table(heads: tuple[str, ...], rows: list[tuple[Any, ...]]) -> str:
 
 
 def write_part(name: str, text: str) -> None:
-    """Replace what stands between `<!-- benchmarks.NAME -->` and `<!-- end -->` in the page."""
+    """Replace what stands between `<!-- benchmarks.NAME -->` and `<!-- end -->`, in the page that has this mark."""
     mark = f"<!-- benchmarks.{name} -->"
-    before, _, rest = PAGE.read_text(encoding="utf-8").partition(f"{mark}\n")
-    old, end, after = rest.partition("<!-- end -->")
-    if not end or "<!--" in old:
-        raise ValueError(f"{PAGE} has no part {name}; add the line {mark}, and below it the line <!-- end -->")
-    PAGE.write_text(f"{before}{mark}\n{text}{end}{after}", encoding="utf-8")
+    for page in PAGES:
+        before, _, rest = page.read_text(encoding="utf-8").partition(f"{mark}\n")
+        old, end, after = rest.partition("<!-- end -->")
+        if end and "<!--" not in old:
+            page.write_text(f"{before}{mark}\n{text}{end}{after}", encoding="utf-8")
+            return
+    raise ValueError(f"no page in benchmarks/ has the part {name}; add the line {mark}, and below it the line <!-- end -->")
 
 
 def circumstances(*packages: str) -> dict[str, Any]:

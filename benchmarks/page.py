@@ -1,4 +1,4 @@
-"""The saved results -> the marked parts of docs/benchmarks.md, and its plot. The text around the marks is written by hand.
+"""Write the saved results into the marked parts of benchmarks/*.md and docs/benchmarks.md, and draw the plot.
 
 python -m benchmarks.page
 """
@@ -16,14 +16,14 @@ from benchmarks.control_plane.page import parts as control_plane_parts
 from benchmarks.idle_cards.page import describe as describe_idle_cards
 from benchmarks.layouts.computed import describe as describe_computed
 from benchmarks.layouts.page import describe as describe_layouts
-from benchmarks.measuring import PAGE, RESULTS, measured, read, table, write_part
+from benchmarks.measuring import RESULTS, ROOT, measured, read, table, write_part
 from benchmarks.rivals.figures import side_by_side
 from benchmarks.scaling.pools import describe_planner
 from benchmarks.scaling.ranks import describe as describe_ranks
 from benchmarks.sizing import true_size
 
-PLOT = PAGE.with_name("speed_growth.png")
-QUALITY = PAGE.with_name("quality.json")
+PLOT = ROOT / "benchmarks/speed_growth.png"
+QUALITY = ROOT / "docs/quality.json"
 COLOURS = {"video": "#0072b2", "denoiser": "#009e73", "refiner": "#d55e00"}
 QUIET: Any = {
     "axes.edgecolor": "#bbbbbb",
@@ -40,7 +40,7 @@ QUIET: Any = {
 }
 HEADLINE_MODELS = {"5b": "Wan 2.2 5B", "fastwan": "FastWan 5B", "ltx": "LTX-2.3"}  # by workload of `true_size`
 TINY = "{videos} distilled videos of {frames} frames of {side}x{side}, for {at_once} clients. {measured}\n\n"
-RIVALS_MODEL = "#### {title}\n\n{rounds} rounds of {many} videos at once. {measured}\n\n"
+RIVALS_MODEL = "### {title}\n\n{rounds} rounds of {many} videos at once. {measured}\n\n"
 MANY = "{count} videos of 128x128, a third each of {lengths} frames: medians of {rounds} rounds. {measured}\n"
 
 
@@ -75,21 +75,38 @@ def main() -> None:
 
 
 def headlines(rivals: list[dict[str, Any]], quality: dict[str, Any]) -> str:
-    """Return the table on top of the page, whose rows link to their sections."""
-    throughputs = "; ".join(f"{result['title']}: {_over_sglang(result):.2f}" for result in rivals)
+    """Return the manual's table of headline figures, whose rows link to their details."""
     counted = true_size.read_results()
-    seconds = "; ".join(f"{title}: {counted[name]['default']['lone_seconds']:.0f} s" for name, title in HEADLINE_MODELS.items())
+    start = read("startup")
     rows = [
-        ("[throughput of a shared process, relative to SGLang](#beside-sglang)", throughputs, "measured on a CPU"),
-        ("[121 frames of 1280x704 on one H100](#what-a-video-takes-at-true-size)", seconds, "computed"),
-        ("[`aiprod serve` is ready after](#start-up)", f"{read('startup')['seconds_to_ready']:.0f} s", "measured on a CPU"),
+        *(
+            (
+                f"[121 frames of 1280x704 with {title}](../benchmarks/gpu-times.md#what-a-video-takes-at-true-size)",
+                f"{counted[name]['default']['lone_seconds']:.0f} s",
+                "computed for one H100",
+            )
+            for name, title in HEADLINE_MODELS.items()
+        ),
+        *(
+            (
+                f"[throughput of a shared process relative to SGLang, for a reduced {result['title']}](../benchmarks/sglang.md)",
+                f"{_over_sglang(result):.2f}",
+                _hardware(result),
+            )
+            for result in rivals
+        ),
+        ("[`aiprod serve` is ready after](../benchmarks/server.md#start-up)", f"{start['seconds_to_ready']:.0f} s", _hardware(start)),
         (
-            "[videos of the miniature that are entirely right](#quality-of-the-miniature)",
+            "[videos of the miniature that are entirely right](../benchmarks/miniature.md)",
             f"{100 * quality['english']['all_right']:.0f} %",
             "measured on a CPU",
         ),
     ]
-    return table(("headline", "figure", "it is"), rows)
+    return table(("headline", "figure", "hardware"), rows)
+
+
+def _hardware(result: dict[str, Any]) -> str:
+    return f"measured on {result['hardware']['usable_cores']} cores of {result['hardware']['cpu']}"
 
 
 def _over_sglang(result: dict[str, Any]) -> float:

@@ -14,13 +14,16 @@ OUTSIDE = {
     "ARCHITECTURE.md": "architecture.md",
     "CONTRIBUTING.md": "contributing.md",
     "comfyui/README.md": "comfyui.md",
+    **{f"benchmarks/{page.name}": f"benchmarks/{page.name}" for page in (ROOT / "benchmarks").glob("*.md")},
+    "benchmarks/speed_growth.png": "benchmarks/speed_growth.png",
 }
 LINK = re.compile(r"\[([^\]\n]*)\]\(([^)#: ]+)(#[^)]*)?\)")
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
     """Add those pages, and as plain text every other file of the repository that a page links to."""
-    pages = [*OUTSIDE, *(f"docs/{file.src_uri}" for file in files.documentation_pages())]
+    pages = [path for path in OUTSIDE if path.endswith(".md")]
+    pages += [f"docs/{file.src_uri}" for file in files.documentation_pages()]
     linked = {_resolve(page, link[2]) for page in pages for link in LINK.finditer((ROOT / page).read_text(encoding="utf-8"))}
     for path in sorted({*OUTSIDE, *linked}):
         if not path.startswith("docs/") and (ROOT / path).is_file():

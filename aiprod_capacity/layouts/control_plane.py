@@ -12,7 +12,7 @@ from deployments.config.settings import ApiArgs, QueueArgs
 from deployments.service.answers import Video
 from deployments.stage.progress import MOST_SECONDS, REPORT_SECONDS, SHARE
 
-# CPU seconds on a 2 GHz Xeon with PostgreSQL; docs/benchmarks.md has the measurements.
+# CPU seconds on a 2 GHz Xeon with PostgreSQL; benchmarks/control-plane.md has the measurements.
 DISPATCHER_JOB, DISPATCHER_REPORT = 0.103, 0.008
 INGRESS_JOB, INGRESS_POLL = 0.069, 0.007
 BUSY = 0.5  # the share of its one core that each process is planned to use

@@ -1,4 +1,4 @@
-"""the results of the control plane's measurements -> their parts of docs/benchmarks.md"""
+"""Format the control plane's results for benchmarks/control-plane.md."""
 
 import math
 from collections.abc import Mapping

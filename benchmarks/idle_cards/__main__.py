@@ -7,7 +7,7 @@ python -m benchmarks.idle_cards [--only fastwan,a14b,ltx,retake,canny] [--forms 
 --cores    how many cores this machine's stand for
 --out      the file of results; each case replaces its own entry as soon as it is measured
 
-docs/methods/capacity-benchmarks.md has the method. Linux only.
+benchmarks/simulated-gpus.md has the method. Linux only.
 """
 
 import json

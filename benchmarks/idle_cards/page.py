@@ -1,4 +1,4 @@
-"""results/idle_cards.json -> its part of docs/benchmarks.md"""
+"""Format the times that GPUs wait for their host, for benchmarks/simulated-gpus.md."""
 
 import json
 from itertools import product

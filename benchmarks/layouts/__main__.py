@@ -4,7 +4,7 @@ python -m benchmarks.layouts               all cases, one after the other
 python -m benchmarks.layouts wans-pools    one of them
 python -m benchmarks.layouts computed      no cluster: the planner's figures for each form
 
-Each case writes its figures to results/layouts.json and docs/benchmarks.md when it ends.
+Each case writes its figures to results/layouts.json and benchmarks/simulated-gpus.md when it ends.
 It needs two idle cores: where the table shows the machine over 80 % busy, lower --faster.
 Delete build/layouts to have the stages' times computed anew.
 """

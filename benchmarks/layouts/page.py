@@ -1,4 +1,4 @@
-"""the results of the cases -> their part of docs/benchmarks.md"""
+"""Format the results of the layouts for benchmarks/simulated-gpus.md."""
 
 from collections.abc import Mapping
 from typing import Any

@@ -3,7 +3,7 @@
 python -m benchmarks.rivals --sglang ENV/bin/sglang [--models 1.3b,5b --only sglang,stages,shared --folder FOLDER]
 
 In each round a server makes exact videos and, if it can, fast ones. Writes results/rivals_MODEL.json after each model, if SGLang and
-AIPROD's shared process are among the servers. docs/methods/rivals.md has the method, all options, and how to install SGLang.
+AIPROD's shared process are among the servers. benchmarks/sglang.md has the method, all options, and how to install SGLang.
 Without --sglang the others are measured.
 """
 

@@ -1,6 +1,6 @@
 """Pools beside whole replicas, and the capacity planner beside the measurement, on a real Serve cluster whose cards are simulated.
 
-python -m benchmarks.scaling.pools            both parts, in about 9 minutes; writes results/pools.json and docs/benchmarks.md
+python -m benchmarks.scaling.pools            both parts, in about 9 minutes; writes results/pools.json and benchmarks/planner.md
 python -m benchmarks.scaling.pools planner    the pools at three loads, beside the planner's prediction; only prints
 python -m benchmarks.scaling.pools price      the pools and whole replicas under more than they can do; only prints
 python -m benchmarks.scaling.pools times      computes the stages' times on each card anew (2 minutes); writes results/card_times.json

@@ -1,4 +1,4 @@
-"""Measure the host's work from raw frames to stored files, on real footage: docs/benchmarks.md.
+"""Measure the host's work from raw frames to stored files, on real footage: benchmarks/server.md.
 
 python -m benchmarks.serving.encoding [--clip bikes] [--settings h264:veryfast:14,h265:ultrafast:14]
 

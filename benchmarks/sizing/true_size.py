@@ -43,7 +43,7 @@ def main() -> None:
     parser.add_argument("name", nargs="?", choices=[*WORKLOADS, COMPARISON])
     parser.add_argument("--only", choices=PATHS, help="count one path alone")
     either = parser.add_mutually_exclusive_group()
-    either.add_argument("--write", action="store_true", help="put the figures into results/ and docs/benchmarks.md")
+    either.add_argument("--write", action="store_true", help="put the figures into results/ and benchmarks/gpu-times.md")
     either.add_argument("--arg", action="append", default=[], help="an option of the model, as NAME=VALUE")
     given = parser.parse_args()
     options = {name: yaml.safe_load(value) for name, _, value in (arg.partition("=") for arg in given.arg)}

@@ -1,4 +1,4 @@
-"""Format the figures as tables for docs/benchmarks.md, and the contact sheets as docs/quality.md."""
+"""Format the figures as tables for benchmarks/miniature.md, and the contact sheets as docs/quality.md."""
 
 import re
 from collections.abc import Callable
@@ -8,7 +8,7 @@ Figures = dict[str, Any]
 
 INTRODUCTION = """# Contact sheets of the miniature
 
-Written by `make quality`; do not edit it. These are clips from [the measurement of its quality](benchmarks.md#quality-of-the-miniature),
+Written by `make quality`; do not edit it. These are clips from [the measurement of its quality](../benchmarks/miniature.md),
 each with its prompt and the judge's verdict.
 """
 # The measures whose rows are in the section `following`.
@@ -23,12 +23,12 @@ FOLLOWING = {
 }
 # The sections by measure. The last line is the format of each row.
 SECTIONS = {
-    "reconstruction": """### VAE reconstruction (goal: SSIM ≥ 0.98)
+    "reconstruction": """## VAE reconstruction (goal: SSIM ≥ 0.98)
 
 | kind of clip | clips | SSIM | PSNR | attributes right |
 | --- | --- | --- | --- | --- |
 | {name} | {clips} | {ssim:.4f} | {psnr:.2f} dB | {attributes_right:.1%} |""",
-    "following": """### Prompt following (goal: ≥ 97 % of attributes, ≥ 90 % all right)
+    "following": """## Prompt following (goal: ≥ 97 % of attributes, ≥ 90 % all right)
 
 One object on a plain background, with every attribute stated in the prompt. The judge refuses clips that are not clean (a
 wrong outline, a shape that changes, an irregular path). "Legible" counts what it reads in all clips, "right" only in clean
@@ -37,14 +37,14 @@ ones, and "all right" is the share of clean clips without any mistake.
 | setting | clips | attributes legible | attributes right | all right |
 | --- | --- | --- | --- | --- |
 | {name} | {clips} | {attributes_legible:.1%} | {attributes_right:.1%} | {all_right:.1%} |""",
-    "best_of": """### The best of 4 candidates against one (goal: ≥ 75 % of attributes right)
+    "best_of": """## The best of 4 candidates against one (goal: ≥ 75 % of attributes right)
 
 Guided, 8 + 3 steps, from the same prompts and seeds. The reward model chooses. Times are CPU time, relative to stage 1 for one candidate.
 
 | candidates | clips | attributes legible | attributes right | all right | time of stage 1 | time of `reward` |
 | --- | --- | --- | --- | --- | --- | --- |
 | {name} | {clips} | {attributes_legible:.1%} | {attributes_right:.1%} | {all_right:.1%} | x {time:.1f} | x {reward_time:.1f} |""",
-    "choices": """### The choice between 4 candidates
+    "choices": """## The choice between 4 candidates
 
 Attributes right in the candidates of those videos, which are decoded without stage 2: on average, in the chosen one, and in the
 best of the four, which no choice can exceed.
@@ -52,15 +52,16 @@ best of the four, which no choice can exceed.
 | prompts | all candidates | chosen by the denoiser's error | chosen by the reward model | the best one |
 | --- | --- | --- | --- | --- |
 | {clips} | {any:.1%} | {by_error:.1%} | {chosen:.1%} | {best:.1%} |""",
-    "distances": """### Distances on the reward model's features
+    "distances": """## Distances on the reward model's features
 
-From the true clips of the same scenes; 0 is equal. These are not FVD and LPIPS ([Judging](videos/judging.md#two-folders-of-videos)). The
-same network chooses the best of 4, so that row is no independent evidence for the choice.
+From the true clips of the same scenes; 0 is equal.
+These are not FVD and LPIPS ([Judging](../docs/videos/judging.md#two-folders-of-videos)).
+The same network chooses the best of 4, so that row is no independent evidence for the choice.
 
 | videos | clips | Fréchet | perceptual |
 | --- | --- | --- | --- |
 | {name} | {clips} | {frechet:.3f} | {perceptual:.3f} |""",
-    "refinement": """### Stage 2 against bicubic enlargement (goal: better on ≥ 90 % of clips)
+    "refinement": """## Stage 2 against bicubic enlargement (goal: better on ≥ 90 % of clips)
 
 A true 64x64 clip is encoded, upsampled, refined and decoded; its rival is the bicubic enlargement of the 64x64 decode; both
 are compared with the true 128x128 render. Better means a higher PSNR and a higher SSIM.
@@ -68,26 +69,26 @@ are compared with the true 128x128 render. Better means a higher PSNR and a high
 | clips | better | PSNR | PSNR of bicubic |
 | --- | --- | --- | --- |
 | {clips} | {better_than_bicubic:.1%} | {psnr:.2f} dB | {psnr_bicubic:.2f} dB |""",
-    "image_to_video": """### Image to video (goals: ≥ 30 dB, ≥ 90 %)
+    "image_to_video": """## Image to video (goals: ≥ 30 dB, ≥ 90 %)
 
 | clips | PSNR of the first frame against the image | motion right |
 | --- | --- | --- |
 | {clips} | {first_frame_psnr:.2f} dB | {motion_right:.1%} |""",
-    "keyframes": """### Keyframes (goal: ≥ 28 dB where they are pinned)
+    "keyframes": """## Keyframes (goal: ≥ 28 dB where they are pinned)
 
 PSNR in dB against the true render; and the largest step between two frames, relative to that of the render.
 
 | clips | first frame | frames 16 and 32 | lowest of these | frames in between | largest step, median |
 | --- | --- | --- | --- | --- | --- |
 | {clips} | {psnr_of_first:.2f} | {psnr_at_keyframes:.2f} | {lowest_at_a_keyframe:.2f} | {psnr_between:.2f} | {largest_step:.2f} |""",
-    "canny": """### Video to video along edges (goal: edge F1 ≥ 0.9)
+    "canny": """## Video to video along edges (goal: edge F1 ≥ 0.9)
 
 Edges of the video against those of the reference, within two pixels; and of the same prompts and seeds without one.
 
 | clips | edge F1 | without the reference | colours legible |
 | --- | --- | --- | --- |
 | {clips} | {edge_f1:.3f} | {edge_f1_without:.3f} | {colours_legible:.1%} |""",
-    "paths": """### Following a motion (goal: ≥ 85 % within 2 px; ≥ 10 px away without a control)
+    "paths": """## Following a motion (goal: ≥ 85 % within 2 px; ≥ 10 px away without a control)
 
 The prompt says the opposite of the given motion. The distance from the given path is the mean over a clip's frames, in pixels at 64
 rows.
@@ -95,66 +96,66 @@ rows.
 | guidance | clips | within 2 px | median distance |
 | --- | --- | --- | --- |
 | {name} | {clips} | {near:.1%} | {distance:.1f} px |""",
-    "controls": """### Other controls
+    "controls": """## Other controls
 
 Videos that follow what another one shows, while their prompt says the opposite motion; and the same without a control.
 
 | control | clips | | goal | with it | without |
 | --- | --- | --- | --- | --- | --- |
 | {name} | {clips} | {unit} | {goal} | {followed:.4g} | {without:.3g} |""",
-    "cameras": """### Camera (goal: right in ≥ 95 %)
+    "cameras": """## Camera (goal: right in ≥ 95 %)
 
 The seven moves in turns, by field `camera`, over patterned grounds. The judge reads the move from the ground alone.
 
 | pipeline | clips | camera right | attributes legible | clean clips |
 | --- | --- | --- | --- | --- |
 | `{name}` | {clips} | {camera_right:.1%} | {attributes_legible:.1%} | {clean:.1%} |""",
-    "still_camera": """### No camera asked for (goal: still in ≥ 95 %)
+    "still_camera": """## No camera asked for (goal: still in ≥ 95 %)
 
 Prompts that name a pattern and no move.
 
 | clips | the ground stands still |
 | --- | --- |
 | {clips} | {camera_still:.1%} |""",
-    "chained": """### Chained extension
+    "chained": """## Chained extension
 
 Videos of {frames} frames in three chunks: the change between frames at the two joins, and elsewhere.
 
 | clips | both joins below the video's largest other step | largest join / the video's median step, median |
 | --- | --- | --- |
 | {clips} | {joins_within_range:.1%} | {step_at_joins:.2f} |""",
-    "audio_vae": """### Audio VAE (goal: SSIM ≥ 0.95)
+    "audio_vae": """## Audio VAE (goal: SSIM ≥ 0.95)
 
 | sounds | SSIM of their log-mel spectrograms |
 | --- | --- |
 | {clips} | {mel_ssim:.4f} |""",
-    "sound": """### Audio in time (goal: ≥ 90 % of bounces within a frame)
+    "sound": """## Audio in time (goal: ≥ 90 % of bounces within a frame)
 
 Things that bounce: the moments at which the judge sees them touch the floor, against the clicks in the audio. A frame lasts 62 ms.
 
 | a bounce is | clips | bounces | within a frame | median error in frames |
 | --- | --- | --- | --- | --- |
 | {name} | {clips} | {bounces} | {within_a_frame:.1%} | {median_error:.2f} |""",
-    "samplers": """### Samplers ({clips} clips of stage 1)
+    "samplers": """## Samplers ({clips} clips of stage 1)
 
 The error is the root mean square distance from Heun in 100 steps.
 
 | sampler | steps | network calls | error | attributes legible | attributes right |
 | --- | --- | --- | --- | --- | --- |
 | {name[0]} | {name[1]} | {network_calls} | {error:.4f} | {attributes_legible:.1%} | {attributes_right:.1%} |""",
-    "schedulers": """### Schedulers (Euler, {clips} clips of stage 1)
+    "schedulers": """## Schedulers (Euler, {clips} clips of stage 1)
 
 The error is the root mean square distance from Heun in 100 steps.
 
 | scheduler | steps | error | attributes legible | attributes right |
 | --- | --- | --- | --- | --- |
 | {name[0]} | {name[1]} | {error:.4f} | {attributes_legible:.1%} | {attributes_right:.1%} |""",
-    "guiders": """### Guidance ({clips} clips of stage 1, {steps} steps)
+    "guiders": """## Guidance ({clips} clips of stage 1, {steps} steps)
 
 | guidance | network calls | attributes legible | attributes right | saturation / the truth's |
 | --- | --- | --- | --- | --- |
 | {name} | {network_calls} | {attributes_legible:.1%} | {attributes_right:.1%} | {saturation:.2f} |""",
-    "upsamplers": """### Upsamplers alone
+    "upsamplers": """## Upsamplers alone
 
 True clips, encoded, upsampled and decoded, against the true render. The rival resamples what is decoded
 at the low size: bicubic in space, the mean of two neighbours in time. The ceiling is the true render, encoded and decoded.
@@ -162,7 +163,7 @@ at the low size: bicubic in space, the mean of two neighbours in time. The ceili
 | network | clips | PSNR | ceiling | PSNR of the rival |
 | --- | --- | --- | --- | --- |
 | {name} | {clips} | {psnr:.2f} dB | {psnr_ceiling:.2f} dB | {psnr_rival:.2f} dB |""",
-    "optical_flow": """### Optical flow (goal: ≤ 0.5 px on things that move)
+    "optical_flow": """## Optical flow (goal: ≤ 0.5 px on things that move)
 
 The mean distance between the estimated flow and the exact one, in pixels at 128x128 from one frame to the next, on encoded
 clips; and that of a flow of zero.
@@ -170,7 +171,7 @@ clips; and that of a flow of zero.
 | kind of clip | clips | error | error of zero |
 | --- | --- | --- | --- |
 | {name} | {clips} | {error:.2f} | {error_of_zero:.2f} |""",
-    "languages": """### Languages (goal: 100 or more, on average ≥ 90 % of English)
+    "languages": """## Languages (goal: 100 or more, on average ≥ 90 % of English)
 
 {count} languages, on average at {of_english:.1%} of English: attributes legible in {clips} stage-1 clips of the distilled model, with the
 same scenes and the same noise in every language. A language model wrote the lexicons, and another read 40 captions of each without

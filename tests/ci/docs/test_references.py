@@ -6,7 +6,7 @@ import pytest
 
 import aiprod
 from docs import generate
-from tests.support.docs.pages import PAGES, ROOT, TEXTS
+from tests.support.docs.pages import MANUAL, PAGES, ROOT, TEXTS
 
 SOURCES = (
     "aiprod",
@@ -42,7 +42,7 @@ def test_the_page_of_the_python_api_lists_its_public_names():
 
 def test_the_index_links_every_page():
     linked = {ROOT / "docs" / page for page in re.findall(r"\]\((\w[\w/-]+\.md)", PAGES["manual"])}
-    assert linked == TEXTS.keys() - {ROOT / "README.md", ROOT / "docs/manual.md"}
+    assert linked == set(MANUAL) - {ROOT / "docs/manual.md"}
 
 
 def test_no_two_pages_have_one_name():

@@ -25,7 +25,7 @@ def test_the_page_shows_the_recorded_figures_of_the_shipped_weights():
     figures = json.loads((report.DOCS / "quality.json").read_text())
     assert figures.keys() | {"samplers"} == {"weights", "date", *MEASURES} and figures["weights"] == digest_of_weights()
     assert (report.DOCS / "quality.md").read_text() == render_sheets(figures)
-    assert render_tables(figures) in (report.DOCS / "benchmarks.md").read_text(), "run: python -m benchmarks.page"
+    assert render_tables(figures) in (report.DOCS.parent / "benchmarks/miniature.md").read_text(), "run: python -m benchmarks.page"
 
 
 @pytest.mark.parametrize(

@@ -59,7 +59,7 @@ def test_the_notice_names_every_dependency() -> None:
 
 
 def test_links_between_pages_lead_to_files() -> None:
-    pages = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")]
+    pages = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), *(ROOT / "benchmarks").glob("*.md")]
     links = [(page, target) for page in pages for target in re.findall(r"\]\(([^)#: ]+)(?:#[^)]*)?\)", page.read_text(encoding="utf-8"))]
     assert len(links) > 40
     assert [f"{page.name}: {target}" for page, target in links if not (page.parent / target).exists()] == []

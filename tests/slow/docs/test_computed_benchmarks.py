@@ -1,4 +1,4 @@
-"""The commands of docs/benchmarks.md that count operations, and so need no idle machine."""
+"""The commands of benchmarks/gpu-times.md that count operations, and so need no idle machine."""
 
 from itertools import takewhile
 
@@ -9,16 +9,16 @@ from tests.support.docs.pages import ROOT
 from tests.support.docs.reader import runs
 
 
-@runs("benchmarks: true_size fastwan")
+@runs("gpu-times: true_size fastwan")
 def test_the_steps_of_a_video(reader):
     assert "fastwan" in reader.type_next().lower()
 
 
 @pytest.mark.timeout(1800)
-@runs("benchmarks: true_size published")
+@runs("gpu-times: true_size published")
 def test_published_work_computes_to_the_seconds_that_the_docs_state(reader):
     computed = computed_seconds(reader.type_next())
-    stated = computed_seconds((ROOT / "docs/benchmarks.md").read_text(encoding="utf-8"))
+    stated = computed_seconds((ROOT / "benchmarks/gpu-times.md").read_text(encoding="utf-8"))
     assert len(computed) == len(PUBLISHED)
     assert computed == pytest.approx(stated, rel=0.02), "run python -m benchmarks.sizing.true_size published --write"
 

@@ -8,7 +8,9 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[3]
 GENERATED = re.compile(r"\A# .*\n\n(Generated|Written) ")
-TEXTS = {path: path.read_text(encoding="utf-8") for path in (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")))}
+MANUAL = sorted((ROOT / "docs").rglob("*.md"))
+BENCHMARKS = sorted(page for page in (ROOT / "benchmarks").glob("*.md") if page.stem != "README")
+TEXTS = {path: path.read_text(encoding="utf-8") for path in (ROOT / "README.md", *MANUAL, *BENCHMARKS)}
 PAGES = {path.stem: text for path, text in TEXTS.items() if not GENERATED.match(text)}
 ASSIGNMENT = re.compile(r"[A-Z_]+=")
 FENCED = re.compile(
