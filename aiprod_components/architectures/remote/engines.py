@@ -1,6 +1,7 @@
 """How other servers take requests for videos at `POST /v1/videos`, each as one version has it.
 
 All of them answer with a job: `GET /v1/videos/ID` has its status, `GET /v1/videos/ID/content` its file, and `DELETE /v1/videos/ID` ends it.
+Their synchronous routes are not used, since a broken connection would lose the video.
 """
 
 from collections.abc import Mapping

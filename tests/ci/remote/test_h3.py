@@ -1,6 +1,11 @@
 """The manual's configs for MiniMax-H3 pass the checks of both engines, and the stand-ins refuse what the originals refuse.
 
 An original runs where $AIPROD_TEST_SGLANG names the program `sglang`, or $AIPROD_TEST_VLLM_OMNI a Python that has vLLM-Omni.
+Its worker is replaced, so no model runs. For vLLM-Omni on a CPU, add these to SGLang's environment with `pip install --no-deps`:
+
+    vllm-omni==0.30.0 vllm==0.30.0 torchaudio==2.11.0 antlr4-python3-runtime==4.9.3 aenum cachetools cbor2 gguf ijson janus
+    llguidance mistral_common model-hosting-container-standards omegaconf openai-harmony prettytable prometheus-fastapi-instrumentator
+    py-cpuinfo pycountry pydantic-extra-types pydantic-settings python-dotenv soundfile soxr tiktoken xgrammar
 """
 
 import os

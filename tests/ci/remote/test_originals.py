@@ -1,6 +1,9 @@
 """The same tests for SGLang, FastVideo and their stand-ins, so that these behave as the originals do.
 
 An original runs where $AIPROD_TEST_SGLANG names the program `sglang`, or $AIPROD_TEST_FASTVIDEO a Python that has FastVideo.
+`benchmarks/rivals/install_sglang.sh` makes an environment with SGLang. For FastVideo, run this in it:
+
+    pip install --no-deps fastvideo==0.2.1 aiofiles remote-pdb torchdata
 """
 
 import json
