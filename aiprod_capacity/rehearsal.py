@@ -31,7 +31,7 @@ from aiprod_components.stages.vae_room import room_alone, room_of
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import Video, VideoShape
 
-HOST_CPU_SECONDS = 0.06e-6  # for a pixel, from frames to stored files with the default encoder (docs/benchmarks.md)
+HOST_CPU_SECONDS = 0.06e-6  # for a pixel, from frames to stored files with the default encoder (benchmarks/server.md)
 # The option `attention` -> the backend whose speed it has. auto counts as torch's own, since the others are optional packages.
 BACKENDS: Mapping[str, str] = {"flash3": "flash3", "flash": "flash", "xformers": "flash", "sage": "sage"}
 

@@ -33,7 +33,7 @@ CRF = 14.0  # visually lossless
 SMALL_PIXELS = 256 * 256  # up to here `auto` means `medium`, which costs little for such frames
 # Without cpu-independent, x264's result depends on what its memory held before.
 X264 = "cpu-independent=1"
-# Chosen on real footage (docs/benchmarks.md). At this quality, a finer search for motion gains less
+# Chosen on real footage (benchmarks/server.md). At this quality, a finer search for motion gains less
 # than half a step of CRF does.
 X264_AUTO = {
     "preset": "veryfast",
