@@ -4,6 +4,7 @@ python -m aiprod_cli.demo
 """
 
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from tempfile import NamedTemporaryFile, TemporaryDirectory
 
@@ -30,8 +31,8 @@ def make_demo(as_json: AsJson = False) -> None:
         err.say(f"starting a server; its log is {log.name}")
         # Jobs of its own: a server that runs beside it shall neither take them nor lend its.
         data = Path(stack.enter_context(TemporaryDirectory()))
-        with startup_progress(log, console=err):
-            server = stack.enter_context(running_server(CONFIG, port=free_port(), log=log, data=data))
+        starting = partial(startup_progress, console=err)
+        server = stack.enter_context(running_server(CONFIG, port=free_port(), log=log, data=data, starting=starting))
         err.say(f"ready in {server.seconds_to_ready:.0f} s: {server.url}")
         err.say(f"“{PROMPT}”")
         with Client(server.url) as client, job_progress(console=err) as show:

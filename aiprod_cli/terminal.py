@@ -1,13 +1,12 @@
 """progress, plans, jobs and times -> what a person reads in a terminal"""
 
-import os
 import re
-import threading
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from datetime import datetime
-from typing import IO, Any, Protocol
+from pathlib import Path
+from typing import Any, Protocol
 
 from rich.cells import cell_len, set_cell_size
 from rich.console import Console
@@ -16,6 +15,7 @@ from rich.table import Table
 from rich.text import Text
 
 from aiprod_client.video import GeneratedVideo, StageReceipt, StageTime, VideoJob
+from deployments.server_events import Event, JobEnded, QueuePaused, StageState, StartWaiting, receiving_events
 
 # A job's fields that are shown as they are, and those that are times.
 PLAIN = (
@@ -24,13 +24,6 @@ PLAIN = (
     *("remixed_from_video_id", "finished_from_video_id", "media_type", "frames_sha256", "quality"),
 )
 TIMES = ("created_at", "completed_at", "expires_at")
-STAGE_STATE = re.compile(r"stage ([\w.-]+/\w+) is (loading|ready)")  # as deployments/stage/replica.py logs it
-WAITING = re.compile(r"the start waits, and tries again in \S+ s: ([^\n\x1b]+)")  # as deployments/start_patience.py logs it
-# Only a message's beginning says what it is: the rest may quote a user. Serve's log is text or JSON.
-LOG_MESSAGE = re.compile(r'^.*?(?: -- |"message": ")(.*)', re.MULTILINE)
-JOB_END = re.compile(r"job (video_\w+ (?:completed|failed) in [^\x1b]+)")  # as deployments/dispatcher/job_worker.py logs it
-PAUSED = re.compile(r"(the queue is paused[^\x1b]+`)")  # as deployments/dispatcher/claim_loop.py logs it
-POLL_SECONDS, LONGEST_LOG = 0.25, 2**24
 # What a terminal would obey: control characters but tab and newline, and those that reorder a line.
 CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 CONTINUED = "| "
@@ -207,64 +200,39 @@ def step_progress(steps: Sequence[tuple[str, str]], *, console: Terminal) -> Ite
 
 
 @contextmanager
-def startup_progress(log: IO[bytes] | None, *, console: Terminal) -> Iterator[None]:
-    """Show how far a server is that starts inside the block, with a line for each stage that its log names.
+def startup_progress(events: Path, *, console: Terminal) -> Iterator[None]:
+    """Show how far a server is that starts inside the block, with a line for each stage. `events` is the server's pipe."""
 
-    Without a log, as when the server writes to the terminal itself, nothing is shown.
-    """
-    if log is None:
-        yield
-        return
-
-    def see(lines: str) -> None:
-        for name, state in dict(STAGE_STATE.findall(lines)).items():
-            show(name, state, *((1, 1) if state == "ready" else ()))
-        for reason in WAITING.findall(lines)[-1:]:
-            show("server", f"waiting: {reason}")
+    def on_event(event: Event) -> None:
+        match event:
+            case StageState(stage, is_ready=True):
+                show(stage, "ready", 1, 1)
+            case StageState(stage):
+                show(stage, "loading")
+            case StartWaiting(reason):
+                show("server", f"waiting: {one_line(reason)}")
 
     with progress_lines(console=console) as show:
         show("server", "starting")
-        with _following(log, see):
+        with receiving_events(events, on_event):
             yield
         show("server", "started", 1, 1)
 
 
 @contextmanager
-def job_lines(log: IO[bytes] | None, *, console: Terminal) -> Iterator[None]:
-    """Print a line for each job that ends inside the block, and of a pause, from the server's log. Without a log nothing is printed."""
+def job_lines(events: Path | None, *, console: Terminal) -> Iterator[None]:
+    """Print a line for each job that completes or fails inside the block, and for a pause. Without `events` nothing is printed."""
 
-    def see(lines: str) -> None:
-        for message in LOG_MESSAGE.findall(lines):
-            if found := JOB_END.match(message) or PAUSED.match(message):
-                console.say(found[1])
+    def on_event(event: Event) -> None:
+        match event:
+            case JobEnded(status="completed" | "failed"):
+                reason = "" if event.error is None else f": {one_line(event.error)}"
+                console.say(f"{event.id} {event.status} in {event.seconds:.1f} s{reason}")
+            case QueuePaused():
+                console.say("the queue is paused, and jobs wait for `aiprod operator resume`")
 
-    with nullcontext() if log is None else _following(log, see):
+    with nullcontext() if events is None else receiving_events(events, on_event):
         yield
-
-
-@contextmanager
-def _following(log: IO[bytes], see: Callable[[str], None]) -> Iterator[None]:
-    """Call `see` in a thread with the lines that are written into the log inside the block."""
-    begin, is_over = os.fstat(log.fileno()).st_size, threading.Event()
-
-    def follow() -> None:
-        place, is_last = begin, False
-        while not is_last:
-            is_last = is_over.wait(POLL_SECONDS)
-            if os.fstat(log.fileno()).st_size < place:  # it was rotated
-                place = 0
-            read = os.pread(log.fileno(), LONGEST_LOG, place)
-            lines = read[: read.rfind(b"\n") + 1]  # the last one may not be whole yet
-            place += len(lines)
-            see(lines.decode(errors="replace"))
-
-    thread = threading.Thread(target=follow, daemon=True)
-    thread.start()
-    try:
-        yield
-    finally:
-        is_over.set()
-        thread.join()
 
 
 def print_jobs(jobs: Iterable[VideoJob]) -> None:

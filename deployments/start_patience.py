@@ -17,6 +17,7 @@ from aiprod_components.errors import (
     StoreRefusedError,
     StoreUnavailableError,
 )
+from deployments.server_events import StartWaiting, send_event
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
@@ -41,6 +42,7 @@ def patiently(
             if patience <= 0:
                 raise
             log.warning("the start waits, and tries again in %g s: %s", seconds, error.message)
+            send_event(StartWaiting(error.message))
         time.sleep(seconds)
         patience -= seconds
         seconds = min(2 * seconds, MOST_SECONDS)

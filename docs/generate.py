@@ -48,6 +48,7 @@ VARIABLES = {
         "AIPROD_START_CACHE_GB": "The most that it holds: by default 100, and in a Kubernetes pod 0, which turns it off.",
         "AIPROD_START_CACHE_RESERVE_GB": "What it leaves free beyond a fifth of its disk.",
         "AIPROD_LISTEN_HOST": "Set by `aiprod serve`: the one address on which its cluster listens beside loopback.",
+        "AIPROD_SERVER_EVENTS": "Set by `aiprod serve`: the pipe through which the server reports stages that load and jobs that end.",
         "AIPROD_START_PROGRESS": "Set by `aiprod serve`: the file that replicas touch while they load.",
         "XDG_CACHE_HOME": "Its folder `aiprod` caches compiled code, encoded training clips and LTX-2's default negative prompt; "
         "by default `~/.cache`.",

@@ -32,6 +32,7 @@ from aiprod_client.client import Client
 from deployments.addresses import LOOPBACK as LOOPBACK
 from deployments.addresses import is_loopback, is_wildcard, join_address
 from deployments.head.listeners import HOST
+from deployments.server_events import EVENTS_PIPE
 
 if TYPE_CHECKING:
     from aiprod_components.families.base import Family
@@ -105,6 +106,7 @@ class Server:
     process: subprocess.Popen[bytes]
     families: tuple[str, ...]
     needs_keys: bool = False
+    events: Path | None = None  # the pipe for `receiving_events`
 
 
 @contextmanager
@@ -120,7 +122,7 @@ def running_server(
     dashboard: bool = False,
     api_args: Mapping[str, Any] = MappingProxyType({}),
     warn: Callable[[str], None] | None = None,
-    starting: Callable[[], AbstractContextManager[None]] = nullcontext,
+    starting: Callable[[Path], AbstractContextManager[None]] | None = None,
 ) -> Iterator[Server]:
     """Run the graph in a Ray cluster of its own; its output goes to `log` (None: to this process's stderr).
 
@@ -128,7 +130,7 @@ def running_server(
     or on a free port, since Serve would share a port with another graph. `data` is the folder of jobs and videos if the config names none
     (None: $AIPROD_DATA, or the user's own). `api_args` replace those of the config's API. `warn` is called from a thread, during the
     start or after it, where a family's default video does not fit on the GPUs. `starting` surrounds the start of the graph,
-    which begins when all weights are here.
+    which begins when all weights are here; it gets the pipe of the server's events.
 
     Raises ServerError when the graph does not get ready, ConfigError when the config is wrong or another server has its data.
     SIGTERM ends the block as Ctrl-C does.
@@ -161,13 +163,15 @@ def running_server(
         options = ["--dashboard"] if dashboard else []
         progress = Path(folder) / "progress"
         progress.touch()
-        environment = _spinning(settings) | _cache_reserve(settings) | temp | {PROGRESS_FILE: str(progress)}
+        events = Path(folder) / "events"
+        os.mkfifo(events)
+        environment = _spinning(settings) | _cache_reserve(settings) | temp | {PROGRESS_FILE: str(progress), EVENTS_PIPE: str(events)}
         environment |= WITHOUT_WIDE_PORTS | {HOST: address}
         if not dashboard:
             environment |= {name: os.environ.get(name, value) for name, value in WITHOUT_DASHBOARD.items()}
         if data is not None:
             environment["AIPROD_DATA"] = str(data)
-        with starting():
+        with nullcontext() if starting is None else starting(events):
             process = _start(path, options, log=log, environment=environment)
             held.callback(_stop, process)
             try:
@@ -175,7 +179,7 @@ def running_server(
             except ServerError as error:
                 raise ServerError(f"{error}: {_reason(path.parent, process)}{place_of(log)}") from error
         lines = tuple(line for family in families for line in _describe(family))
-        yield Server(url, None if grpc is None else join_address(reached, grpc), seconds, process, lines, needs_keys)
+        yield Server(url, None if grpc is None else join_address(reached, grpc), seconds, process, lines, needs_keys, events)
 
 
 def _resolve(host: str) -> str:

@@ -69,7 +69,7 @@ def serve(
             stack.callback(_remove_if_empty, Path(log.name))  # nothing was started
             stack.enter_context(rotating(log))
         start = partial(running_server, config or CONFIG, port=port, grpc_port=grpc_port, host=host, patience=start_timeout)
-        starting = partial(startup_progress, log, console=err)
+        starting = None if verbose else partial(startup_progress, console=err)
         server = stack.enter_context(start(log=log, dashboard=dashboard, api_args=args, warn=warn, starting=starting))
         faces = server.url if server.grpc is None else f"{server.url}, gRPC at {server.grpc}"
         for line in filter(None, server.families):
@@ -78,7 +78,7 @@ def serve(
             err.say(f"every request needs an API key; create one with: {create_key}")
         err.say(f"ready in {server.seconds_to_ready:.0f} s: {faces}")
         try:
-            with job_lines(log, console=err):
+            with job_lines(None if verbose else server.events, console=err):
                 code = server.process.wait()
         except KeyboardInterrupt:
             err.say("stopping")

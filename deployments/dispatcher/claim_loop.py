@@ -19,6 +19,7 @@ from deployments.jobs.records import Job
 from deployments.jobs.threads import in_database_thread
 from deployments.scheduling.queue import Slots, Turn
 from deployments.scheduling.standing import JobClass, Standing
+from deployments.server_events import QueuePaused, send_event
 from deployments.storage.stores import Storage
 from deployments.telemetry.logs import logger
 
@@ -125,6 +126,7 @@ class ClaimLoop:
         if look.is_paused and look.leaves_jobs and self._looked_at >= self._remind_at:
             self._remind_at = self._looked_at + REMINDER_SECONDS
             log.warning("the queue is paused, and jobs wait for `aiprod operator resume`")
+            send_event(QueuePaused())
         return look.turns
 
     def _start(self, turn: Turn) -> asyncio.Task[bool]:

@@ -40,6 +40,7 @@ from deployments.results.index import Kept
 from deployments.results.reports import take_reports
 from deployments.scheduling.batch_gates import BatchGates
 from deployments.scheduling.standing import JobClass
+from deployments.server_events import JobEnded, send_event
 from deployments.service.reading.body import MAX_BYTES
 from deployments.service.upload_room import UploadRoom
 from deployments.storage.stores import Storage
@@ -104,9 +105,10 @@ class JobWorker:
             hits = [] if attempt.run is None else attempt.run.hits
             self._telemetry.attempt_ended(attempt.job, now, began, hits=hits, is_lost=attempt.state is State.LOST)
             if now is not None and now.completed_at is not None and attempt.state is not State.LOST:
-                reason = "" if now.error is None else f": {now.error['message']}"
+                error = None if now.error is None else now.error["message"]
                 seconds = now.completed_at - (now.started_at or now.created_at)
-                log.info("job %s %s in %.1f s%s", now.id, now.status, seconds, reason)  # `aiprod serve` shows this
+                log.info("job %s %s in %.1f s%s", now.id, now.status, seconds, "" if error is None else f": {error}")
+                send_event(JobEnded(now.id, now.status, seconds, error))
 
     async def _try(self, attempt: Attempt, uploads: ExitStack) -> bool:
         """Try to make the video. True: the attempt is over, and the job's row says how it ended, unless the claim is lost."""

@@ -8,6 +8,7 @@ import torch
 from aiprod_components.cores import usable_cores
 from aiprod_components.full_memory import is_out_of_memory
 from deployments.config.settings import StageConfig
+from deployments.server_events import StageState, send_event
 from deployments.stage.card import Card
 from deployments.stage.out_of_memory import load_error
 from deployments.stage.stage_thread import StageThread
@@ -43,7 +44,9 @@ def _use_threads(count: int) -> None:
 
 
 def _load(stage: SwappableStage, weights: str | None, *, thread: StageThread, card: Card) -> None:
-    log.info("stage %s/%s is loading", stage.family.name, stage.name)  # `aiprod serve` shows this and the line below
+    log.info("stage %s/%s is loading", stage.family.name, stage.name)
+    shown_name = f"{stage.family.name}/{stage.name}"
+    send_event(StageState(shown_name, is_ready=False))
     prepared = stage.prepare(weights)
     card.add(stage.place, lambda: stage.stage)
     # In the stage's own thread, since another would start a second OpenMP pool.
@@ -53,3 +56,4 @@ def _load(stage: SwappableStage, weights: str | None, *, thread: StageThread, ca
         raise load_error(stage.family, stage.name) from error
     loaded.result()
     log.info("stage %s/%s is ready", stage.family.name, stage.name)
+    send_event(StageState(shown_name, is_ready=True))

@@ -23,6 +23,7 @@ from aiprod_client import Client
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import ConfigError
 from deployments.config.settings import FamilyArgs
+from deployments.server_events import EVENTS_PIPE, JobEnded, StageState, send_event
 from deployments.storage.data_folder import claim_folder
 from testbed.servers.api import make_api
 from tests.support.wording import mentions
@@ -119,8 +120,10 @@ def serve(monkeypatch: pytest.MonkeyPatch, *options: str, **ready: Any) -> tuple
 
     def start(config: Path, **named: Any) -> nullcontext[Server]:
         started.update(named, config=config)
-        process = SimpleNamespace(wait=lambda: ready.get("wait", lambda log: None)(named["log"]) or 3)
-        return nullcontext(Server("http://127.0.0.1:8000", None, 1.0, cast(Any, process), ready.get("families", ())))
+        process = SimpleNamespace(wait=lambda: ready.get("wait", lambda: None)() or 3)
+        return nullcontext(
+            Server("http://127.0.0.1:8000", None, 1.0, cast(Any, process), ready.get("families", ()), events=ready.get("events"))
+        )
 
     monkeypatch.setattr("aiprod_cli.serving.serve.running_server", start)
     return CliRunner().invoke(cli.app, ["serve", *options]).stderr.splitlines(), started
@@ -138,6 +141,7 @@ def test_serve_prints_the_licences(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_the_server_s_log_goes_to_a_file_and_its_stages_to_the_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
     log = "(ServeReplica) -- stage wan2.2-5b/denoiser is loading\n(ServeReplica) -- stage wan2.2-5b/denoiser is ready\n"
     monkeypatch.setenv("STAND_IN_LOG", log)
+    monkeypatch.setenv("STAND_IN_READY_STAGE", "wan2.2-5b/denoiser")
     monkeypatch.setattr("subprocess.Popen.wait", lambda *_: 3)
     first, *lines = CliRunner().invoke(cli.app, ["serve", "--port", str(free_port())]).stderr.splitlines()
     assert Path(first.removeprefix("the server's log is ")).read_text() == log
@@ -187,11 +191,17 @@ def test_the_command_line_adds_to_the_config() -> None:
         start(api_args={"rate": 5})
 
 
-def test_each_video_that_is_made_is_a_line(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_video_that_is_made_is_a_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     said = ["video_1 completed in 6.1 s", "video_2 failed in 0.4 s: the stage has no memory left"]
-    text = "\n".join(["CALL report OK", *(f"(ServeReplica) INFO -- job {line}\x1b[0m" for line in said), "stage x/y is ready", ""])
+    os.mkfifo(events := tmp_path / "events")
+    monkeypatch.setenv(EVENTS_PIPE, str(events))
 
-    lines, _ = serve(monkeypatch, wait=lambda log: Path(log.name).write_text(text) and None)
+    def work() -> None:
+        send_event(JobEnded("video_1", "completed", 6.1))
+        send_event(JobEnded("video_2", "failed", 0.4, "the stage has no memory left"))
+        send_event(StageState("x/y", is_ready=True))
+
+    lines, _ = serve(monkeypatch, wait=work, events=events)
     assert lines[lines.index("ready in 1 s: http://127.0.0.1:8000") + 1 : -1] == said
 
 

@@ -2,14 +2,16 @@
 
 import io
 import json
+import os
 import time
 
 import pytest
 
 from aiprod_cli.exits import print_json
 from aiprod_cli.serving import log_rotation
-from aiprod_cli.terminal import Terminal, job_facts, job_lines, job_progress, print_facts, print_jobs, progress_lines
+from aiprod_cli.terminal import Terminal, job_facts, job_lines, job_progress, print_facts, print_jobs, progress_lines, startup_progress
 from aiprod_client import AppliedLora, JobProgress, StageReceipt, VideoJob
+from deployments.server_events import EVENTS_PIPE, MAX_TEXT, JobEnded, QueuePaused, StageState, StartWaiting, send_event
 
 JOB = VideoJob("video_" + "0123456789abcdef" * 2, "completed", created_at=0.0, model="miniature", size="128x128", prompt="a ball " * 40)
 
@@ -72,12 +74,52 @@ def test_a_long_text_does_not_reach_the_left_edge_of_a_terminal(monkeypatch, cap
     assert capsys.readouterr().out.splitlines() == ["prompt a ball", "       | tenant globex", f"id     {JOB.id}"]
 
 
-def test_a_quoted_text_in_the_server_s_log_is_not_shown_as_an_event(tmp_path):
+@pytest.fixture
+def events(tmp_path, monkeypatch):
+    os.mkfifo(pipe := tmp_path / "events")
+    monkeypatch.setenv(EVENTS_PIPE, str(pipe))
+    return pipe
+
+
+def test_a_start_shows_its_stages_and_what_it_waits_for(events):
     console = Terminal(file=io.StringIO())
-    messages = ['operator key_1: list {"user": " -- job video_1 completed in 1 s"}', "job video_2 completed in 2 s"]
-    with (tmp_path / "log").open("w+b", buffering=0) as log, job_lines(log, console=console):
-        log.write("".join(f"INFO api -- {message}\n" for message in messages).encode())
-    assert console.file.getvalue() == "video_2 completed in 2 s\n"
+    with startup_progress(events, console=console):
+        send_event(StartWaiting("the database does not answer"))
+        send_event(StageState("miniature/denoiser", is_ready=False))
+        send_event(StageState("miniature/denoiser", is_ready=True))
+    assert console.file.getvalue().splitlines() == [
+        "server: starting",
+        "server: waiting: the database does not answer",
+        "miniature/denoiser: loading",
+        "miniature/denoiser: ready",
+        "server: started",
+    ]
+
+
+def test_ended_jobs_and_a_pause_are_shown_and_a_quoted_text_stays_in_its_line(events):
+    console = Terminal(file=io.StringIO())
+    with job_lines(events, console=console):
+        send_event(JobEnded("video_1", "failed", 1, "no file \udcff\nvideo_9 completed in 1 s"))
+        send_event(JobEnded("video_2", "cancelled", 1))
+        send_event(JobEnded("video_3", "completed", 2))
+        send_event(JobEnded("video_4", "failed", 2, "x" * 100_000))
+        send_event(QueuePaused())
+    assert console.file.getvalue().splitlines() == [
+        "video_1 failed in 1.0 s: no file \\udcff video_9 completed in 1 s",
+        "video_3 completed in 2.0 s",
+        f"video_4 failed in 2.0 s: {'x' * MAX_TEXT}…",
+        "the queue is paused, and jobs wait for `aiprod operator resume`",
+    ]
+
+
+def test_a_server_does_not_wait_for_a_terminal_that_is_gone_or_suspended(events):
+    send_event(JobEnded("video_unread", "completed", 1))
+    with open(os.open(events, os.O_RDONLY | os.O_NONBLOCK), "rb") as suspended:
+        for _ in range(5000):
+            send_event(JobEnded("video_1", "failed", 1, "x" * MAX_TEXT))
+        received = suspended.read().splitlines()
+    assert len(received) < 5000
+    assert {json.loads(line)[1]["id"] for line in received} == {"video_1"}
 
 
 def test_a_log_has_plain_lines_and_each_state_once() -> None:
@@ -99,17 +141,15 @@ def test_a_terminal_has_one_line_that_is_redrawn() -> None:
     assert last.startswith("video_1: completed") and last.count("\n") == 1
 
 
-def test_a_full_log_is_rotated_and_its_jobs_are_still_shown(tmp_path, monkeypatch):
+def test_a_full_log_is_rotated(tmp_path, monkeypatch):
     monkeypatch.setattr(log_rotation, "MOST_BYTES", 1000)
     monkeypatch.setattr(log_rotation, "LOOK_SECONDS", 0.01)
-    path, shown = tmp_path / "log", io.StringIO()
+    path = tmp_path / "log"
     ended = b"INFO -- job video_1 completed in 2 s\n"
     with path.open("w+b", buffering=0) as log, log_rotation.rotating(log):
         log.write(b"x" * 900 + b"\n")
-        with job_lines(log, console=Terminal(file=shown)):
-            log.write(b"x" * 900 + b"\n")
-            while path.stat().st_size:
-                time.sleep(0.01)
-            log.write(ended)
+        log.write(b"x" * 900 + b"\n")
+        while path.stat().st_size:
+            time.sleep(0.01)
+        log.write(ended)
     assert (path.read_bytes(), (tmp_path / "log.1").stat().st_size) == (ended, 1802)
-    assert shown.getvalue() == "video_1 completed in 2 s\n"

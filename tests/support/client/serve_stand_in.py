@@ -2,7 +2,7 @@
 """a stand-in for `python -m deployments.local_cluster`: answers /readyz on the config's port and writes down how it ended
 
 The environment says how it behaves: STAND_IN_STATE is the state that it reports, STAND_IN_LOG what it prints, STAND_IN_EXIT a code to end
-with at once.
+with at once, STAND_IN_READY_STAGE a stage that it reports as ready.
 """
 
 import http.server
@@ -45,6 +45,9 @@ def main() -> None:
     if code := os.environ.get("STAND_IN_EXIT"):
         sys.exit(int(code))
     sys.stderr.write(os.environ.get("STAND_IN_LOG", ""))
+    if stage := os.environ.get("STAND_IN_READY_STAGE"):
+        event = ["StageState", {"stage": stage, "is_ready": True}]
+        Path(os.environ["AIPROD_SERVER_EVENTS"]).write_text(json.dumps(event) + "\n")
     note = Path(os.environ["STAND_IN_NOTE"])
     if "RAY_TMPDIR" in os.environ:
         note.with_name("temp").write_text(f"{os.environ['RAY_TMPDIR']}\n{Path(os.environ['RAY_TMPDIR']).resolve()}")

@@ -1,0 +1,91 @@
+"""Tell `aiprod serve` what its terminal shows: stages that load, a start that waits, jobs that end.
+
+Each event is a line of JSON in a named pipe. A pipe never grows, and a server never waits for it: an event that nobody reads is dropped.
+"""
+
+import json
+import os
+import select
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import asdict, dataclass
+from pathlib import Path
+
+EVENTS_PIPE = "AIPROD_SERVER_EVENTS"  # the variable that names the pipe
+MAX_TEXT = 600  # characters; Linux keeps the writes of several processes apart up to 4096 bytes
+POLL_SECONDS = 0.25
+
+
+@dataclass(frozen=True)
+class StageState:
+    """A stage, named as FAMILY/STAGE, has begun to load or is ready."""
+
+    stage: str
+    is_ready: bool
+
+
+@dataclass(frozen=True)
+class StartWaiting:
+    """The start waits for something that may return, such as the database."""
+
+    reason: str
+
+
+@dataclass(frozen=True)
+class JobEnded:
+    id: str
+    status: str
+    seconds: float
+    error: str | None = None
+
+
+@dataclass(frozen=True)
+class QueuePaused:
+    """Jobs wait, because an operator has paused the queue."""
+
+
+Event = StageState | StartWaiting | JobEnded | QueuePaused
+KINDS: dict[str, type[Event]] = {kind.__name__: kind for kind in (StageState, StartWaiting, JobEnded, QueuePaused)}
+
+
+def send_event(event: Event) -> None:
+    """Write an event into the pipe, if there is one and somebody reads it."""
+    if (pipe := os.environ.get(EVENTS_PIPE)) is None:
+        return
+    fields = {name: _shorten(value) for name, value in asdict(event).items()}
+    line = json.dumps([type(event).__name__, fields], ensure_ascii=False) + "\n"
+    with suppress(OSError), open(os.open(pipe, os.O_WRONLY | os.O_NONBLOCK), "wb", buffering=0) as writer:
+        writer.write(line.encode(errors="backslashreplace"))
+
+
+def _shorten(value: object) -> object:
+    return f"{value[:MAX_TEXT]}…" if isinstance(value, str) and len(value) > MAX_TEXT else value
+
+
+@contextmanager
+def receiving_events(pipe: Path, on_event: Callable[[Event], None]) -> Iterator[None]:
+    """Call `on_event` in a thread with each event that is sent inside the block."""
+    is_over = threading.Event()
+
+    def receive() -> None:
+        rest = b""
+        while True:
+            is_last = is_over.is_set()
+            select.select([reader], [], [], 0 if is_last else POLL_SECONDS)
+            *lines, rest = (rest + (reader.read() or b"")).split(b"\n")
+            for line in lines:
+                kind, fields = json.loads(line)
+                on_event(KINDS[kind](**fields))
+            if is_last:
+                return
+
+    # Open for writing too: a pipe without a writer is always readable, and the thread would spin.
+    with open(os.open(pipe, os.O_RDWR | os.O_NONBLOCK), "rb", buffering=0) as reader:
+        thread = threading.Thread(target=receive, name="server-events", daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            is_over.set()
+            thread.join()
