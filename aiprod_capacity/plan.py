@@ -16,7 +16,7 @@ from aiprod_capacity.scenario import Setting, work_of
 from aiprod_capacity.simulate import simulate
 from aiprod_capacity.slo import Slo
 from aiprod_capacity.traffic import Columns
-from aiprod_components.errors import InvalidRequestError
+from aiprod_components.errors import InvalidRequestError, with_hint
 
 EXCERPT = 30_000  # arrivals that the search simulates; its result is checked with all of them
 FACTORS = (1.05, 1.1, 1.25, 1.5, 2.0, 3.0, 4.0, 8.0, 16.0)
@@ -168,11 +168,9 @@ class Search:
         """
         if late := self._faults_without_waiting(self.columns):
             longest = self.model.lines[int(np.argmax(self.loads))].name
-            raise InvalidRequestError(
-                f"slo: {late[0]} even if no video waits for another, so more replicas do not help; allow more time, or make {longest} "
-                "faster, which has most of the work",
-                field="slo",
-            )
+            reason = f"{late[0]} even if no video waits for another, so more replicas do not help"
+            hint = f"allow more time, or make {longest} faster, which has most of the work"
+            raise InvalidRequestError.about("slo", reason, hint=hint, separator=": ")
         found = self._remove_replicas(self._add_replicas(self.least, self.part), self.least, self.part, prices)
         # Outside the densest part, other stages may need more replicas.
         enough = found if len(self.part) == len(self.columns) else self._add_replicas(found, self.columns)
@@ -262,7 +260,7 @@ def _monolith(setting: Setting, slo: Slo, kind: Monolith, columns: Columns) -> M
     try:
         replicas = search.fewest([kind.price_per_hour])
     except InvalidRequestError as error:
-        return MonolithPlan(kind, memory, cannot=error.message.removeprefix("slo: "))
+        return MonolithPlan(kind, memory, cannot=with_hint(error.predicate, error.hint))
     return MonolithPlan(kind, memory, replicas[0], search.judge(replicas))
 
 

@@ -15,20 +15,20 @@ from aiprod_cli.serving.server_setup import ServerError
 from aiprod_cli.terminal import Terminal, printable
 from aiprod_client.connection import DEFAULT_SERVER
 from aiprod_client.errors import AiprodClientError, NoAnswerError
-from aiprod_components.errors import AiprodError, ConfigError, ConflictError, InvalidRequestError
+from aiprod_components.errors import AiprodError, ConfigError, ConflictError, InvalidRequestError, Subcode, with_hint
 from aiprod_components.extras import explain_import
 
 BAD_INPUT, FAILED = 2, 1
 NO_BARS = "HF_HUB_DISABLE_PROGRESS_BARS"
 RETURN_SECONDS = 600.0  # that a server which stops while it makes a video has to return
 
-# How the API's way out begins -> that of the command line.
-WAYS_OUT = {
-    "; name jobs by tenant": "name jobs by their ids, --tenant, --model or the like, or add --all",
-    "; send it as: Authorization": "set AIPROD_API_KEY to one, which `aiprod keys create TENANT` makes",
-    "; GET /v1/videos lists": "`aiprod jobs list` shows those there are",
-    "; GET /v1/batches lists": "`aiprod batches list` shows those there are",
-    "; the fields are listed by GET /v1/models": "`aiprod models --json` lists the fields",
+# The command line's hints, in the place of those of the API.
+HINTS: dict[str, str] = {
+    Subcode.FILTER_MISSING: "name jobs by their ids, --tenant, --model or the like, or add --all",
+    Subcode.KEY_MISSING: "set AIPROD_API_KEY to one, which `aiprod keys create TENANT` makes",
+    Subcode.VIDEO_NOT_FOUND: "`aiprod jobs list` shows those there are",
+    Subcode.BATCH_NOT_FOUND: "`aiprod batches list` shows those there are",
+    Subcode.FIELD_UNKNOWN: "`aiprod models --json` lists the fields",
 }
 # What `json` leaves as it is, although it ends a line, steers a terminal, or is no UTF-8.
 UNESCAPED = re.compile(r"[\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
@@ -86,10 +86,8 @@ def exit_codes() -> Iterator[None]:
 
 def _for_the_shell(error: AiprodClientError | AiprodError) -> str:
     """Return the message with a way out that is a command, where the API's own is a header or a route."""
-    for route, command in WAYS_OUT.items():
-        problem, found, _ = error.message.partition(route)
-        if found:
-            return f"{problem}; {command}"
+    if hint := HINTS.get(error.subcode or ""):
+        return with_hint(error.message.removesuffix(f"; {error.hint}"), hint)
     if isinstance(error, NoAnswerError) and error.code == "unreachable":
         return f"{error.message}; start a server with `aiprod serve`, or name another one with --server"
     return error.message

@@ -17,6 +17,8 @@ class AiprodClientError(Exception):
       status: The HTTP status, None if there was no answer.
       request_id: The request's id in the server's log.
       retry_after: The seconds that the server has asked to wait before another try, if it has.
+      subcode: Which of the errors with this code it is, for the few that say so.
+      hint: The way out with which `message` ends, if there is a `subcode`.
     """
 
     def __init__(
@@ -28,6 +30,8 @@ class AiprodClientError(Exception):
         status: int | None = None,
         request_id: str | None = None,
         retry_after: float | None = None,
+        subcode: str | None = None,
+        hint: str | None = None,
     ) -> None:
         super().__init__(message)
         self.message = message
@@ -36,6 +40,8 @@ class AiprodClientError(Exception):
         self.status = status
         self.request_id = request_id
         self.retry_after = retry_after
+        self.subcode = subcode
+        self.hint = hint
 
     @property
     def is_bad_input(self) -> bool:

@@ -462,6 +462,8 @@ def _explained(error: Any, *, target: str) -> AiprodClientError:
             status=document["status"],
             request_id=document.get("request_id"),
             retry_after=document.get("retry_after"),
+            subcode=document.get("subcode"),
+            hint=document.get("hint"),
         )
     except (ValueError, KeyError, TypeError):
         if code == grpc.StatusCode.UNAVAILABLE:

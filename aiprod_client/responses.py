@@ -20,11 +20,12 @@ def error_of(answer: httpx2.Response) -> AiprodClientError:
     """Return a refusal as an error, in the server's words if it has any."""
     request_id = answer.headers.get("x-request-id")
     try:
-        error = answer.json()["error"]
+        document = answer.json()
+        error = document["error"]
         message, code, param = error["message"], error["code"], error.get("param")
     except (ValueError, KeyError, TypeError):
         message = f"the server answered {answer.status_code} {answer.reason_phrase} and gave no reason"
-        code, param = "http_error", None
+        document, code, param = {}, "http_error", None
     return AiprodClientError(
         message,
         code=code,
@@ -32,6 +33,8 @@ def error_of(answer: httpx2.Response) -> AiprodClientError:
         status=answer.status_code,
         request_id=request_id,
         retry_after=read_retry_after(answer),
+        subcode=document.get("subcode"),
+        hint=document.get("hint"),
     )
 
 

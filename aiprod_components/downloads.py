@@ -23,6 +23,6 @@ def check_download(file: Path) -> None:
     with suppress(OSError), file.open("rb", buffering=0) as content:
         begin = content.read(32)
         if begin.startswith(LFS_POINTER):
-            raise CheckpointError(f"{file} is only a pointer of git-lfs; install git-lfs, and run `git lfs pull` in its folder")
+            raise CheckpointError(f"{file} is only a pointer of git-lfs", hint="install git-lfs, and run `git lfs pull` in its folder")
         if begin.lower().startswith(WEB_PAGE):
-            raise CheckpointError(f"{file} is a web page; fetch the file itself, with `hf download` or from its download link")
+            raise CheckpointError(f"{file} is a web page", hint="fetch the file itself, with `hf download` or from its download link")

@@ -5,7 +5,9 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from enum import StrEnum
 from pathlib import Path
+from typing import Self, TypedDict, Unpack
 
 
 def shown(value: object) -> str:
@@ -14,14 +16,59 @@ def shown(value: object) -> str:
     return text if len(text) <= 80 else text[:77] + "..."
 
 
+def with_hint(problem: str, hint: str | None) -> str:
+    """Join what is wrong and the way out to one message."""
+    return problem if hint is None else f"{problem}; {hint}"
+
+
+class Subcode(StrEnum):
+    """Marks an error for which the command line or the playground has a way out of its own."""
+
+    BATCH_NOT_FOUND = "batch_not_found"
+    FIELD_MISSING = "field_missing"
+    FIELD_UNKNOWN = "field_unknown"
+    FILTER_MISSING = "filter_missing"
+    KEY_MISSING = "key_missing"
+    PARTIAL_RESULT = "partial_result"
+    VIDEO_NOT_FOUND = "video_not_found"
+
+
+class _Parts(TypedDict, total=False):
+    field: str | None
+    hint: str | None
+    subcode: Subcode | None
+
+
 class AiprodError(Exception):
-    """The root. `code` is for programs and never changes; `field` names the field of the request that is at fault, if any."""
+    """The root of all errors. Code that needs a part of the message reads the attribute, and never cuts the text.
+
+    Attributes:
+      code: A name for programs, which never changes.
+      message: What users see: the problem, then the hint.
+      problem: What is wrong. Without a `hint`, it may end with the way out.
+      predicate: The problem without its subject, if the error was made by `about`; else the whole problem.
+      hint: The way out.
+      field: The field of the request that is at fault, if any.
+      subcode: Which of the errors with this code it is, where a client needs to know.
+    """
 
     code = "internal"
 
-    def __init__(self, message: str, *, field: str | None = None) -> None:
-        super().__init__(message)
-        self.message, self.field = message, field
+    def __init__(self, problem: str, *, field: str | None = None, hint: str | None = None, subcode: Subcode | None = None) -> None:
+        self.message = with_hint(problem, hint)
+        super().__init__(self.message)
+        self.problem = problem
+        self.predicate = problem
+        self.hint = hint
+        self.field = field
+        self.subcode = subcode
+
+    @classmethod
+    def about(cls, field: str, predicate: str, *, hint: str | None = None, separator: str = " ") -> Self:
+        """Make an error whose subject is its field, as in `about("image", "is empty")`."""
+        error = cls(f"{field}{separator}{predicate}", field=field, hint=hint)
+        error.predicate = predicate
+        return error
 
 
 class InvalidRequestError(AiprodError):
@@ -70,6 +117,10 @@ class LoraChangingError(InvalidRequestError):
     code = "lora_changing"
 
 
+class EncodingError(InvalidRequestError):
+    """A file of prompts or captions is neither in UTF-8 nor in the encoding that the user has named."""
+
+
 class MissingColumnError(InvalidRequestError):
     """No line of a table names the column that it needs."""
 
@@ -109,9 +160,9 @@ class HostUnavailableError(InvalidRequestError):
     """
 
     def __init__(
-        self, message: str, *, field: str | None = None, host: str = "", retry_after: float = 0, is_rate_limit: bool = False
+        self, problem: str, *, host: str = "", retry_after: float = 0, is_rate_limit: bool = False, **parts: Unpack[_Parts]
     ) -> None:
-        super().__init__(message, field=field)
+        super().__init__(problem, **parts)
         self.host = host
         self.retry_after = retry_after
         self.is_rate_limit = is_rate_limit
@@ -178,8 +229,8 @@ class ModeratorError(UnavailableError):
 class ModeratorBusyError(ModeratorError):
     """The moderator's server limits the rate of checks, and has asked to wait `retry_after` seconds."""
 
-    def __init__(self, message: str, *, field: str | None = None, retry_after: float = 5) -> None:
-        super().__init__(message, field=field)
+    def __init__(self, problem: str, *, retry_after: float = 5, **parts: Unpack[_Parts]) -> None:
+        super().__init__(problem, **parts)
         self.retry_after = retry_after
 
 
@@ -196,8 +247,8 @@ class WeightsChangedError(UnavailableError):
 
     code = "weights_changed"
 
-    def __init__(self, message: str, *, field: str | None = None, family: str = "", stage: str = "", fingerprint: str = "") -> None:
-        super().__init__(message, field=field)
+    def __init__(self, problem: str, *, family: str = "", stage: str = "", fingerprint: str = "", **parts: Unpack[_Parts]) -> None:
+        super().__init__(problem, **parts)
         self.family, self.stage, self.fingerprint = family, stage, fingerprint
 
 
@@ -220,8 +271,8 @@ class UnsatisfiableRangeError(InvalidRequestError):
 
     code = "range_not_satisfiable"
 
-    def __init__(self, message: str, *, field: str | None = None, size: int = 0) -> None:
-        super().__init__(message, field=field)
+    def __init__(self, problem: str, *, size: int = 0, **parts: Unpack[_Parts]) -> None:
+        super().__init__(problem, **parts)
         self.size = size
 
 
@@ -232,9 +283,10 @@ class VideoFailedError(AiprodError):
 
 
 class NotFoundError(AiprodError):
-    """It does not exist, or belongs to another tenant."""
+    """It does not exist, or belongs to another tenant. `suggestion` is the one known name that looks like the given one."""
 
     code = "not_found"
+    suggestion: str | None = None
 
 
 class ConflictError(AiprodError):
@@ -284,8 +336,8 @@ class BusyError(AiprodError):
 
     code = "busy"
 
-    def __init__(self, message: str, *, field: str | None = None, retry_after: int = 5) -> None:
-        super().__init__(message, field=field)
+    def __init__(self, problem: str, *, retry_after: int = 5, **parts: Unpack[_Parts]) -> None:
+        super().__init__(problem, **parts)
         self.retry_after = retry_after
 
 
@@ -324,14 +376,19 @@ class MissingArtifactError(AiprodError):
     location: str | None = None
 
 
+def repair_hint(path: Path) -> str:
+    """Return the way out for damaged weights. Only what is in the Hugging Face Hub's cache can be fetched again."""
+    is_from_hub = any(folder.name == "snapshots" and folder.parent.name.startswith("models--") for folder in path.parents)
+    return "fetch it again with `hf download --force-download`" if is_from_hub else "replace it with an intact copy"
+
+
 @contextmanager
 def checkpoint_errors(folder: Path) -> Iterator[None]:
     """Turn everything that reading a folder can raise into CheckpointError."""
     try:
         yield
     except OSError as error:
-        raise CheckpointError(
-            f"{error.filename or folder} cannot be read ({error.strerror or error}); let the server's user read it, or name another folder"
-        ) from error
+        problem = f"{error.filename or folder} cannot be read ({error.strerror or error})"
+        raise CheckpointError(problem, hint="let the server's user read it, or name another folder") from error
     except (ArithmeticError, AttributeError, LookupError, RecursionError, TypeError, ValueError) as error:
-        raise CheckpointError(f"{folder} is not as checkpoints are ({type(error).__name__}: {error}); fetch it again") from error
+        raise CheckpointError(f"{folder} is not as checkpoints are ({type(error).__name__}: {error})", hint=repair_hint(folder)) from error

@@ -23,7 +23,7 @@ class SeenFiles:
     def check(self) -> None:
         """Raise FileChangingError if a file has changed."""
         if (file := self.find_changed()) is not None:
-            raise FileChangingError(f"{file} changed while it was read; try again once it has been written")
+            raise FileChangingError(f"{file} changed while it was read", hint="try again once it has been written")
 
     @contextmanager
     def reading(self) -> Iterator[None]:
@@ -41,8 +41,8 @@ def cut_off_error(file: Path, problem: str, *, way_out: str) -> CheckpointError:
     state = _state_of(file)
     # A file server's clock may be ahead.
     if state is not None and abs(time.time() - state[-1] / 1e9) < COPY_SECONDS:
-        return FileChangingError(f"{problem}; wait if it is still being copied, or else {way_out}")
-    return CheckpointError(f"{problem}; {way_out}")
+        return FileChangingError(problem, hint=f"wait if it is still being copied, or else {way_out}")
+    return CheckpointError(problem, hint=way_out)
 
 
 def _state_of(file: Path) -> tuple[int, int, int] | None:

@@ -4,7 +4,7 @@ import codecs
 import re
 from pathlib import Path
 
-from aiprod_components.errors import AiprodError, InvalidRequestError, shown
+from aiprod_components.errors import AiprodError, EncodingError, InvalidRequestError, shown
 
 Refusal = type[AiprodError]
 # UTF-32 comes first, because its little-endian mark begins with that of UTF-16.
@@ -17,10 +17,6 @@ BYTE_ORDER_MARKS = {
 }
 BINARY_FORMATS = {b"PK\3\4": "a spreadsheet or an archive", b"\xd0\xcf\x11\xe0": "a spreadsheet", b"PAR1": "a Parquet file"}
 SAVE_AS_UTF8 = "save it as UTF-8"
-
-
-class EncodingError(InvalidRequestError):
-    """A file of prompts or captions is neither in UTF-8 nor in the encoding that the user has named."""
 
 
 def read_text(path: str | Path, *, refuse: Refusal = InvalidRequestError) -> str:

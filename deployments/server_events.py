@@ -55,7 +55,7 @@ def send_event(event: Event) -> None:
         return
     fields = {name: _shorten(value) for name, value in asdict(event).items()}
     line = json.dumps([type(event).__name__, fields], ensure_ascii=False) + "\n"
-    with suppress(OSError), open(os.open(pipe, os.O_WRONLY | os.O_NONBLOCK), "wb", buffering=0) as writer:
+    with suppress(OSError), os.fdopen(os.open(pipe, os.O_WRONLY | os.O_NONBLOCK), "wb", buffering=0) as writer:
         writer.write(line.encode(errors="backslashreplace"))
 
 
@@ -81,7 +81,7 @@ def receiving_events(pipe: Path, on_event: Callable[[Event], None]) -> Iterator[
                 return
 
     # Open for writing too: a pipe without a writer is always readable, and the thread would spin.
-    with open(os.open(pipe, os.O_RDWR | os.O_NONBLOCK), "rb", buffering=0) as reader:
+    with os.fdopen(os.open(pipe, os.O_RDWR | os.O_NONBLOCK), "rb", buffering=0) as reader:
         thread = threading.Thread(target=receive, name="server-events", daemon=True)
         thread.start()
         try:

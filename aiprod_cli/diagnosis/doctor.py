@@ -132,8 +132,7 @@ def _try_decoders() -> str | None:
         for kind, arguments in READERS.items():
             try_reader(kind, arguments)
     except (DecoderError, UnavailableError) as error:
-        reason = error.message.partition(". This is an error")[0]
-        return f"{reason}; uploads and training will fail. Install AIPROD again, with the versions of its constraints.txt"
+        return f"{error.problem}; uploads and training will fail. Install AIPROD again, with the versions of its constraints.txt"
     return None
 
 

@@ -15,7 +15,7 @@ from aiprod_cli import exits
 from aiprod_cli.terminal import Warn
 from aiprod_client.errors import AiprodClientError
 from aiprod_client.settings import FILE_LISTS, FILES, Keyframe, VideoSettings
-from aiprod_components.errors import InvalidRequestError
+from aiprod_components.errors import InvalidRequestError, Subcode, with_hint
 
 SETTINGS = {setting.name: setting.type for setting in fields(VideoSettings)}
 HELP = dict(re.findall(r"^ +(\w+): (.+)$", VideoSettings.__doc__ or "", re.MULTILINE))
@@ -84,11 +84,12 @@ def warner() -> Warn:
     return warn
 
 
-def _for_options(message: str, field: str | None) -> str:
+def _for_options(error: InvalidRequestError | AiprodClientError) -> str:
     """Return an error's message with the names of options, and the way to give a missing field that has none."""
-    has_option = field is None or field in {"prompt", *OPTIONS, *NAMES}
-    way_out = "" if has_option or not message.endswith(" required") else f"; give what has no option by --set, as in --set {field}=VALUE"
-    return with_option_names(message) + way_out
+    field = error.param if isinstance(error, AiprodClientError) else error.field
+    needs_set = error.subcode == Subcode.FIELD_MISSING and field not in {"prompt", *OPTIONS, *NAMES}
+    hint = f"give what has no option by --set, as in --set {field}=VALUE" if needs_set else None
+    return with_hint(with_option_names(error.message), hint)
 
 
 def with_settings(command: Callable[..., None]) -> Callable[..., None]:
@@ -113,7 +114,7 @@ def with_settings(command: Callable[..., None]) -> Callable[..., None]:
         try:
             command(**arguments, settings=VideoSettings(**chosen))
         except (InvalidRequestError, AiprodClientError) as error:
-            error.message = _for_options(error.message, error.param if isinstance(error, AiprodClientError) else error.field)
+            error.message = _for_options(error)
             raise
 
     collect.__signature__ = signature.replace(parameters=[*own, *options])  # pyright: ignore[reportAttributeAccessIssue]

@@ -97,17 +97,19 @@ def explicit(sigmas: Sequence[float]) -> tuple[float, ...]:
     """Check a client's sigmas, which must fall at every step, from at most 1 to 0. Raises InvalidRequestError naming the one at fault."""
     numbers = tuple(sigmas)
     if len(numbers) < 2:
-        raise _refused(f"must hold at least 2 numbers, got {len(numbers)}; for one step ask for [1.0, 0.0]")
+        raise _refused(f"must hold at least 2 numbers, got {len(numbers)}", hint="for one step ask for [1.0, 0.0]")
     for index, sigma in enumerate(numbers):
         if not math.isfinite(sigma):
-            raise _refused(f"must be finite numbers, got {sigma} at index {index}; use numbers from 1 down to 0")
+            raise _refused(f"must be finite numbers, got {sigma} at index {index}", hint="use numbers from 1 down to 0")
     if not 0 < numbers[0] <= 1:
-        raise _refused(f"must begin above 0 and at most at 1, got {numbers[0]}; 1 is pure noise")
+        raise _refused(f"must begin above 0 and at most at 1, got {numbers[0]}", hint="1 is pure noise")
     for index, (before, after) in enumerate(itertools.pairwise(numbers)):
         if after >= before:
-            raise _refused(f"must fall at every step, got {after} after {before} at index {index + 1}; sort them and leave out repetitions")
+            raise _refused(
+                f"must fall at every step, got {after} after {before} at index {index + 1}", hint="sort them and leave out repetitions"
+            )
     if numbers[-1] != 0:
-        raise _refused(f"must end in 0, got {numbers[-1]}; let 0.0 be the last")
+        raise _refused(f"must end in 0, got {numbers[-1]}", hint="let 0.0 be the last")
     return numbers
 
 
@@ -119,8 +121,8 @@ def check_sigmas(sigmas: Sequence[float], *, least_first: float = 1.0) -> tuple[
     return checked
 
 
-def _refused(reason: str) -> InvalidRequestError:
-    return InvalidRequestError(f"sigmas {reason}", field="sigmas")
+def _refused(reason: str, *, hint: str | None = None) -> InvalidRequestError:
+    return InvalidRequestError.about("sigmas", reason, hint=hint)
 
 
 SCHEDULERS: dict[str, Scheduler] = {

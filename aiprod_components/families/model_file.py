@@ -31,7 +31,7 @@ def _falling(sigmas: tuple[float, ...]) -> tuple[float, ...]:
     try:
         return explicit(sigmas)
     except InvalidRequestError as error:
-        raise ValueError(error.message.removeprefix("sigmas ").partition(";")[0]) from error
+        raise ValueError(error.predicate) from error
 
 
 Sigmas = Annotated[tuple[float, ...], AfterValidator(_falling)]

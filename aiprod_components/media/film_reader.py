@@ -109,7 +109,7 @@ def decode_film_sound(descriptor: int, *, field: str) -> Iterator[tuple[AudioFra
     """Do what `decode_sound` does with an upload."""
     with open_film(descriptor, field=field, with_sound=True) as (container, _):
         if (stream := find_sound(container, codecs=FILM_SOUND_CODECS)) is None:
-            raise InvalidMediaError(f"{field} has no sound in {CODEC_NAMES}; save it with AAC", field=field)
+            raise InvalidMediaError.about(field, f"has no sound in {CODEC_NAMES}", hint="save it with AAC")
         yield from timed_frames(container, stream, field=field)
 
 
@@ -118,7 +118,7 @@ def open_film(descriptor: int, *, field: str, with_sound: bool = False) -> Itera
     """Open a film by its content, with its first video stream. Whatever FFmpeg fails on is refused."""
     file = io.BufferedReader(io.FileIO(descriptor, closefd=False), BUFFER)
     if not (beginning := file.peek(16)[:16]):
-        raise InvalidMediaError(f"{field} is empty", field=field)
+        raise InvalidMediaError.about(field, "is empty")
     is_usual = MP4_START.match(beginning) or beginning.startswith(MATROSKA_START)
     reader = reader_of(beginning, field=field) if is_usual else None
     codecs = (*FILM_DECODERS, *(FILM_SOUND_CODECS if with_sound else ()))
@@ -129,7 +129,7 @@ def open_film(descriptor: int, *, field: str, with_sound: bool = False) -> Itera
             if is_usual:
                 raise
             way_out = "if it is one, convert it, as by `ffmpeg -i FILE -crf 14 film.mp4`"
-            raise UndecodableError(f"{field} is not a video in a format that is read; {way_out}", field=field) from error
+            raise UndecodableError.about(field, "is not a video in a format that is read", hint=way_out) from error
         yield container, find_video(container, field=field, codecs=FILM_CODECS)
 
 

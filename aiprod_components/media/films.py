@@ -293,4 +293,4 @@ def reading(path: Path, kind: str, **arguments: object) -> Iterator[tuple[Task, 
 
 
 def _unopened(path: Path, error: OSError) -> InvalidMediaError:
-    return InvalidMediaError(f"{path.name} cannot be opened: {error.strerror}", field=path.name)
+    return InvalidMediaError.about(path.name, f"cannot be opened: {error.strerror}")

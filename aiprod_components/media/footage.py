@@ -60,10 +60,11 @@ def probe_footage(footage: Footage) -> FootageShape:
 def check_length(shape: FootageShape, *, num_frames: int, frame_rate: float, field: str) -> None:
     """Raise InvalidMediaError when the footage is too short; one frame period may be missing."""
     if num_frames > (most := shape.frames_at(frame_rate)):
-        raise InvalidMediaError(
-            f"{field} must last {num_frames / frame_rate:.2f} s for num_frames {num_frames} at frame_rate {frame_rate:g}, "
-            f"got {shape.seconds:.2f} s; ask for num_frames at most {most}, or send a longer video",
-            field=field,
+        raise InvalidMediaError.about(
+            field,
+            f"must last {num_frames / frame_rate:.2f} s for num_frames {num_frames} at frame_rate {frame_rate:g}, "
+            f"got {shape.seconds:.2f} s",
+            hint=f"ask for num_frames at most {most}, or send a longer video",
         )
 
 

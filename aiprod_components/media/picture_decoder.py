@@ -92,13 +92,13 @@ def is_animated(data: bytes) -> bool:
 def _decode_upright(data: bytes, *, field: str, most: int) -> tuple[Image.Image, Metadata]:
     """Return the pixels in the file's own mode and colours."""
     if not data:
-        raise InvalidMediaError(f"{field} is empty; send one of {', '.join(FORMATS)}", field=field)
+        raise InvalidMediaError.about(field, "is empty", hint=f"use one of {', '.join(FORMATS)}")
     if len(data) > MAX_BYTES:
-        raise InvalidMediaError(f"{field} must be at most {MAX_BYTES} bytes, got {len(data)}", field=field)
+        raise InvalidMediaError.about(field, f"must be at most {MAX_BYTES} bytes, got {len(data)}")
     bare, metadata = split_metadata(data)
     is_jpeg = bare.startswith(JPEG_START)
     if is_jpeg and (count := count_scans(bare)) > MAX_SCANS:
-        raise InvalidMediaError(f"{field} must have at most {MAX_SCANS} scans, got {count}; save it again as PNG or JPEG", field=field)
+        raise InvalidMediaError.about(field, f"must have at most {MAX_SCANS} scans, got {count}", hint="save it again as PNG or JPEG")
     image, *others = (_load(file, field=field, most=most) for file in (with_endings(bare) if is_jpeg else [bare]))
     if any(other.tobytes() != image.tobytes() for other in others):
         raise ValueError("it ends before its last pixels")
@@ -113,7 +113,7 @@ def _load(data: bytes, *, field: str, most: int) -> Image.Image:
         raise _too_large(field, f"{image.width}x{image.height}")
     if image.width * image.height / _reduction(image) ** 2 > most:
         raise InvalidMediaError(
-            f"{field}: a request's pictures must have at most {MAX_PIXELS_TOGETHER} pixels together; make them smaller", field=field
+            f"{field}: a request's pictures must have at most {MAX_PIXELS_TOGETHER} pixels together", field=field, hint="make them smaller"
         )
     if _reduction(image) > 1:
         image.draft(None, (max(image.width // 2, 1), max(image.height // 2, 1)))  # JPEG alone can
@@ -133,12 +133,12 @@ def _refusing_damage(field: str) -> Iterator[None]:
     except (AttributeError, ImportError, NameError, TypeError):  # errors of programs, not of files
         raise
     except UnidentifiedImageError as error:
-        raise UndecodableError(f"{field} is not a picture; send one of {', '.join(FORMATS)}", field=field) from error
+        raise UndecodableError.about(field, "is not a picture", hint=f"use one of {', '.join(FORMATS)}") from error
     except Image.DecompressionBombError as error:
         pixels = re.search(r"\d+ pixels", str(error))  # the exception has no width and height
         raise _too_large(field, pixels[0] if pixels else "many more") from error
     except Exception as error:  # Pillow's decoders raise all kinds of exceptions on damaged files
-        raise UndecodableError(f"{field} is a damaged picture ({error}); save it again as PNG or JPEG", field=field) from error
+        raise UndecodableError.about(field, f"is a damaged picture ({error})", hint="save it again as PNG or JPEG") from error
 
 
 def fit_picture(image: Image.Image, *, height: int, width: int, stretch: float = 1.0) -> Image.Image:
@@ -177,7 +177,7 @@ def _reduced(image: Image.Image) -> Image.Image:
 
 def _too_large(field: str, size: str) -> InvalidMediaError:
     limits = f"at most {PHOTO_SIDE} pixels a side and {PHOTO_PIXELS} in all"
-    return InvalidMediaError(f"{field} must be {limits}, got {size}; make it smaller", field=field)
+    return InvalidMediaError.about(field, f"must be {limits}, got {size}", hint="make it smaller")
 
 
 def _as_rgb(image: Image.Image, *, profile: bytes | None) -> Image.Image:

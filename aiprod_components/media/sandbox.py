@@ -109,11 +109,12 @@ class Answers:
             raise _refusal(task, what)
         if (crash := header.get("crash")) is not None:
             raise _broken(task, str(crash)[:MAX_ERROR])
-        if (message := header.get("error")) is not None:
+        if header.get("error") is not None:
+            error = _error_in(header, field=task.field)
             if header.get("is_undecodable"):
-                self._acquit_reader(task, str(message)[:MAX_ERROR])
+                self._acquit_reader(task, error.message)
             self.has_refused = True
-            raise InvalidMediaError(str(message)[:MAX_ERROR], field=task.field)
+            raise error
         return header
 
     def fill(self, task: Task, buffer: memoryview) -> None:
@@ -271,11 +272,17 @@ def unreadable(task: Task, how: str) -> InvalidMediaError:
 
 def _broken(task: Task, how: str) -> DecoderError:
     what = "its own intact test file" if task.is_trial else task.field
-    return DecoderError(
-        f"AIPROD's decoder failed on {what} ({how}). This is an error of AIPROD or of a library, not of your file; "
-        "run `aiprod doctor`, and report it"
-    )
+    problem = f"AIPROD's decoder failed on {what} ({how})"
+    return DecoderError(problem, hint="this is an error of AIPROD or of a library, not of your file: run `aiprod doctor`, and report it")
+
+
+def _error_in(header: Mapping[str, Any], *, field: str) -> InvalidMediaError:
+    """Rebuild the error that the child reports. Its texts are bounded, since a file may have taken the child over."""
+    problem, predicate, hint = (str(header.get(name) or "")[:MAX_ERROR] for name in ("error", "predicate", "hint"))
+    error = InvalidMediaError(problem, field=field, hint=hint or None)
+    error.predicate = predicate or problem
+    return error
 
 
 def _refusal(task: Task, what: str) -> InvalidMediaError:
-    return InvalidMediaError(f"{task.field} {what}; {task.remedy}", field=task.field)
+    return InvalidMediaError.about(task.field, what, hint=task.remedy)

@@ -45,7 +45,8 @@ def _answers(read: Callable[..., Iterator[Answer]], upload: Upload, arguments: d
     try:
         yield from read(upload, **arguments)
     except InvalidMediaError as error:
-        yield {"error": error.message[:MAX_ERROR], "is_undecodable": isinstance(error, UndecodableError)}, b""
+        texts = {"error": error.problem[:MAX_ERROR], "predicate": error.predicate[:MAX_ERROR], "hint": error.hint}
+        yield {**texts, "is_undecodable": isinstance(error, UndecodableError)}, b""
     except MemoryError:
         yield {"out_of_memory": True}, b""
     except Exception as error:  # noqa: BLE001 - the edge of the process, which has no stderr to tell of it

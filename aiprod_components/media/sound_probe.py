@@ -63,9 +63,9 @@ def measure_sound(data: bytes, *, field: str) -> tuple[float, int]:
     with _open_sound(data, field=field) as (container, stream):
         seconds = _measure_seconds(container, stream, field=field)
         if seconds > MAX_SECONDS:
-            raise InvalidMediaError(f"{field} must be at most {MAX_SECONDS} s long, got {seconds:.0f} s; cut it", field=field)
+            raise InvalidMediaError.about(field, f"must be at most {MAX_SECONDS} s long, got {seconds:.0f} s", hint="cut it")
         if seconds < MIN_SECONDS:
-            raise InvalidMediaError(f"{field} must be at least {MIN_SECONDS} s long, got {seconds:.2g} s; send a longer one", field=field)
+            raise InvalidMediaError.about(field, f"must be at least {MIN_SECONDS} s long, got {seconds:.2g} s", hint="use a longer one")
         return seconds, _count_tracks(container)
 
 
@@ -92,7 +92,7 @@ def decode_sound(data: bytes, *, field: str) -> Iterator[tuple[AudioFrame, float
         for frame, at in timed_frames(container, stream, field=field):
             left -= frame.samples * frame.layout.nb_channels
             if left < 0:
-                raise InvalidMediaError(f"{field} must have at most {MAX_SAMPLES} samples; cut it, or lower its rate", field=field)
+                raise InvalidMediaError.about(field, f"must have at most {MAX_SAMPLES} samples", hint="cut it, or lower its rate")
             yield frame, at
 
 
@@ -120,9 +120,9 @@ def _open_sound(data: bytes, *, field: str) -> Iterator[tuple[InputContainer, Au
     with _open_file(data, field=field) as container:
         stream = find_sound(container)
         if stream is None and container.streams.audio:
-            raise InvalidMediaError(f"{field} has no sound in {CODEC_NAMES}; save it as a wav", field=field)
+            raise InvalidMediaError.about(field, f"has no sound in {CODEC_NAMES}", hint="save it as a wav")
         if stream is None:
-            raise InvalidMediaError(f"{field} has no sound in it; send {ACCEPTED_SOUND} with some", field=field)
+            raise InvalidMediaError.about(field, "has no sound in it", hint=f"use {ACCEPTED_SOUND} with some")
         yield container, stream
 
 
@@ -130,7 +130,7 @@ def _open_file(data: bytes, *, field: str) -> AbstractContextManager[InputContai
     check_bytes(data, field=field, accepted=ACCEPTED_SOUND)
     reader = next((name for start, name in STARTS if start.match(data)), None)
     if reader is None:
-        raise InvalidMediaError(f"{field} is not a sound; send {ACCEPTED_SOUND}", field=field)
+        raise InvalidMediaError.about(field, "is not a sound", hint=f"use {ACCEPTED_SOUND}")
     check_index(data, field=field)
     readers = [name for _, name in STARTS]
     return open_container(io.BytesIO(data), field=field, reader=reader, readers=readers, codecs=[*SOUND_CODECS, *PCM_CODECS])
@@ -172,12 +172,13 @@ def _measure_seconds(container: InputContainer, stream: AudioStream, *, field: s
 
 def check_frame(frame: AudioFrame, *, field: str) -> None:
     if frame.sample_rate < MIN_SAMPLE_RATE:
-        raise InvalidMediaError(
-            f"{field} must have at least {MIN_SAMPLE_RATE} samples a second, got {frame.sample_rate}; save it again as a wav", field=field
+        raise InvalidMediaError.about(
+            field, f"must have at least {MIN_SAMPLE_RATE} samples a second, got {frame.sample_rate}", hint="save it again as a wav"
         )
     if frame.sample_rate > MAX_SAMPLE_RATE or frame.layout.nb_channels > MAX_CHANNELS or frame.format.packed.name not in SAMPLE_BYTES:
-        raise InvalidMediaError(
-            f"{field} must have at most {MAX_SAMPLE_RATE} samples a second in {MAX_CHANNELS} channels, got {frame.sample_rate} in "
-            f"{frame.layout.nb_channels}; save it again as a wav",
-            field=field,
+        raise InvalidMediaError.about(
+            field,
+            f"must have at most {MAX_SAMPLE_RATE} samples a second in {MAX_CHANNELS} channels, "
+            f"got {frame.sample_rate} in {frame.layout.nb_channels}",
+            hint="save it again as a wav",
         )

@@ -162,7 +162,7 @@ def _receive_samples(task: Task, answers: Answers, *, kind: str, shape: tuple[in
 def _check_uniform(blocks: list[Block], *, task: Task) -> None:
     kinds = {(block.layout, block.rate, len(block.samples)) for block in blocks}
     if len(kinds) > 1:
-        raise InvalidMediaError(f"{task.field} changes its channels or its sample rate midway; {REMEDY}", field=task.field)
+        raise InvalidMediaError.about(task.field, "changes its channels or its sample rate midway", hint=REMEDY)
 
 
 def _group_continuous(blocks: list[Block]) -> list[list[Block]]:

@@ -87,7 +87,7 @@ def limit_packets(packets: Iterator[T], *, field: str) -> Iterator[T]:
     """Yield packets. Raises InvalidMediaError when there are too many."""
     for read, packet in enumerate(packets):
         if read == MAX_PACKETS:
-            raise InvalidMediaError(f"{field} must have at most {MAX_PACKETS} packets in all; save it again", field=field)
+            raise InvalidMediaError.about(field, f"must have at most {MAX_PACKETS} packets in all", hint="save it again")
         yield packet
 
 
@@ -177,15 +177,15 @@ def reader_of(beginning: bytes, *, field: str) -> str:
         return READERS[0]
     if beginning.startswith(MATROSKA_START):
         return READERS[1]
-    raise InvalidMediaError(f"{field} is not a video; send {ACCEPTED}", field=field)
+    raise InvalidMediaError.about(field, "is not a video", hint=f"use {ACCEPTED}")
 
 
 def check_bytes(data: bytes, *, field: str, accepted: str) -> None:
     """Raise InvalidMediaError for an empty or too large file."""
     if not data:
-        raise InvalidMediaError(f"{field} is empty; send {accepted}", field=field)
+        raise InvalidMediaError.about(field, "is empty", hint=f"use {accepted}")
     if len(data) > MAX_BYTES:
-        raise InvalidMediaError(f"{field} must be at most {MAX_BYTES} bytes, got {len(data)}; compress it more or cut it", field=field)
+        raise InvalidMediaError.about(field, f"must be at most {MAX_BYTES} bytes, got {len(data)}", hint="compress it more or cut it")
 
 
 def check_index(data: bytes, *, field: str) -> None:
@@ -196,8 +196,8 @@ def check_index(data: bytes, *, field: str) -> None:
     entries = sum(int.from_bytes(match["all"] or match["run"] or b"") for match in found)
     if entries > MAX_ENTRIES or any(match["hidden"] for match in found):
         claim = f"{entries} entries" if entries > MAX_ENTRIES else "a compressed one"
-        fault = f"{field} must have an index of at most {MAX_ENTRIES} entries, got {claim}"
-        raise InvalidMediaError(f"{fault}; save it again, with compressed sound such as AAC", field=field)
+        fault = f"must have an index of at most {MAX_ENTRIES} entries, got {claim}"
+        raise InvalidMediaError.about(field, fault, hint="save it again, with compressed sound such as AAC")
 
 
 def _headers(data: bytes) -> Iterator[bytes]:
@@ -219,12 +219,12 @@ def find_video(container: InputContainer, *, field: str, codecs: Mapping[str, st
     """Return the first video stream that is no cover picture, ready to be decoded. Raises InvalidMediaError for other codecs."""
     streams = [stream for stream in container.streams.video if not stream.disposition & Disposition.attached_pic]
     if not streams:
-        raise InvalidMediaError(f"{field} has no video stream; send {ACCEPTED} with pictures in it", field=field)
+        raise InvalidMediaError.about(field, "has no video stream", hint=f"use {ACCEPTED} with pictures in it")
     stream = streams[0]
     codec: Codec | None = getattr(stream, "codec", None)  # missing when FFmpeg does not know the codec
     name = codec.canonical_name if codec else "something unknown"
     if name not in codecs:
-        raise InvalidMediaError(f"{field} must be coded in one of {', '.join(codecs.values())}, got {name}", field=field)
+        raise InvalidMediaError.about(field, f"must be coded in one of {', '.join(codecs.values())}, got {name}")
     stream.codec_context.options = {"max_pixels": str(MAX_PIXELS)}
     stream.codec_context.thread_count = 1  # the sandbox allows no other threads
     return stream
@@ -249,10 +249,10 @@ def _check_announced(container: InputContainer, stream: VideoStream, *, field: s
 
 def _check_length(seconds: float, *, count: int, field: str) -> None:
     if seconds > MAX_SECONDS:
-        raise InvalidMediaError(f"{field} must be at most {MAX_SECONDS} s long, got {seconds:.0f} s; cut it", field=field)
+        raise InvalidMediaError.about(field, f"must be at most {MAX_SECONDS} s long, got {seconds:.0f} s", hint="cut it")
     if count > MAX_FRAMES or (seconds > 0 and round(count / seconds, 6) > MAX_RATE):
         limits = f"at most {MAX_FRAMES} frames and {MAX_RATE} a second"
-        raise InvalidMediaError(f"{field} must have {limits}, got {count} in {seconds:.3f} s; lower its rate", field=field)
+        raise InvalidMediaError.about(field, f"must have {limits}, got {count} in {seconds:.3f} s", hint="lower its rate")
 
 
 def _check_size(width: int, height: int, *, count: int, field: str) -> None:
@@ -264,8 +264,8 @@ def _check_size(width: int, height: int, *, count: int, field: str) -> None:
 
 def too_large(field: str, size: str) -> InvalidMediaError:
     limits = f"at most {MAX_SIDE} pixels a side, {MAX_PIXELS} in a frame and {MAX_DECODED} in all frames"
-    return InvalidMediaError(f"{field} must have {limits}, got {size}; make it smaller or shorter", field=field)
+    return InvalidMediaError.about(field, f"must have {limits}, got {size}", hint="make it smaller or shorter")
 
 
 def damaged(field: str, what: str) -> UndecodableError:
-    return UndecodableError(f"{field} is damaged or truncated ({what}); save it again", field=field)
+    return UndecodableError.about(field, f"is damaged or truncated ({what})", hint="save it again")

@@ -15,7 +15,7 @@ from torch import Tensor, nn
 from torch.overrides import TorchFunctionMode
 
 from aiprod_components.downloads import check_download
-from aiprod_components.errors import CheckpointError
+from aiprod_components.errors import CheckpointError, repair_hint
 from aiprod_components.models.configs import read_config
 from aiprod_components.models.tensor_file import TensorFile
 
@@ -44,7 +44,7 @@ def read_state_dict(source: Path) -> dict[str, Tensor]:
         weights: Any = torch.load(source, map_location="cpu", weights_only=True)
     except (RuntimeError, EOFError, OSError, struct.error) as error:
         reason = " ".join(str(error).split())[:200] or "it ends early"
-        raise CheckpointError(f"{source} is not a whole file of weights ({reason}); download it again") from error
+        raise CheckpointError(f"{source} is not a whole file of weights ({reason})", hint=repair_hint(source)) from error
     except (pickle.UnpicklingError, LookupError, ValueError, TypeError):  # the first one's text tells how to run the file's code
         weights = None
     if not isinstance(weights, dict) or not all(isinstance(value, Tensor) for value in weights.values()):

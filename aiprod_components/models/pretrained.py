@@ -28,7 +28,7 @@ def load_pretrained(folder: Path, *, reader: Load, network: Any, what: str, opti
 
     def refuse(why: str, kind: type[CheckpointError] = CheckpointError) -> CheckpointError:
         way_out = f"name a folder that `hf download` fetched, or leave {option} out"
-        return kind(f"{option} {folder} is not {what} ({why}); {way_out}")
+        return kind(f"{option} {folder} is not {what} ({why})", hint=way_out)
 
     if not folder.is_dir():
         raise refuse("there is no such folder")
@@ -36,7 +36,7 @@ def load_pretrained(folder: Path, *, reader: Load, network: Any, what: str, opti
         read = reader(folder, **LOCAL)
         loaded, report = load_unmapped(network, folder)
     except CheckpointError as error:
-        raise refuse(error.message.removeprefix(f"{folder}/").partition("; ")[0], type(error)) from error
+        raise refuse(error.problem, type(error)) from error
     except FAULTS as error:
         raise refuse(first_sentence(error)) from error
     # `transformers` fills these with random numbers.

@@ -1,7 +1,8 @@
 """Read a safetensors file into memory of our own. Planning reads headers, so only the reading of tensors imports torch.
 
-The library maps a file, also for its header. A mapped tensor changes when the file is overwritten,
-and the process dies of SIGBUS when it touches a page that has been cut off.
+`safetensors.safe_open` does not serve, even with `backend="pread"`. It maps the file to parse the header, and a process dies of SIGBUS
+when it touches a mapped page that has been cut off. It is also no faster, keeps dropped tensors on the heap, and fills RAM for the holes
+of a sparse file.
 """
 
 import errno
@@ -20,7 +21,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from pydantic import BaseModel, Field, NonNegativeInt, ValidationError
 
 from aiprod_components.downloads import check_download
-from aiprod_components.errors import CheckpointError, FileChangingError
+from aiprod_components.errors import CheckpointError, FileChangingError, repair_hint
 from aiprod_components.file_changes import SeenFiles, cut_off_error
 
 if TYPE_CHECKING:
@@ -70,16 +71,15 @@ class _Header(BaseModel, extra="allow"):
 
 
 class TensorFile:
-    """A file whose header has been checked. Errors say that it is or has the `fault`, and name the `way_out`.
+    """A file whose header has been checked. Errors say that it is or has the `fault`.
 
     Opening and reading raise CheckpointError. That is a FileChangingError if the file may still be
     being copied, or has changed since it was opened.
     """
 
-    def __init__(self, path: Path, *, fault: str = "is not a whole safetensors file", way_out: str = "copy it again") -> None:
+    def __init__(self, path: Path, *, fault: str = "is not a whole safetensors file") -> None:
         self.path = path
         self._fault = fault
-        self._way_out = way_out
         self._seen = SeenFiles([path])
         self._followed: set[str] = set()  # tensors in runs of zeros that have been looked at
         check_download(path)
@@ -192,10 +192,10 @@ class TensorFile:
         return reached
 
     def _damaged(self, reason: str) -> CheckpointError:
-        return CheckpointError(f"{self.path} {self._fault} ({reason}); {self._way_out}")
+        return CheckpointError(f"{self.path} {self._fault} ({reason})", hint=repair_hint(self.path))
 
     def _cut_off(self, reason: str) -> CheckpointError:
-        return cut_off_error(self.path, f"{self.path} {self._fault} ({reason})", way_out=self._way_out)
+        return cut_off_error(self.path, f"{self.path} {self._fault} ({reason})", way_out=repair_hint(self.path))
 
 
 def _is_matrix(entry: Entry) -> bool:
@@ -266,8 +266,8 @@ def copy_errors(folder: Path) -> Iterator[None]:
     except CheckpointError as error:
         if isinstance(error, FileChangingError) or (file := _find_copy(folder)) is None:
             raise
-        hint = "" if str(file) in error.message else f"; or wait, since {file} seems to be still being copied"
-        raise FileChangingError(error.message + hint, field=error.field) from error
+        hint = f"or wait, since {file} seems to be still being copied"
+        raise FileChangingError(error.message, field=error.field, hint=hint) from error
 
 
 def _find_copy(folder: Path) -> Path | None:

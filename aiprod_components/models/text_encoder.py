@@ -115,7 +115,7 @@ def make_tokenizer(config: TextEncoderConfig, *, beside: Path | None = None) -> 
 
 def published_config(name: str, *, max_tokens: int = 512) -> TextEncoderConfig:
     """Return the config of an encoder that begins with a T5: a folder, or a name on the hub. Raises CheckpointError for another model."""
-    found = _read_published(name)
+    found = _read_published(name, option="pretrained")
     _check_kind(found, name)
     sizes = found.vocab_size, found.d_model, found.num_layers, found.num_heads, found.d_kv, found.d_ff
     return TextEncoderConfig(_absolute(name), *sizes, max_tokens)
@@ -123,7 +123,7 @@ def published_config(name: str, *, max_tokens: int = 512) -> TextEncoderConfig:
 
 def frozen_config(name: str, *, max_tokens: int = 512) -> TextEncoderConfig:
     """Return the config of an encoder whose transformer stays as it was published, and can be of any kind. Raises CheckpointError."""
-    found = _read_published(name)
+    found = _read_published(name, option="text_encoder")
     if found.model_type in OWN_KINDS and found.is_gated_act:
         return replace(published_config(name, max_tokens=max_tokens), late_terms=True)
     return describe_published(found, name=_absolute(name), max_tokens=max_tokens)
@@ -133,13 +133,13 @@ def _absolute(name: str) -> str:
     return name if is_named(name) else str(Path(name).absolute())
 
 
-def _read_published(name: str) -> Any:
+def _read_published(name: str, *, option: str) -> Any:
     from transformers import AutoConfig
 
     try:
         return AutoConfig.from_pretrained(fetch_folder(name, with_weights=False), local_files_only=True, trust_remote_code=False)
     except FAULTS as error:
-        raise CheckpointError(f"pretrained {name} is no folder of a model ({first_sentence(error)}); {ANOTHER_T5}") from error
+        raise CheckpointError(f"{option} {name} is no folder of a model ({first_sentence(error)}); {ANOTHER_T5}") from error
 
 
 def _check_kind(config: Any, name: str | Path) -> None:

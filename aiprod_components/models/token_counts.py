@@ -4,7 +4,7 @@ from collections.abc import Callable
 from functools import cache
 from pathlib import Path
 
-from aiprod_components.errors import CheckpointError
+from aiprod_components.errors import CheckpointError, repair_hint
 
 BYTES = "bytes"  # the tokenizer that needs no folder
 
@@ -49,4 +49,4 @@ def _counter(folder: Path) -> Callable[[str], int]:
         pieces = SentencePieceProcessor(model_file=str(min(folder.glob("*.model"))))
         return lambda text: len(pieces.encode(text)) + 1  # the mark of the beginning or the end
     except Exception as error:  # the libraries raise anything for a damaged file
-        raise CheckpointError(f"{folder} has no readable tokenizer ({error}); fetch it again") from error
+        raise CheckpointError(f"{folder} has no readable tokenizer ({error})", hint=repair_hint(Path(folder))) from error

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 from pydantic import BaseModel, ValidationError
 from pydantic_core import ErrorDetails
 
-from aiprod_components.errors import InvalidRequestError, shown
+from aiprod_components.errors import InvalidRequestError, Subcode, shown
 
 # Field -> what other servers and libraries call it.
 OTHER_NAMES: dict[str, str] = {
@@ -80,7 +80,7 @@ def missing_fields(names: Iterable[str]) -> InvalidRequestError:
     """Say which fields are required, all at once."""
     first, *others = dict.fromkeys(names)
     said = f"{', '.join([first, *others[:-1]])} and {others[-1]} are" if others else f"{first} is"
-    return InvalidRequestError(f"{said} required", field=first)
+    return InvalidRequestError(f"{said} required", field=first, subcode=Subcode.FIELD_MISSING)
 
 
 def no_field(field: str, *, known: list[str], absent: Mapping[str, str] = NOTHING) -> InvalidRequestError:
@@ -91,10 +91,11 @@ def no_field(field: str, *, known: list[str], absent: Mapping[str, str] = NOTHIN
         return InvalidRequestError(f"{field} is not a field: {WAYS_OUT[name]}", field=field)
     if not known:
         return InvalidRequestError(f"{field} is not a field of this pipeline; leave it out", field=field)
-    fields = f"the fields are {', '.join(known) if len(known) <= MOST_LISTED else 'listed by GET /v1/models'}"
-    if near := near_fields(field, known):
-        return InvalidRequestError(f"{field}: did you mean {near}? It is not a field of this pipeline; {fields}", field=field)
-    return InvalidRequestError(f"{field} is not a field of this pipeline; {fields}", field=field)
+    near = near_fields(field, known)
+    problem = f"{field}: did you mean {near}? It is not a field of this pipeline" if near else f"{field} is not a field of this pipeline"
+    if len(known) <= MOST_LISTED:
+        return InvalidRequestError(problem, field=field, hint=f"the fields are {', '.join(known)}")
+    return InvalidRequestError(problem, field=field, hint="the fields are listed by GET /v1/models", subcode=Subcode.FIELD_UNKNOWN)
 
 
 def near_fields(name: str, known: list[str]) -> str:

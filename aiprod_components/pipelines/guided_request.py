@@ -9,7 +9,7 @@ from pydantic import Field
 from aiprod_components.calls import EVALUATIONS, Guidance, Projection, Sampling
 from aiprod_components.calls.sampling import DIRECTIONS
 from aiprod_components.diffusion.schedulers import SCHEDULERS, check_sigmas
-from aiprod_components.errors import InvalidRequestError
+from aiprod_components.errors import InvalidRequestError, Subcode
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.field_types import AudioGuidance, OneOf, ProjectedGuidance, SkipGuidance
 from aiprod_components.pipelines.mixins import Chunked, Prompted
@@ -65,7 +65,7 @@ class GuidedRequest(Prompted, frozen=True):
             )
         last, skipped = family.attention_blocks - 1, self.skip_guidance.blocks
         if not skipped:
-            raise InvalidRequestError("skip_guidance.blocks is required", field="skip_guidance.blocks")
+            raise InvalidRequestError("skip_guidance.blocks is required", field="skip_guidance.blocks", subcode=Subcode.FIELD_MISSING)
         if any(block > last for block in skipped):
             raise InvalidRequestError(
                 f"skip_guidance.blocks must be 0 to {last} for {family.name}, got {max(skipped)}", field="skip_guidance"

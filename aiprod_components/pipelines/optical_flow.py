@@ -47,9 +47,9 @@ class OpticalFlow(AsMp4, frozen=True):
         return {}  # a model that follows no video can still show its motion
 
     @classmethod
-    def family_fault(cls, family: Family) -> str | None:
+    def family_fault(cls, family: Family) -> InvalidRequestError | None:
         if family.limits.max_frames == 1:
-            return f"is for families that make videos, and {family.name} makes pictures; name another model"
+            return cls._pipeline_error(f"is for families that make videos, and {family.name} makes pictures", hint="name another model")
         return super().family_fault(family)
 
     def lengths(self, family: Family) -> range:

@@ -86,21 +86,25 @@ class VideoRequest(BaseModel, frozen=True):
         return self
 
     @classmethod
-    def family_fault(cls, family: Family) -> str | None:
-        """Return why a family does not have this pipeline, or None."""
+    def family_fault(cls, family: Family) -> InvalidRequestError | None:
+        """Return the error that says why a family does not have this pipeline, or None."""
         if cls.model_fields["pipeline"].default not in family.architecture.pipelines:
-            return f"is not for {family.name}; leave pipeline out, or name another model"
+            return cls._pipeline_error(f"is not for {family.name}", hint="leave pipeline out, or name another model")
         if cls.needs_sound and not family.makes_sound:
-            return f"is for families with sound, and {family.name} has none; name another model"
+            return cls._pipeline_error(f"is for families with sound, and {family.name} has none", hint="name another model")
         if cls.refines and (missing := family.missing_for(REFINING)):
-            return f"needs {missing}; ti2vid_one_stage works without"
+            return cls._pipeline_error(f"needs {missing}", hint="ti2vid_one_stage works without")
         return None
+
+    @classmethod
+    def _pipeline_error(cls, reason: str, *, hint: str) -> InvalidRequestError:
+        return InvalidRequestError(f"pipeline {cls.model_fields['pipeline'].default} {reason}", field="pipeline", hint=hint)
 
     @classmethod
     def check_family(cls, family: Family) -> None:
         """Raises InvalidRequestError for a family that does not have this pipeline."""
-        if fault := cls.family_fault(family):
-            raise InvalidRequestError(f"pipeline {cls.model_fields['pipeline'].default} {fault}", field="pipeline")
+        if (error := cls.family_fault(family)) is not None:
+            raise error
 
     @listing_loras_once()
     def plan(self, family: Family) -> Plan:

@@ -15,7 +15,7 @@ from typing import Any, Self, TypedDict
 
 from sqlalchemy import ColumnElement, Connection, and_, bindparam, delete, func, insert, or_, select, update
 
-from aiprod_components.errors import ConflictError, IdempotencyError, InvalidRequestError, NotFoundError, QueueFullError, shown
+from aiprod_components.errors import ConflictError, IdempotencyError, InvalidRequestError, NotFoundError, QueueFullError, Subcode, shown
 from deployments.jobs.clock import Clock
 from deployments.jobs.database import Database
 from deployments.jobs.files import INPUT, MONTH, FileStore, find_file
@@ -266,7 +266,9 @@ class BatchStore:
     def get(self, tenant: str, id: str) -> Batch:
         with self._database.read() as connection:
             if (batch := _find(connection, and_(batches.c.id == id, batches.c.tenant == tenant))) is None:
-                raise NotFoundError(f"there is no batch {shown(id)}; GET /v1/batches lists those there are")
+                raise NotFoundError(
+                    f"there is no batch {shown(id)}", hint="GET /v1/batches lists those there are", subcode=Subcode.BATCH_NOT_FOUND
+                )
         return batch
 
     def page(self, tenant: str, after: str | None, limit: int) -> tuple[list[Batch], bool]:

@@ -10,7 +10,7 @@ from limits import RateLimitItem, RateLimitItemPerMinute, parse
 from limits.storage import MemoryStorage
 from limits.strategies import FixedWindowRateLimiter, MovingWindowRateLimiter
 
-from aiprod_components.errors import ForbiddenError, InvalidLinkError, RateLimitedError, UnauthenticatedError, UnavailableError
+from aiprod_components.errors import ForbiddenError, InvalidLinkError, RateLimitedError, Subcode, UnauthenticatedError, UnavailableError
 from deployments.config.settings import ApiArgs
 from deployments.jobs.keys import SECRET, KeyStore
 from deployments.jobs.threads import in_database_thread
@@ -136,7 +136,7 @@ class Authenticator:
         if not await self.needs_keys(key):
             return Caller(LOCAL_TENANT, frozenset(SCOPES))
         if not key:
-            raise UnauthenticatedError("an API key is required; send it as: Authorization: Bearer ap_…")
+            raise UnauthenticatedError("an API key is required", hint="send it as: Authorization: Bearer ap_…", subcode=Subcode.KEY_MISSING)
         found = await in_database_thread(self._keys.find, key)
         if found is None:
             raise UnauthenticatedError("the API key is unknown, expired or revoked; make one with: aiprod keys create")

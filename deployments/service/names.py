@@ -4,14 +4,14 @@ Lists, cancellations and reports take an unknown name for an empty selection. A 
 names from a person asks here first.
 """
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import Annotated
 
 from pydantic import BaseModel, Field
 from typing_extensions import TypedDict
 
 from aiprod_components.errors import AiprodError, InvalidRequestError, NotFoundError, shown
-from aiprod_components.names import find_id, suggest_name
+from aiprod_components.names import find_id, find_look_alikes, suggest_name
 from deployments.jobs.keys import SECRET
 from deployments.jobs.known_names import KnownNames
 from deployments.service.auth import Caller
@@ -61,35 +61,45 @@ class NameService:
     def _resolve(self, asked: NameFields, tenant: str | None, caller: Caller) -> Names:
         everyones = KnownNames(self._storage.database)
         if tenant is not None and tenant != caller.tenant and not everyones.has("tenant", tenant):
-            way_out = suggest_name(tenant, everyones.read("tenant")) or "`aiprod tenants list` shows their names"
-            raise NotFoundError(f"there is no tenant {shown(tenant)}; {way_out}", field="tenant")
+            problem = f"there is no tenant {shown(tenant)}"
+            raise _unknown(problem, "tenant", tenant, everyones.read("tenant"), otherwise="`aiprod tenants list` shows their names")
         key = asked.key and self._find_key(asked.key, tenant)
         model, pipeline = split_model(asked.model, self._models)
         names = Names(tenant=asked.tenant, key=key, user=asked.user, model=model, error=asked.error)
-        if faults := dict(self._find_faults(names, tenant)):
-            raise NotFoundError("; and ".join(faults.values()), field=next(iter(faults)))
+        if faults := list(self._find_faults(names, tenant)):
+            error = NotFoundError("; and ".join(fault.message for fault in faults), field=faults[0].field)
+            error.suggestion = faults[0].suggestion
+            raise error
         return names if pipeline is None else {**names, "model": f"{model}/{pipeline}"}
 
     def _find_key(self, typed: str, tenant: str | None) -> str:
         newest_first = (key.id for key in reversed(self._storage.keys.list(tenant)))
         return find_id(typed, newest_first, kind="key") or typed
 
-    def _find_faults(self, names: Names, tenant: str | None) -> Iterator[tuple[str, str]]:
-        """Yield the field and a message for each name that is unknown."""
+    def _find_faults(self, names: Names, tenant: str | None) -> Iterator[NotFoundError]:
+        """Yield an error for each name that is unknown."""
         known = KnownNames(self._storage.database, tenant)
         there_is = "there is" if tenant is None else f"tenant {shown(tenant)} has"
         if (key := names["key"]) and not known.has("key", key):
-            yield "key", f"{there_is} no key {shown(key)}; `aiprod keys list` shows their ids"
+            yield NotFoundError(f"{there_is} no key {shown(key)}", field="key", hint="`aiprod keys list` shows their ids")
         if (user := names["user"]) and not known.has("user", user):
-            way_out = suggest_name(user, known.read("user")) or "`aiprod usage --group-by user` shows their names"
-            yield "user", f"{there_is} no end user {shown(user)}; {way_out}"
+            way_out = "`aiprod usage --group-by user` shows their names"
+            yield _unknown(f"{there_is} no end user {shown(user)}", "user", user, known.read("user"), otherwise=way_out)
         if (model := names["model"]) and model not in self._served and not known.has("model", model):
             models = ", ".join(sorted({*self._served, *known.read("model")}))
-            yield "model", f"there is no model {shown(model)}; the models are {models}"
+            yield NotFoundError(f"there is no model {shown(model)}", field="model", hint=f"the models are {models}")
         codes = {"worker_lost", *_codes_below(AiprodError)}
         if (code := names["error"]) and code not in codes and not known.has("error", code):
-            way_out = suggest_name(code, codes) or "`aiprod operator status` shows those of failed jobs"
-            yield "error", f"there is no error code {shown(code)}; {way_out}"
+            way_out = "`aiprod operator status` shows those of failed jobs"
+            yield _unknown(f"there is no error code {shown(code)}", "error", code, codes, otherwise=way_out)
+
+
+def _unknown(problem: str, field: str, name: str, known: Iterable[str], *, otherwise: str) -> NotFoundError:
+    """Return the error for an unknown name. Its hint names those that look alike, if there are any."""
+    alike = find_look_alikes(name, known)
+    error = NotFoundError(problem, field=field, hint=suggest_name(name, alike) or otherwise)
+    error.suggestion = alike[0] if len(alike) == 1 else None
+    return error
 
 
 def _codes_below(kind: type[AiprodError]) -> Iterator[str]:

@@ -10,7 +10,7 @@ from limits import RateLimitItemPerMinute
 from limits.storage import MemoryStorage
 from limits.strategies import FixedWindowRateLimiter
 
-from aiprod_components.errors import InvalidRequestError, NotFoundError, shown
+from aiprod_components.errors import InvalidRequestError, NotFoundError, Subcode, shown
 from aiprod_components.names import beginning_of
 from deployments.jobs.acts import Action, NewAct
 from deployments.jobs.bulk import BulkChanges, Outcome
@@ -223,8 +223,8 @@ def _read_beginning(typed: str) -> str:
 
 def _check_bulk(asked: BulkFields, *, statuses: Sequence[str]) -> None:
     if not (asked.all or asked.given()):
-        message = "no filter is given; name jobs by tenant, model or the like, or send all: true"
-        raise InvalidRequestError(message, field="all")
+        hint = "name jobs by tenant, model or the like, or send all: true"
+        raise InvalidRequestError("no filter is given", field="all", hint=hint, subcode=Subcode.FILTER_MISSING)
     if asked.status not in (None, *statuses):
         message = f"status must be {' or '.join(statuses)} here, got {shown(asked.status)}"
         raise InvalidRequestError(message, field="status")

@@ -7,6 +7,7 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 from http.client import responses
+from typing import NotRequired
 
 from typing_extensions import TypedDict
 
@@ -74,13 +75,20 @@ class ErrorPart(TypedDict):
 
 
 class ProblemDocument(TypedDict):
-    """An error (RFC 9457)."""
+    """An error (RFC 9457).
+
+    A few errors have a `subcode`, for clients that offer their own way out; `hint` is then the way out with which `detail` ends.
+    `suggestion` is a known name that looks like an unknown one.
+    """
 
     type: str
     title: str
     status: int
     detail: str
     error: ErrorPart
+    subcode: NotRequired[str]
+    hint: NotRequired[str]
+    suggestion: NotRequired[str]
 
 
 @dataclass(frozen=True)
@@ -97,6 +105,9 @@ class Problem:
     param: str | None = None
     retry_after: int | None = None
     should_retry: bool = False
+    subcode: str | None = None
+    hint: str | None = None
+    suggestion: str | None = None
 
     def error_part(self) -> ErrorPart:
         usual = "invalid_request_error" if self.status < 500 else "server_error"
@@ -104,13 +115,20 @@ class Problem:
         return ErrorPart(message=self.message, type=kind, param=self.param, code=self.code)
 
     def document(self) -> ProblemDocument:
-        return ProblemDocument(
+        document = ProblemDocument(
             type=f"urn:aiprod:error:{self.code}",
             title=responses.get(self.status, "Client Closed Request"),
             status=self.status,
             detail=self.message,
             error=self.error_part(),
         )
+        if self.subcode is not None:
+            document["subcode"] = self.subcode
+            if self.hint is not None:
+                document["hint"] = self.hint
+        if self.suggestion is not None:
+            document["suggestion"] = self.suggestion
+        return document
 
 
 def problem_of(error: Exception, *, unexpected: str = UNEXPECTED) -> Problem:
@@ -127,6 +145,9 @@ def problem_of(error: Exception, *, unexpected: str = UNEXPECTED) -> Problem:
         param=told.field,
         retry_after=asked or PAUSES.get(failure),
         should_retry=failure in (Failure.OUTAGE, Failure.LOSS),
+        subcode=told.subcode,
+        hint=told.hint,
+        suggestion=told.suggestion if isinstance(told, errors.NotFoundError) else None,
     )
 
 

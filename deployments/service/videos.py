@@ -18,6 +18,7 @@ from aiprod_components.errors import (
     RateLimitedError,
     StorageFullError,
     StoreUnavailableError,
+    Subcode,
     UnavailableError,
 )
 from aiprod_components.pipelines.storage import needs_media
@@ -473,4 +474,6 @@ def _check_id(video_id: str) -> str:
 
 
 def _not_found(video_id: str, *, field: str | None = None) -> NotFoundError:
-    return NotFoundError(f"there is no video {video_id[:60]!r}; GET /v1/videos lists those there are", field=field)
+    return NotFoundError(
+        f"there is no video {video_id[:60]!r}", field=field, hint="GET /v1/videos lists those there are", subcode=Subcode.VIDEO_NOT_FOUND
+    )

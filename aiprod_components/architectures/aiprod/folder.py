@@ -44,7 +44,7 @@ def with_folder(family: AiprodFamily, folder: Path) -> AiprodFamily:
     try:
         family.grid.check(video, space_multiple=UPSCALE * family.grid.space)
     except InvalidRequestError as error:
-        raise damaged(folder, f"video.{error.message.replace(' for this pipeline', '')}") from error
+        raise damaged(folder, f"video.{error.message}") from error
     draft = replace(video, height=video.height // UPSCALE, width=video.width // UPSCALE)
     return replace(
         family,

@@ -42,7 +42,7 @@ from aiprod_components.architectures.hf.hub_folder import INDEX, open_folder, ti
 from aiprod_components.architectures.hf.unserved import unserved_error
 from aiprod_components.calls import Denoise, Guidance, Sample, SampleRest, Schedule
 from aiprod_components.calls.partial_guidance import PASSES, PartialGuidance
-from aiprod_components.errors import CheckpointError, ConfigError, checkpoint_errors
+from aiprod_components.errors import CheckpointError, ConfigError, checkpoint_errors, repair_hint
 from aiprod_components.families.base import Family, Limits, SamplingDefaults
 from aiprod_components.families.components import Description
 from aiprod_components.families.division import GUIDANCE, Division
@@ -394,7 +394,7 @@ def _check_parts(family: DiffusersFamily) -> None:
     """Raise CheckpointError that names all parts which are missing or damaged."""
     folder, faults = family.folder, list[str]()
     if not family.networks_of("denoiser"):
-        raise CheckpointError(f"{folder / INDEX} names no transformer; fetch it again")
+        raise CheckpointError(f"{folder / INDEX} names no transformer", hint=repair_hint(folder / INDEX))
     if unknown := {family.parts[name][1] for name in NOISES if name in family.parts} - BUILDS.keys():
         raise CheckpointError(f"{folder / INDEX} has a {min(unknown)[:80]} as transformer, which is not served; fetch the official folder")
     for name in family.parts:
@@ -449,7 +449,9 @@ def _sparse_attention(family: DiffusersFamily, transformer: Config) -> Sparse | 
         return published
     if type(kept) not in (int, float) or not 0 < kept < 1:
         file = config_of(family.folder / TRANSFORMER)
-        raise CheckpointError(f"{file} has sla_topk {str(kept)[:80]}, which is no share between 0 and 1; fetch it again, or set sparsity")
+        raise CheckpointError(
+            f"{file} has sla_topk {str(kept)[:80]}, which is no share between 0 and 1", hint=f"{repair_hint(file)}, or set sparsity"
+        )
     return replace(published, sparsity=1 - kept)
 
 

@@ -40,8 +40,8 @@ class SparseLayers:
         for key, shape in added.items():
             if key not in tensors or tuple(getattr(tensors[key], "quant_shape", tensors[key].shape)) != tuple(shape):
                 raise CheckpointError(
-                    f"{self.source} has layers of {self.sparse.method.title}, but no {key} of {'x'.join(map(str, shape))}; "
-                    "fetch it again, or set sparsity: 0 to do without them"
+                    f"{self.source} has layers of {self.sparse.method.title}, but no {key} of {'x'.join(map(str, shape))}",
+                    hint="name weights that have all these layers, or set sparsity: 0 to do without them",
                 )
         return tensors
 

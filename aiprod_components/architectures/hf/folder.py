@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from aiprod_components.downloads import check_download
-from aiprod_components.errors import CheckpointError
+from aiprod_components.errors import CheckpointError, repair_hint
 from aiprod_components.families.fingerprint import Files, files_below, files_in
 from aiprod_components.hub_cache import are_of_two_versions
 from aiprod_components.models.tensor_file import TensorFile
@@ -73,15 +73,15 @@ def read_json(file: Path) -> Config:
     except FileNotFoundError as error:
         raise CheckpointError(f"{file} is missing; fetch it") from error
     except (OSError, ValueError, RecursionError) as error:
-        raise CheckpointError(f"{file} is damaged ({error}); fetch it again") from error
+        raise CheckpointError(f"{file} is damaged ({error})", hint=repair_hint(file)) from error
     if not isinstance(read, dict):
-        raise CheckpointError(f"{file} is damaged (it is no JSON object); fetch it again")
+        raise CheckpointError(f"{file} is damaged (it is no JSON object)", hint=repair_hint(file))
     return read
 
 
 def open_weights(file: Path) -> TensorFile:
     """Open a safetensors file. Raises CheckpointError when it is cut off."""
-    return TensorFile(file, fault="is damaged or cut off", way_out="fetch it again")
+    return TensorFile(file, fault="is damaged or cut off")
 
 
 def read_shapes(file: Path) -> dict[str, tuple[int, ...]]:
@@ -224,13 +224,15 @@ def read_index(index: Path) -> dict[str, str]:
     read = read_json(index)
     for key in ("weight_map", "metadata"):
         if not isinstance(read.get(key), dict):
-            raise CheckpointError(f"{index} is damaged (it has no {key}); fetch it again")
+            raise CheckpointError(f"{index} is damaged (it has no {key})", hint=repair_hint(index))
     places = read["weight_map"]
     if not places:
-        raise CheckpointError(f"{index} is damaged (its weight_map is empty); fetch it again")
+        raise CheckpointError(f"{index} is damaged (its weight_map is empty)", hint=repair_hint(index))
     for key, name in places.items():
         if not isinstance(name, str) or Path(name).name != name:
-            raise CheckpointError(f"{index} is damaged ({key} is in {repr(name)[:80]}, which is no file beside it); fetch it again")
+            raise CheckpointError(
+                f"{index} is damaged ({key} is in {repr(name)[:80]}, which is no file beside it)", hint=repair_hint(index)
+            )
     return places
 
 
@@ -245,7 +247,7 @@ def _check_config(part: Path) -> None:
     if config.get("quantization_config") is not None:
         raise CheckpointError(f"{part} holds quantized weights (quantization_config in config.json); fetch the bfloat16 weights")
     if config.get("transformers_weights") is not None:
-        raise CheckpointError(f"{part / 'config.json'} names other weights (transformers_weights); take that out, or fetch it again")
+        raise CheckpointError(f"{part / 'config.json'} names other weights (transformers_weights)", hint="take that out")
     if stem_of(part) == TRANSFORMERS_STEM and (other := min((path for name in OVERRIDES for path in part.glob(name)), default=None)):
         raise CheckpointError(f"{other} would be loaded over the weights beside it; take it out of the folder")
 
@@ -256,7 +258,7 @@ def value_of(config: Config, key: str, *, kind: type[T], file: Path) -> T | None
         return None
     # In Python, True is an int.
     if not isinstance(value := config[key], kind) or isinstance(value, bool):
-        raise CheckpointError(f"{file} is damaged ({key} is {repr(value)[:80]}, and not {KINDS[kind]}); fetch it again")
+        raise CheckpointError(f"{file} is damaged ({key} is {repr(value)[:80]}, and not {KINDS[kind]})", hint=repair_hint(file))
     return value
 
 

@@ -11,13 +11,12 @@ import torch
 from torch import Tensor
 
 from aiprod_components.downloads import check_download
-from aiprod_components.errors import CheckpointError
+from aiprod_components.errors import CheckpointError, repair_hint
 from aiprod_components.file_changes import SeenFiles, cut_off_error
 from aiprod_components.models.tensor_file import read_tensor
 
 MAGIC = b"GGUF"
 HEAD = 1 << 24  # bytes that hold any transformer's header, which has no tokenizer
-WAY_OUT = "fetch it again, or another"
 
 
 def read_gguf(file: Path) -> dict[str, Tensor]:
@@ -27,7 +26,7 @@ def read_gguf(file: Path) -> dict[str, Tensor]:
         try:
             return {entry.name: _read_entry(file, entry) for entry in _list_entries(file)}
         except (ValueError, LookupError, OSError) as error:
-            raise CheckpointError(f"{_describe_fault(file, error)}; {WAY_OUT}") from error
+            raise CheckpointError(_describe_fault(file, error), hint=_hint_for(file)) from error
 
 
 def _list_entries(file: Path) -> list[Any]:
@@ -42,7 +41,7 @@ def _list_entries(file: Path) -> list[Any]:
             return GGUFReader(copy.name).tensors
         except (ValueError, LookupError) as error:
             if MAGIC.startswith(head[: len(MAGIC)]):
-                raise cut_off_error(file, _describe_fault(file, error), way_out=WAY_OUT) from error
+                raise cut_off_error(file, _describe_fault(file, error), way_out=_hint_for(file)) from error
             raise
 
 
@@ -56,6 +55,10 @@ def _read_entry(file: Path, entry: Any) -> Tensor:
         raise ValueError(f"{entry.name} is {kind.name}, and diffusers reads {known}")
     tensor = read_tensor(file, entry.data_offset, entry.data.shape, getattr(torch, entry.data.dtype.name))
     return GGUFParameter(tensor, quant_type=kind) if is_quantized else tensor  # pyright: ignore[reportCallIssue]  # its __new__ takes it
+
+
+def _hint_for(file: Path) -> str:
+    return f"{repair_hint(file)}, or name another file"
 
 
 def _describe_fault(file: Path, error: Exception) -> str:

@@ -16,7 +16,7 @@ from torch import Tensor
 
 from aiprod_components.architectures.hf.quantized_weights import Int8, Nvfp4, QuantizedWeight
 from aiprod_components.architectures.hf.single_header import WHOLE
-from aiprod_components.errors import CheckpointError
+from aiprod_components.errors import CheckpointError, repair_hint
 from aiprod_components.kernels.nvfp4 import BLOCK
 from aiprod_components.models.lazy_tensors import LazyTensor
 from aiprod_components.models.tensor_file import TensorFile
@@ -125,7 +125,7 @@ class QuantizedReader:
             return _Mark.model_validate_json(text)
         except ValidationError as error:
             fault = f"a damaged comfy_quant or _quantization_metadata for {layer} ({error.errors()[0]['msg']})"
-            raise CheckpointError(f"{self._file.path} has {fault}; fetch it again") from error
+            raise CheckpointError(f"{self._file.path} has {fault}", hint=repair_hint(self._file.path)) from error
 
     @cached_property
     def _header_marks(self) -> dict[str, _Mark]:

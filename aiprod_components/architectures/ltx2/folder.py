@@ -12,7 +12,7 @@ from pathlib import Path
 
 from aiprod_components.architectures.hf.folder import GGUF, Config, check_tokenizer, check_weights, read_json, read_shapes, value_of
 from aiprod_components.catalogue import DISTILLED_20, DISTILLED_23, UPSAMPLER_23
-from aiprod_components.errors import CheckpointError
+from aiprod_components.errors import CheckpointError, repair_hint
 
 FULL = "transformer_full"  # the guided transformer in a folder whose `transformer` is the distilled one
 TEMPORAL = "temporal_latent_upsampler"  # published with 2.5
@@ -153,10 +153,10 @@ def class_of(folder: Path, part: str) -> tuple[str, str]:
     index = folder / "model_index.json"
     named = read_json(index).get(part)
     if not isinstance(named, list) or [type(name) for name in named] != [str, str]:
-        raise CheckpointError(f"{index} does not say what {part} is; fetch it again")
+        raise CheckpointError(f"{index} does not say what {part} is", hint=repair_hint(index))
     if tuple(named) not in known:
         expected = " or ".join(" ".join(each) for each in known)
-        raise CheckpointError(f"{index} says that {part} is {' '.join(named)[:80]}, and LTX-2's is {expected}; fetch it again")
+        raise CheckpointError(f"{index} says that {part} is {' '.join(named)[:80]}, and LTX-2's is {expected}", hint=repair_hint(index))
     return named[0], named[1]
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 from pydantic import BaseModel, Field, ValidationError
 
 from aiprod_components.architectures.hf.folder import read_json
-from aiprod_components.errors import CheckpointError, shown
+from aiprod_components.errors import CheckpointError, repair_hint, shown
 from aiprod_components.families.lora_names import steps_in_name
 
 CONTRACT = "fastvideo_inference.json"  # beside the parts of FastVideo's folders
@@ -44,7 +44,7 @@ def read_contract(file: Path) -> Distillation:
         return Distillation.model_validate(contract)
     except ValidationError as error:
         fault = error.errors()[0]
-        raise CheckpointError(f"{file} has {fault['loc'][0]} {shown(fault['input'])}: {fault['msg']}; fetch it again") from error
+        raise CheckpointError(f"{file} has {fault['loc'][0]} {shown(fault['input'])}: {fault['msg']}", hint=repair_hint(file)) from error
 
 
 def read_name(file: Path) -> Distillation:

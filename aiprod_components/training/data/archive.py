@@ -179,7 +179,7 @@ class _Records:
         try:
             file = self._output / RECORDS / f"{sample_of_file(film)[:32]}.json"
         except OSError as error:
-            return Split(film, fault=InvalidMediaError(f"{film.name} cannot be opened: {error.strerror}", field=film.name))
+            return Split(film, fault=InvalidMediaError.about(film.name, f"cannot be opened: {error.strerror}"))
         if (first := self._planned.setdefault(file, film)) != film:
             return Split(film, outcome=Outcome(troubles=[f"left out, as it is the same as {readable(first)}"]))
         known = self._known.get(file)

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
-from aiprod_components.errors import InvalidMediaError
+from aiprod_components.errors import InvalidMediaError, with_hint
 from aiprod_components.families.base import Family
 from aiprod_components.media.films import Film, measure_peaks
 from aiprod_components.training.data.buckets import Misfit, choose_bucket, enlargement, frames_at
@@ -207,4 +207,4 @@ def _without_doubles(clips: Sequence[Clip]) -> Iterator[Clip]:
 
 def _for_a_person(error: InvalidMediaError) -> str:
     """Return an error about a file as it reads beside the file's name."""
-    return readable(error.message.removeprefix(f"{error.field} ")).replace("; send ", "; save it as ")
+    return readable(with_hint(error.predicate, error.hint))

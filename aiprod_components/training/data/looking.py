@@ -99,7 +99,7 @@ def _digest_of(digests: Digests, file: Path) -> str | InvalidMediaError:
         fault = "is no file that can be read" if file.exists() else "does not exist"
     except OSError as error:
         fault = f"cannot be opened: {error.strerror}"
-    return InvalidMediaError(f"{file.name} {fault}", field=file.name)
+    return InvalidMediaError.about(file.name, fault)
 
 
 def _recall(digest: str, facts: Path | None) -> Looked | None:

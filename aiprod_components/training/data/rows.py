@@ -13,11 +13,11 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from aiprod_components.errors import InvalidRequestError, shown
+from aiprod_components.errors import EncodingError, InvalidRequestError, shown
 from aiprod_components.generated import is_generated
 from aiprod_components.tables import read_table
 from aiprod_components.tables.records import Record, Table, find_column
-from aiprod_components.text_files import EncodingError, read_user_text
+from aiprod_components.text_files import read_user_text
 from aiprod_components.training.data.cells import is_missing, name_in, texts_in
 from aiprod_components.training.data.files import MEDIA_ENDINGS, Folders, is_sheet, is_side_file, list_files, readable
 from aiprod_components.training.data.layout import (

@@ -54,10 +54,8 @@ def split_film(film: Path, name_clip: Callable[[int], Path], *, longest: float, 
         except InvalidMediaError as error:
             if not writer.has_frames:
                 raise
-            what = error.message.partition("; ")[0]
-            raise InvalidMediaError(
-                f"{what} after {writer.seconds:.2f} s; repeat the command, or convert the film", field=error.field
-            ) from error
+            problem = f"{error.problem} after {writer.seconds:.2f} s"
+            raise InvalidMediaError(problem, field=error.field, hint="repeat the command, or convert the film") from error
         writer.end()
     return writer.outcome
 

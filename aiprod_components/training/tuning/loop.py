@@ -208,7 +208,7 @@ class Loop:
                 with autocast(self.device.type, self.dtype):
                     loss = self.loss(number)
             except InvalidMediaError as error:
-                unread.append(_Batch({}, (error.field,) if error.field else (), error.message.partition("; ")[0], is_unread=True))
+                unread.append(_Batch({}, (error.field,) if error.field else (), error.problem, is_unread=True))
                 return self._no_loss()
             losses.append(Loss(loss.value.detach(), {name: value.detach() for name, value in loss.figures.items()}, loss.clips))
             return loss.value / self.accumulation

@@ -67,7 +67,7 @@ def check_samples(recipe: TuningRecipe, family: Family, clips: Sequence[Clip]) -
         Sampler(recipe, family, examples, folder=unused).plan(family)
     except InvalidRequestError as error:
         setting = SETTINGS.get(error.field or "", "samples.pipeline")
-        message = f"{recipe.samples.pipeline} cannot make the samples ({error.message.partition('; ')[0]})"
+        message = f"{recipe.samples.pipeline} cannot make the samples ({error.problem})"
         raise InvalidRequestError(f"{message}; leave {setting} out, or add samples.count=0", field=setting) from error
 
 

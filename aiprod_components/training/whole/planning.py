@@ -11,6 +11,7 @@ from aiprod_components.catalogue import or_default
 from aiprod_components.config_files import read_yaml
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.hub import pinned
+from aiprod_components.models.text_encoder import frozen_config
 from aiprod_components.training.data.files import readable
 from aiprod_components.training.devices import check_device
 from aiprod_components.training.labels import lack_of_labels
@@ -35,7 +36,6 @@ from aiprod_components.training.whole.parts import GROUPS, PARTS, PHASES, built_
 from aiprod_components.training.whole.progress import PLACE, Progress, Round
 from aiprod_components.training.whole.recipe import ESTIMATORS, SHORTEST_SIDE, ModelRecipe, PartSettings, default_fields, with_wishes
 from aiprod_components.training.whole.text import NAME as TEXT_ENCODER
-from aiprod_components.training.whole.text import config_of
 from aiprod_components.user_files import write_file
 from aiprod_components.written_values import meant_or_all, read_model
 
@@ -273,7 +273,7 @@ def _with_text_encoder(recipe: ModelRecipe, begun: ModelRecipe | None, *, is_wis
     if begun is not None and (not is_wished or recipe.text_encoder == begun.text_encoder.partition("@")[0]):
         return recipe.model_copy(update={"text_encoder": begun.text_encoder})
     name = pinned(or_default(recipe.text_encoder, part="pretrained"))
-    return recipe.model_copy(update={"text_encoder": config_of(name).tokenizer})
+    return recipe.model_copy(update={"text_encoder": frozen_config(name).tokenizer})
 
 
 def _check_clips_are_there(recipe: ModelRecipe, folder: Path) -> None:

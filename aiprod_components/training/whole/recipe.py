@@ -181,7 +181,10 @@ def with_wishes(fields: Mapping[str, Any], wishes: Mapping[str, Any], *, chosen:
     content = _merged(content, {"parts": {name: wish for name, wish in wishes.items() if _is_part(name, wish)}})
     if faults := correct(content, ModelRecipe):
         field, message = describe(content, faults[0], ModelRecipe)
-        raise InvalidRequestError(message.removeprefix("the file: ").removeprefix("parts."), field=field.removeprefix("parts."))
+        if not faults[0]["loc"] and (refusal := faults[0].get("ctx", {}).get("error")):  # of the whole recipe, which is no file
+            raise InvalidRequestError(str(refusal), field=field)
+        option = field.removeprefix("parts.")  # users name a part without this
+        raise InvalidRequestError(message.replace(field, option, 1), field=option)
     return ModelRecipe.model_validate(content)
 
 

@@ -80,7 +80,7 @@ def _sound_until_damage(file: Path, times: Sequence[tuple[float, float]], warn: 
     except InvalidMediaError as error:
         if not file.is_file():
             raise
-        warn(f"warning: {error.message.partition('; ')[0]}; {len(times) - done} of its spans are trained without their sound")
+        warn(f"warning: {error.problem}; {len(times) - done} of its spans are trained without their sound")
         yield from (np.zeros((2, 0), np.float32) for _ in times[done:])
 
 

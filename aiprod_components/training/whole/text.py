@@ -31,14 +31,6 @@ NAME = "text_encoder"
 TOKENIZER = "tokenizer"  # the folder beside the weights
 
 
-def config_of(name: str) -> TextEncoderConfig:
-    """Return the config of an encoder that begins with this model, without fetching its weights. Raises CheckpointError."""
-    try:
-        return frozen_config(name)
-    except CheckpointError as error:
-        raise CheckpointError(error.message.replace("pretrained ", "text_encoder ")) from error
-
-
 def write_untrained(name: str, folder: Path, *, seed: int) -> None:
     """Write the encoder with a random projection, and its tokenizer. Terms begin at zero, so those that no caption has add nothing."""
     from transformers import logging
@@ -46,7 +38,7 @@ def write_untrained(name: str, folder: Path, *, seed: int) -> None:
     logging.set_verbosity_error()  # it would report the T5's decoder, which is not needed, as unexpected
     logging.disable_progress_bar()
     torch.manual_seed(seed)
-    encoder = TextEncoder(replace(config_of(name), tokenizer=f"./{TOKENIZER}"))
+    encoder = TextEncoder(replace(frozen_config(name), tokenizer=f"./{TOKENIZER}"))
     encoder.load_published(published := fetch_folder(name))
     nn.init.zeros_(encoder.terms.weight)
     _read_tokenizer(published, name=name).save_pretrained(folder / TOKENIZER)

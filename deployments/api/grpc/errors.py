@@ -65,7 +65,7 @@ def details_of(problem: Problem, *, request_id: str | None) -> str:
     if len(text) + 2 * text.count("%") <= MOST_DETAILS:  # a % takes three characters on the wire
         return text
     half = problem.message[: len(problem.message) // 2]
-    shorter = replace(problem, message=f"{half}…", param=_shorten(problem.param))
+    shorter = replace(problem, message=f"{half}…", param=_shorten(problem.param), hint=None, suggestion=None)
     return details_of(shorter, request_id=request_id)
 
 

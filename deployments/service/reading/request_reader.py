@@ -24,7 +24,7 @@ from pydantic import (
 )
 from pydantic.fields import FieldInfo
 
-from aiprod_components.errors import InvalidRequestError, UnavailableError, UnknownModelError, shown
+from aiprod_components.errors import InvalidRequestError, Subcode, UnavailableError, UnknownModelError, shown
 from aiprod_components.families.base import Family, listing_loras_once
 from aiprod_components.pipelines import (
     PIPELINES,
@@ -183,7 +183,8 @@ def plan_request(
 def refuse_losses(losses: Iterable[Loss], *, allowed: bool) -> None:
     """Raise InvalidRequestError for the first loss of a new request, unless it has `allow_partial`."""
     if not allowed and (loss := next(iter(losses), None)):
-        raise InvalidRequestError(f"{loss}; or set allow_partial to true to accept that", field=loss.field)
+        hint = "or set allow_partial to true to accept that"
+        raise InvalidRequestError(str(loss), field=loss.field, hint=hint, subcode=Subcode.PARTIAL_RESULT)
 
 
 @contextmanager
@@ -193,13 +194,11 @@ def client_names(renamed: Mapping[str, str] = RENAMED) -> Iterator[None]:
         yield
     except InvalidRequestError as error:
         field = error.field or ""
-        if field in PART_OF:
-            raise type(error)(f"{PART_OF[field]}: {error.message}", field=PART_OF[field]) from error
-        if field in renamed:
-            begins_with_field = re.match(rf"{field}\b", error.message)
-            rest = error.message.removeprefix(field) if begins_with_field else f": {error.message}"
-            raise type(error)(renamed[field] + rest, field=renamed[field]) from error
-        raise
+        if (name := PART_OF.get(field) or renamed.get(field)) is None:
+            raise
+        is_subject = field not in PART_OF and re.match(rf"{field}\b", error.problem)
+        problem = error.problem.replace(field, name, 1) if is_subject else f"{name}: {error.problem}"
+        raise type(error)(problem, field=name, hint=error.hint, subcode=error.subcode) from error
 
 
 def body_model(family: Family, pipeline: str) -> type[VideoFields]:

@@ -61,7 +61,7 @@ def test_a_lora_that_stays_cut_off_fails_its_lines(world, file, monkeypatch):
     batch = wait_for_obstacle(world, 1)
     monkeypatch.setattr("aiprod_components.file_changes.COPY_SECONDS", 0)
     (refused,) = world.ended(batch)[2]
-    assert refused["error"]["code"] == "invalid_request" and refused["error"]["message"].endswith("); copy it again")
+    assert refused["error"]["code"] == "invalid_request" and refused["error"]["message"].endswith("); replace it with an intact copy")
 
 
 @pytest.mark.parametrize("emptied", ["camera_jib_up.safetensors", "camera_jib_up.json"])

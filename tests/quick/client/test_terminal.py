@@ -114,7 +114,7 @@ def test_ended_jobs_and_a_pause_are_shown_and_a_quoted_text_stays_in_its_line(ev
 
 def test_a_server_does_not_wait_for_a_terminal_that_is_gone_or_suspended(events):
     send_event(JobEnded("video_unread", "completed", 1))
-    with open(os.open(events, os.O_RDONLY | os.O_NONBLOCK), "rb") as suspended:
+    with os.fdopen(os.open(events, os.O_RDONLY | os.O_NONBLOCK), "rb") as suspended:
         for _ in range(5000):
             send_event(JobEnded("video_1", "failed", 1, "x" * MAX_TEXT))
         received = suspended.read().splitlines()

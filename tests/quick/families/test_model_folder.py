@@ -108,7 +108,7 @@ def written(**changes):
         (written(shfit=1), "shfit is unknown; did you mean shift"),
         (written(shift=float("nan")), "shift: Input should be a finite number"),
         (written(distilled_sigmas=[1.0, 0.5]), "distilled_sigmas: must end in 0"),
-        (written(video=MODEL.video.model_dump() | {"width": 80}), "video.width must be a multiple of 32, got 80"),
+        (written(video=MODEL.video.model_dump() | {"width": 80}), "video.width must be a multiple of 32 for this pipeline, got 80"),
         (written(video=MODEL.video.model_dump() | {"num_frames": 16}), "video.num_frames must be 1 . a multiple of 4"),
     ],
     ids=["cut", "list", "empty", "misspelt", "nan", "sigmas", "width", "frames"],

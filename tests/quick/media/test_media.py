@@ -111,7 +111,7 @@ def test_every_pixel_format_becomes_the_colour_it_shows(image: Image.Image, show
 @pytest.mark.parametrize(
     ("data", "way_out"),
     [
-        (b"", "is empty; send one of PNG"),
+        (b"", "is empty; use one of PNG"),
         (b"\0\0\0\x24ftypheic\0\0\0\0mif1heic", "not a picture"),
         (b"just some text", r"not a picture.*PNG"),
         (as_file(Image.effect_noise((64, 64), 50))[:-300], "damaged"),

@@ -38,8 +38,8 @@ PLAYLIST = b"#EXTM3U\n#EXT-X-TARGETDURATION:10\n#EXTINF:10,\nfile:///etc/passwd\
 @pytest.mark.parametrize(
     ("data", "reason"),
     [
-        (b"", "is empty; send an mp4"),
-        (b"just some text", "is not a video; send an mp4"),
+        (b"", "is empty; use an mp4"),
+        (b"just some text", "is not a video; use an mp4"),
         (as_file(Image.new("RGB", (8, 8))), "is not a video"),
         (PLAYLIST, "is not a video"),
         (b"ffconcat version 1.0\nfile /etc/passwd\n", "is not a video"),

@@ -65,8 +65,8 @@ def test_missing_sound_is_filled_with_silence() -> None:
 @pytest.mark.parametrize(
     ("data", "reason"),
     [
-        (b"", "is empty; send a wav"),
-        (b"just some text", "is not a sound; send a wav"),
+        (b"", "is empty; use a wav"),
+        (b"just some text", "is not a sound; use a wav"),
         (picture(), "is not a sound"),
         (b"RIFF\x10\0\0\0WAVEfmt ", "damaged"),
         (b"#EXTM3U\nfile:///etc/passwd\n", "is not a sound"),

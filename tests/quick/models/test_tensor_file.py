@@ -59,7 +59,7 @@ def test_a_file_that_ends_anywhere_is_waited_for_only_while_it_may_be_written(fi
     for content in (*(WHOLE[:length] for length in range(len(WHOLE))), bytes(len(WHOLE))):
         file.write_bytes(content)
         os.utime(file, (time.time() - age,) * 2)
-        with pytest.raises(CheckpointError, match="copy it again") as caught:
+        with pytest.raises(CheckpointError, match="replace it with an intact copy") as caught:
             TensorFile(file)
         assert caught.type is kind
 

@@ -71,9 +71,30 @@ def test_an_unknown_name_is_bad_input_and_changes_nothing(site, run, command, sa
     assert site.jobs.get(job).status == "queued"
 
 
+@pytest.mark.parametrize(
+    ("command", "end"),
+    [
+        (f"jobs show video_{'0' * 32}", "'; `aiprod jobs list` shows those there are"),
+        (f"batches cancel batch_{'0' * 32}", "'; `aiprod batches list` shows those there are"),
+        ("operator cancel", "no filter is given; name jobs by their ids, --tenant, --model or the like, or add --all"),
+        ("generate ball --set zzz=1", "zzz is not a field of this pipeline; `aiprod models --json` lists the fields"),
+    ],
+)
+def test_the_way_out_is_a_command_where_that_of_the_api_is_a_route(site, run, monkeypatch, command, end):
+    secret, _ = site.storage.keys.create("ops", "", ["operator", "write"], None)
+    monkeypatch.setenv("AIPROD_API_KEY", secret)
+    assert refused(run(command), code=2).endswith(end)
+
+
 def test_known_names_without_jobs_are_no_error_and_routes_take_unknown_ones(site, run):
     assert run("operator retry --tenant ops --model miniature --error worker_lost").stdout == "0 jobs retried\n"
     assert site.act("cancel", tenant="nobody") == {"jobs": 0, "batches": 0, "ids": [], "next_after": None}
+
+
+def test_an_unknown_name_comes_with_the_one_that_looks_alike(site):
+    site.queued("ada", end_user="anna")
+    ada = site.client_of("ada")
+    assert [ada.get("/v1/names", params={"user": user}).json().get("suggestion") for user in ("Anna", "berta")] == ["anna", None]
 
 
 def test_a_tenant_learns_no_name_of_another(site):

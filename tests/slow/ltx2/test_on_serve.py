@@ -198,7 +198,7 @@ def test_a_folder_that_is_cut_off_leaves_the_miniature_serving_and_ltx2_says_why
     assert http.post("/v1/videos/sync", json={**MINIATURE, "seed": 1}).status_code == 200
     ((name, reason),) = unavailable(http)
     assert name == "ltx2" and reason.startswith("LTX-2.3/vae/diffusion_pytorch_model.safetensors is damaged or cut off")
-    assert reason.endswith("fetch it again")
+    assert reason.endswith("replace it with an intact copy")
     refused = http.post("/v1/videos", json={**REQUEST, "model": "ltx2"})
     assert refused.status_code == 503 and reason in refused.json()["detail"]
     assert http.get("/v1/graph").json()["families"]["ltx2"].items() >= {"status": "DEPLOY_FAILED", "stages": [], "fault": reason}.items()

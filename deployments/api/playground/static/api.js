@@ -3,9 +3,9 @@ import { PREFIX, forgetKept } from "./kept.js";
 
 /** An error of the server: a message, the invalid field (`param`), a stable `code`, and the HTTP `status` (0: no answer). */
 export class Problem extends Error {
-  constructor(message, { status = 0, param = null, code = "unreachable" } = {}) {
+  constructor(message, { status = 0, param = null, code = "unreachable", subcode, suggestion } = {}) {
     super(message);
-    Object.assign(this, { status, param, code });
+    Object.assign(this, { status, param, code, subcode, suggestion });
   }
 
   /** Whether another try may succeed. An answer without a reason is a proxy's, as while the server starts. */
@@ -120,8 +120,8 @@ async function problemOf(response) {
   const about = { status: response.status, code: NO_REASON };
   if (response.status >= 502) waitForServer();
   try {
-    const { message, param, code } = (await response.json()).error;
-    return new Problem(message, { ...about, param, code });
+    const { error: { message, param, code }, subcode, suggestion } = await response.json();
+    return new Problem(message, { ...about, param, code, subcode, suggestion });
   } catch {
     if (response.status === 404) waitForServer();
     return new Problem(`The server answered ${response.status} ${response.statusText} and gave no reason.`, about);

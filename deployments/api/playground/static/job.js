@@ -28,7 +28,8 @@ export function milestoneOf(video) {
   if (video.status === "completed") return video.draft ? "The draft is ready." : "The video is finished.";
   if (video.status === "failed") return `The video failed: ${video.error?.message ?? "no reason was given"}`;
   const { stage, done = 0, total = 0 } = video.current ?? {};
-  if (video.status !== "in_progress" || total < 8) return stateOf(video).replace(/, step.*/, "");
+  if (video.status !== "in_progress" || video.queue_hold || !video.current) return stateOf(video);
+  if (total < 8) return words(stage);
   const quarter = Math.floor((4 * done) / total);
   return quarter ? `${words(stage)}, step ${Math.round((quarter * total) / 4)} of ${total}` : words(stage);
 }
@@ -182,7 +183,7 @@ function Next({ kind, video, given, maxSeconds, make }) {
       <textarea ...${shared("prompt")} rows="2" value=${prompt}
         onInput=${e => setPrompt(e.target.value)}></textarea>
       ${faultOf("prompt")}
-      ${(allowsPartial || problem?.message.includes("allow_partial")) && html`
+      ${(allowsPartial || problem?.subcode === "partial_result") && html`
         <label class="toggle"><input type="checkbox" checked=${allowsPartial} onChange=${() => allowPartial(!allowsPartial)} />Allow partial</label>`}
       <button class="primary" disabled=${busy}>${kind === "remix" ? "Create remix" : "Create extension"}</button>
       <${Alert} problem=${!isAtField && problem} />

@@ -121,7 +121,7 @@ async function selectionOf({ since, until, ...typed }, signal) {
     const found = Object.keys(asked).length ? await read(`v1/names?${new URLSearchParams(asked)}`, { quiet: true, signal }) : {};
     return given({ ...typed, ...found, ...times });
   } catch (problem) {
-    const [, meant] = /did you mean (.+?)\?/.exec(problem.message) ?? [], mistyped = asked[problem.param];
+    const meant = problem.suggestion, mistyped = asked[problem.param];
     if (!meant || meant === mistyped || meant.toLowerCase() !== mistyped?.toLowerCase()) throw problem;
     return selectionOf({ ...typed, since, until, [problem.param]: meant }, signal); // only its case differs
   }

@@ -55,7 +55,7 @@ def test_a_copy_during_the_load_makes_the_replica_load_again(disk):
 def test_weights_that_stay_cut_off_end_the_start(disk, monkeypatch):
     disk.file.write_bytes(OLD[:-1])
     monkeypatch.setattr(start_patience.time, "sleep", lambda _: monkeypatch.setattr("aiprod_components.file_changes.COPY_SECONDS", 0))
-    with pytest.raises(CheckpointError, match=r"denoiser.safetensors is not a whole .*\); copy it again"):
+    with pytest.raises(CheckpointError, match=r"denoiser.safetensors is not a whole .*\); replace it with an intact copy"):
         start(disk.folder)
 
 
