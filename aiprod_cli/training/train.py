@@ -156,8 +156,9 @@ def train(
 
 def _move_name(source: Path) -> dict[str, Any] | None:
     """Give a finished run its name, for which it needs no clips, and return its record. None: `source` is no such run."""
-    from aiprod_components.training.tuning.recipe import has_ended, is_run, lora_files, open_family, read_tuning
+    from aiprod_components.training.tuning.recipe import has_ended, lora_files, open_family, read_tuning
     from aiprod_components.training.tuning.served_names import offer
+    from aiprod_components.training.tuning.starts import is_run
 
     if not is_run(source):
         return None

@@ -1,8 +1,13 @@
-"""Check the device that a recipe names."""
+"""Check the device that a recipe names, and choose the defaults that suit this machine."""
+
+from collections.abc import Mapping
+from typing import Any
 
 import torch
 
+from aiprod_components.cores import usable_cores
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.training.precision import fastest_dtype
 
 
 def device_fault(name: object, *, gpu_is_elsewhere: bool = False) -> str | None:
@@ -29,3 +34,10 @@ def check_device(name: object, *, gpu_is_elsewhere: bool = False) -> None:
         found = torch.accelerator.current_accelerator(check_available=True)
         other = "use device=cuda where torch finds a GPU" if found is None else f"device={found.type}"
         raise InvalidRequestError(f"{fault}; add device=cpu, or {other}", field="device")
+
+
+def machine_defaults(wishes: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a new recipe's `device`, `threads` and `precision`. Raises InvalidRequestError if the requested device is unknown."""
+    device = wishes.get("device", "cuda" if torch.cuda.is_available() else "cpu")
+    check_device(device, gpu_is_elsewhere=True)
+    return {"device": device, "threads": usable_cores(), "precision": str(fastest_dtype(device)).removeprefix("torch.")}

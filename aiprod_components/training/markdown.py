@@ -1,9 +1,29 @@
-"""Put a user's text into a model card so that Markdown shows it as it is."""
+"""Write the Markdown of model cards, in which a user's text shows as it is."""
 
 import re
+from collections.abc import Mapping, Sequence
+
+import yaml
 
 # What means something to Markdown or to the hub's formulas: anywhere, and at the begin of a line.
 SIGNS = re.compile(r"[\\`*_\[\]<>&~|#$]|^[-+=]|(?<=\d)[.)](?= |$)")
+
+
+def as_model_card(metadata: Mapping[str, object], paragraphs: Sequence[str]) -> str:
+    """Return a model card that begins with the metadata that the hub reads."""
+    front_matter = f"---\n{yaml.safe_dump(dict(metadata), sort_keys=False, allow_unicode=True)}---"
+    return "\n\n".join([front_matter, *paragraphs]) + "\n"
+
+
+def as_sample(video: str, prompt: str) -> str:
+    """Return a player for a video of the repository, with its prompt below."""
+    return f'<video src="{video}" controls loop muted></video>\n\n> {as_text(prompt)}'
+
+
+def as_table(table: Sequence[Sequence[str]]) -> str:
+    """Return a table whose first row names the columns."""
+    head, *rows = table
+    return "\n".join(f"| {' | '.join(row)} |" for row in (head, ["---"] * len(head), *rows))
 
 
 def as_text(text: str) -> str:

@@ -6,31 +6,23 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-import yaml
-
 from aiprod_components.catalogue import CATALOGUE
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.hub import is_named
 from aiprod_components.training.data.triggers import fill_in
 from aiprod_components.training.hooks import hooks_of
-from aiprod_components.training.markdown import as_block, as_code, as_text
+from aiprod_components.training.markdown import as_block, as_code, as_model_card, as_sample, as_table, as_text
+from aiprod_components.training.model_upload import CARD
 from aiprod_components.training.tuning.dataset import used_in
-from aiprod_components.training.tuning.recipe import TuningRecipe, experts_of, has_ended, is_run, lora_files, open_family, read_tuning
+from aiprod_components.training.tuning.recipe import TuningRecipe, experts_of, has_ended, lora_files, open_family, read_tuning
 from aiprod_components.training.tuning.samples import FOLDER, name_of_step, prompt_of
+from aiprod_components.training.tuning.starts import is_run
 
-CARD = "README.md"
 NAMES = ("miniature", "aiprod", "ltx2", *CATALOGUE)  # of models, which say nothing about their user
 PICTURES = {"image": "--image first.png", "last_frame": "--last-frame last.png"}
-SHOWN = (
-    "steps",
-    "batch",
-    "rank",
-    "layers",
-    "learning_rate",
-    "caption_dropout",
-    "seed",
-)  # of the recipe; others may name the user's folders
+# The fields of the recipe that the model card shows. Others may name the user's folders.
+SHOWN = ("steps", "batch", "rank", "layers", "learning_rate", "caption_dropout", "seed")
 
 
 @dataclass(frozen=True)
@@ -61,7 +53,7 @@ def files_to_publish(run: Path, *, repository: str) -> dict[str, Path | bytes]:
 
 
 def write_card(recipe: TuningRecipe, family: Family, *, clips: int, samples: list[Sample], repository: str) -> str:
-    """Write the model card. The hub reads what is above it."""
+    """Return the model card of a LoRA."""
     base, task = hooks_of(family).repository(family), "image-to-video" if family.required_fields else "text-to-video"
     names = {expert.lora_name(recipe.name): expert.noise for expert in experts_of(recipe, family)}
     facts: dict[str, Any] = {"license": "other", "license_name": "that-of-the-base-model", "pipeline_tag": task}
@@ -75,11 +67,10 @@ def write_card(recipe: TuningRecipe, family: Family, *, clips: int, samples: lis
     prompt = shlex.quote(samples[0].prompt if samples else recipe.trigger or "a prompt")
     files = " and ".join(f"`{name}.safetensors`" for name in names)
     lines = [
-        f"---\n{yaml.safe_dump(facts, sort_keys=False, allow_unicode=True)}---",
         f"# {as_text(recipe.name)}",
         f"A LoRA for {title}, trained on {clips} clips with AIPROD."
         + (f" Its trigger word is {as_code(recipe.trigger)}." if recipe.trigger else ""),
-        *(f'<video src="{FOLDER}/{sample.video.name}" controls loop muted></video>\n\n> {as_text(sample.prompt)}' for sample in samples),
+        *(as_sample(f"{FOLDER}/{sample.video.name}", sample.prompt) for sample in samples),
         "## Use",
         f"AIPROD: put {files} into the folder `loras` of the model, then",
         as_block(f"aiprod generate {prompt} {options_for(served, family)}"),
@@ -87,12 +78,9 @@ def write_card(recipe: TuningRecipe, family: Family, *, clips: int, samples: lis
     if base is not None:
         calls = " and ".join(f'`pipeline.load_lora_weights("{repository}"{_load_arguments(*each)})`' for each in names.items())
         lines.append(f"diffusers: {calls}. ComfyUI: put {files} into `models/loras`.")
-    table = "".join(f"| {name} | {_written(getattr(recipe, name))} |\n" for name in SHOWN)
-    lines += [
-        f"## Training\n\n| | |\n|---|---|\n{table}".rstrip(),
-        f"## Licence\n\nThat of the base model, {title}: {family.licence}.",
-    ]
-    return "\n\n".join(lines) + "\n"
+    settings = [(name, _written(getattr(recipe, name))) for name in SHOWN]
+    lines += ["## Training", as_table([("", ""), *settings]), "## Licence", f"That of the base model, {title}: {family.licence}."]
+    return as_model_card(facts, lines)
 
 
 def options_for(recipe: TuningRecipe, family: Family) -> str:

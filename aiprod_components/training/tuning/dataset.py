@@ -4,7 +4,6 @@ A run knows its dataset by the content, captions and buckets of the clips that a
 neither do files that are left out. So a run whose clips are the same takes the same steps.
 """
 
-import json
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
@@ -22,7 +21,7 @@ from aiprod_components.training.data.prompts import as_prompt, with_prompts
 from aiprod_components.training.data.rows import Row, check_decoded, plain_caption, read_rows
 from aiprod_components.training.data.triggers import PLACEHOLDER
 from aiprod_components.training.tuning.recipe import TuningRecipe
-from aiprod_components.training.tuning.starts import RECIPE, ROWS, read_noted_clips, write_noted_clips
+from aiprod_components.training.tuning.starts import RECIPE, ROWS, clip_key, read_noted_clips, write_noted_clips
 from aiprod_components.values import VideoShape
 
 SHOWN_NOTES = 5  # clips whose captions are remarked on; `aiprod data check` has all
@@ -155,11 +154,7 @@ def as_begun(clips: Sequence[Clip], recipe: TuningRecipe, family: Family, *, fol
     if not (folder / ROWS).is_file():
         return list(clips)
     then = used_in(folder)
-    compared = sorted({name for row in then for name in row} - {"video", "reason"})  # early runs did not note references, masks and sound
-
-    def key(row: Noted) -> str:
-        return json.dumps([row.get(name) for name in compared], sort_keys=True)
-
+    key = clip_key(then)
     here = defaultdict[str, list[Clip]](list)
     for clip in (clip for clip in clips if clip.bucket is not None):
         here[key(_noted(clip))].append(clip)

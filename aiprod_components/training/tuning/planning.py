@@ -8,11 +8,8 @@ from math import ceil
 from pathlib import Path
 from typing import Any
 
-import torch
-
 from aiprod_components.architectures import check_packages, make_family, pin_names
 from aiprod_components.catalogue import CATALOGUE
-from aiprod_components.cores import usable_cores
 from aiprod_components.errors import InvalidRequestError, UnknownModelError
 from aiprod_components.families.base import Family
 from aiprod_components.families.training import Expert
@@ -21,9 +18,9 @@ from aiprod_components.pipelines import WITH_MEDIA, default_pipeline, pipelines_
 from aiprod_components.training.data.buckets import frames_at, trained_shape
 from aiprod_components.training.data.check import Clip, trains_sound, warn_of
 from aiprod_components.training.data.split import SHORTEST
-from aiprod_components.training.devices import check_device, device_fault
+from aiprod_components.training.devices import check_device, device_fault, machine_defaults
 from aiprod_components.training.hooks import choose_trainable, hooks_of
-from aiprod_components.training.precision import check_precision, fastest_dtype
+from aiprod_components.training.precision import check_precision
 from aiprod_components.training.tuning import checkpoints, starts
 from aiprod_components.training.tuning.checkpoints import saved_step
 from aiprod_components.training.tuning.dataset import Watcher, as_begun, check_dataset, rows_of
@@ -39,7 +36,6 @@ from aiprod_components.training.tuning.recipe import (
     check_same,
     experts_of,
     is_changeable,
-    is_run,
     lora_files,
     open_family,
     read_tuning,
@@ -48,7 +44,7 @@ from aiprod_components.training.tuning.recipe import (
 )
 from aiprod_components.training.tuning.resuming import check_same_aim, check_seen, steps_taken
 from aiprod_components.training.tuning.samples import FOLLOWING, check_samples
-from aiprod_components.training.tuning.starts import check_same_dataset
+from aiprod_components.training.tuning.starts import check_own_folder, check_same_dataset, is_run
 from aiprod_components.user_files import check_folder
 from aiprod_components.values import VideoShape
 
@@ -112,8 +108,7 @@ def plan_run(
     If it `extends`, a run that was begun may get more steps. Raises InvalidRequestError when it cannot begin, or was begun otherwise.
     """
     if is_run(source):
-        if folder is not None and folder.resolve() != source.resolve():
-            raise InvalidRequestError(f"{source} is a run, and goes on in its own folder; leave --folder out", field="folder")
+        check_own_folder(source, folder)
         run = _go_on(source, wishes, watcher=watcher, workers=workers)
         steps = steps_taken(run.recipe, run.family, folder=source)
         check_seen(run.recipe, read_tuning(source), run.family, run.clips, folder=source, steps=steps)
@@ -223,10 +218,9 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
     teaches_word = kind == "lora" and bool(wishes.get("trigger"))
     hooks = hooks_of(family)
     suited = hooks.defaults(family, teaches_word)
-    device = wishes.get("device", "cuda" if torch.cuda.is_available() else "cpu")
-    check_device(device, gpu_is_elsewhere=True)
+    machine = machine_defaults(wishes)
     offloads_optimizer = kind == "full" and wishes.get("offloaded")
-    has_small_optimizer = device.startswith("cuda") and find_spec("bitsandbytes") is not None and not offloads_optimizer
+    has_small_optimizer = machine["device"].startswith("cuda") and find_spec("bitsandbytes") is not None and not offloads_optimizer
     content: dict[str, Any] = {
         "name": as_name(wishes.get("trigger") or Path(wishes["data"]).absolute().stem),
         "model": family.name,
@@ -239,10 +233,8 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
         "sound": trains_sound(family),  # until the clips are heard
         "checkpointing": suited.checkpointing,
         "optimizer": "muon" if suited.uses_muon and kind != "full" else "adamw8bit" if has_small_optimizer else "adamw",
-        "precision": str(fastest_dtype(device)).removeprefix("torch."),
-        "threads": usable_cores(),
-        "device": device,
         "directory": str(Path.cwd()),
+        **machine,
         **wishes,
     }
     if kind == "full" and hooks.offloads:

@@ -12,6 +12,7 @@ from pydantic import AfterValidator, AliasChoices, Field, PositiveFloat, Positiv
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
+from aiprod_components.families.model_file import VideoSize
 from aiprod_components.families.stage_weights import with_weights
 from aiprod_components.families.training import Expert
 from aiprod_components.media.controls import CONTROLS
@@ -90,15 +91,6 @@ class Samples(Strict):
     steps: PositiveInt | None = None  # of the sampler (None: as many as requests have by default)
 
 
-class Size(Strict):
-    """The largest size, length and rate that clips are trained at."""
-
-    width: PositiveInt
-    height: PositiveInt
-    num_frames: PositiveInt
-    frame_rate: PositiveFloat
-
-
 class TuningRecipe(Strict):
     """A run on clips of the user's own."""
 
@@ -123,7 +115,7 @@ class TuningRecipe(Strict):
     encoding: EncodingName | None = None  # of captions and tables that are not UTF-8
     # Clips that are much longer than `size`. A new run refuses them; a recipe without the field trains their beginning.
     long_clips: Literal["refused", "beginning"] = "beginning"
-    size: Size
+    size: VideoSize  # the largest size, length and rate that clips are trained at
     steps: PositiveInt
     batch: PositiveInt
     accumulation: PositiveInt = 1  # batches whose gradients make a step
@@ -228,10 +220,6 @@ def _located(path: str, starts: Iterable[Path]) -> str:
 
 def is_same_place(one: str | None, other: str | None) -> bool:
     return one is not None and other is not None and Path(one).resolve() == Path(other).resolve()
-
-
-def is_run(folder: Path) -> bool:
-    return (folder / RECIPE).is_file()
 
 
 def validate_recipe(content: dict[str, Any]) -> TuningRecipe:

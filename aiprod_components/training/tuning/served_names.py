@@ -6,7 +6,8 @@ from pathlib import Path
 from aiprod_components.families.base import Family
 from aiprod_components.families.trained_loras import holder_of, publish, published
 from aiprod_components.training.tuning.planning import CHECKPOINTS
-from aiprod_components.training.tuning.recipe import TuningRecipe, is_run, lora_files
+from aiprod_components.training.tuning.recipe import TuningRecipe, lora_files
+from aiprod_components.training.tuning.starts import is_run
 
 
 def offer(recipe: TuningRecipe, family: Family, *, folder: Path, takes_name: bool = False) -> Path | None:

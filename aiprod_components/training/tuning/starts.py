@@ -3,7 +3,7 @@
 import json
 import shlex
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, cast
@@ -23,6 +23,16 @@ NOT_COMPARED = ("video", "reason")  # of a row
 Row = Mapping[str, Any]  # a line of ROWS: a clip's name as `video`, its `digest`, the `reason` why it is left out, and what is trained
 
 
+def is_run(folder: Path) -> bool:
+    return (folder / RECIPE).is_file()
+
+
+def check_own_folder(run: Path, folder: Path | None) -> None:
+    """Raise InvalidRequestError if a command resumes a run and names another folder for it."""
+    if folder is not None and folder.resolve() != run.resolve():
+        raise InvalidRequestError(f"{run} is a run, and goes on in its own folder; leave --folder out", field="folder")
+
+
 def read_noted_clips(folder: Path) -> list[dict[str, Any]]:
     """Return the rows of the last start, or none."""
     if not (folder / ROWS).is_file():
@@ -33,7 +43,7 @@ def read_noted_clips(folder: Path) -> list[dict[str, Any]]:
 
 def write_settings(settings: Mapping[str, Any], folder: Path) -> None:
     folder.mkdir(parents=True, exist_ok=True)
-    if (folder / RECIPE).is_file() and read_yaml(folder / RECIPE).content == settings:  # it may have the user's comments
+    if is_run(folder) and read_yaml(folder / RECIPE).content == settings:  # it may have the user's comments
         return
     write_file(folder / RECIPE, yaml.safe_dump(dict(settings), sort_keys=False, allow_unicode=True, width=140))
 
@@ -46,7 +56,7 @@ def note_start(settings: Mapping[str, Any], rows: Sequence[Row], folder: Path, *
     """Write the settings and the clips, and return sentences about what has changed. `steps` are those that were taken, by part."""
     changed: dict[str, tuple[Any, Any]] = {}
     clips: dict[str, list[str]] = {}
-    if any(steps.values()) and (folder / RECIPE).is_file():
+    if any(steps.values()) and is_run(folder):
         then, now = (dict(_flattened(each)) for each in (read_yaml(folder / RECIPE).content, settings))
         changed = {name: (then[name], now[name]) for name in now if name in then and then[name] != now[name]}
         clips = _compare_clips(read_noted_clips(folder), rows)
@@ -100,15 +110,24 @@ def _flattened(settings: Any, prefix: str = "") -> Iterator[tuple[str, Any]]:
             yield f"{prefix}{name}", value
 
 
+def clip_key(noted: Sequence[Row]) -> Callable[[Row], str]:
+    """Return a function that gives two rows the same key if they train the same.
+
+    Only the fields of the `noted` rows count, since earlier releases noted fewer.
+    """
+    compared = sorted({name for row in noted for name in row}.difference(NOT_COMPARED))
+    return lambda row: json.dumps([row.get(name) for name in compared], sort_keys=True)
+
+
 def _compare_clips(then: Sequence[Row], now: Sequence[Row]) -> dict[str, list[str]]:
     """Return the names of the used clips that are new, gone, or changed in what is trained of them, such as their captions."""
-    compared = sorted({name for row in then for name in row}.difference(NOT_COMPARED))  # earlier releases noted less
+    key = clip_key(then)
 
     def by_content(rows: Sequence[Row]) -> dict[str, dict[str, str]]:
         found = defaultdict[str, dict[str, str]](dict)
         for row in rows:
             if row.get("reason") is None:
-                found[row["digest"]][json.dumps([row.get(name) for name in compared], sort_keys=True)] = row["video"]
+                found[row["digest"]][key(row)] = row["video"]
         return found
 
     before, after = by_content(then), by_content(now)

@@ -3,21 +3,19 @@
 import shlex
 from collections.abc import Sequence
 
-import yaml
-
 from aiprod_components.hub import is_named
 from aiprod_components.models.video_vocabulary import NUM_TERMS
-from aiprod_components.training.markdown import as_block, as_code, as_text
+from aiprod_components.training.markdown import as_block, as_code, as_model_card, as_sample, as_table, as_text
 from aiprod_components.training.model_upload import PLACEHOLDER
 from aiprod_components.training.tuning.estimate import duration
 from aiprod_components.training.whole.parts import CAMERAS, OPTIONAL_CONTROLS
 from aiprod_components.training.whole.planning import ModelRun
 from aiprod_components.training.whole.quality import Quality
 from aiprod_components.training.whole.recipe import ESTIMATORS, ModelRecipe
-from aiprod_components.training.whole.tables import Table, parts_table, quality_table
+from aiprod_components.training.whole.tables import parts_table, quality_table
 from aiprod_components.training.whole.text import count_terms
 
-ABOVE = {"license": "other", "pipeline_tag": "text-to-video", "tags": ["text-to-video", "image-to-video", "aiprod"]}  # for the hub
+METADATA = {"license": "other", "pipeline_tag": "text-to-video", "tags": ["text-to-video", "image-to-video", "aiprod"]}  # for the hub
 
 
 def card_of(run: ModelRun, quality: Quality, videos: Sequence[str]) -> str:
@@ -28,12 +26,8 @@ def card_of(run: ModelRun, quality: Quality, videos: Sequence[str]) -> str:
     encoder = as_code(recipe.text_encoder.partition("@")[0]) if is_named(recipe.text_encoder) else "one from a folder"
     beginning = "" if recipe.weights is None else ", beginning with an earlier model"
     prompt = shlex.quote(recipe.prompts[0] if recipe.prompts else "a prompt")
-    samples = [
-        f'<video src="{video}" controls loop muted></video>\n\n> {as_text(text)}'
-        for video, text in zip(videos, recipe.prompts, strict=True)
-    ]
+    samples = [as_sample(video, text) for video, text in zip(videos, recipe.prompts, strict=True)]
     paragraphs = [
-        f"---\n{yaml.safe_dump(ABOVE, sort_keys=False)}---",
         f"# {size.model.title}",
         (
             f"A video diffusion model {'with' if recipe.sound else 'without'} sound, trained with AIPROD on "
@@ -52,13 +46,13 @@ def card_of(run: ModelRun, quality: Quality, videos: Sequence[str]) -> str:
         as_block(f"aiprod generate {prompt} --model {name}\naiprod serve {name}"),
         _abilities(recipe),
         "## Quality",
-        _markdown(quality_table(quality)),
+        as_table(quality_table(quality)),
         "## Training",
-        _markdown(parts_table(run)),
+        as_table(parts_table(run)),
         "## Licence",
         "The model's owner has not named one yet. The text encoder keeps its own licence.",
     ]
-    return "\n\n".join(paragraphs) + "\n"
+    return as_model_card(METADATA, paragraphs)
 
 
 def _languages(run: ModelRun) -> str:
@@ -80,8 +74,3 @@ def _abilities(recipe: ModelRecipe) -> str:
     if moves := [f"`{move}`" for part, move in CAMERAS.items() if part in recipe.parts]:
         sentences.append(f"A request's `camera` can be {', '.join(moves)}.")
     return " ".join(sentences)
-
-
-def _markdown(table: Table) -> str:
-    head, *rows = table
-    return "\n".join(f"| {' | '.join(row)} |" for row in (head, ["---"] * len(head), *rows))

@@ -18,12 +18,13 @@ from aiprod_components.training.labels import lack_of_labels
 from aiprod_components.training.model_upload import CARD
 from aiprod_components.training.tuning.checkpoints import list_checkpoints
 from aiprod_components.training.tuning.dataset import Watcher, check_new_encoding
-from aiprod_components.training.tuning.recipe import is_run
 from aiprod_components.training.tuning.starts import (
     RECIPE,
     Row,
+    check_own_folder,
     check_same_dataset,
     describe_unseen,
+    is_run,
     note_start,
     read_noted_clips,
     unseen_clips,
@@ -99,8 +100,7 @@ def plan_model(
     if anew and not named:
         raise InvalidRequestError("--anew needs the parts that begin again; add --part, such as --part refiner", field="anew")
     if is_model_run(source):
-        if folder is not None and folder.resolve() != source.resolve():
-            raise InvalidRequestError(f"{source} is a run, and goes on in its own folder; leave --folder out", field="folder")
+        check_own_folder(source, folder)
         folder = source
     else:
         wishes = {"data": str(source), **wishes}

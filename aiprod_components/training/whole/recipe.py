@@ -5,15 +5,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Literal, Self
 
-import torch
 from pydantic import Field, PositiveFloat, PositiveInt, model_validator
 
 from aiprod_components.catalogue import DEFAULT_PARTS, or_default
-from aiprod_components.cores import usable_cores
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.model_file import Sigmas, VideoSize
-from aiprod_components.training.devices import check_device
-from aiprod_components.training.precision import fastest_dtype
+from aiprod_components.training.devices import machine_defaults
 from aiprod_components.training.tuning.trackers import TrackerName
 from aiprod_components.training.whole.design import RECOMMENDED, Design
 from aiprod_components.training.whole.parts import CAMERAS, PARTS, REQUIRED
@@ -144,18 +141,13 @@ def default_fields(name: object, wishes: Mapping[str, Any]) -> dict[str, Any]:
     if size is None:
         raise InvalidRequestError(f"--new-model must be one of {', '.join(SIZES)}, got {name!r}", field="new_model")
     parts = {name: _default_settings(name, size) for name in REQUIRED}
-    device = wishes.get("device", "cuda" if torch.cuda.is_available() else "cpu")
-    check_device(device, gpu_is_elsewhere=True)
-    precision = str(fastest_dtype(device)).removeprefix("torch.")
     return {
         "size": size.model.video.model_dump(),
         "design": RECOMMENDED.model_dump(),
         "refinement_sigmas": list(size.refinement_sigmas),
         "max_spans": None,
         "parts": parts,
-        "device": device,
-        "threads": usable_cores(),
-        "precision": precision,
+        **machine_defaults(wishes),
     }
 
 
