@@ -1,6 +1,6 @@
 """The queueing model that is simulated, and the result."""
 
-from collections.abc import Hashable, Mapping
+from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 import numpy as np
@@ -139,6 +139,9 @@ class Outcome:
     def quantile(self, share: float) -> float:
         latency = self.latency
         return float(np.quantile(latency, share)) if len(latency) else float("nan")
+
+    def quantiles(self, quantiles: Iterable[float]) -> dict[float, float]:
+        return {each: self.quantile(each) for each in quantiles}
 
     def late(self, limit: float) -> NDArray[np.bool_]:
         """Select the jobs that took longer than `limit`, or all completed ones if none did."""

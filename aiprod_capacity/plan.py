@@ -95,8 +95,7 @@ class Plan:
 
 def make_plan(setting: Setting, slo: Slo) -> Plan:
     """Plan replicas for an SLO. Raises InvalidRequestError when no number of replicas meets it."""
-    if not slo.latency:
-        raise InvalidRequestError("slo: the simulation has no errors; set a latency, such as p95=60s", field="slo")
+    slo.check_has_latency()
     columns = setting.traffic.columns()
     if not len(columns):
         seconds = setting.traffic.seconds
@@ -144,7 +143,7 @@ class Search:
 
     def _judge(self, model: Model, columns: Columns) -> Verdict:
         outcome = simulate(model, columns)
-        late = self.slo.faults({quantile: outcome.quantile(quantile) for quantile in self.slo.latency})
+        late = self.slo.faults(outcome.quantiles(self.slo.latency))
         full = _overfull(model, self.loads)
         overloads = [f"{model.lines[line].name} has {load:.1%} of the work that it can do" for line, load in full.items()]
         worst = max(full, key=full.__getitem__) if full else None
@@ -180,7 +179,7 @@ class Search:
         """Return the faults that remain when no job waits for another."""
         lines = tuple(replace(line, machine=None) for line in self.model.lines)
         outcome = simulate(replace(self.model, machines=(), lines=lines, slots=UNLIMITED), columns)
-        return self.slo.faults({quantile: outcome.quantile(quantile) for quantile in self.slo.latency})
+        return self.slo.faults(outcome.quantiles(self.slo.latency))
 
     def _add_replicas(self, replicas: tuple[int, ...], columns: Columns) -> tuple[int, ...]:
         while not (verdict := self.judge(replicas, columns)).holds:

@@ -5,8 +5,7 @@ from typing import Any
 from aiprod_capacity.model import Outcome
 from aiprod_capacity.plan import MonolithPlan, Plan
 from aiprod_capacity.serve_config import Served, Sizes
-
-QUANTILES = (0.5, 0.95, 0.99)
+from aiprod_capacity.slo import QUANTILES, quantile_name
 
 
 def report_of(plan: Plan, served: Served) -> dict[str, Any]:
@@ -38,7 +37,7 @@ def report_of(plan: Plan, served: Served) -> dict[str, Any]:
 
 
 def latency_of(outcome: Outcome) -> dict[str, float]:
-    return {f"p{quantile * 100:g}": round(outcome.quantile(quantile), 4) for quantile in QUANTILES}
+    return {quantile_name(quantile): round(outcome.quantile(quantile), 4) for quantile in QUANTILES}
 
 
 def throughput_of(outcome: Outcome, seconds: float) -> float:

@@ -2,11 +2,12 @@
 
 import math
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from aiprod_components.errors import InvalidRequestError
 
+QUANTILES = (0.5, 0.95, 0.99)  # that every report shows
 UNITS = {"ms": 0.001, "s": 1.0, "": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0}
 QUANTILE = re.compile(r"p(\d{1,2}(?:\.\d{1,2})?)")
 AMOUNT = re.compile(r"(\d{1,9}(?:\.\d{1,9})?)\s*([a-z%]*)")
@@ -23,7 +24,7 @@ class Slo:
     def faults(self, latency: Mapping[float, float], *, errors: float = 0.0) -> list[str]:
         """Describe every limit that is exceeded. `latency` must have all limited quantiles."""
         late = [
-            f"p{quantile * 100:g} is {_format_above(latency[quantile], limit)} s, above {limit:g} s"
+            f"{quantile_name(quantile)} is {_format_above(latency[quantile], limit)} s, above {limit:g} s"
             for quantile, limit in self.latency.items()
             if not latency[quantile] <= limit
         ]
@@ -31,9 +32,22 @@ class Slo:
             late.append(f"errors are {errors:.2%}, above {self.errors:.2%}")
         return late
 
+    def check_has_latency(self) -> None:
+        """Raise InvalidRequestError if only errors are limited, which no simulation can judge."""
+        if not self.latency:
+            raise InvalidRequestError("slo: the simulation has no errors; set a latency, such as p95=60s", field="slo")
+
+    def describe_miss(self, faults: Sequence[str]) -> str:
+        return f"{self} does not hold: {'; '.join(faults)}"
+
     def __str__(self) -> str:
-        limits = [f"p{quantile * 100:g}={limit:g}s" for quantile, limit in self.latency.items()]
+        limits = [f"{quantile_name(quantile)}={limit:g}s" for quantile, limit in self.latency.items()]
         return ",".join([*limits, *([] if self.errors is None else [f"errors={self.errors:g}"])])
+
+
+def quantile_name(quantile: float) -> str:
+    """Return a quantile as goals and reports name it: 0.95 is p95."""
+    return f"p{quantile * 100:g}"
 
 
 def _format_above(seconds: float, limit: float) -> str:

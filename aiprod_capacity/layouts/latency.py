@@ -11,9 +11,8 @@ from aiprod_capacity.layouts.planner import plan_groups, plan_layout
 from aiprod_capacity.layouts.queues import model_of, requests_of
 from aiprod_capacity.plan import EXCERPT, densest_part, smallest
 from aiprod_capacity.pools import Pool
-from aiprod_capacity.report import QUANTILES
 from aiprod_capacity.simulate import simulate
-from aiprod_capacity.slo import Slo
+from aiprod_capacity.slo import QUANTILES, Slo
 from aiprod_capacity.traffic import Columns, Traffic
 from aiprod_components.errors import InvalidRequestError
 
@@ -56,8 +55,7 @@ def plan_for_goal(
     `form` is that of the former. With `only_pools`, no group is shared by several stages.
     Raises ConfigError if nothing fits, and InvalidRequestError if latencies cannot be computed.
     """
-    if not slo.latency:
-        raise InvalidRequestError("slo: the simulation has no errors; set a latency, such as p95=60s", field="slo")
+    slo.check_has_latency()
     plain = plan_layout(costs, pools, form=form, machine=machine)
     if plain.source is None or not requests_of(costs):
         way_out = "name the report of `aiprod doctor --gpu` as the card of `aiprod capacity`, or leave --slo out"
@@ -93,7 +91,7 @@ def simulate_rate(costs: Costs, layout: Layout, videos_per_hour: float, slo: Slo
 def _simulate(costs: Costs, layout: Layout, columns: Columns, rate: float, slo: Slo | None) -> Latency:
     outcome = simulate(model_of(costs, layout), columns)
     quantiles = sorted({*QUANTILES, *(slo.latency if slo else ())})
-    return Latency(rate, len(columns), {each: outcome.quantile(each) for each in quantiles})
+    return Latency(rate, len(columns), outcome.quantiles(quantiles))
 
 
 def _fixed(layout: Layout) -> Layout:

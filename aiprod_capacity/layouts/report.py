@@ -6,6 +6,7 @@ from typing import Any
 
 from aiprod_capacity.layouts.layout import Choice, Deployment, Goal, Latency, Layout
 from aiprod_capacity.pools import Pool
+from aiprod_capacity.slo import quantile_name
 from aiprod_components.errors import AiprodError
 
 TITLES = {"shared": "shared processes", "pools": "a pool for each stage"}
@@ -144,7 +145,7 @@ def check_goal(choice: Choice) -> None:
 def _line_of_goal(goal: Goal) -> str:
     """Say whether a goal holds, and up to which rate or why not."""
     if goal.faults:
-        return f"{goal.slo} does not hold: {'; '.join(goal.faults)}"
+        return goal.slo.describe_miss(goal.faults)
     return f"{goal.slo} holds" + ("" if goal.up_to is None else f" up to {_rounded(goal.up_to)} videos an hour")
 
 
@@ -156,7 +157,7 @@ def _line_of_latency(latency: Latency, layout: Layout) -> str:
 
 
 def _quantiles(latency: Latency) -> list[tuple[str, float]]:
-    return [(f"p{100 * quantile:g}", seconds) for quantile, seconds in latency.seconds.items()]
+    return [(quantile_name(quantile), seconds) for quantile, seconds in latency.seconds.items()]
 
 
 def _rounded(number: float) -> str:

@@ -186,8 +186,8 @@ def _simulate(
             print_json(report)
         else:
             _print(report)
-    if not report["holds"]:
-        raise AiprodError(f"{report['slo']} does not hold: {'; '.join(report['faults'])}")
+    if not made.verdict.holds:
+        raise AiprodError(promised.describe_miss(made.verdict.faults))
 
 
 @capacity.command()
