@@ -16,9 +16,9 @@ from benchmarks.control_plane.page import parts as control_plane_parts
 from benchmarks.idle_cards.page import describe as describe_idle_cards
 from benchmarks.layouts.computed import describe as describe_computed
 from benchmarks.layouts.page import describe as describe_layouts
+from benchmarks.layouts.pools import describe_planner
 from benchmarks.measuring import RESULTS, ROOT, measured, read, table, write_part
 from benchmarks.rivals.figures import side_by_side
-from benchmarks.scaling.pools import describe_planner
 from benchmarks.scaling.ranks import describe as describe_ranks
 from benchmarks.sizing import true_size
 

@@ -22,7 +22,7 @@ from typing import Any
 
 import grpc
 
-from benchmarks.control_plane.simulated import DATABASES, Simulated, simulated_server
+from benchmarks.control_plane.simulated import DATABASES, Simulated, server_with_keys
 from benchmarks.measuring import read_options, save
 from benchmarks.scaling.simulated_cards import take_waits
 from deployments.api.proto.aiprod.v1 import video_pb2 as pb
@@ -41,7 +41,7 @@ def main() -> None:
     options = read_options(__doc__, databases=",".join(DATABASES))
     cases: dict[str, Any] = {}
     for database in options.databases.split(","):
-        with simulated_server(database, denoisers=1, dispatchers=1, slots=16) as simulated:
+        with server_with_keys(database, denoisers=1, dispatchers=1, slots=16) as simulated:
             cases[database] = asyncio.run(_measure(simulated))
     save("control_plane_overload", {"cases": cases}, packages=("ray",))
 

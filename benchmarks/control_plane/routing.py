@@ -13,7 +13,7 @@ import sys
 import time
 from typing import Any
 
-from benchmarks.control_plane.simulated import DATABASES, Simulated, simulated_server
+from benchmarks.control_plane.simulated import DATABASES, Simulated, server_with_keys
 from benchmarks.measuring import read_options, save
 from loadtests.flood import Clients, bearer, connected, new_video
 
@@ -28,7 +28,7 @@ def main() -> None:
     options = read_options(__doc__, rounds=20, videos=60, databases=",".join(DATABASES))
     cases: dict[str, Any] = {}
     for database in options.databases.split(","):
-        with simulated_server(database, denoisers=DENOISERS, dispatchers=2, slots=SLOTS) as simulated:
+        with server_with_keys(database, denoisers=DENOISERS, dispatchers=2, slots=SLOTS) as simulated:
             cases[database] = asyncio.run(_measure(simulated, rounds=options.rounds, videos=options.videos))
         sys.stdout.write(f"{database}: {json.dumps(cases[database])}\n")
     save("control_plane_routing", {"rounds": options.rounds, "videos": options.videos, "cases": cases}, packages=("ray",))

@@ -19,6 +19,7 @@ from ray import serve
 from aiprod_cli.serving.local_server import LOOPBACK, free_port
 from aiprod_components.stages import stages_of
 from benchmarks.control_plane.deployed import CountingDispatcher, CountingIngress, IdleReplica
+from benchmarks.simulated_server import AT_ZERO
 from deployments.config.defaults import API, DEFAULTS, DISPATCHER, INGRESS
 from deployments.config.settings import ApiArgs, FamilyArgs
 from deployments.local_cluster import start_ray
@@ -44,20 +45,17 @@ def cluster() -> Iterator[str]:
         start_ray(Path(folder), log_to_driver=False)
         try:
             serve.start(http_options={"host": LOOPBACK, "port": port})
-            serve.run(serve.deployment(**NO_CPUS, autoscaling_config=_AT_ZERO)(Root).bind(*_stages()), name=FAMILY.name, route_prefix=None)
+            serve.run(serve.deployment(**NO_CPUS, autoscaling_config=AT_ZERO)(Root).bind(*_stages()), name=FAMILY.name, route_prefix=None)
             yield f"http://{LOOPBACK}:{port}"
         finally:
             serve.shutdown()
             ray.shutdown()
 
 
-_AT_ZERO = {"min_replicas": 0, "initial_replicas": 0, "max_replicas": 1}
-
-
 def _stages() -> Iterator[Any]:
     for stage in stages_of(FAMILY.make()):
         options: dict[str, Any] = {**DEFAULTS[stage], **NO_CPUS, "max_ongoing_requests": AT_ONCE}
-        yield serve.deployment(name=stage, **options, autoscaling_config=None if stage in USED else _AT_ZERO)(IdleReplica).bind(
+        yield serve.deployment(name=stage, **options, autoscaling_config=None if stage in USED else AT_ZERO)(IdleReplica).bind(
             FAMILY, stage
         )
 

@@ -3,7 +3,7 @@
 import json
 import os
 import tempfile
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -12,11 +12,11 @@ from typing import Any
 import psutil
 import yaml
 
-from aiprod_cli.serving.local_server import CONFIG, Server, free_port, running_server
+from aiprod_cli.serving.local_server import CONFIG, Server
 from aiprod_components.architectures import ADDED
 from benchmarks.control_plane.costs import database_server
 from benchmarks.scaling.simulated_cards import NAME, RECORD, STAGES, TIMES
-from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY, FAMILY_BUILDER, INGRESS, SHARED, SHARED_BUILDER
+from benchmarks.simulated_server import api_application, family_application, shared_application, simulated_server
 from deployments.config.settings import ApiArgs
 from deployments.jobs.tenants import Tenant
 from loadtests.flood import add_tenant
@@ -24,7 +24,6 @@ from loadtests.flood import add_tenant
 DATABASES = ("sqlite", "postgresql")
 TOKEN_SECONDS = 1e-4  # of the denoiser, for a token and a step
 CALL_SECONDS = 0.004  # of the other stages, which share a process
-NO_CPUS = {"ray_actor_options": {"num_cpus": 0}}
 
 
 @dataclass(frozen=True)
@@ -52,7 +51,8 @@ class Simulated:
 
 
 @contextmanager
-def simulated_server(database: str, *, denoisers: int, dispatchers: int, slots: int, **api_args: Any) -> Iterator[Simulated]:
+def server_with_keys(database: str, *, denoisers: int, dispatchers: int, slots: int, **api_args: Any) -> Iterator[Simulated]:
+    """Serve so many simulated denoisers, and the other stages in one shared process."""
     os.environ[ADDED] = RECORD
     with tempfile.TemporaryDirectory() as scratch, ExitStack() as held:
         folder = Path(scratch)
@@ -63,24 +63,11 @@ def simulated_server(database: str, *, denoisers: int, dispatchers: int, slots: 
         if database == "postgresql":
             args["database"] = held.enter_context(database_server())
             os.environ.setdefault("AIPROD_PEPPER", "a pepper for a benchmark, and for nothing else")
-        dispatcher = {"num_replicas": dispatchers, "user_config": {"slots": slots}}
-        config = folder / "serve_config.yaml"
-        config.write_text(json.dumps(_config(args, denoisers=denoisers, dispatcher=dispatcher)))
-        log = held.enter_context((folder / "server.log").open("w+b"))
-        with running_server(config, port=free_port(), log=log) as server:
+        applications = [
+            family_application(family, {"denoiser": {"num_replicas": denoisers}}),
+            shared_application("light", {"families": [family], "stages": family["shared_stages"]}),
+            api_application(args, slots=slots, dispatchers=dispatchers),
+        ]
+        config = yaml.safe_load(CONFIG.read_text(encoding="utf-8")) | {"applications": applications}
+        with simulated_server(config, log=folder / "server.log") as server:
             yield Simulated(server, folder, ApiArgs.model_validate(args))
-
-
-def _config(args: Mapping[str, Any], *, denoisers: int, dispatcher: Mapping[str, Any]) -> dict[str, Any]:
-    (family,) = args["families"]
-    unused = {"name": FAMILY, "autoscaling_config": {"min_replicas": 0, "initial_replicas": 0, "max_replicas": 1}}
-    applications = [
-        _application(NAME, FAMILY_BUILDER, family, {"name": "denoiser", "num_replicas": denoisers, **NO_CPUS}, unused),
-        _application("light", SHARED_BUILDER, {"families": [family], "stages": family["shared_stages"]}, {"name": SHARED, **NO_CPUS}),
-        _application(API, API_BUILDER, args, {"name": INGRESS, **NO_CPUS}, {"name": DISPATCHER, **dispatcher, **NO_CPUS}),
-    ]
-    return yaml.safe_load(CONFIG.read_text(encoding="utf-8")) | {"applications": applications}
-
-
-def _application(name: str, builder: str, args: Mapping[str, Any], *deployments: Mapping[str, Any]) -> dict[str, Any]:
-    return {"name": name, "route_prefix": "/" if name == API else None, "import_path": builder, "args": args, "deployments": deployments}

@@ -18,7 +18,7 @@ from typing import Any
 
 from aiprod_components.cores import usable_cores
 from benchmarks.idle_cards.page import RESULT, read_cases
-from benchmarks.idle_cards.server import simulated_server
+from benchmarks.idle_cards.server import serve_model
 from benchmarks.idle_cards.window import measure
 from benchmarks.idle_cards.workloads import FORMS, WORKLOADS, write_footage
 from benchmarks.measuring import circumstances, read_options
@@ -34,7 +34,7 @@ def main() -> None:
         write_footage(WORKLOADS[name].height, WORKLOADS[name].width)  # or a replica would write it
     for form in forms:
         for model, of_model in groupby(names, key=lambda name: WORKLOADS[name].model):
-            with simulated_server(model, form, cores=cores) as server:
+            with serve_model(model, form, cores=cores) as server:
                 for name in of_model:
                     figures = measure(server, WORKLOADS[name], stretch=stretch, seconds=options.seconds, jobs=options.jobs)
                     setup = {"layout": server.layout, "stretch": stretch, "jobs": options.jobs}

@@ -12,10 +12,10 @@ import psutil
 
 from aiprod_capacity.cards import find_card
 from aiprod_capacity.layouts.variants import estimate_costs
-from aiprod_cli.serving.local_server import free_port, running_server
 from aiprod_cli.serving.made_config import make_config
 from aiprod_components.stage_table import SAMPLING
 from benchmarks.idle_cards.workloads import FILES, Model
+from benchmarks.simulated_server import simulated_server
 from testbed.simulated_card.timeline import Timeline
 
 RECORD = "benchmarks.idle_cards.in_replica:ARCHITECTURE"
@@ -48,7 +48,7 @@ class SimulatedServer:
 
 
 @contextmanager
-def simulated_server(model: Model, form: str, *, cores: int) -> Iterator[SimulatedServer]:
+def serve_model(model: Model, form: str, *, cores: int) -> Iterator[SimulatedServer]:
     """Serve a model in a `shared` process on one card, or in `pools` with one replica each."""
     costs = estimate_costs({"name": model.family, "weights": str(model.folder())}, find_card("H100"))
     if form == "pools":
@@ -57,12 +57,10 @@ def simulated_server(model: Model, form: str, *, cores: int) -> Iterator[Simulat
         made = replace(made, summary=f"{model.cards} × H100; one for each sampler, one for the {OTHERS}")
     else:
         made = make_config(costs, [find_card("H100")], cpus=cores)
-    with TemporaryDirectory() as scratch, (FILES / "server.log").open("wb") as log:
-        folder = Path(scratch)
-        cards = _replace_cards(made.config, folder)
-        made.write(config := folder / "config.yaml")
+    with TemporaryDirectory() as scratch:
+        cards = _replace_cards(made.config, Path(scratch))
         with (
-            running_server(config, port=free_port(), data=folder / "data", log=log) as server,
+            simulated_server(made.config, log=FILES / "server.log") as server,
             httpx2.Client(base_url=server.url, timeout=300, trust_env=False) as http,
         ):
             yield SimulatedServer(http, psutil.Process(server.process.pid), cards, made.summary)

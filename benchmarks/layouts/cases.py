@@ -3,7 +3,6 @@
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
-from typing import Any
 
 from aiprod_capacity.graph import graphs_of
 from aiprod_capacity.layouts.applications import NO_DELAYS, cluster_applications
@@ -14,6 +13,7 @@ from aiprod_capacity.layouts.planner import plan_groups, plan_layout
 from aiprod_components.stage_table import STAGES
 from benchmarks.layouts.seats import Seat, Timing
 from benchmarks.layouts.workloads import Workload
+from benchmarks.simulated_server import Options
 from deployments.config.autoscaling import POLICY
 from deployments.config.defaults import FAMILY, SHARED
 from deployments.config.settings import FamilyArgs
@@ -21,8 +21,6 @@ from deployments.config.settings import FamilyArgs
 # Assumed: to start a process, and to load its weights.
 PROCESS_SECONDS = 12.0
 BYTES_A_SECOND = 1e9
-
-Options = dict[str, Any]
 
 
 @dataclass(frozen=True)

@@ -3,19 +3,16 @@
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import replace
-from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any
 
 import numpy as np
 import psutil
-import yaml
 
 from aiprod_capacity.layouts.latency import simulate_traffic
 from aiprod_capacity.traffic import Traffic
 from benchmarks.layouts.cases import Case, whole
-from benchmarks.layouts.server import simulated_server
-from benchmarks.scaling.capacity import load_test
+from benchmarks.layouts.server import running_cluster
+from benchmarks.scaling.capacity import send_traffic
 from deployments.head.survey import take_survey
 from loadtests.result import Row, latency_at
 
@@ -31,7 +28,7 @@ def measure(case: Case) -> dict[str, Any]:
     else:
         arrivals = workload.shifting(rate) if workload.shifts else workload.saturating(rate, slots=layout.slots)
     seats = {name: seat for name, seat in case.seats().items() if seat.timings}
-    with simulated_server(case) as url:
+    with running_cluster(case) as url:
         # Handles connect, and the dispatcher learns the speed of each model.
         _send(url, workload.traffic({name: [0.0, 0.0] for name in workload.families}))
         rows, watched = _send_and_watch(url, workload.traffic(arrivals), list(seats))
@@ -87,13 +84,7 @@ def _shifting_figures(
 
 
 def _send(url: str, traffic: Traffic) -> list[Row]:
-    with TemporaryDirectory() as folder:
-        file = Path(folder, "traffic.yaml")
-        file.write_text(yaml.safe_dump(traffic.model_dump(mode="json")))
-        rows = load_test(url, file, seconds=traffic.seconds)["rows"]
-    if failed := [row["error"] for row in rows if row["status"] == "failed"]:
-        raise SystemExit(f"{len(failed)} videos failed, the first with: {failed[0]}")
-    return rows
+    return send_traffic(url, traffic, seconds=traffic.seconds)["rows"]
 
 
 def _send_and_watch(

@@ -16,11 +16,11 @@ from ray.serve.schema import ServeDeploySchema
 
 from aiprod_cli.serving.local_server import LOOPBACK, free_port
 from aiprod_components.architectures import ADDED
-from benchmarks.layouts.cases import Case, Options
+from benchmarks.layouts.cases import Case
 from benchmarks.layouts.seats import CARDS, SEAT, Seat
+from benchmarks.simulated_server import AT_ZERO, Options, api_application
 from deployments import ray_internals
 from deployments.config.autoscaling import PolicyArgs
-from deployments.config.defaults import API, API_BUILDER, DISPATCHER, INGRESS
 from deployments.config.serve_config import check_config
 from deployments.local_cluster import describe_unready, start_ray
 from testbed.servers.forked_workers import forking
@@ -32,13 +32,15 @@ PRELOADED = (
     *("aiohttp", "requests", "uvicorn", "deployments.storage.stores"),
     *("benchmarks.scaling.simulated_cards", "aiprod_components.warm_up"),
 )
-UNUSED = {"min_replicas": 0, "initial_replicas": 0, "max_replicas": 1}
 DRAIN_LOOP_SECONDS = 2.0  # Serve's default
 
 
 @contextmanager
-def simulated_server(case: Case) -> Iterator[str]:
-    """Start the case's server, and give its URL."""
+def running_cluster(case: Case) -> Iterator[str]:
+    """Serve a case, and give its URL.
+
+    This process starts Ray itself: `aiprod serve` has no custom resources to count seats with, and no forked workers.
+    """
     seats = case.seats()
     address: dict[str, Any] = {"host": LOOPBACK, "port": free_port()}
     with ExitStack() as stack:
@@ -85,7 +87,7 @@ def _seat_deployment(deployment: Options, seat: Seat | None) -> None:
     deployment["ray_actor_options"] = {"num_cpus": 0}
     if seat is None or not seat.timings:
         deployment.pop("num_replicas", None)
-        deployment["autoscaling_config"] = dict(UNUSED)
+        deployment["autoscaling_config"] = dict(AT_ZERO)
         return
     deployment["user_config"] |= {"threads": 1, "batch": 1}  # videos that fill a card gain nothing
     if seat.ranks > 1:
@@ -98,19 +100,10 @@ def _seat_deployment(deployment: Options, seat: Seat | None) -> None:
 
 
 def _api(case: Case, folder: Path) -> Options:
-    free = {"ray_actor_options": {"num_cpus": 0}}
     families = [dict(each) for each in case.layout.families]
     ingresses = 2 if case.is_divided and case.workload.shifts else 1  # each lets a tenant watch 200 jobs
-    return {
-        "name": API,
-        "route_prefix": "/",
-        "import_path": API_BUILDER,
-        "args": {"families": families, "data": str(folder / "data"), "rate": "100000/minute"},
-        "deployments": [
-            {"name": INGRESS, "num_replicas": ingresses, **free},
-            {"name": DISPATCHER, "user_config": {"slots": case.layout.slots}, **free},
-        ],
-    }
+    args = {"families": families, "data": str(folder / "data"), "rate": "100000/minute"}
+    return api_application(args, slots=case.layout.slots, ingresses=ingresses)
 
 
 def _wait_until_running() -> None:

@@ -15,23 +15,22 @@ import tempfile
 import time
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
 from itertools import count
 from pathlib import Path
 from typing import Any
 
 import httpx2
 import psutil
-import yaml
 
 from aiprod_capacity.calibrate import write_times
-from aiprod_cli.serving.local_server import Server, free_port, running_server
+from aiprod_cli.serving.local_server import Server
 from aiprod_client import Client
 from aiprod_components.architectures import ADDED
+from benchmarks.layouts.pools import times_on
 from benchmarks.measuring import read_options, save, table
-from benchmarks.scaling.pools import times_on
 from benchmarks.scaling.simulated_cards import NAME, RECORD, STAGES, TIMES, take_waits
-from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY, FAMILY_BUILDER, INGRESS
+from benchmarks.simulated_server import Options, api_application, family_application, serve_config, simulated_server
+from deployments.config.defaults import API, DISPATCHER, INGRESS
 
 VIDEO = {"pipeline": "distilled", "size": "768x512", "num_frames": 97}
 OPTIONS = {"refiner": {"num_replicas": 2}}
@@ -42,11 +41,10 @@ NUMBERS = count()
 def main() -> None:
     options = read_options(__doc__, seconds=30.0, faster=3.0, clients=1, lines="500,50000")
     os.environ[ADDED] = RECORD
-    with tempfile.TemporaryDirectory() as scratch, ExitStack() as held:
+    with tempfile.TemporaryDirectory() as scratch:
         folder = Path(scratch)
         write_times(times_on(dict.fromkeys(STAGES, "H100"), faster=options.faster), folder / TIMES)
-        log = held.enter_context((folder / "server.log").open("w+b"))
-        with running_server(write_config(folder, OPTIONS, slots=SLOTS), port=free_port(), data=folder / "data", log=log) as server:
+        with simulated_server(make_config(folder, OPTIONS, slots=SLOTS), log=folder / "server.log") as server:
             bench = Bench(server, folder, clients=options.clients)
             bench.measure(3.0)  # in which handles connect and replicas time their steps
             rows = {"alone": bench.measure(options.seconds)}
@@ -59,16 +57,11 @@ def main() -> None:
     save("batches", {**vars(options), "rows": rows}, packages=("ray",))
 
 
-def write_config(folder: Path, options: Mapping[str, Mapping[str, Any]], *, slots: int) -> Path:
-    """Write a config for the simulated family, with these options of some stages."""
-    args, idle = {"name": NAME, "weights": str(folder)}, {"ray_actor_options": {"num_cpus": 0}}
-    stages = [{"name": stage, **idle, **options.get(stage, {})} for stage in STAGES]
-    unused = {"name": FAMILY, "autoscaling_config": {"min_replicas": 0, "initial_replicas": 0, "max_replicas": 1}}
-    family = {"name": NAME, "route_prefix": None, "import_path": FAMILY_BUILDER, "args": args, "deployments": [*stages, unused]}
-    deployments = [{"name": INGRESS, **idle}, {"name": DISPATCHER, "user_config": {"slots": slots}, **idle}]
-    api = {"name": API, "route_prefix": "/", "import_path": API_BUILDER, "args": {"families": [args]}, "deployments": deployments}
-    (path := folder / "serve_config.yaml").write_text(yaml.safe_dump({"proxy_location": "HeadOnly", "applications": [family, api]}))
-    return path
+def make_config(folder: Path, options: Mapping[str, Options], *, slots: int) -> Options:
+    """Return a config for the simulated family, with these options of some stages."""
+    args = {"name": NAME, "weights": str(folder)}
+    family = family_application(args, {stage: options.get(stage, {}) for stage in STAGES})
+    return serve_config(family, api_application({"families": [args]}, slots=slots))
 
 
 def new_video() -> dict[str, Any]:

@@ -17,6 +17,8 @@ import time
 from pathlib import Path
 from typing import Any
 
+import yaml
+
 from aiprod_capacity.calibrate import calibrate_from_result, write_times
 from aiprod_capacity.model import Outcome
 from aiprod_capacity.plan import Search, make_plan
@@ -175,6 +177,17 @@ def load_test(url: str, traffic: Path, *, seconds: float) -> dict[str, Any]:
         named = ["--host", url, "--traffic", traffic, "--seconds", str(seconds), "--patience", "900", "--out", folder]
         subprocess.run([sys.executable, "-m", "loadtests", *named], cwd=ROOT, check=True)
         return json.loads((Path(folder) / "result.json").read_text())
+
+
+def send_traffic(url: str, traffic: Traffic, *, seconds: float) -> dict[str, Any]:
+    """Load-test a server with a traffic that has no file, and return the result. Exit if a video fails."""
+    with tempfile.TemporaryDirectory() as folder:
+        file = Path(folder, "traffic.yaml")
+        file.write_text(yaml.safe_dump(traffic.model_dump(mode="json")))
+        result = load_test(url, file, seconds=seconds)
+    if failed := [row["error"] for row in result["rows"] if row["status"] == "failed"]:
+        sys.exit(f"{len(failed)} videos failed, the first with: {failed[0]}")
+    return result
 
 
 def _concatenate(results: list[dict[str, Any]]) -> dict[str, Any]:

@@ -27,13 +27,13 @@ from aiprod_capacity.model import Line, Model, Seat, Visit
 from aiprod_capacity.simulate import simulate
 from aiprod_capacity.times import StageTime, Times
 from aiprod_capacity.traffic import Columns
-from aiprod_cli.serving.local_server import free_port, running_server
 from aiprod_components.architectures import ADDED
 from aiprod_components.stage_table import STAGES
 from aiprod_components.stages.subgroup_sizes import subgroup_sizes
 from benchmarks.measuring import measured, read, read_options, save, table
-from benchmarks.scaling.batches import write_config
+from benchmarks.scaling.batches import make_config
 from benchmarks.scaling.simulated_cards import NAME, ONE_CARD_STEP, RECORD, TIMES, UNSHARED
+from benchmarks.simulated_server import AT_ZERO, simulated_server
 from deployments.config.placement import ONE_NODE
 
 CARDS, STEPS, SLOTS = 8, 40, 32
@@ -83,10 +83,10 @@ def _serve_and_measure(denoiser: dict[str, Any], options: Any) -> dict[str, dict
     with tempfile.TemporaryDirectory() as scratch:
         folder = Path(scratch)
         write_stage_times(folder)
-        unused = {"autoscaling_config": {"min_replicas": 0, "initial_replicas": 0, "max_replicas": 1}}
-        config = write_config(folder, {"denoiser": denoiser, "upsampler": unused, "refiner": unused}, slots=SLOTS)
+        unused = {"autoscaling_config": AT_ZERO}
+        config = make_config(folder, {"denoiser": denoiser, "upsampler": unused, "refiner": unused}, slots=SLOTS)
         with (
-            running_server(config, port=free_port(), data=folder / "data") as server,
+            simulated_server(config) as server,
             httpx2.Client(base_url=server.url, timeout=120, trust_env=False) as http,
         ):
             measure(http, [0.0] * CARDS)  # in which handles and subgroups connect

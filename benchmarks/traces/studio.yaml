@@ -1,4 +1,4 @@
-# Distilled LTX-2 with sound, by all four personas. `benchmarks.scaling.pools` sets the rate and the length; the shares stay.
+# Distilled LTX-2 with sound, by all four personas. `benchmarks.layouts.pools` sets the rate and the length; the shares stay.
 name: studio
 seconds: 600
 seed: 1

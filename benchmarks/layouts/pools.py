@@ -1,9 +1,9 @@
 """Pools beside whole replicas, and the capacity planner beside the measurement, on a real Serve cluster whose cards are simulated.
 
-python -m benchmarks.scaling.pools            both parts, in about 9 minutes; writes results/pools.json and benchmarks/planner.md
-python -m benchmarks.scaling.pools planner    the pools at three loads, beside the planner's prediction; only prints
-python -m benchmarks.scaling.pools price      the pools and whole replicas under more than they can do; only prints
-python -m benchmarks.scaling.pools times      computes the stages' times on each card anew (2 minutes); writes results/card_times.json
+python -m benchmarks.layouts.pools            both parts, in about 9 minutes; writes results/pools.json and benchmarks/planner.md
+python -m benchmarks.layouts.pools planner    the pools at three loads, beside the planner's prediction; only prints
+python -m benchmarks.layouts.pools price      the pools and whole replicas under more than they can do; only prints
+python -m benchmarks.layouts.pools times      computes the stages' times on each card anew (2 minutes); writes results/card_times.json
 
 Ingress, dispatcher and replicas are the real ones, and locust sends the traffic. The stages wait (`simulated_cards.py`).
 """
@@ -20,8 +20,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-import yaml
-
 from aiprod_capacity.calibrate import write_times
 from aiprod_capacity.cards import find_card
 from aiprod_capacity.graph import plans_of
@@ -31,13 +29,12 @@ from aiprod_capacity.scenario import ReplicaLimits, Setting, work_of
 from aiprod_capacity.simulate import simulate
 from aiprod_capacity.times import Hop, StageTime, Times
 from aiprod_capacity.traffic import Bursts, Traffic
-from aiprod_cli.serving.local_server import free_port, running_server
 from aiprod_components.architectures import ADDED, make_family
 from aiprod_components.written_values import read_model
 from benchmarks.measuring import RESULTS, ROOT, circumstances, measured, table, write_part
-from benchmarks.scaling.capacity import EXAMPLES, load_test
+from benchmarks.scaling.capacity import EXAMPLES, send_traffic
 from benchmarks.scaling.simulated_cards import NAME, RECORD, TIMES, Wait, real_family, take_waits
-from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY, FAMILY_BUILDER, INGRESS, SHARED, SHARED_BUILDER
+from benchmarks.simulated_server import Options, api_application, family_application, serve_config, shared_application, simulated_server
 from deployments.jobs.work import graph_of
 from loadtests.result import latency_at
 
@@ -153,26 +150,19 @@ class Bench:
         denoising = sum(seconds for seconds, (_, stage) in zip(work, whole_setting.deployments, strict=True) if stage in DENOISERS)
         return result | {"price": {"pools": pools, "whole replicas": whole}, "denoising_share": denoising / sum(work)}
 
-    def _pools(self) -> dict[str, Any]:
-        stages = [_deployment(stage, each.replicas, max_ongoing_requests=each.accepts) for stage, each in POOLS.items()]
-        unused = {"name": FAMILY, "autoscaling_config": {"min_replicas": 0, "initial_replicas": 0, "max_replicas": 1}}
-        return {"name": NAME, "import_path": FAMILY_BUILDER, "args": self._args, "deployments": [*stages, unused]}
+    def _pools(self) -> Options:
+        stages = {stage: _unbatched(each.replicas) | {"max_ongoing_requests": each.accepts} for stage, each in POOLS.items()}
+        return family_application(self._args, stages)
 
-    def _whole(self) -> dict[str, Any]:
-        args = {"families": [self._args]}
-        return {"name": "whole", "import_path": SHARED_BUILDER, "args": args, "deployments": [_deployment(SHARED, WHOLE)]}
+    def _whole(self) -> Options:
+        return shared_application("whole", {"families": [self._args]}, **_unbatched(WHOLE))
 
     @contextmanager
-    def _serving(self, application: Mapping[str, Any], times: Times) -> Iterator[str]:
+    def _serving(self, application: Options, times: Times) -> Iterator[str]:
         """Start and warm up a server, and give its URL."""
-        idle = {"ray_actor_options": {"num_cpus": 0}}
-        deployments = [{"name": INGRESS, **idle}, {"name": DISPATCHER, "user_config": {"slots": SLOTS}, **idle}]
-        args = {"families": [self._args], "rate": "100000/minute"}
-        api = {"name": API, "route_prefix": "/", "import_path": API_BUILDER, "args": args, "deployments": deployments}
-        config = self._folder / "serve_config.yaml"
-        config.write_text(yaml.safe_dump({"proxy_location": "HeadOnly", "applications": [{**application, "route_prefix": None}, api]}))
+        api = api_application({"families": [self._args], "rate": "100000/minute"}, slots=SLOTS)
         write_times(times, self._folder / TIMES)
-        with running_server(config, port=free_port(), data=self._folder / application["name"]) as server:
+        with simulated_server(serve_config(application, api)) as server:
             self._send(server.url, self._at_load(1.0), seconds=WARM_UP)
             yield server.url
 
@@ -187,11 +177,7 @@ class Bench:
         return traffic.scaled(load * min(range(50, 200), key=miss) / 100)
 
     def _send(self, url: str, traffic: Traffic, *, seconds: float) -> tuple[dict[str, Any], list[Wait]]:
-        (file := self._folder / "traffic.yaml").write_text(yaml.safe_dump(traffic.model_dump(mode="json")))
-        result = load_test(url, file, seconds=seconds)
-        if failed := [row["error"] for row in result["rows"] if row["status"] == "failed"]:
-            sys.exit(f"{len(failed)} videos failed, the first with: {failed[0]}")
-        return result, take_waits(self._folder)
+        return send_traffic(url, traffic, seconds=seconds), take_waits(self._folder)
 
     def _validate(self, url: str, load: float) -> dict[str, Any]:
         traffic = self._at_load(load)
@@ -234,8 +220,8 @@ def steady_state(waits: Sequence[Wait]) -> tuple[float, dict[str, float]]:
     return sum(video.units for video in counted) / statistics.mean(video.units for video in videos) / (end - begin), busy
 
 
-def _deployment(name: str, replicas: int, **more: Any) -> dict[str, Any]:
-    return {"name": name, "num_replicas": replicas, "user_config": {"batch": 1}, "ray_actor_options": {"num_cpus": 0}, **more}
+def _unbatched(replicas: int) -> Options:
+    return {"num_replicas": replicas, "user_config": {"batch": 1}}
 
 
 def _shortened(traffic: Traffic, *, faster: float, seconds: float) -> Traffic:
