@@ -52,7 +52,7 @@ def test_a_trained_model_makes_the_video_that_it_made(asked, released, tmp_path,
     monkeypatch.setenv("AIPROD_DATA", str(released / "data"))
     monkeypatch.chdir(released / "project")
     files = (tmp_path / "made.mp4", released / f"expected/{asked}.mp4")
-    generate(asked, files[0], "--set keep_sound=false" if asked == "canny" else "")  # the expected audio is the model's own
+    generate(asked, files[0])
     # Half a level of 255, for rounding. The two most similar requests differ by twice as much.
     assert relative_error(*(decoded(file, "video") for file in files)) < 0.03
     # AAC changes this quiet audio too much to compare its samples.

@@ -50,8 +50,8 @@ def command(words):
     return result.output
 
 
-def generate(request, file, options=""):
-    command(f"generate ball --local {REQUESTS[request]} {options} --frames 9 --seed 1 --arg video_crf=1 -o {file}")
+def generate(request, file):
+    command(f"generate ball --local {REQUESTS[request]} --frames 9 --seed 1 --arg video_crf=1 -o {file}")
 
 
 def first_numbers(file):
