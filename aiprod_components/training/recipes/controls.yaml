@@ -1,4 +1,6 @@
 # One in-context LoRA for several controls: what a reference looks like says which of them it is.
+# Controls also train on their own 8-step trajectories (control.own_steps), or they never see their own errors. They run on top of the
+# distilled LoRA, which follows edges better than guided sampling.
 component: controls
 model: {latent_channels: 64, width: 192, heads: 4, attention_blocks: 5, convolution_blocks: 3}
 start_from: denoiser

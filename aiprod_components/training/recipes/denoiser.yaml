@@ -2,6 +2,7 @@
 # This is the last round, which adds two objects, patterns, stills and given frames. It starts from the existing weights and moves only a
 # share of the way to the new ones, since training on new kinds of clips makes the network forget the plain ones.
 # To train from scratch: start_from: null, share: 1, 10,000 steps at 1.3e-3 on 24,000 plain clips. With 8,000 it memorizes them.
+# Muon for matrices, with AdamW for the rest, learns faster than AdamW alone. Guidance is 3, since higher scales gain nothing.
 component: denoiser
 model: {latent_channels: 64, width: 192, heads: 4, attention_blocks: 5, convolution_blocks: 3}
 start_from: denoiser

@@ -1,5 +1,7 @@
 # Stage 1's LoRA for patterned grounds, and beside it the seven for the camera's moves.
 # The shipped weights took their first third with things: 1 and sigmas: {mean: 1.0, std: 1.6, highest: 0.2}.
+# Patterns are visible at every noise level below 1, so the network can ignore the prompt there. Some clips therefore train at level 1
+# (sigmas.highest). Stage 2 needs its own LoRA, or it erases them.
 component: patterns
 model: {latent_channels: 64, width: 192, heads: 4, attention_blocks: 5, convolution_blocks: 3}
 start_from: denoiser

@@ -1,4 +1,5 @@
 # The miniature's previews: a linear map from latents to small frames. It is computed in closed form, in two minutes on one core.
+# It uses the latents around each corner, which is more accurate than a single latent.
 component: preview
 model: {latent_channels: 64, patch: 8}
 clips:

@@ -1,4 +1,6 @@
 # Optical flow, third round, for real footage: textured layers that move over each other. A few scenes keep what it knows of flat shapes.
+# So small a network finds the motion to about a pixel; variational refinement gives the rest. Where the network finds no motion, the
+# refinement keeps it at zero, or a plain background would move with the objects on it.
 component: raft
 model:
   feature_widths: [24, 24, 32, 48, 64]

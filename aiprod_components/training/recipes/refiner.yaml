@@ -1,5 +1,7 @@
 # The miniature's stage 2: the denoiser's network at 128x128, on upsampled drafts and the noise levels that refinement visits.
 # The shipped weights were trained on plain clips alone, without the patterns, two objects and stills of this mix.
+# Trained on noised true latents, it would not learn to correct the upsampler's errors. It starts at noise level 0.4 (AIPROD v2: 0.909),
+# since 7 million parameters cannot redraw more.
 component: refiner
 model: {latent_channels: 64, width: 192, heads: 4, attention_blocks: 5, convolution_blocks: 3}
 start_from: denoiser

@@ -1,4 +1,6 @@
 # The miniature's sound beside the pictures, first round: it learns to follow them. sound_stream_listening.yaml continues from it.
+# Bounces click and pitch is height, so a small network learns the audio from the denoiser's hidden states, and leaves the images
+# unchanged. Video is denoised ahead of audio, so what is seen is settled when the audio is decided.
 component: sound_stream
 model:
   sound: {latent_channels: 32, width: 128, heads: 4, attention_blocks: 4, convolution_blocks: 0, periods: [0.125, 20.0]}

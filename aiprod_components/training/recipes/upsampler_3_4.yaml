@@ -1,4 +1,5 @@
 # The miniature's latent downsampler to 3/4 of the size; the low clips, here the larger, are those of the x2 upsampler.
+# At this factor bicubic resizing wins, because the VAE at 48x48 limits the quality.
 component: upsampler_3_4
 model: {latent_channels: 64, width: 96, blocks: 3, numerator: 3, denominator: 4}
 schedule: {steps: 4000, learning_rate: 2.0e-3}

@@ -1,4 +1,7 @@
 # The miniature's video VAE, first round, from scratch: 16x in space, 4x in time, 64 channels. vae_motion.yaml continues from it.
+# Resampling shortcuts, near-zero residual branches and a small initial variance keep it from stalling at the mean colour. Norms cover
+# only channels, so chunks and tiles match whole clips. Batches hold many short clips, or it forgets colours. Extra blocks sit at the
+# cheap coarse levels. The world's orbits and bounces have a top speed, because the VAE smears objects that cross half a token per frame.
 component: vae
 model:
   widths: [32, 64, 128, 128]

@@ -53,6 +53,6 @@ def test_no_two_pages_have_one_name():
 def test_the_pages_that_source_and_examples_name_exist():
     folders = [*SOURCES, "examples"]
     files = [file for folder in folders for ending in ("py", "yaml", "env") for file in (ROOT / folder).rglob(f"*.{ending}")]
-    named = {page for file in files for page in re.findall(r"\bdocs/[\w/-]+\.md", file.read_text(encoding="utf-8"))}
+    named = {page for file in files for page in re.findall(r"\b(?:docs|benchmarks)/[\w/-]+\.md", file.read_text(encoding="utf-8"))}
     assert len(named) > 20
     assert {page for page in named if not (ROOT / page).exists()} == set()
