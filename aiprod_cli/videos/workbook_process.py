@@ -8,6 +8,7 @@ import re
 import resource
 import sys
 from contextlib import suppress
+from pathlib import Path
 from zipfile import BadZipFile, ZipFile, is_zipfile
 
 from python_calamine import CalamineError, CalamineSheet, CalamineWorkbook, SheetTypeEnum, SheetVisibleEnum
@@ -25,7 +26,8 @@ def main(path: str, memory_bytes: str) -> int:
     with suppress(ValueError, OSError):  # a lower limit is set already, or macOS takes none
         resource.setrlimit(resource.RLIMIT_AS, (int(memory_bytes), int(memory_bytes)))
     try:
-        with CalamineWorkbook.from_path(path) as book:
+        # By content, not by name: some programs save .xlsx as .xls.
+        with Path(path).open("rb") as file, CalamineWorkbook.from_filelike(file) as book:
             tables = (each for each in book.sheets_metadata if each.typ == SheetTypeEnum.WorkSheet)
             visible = (each.name for each in tables if each.visible == SheetVisibleEnum.Visible)
             sheets = {name: _filled_rows(book.get_sheet_by_name(name)) for name in visible}

@@ -140,6 +140,10 @@ def test_the_visible_sheet_with_prompts_is_read(kind, tmp_path):
     assert rows_of(WRITERS[kind](tmp_path / f"a.{kind}", sheets)) == [ROW]
 
 
+def test_a_workbook_is_read_by_its_content_and_not_its_ending(tmp_path):
+    assert rows_of(write_xlsx(tmp_path / "a.xls", {"Shots": SHOTS})) == [ROW]
+
+
 def test_prompts_in_two_sheets_are_refused_so_that_none_is_left_out(tmp_path):
     with pytest.raises(InvalidRequestError, match=r"sheets 'May', 'June'.*hide all but one"):
         rows_of(write_xlsx(tmp_path / "a.xlsx", {"May": SHOTS, "June": SHOTS}))
