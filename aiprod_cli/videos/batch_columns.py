@@ -12,6 +12,7 @@ from typing import Any, get_args
 
 from aiprod_cli.videos.options import read_lora
 from aiprod_client.settings import VideoSettings
+from aiprod_components.errors import InvalidRequestError
 from aiprod_components.pipelines import PIPELINES
 from aiprod_components.pipelines.field_errors import OTHER_NAMES
 from deployments.service.reading import other_clients
@@ -62,6 +63,7 @@ NULLS = {"null", "NULL", "None", "nan", "NaN", "NA", "<NA>", "N/A", "n/a", "#N/A
 NUMBER = re.compile(r"-?(\d+|\d{1,3}( \d{3})+)([.,]\d+)?")
 # A seed of 1,000 may be 1 or 1000. No field that takes fractions reaches a thousand, so 23,976 has one reading there.
 THOUSANDS = re.compile(r"-?[1-9]\d{0,2},\d{3}")
+THOUSANDS_POINT = re.compile(r"[1-9]\d{0,2}\.000")  # which would pass for a whole number
 FRACTIONS = {
     *(each.name for each in fields(VideoSettings) if float in get_args(each.type)),
     *(
@@ -134,6 +136,8 @@ def read_cell(field: str, cell: Any) -> tuple[str, Any]:
     if cell.lower() in ("true", "false"):
         return field, cell.lower() == "true"
     number = NUMBER.fullmatch(unicodedata.normalize("NFKC", cell))
+    if field == "seed" and THOUSANDS_POINT.fullmatch(cell):
+        raise InvalidRequestError(f"has the seed {cell}, whose point may mark decimals or thousands; write it without a point")
     if number and field not in FRACTIONS and THOUSANDS.fullmatch(number[0]):
         return field, cell
     try:

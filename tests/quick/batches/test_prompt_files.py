@@ -102,6 +102,12 @@ def test_numbers_are_read_as_people_type_them_unless_they_are_ambiguous(read, ce
     assert read("a.csv", f"prompt;fps\na ball;{cell}\n")[0].body["fps"] == value
 
 
+def test_a_seed_with_a_point_that_may_mark_thousands_fails_its_row(read):
+    unclear, whole = read("a.csv", "prompt;seed\na ball;7.000\na ball;7.0\n")
+    assert "line 2 has the seed 7.000" in unclear.error
+    assert whole.body["seed"] == 7
+
+
 def test_a_table_of_one_column_keeps_its_commas_and_quotes(read):
     rows = read("a.csv", 'prompt\na ball, bouncing\n"a star, slowly"\n"Stop" on a sign\n')
     assert [row.body["prompt"] for row in rows] == ["a ball, bouncing", "a star, slowly", '"Stop" on a sign']
