@@ -193,7 +193,8 @@ def test_a_class_that_is_not_of_ltx_2_is_refused_at_start_and_where_it_is_loaded
     family = family_of(folder)
     told("model_index.json", vae=entry)(folder)
     message = f"{folder / 'model_index.json'} says that vae is {' '.join(entry)}, and LTX-2's is diffusers AutoencoderKLLTX2Video"
-    assert refusal(folder) == f"{message}; replace it with an intact copy"
+    message += "; replace it with an intact copy"
+    assert refusal(folder) == message
     with pytest.raises(CheckpointError) as caught:
         family.load("vae")
     assert caught.value.message == message
