@@ -248,11 +248,11 @@ def test_listed_videos_and_sounds_are_fetched_as_files(model):
     assert model.reader.plan(body).plan == planned(model, {VIDEOS: mixed()[VIDEOS][::-1], SOUNDS: [video]}).plan
 
 
-def test_a_request_with_pictures_alone_keeps_its_record_and_its_calls(model):
+def test_a_request_with_pictures_alone_stores_and_plans_no_videos_or_sounds(model):
     asked = planned(model, {IMAGES: [still()]})
     assert dump_request(asked.request)[0].keys().isdisjoint((VIDEOS, SOUNDS))
     text, media, draft = (step["arguments"] for step in describe(asked.plan)["steps"][:3])
-    assert list(media["pictures"]) == ["video", "first", "last", "references"]
+    assert (media["pictures"]["videos"], media["pictures"]["sounds"]) == (None, None)
     assert (text["tokens"], media["tokens"], draft["picture_tokens"]) == (7296, 7296, 14592)
 
 

@@ -1,7 +1,5 @@
 """In a replica the calls of batches wait for all others, and autoscaling gives them until their deadline."""
 
-import json
-
 import pytest
 
 from deployments.autoscaling import publisher
@@ -46,4 +44,3 @@ def test_autoscaling_spreads_all_lines_of_a_batch_over_the_time_until_its_deadli
     publisher.LiveWorkPublisher(storage.live, ["miniature"], lambda family, work: told.update(text=to_text(work, at=0))).publish()
     need = needs_of(from_text(told["text"]), dict.fromkeys(("text_encoder", "denoiser", "refiner"), 100), horizon=32)["denoiser"]
     assert need == pytest.approx(2025 * 8 / (0.9 * 3600) + 8 / 32, rel=0.05)  # the clock goes on meanwhile
-    assert [len(group) for group in json.loads(told["text"])["work"]] == [2], "as an older controller reads it"

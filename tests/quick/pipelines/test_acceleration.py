@@ -70,7 +70,7 @@ def test_wan_skips_and_is_priced_as_the_authors_code_skips(title, boundary, fiel
 def test_a_plan_says_what_it_leaves_out_and_shares_no_result_with_the_exact_one():
     exact, fast = plan_of(wan("Wan 2.2 5B")), plan_of(wan("Wan 2.2 5B"), **FAST)
     assert [step.get("left_out") for step in describe(fast)["steps"]] == [None, "50 of 100 passes", None]
-    assert "skips" not in json.dumps(describe(exact))
+    assert '"skips": {' not in json.dumps(describe(exact)) and '"skips": {' in json.dumps(describe(fast))
     assert cost_of(fast) < 0.55 * cost_of(exact)
     assert identify(fast, fingerprint="f")["draft"] != identify(exact, fingerprint="f")["draft"]
 
