@@ -3,6 +3,7 @@
 Each caller keeps what it knows of the replicas' loads. That comes from its own calls, from what the replicas
 publish through Serve's controller, and from asking the likeliest replicas for their number of calls.
 Only the publishing needs the head, and no further actor takes part. Serve's controller imports this module: keep its imports small.
+Serve's `CapacityQueueRouter` would need an actor for each deployment, and knows neither remaining work nor LoRAs.
 """
 
 import asyncio

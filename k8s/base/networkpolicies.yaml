@@ -1,4 +1,5 @@
 # Only the traffic below may enter or leave the namespace.
+# KubeRay's own `networkPolicy` is not used: it is alpha, and is silently ignored without its feature gate.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

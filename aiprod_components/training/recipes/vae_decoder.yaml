@@ -1,5 +1,5 @@
 # Trains the decoder of the miniature's video VAE further, while the encoder and therefore all latents stay as they are.
-# The encoder stays frozen once latents are cached, or every other network would need retraining.
+# With a changed encoder, every other network would need retraining.
 component: vae
 model:
   widths: [32, 64, 128, 128]

@@ -1,6 +1,5 @@
 # Second round of the miniature's video VAE, on crops around moving things. The rest of a 128x128 clip is background, so crops
 # show four times as many things in the same time.
-# It crops around objects, since the rest is background.
 component: vae
 model:
   widths: [32, 64, 128, 128]
