@@ -54,11 +54,11 @@ class AiprodError(Exception):
 
     code = "internal"
 
-    def __init__(self, problem: str, *, field: str | None = None, hint: str | None = None, subcode: Subcode | None = None) -> None:
-        self.message = with_hint(problem, hint)
+    def __init__(self, message: str, *, field: str | None = None, hint: str | None = None, subcode: Subcode | None = None) -> None:
+        self.message = with_hint(message, hint)
         super().__init__(self.message)
-        self.problem = problem
-        self.predicate = problem
+        self.problem = message
+        self.predicate = message
         self.hint = hint
         self.field = field
         self.subcode = subcode
@@ -160,9 +160,9 @@ class HostUnavailableError(InvalidRequestError):
     """
 
     def __init__(
-        self, problem: str, *, host: str = "", retry_after: float = 0, is_rate_limit: bool = False, **parts: Unpack[_Parts]
+        self, message: str, *, host: str = "", retry_after: float = 0, is_rate_limit: bool = False, **parts: Unpack[_Parts]
     ) -> None:
-        super().__init__(problem, **parts)
+        super().__init__(message, **parts)
         self.host = host
         self.retry_after = retry_after
         self.is_rate_limit = is_rate_limit
@@ -229,8 +229,8 @@ class ModeratorError(UnavailableError):
 class ModeratorBusyError(ModeratorError):
     """The moderator's server limits the rate of checks, and has asked to wait `retry_after` seconds."""
 
-    def __init__(self, problem: str, *, retry_after: float = 5, **parts: Unpack[_Parts]) -> None:
-        super().__init__(problem, **parts)
+    def __init__(self, message: str, *, retry_after: float = 5, **parts: Unpack[_Parts]) -> None:
+        super().__init__(message, **parts)
         self.retry_after = retry_after
 
 
@@ -247,8 +247,8 @@ class WeightsChangedError(UnavailableError):
 
     code = "weights_changed"
 
-    def __init__(self, problem: str, *, family: str = "", stage: str = "", fingerprint: str = "", **parts: Unpack[_Parts]) -> None:
-        super().__init__(problem, **parts)
+    def __init__(self, message: str, *, family: str = "", stage: str = "", fingerprint: str = "", **parts: Unpack[_Parts]) -> None:
+        super().__init__(message, **parts)
         self.family, self.stage, self.fingerprint = family, stage, fingerprint
 
 
@@ -271,8 +271,8 @@ class UnsatisfiableRangeError(InvalidRequestError):
 
     code = "range_not_satisfiable"
 
-    def __init__(self, problem: str, *, size: int = 0, **parts: Unpack[_Parts]) -> None:
-        super().__init__(problem, **parts)
+    def __init__(self, message: str, *, size: int = 0, **parts: Unpack[_Parts]) -> None:
+        super().__init__(message, **parts)
         self.size = size
 
 
@@ -336,8 +336,8 @@ class BusyError(AiprodError):
 
     code = "busy"
 
-    def __init__(self, problem: str, *, retry_after: int = 5, **parts: Unpack[_Parts]) -> None:
-        super().__init__(problem, **parts)
+    def __init__(self, message: str, *, retry_after: int = 5, **parts: Unpack[_Parts]) -> None:
+        super().__init__(message, **parts)
         self.retry_after = retry_after
 
 
