@@ -211,6 +211,8 @@ def startup_progress(events: Path, *, console: Terminal) -> Iterator[None]:
                 show(stage, "loading")
             case StartWaiting(reason):
                 show("server", f"waiting: {one_line(reason)}")
+            case _:
+                pass
 
     with progress_lines(console=console) as show:
         show("server", "starting")
@@ -230,6 +232,8 @@ def job_lines(events: Path | None, *, console: Terminal) -> Iterator[None]:
                 console.say(f"{event.id} {event.status} in {event.seconds:.1f} s{reason}")
             case QueuePaused():
                 console.say("the queue is paused, and jobs wait for `aiprod operator resume`")
+            case _:
+                pass
 
     with nullcontext() if events is None else receiving_events(events, on_event):
         yield

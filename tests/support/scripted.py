@@ -123,10 +123,12 @@ def json_answer(record: Any, *, status: int = 200, headers: dict[str, str] | Non
     return Answer(json.dumps(record).encode(), status, {"content-type": "application/json", **(headers or {})})
 
 
-def problem(status: int, message: str, *, code: str, param: str | None = None, headers: dict[str, str] | None = None) -> Answer:
+def problem(
+    status: int, message: str, *, code: str, param: str | None = None, headers: dict[str, str] | None = None, **members: str
+) -> Answer:
     error = {"message": message, "type": "invalid_request_error", "param": param, "code": code}
     document = {"type": f"urn:aiprod:error:{code}", "title": "an error", "status": status, "detail": message, "error": error}
-    return json_answer(document, status=status, headers={"content-type": "application/problem+json", **(headers or {})})
+    return json_answer(document | members, status=status, headers={"content-type": "application/problem+json", **(headers or {})})
 
 
 def event(kind: str, record: dict[str, Any]) -> bytes:

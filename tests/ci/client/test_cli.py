@@ -217,12 +217,12 @@ def failed(code: str, message: str) -> dict[str, Any]:
     return {CREATE: json_answer(job), "GET /v1/videos/video_1/events": stream(event("video", job))}
 
 
-WITHOUT_KEY = "an API key is required; send it as: Authorization: Bearer ap_…"
+KEY_HINT = "send it as: Authorization: Bearer ap_…"
 FAILURES: dict[str, tuple[dict[str, Any], int, str]] = {
     "refused": ({CREATE: problem(400, "num_frames must be 29", code="invalid_request")}, 2, "--frames must be 29"),
     "busy": ({CREATE: problem(429, "all stages are busy", code="queue_full", headers={"retry-after": "600"})}, 1, "all stages are busy"),
     "without a key": (
-        {CREATE: problem(401, WITHOUT_KEY, code="invalid_api_key")},
+        {CREATE: problem(401, f"an API key is required; {KEY_HINT}", code="invalid_api_key", subcode="key_missing", hint=KEY_HINT)},
         1,
         "an API key is required; set AIPROD_API_KEY to one, which `aiprod keys create TENANT` makes",
     ),

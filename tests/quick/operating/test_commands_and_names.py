@@ -86,6 +86,11 @@ def test_the_way_out_is_a_command_where_that_of_the_api_is_a_route(site, run, mo
     assert refused(run(command), code=2).endswith(end)
 
 
+def test_a_missing_key_is_asked_for_by_its_variable(run, monkeypatch):
+    monkeypatch.delenv("AIPROD_API_KEY")
+    assert refused(run("jobs list"), code=1).startswith("an API key is required; set AIPROD_API_KEY to one")
+
+
 def test_known_names_without_jobs_are_no_error_and_routes_take_unknown_ones(site, run):
     assert run("operator retry --tenant ops --model miniature --error worker_lost").stdout == "0 jobs retried\n"
     assert site.act("cancel", tenant="nobody") == {"jobs": 0, "batches": 0, "ids": [], "next_after": None}
