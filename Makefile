@@ -36,7 +36,7 @@ $(DEVELOPMENT): pyproject.toml constraints.txt
 	@touch $(RUNTIME) $@
 
 demo: $(RUNTIME)  ## start the graph, make demo.mp4 over HTTP, stop the graph
-	$(BIN)/python -m aiprod_cli.demo
+	$(BIN)/python -m aiprod.cli.demo
 
 serve: $(RUNTIME)  ## serve on http://127.0.0.1:8000 until Ctrl-C
 	$(BIN)/aiprod serve
@@ -74,7 +74,7 @@ $(TORCHVISION): $(DEVELOPMENT)
 	@$(BIN)/pip install --disable-pip-version-check -qq --no-deps --target $@ torchvision==0.28.0 "timm>=1,<2"
 
 test-torchvision: $(TORCHVISION)  ## comparisons with what needs torchvision: Qwen's processor, and timm
-	PYTHONPATH=$(TORCHVISION) $(BIN)/pytest -m torchvision tests/ci/modular/test_qwen_vision.py tests/quick/moderation/test_moderator.py
+	PYTHONPATH=$(TORCHVISION) $(BIN)/pytest -m torchvision tests/ci/components/architectures/modular/test_qwen_vision.py tests/quick/deployments/moderation/test_moderator.py
 
 test-install:  ## the wheel with the newest libraries, outside the checkout: generate, split a film, train, serve, upload
 	tests/install/run $(PYTHON)
@@ -116,17 +116,17 @@ bench: $(DEVELOPMENT)  ## measure the speed on this machine, in several hours: b
 	$(BIN)/python -m benchmarks.serving.servers
 	$(if $(SGLANG),$(BIN)/python -m benchmarks.rivals --sglang $(SGLANG))
 	$(BIN)/python -m benchmarks.sizing.true_size --write
-	$(BIN)/python -m benchmarks.idle_cards
+	$(BIN)/python -m benchmarks.idle_gpus
 	$(BIN)/python -m benchmarks.sizing.uploads
 	$(BIN)/python -m benchmarks.serving.encoding
-	$(BIN)/python -m benchmarks.sizing.full_card
+	$(BIN)/python -m benchmarks.sizing.full_gpu
 	$(BIN)/python -m benchmarks.serving.loading
 	$(BIN)/python -m benchmarks.networks.pipelines
 	$(BIN)/python -m benchmarks.networks.growth
 	$(BIN)/python -m benchmarks.page
 
 quality: $(DEVELOPMENT)  ## measure the shipped weights on held-out seeds: benchmarks/miniature.md
-	$(BIN)/python -m aiprod_components.lab.quality.report
+	$(BIN)/python -m aiprod.training.miniature.quality.report
 	$(BIN)/python -m benchmarks.page
 
 lock:  ## renew constraints.txt: the newest versions that pyproject.toml allows, except for torch

@@ -9,10 +9,10 @@
 The names in `__all__` are public; the modules of this package are not.
 """
 
-from aiprod.generator import VideoGenerator
+from aiprod.local.generator import VideoGenerator
 from aiprod_client.settings import Keyframe, VideoSettings
 from aiprod_client.video import GeneratedVideo, JobProgress, StageTime
-from aiprod_components.cores import limit_default_threads
+from aiprod_components.devices.cores import limit_default_threads
 from aiprod_components.errors import (
     AiprodError,
     CheckpointError,

@@ -22,7 +22,7 @@ from aiprod_client.errors import (
     WebhookVerificationError,
 )
 from aiprod_client.many import Result
-from aiprod_client.operating import JobFilter
+from aiprod_client.operator_api import JobFilter
 from aiprod_client.retries import Retries
 from aiprod_client.settings import Keyframe, VideoSettings
 from aiprod_client.video import (

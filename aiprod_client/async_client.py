@@ -8,14 +8,14 @@ from dataclasses import replace
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
-from aiprod_client import downloads, http_exchanges, many, playing, routes
+from aiprod_client import downloads, http_exchanges, many, playback, routes
 from aiprod_client.backends import AsyncBackend
 from aiprod_client.batches import BatchCalls
 from aiprod_client.connection import Connection, Request
 from aiprod_client.errors import AiprodClientError, NoAnswerError, VideoTimeoutError, error_of_job
 from aiprod_client.events import follow
 from aiprod_client.many import IN_FLIGHT, PATIENCE, Items, Result, Wanted
-from aiprod_client.operating import OperatorCalls
+from aiprod_client.operator_api import OperatorCalls
 from aiprod_client.responses import not_aiprod, read_links, read_page, read_record, read_video
 from aiprod_client.retries import DEFAULT_RETRIES, NO_RETRIES, Deadline, Retries
 from aiprod_client.settings import VideoSettings
@@ -302,7 +302,7 @@ class Calls(OperatorCalls, BatchCalls):
 
         A connection that breaks is continued. `offset` is the first byte, `patience` as in `wait`. Raises the errors of `wait`.
         """
-        return playing.play(self._connection, video, offset=offset, patience=patience)
+        return playback.play(self._connection, video, offset=offset, patience=patience)
 
     async def generate(
         self,

@@ -25,7 +25,7 @@ from aiprod_client import many
 from aiprod_client.backends import run_each
 from aiprod_client.errors import AiprodClientError, NoAnswerError
 from aiprod_client.many import IN_FLIGHT, PATIENCE, Items, Result, Sleep, Wanted
-from aiprod_client.playing import Failures
+from aiprod_client.playback import Failures
 from aiprod_client.retries import DEFAULT_RETRIES, LONGEST_RETRY_AFTER, is_outage
 from aiprod_client.settings import FILE_LISTS, FILES, Media, VideoSettings, as_list, read_media
 from aiprod_client.transports import is_this_machine

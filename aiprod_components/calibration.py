@@ -16,7 +16,7 @@ from aiprod_components.errors import InvalidRequestError, NumericalError
 from aiprod_components.families.base import Family
 from aiprod_components.families.magnitudes import Magnitudes
 from aiprod_components.local import LocalStages, NoProgress
-from aiprod_components.pipelines.skipping import guided_steps, set_skips, skipping_fault
+from aiprod_components.pipelines.features.step_skipping import guided_steps, set_skips, skipping_fault
 from aiprod_components.plan import Plan, Step, fill
 from aiprod_components.stages import make_stage
 from aiprod_components.stages.base import Progress, SteppedStage, run_steps

@@ -24,11 +24,11 @@ from aiprod_components.errors import CheckpointError, InvalidMediaError, Invalid
 from aiprod_components.local import best_device
 from aiprod_components.media.films import read_film
 from aiprod_components.media.frames import to_unit
-from aiprod_components.miniature.given_pictures import shows_world
+from aiprod_components.miniature.input_images import shows_world
+from aiprod_components.models.aiprod_v2.video_vae import VideoVAE
 from aiprod_components.models.dinov2 import DINOv2
 from aiprod_components.models.lpips import load_lpips
 from aiprod_components.models.reward import RewardHead
-from aiprod_components.models.video_vae import VideoVAE
 from aiprod_components.values import VideoShape
 
 ENDINGS = (".mp4", ".mov", ".webm")

@@ -6,7 +6,7 @@ from typing import Any, Protocol
 import torch
 
 from aiprod_components.calls import DenoiseAgain
-from aiprod_components.devices import CPU, chosen_device
+from aiprod_components.devices.detection import CPU, chosen_device
 from aiprod_components.families.base import Family
 from aiprod_components.plan import Plan, Step, fill
 from aiprod_components.stages import make_stage

@@ -15,10 +15,10 @@ from torch import Tensor
 from torch.overrides import TorchFunctionMode
 
 from aiprod_components.calls import DecodeVideo, Denoise, EncodePrompt, EncodeSound, EstimateFlow, Refine, Sample
-from aiprod_components.devices import CPU
+from aiprod_components.devices.detection import CPU
 from aiprod_components.families.base import EXACT, FLOW, REFINING, Family
 from aiprod_components.local import NoProgress
-from aiprod_components.media.encode import encode_chunks
+from aiprod_components.media.output.encode import encode_chunks
 from aiprod_components.pipelines import default_pipeline, fields_of, parse_request, pipelines_of
 from aiprod_components.plan import Call, Plan, Step, fill
 from aiprod_components.stage_table import SAMPLING

@@ -10,13 +10,13 @@ from typing import Any, cast
 
 import torch
 
+from aiprod_components.devices.out_of_memory import is_out_of_memory
 from aiprod_components.errors import CancelledError, ConfigError
 from aiprod_components.families.base import REFINING, Family
-from aiprod_components.full_memory import is_out_of_memory
 from aiprod_components.local import NoProgress
 from aiprod_components.stage_table import SAMPLING
 from aiprod_components.stages.base import SteppedStage, run_steps
-from aiprod_components.stages.rank_group import without_compiling
+from aiprod_components.stages.distributed.rank_group import without_compiling
 
 log = logging.getLogger(__name__)
 

@@ -15,7 +15,7 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import Any
 
-from aiprod_components.cores import usable_cores
+from aiprod_components.devices.cores import usable_cores
 
 ROOT = Path(__file__).parents[1]
 RESULTS = Path(__file__).parent / "results"
@@ -80,7 +80,7 @@ def serve_running(*, cpus: int) -> Iterator[None]:
     import ray
     from ray import serve
 
-    from deployments.local_cluster import start_ray
+    from deployments.local.cluster import start_ray
 
     os.environ.update({"PYTHONPATH": str(ROOT), "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0", "RAY_USAGE_STATS_ENABLED": "0"})
     with tempfile.TemporaryDirectory(prefix="r", dir="/tmp") as folder:

@@ -11,9 +11,9 @@ from typing import Any
 from matplotlib import rc_context
 from matplotlib.figure import Figure
 
-from aiprod_components.lab.quality.page import render_tables
+from aiprod.training.miniature.quality.page import render_tables
 from benchmarks.control_plane.page import parts as control_plane_parts
-from benchmarks.idle_cards.page import describe as describe_idle_cards
+from benchmarks.idle_gpus.page import describe as describe_idle_cards
 from benchmarks.layouts.computed import describe as describe_computed
 from benchmarks.layouts.page import describe as describe_layouts
 from benchmarks.layouts.pools import describe_planner

@@ -8,7 +8,7 @@ from typing import Any
 
 import yaml
 
-from aiprod_cli.serving.local_server import Server, free_port, running_server
+from aiprod.cli.serving.local_server import Server, free_port, running_server
 from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY, FAMILY_BUILDER, INGRESS, SHARED, SHARED_BUILDER
 
 Options = dict[str, Any]

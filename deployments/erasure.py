@@ -10,12 +10,12 @@ from dataclasses import dataclass, field
 
 from aiprod_components.errors import ConflictError, InvalidRequestError, shown
 from aiprod_components.names import find_look_alikes, suggest_name
-from deployments.batches.erasing import FoundLines, LineEraser
-from deployments.jobs.acts import NewAct
+from deployments.batches.erasure import FoundLines, LineEraser
+from deployments.jobs.audit_log import NewAct
 from deployments.jobs.files import INPUT, OUTPUT, File
 from deployments.jobs.known_names import KnownNames
 from deployments.jobs.traces import ERASED, StoredJob, Traces, with_derived
-from deployments.results.erasing import JOBS_AT_ONCE, Eraser
+from deployments.results.erasure import JOBS_AT_ONCE, Eraser
 from deployments.results.index import STEPS, tenant_scope
 from deployments.service.auth import LOCAL_TENANT
 from deployments.storage.artifacts import batch_file_key

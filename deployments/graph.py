@@ -17,13 +17,13 @@ from ray import serve
 from aiprod_components.stages import stages_of
 from deployments.config.defaults import DEFAULTS, DISPATCHER, FAMILY, INGRESS, MODERATOR, SHARED
 from deployments.config.settings import ApiArgs, FamilyArgs, SharedArgs
-from deployments.start_patience import patiently
+from deployments.start_retries import patiently
 
 
 def family(args: FamilyArgs) -> serve.Application:
     """Build a family's application: each stage that it does not share is a deployment of the stage's name."""
     from deployments.family_root import FamilyRoot
-    from deployments.stage.deployed import DeployedStage
+    from deployments.replica.deployed import DeployedStage
 
     made = patiently(args.make)
     args = args.pinned()
@@ -35,7 +35,7 @@ def family(args: FamilyArgs) -> serve.Application:
 
 def shared(args: SharedArgs) -> serve.Application:
     """Build an application whose one deployment serves several stages, of one or more families, in each of its processes."""
-    from deployments.stage.deployed import DeployedSharedProcess
+    from deployments.replica.deployed import DeployedSharedProcess
 
     args = args.model_copy(update={"families": [each.pinned() for each in args.families]})
     return serve.deployment(name=SHARED, **DEFAULTS[SHARED])(DeployedSharedProcess).bind(args)

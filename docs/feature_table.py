@@ -10,20 +10,20 @@ from functools import cached_property
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from aiprod_capacity.requests import default_request
-from aiprod_capacity.shipped_configs import shipped_configs
+from aiprod.capacity.sample_requests import default_request
+from aiprod.capacity.shipped_configs import shipped_configs
+from aiprod.training.hooks import hooks_of
 from aiprod_components.architectures import FAMILIES, family_without_weights, make_family
 from aiprod_components.calls import Denoise, Sample
 from aiprod_components.calls.skips import Skips
-from aiprod_components.catalogue import CATALOGUE
 from aiprod_components.errors import ConfigError, InvalidRequestError
 from aiprod_components.families.base import FAST, FLOW, RANDOM, Family
 from aiprod_components.families.division import GUIDANCE
 from aiprod_components.families.options import FLOAT8, GROUP
+from aiprod_components.hub.catalogue import CATALOGUE
 from aiprod_components.pipelines import fields_of, parse_request, pipelines_of
-from aiprod_components.pipelines.skipping import skipping_fault
+from aiprod_components.pipelines.features.step_skipping import skipping_fault
 from aiprod_components.plan import parts_of
-from aiprod_components.training.hooks import hooks_of
 
 YES = "yes"
 NO = "no"

@@ -11,7 +11,7 @@ import typer
 from pydantic import BaseModel, TypeAdapter
 
 import aiprod_client
-from aiprod_cli.main import app
+from aiprod.cli.main import app
 from aiprod_components.architectures import ARCHITECTURES
 from deployments.config import settings
 from deployments.config.autoscaling import CardsArgs, PolicyArgs

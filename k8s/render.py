@@ -3,7 +3,7 @@
 import sys
 from pathlib import Path
 
-from aiprod_cli.main import app
+from aiprod.cli.main import app
 
 OVERLAYS = Path(__file__).parent / "overlays"
 

@@ -18,8 +18,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any
 
-from aiprod_capacity.traffic import Traffic
-from aiprod_cli.serving.local_server import CONFIG, ServerError, free_port, running_server
+from aiprod.capacity.traffic import Traffic
+from aiprod.cli.serving.local_server import CONFIG, ServerError, free_port, running_server
 from aiprod_client.client import Client
 from aiprod_client.errors import AiprodClientError
 from aiprod_client.settings import VideoSettings

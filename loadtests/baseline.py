@@ -13,11 +13,11 @@ from typing import IO
 
 import numpy as np
 
-from aiprod_capacity.model import Line, Model, Visit
-from aiprod_capacity.simulate import simulate
-from aiprod_capacity.slo import Slo
-from aiprod_capacity.traffic import Floats, Traffic
-from aiprod_cli.serving.server_setup import ServerError, child_environment
+from aiprod.capacity.simulation.model import Line, Model, Visit
+from aiprod.capacity.simulation.simulator import simulate
+from aiprod.capacity.slo import Slo
+from aiprod.capacity.traffic import Floats, Traffic
+from aiprod.cli.serving.server_setup import ServerError, child_environment
 from deployments.config.waiting_threads import spinning
 
 Baseline = Mapping[str, float]  # class -> seconds of one video
@@ -39,7 +39,7 @@ def measure_baseline(traffic: Traffic, config: Path, *, log: IO[bytes]) -> Basel
     and ServerError when the process fails.
     """
     # These import Ray, which takes seconds that a test of a running server can save.
-    from aiprod_capacity.graph import plans_of
+    from aiprod.capacity.simulation.graph import plans_of
     from deployments.config.serve_config import read_config
 
     settings, families = read_config(config)

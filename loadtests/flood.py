@@ -25,7 +25,7 @@ from typing import Any
 import aiohttp
 import grpc
 
-from aiprod_cli.serving.local_server import CONFIG, free_port, running_server
+from aiprod.cli.serving.local_server import CONFIG, free_port, running_server
 from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.api.proto.aiprod.v1.video_pb2_grpc import VideoServiceStub
 from deployments.config.defaults import API

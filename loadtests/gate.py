@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from aiprod_capacity.slo import Slo, parse_slo
+from aiprod.capacity.slo import Slo, parse_slo
 from aiprod_components.errors import InvalidRequestError
 from loadtests.result import Row, latency_at
 

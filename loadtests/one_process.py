@@ -11,11 +11,11 @@ from pathlib import Path
 
 import torch
 
-from aiprod_capacity.graph import graphs_of, plans_of
-from aiprod_capacity.serve_config import read_served
-from aiprod_capacity.traffic import Traffic
-from aiprod_components.cores import usable_cores
-from aiprod_components.devices import CPU
+from aiprod.capacity.serve_config import read_served
+from aiprod.capacity.simulation.graph import graphs_of, plans_of
+from aiprod.capacity.traffic import Traffic
+from aiprod_components.devices.cores import usable_cores
+from aiprod_components.devices.detection import CPU
 from aiprod_components.kernels.freed_memory import keep_freed_memory
 from aiprod_components.local import LocalStages, run_plan
 

@@ -5,7 +5,7 @@ from typing import Any
 
 import numpy as np
 
-from aiprod_capacity.traffic import Traffic
+from aiprod.capacity.traffic import Traffic
 
 Row = Mapping[str, Any]
 STATUSES = ("completed", "failed", "cancelled")

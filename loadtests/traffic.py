@@ -10,9 +10,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import get_args
 
-from aiprod_capacity.traffic import Arrival, Traffic, TrafficClass
+from aiprod.capacity.traffic import Arrival, Traffic, TrafficClass
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.written_values import read_model
+from aiprod_components.files.written_values import read_model
 
 FOLDER = Path(__file__).parent / "traffic"
 PERSONAS: tuple[str, ...] = get_args(TrafficClass.model_fields["persona"].annotation)

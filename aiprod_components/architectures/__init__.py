@@ -17,16 +17,16 @@ from typing import Any
 from aiprod_components.architectures.hf.family import check_packages as check_packages
 from aiprod_components.architectures.hf.folder import read_json
 from aiprod_components.architectures.hf.hub_folder import INDEX, check_not_original, fetch_index, title_of
-from aiprod_components.catalogue import CATALOGUE, Published, or_default, short_name
 from aiprod_components.errors import CheckpointError, ConfigError, UnknownModelError
 from aiprod_components.families.architecture import ACCELERATION_ARGS, EXTRAS, LORA_BUDGETS, Architecture, Lazy
 from aiprod_components.families.base import ACCELERATIONS, EXACT, FLOW, HELPERS, REFINING, Family
 from aiprod_components.families.magnitudes import read_tables
 from aiprod_components.families.model_file import MODEL_FILE
-from aiprod_components.hub import fetch_headers, fetch_model, find_name, is_named, pinned
-from aiprod_components.media.encoding import ENCODING_ARGS, Encoding
+from aiprod_components.hub.catalogue import CATALOGUE, Published, or_default, short_name
+from aiprod_components.hub.repositories import fetch_headers, fetch_model, find_name, is_named, pinned
+from aiprod_components.media.output.options import ENCODING_ARGS, Encoding
 from aiprod_components.miniature import SHIPPED_WEIGHTS
-from aiprod_components.models.raft_published import find_raft
+from aiprod_components.models.flow.raft_published import find_raft
 from aiprod_components.models.tensor_file import TensorFile, copy_errors
 from aiprod_components.models.tiny_decoder_file import ENDINGS, SAFETENSORS
 from aiprod_components.stages import stages_of

@@ -12,7 +12,7 @@ from aiprod_components.calls.costs import (
     TINY_DECODER_WEIGHT,
     VAE_WEIGHT,
 )
-from aiprod_components.calls.kept import KeptAudio, KeptFrames
+from aiprod_components.calls.preserved import KeptAudio, KeptFrames
 from aiprod_components.plan import Call, Input, Work
 from aiprod_components.values import Footage, LatentGrid, Video, VideoShape
 

@@ -9,7 +9,7 @@ from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from aiprod_components.families.options import Options
-from aiprod_components.media.encoding import ENCODING_ARGS
+from aiprod_components.media.output.options import ENCODING_ARGS
 from aiprod_components.plan import Plan
 
 if TYPE_CHECKING:

@@ -11,31 +11,31 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 
 from aiprod_components.calls import Denoise, Sample, Schedule
+from aiprod_components.calls.images import Pictures
 from aiprod_components.calls.partial_guidance import PartialGuidance
-from aiprod_components.calls.pictures import Pictures
+from aiprod_components.devices.vae_memory import Room
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.architecture import Architecture
-from aiprod_components.families.chaining import UNCHAINED as UNCHAINED
-from aiprod_components.families.chaining import Chaining as Chaining
+from aiprod_components.families.chunks import UNCHAINED as UNCHAINED
+from aiprod_components.families.chunks import Chaining as Chaining
 from aiprod_components.families.components import Description
 from aiprod_components.families.content import Content
 from aiprod_components.families.division import Division
 from aiprod_components.families.fingerprint import files_below, files_of_package, fingerprint_of, hash_files
 from aiprod_components.families.limits import Limits as Limits
-from aiprod_components.families.lora_lookup import LoraLookup
-from aiprod_components.families.lora_lookup import listing_loras_once as listing_loras_once
-from aiprod_components.families.loras import COMPONENTS
 from aiprod_components.families.magnitudes import Magnitudes
 from aiprod_components.families.options import IN_FLOAT8, Options
 from aiprod_components.families.sampling_defaults import UNSHIFTED as UNSHIFTED
 from aiprod_components.families.sampling_defaults import SamplingDefaults as SamplingDefaults
-from aiprod_components.file_changes import SeenFiles
-from aiprod_components.hub import HubName, fetch_model, repository_of
-from aiprod_components.media.encoding import Encoding
-from aiprod_components.models.raft_published import PublishedRAFT
+from aiprod_components.files.file_changes import SeenFiles
+from aiprod_components.hub.repositories import HubName, fetch_model, repository_of
+from aiprod_components.lora.description import COMPONENTS
+from aiprod_components.lora.lookup import LoraLookup
+from aiprod_components.lora.lookup import listing_loras_once as listing_loras_once
+from aiprod_components.media.output.options import Encoding
+from aiprod_components.models.flow.raft_published import PublishedRAFT
+from aiprod_components.models.text.token_counts import count_tokens
 from aiprod_components.models.tiny_decoder_file import TinyLatents
-from aiprod_components.models.token_counts import count_tokens
-from aiprod_components.room import Room
 from aiprod_components.stage_table import OFFLOADED
 from aiprod_components.values import LatentGrid, VideoShape
 
@@ -148,7 +148,7 @@ class Family(LoraLookup):
 
     @property
     def prompt_form(self) -> str | None:
-        """The name of the sections that its prompts should have (`models/prompt_sections.py`). None: it reads plain sentences."""
+        """The name of the sections that its prompts should have (`text/prompt_sections.py`). None: it reads plain sentences."""
         return None
 
     def picture_tokens(self, pictures: Pictures) -> int:

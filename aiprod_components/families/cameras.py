@@ -5,7 +5,7 @@ import unicodedata
 from collections.abc import Iterable
 from functools import cache
 
-from aiprod_components.models.video_vocabulary import terms
+from aiprod_components.models.text.video_vocabulary import terms
 
 # Move -> its term in the video vocabulary.
 MOVES = {"dolly_in": 9, "dolly_out": 10, "dolly_left": 11, "dolly_right": 12, "jib_up": 21, "jib_down": 22, "static": 37}

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from aiprod_components.errors import CheckpointError
-from aiprod_components.families.loras import Shapes
+from aiprod_components.lora.description import Shapes
 from aiprod_components.models.configs import read_config, shapes_in
 
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ class Component:
 
     def load(self, name: str, folder: Path | None, *, narrowed: "Layers | None" = None) -> "nn.Module":
         """Load the network for inference; `narrowed` as for `load_model`. Raises CheckpointError naming the file and the way out."""
-        from aiprod_components.models.networks import load_network, random_network
+        from aiprod_components.models.aiprod_v2.builder import load_network, random_network
 
         if folder is not None:
             return load_network(self.config_class, folder / name, narrowed=narrowed)
@@ -52,7 +52,7 @@ class Component:
         """Build the network on the meta device."""
         import torch
 
-        from aiprod_components.models.networks import NETWORKS
+        from aiprod_components.models.aiprod_v2.builder import NETWORKS
 
         config = self.config if folder is None else self._config_in(name, folder)
         with torch.device("meta"):

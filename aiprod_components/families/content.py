@@ -3,8 +3,8 @@
 from dataclasses import dataclass
 from pathlib import Path
 
-from aiprod_components.digests import digests_of_files
 from aiprod_components.families.fingerprint import sample_of_file
+from aiprod_components.files.digests import digests_of_files
 
 
 @dataclass(frozen=True)

@@ -14,7 +14,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
-from aiprod_components.digests import Stamp, digest_of_file, digests_of_files
+from aiprod_components.files.digests import Stamp, digest_of_file, digests_of_files
 from aiprod_components.models.tensor_file import LONGEST_HEADER
 
 CODE = Path(__file__).parents[1]

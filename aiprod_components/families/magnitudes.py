@@ -13,8 +13,8 @@ from typing import Annotated, Self
 from pydantic import BaseModel, Field, TypeAdapter, ValidationError, model_validator
 
 from aiprod_components.calls.skips import Skips
-from aiprod_components.config_files import read_json
 from aiprod_components.errors import ConfigError, shown
+from aiprod_components.files.config_files import read_json
 
 Ratios = Annotated[tuple[Annotated[float, Field(gt=0, allow_inf_nan=False)], ...], Field(min_length=2)]
 Share = Annotated[float, Field(ge=0, le=1)]

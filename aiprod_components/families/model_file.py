@@ -8,7 +8,7 @@ from pydantic import AfterValidator, Field, FiniteFloat, PositiveInt, Validation
 
 from aiprod_components.diffusion.schedulers import explicit
 from aiprod_components.errors import CheckpointError, InvalidRequestError
-from aiprod_components.written_values import Strict, describe
+from aiprod_components.files.written_values import Strict, describe
 
 MODEL_FILE = "model.json"
 MAGNITUDES_FILE = "magnitudes.json"  # the table by which `acceleration: regular` skips passes

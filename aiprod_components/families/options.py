@@ -8,7 +8,7 @@ from typing import Annotated, Any, ClassVar, Self
 from pydantic import Field, ValidationError, ValidatorFunctionWrapHandler, WrapValidator
 
 from aiprod_components.errors import ConfigError
-from aiprod_components.written_values import SWITCHES
+from aiprod_components.files.written_values import SWITCHES
 
 FLOAT8 = "float8"  # weights are stored as float8 with a scale for each row, and widened for each call
 PRODUCTS = "float8_products"  # the transformer's are multiplied as float8 too

@@ -5,10 +5,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from aiprod_components.families.base import Family
-from aiprod_components.families.loras import LoraFile
+from aiprod_components.lora.description import LoraFile
 
 if TYPE_CHECKING:
-    from aiprod_components.models.lora import Lora
+    from aiprod_components.lora.files import Lora
 
 
 class OutlinedLoras(Family):
@@ -18,6 +18,6 @@ class OutlinedLoras(Family):
         return replace(super().lora(name), origin=None)
 
     def load_lora(self, file: Path) -> "Lora":
-        from aiprod_components.models.lora import outline_lora, outline_tensors
+        from aiprod_components.lora.files import outline_lora, outline_tensors
 
         return outline_lora(self.read_lora(file), outline_tensors(file), file)

@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 from aiprod_components.errors import CheckpointError, checkpoint_errors
 from aiprod_components.families.base import Family
 from aiprod_components.families.components import Description
-from aiprod_components.hub import find_name
+from aiprod_components.hub.repositories import find_name
 from aiprod_components.models.tensor_file import copy_errors
 
 F = TypeVar("F", bound=Family)

@@ -17,7 +17,7 @@ from typing import Any, Generic, ParamSpec, TypeVar
 import torch
 from torch import Tensor
 
-from aiprod_components.full_memory import is_out_of_memory
+from aiprod_components.devices.out_of_memory import is_out_of_memory
 
 logger = logging.getLogger(__name__)
 

@@ -19,8 +19,8 @@ from weakref import WeakSet
 import torch
 from torch import Tensor, nn
 
+from aiprod_components.devices.out_of_memory import is_out_of_memory
 from aiprod_components.errors import UnsupportedOptionError
-from aiprod_components.full_memory import is_out_of_memory
 from aiprod_components.kernels.graph_buffers import Buffer, Buffers
 
 log = logging.getLogger(__name__)

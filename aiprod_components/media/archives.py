@@ -9,9 +9,9 @@ from typing import NamedTuple
 import numpy as np
 from jaxtyping import Float, UInt8
 
+from aiprod_components.media.audio import Block, cut_sound, receive_block
 from aiprod_components.media.films import MAX_SIDE, SAMPLE_RATE, reading
-from aiprod_components.media.sandbox import Answers, Task, unreadable
-from aiprod_components.media.sounds import Block, cut_sound, receive_block
+from aiprod_components.media.sandbox.client import Answers, Task, unreadable
 
 MOST_PADDING = 256  # bytes after a line of a plane
 

@@ -8,7 +8,7 @@ import torch
 from jaxtyping import UInt8
 from torch import Tensor
 
-from aiprod_components.media.colours import as_rgb
+from aiprod_components.media.readers.colours import as_rgb
 
 
 def decode_video(data: bytes) -> UInt8[Tensor, "T H W 3"]:

@@ -19,13 +19,13 @@ from typing import Generic, TypeVar
 import numpy as np
 from jaxtyping import Float, UInt8
 
-from aiprod_components.cores import usable_cores
+from aiprod_components.devices.cores import usable_cores
 from aiprod_components.errors import DecoderKilledError, InvalidMediaError
+from aiprod_components.media.audio import Block, cut_sound, receive_blocks
 from aiprod_components.media.footage import receive_frames
+from aiprod_components.media.images import read_picture
 from aiprod_components.media.masks import Mask, mask_arguments, read_mask, receive_mask
-from aiprod_components.media.pictures import read_picture
-from aiprod_components.media.sandbox import Answers, Limits, Task, read_in_sandbox, unreadable
-from aiprod_components.media.sounds import Block, cut_sound, receive_blocks
+from aiprod_components.media.sandbox.client import Answers, Limits, Task, read_in_sandbox, unreadable
 from aiprod_components.values import Picture, VideoShape, exact_rate
 
 REMEDY = "save it again as mp4"

@@ -12,8 +12,8 @@ import numpy as np
 from jaxtyping import UInt8
 
 from aiprod_components.errors import InvalidMediaError
-from aiprod_components.media.sandbox import CHECKING, READING, Answers, Limits, Task, read_in_sandbox, unreadable
-from aiprod_components.media.video_probe import MAX_DECODED
+from aiprod_components.media.readers.video_probe import MAX_DECODED
+from aiprod_components.media.sandbox.client import CHECKING, READING, Answers, Limits, Task, read_in_sandbox, unreadable
 from aiprod_components.values import Footage, FootageShape, VideoShape, exact_rate
 
 FIELD = "reference_video"  # named in errors about footage that was already checked

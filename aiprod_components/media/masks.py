@@ -10,9 +10,9 @@ from typing import Any
 import numpy as np
 from jaxtyping import UInt8, UInt16
 
-from aiprod_components.media import footage, pictures
+from aiprod_components.media import footage, images
 from aiprod_components.media.mask_meaning import Counts, Meaning, find_meaning
-from aiprod_components.media.sandbox import CHECKING, Answers, Limits, Task, read_in_sandbox
+from aiprod_components.media.sandbox.client import CHECKING, Answers, Limits, Task, read_in_sandbox
 from aiprod_components.values import Footage, Loss, Picture, VideoShape, exact_rate
 
 JUDGING = Limits(cpu_seconds=60, wall_seconds=180.0)  # for a video, while its client waits
@@ -62,7 +62,7 @@ def _video_task(mask: Footage, video: VideoShape, *, field: str) -> Task:
 
 
 def _read_still(mask: Picture, video: VideoShape, *, field: str) -> Mask:
-    task = Task("read_mask", field, mask.data, pictures.REMEDY, {"height": video.height, "width": video.width})
+    task = Task("read_mask", field, mask.data, images.REMEDY, {"height": video.height, "width": video.width})
     pixels = np.empty((video.height, video.width, 2), np.uint8)
     with read_in_sandbox([task], limits=CHECKING) as answers:
         is_animated = answers.header(task).get("is_animated")

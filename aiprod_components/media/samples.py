@@ -8,9 +8,9 @@ from typing import TypeVar
 import av
 from PIL import Image, ImageSequence
 
-from aiprod_components.media.colours import as_rgb
 from aiprod_components.media.footage import probe_footage, read_footage
-from aiprod_components.media.pictures import read_whole_picture
+from aiprod_components.media.images import read_whole_picture
+from aiprod_components.media.readers.colours import as_rgb
 from aiprod_components.values import Footage, Picture
 
 SIDE = 512

@@ -5,10 +5,10 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Protocol, runtime_checkable
 
+from aiprod_components.media.audio import sound_from_answer, sound_task
 from aiprod_components.media.footage import footage_from_answer, footage_task
-from aiprod_components.media.pictures import picture_from_answer, picture_task
-from aiprod_components.media.sandbox import CHECKING, Task, read_in_sandbox
-from aiprod_components.media.sounds import sound_from_answer, sound_task
+from aiprod_components.media.images import picture_from_answer, picture_task
+from aiprod_components.media.sandbox.client import CHECKING, Task, read_in_sandbox
 from aiprod_components.values import Footage, Picture, Sound
 
 

@@ -10,7 +10,7 @@ from aiprod_components.miniature.prompts import language_of, patterns_in, read_p
 from aiprod_components.miniature.vocabulary import lexicons, other_grounds, other_things, unknown_words
 from aiprod_components.words import words_in
 
-# By language, the first of the page's ideas and its sentence on the model. `deployments/api/playground/greetings.py` writes it.
+# By language, the first of the page's ideas and its sentence on the model. `aiprod/training/miniature/playground_greetings.py` writes it.
 EXAMPLES = Path(__file__).with_name("examples.json")
 FOR_SCENES, FOR_FOOTAGE = "wan2.2-5b", "ltx2.3"  # of the catalogue
 MOST_NAMED = 12

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from functools import cache
 
 from aiprod_components.miniature.vocabulary import JOINT, SMALL_WORDS, UNSPACED, lexicons, plain, texts_in, vocabularies
-from aiprod_components.models.languages import find_language
+from aiprod_components.models.text.languages import find_language
 from aiprod_components.words import WORDS
 
 # Evidence for a language, in letters of words that it knows. Short words are known in many by chance.

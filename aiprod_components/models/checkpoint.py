@@ -14,8 +14,8 @@ from safetensors.torch import save_file
 from torch import Tensor, nn
 from torch.overrides import TorchFunctionMode
 
-from aiprod_components.downloads import check_download
 from aiprod_components.errors import CheckpointError, repair_hint
+from aiprod_components.files.unfinished_downloads import check_download
 from aiprod_components.models.configs import read_config
 from aiprod_components.models.tensor_file import TensorFile
 
@@ -70,7 +70,7 @@ def load_model(model_class: type[M], config_class: type, path: Path, *, narrowed
     weights, description = path.with_suffix(".safetensors"), path.with_suffix(".json")
     for file in (weights, description):
         if not file.is_file():
-            raise CheckpointError(f"{file} does not exist; train it with `python -m aiprod_components.lab` or name another folder")
+            raise CheckpointError(f"{file} does not exist; train it with `python -m aiprod.training.miniature` or name another folder")
     config = read_config(config_class, description)
     with _WithoutDraws():
         model = model_class(config)

@@ -11,7 +11,7 @@ from PIL import Image
 
 from aiprod_components.errors import UnsupportedOptionError
 from aiprod_components.models.pretrained import load_pretrained
-from aiprod_components.models.tokenizer_files import read_tokenizer
+from aiprod_components.models.text.tokenizer_files import read_tokenizer
 
 WINDOW, SHARED_TOKENS = 512, 32  # tokens that are read at once, at most; that two windows of a longer text have in common
 

@@ -9,7 +9,7 @@ import torch
 from jaxtyping import Float, UInt8
 from torch import Tensor
 
-from aiprod_components.digests import check_as_hashed
+from aiprod_components.files.digests import check_as_hashed
 from aiprod_components.models.pretrained import load_pretrained
 
 # Types of models that say how far things are. The others say how near, unless their config says that they are metric.

@@ -9,9 +9,9 @@ import torch
 from jaxtyping import Float
 from torch import Tensor, nn
 
-from aiprod_components.downloads import check_download
 from aiprod_components.errors import CheckpointError, ConfigError
 from aiprod_components.extras import install_command
+from aiprod_components.files.unfinished_downloads import check_download
 
 # Layer of torchvision's `alexnet.features` after which its activations are compared.
 COMPARED = (1, 4, 7, 9, 11)

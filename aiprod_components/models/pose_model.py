@@ -9,8 +9,8 @@ import torch
 from jaxtyping import Float, UInt8
 from torch import Tensor
 
-from aiprod_components.digests import check_as_hashed
 from aiprod_components.errors import CheckpointError
+from aiprod_components.files.digests import check_as_hashed
 from aiprod_components.models.pretrained import load_pretrained
 
 JOINTS = 17  # of COCO

@@ -8,9 +8,9 @@ from typing import Any
 
 from safetensors import SafetensorError
 
-from aiprod_components.downloads import check_download
 from aiprod_components.errors import CheckpointError
-from aiprod_components.file_changes import SeenFiles
+from aiprod_components.files.file_changes import SeenFiles
+from aiprod_components.files.unfinished_downloads import check_download
 from aiprod_components.models.tensor_file import TensorFile
 
 Load = Callable[..., Any]  # a class's `from_pretrained`

@@ -20,9 +20,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from pydantic import BaseModel, Field, NonNegativeInt, ValidationError
 
-from aiprod_components.downloads import check_download
 from aiprod_components.errors import CheckpointError, FileChangingError, repair_hint
-from aiprod_components.file_changes import SeenFiles, cut_off_error
+from aiprod_components.files.file_changes import SeenFiles, cut_off_error
+from aiprod_components.files.unfinished_downloads import check_download
 
 if TYPE_CHECKING:
     import torch

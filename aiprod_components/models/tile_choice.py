@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from itertools import product
 from typing import NamedTuple
 
-from aiprod_components.room import Room
+from aiprod_components.devices.vae_memory import Room
 
 Size = tuple[int, int, int]  # latent frames, height and width
 

@@ -15,10 +15,10 @@ from einops import rearrange
 from jaxtyping import Float, Shaped
 from torch import Tensor
 
+from aiprod_components.devices.vae_memory import Room
 from aiprod_components.errors import ConfigError
+from aiprod_components.models.aiprod_v2.video_vae import History, VideoVAE
 from aiprod_components.models.tile_choice import WORKSPACE, Size
-from aiprod_components.models.video_vae import History, VideoVAE
-from aiprod_components.room import Room
 
 # Limits memory to a million pixels at a time. The default video of 33 x 128 x 128 is smaller, so it is decoded in one piece.
 POSITIONS_AT_ONCE = 1024

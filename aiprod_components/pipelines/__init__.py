@@ -12,23 +12,23 @@ from pydantic.fields import FieldInfo
 from aiprod_components.errors import InvalidRequestError, UnknownModelError
 from aiprod_components.errors import shown as shown
 from aiprod_components.families.base import Family
-from aiprod_components.families.lora_names import MOST_STEPS, names_meant, possible_steps
-from aiprod_components.families.loras import LoraFile
+from aiprod_components.lora.description import LoraFile
+from aiprod_components.lora.names import MOST_STEPS, names_meant, possible_steps
 from aiprod_components.pipelines.audio_to_video import AudioToVideo
 from aiprod_components.pipelines.distilled import Distilled
-from aiprod_components.pipelines.field_errors import explain as explain
-from aiprod_components.pipelines.field_errors import missing_fields, no_field, validated
-from aiprod_components.pipelines.field_types import AudioGuidance, LoraChoice, SkipGuidance
 from aiprod_components.pipelines.ic_lora import ICLora
 from aiprod_components.pipelines.keyframe_interpolation import KeyframeInterpolation
 from aiprod_components.pipelines.native import Native
 from aiprod_components.pipelines.optical_flow import OpticalFlow
 from aiprod_components.pipelines.remote import Remote
+from aiprod_components.pipelines.request.field_errors import explain as explain
+from aiprod_components.pipelines.request.field_errors import missing_fields, no_field, validated
+from aiprod_components.pipelines.request.field_types import AudioGuidance, LoraChoice, SkipGuidance
+from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.pipelines.retake import Retake
 from aiprod_components.pipelines.text_to_audio import TextToAudio
 from aiprod_components.pipelines.ti2vid_one_stage import TI2VidOneStage
 from aiprod_components.pipelines.ti2vid_two_stages import TI2VidTwoStages
-from aiprod_components.pipelines.video_request import VideoRequest
 
 # A family's default is the first that it has weights for.
 PIPELINES: dict[str, type[VideoRequest]] = {

@@ -8,16 +8,16 @@ from typing import TYPE_CHECKING, Any, ClassVar, Literal
 from pydantic import Field, ValidationError
 
 from aiprod_components.calls import EncodeSound, ReadSound, SoundPin
-from aiprod_components.calls.kept import KeptAudio
+from aiprod_components.calls.preserved import KeptAudio
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.families.base import Family
-from aiprod_components.media.sounds import probe_sound
-from aiprod_components.pipelines.chunks import Chunk, ChunkRecorder, Conditioning, SoundSource, Stage1, StageChunk, first_frame
-from aiprod_components.pipelines.field_types import GivenSound
-from aiprod_components.pipelines.guided_request import GuidedVideo
-from aiprod_components.pipelines.mixins import Upscaled
-from aiprod_components.pipelines.source_clip import SMALL_CUT, covering_length
-from aiprod_components.pipelines.video_request import frame_rate_of
+from aiprod_components.media.audio import probe_sound
+from aiprod_components.pipelines.features.chunks import Chunk, ChunkRecorder, Conditioning, SoundSource, Stage1, StageChunk, first_frame
+from aiprod_components.pipelines.request.field_types import GivenSound
+from aiprod_components.pipelines.request.guided_request import GuidedVideo
+from aiprod_components.pipelines.request.mixins import Upscaled
+from aiprod_components.pipelines.request.source_clip import SMALL_CUT, covering_length
+from aiprod_components.pipelines.request.video_request import frame_rate_of
 from aiprod_components.plan import PlanBuilder, Ref
 from aiprod_components.values import Footage, LatentGrid, Sound
 

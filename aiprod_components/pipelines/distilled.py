@@ -3,8 +3,8 @@
 from typing import Literal
 
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines.chunks import ChunkRecorder, distilled_stage1, first_frame
-from aiprod_components.pipelines.mixins import Upscaled
+from aiprod_components.pipelines.features.chunks import ChunkRecorder, distilled_stage1, first_frame
+from aiprod_components.pipelines.request.mixins import Upscaled
 from aiprod_components.plan import PlanBuilder
 
 

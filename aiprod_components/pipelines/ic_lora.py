@@ -10,19 +10,19 @@ from pydantic import Field
 from aiprod_components.calls import DrawFlow, EncodeFootage, Guide
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
-from aiprod_components.families.loras import SEVERAL, LoraFile
+from aiprod_components.lora.description import SEVERAL, LoraFile
 from aiprod_components.media.footage import probe_footage
-from aiprod_components.pipelines.chunks import Chunk, ChunkRecorder, Conditioning, StageChunk, distilled_stage1, first_frame
-from aiprod_components.pipelines.field_types import UPSCALES, Reference
-from aiprod_components.pipelines.fitting import Size
-from aiprod_components.pipelines.flow_field import FlowField, check_flow, guide_by_flow
-from aiprod_components.pipelines.lora_warnings import skipped_layers
-from aiprod_components.pipelines.mixins import Upscaled
+from aiprod_components.pipelines.features.chunks import Chunk, ChunkRecorder, Conditioning, StageChunk, distilled_stage1, first_frame
 from aiprod_components.pipelines.optical_flow import estimate_flow
+from aiprod_components.pipelines.request.field_types import UPSCALES, Reference
+from aiprod_components.pipelines.request.flow_field import FlowField, check_flow, guide_by_flow
+from aiprod_components.pipelines.request.lora_warnings import skipped_layers
+from aiprod_components.pipelines.request.mixins import Upscaled
+from aiprod_components.pipelines.request.nearest_sizes import Size
+from aiprod_components.pipelines.request.source_clip import check_covers, has_readable_sound, longest_for, sound_warnings
+from aiprod_components.pipelines.request.tracks import Points, check_tracks, guide_by_lines, guide_by_pictures
+from aiprod_components.pipelines.request.video_request import MediaByField
 from aiprod_components.pipelines.retake import defaults_of_reference
-from aiprod_components.pipelines.source_clip import check_covers, has_readable_sound, longest_for, sound_warnings
-from aiprod_components.pipelines.tracks import Points, check_tracks, guide_by_lines, guide_by_pictures
-from aiprod_components.pipelines.video_request import MediaByField
 from aiprod_components.plan import PlanBuilder, Ref
 from aiprod_components.values import Footage, FootageShape, Sound, VideoShape
 

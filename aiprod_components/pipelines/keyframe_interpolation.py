@@ -10,11 +10,11 @@ from pydantic import Field
 from aiprod_components.calls import EncodePicture, Guide, Pin
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines.chunks import ChunkRecorder, Conditioning, Stage1, StageChunk
-from aiprod_components.pipelines.field_types import Keyframe
-from aiprod_components.pipelines.guided_request import GuidedVideo
-from aiprod_components.pipelines.mixins import Upscaled
-from aiprod_components.pipelines.video_request import MediaByField
+from aiprod_components.pipelines.features.chunks import ChunkRecorder, Conditioning, Stage1, StageChunk
+from aiprod_components.pipelines.request.field_types import Keyframe
+from aiprod_components.pipelines.request.guided_request import GuidedVideo
+from aiprod_components.pipelines.request.mixins import Upscaled
+from aiprod_components.pipelines.request.video_request import MediaByField
 from aiprod_components.plan import PlanBuilder, Ref
 from aiprod_components.values import Picture
 

@@ -9,9 +9,9 @@ from typing import Annotated, Any, ClassVar, Literal, Self
 from pydantic import Field
 
 from aiprod_components.calls import DecodeAudio, DecodeVideo, EncodeFirstFrame, EncodePrompt, Sample, SampleRest, Schedule
-from aiprod_components.calls.kept import KeptFrames
+from aiprod_components.calls.images import EncodePictures, EncodePromptWithPictures, Pictures
 from aiprod_components.calls.partial_guidance import ALL_LEVELS, PartialGuidance
-from aiprod_components.calls.pictures import EncodePictures, EncodePromptWithPictures, Pictures
+from aiprod_components.calls.preserved import KeptFrames
 from aiprod_components.calls.sampling import OWN_SAMPLERS
 from aiprod_components.diffusion.schedulers import check_sigmas
 from aiprod_components.errors import InvalidRequestError
@@ -19,10 +19,16 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.ranges import FlowShift, NoiseLevel, Scale
 from aiprod_components.media.footage import probe_footage
 from aiprod_components.media.masks import judge_mask
-from aiprod_components.pipelines.field_types import FootageField, OneOf, PictureField, Reference, SoundField
-from aiprod_components.pipelines.mixins import FromPicture, Prompted, WithCamera, WithDraft, WithFormat
-from aiprod_components.pipelines.source_clip import check_covers, has_readable_sound, longest_for, sound_warnings
-from aiprod_components.pipelines.video_request import MediaByField, check_interval, check_steps, check_text, warn_of_untrained_levels
+from aiprod_components.pipelines.request.field_types import FootageField, OneOf, PictureField, Reference, SoundField
+from aiprod_components.pipelines.request.mixins import FromPicture, Prompted, WithCamera, WithDraft, WithFormat
+from aiprod_components.pipelines.request.source_clip import check_covers, has_readable_sound, longest_for, sound_warnings
+from aiprod_components.pipelines.request.video_request import (
+    MediaByField,
+    check_interval,
+    check_steps,
+    check_text,
+    warn_of_untrained_levels,
+)
 from aiprod_components.plan import PlanBuilder, Ref
 from aiprod_components.values import Footage, Loss, Sound
 

@@ -11,11 +11,11 @@ from aiprod_components.calls import DrawFlow, EstimateFlow
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.media.footage import check_length, probe_footage
-from aiprod_components.pipelines.field_types import Prompt, Reference
-from aiprod_components.pipelines.fitting import Sizes
-from aiprod_components.pipelines.mixins import AsMp4
+from aiprod_components.pipelines.request.field_types import Prompt, Reference
+from aiprod_components.pipelines.request.mixins import AsMp4
+from aiprod_components.pipelines.request.nearest_sizes import Sizes
+from aiprod_components.pipelines.request.video_request import MAX_SEED
 from aiprod_components.pipelines.retake import shape_of_reference
-from aiprod_components.pipelines.video_request import MAX_SEED
 from aiprod_components.plan import PlanBuilder, Ref
 from aiprod_components.values import Footage, Sound, VideoShape
 

@@ -7,8 +7,8 @@ from pydantic import Field
 
 from aiprod_components.calls import RequestVideo
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines.mixins import AsMp4, FromPicture, Prompted
-from aiprod_components.pipelines.video_request import check_steps, check_text
+from aiprod_components.pipelines.request.mixins import AsMp4, FromPicture, Prompted
+from aiprod_components.pipelines.request.video_request import check_steps, check_text
 from aiprod_components.plan import PlanBuilder
 
 # Stands for no negative prompt. Servers take an empty field of a form for a missing one, and so an empty text means the server's own.

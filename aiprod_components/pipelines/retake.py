@@ -8,16 +8,16 @@ from typing import Any, ClassVar, Literal
 from pydantic import Field, ValidationError
 
 from aiprod_components.calls import EncodeFootage, EncodeSound, Pin, ReadSound, SoundPin
-from aiprod_components.calls.kept import KeptAudio, KeptFrames
+from aiprod_components.calls.preserved import KeptAudio, KeptFrames
 from aiprod_components.errors import InvalidMediaError, InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.media.footage import probe_footage
-from aiprod_components.pipelines.chunks import Chunk, ChunkRecorder, Conditioning, SoundSource, Stage1, StageChunk, first_frame
-from aiprod_components.pipelines.field_types import Reference
-from aiprod_components.pipelines.fitting import Size
-from aiprod_components.pipelines.guided_request import GuidedVideo
-from aiprod_components.pipelines.source_clip import check_covers, covering_length, has_readable_sound, longest_for, sound_warnings
-from aiprod_components.pipelines.video_request import MediaByField, frame_rate_of
+from aiprod_components.pipelines.features.chunks import Chunk, ChunkRecorder, Conditioning, SoundSource, Stage1, StageChunk, first_frame
+from aiprod_components.pipelines.request.field_types import Reference
+from aiprod_components.pipelines.request.guided_request import GuidedVideo
+from aiprod_components.pipelines.request.nearest_sizes import Size
+from aiprod_components.pipelines.request.source_clip import check_covers, covering_length, has_readable_sound, longest_for, sound_warnings
+from aiprod_components.pipelines.request.video_request import MediaByField, frame_rate_of
 from aiprod_components.plan import PlanBuilder
 from aiprod_components.values import Footage, FootageShape, LatentGrid, Sound, VideoShape
 

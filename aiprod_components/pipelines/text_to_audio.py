@@ -10,9 +10,9 @@ from pydantic import Field
 from aiprod_components.calls import DecodeSound, DenoiseSound, Guidance
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines.field_types import FrameRate, OneOf, Prompt, SkipGuidance
-from aiprod_components.pipelines.guided_request import GuidedRequest
-from aiprod_components.pipelines.mixins import WithLoras
+from aiprod_components.pipelines.request.field_types import FrameRate, OneOf, Prompt, SkipGuidance
+from aiprod_components.pipelines.request.guided_request import GuidedRequest
+from aiprod_components.pipelines.request.mixins import WithLoras
 from aiprod_components.plan import PlanBuilder
 from aiprod_components.values import SOUND_TYPES, VideoShape
 

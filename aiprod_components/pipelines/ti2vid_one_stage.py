@@ -3,8 +3,8 @@
 from typing import ClassVar, Literal
 
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines.chunks import ChunkRecorder, Stage1, first_frame
-from aiprod_components.pipelines.guided_request import GuidedVideo
+from aiprod_components.pipelines.features.chunks import ChunkRecorder, Stage1, first_frame
+from aiprod_components.pipelines.request.guided_request import GuidedVideo
 from aiprod_components.plan import PlanBuilder
 
 

@@ -3,9 +3,9 @@
 from typing import Literal
 
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines.chunks import ChunkRecorder, Stage1, first_frame
-from aiprod_components.pipelines.guided_request import GuidedVideo
-from aiprod_components.pipelines.mixins import Upscaled
+from aiprod_components.pipelines.features.chunks import ChunkRecorder, Stage1, first_frame
+from aiprod_components.pipelines.request.guided_request import GuidedVideo
+from aiprod_components.pipelines.request.mixins import Upscaled
 from aiprod_components.plan import PlanBuilder
 
 

@@ -14,7 +14,7 @@ from aiprod_components.stage_table import STAGES
 if TYPE_CHECKING:
     import torch
 
-    from aiprod_components.stages.rank_group import Ranks
+    from aiprod_components.stages.distributed.rank_group import Ranks
 
 # The stages that are the same in every architecture that has them.
 PROMPT_ENHANCER = StageCode(f"{__name__}.prompt_enhancer:PromptEnhancer", exists=lambda family: family.prompt_enhancer is not None)

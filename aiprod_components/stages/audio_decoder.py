@@ -8,9 +8,9 @@ from torch import Tensor
 
 from aiprod_components.calls import DecodeAudio, DecodeSound
 from aiprod_components.families.base import Family
+from aiprod_components.stages.audio_file import make_sound_file
 from aiprod_components.stages.base import Progress, Unfinished, finish_here
 from aiprod_components.stages.shared_networks import load_shared
-from aiprod_components.stages.sound_file import make_sound_file
 from aiprod_components.tensors import AudioLatents, Latents, Waveform
 from aiprod_components.values import Video
 

@@ -10,7 +10,7 @@ from torch import Tensor
 
 from aiprod_components.calls import SOUND_BYTES, EncodeSound, ReadSound
 from aiprod_components.families.base import Family
-from aiprod_components.media.sounds import PLAYED_RATE, read_sound
+from aiprod_components.media.audio import PLAYED_RATE, read_sound
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.tensors import AudioLatents, Waveform

@@ -8,8 +8,8 @@ from aiprod_components.byte_cache import ByteCache
 from aiprod_components.calls import LoraUse
 from aiprod_components.errors import WeightsChangedError
 from aiprod_components.families.base import Family
-from aiprod_components.families.loras import DISTILLED, LoraFile, lora_errors
-from aiprod_components.models.lora import Lora
+from aiprod_components.lora.description import DISTILLED, LoraFile, lora_errors
+from aiprod_components.lora.files import Lora
 
 USUAL_BYTES = 300_000_000  # of a LoRA, until one has been read: rank 32 for Wan 14B
 Key = tuple[str, str]  # name and digest

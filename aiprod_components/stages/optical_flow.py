@@ -21,14 +21,14 @@ from torch import Tensor
 
 from aiprod_components.calls import FLOAT, DrawFlow, EstimateFlow
 from aiprod_components.families.base import Family
-from aiprod_components.media.encode import encode_chunks
-from aiprod_components.media.flow_pictures import draw_flow
+from aiprod_components.media.flow_images import draw_flow
 from aiprod_components.media.frames import to_unit
-from aiprod_components.models.raft import RAFT, STRIDE, UPDATES
-from aiprod_components.models.raft_convert import read_raft
-from aiprod_components.models.raft_published import SIZES
+from aiprod_components.media.output.encode import encode_chunks
+from aiprod_components.models.flow.raft import RAFT, STRIDE, UPDATES
+from aiprod_components.models.flow.raft_convert import read_raft
+from aiprod_components.models.flow.raft_published import SIZES
+from aiprod_components.models.flow.variational import refine_flow
 from aiprod_components.models.tiling import blend_weights, tiles_along
-from aiprod_components.models.variational import refine_flow
 from aiprod_components.stages.base import Progress, Unfinished, finish_here
 from aiprod_components.stages.reference import count_frame_bytes, read_reference
 from aiprod_components.stages.shared_networks import load_shared

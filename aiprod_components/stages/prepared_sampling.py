@@ -10,7 +10,7 @@ from torch import nn
 from aiprod_components.calls import Denoise, DenoiseSound, Pause, Refine, Sample
 from aiprod_components.families.base import Family
 from aiprod_components.kernels.nvfp4 import Nvfp4Linear
-from aiprod_components.models.lora import Lora
+from aiprod_components.lora.files import Lora
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.lora_cache import lora_cache_of
 

@@ -8,11 +8,11 @@ from jaxtyping import Int
 from torch import Tensor
 
 from aiprod_components.calls import ENHANCED_TOKENS, EnhancePrompt
+from aiprod_components.devices.out_of_memory import is_out_of_memory
 from aiprod_components.families.base import Family
-from aiprod_components.full_memory import is_out_of_memory
-from aiprod_components.models.language_model import load_language_model
-from aiprod_components.models.prompt_sections import FORMS
-from aiprod_components.models.prompt_style import as_plain_text, fault_in, make_instruction, read_answer, repair_answer, shorter_forms
+from aiprod_components.models.text.language_model import load_language_model
+from aiprod_components.models.text.prompt_sections import FORMS
+from aiprod_components.models.text.prompt_style import as_plain_text, fault_in, make_instruction, read_answer, repair_answer, shorter_forms
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.shared_networks import HelperModel, load_once
 from aiprod_components.values import KeptPrompt

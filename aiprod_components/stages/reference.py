@@ -13,8 +13,8 @@ from torch import Tensor
 
 from aiprod_components.calls import EncodeFlow, EncodeFootage, EncodeFrames, EncodeMoved, EncodeTracks, EstimateFlow
 from aiprod_components.families.base import Family
-from aiprod_components.families.loras import SEVERAL
-from aiprod_components.media.control_pictures import (
+from aiprod_components.lora.description import SEVERAL
+from aiprod_components.media.control_images import (
     draw_nearness,
     draw_pose_of,
     draw_skeletons,
@@ -25,10 +25,10 @@ from aiprod_components.media.control_pictures import (
 )
 from aiprod_components.media.controls import CONTROLS
 from aiprod_components.media.flow_files import read_flow
-from aiprod_components.media.flow_pictures import draw_grids
+from aiprod_components.media.flow_images import draw_grids
 from aiprod_components.media.footage import read_footage
 from aiprod_components.media.frames import HOST_PIXELS, split_frames
-from aiprod_components.media.pictures import as_picture, read_picture
+from aiprod_components.media.images import as_picture, read_picture
 from aiprod_components.models.depth_model import load_depth_model
 from aiprod_components.models.pose_model import load_pose_model
 from aiprod_components.stages.base import Progress

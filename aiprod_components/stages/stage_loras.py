@@ -5,8 +5,8 @@ from contextlib import AbstractContextManager
 
 from aiprod_components.calls import LoraUse
 from aiprod_components.families.base import Family
-from aiprod_components.models.lora import Lora
-from aiprod_components.models.lora_fuser import LoraFuser
+from aiprod_components.lora.files import Lora
+from aiprod_components.lora.fuser import LoraFuser
 from aiprod_components.stages.lora_cache import lora_cache_of
 
 

@@ -12,9 +12,9 @@ from aiprod_components.calls import DecodeTiny, DecodeVideo
 from aiprod_components.calls.stream import EncodePart, StreamPart
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
-from aiprod_components.media.encoders import Encoder
+from aiprod_components.media.output.encoders import Encoder
 from aiprod_components.stages.base import Progress, Unfinished, finish_here
-from aiprod_components.stages.tiny_decoding import load_tiny_decoder
+from aiprod_components.stages.tiny_decoder import load_tiny_decoder
 from aiprod_components.stages.video_file import Pixels, make_part, make_video
 from aiprod_components.tensors import Latents
 from aiprod_components.values import Video

@@ -10,16 +10,16 @@ from torch import Tensor
 
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.calls.stream import EncodePart, StreamPart
-from aiprod_components.media.encode import STILL_TYPES, encode_chunks, encode_still
-from aiprod_components.media.encoders import Encoder
-from aiprod_components.media.fragments import encode_fragment, header_bytes
-from aiprod_components.media.frame_threads import threads_for
+from aiprod_components.media.audio import PLAYED_RATE, read_sound
 from aiprod_components.media.frames import to_bytes
-from aiprod_components.media.sounds import PLAYED_RATE, read_sound
-from aiprod_components.media.technical_check import TechnicalCheck
-from aiprod_components.media.thumbnails import Thumbnails
+from aiprod_components.media.output.encode import STILL_TYPES, encode_chunks, encode_still
+from aiprod_components.media.output.encoders import Encoder
+from aiprod_components.media.output.fragments import encode_fragment, header_bytes
+from aiprod_components.media.output.frame_threads import threads_for
+from aiprod_components.media.output.technical_check import TechnicalCheck
+from aiprod_components.media.output.thumbnails import Thumbnails
 from aiprod_components.stages.frame_memory import borrow, to_host
-from aiprod_components.stages.kept_source import with_kept_audio, with_kept_frames
+from aiprod_components.stages.preserved_source import with_kept_audio, with_kept_frames
 from aiprod_components.tensors import Latents, Waveform
 from aiprod_components.values import Finding, Footage, Video
 from aiprod_components.watermarks import Watermark

@@ -15,12 +15,12 @@ from jaxtyping import Float, UInt8
 from pydantic import AliasPath, BaseModel, Field, PositiveFloat, PositiveInt, ValidationError
 from torch import Tensor
 
-from aiprod_components.downloads import check_download
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.base import VIDEO_REWARD_FILES
-from aiprod_components.file_changes import SeenFiles
+from aiprod_components.files.file_changes import SeenFiles
+from aiprod_components.files.unfinished_downloads import check_download
 from aiprod_components.models.pretrained import FAULTS, first_sentence
-from aiprod_components.models.tokenizer_files import read_tokenizer
+from aiprod_components.models.text.tokenizer_files import read_tokenizer
 from aiprod_components.values import VideoShape
 
 ASPECTS = ("VQ", "MQ", "TA")

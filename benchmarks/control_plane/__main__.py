@@ -4,7 +4,7 @@ import os
 import sys
 from importlib import import_module
 
-from aiprod_cli.serving.local_server import own_cluster
+from aiprod.cli.serving.local_server import own_cluster
 from benchmarks.measuring import ROOT
 
 if sys.argv[1:2] not in (["costs"], ["queue"], ["tenants"], ["load"], ["soak"], ["routing"], ["overload"]):

@@ -14,7 +14,7 @@ from aiprod_components.stages.base import Progress, Stage
 from deployments.api.ingress import Ingress
 from deployments.config.settings import ApiArgs, FamilyArgs
 from deployments.dispatcher.dispatcher import Dispatcher
-from deployments.stage.replica import StageReplica
+from deployments.replica.replica import StageReplica
 from deployments.telemetry.logs import SERVE_LOGGER
 
 INPUTS = ((), (0,), (1,), (0, 2), (3,), (3, 4))  # of the six steps of pipeline `distilled`

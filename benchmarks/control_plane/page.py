@@ -4,7 +4,7 @@ import math
 from collections.abc import Mapping
 from typing import Any
 
-from aiprod_capacity.layouts.control_plane import BUSY, DISPATCHER_REPORT, INGRESS_POLL, count_polls, count_reports
+from aiprod.capacity.layouts.control_plane import BUSY, DISPATCHER_REPORT, INGRESS_POLL, count_polls, count_reports
 from benchmarks.measuring import measured, read, table
 
 COSTS = "Medians of {repeats} rounds of {jobs}. {measured}\n\n"

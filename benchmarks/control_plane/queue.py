@@ -25,11 +25,11 @@ from benchmarks.measuring import read_options, save
 from deployments.jobs.admission import INITIAL
 from deployments.jobs.records import Claim, NewJob
 from deployments.jobs.tables import jobs
-from deployments.scheduling.standing import JobClass
+from deployments.scheduling.job_priority import JobClass
 from deployments.service.new_job import new_job
+from deployments.service.parsing.body import Body
+from deployments.service.parsing.request_reader import RequestReader
 from deployments.service.queue_positions import QueuePositions
-from deployments.service.reading.body import Body
-from deployments.service.reading.request_reader import RequestReader
 from deployments.storage.stores import Storage, open_storage
 
 SHORT, TENANTS, WATCHED = 100, [f"tenant{number}" for number in range(10)], 100

@@ -16,13 +16,13 @@ import psutil
 import ray
 from ray import serve
 
-from aiprod_cli.serving.local_server import LOOPBACK, free_port
+from aiprod.cli.serving.local_server import LOOPBACK, free_port
 from aiprod_components.stages import stages_of
 from benchmarks.control_plane.deployed import CountingDispatcher, CountingIngress, IdleReplica
 from benchmarks.simulated_server import AT_ZERO
 from deployments.config.defaults import API, DEFAULTS, DISPATCHER, INGRESS
 from deployments.config.settings import ApiArgs, FamilyArgs
-from deployments.local_cluster import start_ray
+from deployments.local.cluster import start_ray
 
 FAMILY = FamilyArgs(name="miniature")
 USED = ("text_encoder", "denoiser", "upsampler", "refiner", "audio_decoder", "vae_decoder")

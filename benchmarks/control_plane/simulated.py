@@ -12,10 +12,10 @@ from typing import Any
 import psutil
 import yaml
 
-from aiprod_cli.serving.local_server import CONFIG, Server
+from aiprod.cli.serving.local_server import CONFIG, Server
 from aiprod_components.architectures import ADDED
 from benchmarks.control_plane.costs import database_server
-from benchmarks.scaling.simulated_cards import NAME, RECORD, STAGES, TIMES
+from benchmarks.scaling.simulated_gpus import NAME, RECORD, STAGES, TIMES
 from benchmarks.simulated_server import api_application, family_application, shared_application, simulated_server
 from deployments.config.settings import ApiArgs
 from deployments.jobs.tenants import Tenant

@@ -31,7 +31,7 @@ from deployments.dispatcher.claim_loop import ClaimLoop
 from deployments.dispatcher.known_stages import Stages
 from deployments.jobs.records import Job
 from deployments.jobs.tenants import Tenant
-from deployments.scheduling.standing import Standing
+from deployments.scheduling.job_priority import Standing
 from deployments.storage.stores import Storage, open_storage
 from testbed.servers.postgres import delayed_commits, running_postgres
 

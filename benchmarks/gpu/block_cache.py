@@ -17,7 +17,7 @@ from typing import Any, cast
 
 import torch
 
-from aiprod_cli.videos.inprocess import understand
+from aiprod.cli.videos.inprocess import understand
 from aiprod_client.settings import VideoSettings
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.ltx2.family import LTX2Family

@@ -30,9 +30,9 @@ from typing import Any, ClassVar
 import torch
 from torch import nn
 
-from aiprod_capacity.cards import CardKind, find_card
-from aiprod_capacity.rehearsal import Rehearsal
-from aiprod_cli.videos.inprocess import family_named, understand
+from aiprod.capacity.gpus import CardKind, find_card
+from aiprod.capacity.rehearsal.runner import Rehearsal
+from aiprod.cli.videos.inprocess import family_named, understand
 from aiprod_client.settings import VideoSettings
 from aiprod_components.architectures.aiprod.options import BackboneOptions
 from aiprod_components.architectures.ltx2.family import LTX2Family, ltx2_without_weights

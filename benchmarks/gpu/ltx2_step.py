@@ -23,8 +23,8 @@ import torch
 from torch import Tensor, nn
 
 from aiprod_components.architectures.hf.attention import choose_attention
-from aiprod_components.architectures.hf.conversion import Conversion
 from aiprod_components.architectures.hf.prepare import compile_blocks
+from aiprod_components.architectures.hf.weights.conversion import Conversion
 from aiprod_components.architectures.ltx2.denoiser import LTX2FlowStage
 from aiprod_components.architectures.ltx2.family import AUDIO_RATE, DISTILLED_SIGMAS, REFINEMENT_SIGMAS, LTX2Family
 from aiprod_components.architectures.ltx2.folder import VERSIONS
@@ -34,7 +34,7 @@ from aiprod_components.diffusion.schedulers import TokenShift
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.base import Chaining, Limits, SamplingDefaults
 from aiprod_components.families.options import AUTO, FLOAT8
-from aiprod_components.models.lora import weight_shapes
+from aiprod_components.lora.files import weight_shapes
 from aiprod_components.tensors import Latents, PromptEmbeds
 from aiprod_components.values import LatentGrid, VideoShape
 from benchmarks.gpu.ltx2_flops import Tokens, flops_of

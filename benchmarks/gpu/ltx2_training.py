@@ -21,18 +21,18 @@ from typing import Any
 import torch
 from safetensors.torch import save_file
 
+from aiprod.training.data.cache import Example
+from aiprod.training.data.check import Clip
+from aiprod.training.data.rows import Row
+from aiprod.training.engine.adapters import Adapters
+from aiprod.training.finetune.flow import UNPROMPTED, Flow
+from aiprod.training.finetune.planner import fit_memory, make_recipe
+from aiprod.training.finetune.recipe import TuningRecipe
+from aiprod.training.finetune.run import make_loop
+from aiprod.training.hooks import hooks_of, pattern_of
 from aiprod_components.architectures.ltx2.family import ltx2_without_weights
 from aiprod_components.architectures.ltx2.options import LTX2Options
 from aiprod_components.families.training import Placement
-from aiprod_components.training.data.cache import Example
-from aiprod_components.training.data.check import Clip
-from aiprod_components.training.data.rows import Row
-from aiprod_components.training.hooks import hooks_of, pattern_of
-from aiprod_components.training.tuning.adapters import Adapters
-from aiprod_components.training.tuning.flow import UNPROMPTED, Flow
-from aiprod_components.training.tuning.planning import fit_memory, make_recipe
-from aiprod_components.training.tuning.recipe import TuningRecipe
-from aiprod_components.training.tuning.run import make_loop
 from aiprod_components.values import VideoShape
 from benchmarks.gpu.ltx2_step import MODEL_23, TINY, TINY_VIDEO, RandomLTX2, blank, card_of, family_of, prompt_of
 from benchmarks.measuring import RESULTS, circumstances

@@ -16,7 +16,7 @@ import subprocess
 import sys
 from dataclasses import replace
 
-from aiprod_cli.serving.local_server import own_cluster
+from aiprod.cli.serving.local_server import own_cluster
 from benchmarks.measuring import RESULTS, ROOT, circumstances, write_part
 
 RESULT = RESULTS / "layouts.json"

@@ -4,12 +4,12 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
-from aiprod_capacity.graph import graphs_of
-from aiprod_capacity.layouts.applications import NO_DELAYS, cluster_applications
-from aiprod_capacity.layouts.calls import ENCODING_CORES
-from aiprod_capacity.layouts.costs import StageCost
-from aiprod_capacity.layouts.layout import Deployment, Form, Layout, Place
-from aiprod_capacity.layouts.planner import plan_groups, plan_layout
+from aiprod.capacity.layouts.applications import NO_DELAYS, cluster_applications
+from aiprod.capacity.layouts.calls import ENCODING_CORES
+from aiprod.capacity.layouts.costs import StageCost
+from aiprod.capacity.layouts.layout import Deployment, Form, Layout, Place
+from aiprod.capacity.layouts.planner import plan_groups, plan_layout
+from aiprod.capacity.simulation.graph import graphs_of
 from aiprod_components.stage_table import STAGES
 from benchmarks.layouts.seats import Seat, Timing
 from benchmarks.layouts.workloads import Workload

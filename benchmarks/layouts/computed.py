@@ -9,13 +9,13 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from aiprod_capacity.exchanges import MOST_RANKS
-from aiprod_capacity.layouts.costs import Costs
-from aiprod_capacity.layouts.latency import simulate_rate
-from aiprod_capacity.layouts.layout import Layout
-from aiprod_capacity.layouts.planner import plan_groups, plan_layout
-from aiprod_capacity.layouts.rehearsed import rehearse_models
-from aiprod_capacity.pools import parse_gpus
+from aiprod.capacity.layouts.costs import Costs
+from aiprod.capacity.layouts.latency import simulate_rate
+from aiprod.capacity.layouts.layout import Layout
+from aiprod.capacity.layouts.planner import plan_groups, plan_layout
+from aiprod.capacity.layouts.rehearsed_costs import rehearse_models
+from aiprod.capacity.pools import parse_gpus
+from aiprod.capacity.timing.exchanges import MOST_RANKS
 from benchmarks.measuring import read, save, table, write_part
 from testbed.models.tiny_diffusers import write_model
 from testbed.models.true_sizes import NAMED_LTX2, write_true_model

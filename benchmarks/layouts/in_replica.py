@@ -17,9 +17,9 @@ import psutil
 from aiprod_components.architectures import ARCHITECTURES
 from aiprod_components.families.base import Family
 from aiprod_components.stage_table import SAMPLING
-from benchmarks.layouts.on_cards import Decoder, OnCard, Sampler
+from benchmarks.layouts.on_gpus import Decoder, OnCard, Sampler
 from benchmarks.layouts.seats import CARDS, SEAT, Seat
-from deployments.stage import weight_swap
+from deployments.replica import weight_swap
 
 ARCHITECTURE = next(iter(ARCHITECTURES.values()))  # it is asked first anyway, so no family changes
 

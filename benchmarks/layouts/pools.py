@@ -5,7 +5,7 @@ python -m benchmarks.layouts.pools planner    the pools at three loads, beside t
 python -m benchmarks.layouts.pools price      the pools and whole replicas under more than they can do; only prints
 python -m benchmarks.layouts.pools times      computes the stages' times on each card anew (2 minutes); writes results/card_times.json
 
-Ingress, dispatcher and replicas are the real ones, and locust sends the traffic. The stages wait (`simulated_cards.py`).
+Ingress, dispatcher and replicas are the real ones, and locust sends the traffic. The stages wait (`simulated_gpus.py`).
 """
 
 import argparse
@@ -20,20 +20,20 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from aiprod_capacity.calibrate import write_times
-from aiprod_capacity.cards import find_card
-from aiprod_capacity.graph import plans_of
-from aiprod_capacity.pools import Pools
-from aiprod_capacity.report import throughput_of
-from aiprod_capacity.scenario import ReplicaLimits, Setting, work_of
-from aiprod_capacity.simulate import simulate
-from aiprod_capacity.times import Hop, StageTime, Times
-from aiprod_capacity.traffic import Bursts, Traffic
+from aiprod.capacity.calibration import write_times
+from aiprod.capacity.gpus import find_card
+from aiprod.capacity.pools import Pools
+from aiprod.capacity.report import throughput_of
+from aiprod.capacity.simulation.graph import plans_of
+from aiprod.capacity.simulation.scenario import ReplicaLimits, Setting, work_of
+from aiprod.capacity.simulation.simulator import simulate
+from aiprod.capacity.timing.times import Hop, StageTime, Times
+from aiprod.capacity.traffic import Bursts, Traffic
 from aiprod_components.architectures import ADDED, make_family
-from aiprod_components.written_values import read_model
+from aiprod_components.files.written_values import read_model
 from benchmarks.measuring import RESULTS, ROOT, circumstances, measured, table, write_part
 from benchmarks.scaling.capacity import EXAMPLES, send_traffic
-from benchmarks.scaling.simulated_cards import NAME, RECORD, TIMES, Wait, real_family, take_waits
+from benchmarks.scaling.simulated_gpus import NAME, RECORD, TIMES, Wait, real_family, take_waits
 from benchmarks.simulated_server import Options, api_application, family_application, serve_config, shared_application, simulated_server
 from deployments.jobs.work import graph_of
 from loadtests.result import latency_at
@@ -91,7 +91,7 @@ def main() -> None:
 
 def compute_times() -> dict[str, dict[str, list[tuple[float, float]]]]:
     """Return units of work and seconds of the traffic's calls by card and stage, as `aiprod capacity` computes missing times."""
-    from aiprod_capacity.rehearsal import Rehearsal
+    from aiprod.capacity.rehearsal.runner import Rehearsal
 
     family = real_family()
     found = {card: {stage: dict[float, float]() for stage in POOLS} for card in PRICES}

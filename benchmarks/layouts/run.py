@@ -8,8 +8,8 @@ from typing import Any
 import numpy as np
 import psutil
 
-from aiprod_capacity.layouts.latency import simulate_traffic
-from aiprod_capacity.traffic import Traffic
+from aiprod.capacity.layouts.latency import simulate_traffic
+from aiprod.capacity.traffic import Traffic
 from benchmarks.layouts.cases import Case, whole
 from benchmarks.layouts.server import running_cluster
 from benchmarks.scaling.capacity import send_traffic

@@ -14,7 +14,7 @@ import yaml
 from ray import serve
 from ray.serve.schema import ServeDeploySchema
 
-from aiprod_cli.serving.local_server import LOOPBACK, free_port
+from aiprod.cli.serving.local_server import LOOPBACK, free_port
 from aiprod_components.architectures import ADDED
 from benchmarks.layouts.cases import Case
 from benchmarks.layouts.seats import CARDS, SEAT, Seat
@@ -22,7 +22,7 @@ from benchmarks.simulated_server import AT_ZERO, Options, api_application
 from deployments import ray_internals
 from deployments.config.autoscaling import PolicyArgs
 from deployments.config.serve_config import check_config
-from deployments.local_cluster import describe_unready, start_ray
+from deployments.local.cluster import describe_unready, start_ray
 from testbed.servers.forked_workers import forking
 
 RECORD = "benchmarks.layouts.in_replica:ARCHITECTURE"
@@ -30,7 +30,7 @@ START_SECONDS = 600
 PRELOADED = (
     *("fastapi", "grpc", "pandas", "pyarrow.json", "pydantic.v1", "opentelemetry.sdk.trace"),
     *("aiohttp", "requests", "uvicorn", "deployments.storage.stores"),
-    *("benchmarks.scaling.simulated_cards", "aiprod_components.warm_up"),
+    *("benchmarks.scaling.simulated_gpus", "aiprod_components.warm_up"),
 )
 DRAIN_LOOP_SECONDS = 2.0  # Serve's default
 

@@ -8,9 +8,9 @@ from typing import Any
 
 import numpy as np
 
-from aiprod_capacity.layouts.costs import Costs
-from aiprod_capacity.pools import Pool, parse_gpus
-from aiprod_capacity.traffic import At, Traffic, TrafficClass
+from aiprod.capacity.layouts.costs import Costs
+from aiprod.capacity.pools import Pool, parse_gpus
+from aiprod.capacity.traffic import At, Traffic, TrafficClass
 from benchmarks.measuring import ROOT
 
 FILES = ROOT / "build/layouts"
@@ -50,7 +50,7 @@ class Workload:
         """Return the computed costs of its stages."""
         file = FILES / f"{'-'.join(self.families)}.json"
         if not file.exists():
-            from aiprod_capacity.layouts.rehearsed import rehearse_models
+            from aiprod.capacity.layouts.rehearsed_costs import rehearse_models
 
             models = [{"name": name, "weights": str(self._folder(name))} for name in self.families]
             requests = [(self.body(name), 1.0) for name in self.families]

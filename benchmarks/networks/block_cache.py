@@ -15,8 +15,8 @@ from typing import Any
 
 import torch
 
+from aiprod.training.miniature.quality.examiner import Examiner, Sample, held_out_scenes, likeness, summarize
 from aiprod_components.architectures import make_family
-from aiprod_components.lab.quality.examiner import Examiner, Sample, held_out_scenes, likeness, summarize
 from benchmarks.measuring import read_options, save
 from testbed.instruments.block_cache import Metered
 

@@ -15,7 +15,7 @@ from torch import Tensor, nn
 
 from aiprod_components.architectures.hf.fusion import Fusion, kept_share
 from aiprod_components.kernels.float8 import NARROW, narrow_weight, widen_weight
-from aiprod_components.models.weight_changes import LowRank
+from aiprod_components.lora.weight_changes import LowRank
 from benchmarks.measuring import medians
 
 WIDTH, RANK, DEVIATION = 1024, 16, 0.02

@@ -14,7 +14,7 @@ import torch
 from einops import rearrange
 
 from aiprod_components.architectures import make_family
-from aiprod_components.models.variational import AT_REST, refine_flow
+from aiprod_components.models.flow.variational import AT_REST, refine_flow
 from aiprod_components.stages.optical_flow import HALVINGS, OWN_UPDATES
 from benchmarks.measuring import read_options, save
 from testbed.instruments.optical_flow import (

@@ -9,15 +9,15 @@ from typing import Any
 
 import torch
 
+from aiprod.training.miniature.dataset import FRAME_RATE, clips_of
+from aiprod.training.miniature.objectives.audio import render_sounds
+from aiprod.training.miniature.quality.audio import RATE, SECONDS
+from aiprod.training.miniature.quality.examiner import NUM_FRAMES, SIZE, png
+from aiprod.training.miniature.world.scenes import Scene, Thing
 from aiprod_components.architectures import make_family
 from aiprod_components.families.base import Family
-from aiprod_components.lab.dataset import FRAME_RATE, clips_of
-from aiprod_components.lab.objectives.sound import render_sounds
-from aiprod_components.lab.quality.examiner import NUM_FRAMES, SIZE, png
-from aiprod_components.lab.quality.sound import RATE, SECONDS
-from aiprod_components.lab.world.scenes import Scene, Thing
 from aiprod_components.local import LocalStages, best_device, run_plan
-from aiprod_components.media.encode import encode_mp4, encode_sound
+from aiprod_components.media.output.encode import encode_mp4, encode_sound
 from aiprod_components.pipelines import parse_request, pipelines_of
 from aiprod_components.plan import Plan
 from aiprod_components.tensors import Frames, Waveform

@@ -16,8 +16,8 @@ from typing import Any
 
 import torch
 
+from aiprod.training.miniature.quality.examiner import Examiner, held_out_caption, held_out_scenes, likeness
 from aiprod_components.architectures import make_family
-from aiprod_components.lab.quality.examiner import Examiner, held_out_caption, held_out_scenes, likeness
 from aiprod_components.local import NoProgress
 from aiprod_components.media.decode import decode_video
 from aiprod_components.pipelines import parse_request

@@ -19,7 +19,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from aiprod_cli.serving.local_server import interruptible
+from aiprod.cli.serving.local_server import interruptible
 from benchmarks.measuring import read_options, save
 from benchmarks.rivals.client import SHORT, Client
 from benchmarks.rivals.equal_work import checked_request, load_references

@@ -9,7 +9,7 @@ import av
 import httpx2
 import numpy as np
 
-from aiprod_components.media.colours import as_rgb
+from aiprod_components.media.readers.colours import as_rgb
 from testbed.models.wide_wans import Fields, Video
 from testbed.servers.programs import Fast, Running
 

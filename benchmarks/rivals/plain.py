@@ -15,7 +15,7 @@ import uvicorn
 from fastapi import FastAPI, Response
 from jaxtyping import UInt8
 
-from aiprod_components.media.encode import encode_chunks
+from aiprod_components.media.output.encode import encode_chunks
 
 FRAME_RATE = 16
 

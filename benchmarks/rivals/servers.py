@@ -7,8 +7,8 @@ from dataclasses import replace
 from importlib.metadata import distributions
 from pathlib import Path
 
-from aiprod_cli.serving.local_server import free_port, running_server
-from aiprod_cli.serving.made_config import make_cpu_config
+from aiprod.cli.serving.generated_config import make_cpu_config
+from aiprod.cli.serving.local_server import free_port, running_server
 from benchmarks.measuring import ROOT
 from deployments.config.defaults import SHARED, SHARED_BUILDER
 from testbed.models.wide_wans import Model

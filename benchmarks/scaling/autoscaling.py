@@ -18,13 +18,13 @@ import numpy as np
 import ray.serve.autoscaling_policy as serve_policies
 from ray.serve.config import AutoscalingConfig, AutoscalingContext
 
-from aiprod_capacity.model import Outcome
-from aiprod_capacity.pools import Pools
-from aiprod_capacity.scenario import Setting
-from aiprod_capacity.times import Times
-from aiprod_capacity.traffic import Traffic
+from aiprod.capacity.pools import Pools
+from aiprod.capacity.simulation.model import Outcome
+from aiprod.capacity.simulation.scenario import Setting
+from aiprod.capacity.timing.times import Times
+from aiprod.capacity.traffic import Traffic
 from aiprod_components.architectures.ltx2.family import ltx2_without_weights
-from aiprod_components.written_values import read_model
+from aiprod_components.files.written_values import read_model
 from benchmarks.measuring import ROOT, save
 from benchmarks.scaling.elastic import Elastic, Line
 from deployments import ray_internals

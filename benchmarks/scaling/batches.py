@@ -3,7 +3,7 @@
 python -m benchmarks.scaling.batches [--seconds 30 --faster 3 --clients 1 --lines 500,50000]
 
 Ingress, dispatcher and replicas are the real ones, with their default options. The stages wait as long as distilled LTX-2 would compute on
-an H100 (`simulated_cards.py`); with two refiners the one denoiser is the narrowest stage. Each client asks for one video after the other,
+an H100 (`simulated_gpus.py`); with two refiners the one denoiser is the narrowest stage. Each client asks for one video after the other,
 first alone, and then beside a batch of each length, which is cancelled when its time is over. Linux only.
 """
 
@@ -22,13 +22,13 @@ from typing import Any
 import httpx2
 import psutil
 
-from aiprod_capacity.calibrate import write_times
-from aiprod_cli.serving.local_server import Server
+from aiprod.capacity.calibration import write_times
+from aiprod.cli.serving.local_server import Server
 from aiprod_client import Client
 from aiprod_components.architectures import ADDED
 from benchmarks.layouts.pools import times_on
 from benchmarks.measuring import read_options, save, table
-from benchmarks.scaling.simulated_cards import NAME, RECORD, STAGES, TIMES, take_waits
+from benchmarks.scaling.simulated_gpus import NAME, RECORD, STAGES, TIMES, take_waits
 from benchmarks.simulated_server import Options, api_application, family_application, serve_config, simulated_server
 from deployments.config.defaults import API, DISPATCHER, INGRESS
 

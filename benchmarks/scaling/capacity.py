@@ -19,19 +19,19 @@ from typing import Any
 
 import yaml
 
-from aiprod_capacity.calibrate import calibrate_from_result, write_times
-from aiprod_capacity.model import Outcome
-from aiprod_capacity.plan import Search, make_plan
-from aiprod_capacity.pools import Pools
-from aiprod_capacity.report import latency_of, report_of, throughput_of
-from aiprod_capacity.scenario import Setting
-from aiprod_capacity.serve_config import Served, read_served
-from aiprod_capacity.simulate import simulate
-from aiprod_capacity.slo import parse_slo
-from aiprod_capacity.times import Times
-from aiprod_capacity.traffic import Traffic
-from aiprod_cli.serving.local_server import free_port, running_server
-from aiprod_components.written_values import read_model
+from aiprod.capacity.calibration import calibrate_from_result, write_times
+from aiprod.capacity.plan import Search, make_plan
+from aiprod.capacity.pools import Pools
+from aiprod.capacity.report import latency_of, report_of, throughput_of
+from aiprod.capacity.serve_config import Served, read_served
+from aiprod.capacity.simulation.model import Outcome
+from aiprod.capacity.simulation.scenario import Setting
+from aiprod.capacity.simulation.simulator import simulate
+from aiprod.capacity.slo import parse_slo
+from aiprod.capacity.timing.times import Times
+from aiprod.capacity.traffic import Traffic
+from aiprod.cli.serving.local_server import free_port, running_server
+from aiprod_components.files.written_values import read_model
 from benchmarks.measuring import RESULTS, ROOT, circumstances
 from deployments.config.view import ServeConfig
 from loadtests.result import latency_at

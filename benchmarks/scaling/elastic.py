@@ -4,9 +4,9 @@ from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from aiprod_capacity.replicas import Call
-from aiprod_capacity.scenario import Setting
-from aiprod_capacity.simulate import Job, Simulation
+from aiprod.capacity.simulation.replicas import Call
+from aiprod.capacity.simulation.scenario import Setting
+from aiprod.capacity.simulation.simulator import Job, Simulation
 from deployments.autoscaling.demand import Rates, group, seconds_left
 from deployments.autoscaling.live_work import LiveWork
 

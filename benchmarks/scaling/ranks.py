@@ -3,7 +3,7 @@
 python -m benchmarks.scaling.ranks [--seconds 900 --loads 0.3,0.9]      about 85 minutes
 
 Ingress, dispatcher, replicas and the ranks' processes are the real ones. Eight cards denoise, and wait as long as an H100 computes
-for Wan 14B at 480p (`simulated_cards.py`). The other stages have cards of their own. Both forms get the same random arrivals.
+for Wan 14B at 480p (`simulated_gpus.py`). The other stages have cards of their own. Both forms get the same random arrivals.
 A load is a share of what the eight cards can do one by one. A video has the 40 steps of the published times.
 The capacity planner's simulator gets the same arrivals and seconds, and nothing is fitted.
 """
@@ -22,17 +22,17 @@ from uuid import uuid4
 import httpx2
 import numpy as np
 
-from aiprod_capacity.calibrate import write_times
-from aiprod_capacity.model import Line, Model, Seat, Visit
-from aiprod_capacity.simulate import simulate
-from aiprod_capacity.times import StageTime, Times
-from aiprod_capacity.traffic import Columns
+from aiprod.capacity.calibration import write_times
+from aiprod.capacity.simulation.model import Line, Model, Seat, Visit
+from aiprod.capacity.simulation.simulator import simulate
+from aiprod.capacity.timing.times import StageTime, Times
+from aiprod.capacity.traffic import Columns
 from aiprod_components.architectures import ADDED
 from aiprod_components.stage_table import STAGES
-from aiprod_components.stages.subgroup_sizes import subgroup_sizes
+from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes
 from benchmarks.measuring import measured, read, read_options, save, table
 from benchmarks.scaling.batches import make_config
-from benchmarks.scaling.simulated_cards import NAME, ONE_CARD_STEP, RECORD, TIMES, UNSHARED
+from benchmarks.scaling.simulated_gpus import NAME, ONE_CARD_STEP, RECORD, TIMES, UNSHARED
 from benchmarks.simulated_server import AT_ZERO, simulated_server
 from deployments.config.placement import ONE_NODE
 

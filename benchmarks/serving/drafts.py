@@ -15,13 +15,13 @@ from typing import Any
 
 import torch
 
+from aiprod.training.miniature.dataset import FRAME_RATE, clips_of
+from aiprod.training.miniature.objectives.audio import render_sounds
+from aiprod.training.miniature.quality.audio import RATE, SECONDS
+from aiprod.training.miniature.quality.examiner import NUM_FRAMES, SIZE, png
 from aiprod_client import Keyframe, VideoSettings
 from aiprod_components.architectures import make_family
-from aiprod_components.lab.dataset import FRAME_RATE, clips_of
-from aiprod_components.lab.objectives.sound import render_sounds
-from aiprod_components.lab.quality.examiner import NUM_FRAMES, SIZE, png
-from aiprod_components.lab.quality.sound import RATE, SECONDS
-from aiprod_components.media.encode import encode_mp4, encode_sound
+from aiprod_components.media.output.encode import encode_mp4, encode_sound
 from aiprod_components.tensors import Frames, Waveform
 from benchmarks.measuring import read_options, save, table
 from benchmarks.networks.pipelines import PROMPT, SCENE

@@ -15,13 +15,13 @@ import numpy as np
 import torch
 
 from aiprod_components.calls import DecodeVideo
-from aiprod_components.media.encoders import Encoder, as_yuv
-from aiprod_components.media.encoding import Encoding
+from aiprod_components.media.output.encoders import Encoder, as_yuv
+from aiprod_components.media.output.options import Encoding
 from aiprod_components.stages.video_file import CHUNK, make_video
 from aiprod_components.values import VideoShape
 from benchmarks.measuring import circumstances, measured, read_options, table
 from deployments.messages.orders import Publish
-from deployments.stage.publish import publish
+from deployments.replica.publish import publish
 from deployments.storage.artifacts import ArtifactStore
 from testbed.footage import real_frames
 

@@ -9,7 +9,7 @@ from typing import Any, Protocol
 import httpx2
 import yaml
 
-from aiprod_cli.serving.local_server import Server, free_port, running_server
+from aiprod.cli.serving.local_server import Server, free_port, running_server
 from benchmarks.measuring import ROOT
 from benchmarks.serving.whole_pipeline import ROUTE
 from deployments.config.defaults import MOST_TOGETHER, SHARED, SHARED_BUILDER

@@ -17,9 +17,9 @@ from typing import Any
 import httpx2
 import torch
 
-from aiprod_cli.serving.local_server import Server
+from aiprod.cli.serving.local_server import Server
 from aiprod_components.architectures import make_family
-from aiprod_components.cores import usable_cores
+from aiprod_components.devices.cores import usable_cores
 from aiprod_components.kernels.freed_memory import keep_freed_memory
 from aiprod_components.local import LocalStages, best_device
 from aiprod_components.local import run_plan as run_here
@@ -27,8 +27,8 @@ from aiprod_components.plan import Plan
 from benchmarks.measuring import RESULTS, circumstances, medians, serve_running
 from benchmarks.serving.forms import BOTH, compare
 from deployments.dispatcher.plan_runner import run_plan
-from deployments.service.reading.body import Body
-from deployments.service.reading.request_reader import RequestReader
+from deployments.service.parsing.body import Body
+from deployments.service.parsing.request_reader import RequestReader
 from testbed.servers.big_tensors import deploy, make_plan
 
 RESULT = RESULTS / "graph_overhead.json"

@@ -18,9 +18,9 @@ from typing import Any
 
 import torch
 
-from aiprod_capacity.cards import find_card
-from aiprod_capacity.rehearsal import Rehearsal
-from aiprod_capacity.requests import smallest_request
+from aiprod.capacity.gpus import find_card
+from aiprod.capacity.rehearsal.runner import Rehearsal
+from aiprod.capacity.sample_requests import smallest_request
 from aiprod_components import start_cache
 from aiprod_components.architectures import make_family
 from aiprod_components.models.configs import shapes_in

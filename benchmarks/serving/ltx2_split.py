@@ -19,7 +19,7 @@ import torch
 from ray import serve
 
 from aiprod_components.local import LocalStages, run_plan
-from aiprod_components.media.encode import encode_chunks
+from aiprod_components.media.output.encode import encode_chunks
 from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import Plan
 from aiprod_components.stages import stages_of

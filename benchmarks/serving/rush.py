@@ -23,8 +23,8 @@ from typing import Any
 import numpy as np
 from ray import serve
 
-from aiprod_cli.serving.local_server import Server, free_port
-from aiprod_components.cores import usable_cores
+from aiprod.cli.serving.local_server import Server, free_port
+from aiprod_components.devices.cores import usable_cores
 from benchmarks.measuring import read_options, save, serve_running
 from benchmarks.serving.forms import BOTH, compare, distilled, post
 from benchmarks.serving.whole_pipeline import WholePipeline, behind_fastapi

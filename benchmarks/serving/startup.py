@@ -18,7 +18,7 @@ from pathlib import Path
 
 import psutil
 
-from aiprod_cli.serving.local_server import free_port
+from aiprod.cli.serving.local_server import free_port
 from benchmarks.measuring import ROOT, read_options, save
 
 SETTLE_SECONDS = 10.0
@@ -55,7 +55,7 @@ class CpuTally:
 
 def measure_start(checkout: Path) -> dict[str, float]:
     """Run a checkout's `aiprod serve` once. Memory is each process's own share (PSS), so shared pages count once."""
-    command = [sys.executable, "-c", "from aiprod_cli.main import app; app()", "serve", "--port", str(free_port())]
+    command = [sys.executable, "-c", "from aiprod.cli.main import app; app()", "serve", "--port", str(free_port())]
     with tempfile.TemporaryDirectory() as folder:
         environment = {**os.environ, "PYTHONPATH": str(checkout), "AIPROD_DATA": folder, "TMPDIR": folder}
         began = time.monotonic()

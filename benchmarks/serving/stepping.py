@@ -21,9 +21,9 @@ from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import fill
 from benchmarks.measuring import medians, read_options, save
-from deployments.stage.progress import CallProgress
-from deployments.stage.stage_thread import StageThread
-from deployments.stage.turn import Turn
+from deployments.replica.execution.stage_thread import StageThread
+from deployments.replica.execution.task import Turn
+from deployments.replica.progress import CallProgress
 from testbed.models.tiny_diffusers import wan, wan_transformer
 
 WIDE = {"num_attention_heads": 4, "attention_head_dim": 64, "ffn_dim": 1024}

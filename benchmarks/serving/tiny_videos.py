@@ -19,7 +19,7 @@ from typing import Any
 
 import psutil
 
-from aiprod_cli.serving.local_server import Server
+from aiprod.cli.serving.local_server import Server
 from benchmarks.measuring import read_options, save
 from benchmarks.serving.forms import BOTH, compare, distilled, post
 from benchmarks.serving.whole_pipeline import WholePipeline

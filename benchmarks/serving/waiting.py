@@ -24,7 +24,7 @@ from deployments.config.defaults import API, DISPATCHER
 from deployments.config.settings import FamilyArgs
 from deployments.jobs.records import Claim
 from deployments.messages.orders import ForJob, Order, Report, Wanted
-from deployments.stage.replica import StageReplica
+from deployments.replica.replica import StageReplica
 
 APPLICATION = "waiting"
 IDLE: dict[str, Any] = {"num_cpus": 0}

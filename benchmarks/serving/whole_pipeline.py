@@ -15,7 +15,7 @@ import torch
 from fastapi import FastAPI, Response
 
 from aiprod_components.architectures import make_family
-from aiprod_components.cores import usable_cores
+from aiprod_components.devices.cores import usable_cores
 from aiprod_components.kernels.freed_memory import keep_freed_memory
 from aiprod_components.local import LocalStages, best_device, run_plan
 from aiprod_components.pipelines import parse_request

@@ -7,7 +7,7 @@ The request is made in two steps, with random weights where the family ships non
 
 import sys
 
-from aiprod_cli.videos.inprocess import family_named, understand
+from aiprod.cli.videos.inprocess import family_named, understand
 from aiprod_client.settings import VideoSettings
 from benchmarks.measuring import read_options, save
 from testbed.instruments.allocator_memory import compare

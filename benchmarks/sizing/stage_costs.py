@@ -10,8 +10,8 @@ from functools import cache
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from aiprod_capacity.layouts.rehearsed import rehearse_models
-from aiprod_capacity.pools import pools_of
+from aiprod.capacity.layouts.rehearsed_costs import rehearse_models
+from aiprod.capacity.pools import pools_of
 from aiprod_components.families.base import RANDOM
 from benchmarks.measuring import read_options
 from testbed.instruments.fitting_configs import MODELS, USUAL_CARDS, default_costs

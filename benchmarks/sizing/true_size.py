@@ -20,7 +20,7 @@ from typing import Any, get_args
 
 import yaml
 
-from aiprod_capacity.rehearsal import StageNeeds
+from aiprod.capacity.rehearsal.runner import StageNeeds
 from benchmarks.measuring import RESULTS, table, write_part
 from testbed.instruments.published_times import PUBLISHED, Group
 from testbed.instruments.true_size import CARD, WORKLOADS, Figures, FolderOf, figures_of, rehearse_workload

@@ -20,8 +20,8 @@ import av
 import psutil
 import torch
 
-from aiprod_capacity.meter import META, Meter
-from aiprod_capacity.rehearsal import outlined
+from aiprod.capacity.rehearsal.meter import META, Meter
+from aiprod.capacity.rehearsal.runner import outlined
 from aiprod_components.architectures import make_family
 from aiprod_components.calls import EncodeFootage, EncodePicture
 from aiprod_components.media.footage import check_footage

@@ -17,13 +17,13 @@ from unittest.mock import patch
 
 import torch
 
-from aiprod_components.training.objectives.base import Place
-from aiprod_components.training.objectives.vae import VAEObjective
-from aiprod_components.training.whole import pixels
-from aiprod_components.training.whole.footage import Span
-from aiprod_components.training.whole.part_recipes import vae_recipe
-from aiprod_components.training.whole.pixels import FITTED_WINDOWS_A_SPAN, WINDOWS_A_SPAN, CropSource, FrameReader, Frames
-from aiprod_components.training.whole.recipe import default_fields, with_wishes
+from aiprod.training.objectives.base import Place
+from aiprod.training.objectives.vae import VAEObjective
+from aiprod.training.pretrain import pixels
+from aiprod.training.pretrain.footage import Span
+from aiprod.training.pretrain.part_recipes import vae_recipe
+from aiprod.training.pretrain.pixels import FITTED_WINDOWS_A_SPAN, WINDOWS_A_SPAN, CropSource, FrameReader, Frames
+from aiprod.training.pretrain.recipe import default_fields, with_wishes
 from aiprod_components.values import VideoShape
 from benchmarks.measuring import read_options, save
 from testbed.footage import real_frames

@@ -23,26 +23,26 @@ from typing import Any, cast
 import torch
 import yaml
 
+from aiprod.training.data.cache import Cache, Example, default_cache
+from aiprod.training.data.check import check_clips
+from aiprod.training.data.rows import read_rows
+from aiprod.training.engine.adapters import Adapters
+from aiprod.training.finetune.flow import Flow
+from aiprod.training.finetune.phases import plan_phases
+from aiprod.training.finetune.planner import make_recipe
+from aiprod.training.finetune.recipe import TuningRecipe, open_family
+from aiprod.training.finetune.run import carry_out
+from aiprod.training.hooks import hooks_of, pattern_of
+from aiprod.training.miniature.dataset import FIRST_HELD_OUT_SEED, FRAME_RATE, clips_of, scenes_of
+from aiprod.training.miniature.world.captions import write_caption
+from aiprod.training.miniature.world.scenes import SceneMix
+from aiprod.training.pretrain.planner import plan_model
 from aiprod_components.architectures import make_family
 from aiprod_components.families.training import Placement
-from aiprod_components.lab.dataset import FIRST_HELD_OUT_SEED, FRAME_RATE, clips_of, scenes_of
-from aiprod_components.lab.world.captions import write_caption
-from aiprod_components.lab.world.scenes import SceneMix
-from aiprod_components.media.encode import encode_chunks
-from aiprod_components.models.backbone import HybridBackbone
+from aiprod_components.lora.files import read_lora
+from aiprod_components.media.output.encode import encode_chunks
+from aiprod_components.models.aiprod_v2.backbone import HybridBackbone
 from aiprod_components.models.checkpoint import save_model
-from aiprod_components.models.lora import read_lora
-from aiprod_components.training.data.cache import Cache, Example, default_cache
-from aiprod_components.training.data.check import check_clips
-from aiprod_components.training.data.rows import read_rows
-from aiprod_components.training.hooks import hooks_of, pattern_of
-from aiprod_components.training.tuning.adapters import Adapters
-from aiprod_components.training.tuning.flow import Flow
-from aiprod_components.training.tuning.phases import plan_phases
-from aiprod_components.training.tuning.planning import make_recipe
-from aiprod_components.training.tuning.recipe import TuningRecipe, open_family
-from aiprod_components.training.tuning.run import carry_out
-from aiprod_components.training.whole.planning import plan_model
 from aiprod_components.values import VideoShape
 from benchmarks.measuring import ROOT, read_options, save
 from benchmarks.training.real_film import measure_run

@@ -15,9 +15,9 @@ from tempfile import TemporaryDirectory
 import torch
 from PIL import Image
 
-from aiprod_components.media.encode import encode_chunks
-from aiprod_components.training.data.check import check_clips
-from aiprod_components.training.data.rows import read_rows
+from aiprod.training.data.check import check_clips
+from aiprod.training.data.rows import read_rows
+from aiprod_components.media.output.encode import encode_chunks
 from aiprod_components.values import VideoShape
 
 SHAPE = VideoShape(9, 64, 64, 16.0)

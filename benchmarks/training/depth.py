@@ -17,18 +17,18 @@ from typing import Any
 import torch
 from torch import Tensor
 
+from aiprod.training.objectives.base import Place, RecipeSchedule
+from aiprod.training.objectives.flow import FlowObjective, FlowRecipe, Given
+from aiprod.training.objectives.least_squares import principal_components
+from aiprod.training.objectives.prompts import context_of
+from aiprod.training.pretrain.design import RECOMMENDED
+from aiprod.training.pretrain.part_objectives import CAPTION_DROPOUT
+from aiprod.training.pretrain.parts import PARTS
+from aiprod.training.pretrain.pixels import Frames
+from aiprod.training.pretrain.sizes import SPECIFIED
 from aiprod_components.media.frames import to_unit
-from aiprod_components.models.backbone import BackboneConfig, Context
-from aiprod_components.models.linear_code import LinearCode
-from aiprod_components.training.objectives.base import Place, RecipeSchedule
-from aiprod_components.training.objectives.flow import FlowObjective, FlowRecipe, Given
-from aiprod_components.training.objectives.least_squares import principal_components
-from aiprod_components.training.objectives.prompts import context_of
-from aiprod_components.training.whole.design import RECOMMENDED
-from aiprod_components.training.whole.part_objectives import CAPTION_DROPOUT
-from aiprod_components.training.whole.parts import PARTS
-from aiprod_components.training.whole.pixels import Frames
-from aiprod_components.training.whole.sizes import SPECIFIED
+from aiprod_components.models.aiprod_v2.backbone import BackboneConfig, Context
+from aiprod_components.models.aiprod_v2.linear_code import LinearCode
 from aiprod_components.values import VideoShape
 from benchmarks.measuring import read_options, save
 from benchmarks.training.real_film import FITTED, HELD_OUT, read_stretched

@@ -23,17 +23,17 @@ from einops import rearrange
 from PIL import Image
 
 from aiprod import VideoGenerator, VideoSettings
-from aiprod_components.lab.dataset import FRAME_RATE, clips_of
-from aiprod_components.lab.judge.reading import Reading, read_clip, score
-from aiprod_components.lab.world.captions import Caption, write_caption
-from aiprod_components.lab.world.scenes import HELD_OUT_PAIRS, SHAPES, Scene, SceneMix, sample_scene
+from aiprod.training.miniature.dataset import FRAME_RATE, clips_of
+from aiprod.training.miniature.judge.reader import Reading, read_clip, score
+from aiprod.training.miniature.world.captions import Caption, write_caption
+from aiprod.training.miniature.world.scenes import HELD_OUT_PAIRS, SHAPES, Scene, SceneMix, sample_scene
+from aiprod.training.pretrain.pixels import Frames
+from aiprod.training.pretrain.quality import Examiner
 from aiprod_components.media.decode import decode_video
-from aiprod_components.media.encode import encode_chunks
+from aiprod_components.media.output.encode import encode_chunks
 from aiprod_components.miniature.palette import COLOURS
-from aiprod_components.models.languages import languages
-from aiprod_components.models.published_encoder import ALIGNED
-from aiprod_components.training.whole.pixels import Frames
-from aiprod_components.training.whole.quality import Examiner
+from aiprod_components.models.aiprod_v2.published_encoder import ALIGNED
+from aiprod_components.models.text.languages import languages
 from benchmarks.measuring import ROOT, read_options, save
 from benchmarks.training.new_model import train_tiny
 

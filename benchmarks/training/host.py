@@ -16,17 +16,17 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
-from aiprod_capacity import training_needs
-from aiprod_capacity.training_cards import target_of
-from aiprod_capacity.training_host import cpu_seconds
-from aiprod_capacity.training_needs import RunNeeds
-from aiprod_capacity.training_plan import fit_recipe, needs_of
-from aiprod_cli.training.data import OnTerminal
-from aiprod_components.training.data.archive import split_films
-from aiprod_components.training.whole import pixels
-from aiprod_components.training.whole.planning import ModelRun, plan_model
-from aiprod_components.training.whole.run import train_model
-from aiprod_components.training.whole.sizes import SPECIFIED, TINY
+from aiprod.cli.training.data import OnTerminal
+from aiprod.training.data.archive import split_films
+from aiprod.training.estimate import needs as training_needs
+from aiprod.training.estimate.gpu import target_of
+from aiprod.training.estimate.host import cpu_seconds
+from aiprod.training.estimate.needs import RunNeeds
+from aiprod.training.estimate.plan import fit_recipe, needs_of
+from aiprod.training.pretrain import pixels
+from aiprod.training.pretrain.planner import ModelRun, plan_model
+from aiprod.training.pretrain.run import train_model
+from aiprod.training.pretrain.sizes import SPECIFIED, TINY
 from aiprod_components.values import VideoShape
 from benchmarks.measuring import read_options, save
 from testbed.footage import phone_clip

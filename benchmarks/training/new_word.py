@@ -20,12 +20,12 @@ from typing import Any
 
 import torch
 
+from aiprod.training.miniature.dataset import FRAME_RATE, clips_of
+from aiprod.training.miniature.judge.reader import read_clip
+from aiprod.training.miniature.quality.examiner import NUM_FRAMES, SIZE, Examiner, follow_prompts, summarize
+from aiprod.training.miniature.world.scenes import Scene, SceneMix, sample_scene
 from aiprod_components.architectures import make_family
-from aiprod_components.lab.dataset import FRAME_RATE, clips_of
-from aiprod_components.lab.judge.reading import read_clip
-from aiprod_components.lab.quality.examiner import NUM_FRAMES, SIZE, Examiner, follow_prompts, summarize
-from aiprod_components.lab.world.scenes import Scene, SceneMix, sample_scene
-from aiprod_components.media.encode import encode_chunks
+from aiprod_components.media.output.encode import encode_chunks
 from benchmarks.measuring import RESULTS, circumstances
 
 WORD, PAIR = "zorb", ("triangle", "purple")
@@ -59,7 +59,7 @@ def write_clips(folder: Path, *, pair: tuple[str, str]) -> None:
 
 def train(clips: Path, folder: Path, settings: list[str]) -> dict[str, float]:
     """Run `aiprod train`, and return how long it took."""
-    code = "from aiprod_cli.main import app; app()"
+    code = "from aiprod.cli.main import app; app()"
     began, before = time.monotonic(), os.times()
     subprocess.run(
         [sys.executable, "-c", code, "train", str(clips), "--trigger", WORD, "--folder", str(folder), *settings],

@@ -19,13 +19,13 @@ from einops import rearrange
 from torch import Tensor
 
 from aiprod import VideoGenerator, VideoSettings
-from aiprod_components.hub import fetch_folder
+from aiprod.training.pretrain.footage import Span, spread
+from aiprod.training.pretrain.pixels import FrameReader, Frames, resized
+from aiprod.training.pretrain.planner import ModelRun
+from aiprod.training.pretrain.quality import Examiner, Likeness, likeness
+from aiprod_components.hub.repositories import fetch_folder
 from aiprod_components.media.films import read_film
 from aiprod_components.models.dinov2 import DINOv2
-from aiprod_components.training.whole.footage import Span, spread
-from aiprod_components.training.whole.pixels import FrameReader, Frames, resized
-from aiprod_components.training.whole.planning import ModelRun
-from aiprod_components.training.whole.quality import Examiner, Likeness, likeness
 
 CPU = torch.device("cpu")
 FITTED = ("vtest.avi", "tree.avi", "box.mp4", "bikes.mp4", "bigbuckbunny.mp4", "cup.mp4")

@@ -16,10 +16,10 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 
-from aiprod_capacity.training_host import cpu_seconds
-from aiprod_components.media.encode import AUDIO_BITS_PER_SECOND
-from aiprod_components.media.encoders import X264_AUTO
-from aiprod_components.training.data.archive import split_films
+from aiprod.training.data.archive import split_films
+from aiprod.training.estimate.host import cpu_seconds
+from aiprod_components.media.output.encode import AUDIO_BITS_PER_SECOND
+from aiprod_components.media.output.encoders import X264_AUTO
 from benchmarks.measuring import read_options, save
 
 

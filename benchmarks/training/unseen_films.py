@@ -19,22 +19,22 @@ import torch
 import torch.nn.functional as F
 
 from aiprod import VideoGenerator, VideoSettings
+from aiprod.training.pretrain.camera_moves import STILL, CameraMotion, camera_motion
+from aiprod.training.pretrain.encoded import FLOW_STRIDE
+from aiprod.training.pretrain.pixels import Frames, halved, resized
+from aiprod.training.pretrain.quality import Examiner, likeness
 from aiprod_components.architectures import make_family
 from aiprod_components.families.base import FLOW
-from aiprod_components.hub import fetch_folder
+from aiprod_components.hub.repositories import fetch_folder
 from aiprod_components.local import NoProgress
 from aiprod_components.media.decode import decode_video
-from aiprod_components.media.encode import encode_chunks
 from aiprod_components.media.frames import to_bytes, to_unit
+from aiprod_components.media.output.encode import encode_chunks
+from aiprod_components.models.aiprod_v2.linear_code import LinearCode
+from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfig
 from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.dinov2 import DINOv2
-from aiprod_components.models.linear_code import LinearCode
-from aiprod_components.models.video_vae import VideoVAE, VideoVAEConfig
 from aiprod_components.stages import make_stage
-from aiprod_components.training.whole.camera_moves import STILL, CameraMotion, camera_motion
-from aiprod_components.training.whole.encoded import FLOW_STRIDE
-from aiprod_components.training.whole.pixels import Frames, halved, resized
-from aiprod_components.training.whole.quality import Examiner, likeness
 from benchmarks.measuring import read_options, save
 from benchmarks.training.new_model import train_tiny
 from benchmarks.training.real_film import CPU, HELD_OUT, read_stretched

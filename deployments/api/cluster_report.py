@@ -22,10 +22,10 @@ from deployments.head.cluster import Cluster
 from deployments.head.last_answer import LastAnswer
 from deployments.head.peer import Peer
 from deployments.head.survey import Survey
-from deployments.jobs.threads import in_database_thread
+from deployments.jobs.db.threads import in_database_thread
 from deployments.messages.activity import SentStep
 from deployments.messages.weights import StageWeights
-from deployments.service.live_graph import ABSENT, Graph, Observed, describe_graph
+from deployments.service.reports.live_graph import ABSENT, Graph, Observed, describe_graph
 from deployments.storage.stores import Storage
 
 ANSWER_SECONDS = 1.5  # to wait for the answers of dispatchers or ingresses

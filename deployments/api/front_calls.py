@@ -5,8 +5,8 @@ from functools import partial
 
 from aiprod_components.errors import MissingArtifactError
 from deployments.api.request_metrics import count_overload
+from deployments.jobs.db.threads import in_database_thread
 from deployments.jobs.keys import SECRET
-from deployments.jobs.threads import in_database_thread
 from deployments.service.auth import LOCAL_TENANT
 from deployments.service.file_ranges import FileRange
 from deployments.storage.stores import Storage

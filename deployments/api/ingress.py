@@ -29,12 +29,12 @@ from deployments.head.own_replica import deployment_options
 from deployments.head.stoppable import Stoppable
 from deployments.service.dispatchers import Dispatchers
 from deployments.service.file_ranges import FileRange
-from deployments.service.reading.request_reader import RequestReader
+from deployments.service.parsing.request_reader import RequestReader
 from deployments.service.videos import VideoService
-from deployments.start_patience import patiently
+from deployments.start_retries import patiently
 from deployments.storage.stores import check_shared_storage, open_storage
 from deployments.telemetry.logs import logger
-from deployments.telemetry.starting import start
+from deployments.telemetry.setup import start
 
 log = logger(__name__)
 

@@ -11,7 +11,7 @@ from deployments.config.settings import ApiArgs
 from deployments.disks import Space
 from deployments.jobs.gauges import Gauges
 from deployments.jobs.records import IN_PROGRESS, QUEUED
-from deployments.service.live_graph import Graph
+from deployments.service.reports.live_graph import Graph
 from deployments.telemetry import metric_table
 from deployments.telemetry.metric_table import Metric
 from deployments.telemetry.registry import merged

@@ -13,7 +13,7 @@ from deployments.api.http.server_routes import ClusterStatus
 from deployments.config.settings import ApiArgs
 from deployments.service.catalogue import UPLOAD_LIMITS
 from deployments.service.dispatchers import Dispatchers
-from deployments.service.reading.request_reader import RequestReader
+from deployments.service.parsing.request_reader import RequestReader
 from deployments.service.videos import VideoService
 from deployments.storage.stores import open_storage
 

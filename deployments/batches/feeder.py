@@ -11,12 +11,12 @@ from functools import partial
 
 from aiprod_components.errors import ConflictError
 from deployments.batches import results
-from deployments.batches.taking import LineTaker
-from deployments.batches.turns import Act, Turns
+from deployments.batches.fair_queue import Act, Turns
+from deployments.batches.intake import LineTaker
 from deployments.config.families import LoadedFamilies
 from deployments.config.settings import ApiArgs
 from deployments.jobs.batches import EXPIRED, Batch, LiveBatch
-from deployments.jobs.threads import in_database_thread
+from deployments.jobs.db.threads import in_database_thread
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
 

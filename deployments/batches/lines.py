@@ -12,10 +12,10 @@ from pydantic_core import from_json
 from aiprod_components.errors import InvalidRequestError, shown
 from deployments.jobs.batches import Batch, DeferredLine
 from deployments.service.batch_input import EXAMPLE, IMAGES_ENDPOINT
-from deployments.service.reading.body import Body, check_count, check_marks
-from deployments.service.reading.image_requests import read_images
-from deployments.service.reading.job_options import LONGEST_USER
-from deployments.service.reading.other_clients import translate
+from deployments.service.parsing.body import Body, check_count, check_marks
+from deployments.service.parsing.image_requests import read_images
+from deployments.service.parsing.job_options import LONGEST_USER
+from deployments.service.parsing.other_clients import translate
 from deployments.storage.artifacts import ArtifactStore, batch_file_key
 
 LONGEST_ID = 512

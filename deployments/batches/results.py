@@ -12,10 +12,10 @@ from deployments.batches.lines import unread_lines
 from deployments.jobs.batches import EXPIRED, Batch, OpenLine, Result
 from deployments.jobs.files import OUTPUT, NewFile, new_file_id
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, Job
-from deployments.service.answers import video_object
 from deployments.service.batch_input import IMAGES_ENDPOINT
 from deployments.service.content import find_content
-from deployments.service.image_answers import describe_image, describe_images
+from deployments.service.documents.images import describe_image, describe_images
+from deployments.service.documents.videos import video_object
 from deployments.service.problems import problem_of
 from deployments.storage.artifacts import batch_file_key
 from deployments.storage.stores import Storage

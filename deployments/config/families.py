@@ -8,9 +8,9 @@ from pathlib import Path
 from aiprod_components.architectures import ON_THE_HUB
 from aiprod_components.errors import AiprodError, CheckpointError
 from aiprod_components.families.base import Family
-from aiprod_components.hub import is_named
+from aiprod_components.hub.repositories import is_named
 from deployments.config.settings import ApiArgs, FamilyArgs
-from deployments.start_patience import COPYING, patiently
+from deployments.start_retries import COPYING, patiently
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)

@@ -4,7 +4,7 @@ from typing import Annotated, Self
 
 from pydantic import BaseModel, ConfigDict, Field, model_validator
 
-from aiprod_components.written_values import matching
+from aiprod_components.files.written_values import matching
 
 
 class ScorerArgs(BaseModel):

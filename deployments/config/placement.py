@@ -7,7 +7,7 @@ whole bundle.
 from collections.abc import Iterator
 
 from aiprod_components.stage_table import SAMPLING
-from aiprod_components.stages.subgroup_sizes import subgroup_sizes
+from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes
 from deployments.config.view import ActorOptions, Deployment
 
 ONE_NODE = "STRICT_PACK"

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
-from aiprod_components.written_values import correct, describe
+from aiprod_components.files.written_values import correct, describe
 from deployments.config.autoscaling import POLICY, PolicyArgs, is_ours
 from deployments.config.view import Application, Deployment, read_deployments
 

@@ -21,17 +21,17 @@ from ray.serve.schema import (
 )
 
 from aiprod_components.calls import Sample, SampleRest
-from aiprod_components.config_files import YamlFile, read_yaml
 from aiprod_components.errors import AiprodError, ConfigError, shown
 from aiprod_components.families.base import VIDEO_REWARD_FILES, Family
 from aiprod_components.families.stage_weights import with_weights
-from aiprod_components.hub import is_named
+from aiprod_components.files.config_files import YamlFile, read_yaml
+from aiprod_components.files.written_values import correct, describe, meant_or_all, named
+from aiprod_components.hub.repositories import is_named
 from aiprod_components.stage_table import STAGES
 from aiprod_components.stages import stages_of
-from aiprod_components.written_values import correct, describe, meant_or_all, named
 from deployments.addresses import LOOPBACK, is_local_host
-from deployments.config.cards import cards_faults
 from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY, FAMILY_BUILDER, INGRESS, MODERATOR, SHARED, SHARED_BUILDER
+from deployments.config.gpus import cards_faults
 from deployments.config.placement import placement_faults
 from deployments.config.policies import policy_faults, slot_faults
 from deployments.config.settings import ApiArgs, DispatcherConfig, FamilyArgs, NoConfig, SharedArgs, SharedConfig, StageConfig

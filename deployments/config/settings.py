@@ -13,9 +13,9 @@ from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationErr
 from aiprod_components.architectures import ARCHITECTURES, make_family, pin_names
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.base import Family
+from aiprod_components.files.written_values import matching
 from aiprod_components.stage_table import STAGES
 from aiprod_components.stages import stages_of
-from aiprod_components.written_values import matching
 from deployments.config.moderation import ModerationArgs
 from deployments.outgoing import OutgoingPolicy
 from deployments.scheduling.state import JOBS_PER_ROUND

@@ -11,7 +11,7 @@ from aiprod_components.errors import NotReadyError
 from aiprod_components.plan import split_place
 from deployments.dispatcher.job_run import JobRun
 from deployments.jobs.records import Claim, Job, StepReceipt
-from deployments.scheduling.standing import JobClass, Standing
+from deployments.scheduling.job_priority import JobClass, Standing
 
 
 class State(Enum):

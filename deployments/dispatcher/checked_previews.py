@@ -12,7 +12,7 @@ from ray.serve.handle import DeploymentHandle
 from aiprod_components.errors import AiprodError
 from aiprod_components.values import Picture
 from deployments.jobs.records import Job, Verdict
-from deployments.scheduling.standing import Standing
+from deployments.scheduling.job_priority import Standing
 from deployments.storage.artifacts import ArtifactStore, preview_key
 from deployments.storage.threads import in_store_thread
 

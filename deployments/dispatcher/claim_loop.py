@@ -14,11 +14,11 @@ from contextlib import suppress
 from deployments.config.settings import DispatcherConfig, QueueArgs
 from deployments.dispatcher.known_stages import Stages
 from deployments.failures import is_transient
-from deployments.jobs.notifications import QUEUED, SURE_SECONDS, Listener
+from deployments.jobs.db.notifications import QUEUED, SURE_SECONDS, Listener
+from deployments.jobs.db.threads import in_database_thread
 from deployments.jobs.records import Job
-from deployments.jobs.threads import in_database_thread
+from deployments.scheduling.job_priority import JobClass, Standing
 from deployments.scheduling.queue import Slots, Turn
-from deployments.scheduling.standing import JobClass, Standing
 from deployments.server_events import QueuePaused, send_event
 from deployments.storage.stores import Storage
 from deployments.telemetry.logs import logger

@@ -34,19 +34,19 @@ from deployments.head.cluster import RAY, Cluster
 from deployments.head.drain import DrainState
 from deployments.head.notices import Notices
 from deployments.head.stoppable import Stoppable
+from deployments.jobs.db.threads import in_database_thread
 from deployments.jobs.records import Claim, Job
-from deployments.jobs.threads import in_database_thread
 from deployments.messages.activity import Activity, SentStep
 from deployments.messages.orders import Report, Wanted
+from deployments.replica.signature import check_provenance
 from deployments.results.reports import take_reports
-from deployments.scheduling.standing import JobClass, Standing
-from deployments.stage.signing import check_provenance
-from deployments.start_patience import patiently
+from deployments.scheduling.job_priority import JobClass, Standing
+from deployments.start_retries import patiently
 from deployments.storage.stores import Storage, check_shared_storage, open_storage
 from deployments.storage.threads import in_store_thread
 from deployments.telemetry.logs import logger
+from deployments.telemetry.setup import start
 from deployments.telemetry.span_export import flush
-from deployments.telemetry.starting import start
 
 log = logger(__name__)
 

@@ -22,11 +22,11 @@ from deployments.messages.envelope import Sealed
 from deployments.messages.orders import ForJob, KeptStep, Order, Publish, Published, Report
 from deployments.messages.receipts import applied_loras
 from deployments.results.index import Kept
-from deployments.results.of_job import JobResults
+from deployments.results.job_results import JobResults
 from deployments.results.reports import record_reports, shape_in
 from deployments.scheduling.batch_gates import BatchGates
+from deployments.scheduling.job_priority import Standing
 from deployments.scheduling.routing import Demand
-from deployments.scheduling.standing import Standing
 from deployments.storage.artifacts import file_key, video_prefix
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread

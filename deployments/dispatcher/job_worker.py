@@ -18,31 +18,31 @@ from aiprod_components.errors import (
     WeightsChangedError,
 )
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines.first_frame import FIELD as FIRST_FRAME_MODEL
+from aiprod_components.pipelines.features.first_frame import FIELD as FIRST_FRAME_MODEL
 from aiprod_components.stages import stages_of
 from deployments.config.defaults import MODERATOR
 from deployments.config.settings import ApiArgs, DispatcherConfig
 from deployments.dispatcher.attempt import Attempt, State
+from deployments.dispatcher.job_planner import plan_job
 from deployments.dispatcher.job_run import JobRun
 from deployments.dispatcher.known_stages import KnownStages
 from deployments.dispatcher.known_weights import KnownWeights, asked_stage
-from deployments.dispatcher.planning import plan_job
 from deployments.dispatcher.retry_rules import retry_after
 from deployments.dispatcher.telemetry import DispatcherTelemetry
 from deployments.failures import Failure, failure_of, is_transient
 from deployments.head.cluster import Cluster
 from deployments.head.own_replica import replica_id
+from deployments.jobs.db.threads import in_database_thread
 from deployments.jobs.records import Claim, Job
 from deployments.jobs.spans import claim_fields, record_assigning
-from deployments.jobs.threads import in_database_thread
 from deployments.messages.weights import Weights
 from deployments.results.index import Kept
 from deployments.results.reports import take_reports
 from deployments.scheduling.batch_gates import BatchGates
-from deployments.scheduling.standing import JobClass
+from deployments.scheduling.job_priority import JobClass
 from deployments.server_events import JobEnded, send_event
-from deployments.service.reading.body import MAX_BYTES
-from deployments.service.upload_room import UploadRoom
+from deployments.service.parsing.body import MAX_BYTES
+from deployments.service.upload_budget import UploadRoom
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
 from deployments.telemetry.logs import log_context, logger

@@ -13,9 +13,9 @@ from deployments.dispatcher.stranded import StrandedJobs
 from deployments.dispatcher.telemetry import DispatcherTelemetry
 from deployments.dispatcher.webhooks import Deliverer
 from deployments.head.cluster import Cluster
-from deployments.jobs.threads import in_database_thread
+from deployments.jobs.db.threads import in_database_thread
 from deployments.outgoing import Outgoing
-from deployments.results.erasing import Eraser
+from deployments.results.erasure import Eraser
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
 from deployments.telemetry.logs import logger

@@ -1,7 +1,7 @@
 """a transient error that ended a try at a job -> who tries again, when, and whether the try counts
 
 A job fails when `max_attempts` tries have counted, or when it has waited for `max_wait_hours`.
-After its first loss a job is a suspect, and gets each replica to itself (`stage/suspects.py`). A loss while it waits for that is another's.
+After its first loss a job is a suspect, and gets each replica to itself (`execution/suspects.py`). A loss while it waits for that is another's.
 """
 
 from dataclasses import dataclass
@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from aiprod_components.errors import MissingArtifactError, ModeratorError, WeightsChangedError
 from deployments.config.settings import DispatcherConfig
 from deployments.failures import Failure, asked_pause, failure_of
-from deployments.scheduling.standing import JobClass
+from deployments.scheduling.job_priority import JobClass
 
 WAIT_SECONDS = 3.0
 REPLAN_SECONDS = 0.1  # doubled for every attempt

@@ -13,8 +13,8 @@ from sqlalchemy import ColumnElement, Connection, and_, exists, or_, select
 from aiprod_components.errors import NotReadyError, UnknownModelError
 from deployments.config.settings import DispatcherConfig
 from deployments.dispatcher.known_stages import Stages
-from deployments.jobs.claiming import needs_stage
-from deployments.jobs.clock import Clock
+from deployments.jobs.claims import needs_stage
+from deployments.jobs.db.clock import Clock
 from deployments.jobs.records import COMPLETED, Job
 from deployments.jobs.tables import is_claimed, is_interactive, is_paused, is_queued, jobs, queued_at
 from deployments.storage.stores import Storage

@@ -13,7 +13,7 @@ from deployments.jobs import spans as job_spans
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, FINAL, Job, StepReceipt
 from deployments.jobs.spans import LOST
 from deployments.messages.orders import Report
-from deployments.scheduling.standing import JobClass
+from deployments.scheduling.job_priority import JobClass
 from deployments.telemetry import metric_table
 from deployments.telemetry.registry import Registry
 

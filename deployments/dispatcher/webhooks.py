@@ -10,9 +10,9 @@ from collections.abc import Callable
 from typing import Any
 
 from aiprod_components.errors import AiprodError
+from deployments.jobs.db.threads import in_database_thread
 from deployments.jobs.keys import WEBHOOK_SECRET_PREFIX
 from deployments.jobs.outbox import Delivery, Outbox
-from deployments.jobs.threads import in_database_thread
 from deployments.outgoing import Outgoing, Reply
 from deployments.telemetry import span_names
 from deployments.telemetry.logs import logger

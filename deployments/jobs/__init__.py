@@ -2,9 +2,9 @@
 
     store.py        JobStore, the interface for the rest of the server
     admission.py    create a job, within the limits of the queue and its tenant
-    claiming.py     read the front of the queue, and claim a tenant's next jobs
+    claims.py     read the front of the queue, and claim a tenant's next jobs
     transitions.py  change a claimed job, if the claim still holds
-    announcing.py   tell other processes of changed jobs, through PostgreSQL; notifications.py: listen to that
+    announcer.py   tell other processes of changed jobs, through PostgreSQL; notifications.py: listen to that
     pages.py        list jobs, files and batches
     outbox.py       webhooks to deliver
     batches.py      batches and their lines; files.py: the files of their requests and results
@@ -13,7 +13,7 @@
     live.py         live jobs, for autoscaling; gauges.py: their number, for metrics; analytics.py: ended jobs
     usage.py        what ended jobs have used, by tenant, key and end user
     oversight.py    list all tenants' jobs, and pause the queue; selection.py: an operator's filters
-    bulk.py         cancel or retry many jobs; retrying.py: requeue ended ones; acts.py: the log of that
+    bulk.py         cancel or retry many jobs; retries.py: requeue ended ones; audit_log.py: the log of that
     traces.py       find and remove the rows of a tenant or its end users, for an erasure
     leftovers.py    the places where a crash may have left files
     tables.py       all tables; database.py: SQLite or PostgreSQL, and migrations

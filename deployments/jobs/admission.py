@@ -19,13 +19,13 @@ from sqlalchemy import Connection, bindparam, delete, func, insert, select, upda
 
 from aiprod_components.errors import IdempotencyError, QueueFullError, QuotaError, QuotaTooSmallError
 from deployments.config.settings import QueueArgs
-from deployments.jobs.clock import Clock
-from deployments.jobs.database import Upsert
+from deployments.jobs.db.clock import Clock
+from deployments.jobs.db.database import Upsert
 from deployments.jobs.records import QUEUED, Job, NewJob
 from deployments.jobs.tables import is_claimed, is_interactive, is_queued, jobs, spending, tenants
 from deployments.jobs.tenants import NEXT_TIME
 from deployments.jobs.transitions import JOB
-from deployments.scheduling.standing import JobClass
+from deployments.scheduling.job_priority import JobClass
 
 HOURS = 24  # that a quota covers
 QUOTA_RETRY_SECONDS = 120  # the longest `Retry-After` of the API; the quota itself takes hours

@@ -11,11 +11,11 @@ from typing import Any
 
 from sqlalchemy import ColumnElement, Connection, Table, and_, case, delete, func, insert, not_, select, true
 
-from deployments.jobs.clock import Clock
-from deployments.jobs.database import Database
+from deployments.jobs.db.clock import Clock
+from deployments.jobs.db.database import Database
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, Job, StepReceipt
 from deployments.jobs.tables import ended_findings, ended_jobs, ended_steps
-from deployments.scheduling.standing import JobClass
+from deployments.scheduling.job_priority import JobClass
 
 DAY, HOUR = 86_400, 3600
 EPOCH = date(1970, 1, 1)

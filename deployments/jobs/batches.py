@@ -16,8 +16,8 @@ from typing import Any, Self, TypedDict
 from sqlalchemy import ColumnElement, Connection, and_, bindparam, delete, func, insert, or_, select, update
 
 from aiprod_components.errors import ConflictError, IdempotencyError, InvalidRequestError, NotFoundError, QueueFullError, Subcode, shown
-from deployments.jobs.clock import Clock
-from deployments.jobs.database import Database
+from deployments.jobs.db.clock import Clock
+from deployments.jobs.db.database import Database
 from deployments.jobs.files import INPUT, MONTH, FileStore, find_file
 from deployments.jobs.pages import read_page
 from deployments.jobs.records import CANCELLED, COMPLETED, FINAL, IN_PROGRESS, QUEUED, Job

@@ -13,12 +13,12 @@ from dataclasses import dataclass
 from sqlalchemy import ColumnElement, Select, and_, select
 
 from aiprod_components.errors import ModerationError
-from deployments.jobs.acts import ActLog
+from deployments.jobs.audit_log import ActLog
 from deployments.jobs.batches import BatchStore
-from deployments.jobs.database import Database
+from deployments.jobs.db.database import Database
 from deployments.jobs.pages import find_cursor, read_page
 from deployments.jobs.records import CANCELLED, Job
-from deployments.jobs.retrying import can_be_retried
+from deployments.jobs.retries import can_be_retried
 from deployments.jobs.selection import Selection, error_code, is_live
 from deployments.jobs.store import JobStore
 from deployments.jobs.tables import batches, is_failed, is_unended, jobs

@@ -9,8 +9,8 @@ from sqlalchemy import Connection, and_, delete, func, insert, select
 
 from aiprod_components.errors import ConflictError, NotFoundError, QuotaError, shown
 from deployments.jobs.admission import QUOTA_RETRY_SECONDS
-from deployments.jobs.clock import Clock
-from deployments.jobs.database import Database
+from deployments.jobs.db.clock import Clock
+from deployments.jobs.db.database import Database
 from deployments.jobs.pages import read_page
 from deployments.jobs.tables import batches, files, is_unended
 from deployments.jobs.tenants import lock_tenant

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from sqlalchemy import case, func, literal, select
 from typing_extensions import TypedDict
 
-from deployments.jobs.clock import Clock
-from deployments.jobs.database import Database
+from deployments.jobs.db.clock import Clock
+from deployments.jobs.db.database import Database
 from deployments.jobs.records import COMPLETED, FAILED, IN_PROGRESS, QUEUED
 from deployments.jobs.tables import (
     batches,

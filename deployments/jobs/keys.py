@@ -12,8 +12,8 @@ from typing import Any
 from sqlalchemy import delete, insert, or_, select, update
 
 from aiprod_components.errors import ConfigError
-from deployments.jobs.clock import Clock
-from deployments.jobs.database import Database
+from deployments.jobs.db.clock import Clock
+from deployments.jobs.db.database import Database
 from deployments.jobs.tables import api_keys
 
 SECRET = re.compile(r"ap_[A-Za-z0-9_-]{43}")  # 256 bits

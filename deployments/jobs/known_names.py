@@ -4,7 +4,7 @@ from typing import Literal
 
 from sqlalchemy import Column, ColumnElement, select, true
 
-from deployments.jobs.database import Database
+from deployments.jobs.db.database import Database
 from deployments.jobs.tables import api_keys, ended_jobs, jobs, tenants
 
 Kind = Literal["tenant", "key", "user", "model", "error"]

@@ -8,8 +8,8 @@ from collections.abc import Collection
 
 from sqlalchemy import delete, select
 
-from deployments.jobs.clock import Clock
-from deployments.jobs.database import Database, Upsert
+from deployments.jobs.db.clock import Clock
+from deployments.jobs.db.database import Database, Upsert
 from deployments.jobs.tables import leftovers
 
 NOTE = Upsert(leftovers, lambda new: {"noted_at": new.noted_at}, noted_at=Clock())

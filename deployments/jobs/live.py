@@ -6,8 +6,8 @@ from typing import Any
 
 from sqlalchemy import bindparam, func, literal_column, select
 
-from deployments.jobs.clock import Clock
-from deployments.jobs.database import Database
+from deployments.jobs.db.clock import Clock
+from deployments.jobs.db.database import Database
 from deployments.jobs.records import COMPLETED, Job, StepReceipt
 from deployments.jobs.tables import batch_lines, batches, is_claimed, is_paused, is_queued, is_unended, jobs
 from deployments.jobs.transitions import JOB

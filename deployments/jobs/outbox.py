@@ -8,8 +8,8 @@ from typing import Any
 
 from sqlalchemy import Connection, Double, bindparam, delete, insert, select, update
 
-from deployments.jobs.clock import Clock
-from deployments.jobs.database import Database
+from deployments.jobs.db.clock import Clock
+from deployments.jobs.db.database import Database
 from deployments.jobs.records import Job
 from deployments.jobs.tables import outbox
 from deployments.telemetry.traces import job_context

@@ -5,12 +5,12 @@ from dataclasses import dataclass
 from sqlalchemy import delete, func, select
 from typing_extensions import TypedDict
 
-from deployments.jobs.acts import ActLog, NewAct
-from deployments.jobs.clock import Clock
-from deployments.jobs.database import Database, Upsert
+from deployments.jobs.audit_log import ActLog, NewAct
+from deployments.jobs.db.clock import Clock
+from deployments.jobs.db.database import Database, Upsert
 from deployments.jobs.pages import read_page
 from deployments.jobs.records import LIVE, Job
-from deployments.jobs.retrying import can_be_retried
+from deployments.jobs.retries import can_be_retried
 from deployments.jobs.selection import Selection, error_code, is_live
 from deployments.jobs.store import shown_status
 from deployments.jobs.tables import is_claimed, is_failed, jobs, pause

@@ -10,8 +10,8 @@ from typing import Any
 from sqlalchemy import ColumnElement, Connection, Row, Select, Table, delete, select, true, tuple_, union_all
 
 from aiprod_components.errors import NotFoundError, shown
-from deployments.jobs.clock import Clock
-from deployments.jobs.database import Database
+from deployments.jobs.db.clock import Clock
+from deployments.jobs.db.database import Database
 from deployments.jobs.tables import deleted_rows
 
 CURSOR_DAYS = 7  # for which a list can be continued after a deleted row

@@ -3,8 +3,8 @@
 from dataclasses import dataclass
 from typing import Any, Literal, NotRequired, TypedDict
 
+from deployments.scheduling.job_priority import JobClass
 from deployments.scheduling.queue import Turn
-from deployments.scheduling.standing import JobClass
 
 QUEUED, IN_PROGRESS, COMPLETED, FAILED, CANCELLED = "queued", "in_progress", "completed", "failed", "cancelled"
 LIVE = (QUEUED, IN_PROGRESS)

@@ -8,11 +8,13 @@ from sqlalchemy.sql.dml import ReturningUpdate
 
 from aiprod_components.errors import ConflictError
 from deployments.config.settings import QueueArgs
-from deployments.jobs import claiming, notifications, retrying
+from deployments.jobs import claims as claiming
+from deployments.jobs import retries
 from deployments.jobs.admission import QueueRoom, admit, check_quota, find_by_key, refund
-from deployments.jobs.announcing import Announcer
-from deployments.jobs.clock import Clock
-from deployments.jobs.database import Database
+from deployments.jobs.db import notifications
+from deployments.jobs.db.announcer import Announcer
+from deployments.jobs.db.clock import Clock
+from deployments.jobs.db.database import Database
 from deployments.jobs.pages import read_page
 from deployments.jobs.records import (
     CANCELLED,
@@ -34,8 +36,8 @@ from deployments.jobs.records import (
 from deployments.jobs.tables import is_claimed, is_paused, is_queued, jobs
 from deployments.jobs.tenants import HELD_TENANTS
 from deployments.jobs.transitions import HELD, JOB, WAITING, apply, change, end, ending, named
+from deployments.scheduling.job_priority import JobClass
 from deployments.scheduling.queue import Slots, Turn, choose_turns
-from deployments.scheduling.standing import JobClass
 
 shown_status = case((and_(is_claimed, not_(jobs.c.begun)), QUEUED), else_=jobs.c.status)  # as `Job.shown_status`
 MOST_PARAMETERS = 10_000  # of a statement; SQLite takes 32,766
@@ -305,7 +307,7 @@ class JobStore:
     def revive(self, ids: Collection[str]) -> list[Job]:
         """Requeue those of the ended jobs that can be retried, and return them."""
         with self._database.write() as connection:
-            revived = retrying.revive(connection, ids)
+            revived = retries.revive(connection, ids)
         self._announce(revived)
         return revived
 

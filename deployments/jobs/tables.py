@@ -29,7 +29,7 @@ from sqlalchemy import (
 )
 
 from deployments.jobs.records import FAILED, FINAL, LIVE
-from deployments.scheduling.standing import JobClass
+from deployments.scheduling.job_priority import JobClass
 
 NAMES = {"pk": "pk_%(table_name)s", "ix": "ix_%(table_name)s_%(column_0_N_name)s", "ck": "ck_%(table_name)s_%(constraint_name)s"}
 UNSTORABLE = re.compile("[\0\ud800-\udfff]")
@@ -365,7 +365,7 @@ pause = Table(
 )
 is_paused = select(pause.c.id).exists()
 
-# `acts.py` explains the columns.
+# `audit_log.py` explains the columns.
 operator_acts = Table(
     "operator_acts",
     metadata,

@@ -6,8 +6,8 @@ from dataclasses import asdict, dataclass
 from sqlalchemy import Connection, select
 
 from aiprod_components.errors import ConfigError
-from deployments.jobs.clock import Clock, later
-from deployments.jobs.database import Database, Upsert
+from deployments.jobs.db.clock import Clock, later
+from deployments.jobs.db.database import Database, Upsert
 from deployments.jobs.tables import api_keys, tenants
 
 LARGEST = 2**31 - 1  # that an integer column holds

@@ -8,8 +8,8 @@ from typing import NamedTuple
 
 from sqlalchemy import Text, cast, delete, select, update
 
-from deployments.jobs.clock import Clock
-from deployments.jobs.database import Database
+from deployments.jobs.db.clock import Clock
+from deployments.jobs.db.database import Database
 from deployments.jobs.files import FILE, File
 from deployments.jobs.records import EXTENDED_FROM, FINISHED_FROM
 from deployments.jobs.tables import (

@@ -1,10 +1,10 @@
 """The changes of a job's status, each as one UPDATE that only works while the claim holds.
 
-    claim ──► in_progress ──► finish, fail, cancel ──► an operator's retry (`retrying.py`)
+    claim ──► in_progress ──► finish, fail, cancel ──► an operator's retry (`retries.py`)
       ▲           │
       └─ release, retry, reap
 
-`store.py` has a method for each, and `claiming.py` chooses the job that is claimed. If a row has another attempt, owner or status than the
+`store.py` has a method for each, and `claims.py` chooses the job that is claimed. If a row has another attempt, owner or status than the
 claim, the UPDATE matches nothing, and its caller knows that the job is lost.
 """
 
@@ -15,7 +15,7 @@ from sqlalchemy import ColumnElement, Connection, and_, bindparam, update
 from sqlalchemy.sql.dml import ReturningUpdate
 
 from deployments.jobs.analytics import record_ended
-from deployments.jobs.clock import Clock
+from deployments.jobs.db.clock import Clock
 from deployments.jobs.outbox import announce
 from deployments.jobs.records import IN_PROGRESS, QUEUED, Claim, Job
 from deployments.jobs.tables import jobs

@@ -14,7 +14,7 @@ from typing_extensions import TypedDict
 
 from aiprod_components.errors import InvalidRequestError
 from deployments.jobs.analytics import DAY, EPOCH, HOUR
-from deployments.jobs.database import Database
+from deployments.jobs.db.database import Database
 from deployments.jobs.records import FINAL
 from deployments.jobs.tables import api_keys, ended_jobs, ended_steps
 

@@ -9,8 +9,8 @@ from aiprod_components.plan import Call
 from aiprod_components.values import Finding
 from deployments.config.settings import ProvenanceArgs
 from deployments.jobs.records import Claim, StepReceipt
+from deployments.scheduling.job_priority import Standing
 from deployments.scheduling.routing import Demand
-from deployments.scheduling.standing import Standing
 from deployments.storage.artifacts import step_key
 
 

@@ -3,7 +3,7 @@
 from typing import Any
 
 from aiprod_components.calls import LoraUse, SampleRest
-from aiprod_components.families.loras import COMPONENTS
+from aiprod_components.lora.description import COMPONENTS
 from aiprod_components.plan import Call, parts_of
 from deployments.jobs.records import AppliedLora
 

@@ -19,9 +19,9 @@ from deployments.messages.envelope import Sealed
 from deployments.messages.orders import Order, Published
 from deployments.moderation.scorers import Item, Scores, make_scorer
 from deployments.scheduling.gate import Gate
-from deployments.scheduling.standing import Standing
+from deployments.scheduling.job_priority import Standing
 from deployments.storage.artifacts import ArtifactStore, file_key
-from deployments.telemetry.starting import start
+from deployments.telemetry.setup import start
 
 Items = Iterator[tuple[str, Item]]  # each with what a message calls it
 

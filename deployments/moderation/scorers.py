@@ -14,9 +14,9 @@ from PIL import Image
 from pydantic import BaseModel, Field, ValidationError
 
 from aiprod_components.errors import ConfigError, ModeratorBusyError, ModeratorError
-from aiprod_components.hub import fetch_folder
+from aiprod_components.files.written_values import meant_or_all
+from aiprod_components.hub.repositories import fetch_folder
 from aiprod_components.retry_after import read_retry_after
-from aiprod_components.written_values import meant_or_all
 from deployments.config.moderation import ScorerArgs
 from deployments.moderation.limits import refused_alone, refused_together
 from deployments.telemetry.logs import logger
@@ -68,7 +68,7 @@ class ClassifierScorer:
 
     def __init__(self, args: ScorerArgs, kind: str) -> None:
         from aiprod_components.models.classifier import Classifier  # loads torch
-        from deployments.stage.device import granted_device
+        from deployments.replica.gpu.device import granted_device
 
         option = f"moderation.{kind}"
         self._model = Classifier(fetch_folder(args.model or ""), reads_text=kind == "text", option=option, device=granted_device())

@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 
 from sqlalchemy import ColumnElement, Connection, and_, bindparam, delete, exists, insert, literal, or_, select, update
 
-from deployments.jobs.clock import Clock
-from deployments.jobs.database import Database, Upsert
+from deployments.jobs.db.clock import Clock
+from deployments.jobs.db.database import Database, Upsert
 from deployments.jobs.leftovers import Leftovers
 from deployments.jobs.records import Claim
 from deployments.jobs.tables import cached_bytes, jobs, kept_steps, owns_result

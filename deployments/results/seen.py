@@ -9,8 +9,8 @@ from typing import Any, cast
 
 from aiprod_components.calls import DecodeAudio, DecodeVideo, Denoise, Refine
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines.mixins import Chunked
-from aiprod_components.pipelines.video_request import VideoRequest
+from aiprod_components.pipelines.request.mixins import Chunked
+from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import Plan, Ref
 
 

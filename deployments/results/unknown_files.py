@@ -6,7 +6,7 @@ The server never deletes them, since it cannot show that they are its own. An op
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from deployments.results.erasing import select_in_groups
+from deployments.results.erasure import select_in_groups
 from deployments.results.index import STEPS, Key, ResultIndex
 from deployments.storage.artifacts import BATCH_FILES, JOB_ID, OWN_KEY, batch_file_key, job_folder, step_key, upload_folder
 from deployments.storage.stores import Storage

@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Callable
 
 from deployments.scheduling.gate import Gate
-from deployments.scheduling.standing import Standing
+from deployments.scheduling.job_priority import Standing
 
 LOOK_SECONDS = 1.0  # between two looks for new replicas
 

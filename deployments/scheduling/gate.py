@@ -6,8 +6,8 @@ from collections.abc import AsyncIterator, Hashable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
+from deployments.scheduling.job_priority import Standing
 from deployments.scheduling.policy import charge, choose
-from deployments.scheduling.standing import Standing
 from deployments.scheduling.state import Device, History
 
 

@@ -16,7 +16,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from deployments.scheduling.standing import JobClass
+from deployments.scheduling.job_priority import JobClass
 
 Slots = Mapping[JobClass, Mapping[str, int]]  # the free ones, by class and family
 

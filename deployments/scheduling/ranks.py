@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Generic, Protocol, TypeVar
 
-from aiprod_components.stages.subgroup_sizes import subgroup_sizes, subgroups_of
+from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes, subgroups_of
 from deployments.scheduling.policy import level_leads, rank
 from deployments.scheduling.state import History, Waiting
 

@@ -4,7 +4,7 @@ from collections.abc import Hashable, Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from deployments.scheduling.standing import JobClass, Standing
+from deployments.scheduling.job_priority import JobClass, Standing
 
 JOBS_PER_ROUND = 8
 

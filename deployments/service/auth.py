@@ -12,8 +12,8 @@ from limits.strategies import FixedWindowRateLimiter, MovingWindowRateLimiter
 
 from aiprod_components.errors import ForbiddenError, InvalidLinkError, RateLimitedError, Subcode, UnauthenticatedError, UnavailableError
 from deployments.config.settings import ApiArgs
+from deployments.jobs.db.threads import in_database_thread
 from deployments.jobs.keys import SECRET, KeyStore
-from deployments.jobs.threads import in_database_thread
 
 READ = "read"
 WRITE = "write"

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from typing import IO
 
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.text_files import SAVE_AS_UTF8, marked_encoding
-from deployments.service.reading.body import MAX_BYTES
+from aiprod_components.files.text_files import SAVE_AS_UTF8, marked_encoding
+from deployments.service.parsing.body import MAX_BYTES
 
 ENDPOINT = "/v1/videos"
 IMAGES_ENDPOINT = "/v1/images/generations"

@@ -10,13 +10,15 @@ from typing import IO, Any, TypeVar
 from pydantic import BaseModel, ValidationError
 
 from aiprod_components.errors import InvalidRequestError, NotFoundError, QuotaError, RateLimitedError, StorageFullError
-from aiprod_components.media.video_probe import MAX_BYTES
-from aiprod_components.pipelines.field_errors import explain
+from aiprod_components.media.readers.video_probe import MAX_BYTES
+from aiprod_components.pipelines.request.field_errors import explain
 from deployments.jobs.batches import NewBatch
+from deployments.jobs.db.threads import in_database_thread
 from deployments.jobs.files import INPUT, MOST_FILES, OUTPUT, NewFile, new_file_id
-from deployments.jobs.threads import in_database_thread
 from deployments.service.auth import Caller
-from deployments.service.batch_documents import (
+from deployments.service.batch_input import MOST_LINES, copy_lines
+from deployments.service.content import Content
+from deployments.service.documents.batches import (
     Batch,
     BatchFields,
     BatchResults,
@@ -27,13 +29,11 @@ from deployments.service.batch_documents import (
     batch_object,
     file_object,
 )
-from deployments.service.batch_input import MOST_LINES, copy_lines
-from deployments.service.content import Content
 from deployments.service.idempotency import check_key
 from deployments.service.pages import USUAL_LIMIT, Page, check_page, page_of
-from deployments.service.reading.body_threads import BodyThreads
+from deployments.service.parsing.body_threads import BodyThreads
 from deployments.service.temporary_space import temporary_space
-from deployments.service.upload_room import CountBytes, UploadRoom
+from deployments.service.upload_budget import CountBytes, UploadRoom
 from deployments.storage.artifacts import batch_file_key
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread

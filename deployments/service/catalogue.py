@@ -6,20 +6,20 @@ from typing import Any
 from pydantic_core import to_jsonable_python
 
 from aiprod_components.families.base import Family
-from aiprod_components.families.loras import LoraFile
-from aiprod_components.media import picture_decoder, video_probe
+from aiprod_components.lora.description import LoraFile
+from aiprod_components.media.readers import image_decoder, video_probe
 from aiprod_components.pipelines import default_pipeline, defaults_of, pipelines_of
-from aiprod_components.pipelines.camera import cameras_of
-from aiprod_components.pipelines.field_types import UPSCALES
+from aiprod_components.pipelines.features.camera import cameras_of
 from aiprod_components.pipelines.ic_lora import controls_of
-from aiprod_components.pipelines.mixins import TEMPORAL
+from aiprod_components.pipelines.request.field_types import UPSCALES
+from aiprod_components.pipelines.request.mixins import TEMPORAL
 from aiprod_components.plan import describe
-from deployments.service.answers import describe_request
-from deployments.service.catalogue_documents import Abilities, Model, ModelGrid, ModelInfo, ModelLimits, ModelLora
-from deployments.service.reading.request_reader import PlannedRequest, RequestReader
+from deployments.service.documents.catalogue import Abilities, Model, ModelGrid, ModelInfo, ModelLimits, ModelLora
+from deployments.service.documents.videos import describe_request
+from deployments.service.parsing.request_reader import PlannedRequest, RequestReader
 
 UPLOAD_LIMITS = {
-    "picture_bytes": picture_decoder.MAX_BYTES,
+    "picture_bytes": image_decoder.MAX_BYTES,
     "video_bytes": video_probe.MAX_BYTES,
     "side": video_probe.MAX_SIDE,
     "pixels": video_probe.MAX_PIXELS,

@@ -12,11 +12,11 @@ from aiprod_components.errors import (
     ModerationError,
     NotFoundError,
 )
-from aiprod_components.pipelines.moderation import VIDEO_CHECK
+from aiprod_components.pipelines.features.moderation import VIDEO_CHECK
 from aiprod_components.values import SOUND_TYPES
 from deployments.jobs.records import COMPLETED, LIVE, Job
-from deployments.service.answers import requested_of
 from deployments.service.auth import Link
+from deployments.service.documents.videos import requested_of
 from deployments.service.file_ranges import FileRange
 from deployments.storage.artifacts import LINK_SECONDS, ArtifactStore, file_key, preview_key
 from deployments.storage.file_names import name_file

@@ -13,7 +13,7 @@ from aiprod_components.errors import ForbiddenError, InvalidRequestError, shown
 from aiprod_components.pipelines import PIPELINES
 from deployments.jobs.analytics import DAY
 from deployments.service.auth import ADMIN, Caller
-from deployments.service.reading.model_names import ModelNames
+from deployments.service.parsing.model_names import ModelNames
 
 UNITS = {"s": 1, "m": 60, "h": 3600, "d": DAY}
 FORMS = "a month (2026-11), a day (2026-11-30), a time (2026-11-30T08:00Z), seconds since 1970, or how long ago (30m, 2h, 7d)"

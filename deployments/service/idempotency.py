@@ -4,7 +4,7 @@ import hashlib
 import json
 
 from aiprod_components.errors import InvalidRequestError
-from deployments.service.reading.body import Body
+from deployments.service.parsing.body import Body
 
 FIELD = "idempotency-key"
 LONGEST_KEY = 255

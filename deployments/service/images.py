@@ -7,11 +7,11 @@ from contextlib import AsyncExitStack
 
 from deployments.jobs.records import Job
 from deployments.service.auth import Caller
-from deployments.service.image_answers import Image, Images, describe_image, describe_images
-from deployments.service.reading.body import Body
-from deployments.service.reading.image_requests import ImageFields, picture_errors
+from deployments.service.documents.images import Image, Images, describe_image, describe_images
+from deployments.service.parsing.body import Body
+from deployments.service.parsing.image_requests import ImageFields, picture_errors
+from deployments.service.sync_requests import created_for_waiting
 from deployments.service.videos import VideoService
-from deployments.service.waiting import created_for_waiting
 
 
 async def make_images(service: VideoService, bodies: list[Body], *, caller: Caller, idempotency_key: str | None) -> list[Job]:

@@ -10,18 +10,18 @@ from functools import partial
 
 from aiprod_components.errors import DatabaseUnavailableError, StorageFullError
 from deployments.config.settings import ApiArgs
+from deployments.jobs.db.threads import in_writing_thread
 from deployments.jobs.records import Job, NewJob
-from deployments.jobs.threads import in_writing_thread
 from deployments.outgoing import Outgoing
 from deployments.results.index import ResultIndex
 from deployments.service.new_job import new_job
-from deployments.service.reading.body import Body
-from deployments.service.reading.body_threads import BodyThreads, has_media
-from deployments.service.reading.media_downloads import download_media
-from deployments.service.reading.request_reader import PlannedRequest, RequestReader
-from deployments.service.reading.stored_media import read_stored_media
-from deployments.service.reading.uploads import LARGE_MEDIA
-from deployments.service.upload_room import CountBytes, UploadRoom
+from deployments.service.parsing.body import Body
+from deployments.service.parsing.body_threads import BodyThreads, has_media
+from deployments.service.parsing.media_downloads import download_media
+from deployments.service.parsing.request_reader import PlannedRequest, RequestReader
+from deployments.service.parsing.stored_media import read_stored_media
+from deployments.service.parsing.uploads import LARGE_MEDIA
+from deployments.service.upload_budget import CountBytes, UploadRoom
 from deployments.storage.artifacts import job_folder, upload_folder, upload_key
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread

@@ -1,13 +1,13 @@
 """a job's row -> its request; a request's plan -> the plan with the operator's checks"""
 
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines.moderation import with_checks
-from aiprod_components.pipelines.storage import load_request
-from aiprod_components.pipelines.video_request import VideoRequest
+from aiprod_components.pipelines.features.moderation import with_checks
+from aiprod_components.pipelines.request.storage import load_request
+from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import Plan
 from deployments.config.settings import ApiArgs
 from deployments.jobs.records import Job
-from deployments.service.upload_room import CountBytes
+from deployments.service.upload_budget import CountBytes
 from deployments.storage.artifacts import upload_key
 from deployments.storage.stores import Storage
 

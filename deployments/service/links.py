@@ -13,8 +13,8 @@ from pydantic import BaseModel, Field
 from typing_extensions import TypedDict
 
 from aiprod_components.errors import ExpiredLinkError, InvalidLinkError
-from deployments.service.answers import CurrentStep, Status, Video
 from deployments.service.auth import Authenticator, Caller, Link
+from deployments.service.documents.videos import CurrentStep, Status, Video
 
 USUAL_SECONDS = 3600
 MOST_SECONDS = 7 * 86_400

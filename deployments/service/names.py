@@ -16,8 +16,8 @@ from deployments.jobs.keys import SECRET
 from deployments.jobs.known_names import KnownNames
 from deployments.service.auth import Caller
 from deployments.service.filters import Name, split_model, visible_tenant
-from deployments.service.reading.model_names import ModelNames
-from deployments.service.reports import ReportQueue
+from deployments.service.parsing.model_names import ModelNames
+from deployments.service.reports.query_queue import ReportQueue
 from deployments.storage.stores import Storage
 
 

@@ -3,13 +3,13 @@
 import secrets
 from dataclasses import replace
 
-from aiprod_components.pipelines.drafts import lasting_steps
-from aiprod_components.pipelines.storage import dump_request
+from aiprod_components.pipelines.features.drafts import lasting_steps
+from aiprod_components.pipelines.request.storage import dump_request
 from aiprod_components.plan import Plan, cost_of
 from deployments.jobs.records import DEADLINE_SECONDS, EXTENDED_FROM, FINISHED_FROM, IS_PARTIAL, METADATA, NewJob
 from deployments.jobs.work import graph_of, to_text
-from deployments.service.answers import describe_request
-from deployments.service.reading.request_reader import PlannedRequest
+from deployments.service.documents.videos import describe_request
+from deployments.service.parsing.request_reader import PlannedRequest
 
 
 def new_job(planned: PlannedRequest, *, tenant: str) -> tuple[NewJob, dict[str, bytes]]:

@@ -12,18 +12,16 @@ from limits.strategies import FixedWindowRateLimiter
 
 from aiprod_components.errors import InvalidRequestError, NotFoundError, Subcode, shown
 from aiprod_components.names import beginning_of
-from deployments.jobs.acts import Action, NewAct
+from deployments.jobs.audit_log import Action, NewAct
 from deployments.jobs.bulk import BulkChanges, Outcome
+from deployments.jobs.db.threads import in_database_thread
 from deployments.jobs.oversight import Oversight
 from deployments.jobs.records import CANCELLED, FAILED, LIVE, Job
 from deployments.jobs.selection import Selection
 from deployments.jobs.spans import record_job
-from deployments.jobs.threads import in_database_thread
-from deployments.service.answers import whole_seconds
 from deployments.service.auth import OPERATOR, Caller
 from deployments.service.dispatchers import Dispatchers
-from deployments.service.filters import read_period, split_model
-from deployments.service.operator_documents import (
+from deployments.service.documents.operator import (
     BulkFields,
     BulkResult,
     Filters,
@@ -34,9 +32,11 @@ from deployments.service.operator_documents import (
     act_object,
     job_object,
 )
+from deployments.service.documents.videos import whole_seconds
+from deployments.service.filters import read_period, split_model
 from deployments.service.pages import Page, page_of
+from deployments.service.parsing.model_names import ModelNames
 from deployments.service.queue_positions import QueuePositions
-from deployments.service.reading.model_names import ModelNames
 from deployments.storage.stores import Storage
 from deployments.telemetry.logs import logger
 

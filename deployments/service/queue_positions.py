@@ -12,11 +12,11 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from contextvars import Context
 
-from deployments.jobs.claiming import Waiting
+from deployments.jobs.claims import Waiting
+from deployments.jobs.db.threads import database_limit, in_database_thread
 from deployments.jobs.records import QUEUED, Holds, Job
 from deployments.jobs.store import JobStore
-from deployments.jobs.threads import database_limit, in_database_thread
-from deployments.scheduling.standing import JobClass
+from deployments.scheduling.job_priority import JobClass
 
 SHORT = 200  # jobs, which are counted for each request: it takes no longer than reading a page of videos
 REUSE = 30  # a count of more is renewed after so many times as long as it took, and used until it is twice as old

@@ -11,17 +11,17 @@ from typing_extensions import TypedDict
 from aiprod_components.errors import ConflictError, InvalidRequestError, ModerationError, NotFoundError, shown
 from aiprod_components.families.base import Family, listing_loras_once
 from aiprod_components.pipelines import SCHEDULE, with_defaults
-from aiprod_components.pipelines.derived import extend_request
-from aiprod_components.pipelines.first_frame import plan_video
-from aiprod_components.pipelines.storage import MEDIA, dump_request, load_request
-from aiprod_components.pipelines.video_request import VideoRequest
+from aiprod_components.pipelines.features.first_frame import plan_video
+from aiprod_components.pipelines.request.derived import extend_request
+from aiprod_components.pipelines.request.storage import MEDIA, dump_request, load_request
+from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import describe
 from deployments.config.settings import ApiArgs
 from deployments.jobs.records import COMPLETED, IS_PARTIAL, Job
 from deployments.service.content import Content
 from deployments.service.job_plans import moderated
-from deployments.service.reading.job_options import inherited_options
-from deployments.service.reading.request_reader import RENAMED, RequestReader
+from deployments.service.parsing.job_options import inherited_options
+from deployments.service.parsing.request_reader import RENAMED, RequestReader
 from deployments.storage.artifacts import ArtifactStore, upload_key
 
 # Always named: left out, they would be drawn at random or follow from the media.

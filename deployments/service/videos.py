@@ -21,42 +21,42 @@ from aiprod_components.errors import (
     Subcode,
     UnavailableError,
 )
-from aiprod_components.pipelines.storage import needs_media
+from aiprod_components.pipelines.request.storage import needs_media
 from deployments.config.settings import ApiArgs
 from deployments.jobs.analytics import Analytics
+from deployments.jobs.db.threads import in_database_thread, in_writing_thread
 from deployments.jobs.records import COMPLETED, FINAL, LIVE, Job
 from deployments.jobs.spans import record_job
-from deployments.jobs.threads import in_database_thread, in_writing_thread
-from deployments.results.erasing import Eraser
-from deployments.service.answers import DeletedVideo, Video, video_object
+from deployments.results.erasure import Eraser
 from deployments.service.auth import ADMIN, READ, WRITE, Authenticator, Caller
 from deployments.service.batches import BatchService
 from deployments.service.catalogue import describe_family, describe_plan, list_models
-from deployments.service.catalogue_documents import Model
 from deployments.service.content import Content, find_content, for_viewer, not_completed
 from deployments.service.dispatchers import Dispatchers
-from deployments.service.estimates import Estimator
+from deployments.service.documents.catalogue import Model
+from deployments.service.documents.operator import BulkFields
+from deployments.service.documents.videos import DeletedVideo, Video, video_object
 from deployments.service.filters import stored_name
-from deployments.service.following import Followed
+from deployments.service.follower import Followed
 from deployments.service.idempotency import check_key, hash_request
 from deployments.service.intake import Intake, Origin
 from deployments.service.job_plans import moderated
 from deployments.service.links import Links
 from deployments.service.names import NameService
 from deployments.service.operator import OperatorService
-from deployments.service.operator_documents import BulkFields
 from deployments.service.pages import USUAL_LIMIT, Page, check_page, page_of
+from deployments.service.parsing.body import Body
+from deployments.service.parsing.derived_requests import DerivedRequests, split_source
+from deployments.service.parsing.request_reader import PlannedRequest, RequestReader
 from deployments.service.queue_positions import QueuePositions
-from deployments.service.reading.body import Body
-from deployments.service.reading.derived_requests import DerivedRequests, split_source
-from deployments.service.reading.request_reader import PlannedRequest, RequestReader
-from deployments.service.reports import ReportQueue
+from deployments.service.reports.estimates import Estimator
+from deployments.service.reports.query_queue import ReportQueue
+from deployments.service.reports.timelines import Timelines
+from deployments.service.reports.usage import UsageService
 from deployments.service.stored_requests import StoredRequest, describe_stored, find_upload, sampling_of
-from deployments.service.streaming import Piece, Streams
-from deployments.service.timelines import Timelines
-from deployments.service.upload_room import CountBytes
-from deployments.service.usage import UsageService
-from deployments.service.watching import Watcher
+from deployments.service.streams import Piece, Streams
+from deployments.service.upload_budget import CountBytes
+from deployments.service.watcher import Watcher
 from deployments.storage.artifacts import preview_key
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread

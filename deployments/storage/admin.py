@@ -5,8 +5,8 @@ from pathlib import Path
 
 from pydantic import ValidationError
 
-from aiprod_components.config_files import read_yaml
 from aiprod_components.errors import ConfigError
+from aiprod_components.files.config_files import read_yaml
 from deployments.config.defaults import API_BUILDER
 from deployments.config.settings import ApiArgs
 from deployments.storage.stores import Storage, find_or_create_storage, find_storage

@@ -34,7 +34,7 @@ from obstore.exceptions import BaseError
 from obstore.store import LocalStore, ObjectStore
 
 from aiprod_components.errors import ConfigError, MissingArtifactError
-from aiprod_components.private_files import denied_bits, is_private, make_private, make_private_folder
+from aiprod_components.files.private_files import denied_bits, is_private, make_private, make_private_folder
 from deployments.disks import Space, measure_space
 from deployments.storage.buckets import LONG, Patience, open_bucket
 from deployments.storage.file_names import describe_name, with_extension

@@ -11,10 +11,10 @@ from pathlib import Path
 from sqlalchemy import URL, Connection, func, select, text
 from sqlalchemy.exc import DBAPIError
 
-from aiprod_components.private_files import make_private_folder
+from aiprod_components.files.private_files import make_private_folder
 from deployments.config.settings import ApiArgs
-from deployments.jobs.database_url import parse_url, show_url
-from deployments.jobs.postgresql_engine import make_postgresql_engine
+from deployments.jobs.db.database_url import parse_url, show_url
+from deployments.jobs.db.postgresql_engine import make_postgresql_engine
 from deployments.storage.data_folder import OWNER, claim_file, claim_folder, data_errors, second_server_error
 
 WAY_OUT = "give this one a `database` of its own in the api's args"

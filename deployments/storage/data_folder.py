@@ -7,7 +7,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from aiprod_components.errors import ConfigError
-from aiprod_components.private_files import make_private_folder
+from aiprod_components.files.private_files import make_private_folder
 
 OWNER = "server"  # the file that the server holds locked, with its URL
 

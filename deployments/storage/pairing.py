@@ -10,8 +10,8 @@ from contextlib import suppress
 from sqlalchemy import or_, select
 
 from aiprod_components.errors import ConfigError, MissingArtifactError, StorageFullError, StoreRefusedError, StoreUnavailableError
-from deployments.jobs.clock import Clock
-from deployments.jobs.database import Database, Upsert
+from deployments.jobs.db.clock import Clock
+from deployments.jobs.db.database import Database, Upsert
 from deployments.jobs.records import COMPLETED
 from deployments.jobs.tables import database_identity, files, jobs
 from deployments.storage.artifacts import MARKER, ArtifactStore, batch_file_key, file_key

@@ -10,13 +10,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from aiprod_components.errors import ConfigError
-from aiprod_components.private_files import is_private, make_private, make_private_folder
+from aiprod_components.files.private_files import is_private, make_private, make_private_folder
 from deployments.config.settings import ApiArgs
 from deployments.disks import Space
-from deployments.jobs.acts import ActLog
 from deployments.jobs.analytics import EndedJobs
+from deployments.jobs.audit_log import ActLog
 from deployments.jobs.batches import BatchStore
-from deployments.jobs.database import Database, find_database, find_or_create_database, open_database
+from deployments.jobs.db.database import Database, find_database, find_or_create_database, open_database
 from deployments.jobs.files import FileStore
 from deployments.jobs.gauges import GaugeReader
 from deployments.jobs.keys import KeyStore, webhook_secret

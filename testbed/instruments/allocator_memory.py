@@ -7,12 +7,12 @@ from typing import Any
 import torch
 from torch.profiler import ProfilerActivity, profile
 
-from aiprod_capacity.rehearsal import Rehearsal
+from aiprod.capacity.rehearsal.runner import Rehearsal
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.families.base import Family
 from aiprod_components.kernels import attention, convolution
 from aiprod_components.local import NoProgress
-from aiprod_components.models import backbone
+from aiprod_components.models.aiprod_v2 import backbone
 from aiprod_components.plan import Plan, fill
 from aiprod_components.stages import make_stage
 

@@ -4,19 +4,19 @@ from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
-from aiprod_capacity.cards import MARGIN, CardKind, find_card
-from aiprod_capacity.fit import memory_of
-from aiprod_capacity.layouts.costs import COMPUTED, Costs
-from aiprod_capacity.layouts.rehearsed import Rehearsed, work_of
-from aiprod_capacity.layouts.variants import costs_of
-from aiprod_capacity.placed_stages import find_placed_stages, main_memory_of
-from aiprod_capacity.rehearsal import Rehearsal, outlined
-from aiprod_capacity.requests import default_request
-from aiprod_cli.serving.made_config import make_config
-from aiprod_cli.serving.server_setup import ServerError
+from aiprod.capacity.gpus import MARGIN, CardKind, find_card
+from aiprod.capacity.layouts.costs import COMPUTED, Costs
+from aiprod.capacity.layouts.rehearsed_costs import Rehearsed, work_of
+from aiprod.capacity.layouts.variants import costs_of
+from aiprod.capacity.memory.fit import memory_of
+from aiprod.capacity.memory.placed_stages import find_placed_stages, main_memory_of
+from aiprod.capacity.rehearsal.runner import Rehearsal, outlined
+from aiprod.capacity.sample_requests import default_request
+from aiprod.cli.serving.generated_config import make_config
+from aiprod.cli.serving.server_setup import ServerError
 from aiprod_components.architectures import make_family
 from aiprod_components.families.base import Family
-from aiprod_components.stages.vae_room import room_of_replica
+from aiprod_components.stages.vae_memory import room_of_replica
 from deployments.config.view import ServeConfig
 from testbed.models.true_sizes import NAMED, NAMED_ECHO, NAMED_H3, NAMED_LTX2
 

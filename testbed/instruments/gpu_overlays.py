@@ -2,13 +2,13 @@
 
 import math
 
-from aiprod_capacity.layouts.costs import Costs
-from aiprod_capacity.layouts.planner import plan_layout
-from aiprod_capacity.pools import Pools, parse_gpus
-from aiprod_cli.k8s.overlay import overlay_files
-from aiprod_cli.k8s.overlay_commands import warn
-from aiprod_cli.k8s.rendering import CONFIG, POOLS, render, write_files
-from aiprod_cli.k8s.site import Site
+from aiprod.capacity.layouts.costs import Costs
+from aiprod.capacity.layouts.planner import plan_layout
+from aiprod.capacity.pools import Pools, parse_gpus
+from aiprod.cli.k8s.overlay_commands import warn
+from aiprod.kubernetes.overlay.files import overlay_files
+from aiprod.kubernetes.overlay.renderer import CONFIG, POOLS, render, write_files
+from aiprod.kubernetes.overlay.site import Site
 from aiprod_components.families.base import Family
 from aiprod_components.stage_table import SAMPLING, WITH_VAE
 from k8s.render import OVERLAYS

@@ -20,7 +20,7 @@ from torch import Tensor
 from aiprod_components.architectures import make_family
 from aiprod_components.local import NoProgress
 from aiprod_components.media.decode import decode_video
-from aiprod_components.media.encode import encode_mp4
+from aiprod_components.media.output.encode import encode_mp4
 from aiprod_components.stages.optical_flow import FlowEstimator
 from aiprod_components.tensors import Frames
 

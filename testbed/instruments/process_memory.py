@@ -10,8 +10,8 @@ from unittest import mock
 
 import torch
 
-from aiprod_capacity.rehearsal import outlined, rehearse
-from aiprod_capacity.requests import smallest_request
+from aiprod.capacity.rehearsal.runner import outlined, rehearse
+from aiprod.capacity.sample_requests import smallest_request
 from aiprod_components.architectures import make_family
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines import parse_request

@@ -6,9 +6,9 @@ from typing import Any, Literal
 
 import yaml
 
-from aiprod_capacity.cards import find_card
-from aiprod_capacity.rehearsal import StageNeeds
-from aiprod_components.written_values import Strict
+from aiprod.capacity.gpus import find_card
+from aiprod.capacity.rehearsal.runner import StageNeeds
+from aiprod_components.files.written_values import Strict
 from testbed.instruments.true_size import FolderOf, Workload, count
 
 # The first two are of tuned servers. A plain one is compared with `reference: true`, which is a looser match.

@@ -7,9 +7,9 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from aiprod_capacity.shipped_configs import FILE
+from aiprod.capacity.shipped_configs import FILE
 from aiprod_components.architectures.hf.hub_folder import SMALL
-from aiprod_components.catalogue import CATALOGUE
+from aiprod_components.hub.catalogue import CATALOGUE
 from testbed.models.tiny_diffusers import write_model
 from testbed.models.true_sizes import write_true_model
 

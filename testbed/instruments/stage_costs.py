@@ -6,7 +6,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from aiprod_capacity.layouts.costs import COMPUTED, Costs
+from aiprod.capacity.layouts.costs import COMPUTED, Costs
 
 FILE = Path(__file__).with_suffix(".json")  # written by `python -m benchmarks.sizing.stage_costs`
 OF_ALL_WANS = ("text_encoder", "vae_encoder", "vae_decoder", "optical_flow")

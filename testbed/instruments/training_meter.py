@@ -20,27 +20,27 @@ import torch
 from torch import Tensor, nn
 from torch.utils._pytree import tree_leaves
 
-from aiprod_capacity.meter import META, Meter
-from aiprod_capacity.operations import name_of
-from aiprod_capacity.training_networks import CAPTION_TOKENS
-from aiprod_components.models.backbone import Context
-from aiprod_components.training.objectives.backbones import GRID
-from aiprod_components.training.objectives.base import Place
-from aiprod_components.training.objectives.distillation import DistillationObjective
-from aiprod_components.training.objectives.flow import MOST_STILLS, FlowObjective
-from aiprod_components.training.objectives.preview import PreviewObjective
-from aiprod_components.training.objectives.prompts import context_of
-from aiprod_components.training.objectives.sound import AudioVAEObjective, VocoderObjective
-from aiprod_components.training.objectives.sound_stream import SoundStreamObjective
-from aiprod_components.training.objectives.tiny_decoder import TinyDecoderObjective
-from aiprod_components.training.objectives.upsampler import UpsamplerObjective
-from aiprod_components.training.objectives.vae import VAEObjective
-from aiprod_components.training.whole.part_objectives import FULL_TOKENS, SOUND_LATENTS
-from aiprod_components.training.whole.part_recipes import RECIPES
-from aiprod_components.training.whole.parts import CAMERAS, OPTIONAL_CONTROLS, PHASES
-from aiprod_components.training.whole.recipe import ModelRecipe
-from aiprod_components.training.whole.sizes import Crop
-from aiprod_components.training.whole.sources import PairSource
+from aiprod.capacity.rehearsal.meter import META, Meter
+from aiprod.capacity.rehearsal.operations import name_of
+from aiprod.training.estimate.networks import CAPTION_TOKENS
+from aiprod.training.objectives.audio import AudioVAEObjective, VocoderObjective
+from aiprod.training.objectives.audio_stream import SoundStreamObjective
+from aiprod.training.objectives.backbones import GRID
+from aiprod.training.objectives.base import Place
+from aiprod.training.objectives.distillation import DistillationObjective
+from aiprod.training.objectives.flow import MOST_STILLS, FlowObjective
+from aiprod.training.objectives.preview import PreviewObjective
+from aiprod.training.objectives.prompts import context_of
+from aiprod.training.objectives.tiny_decoder import TinyDecoderObjective
+from aiprod.training.objectives.upsampler import UpsamplerObjective
+from aiprod.training.objectives.vae import VAEObjective
+from aiprod.training.pretrain.part_objectives import FULL_TOKENS, SOUND_LATENTS
+from aiprod.training.pretrain.part_recipes import RECIPES
+from aiprod.training.pretrain.parts import CAMERAS, OPTIONAL_CONTROLS, PHASES
+from aiprod.training.pretrain.recipe import ModelRecipe
+from aiprod.training.pretrain.sizes import Crop
+from aiprod.training.pretrain.sources import PairSource
+from aiprod_components.models.aiprod_v2.backbone import Context
 from aiprod_components.values import VideoShape
 
 aten = torch.ops.aten
@@ -224,7 +224,7 @@ def _without_weights(recipe: ModelRecipe) -> Iterator[None]:
 
     with ExitStack() as stack:
         for module in LOADING:
-            stack.enter_context(patch(f"aiprod_components.training.objectives.{module}.load_model", load))
+            stack.enter_context(patch(f"aiprod.training.objectives.{module}.load_model", load))
         for objective in (VAEObjective, UpsamplerObjective):
             stack.enter_context(patch.object(objective, "prepare"))
         stack.enter_context(patch("torch.linalg.solve", lambda squares, products: products))

@@ -6,10 +6,10 @@ from functools import reduce
 from pathlib import Path
 from typing import Any, TypedDict
 
-from aiprod_capacity.cards import find_card
-from aiprod_capacity.fit import fit_together, time_lone_video
-from aiprod_capacity.rehearsal import Rehearsal, StageNeeds
-from aiprod_capacity.requests import PROMPT, UNGUIDED, grey_picture
+from aiprod.capacity.gpus import find_card
+from aiprod.capacity.memory.fit import fit_together, time_lone_video
+from aiprod.capacity.rehearsal.runner import Rehearsal, StageNeeds
+from aiprod.capacity.sample_requests import PROMPT, UNGUIDED, grey_picture
 from aiprod_components.architectures import make_family
 from aiprod_components.families.base import RANDOM, Family
 from aiprod_components.pipelines import parse_request

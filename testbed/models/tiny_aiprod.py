@@ -14,10 +14,10 @@ import torch
 from torch import nn
 
 from aiprod_components.families.model_file import FAMILY, ModelFile, VideoSize
-from aiprod_components.models import specified
+from aiprod_components.models.aiprod_v2 import specified
+from aiprod_components.models.aiprod_v2.builder import random_network
 from aiprod_components.models.checkpoint import save_model
 from aiprod_components.models.configs import PreviewConfig
-from aiprod_components.models.networks import random_network
 
 CHANNELS = 8
 WIDTH = 48

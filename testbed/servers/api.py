@@ -23,7 +23,7 @@ from deployments.head.cluster import Cluster
 from deployments.head.survey import Survey
 from deployments.jobs.records import Claim, Job
 from deployments.service.dispatchers import Dispatchers, DrainProgress
-from deployments.service.reading.request_reader import RequestReader
+from deployments.service.parsing.request_reader import RequestReader
 from deployments.service.videos import VideoService
 from deployments.storage.artifacts import file_key, video_prefix
 from deployments.storage.stores import Storage, open_storage

@@ -14,9 +14,9 @@ from deployments.config.settings import FamilyArgs, SharedArgs
 from deployments.jobs.tables import jobs, kept_steps, result_owners
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import Order
+from deployments.replica.replica import Replica, SharedReplica, StageReplica
 from deployments.results.index import STEPS, Key, ResultIndex, Role
-from deployments.service.reading.request_reader import RequestReader
-from deployments.stage.replica import Replica, SharedReplica, StageReplica
+from deployments.service.parsing.request_reader import RequestReader
 from testbed.servers.api import make_api
 from testbed.servers.serve_stand_in import ServeStandIn
 

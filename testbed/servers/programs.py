@@ -15,8 +15,8 @@ from typing import Any
 import httpx2
 import psutil
 
-from aiprod_cli.serving.local_server import LOOPBACK, START_SECONDS, free_port
-from aiprod_components.cores import usable_cores
+from aiprod.cli.serving.local_server import LOOPBACK, START_SECONDS, free_port
+from aiprod_components.devices.cores import usable_cores
 from testbed.models.wide_wans import Fields
 
 CORES = usable_cores()

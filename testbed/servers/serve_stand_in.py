@@ -28,7 +28,7 @@ from deployments.head.cluster import Cluster
 from deployments.head.survey import Survey
 from deployments.messages.weights import StageWeights
 from deployments.service.dispatchers import Dispatchers
-from deployments.service.reading.request_reader import RequestReader
+from deployments.service.parsing.request_reader import RequestReader
 from testbed.servers.api import READER, Api, make_api
 from testbed.servers.serve_calls import Deployment, Process, Request
 

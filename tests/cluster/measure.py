@@ -11,7 +11,7 @@ from collections import defaultdict
 from functools import partial
 from pathlib import Path
 
-from aiprod_components.cores import usable_cores
+from aiprod_components.devices.cores import usable_cores
 from tests.support.cluster import faults
 from tests.support.cluster.network import ROOT, Network
 from tests.support.cluster.nodes import POOLS, Cluster

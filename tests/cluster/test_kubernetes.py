@@ -16,15 +16,17 @@ import pytest
 import yaml
 from typer.testing import CliRunner, Result
 
-from aiprod_cli.k8s import api_server, rollout, supervisor
-from aiprod_cli.main import app
-from aiprod_components.catalogue import CATALOGUE
+from aiprod.cli.k8s import rollout
+from aiprod.cli.main import app
+from aiprod.kubernetes.cluster import api_server
+from aiprod.kubernetes.supervisor import loop
+from aiprod_components.hub.catalogue import CATALOGUE
 from testbed.models.true_sizes import write_true_model
+from tests.support.aiprod.kubernetes.manifests import NAMES, OVERLAYS, Document, cluster, groups, manifests, of_kind, rayservice, read
+from tests.support.aiprod.kubernetes.stand_ins import NODE, OTHER_NODE, RUNNING, StandInKubelet, StandInKubeRay, pods_of, stand_in_kubelet
+from tests.support.aiprod.kubernetes.strict import needs_crd
 from tests.support.cluster.apiserver import PATIENCE, ControlPlane, control_plane, until
 from tests.support.hub import running_hub
-from tests.support.k8s.manifests import NAMES, OVERLAYS, Document, cluster, groups, manifests, of_kind, rayservice, read
-from tests.support.k8s.stand_ins import NODE, OTHER_NODE, RUNNING, StandInKubelet, StandInKubeRay, pods_of, stand_in_kubelet
-from tests.support.k8s.strict import needs_crd
 from tests.support.tiny_models import write_model
 
 pytestmark = pytest.mark.hosts
@@ -365,8 +367,8 @@ def test_a_variable_that_kubectl_changes_starts_a_cluster_and_spares_the_active_
     succeeds(apply(kuberay, [variables, *service()]))
     kuberay.start_cluster("aiprod-a")
     kuberay.report(active="aiprod-a", applications=RUNNING)
-    monkeypatch.setattr(supervisor, "APPLY_SECONDS", 1e-9)
-    supervising = supervisor.Supervisor(api_server.ApiServer(None), namespace=kuberay.namespace, name="aiprod", say=lambda _: None)
+    monkeypatch.setattr(loop, "APPLY_SECONDS", 1e-9)
+    supervising = loop.Supervisor(api_server.ApiServer(None), namespace=kuberay.namespace, name="aiprod", say=lambda _: None)
     first = template_after("hello")
     assert template_after("wrong") != first
     worker = kuberay.plane.get(f"{kuberay.clusters}/aiprod-a")["spec"]["workerGroupSpecs"][0]["template"]["spec"]["containers"][0]

@@ -7,12 +7,12 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from aiprod_components.training.whole.parts import REQUIRED
+from aiprod.training.pretrain.parts import REQUIRED
+from tests.support.aiprod.training.awkward import tone, write
+from tests.support.aiprod.training.new_models import SIZE, real_frames
 from tests.support.cluster.network import BOOT, ROOT, Network, until
 from tests.support.cluster.nodes import NO_CLOUD, ONE_MACHINE, SMALL
-from tests.support.models.t5 import write_mt5
-from tests.support.training.awkward import tone, write
-from tests.support.training.new_models import SIZE, real_frames
+from tests.support.components.models.t5 import write_mt5
 
 pytestmark = [pytest.mark.hosts, pytest.mark.timeout(1800)]
 

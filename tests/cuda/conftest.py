@@ -5,5 +5,5 @@ import pytest
 
 @pytest.fixture(scope="session")
 def true_models(tmp_path_factory):
-    """The folder for `testbed.null_card.models.true_model`."""
+    """The folder for `testbed.null_gpu.models.true_model`."""
     return tmp_path_factory.mktemp("true_models")

@@ -6,10 +6,10 @@ import sys
 
 import pytest
 
-from aiprod_capacity.cards import find_card
+from aiprod.capacity.gpus import find_card
 from testbed.models.tiny_diffusers import write_model
-from testbed.null_card.ledger import read_ledger
-from testbed.null_card.machine import environment_for
+from testbed.null_gpu.ledger import read_ledger
+from testbed.null_gpu.machine import environment_for
 
 pytestmark = pytest.mark.timeout(900)
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.timeout(900)
 def doctor(folder, card, *arguments, is_mig=False):
     """Return the checks by name, of which none has raised an error."""
     environment = environment_for(card, ledger=folder / "ledger", is_mig=is_mig)
-    command = [sys.executable, "-m", "tests.support.client.null_card_checker", str(folder / "report.json"), *arguments]
+    command = [sys.executable, "-m", "tests.support.client.null_gpu_checker", str(folder / "report.json"), *arguments]
     subprocess.run(command, env=environment, check=True)
     checks = json.loads((folder / "report.json").read_text())["checks"]
     assert checks and not [check["details"] for check in checks if check["details"]]

@@ -7,17 +7,17 @@ from pathlib import Path
 import psutil
 import pytest
 
-from aiprod_capacity.cards import CardKind
-from aiprod_capacity.pools import pools_of
-from aiprod_capacity.slo import parse_slo
-from aiprod_cli.serving.local_server import free_port
-from aiprod_cli.serving.made_config import make_config
-from aiprod_cli.sizing.layouts import find_costs
+from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.pools import pools_of
+from aiprod.capacity.slo import parse_slo
+from aiprod.cli.serving.generated_config import make_config
+from aiprod.cli.serving.local_server import free_port
+from aiprod.cli.sizing.layouts import find_costs
 from aiprod_client import Client, VideoSettings
 from testbed.instruments.stage_costs import recorded
-from testbed.null_card.ledger import read_ledger
-from testbed.null_card.machine import MODELS, environment_for
-from testbed.null_card.models import true_model
+from testbed.null_gpu.ledger import read_ledger
+from testbed.null_gpu.machine import MODELS, environment_for
+from testbed.null_gpu.models import true_model
 from testbed.servers.programs import running_program
 
 pytestmark = [pytest.mark.timeout(1800), pytest.mark.cluster]

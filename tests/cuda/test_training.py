@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from testbed.footage import phone_clip
-from testbed.null_card.ledger import read_ledger
-from testbed.null_card.machine import PYTHON, environment_for
-from testbed.null_card.models import true_model
+from testbed.null_gpu.ledger import read_ledger
+from testbed.null_gpu.machine import PYTHON, environment_for
+from testbed.null_gpu.models import true_model
 
 pytestmark = pytest.mark.timeout(1800)
 

@@ -6,8 +6,8 @@ import sys
 
 import pytest
 
-from testbed.null_card.machine import MODELS, PYTHON, environment_for
-from testbed.null_card.models import LORA, true_model
+from testbed.null_gpu.machine import MODELS, PYTHON, environment_for
+from testbed.null_gpu.models import LORA, true_model
 from tests.support.commands import aiprod
 
 pytestmark = pytest.mark.timeout(1800)
@@ -40,7 +40,7 @@ WORKSPACE_GB = 0.3  # for cuDNN in the upsamplers, which `aiprod fit` does not c
 
 def make_videos(args, requests, *, card, is_mig, folder):
     environment = environment_for(card, ledger=folder / "ledger", is_mig=is_mig)
-    command = [*PYTHON, "-m", "testbed.null_card.videos", json.dumps(args), *map(json.dumps, requests)]
+    command = [*PYTHON, "-m", "testbed.null_gpu.videos", json.dumps(args), *map(json.dumps, requests)]
     printed = subprocess.run(command, env=environment, check=True, stdout=subprocess.PIPE, text=True).stdout
     sys.stdout.write(printed)
     return [json.loads(line) for line in printed.splitlines()]

@@ -32,10 +32,10 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from deployments.telemetry.metric_table import BATCH_SIZE
 from testbed.servers.postgres import find_programs, running_postgres
-from tests.support.api.receiver import Receiver, receiving
-from tests.support.faults.chaos import CONTROLLER, Blow, Outcome, await_all, beaten, last_attempt, request, strike, submit
-from tests.support.faults.counting import SLOW, steps_of, wait_for
-from tests.support.faults.drafts import (
+from tests.support.deployments.api.receiver import Receiver, receiving
+from tests.support.deployments.faults.chaos import CONTROLLER, Blow, Outcome, await_all, beaten, last_attempt, request, strike, submit
+from tests.support.deployments.faults.counting import SLOW, steps_of, wait_for
+from tests.support.deployments.faults.drafts import (
     LONG,
     Drafts,
     compare_with_lone,
@@ -45,9 +45,9 @@ from tests.support.faults.drafts import (
     shows_mix_up,
     watch_drafts,
 )
-from tests.support.faults.hanging import hang_a_step
-from tests.support.faults.harmful import MODULE, NEIGHBOURS, harm_among_neighbours
-from tests.support.faults.harmful_steps import KILLING_STEPS, LOSING_STEPS
+from tests.support.deployments.faults.hanging import hang_a_step
+from tests.support.deployments.faults.harmful import MODULE, NEIGHBOURS, harm_among_neighbours
+from tests.support.deployments.faults.harmful_steps import KILLING_STEPS, LOSING_STEPS
 from tests.support.graph import ROOT, Graph, deployment_of, graph_config, running_graph
 
 JOBS = 200

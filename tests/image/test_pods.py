@@ -9,15 +9,15 @@ import pytest
 from safetensors.torch import load_file
 
 from aiprod_components.media.decode import decode_video
+from tests.support.aiprod.kubernetes.containers import StandInRuntime, mounted_image
+from tests.support.aiprod.kubernetes.manifests import cluster, groups, kustomize, of_kind, serve_config
+from tests.support.aiprod.kubernetes.overlays import SMALL_VIDEO, init, publish
+from tests.support.aiprod.kubernetes.stand_ins import ray_pod
 from tests.support.cluster.network import NET, PATIENCE, ROOT, Network, until
 from tests.support.cluster.nodes import KUBERAY, ONE_MACHINE
 from tests.support.cluster.stores import SECRET, start_stores
-from tests.support.diffusers.wan_runs import write_clips
+from tests.support.components.architectures.diffusers.wan_runs import write_clips
 from tests.support.hub import TOKEN, running_hub
-from tests.support.k8s.containers import StandInRuntime, mounted_image
-from tests.support.k8s.manifests import cluster, groups, kustomize, of_kind, serve_config
-from tests.support.k8s.overlays import SMALL_VIDEO, init, publish
-from tests.support.k8s.stand_ins import ray_pod
 
 pytestmark = [pytest.mark.image, pytest.mark.timeout(1800)]
 
@@ -39,7 +39,7 @@ SMALL_NODES = ONE_MACHINE | {
 SHORT_RUN = "device=cpu steps=2 rank=2 threads=1 samples.count=0 size.num_frames=5 size.height=64 size.width=64"
 COMPILE = """
 import ctypes, shutil
-from deployments.stage.device import set_up_torch
+from deployments.replica.gpu.device import set_up_torch
 set_up_torch()
 import torch
 from triton.backends.nvidia.driver import libcuda_dirs

@@ -6,8 +6,8 @@ from threading import Thread
 
 import pytest
 
+from tests.support.aiprod.kubernetes.overlays import publish
 from tests.support.hub import Hub
-from tests.support.k8s.overlays import publish
 from tests.support.kuberay.images import import_aiprod
 from tests.support.kuberay.node import ADDRESS, add_storage_class, kubectl, set_cards, state
 from tests.support.kuberay.site import HUB_PORT, IMAGE, MODEL, TAG, Site

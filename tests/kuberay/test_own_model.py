@@ -5,12 +5,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.aiprod.training.new_models import SIZE, TRAINED, write_footage
 from tests.support.commands import run
+from tests.support.components.models.t5 import write_mt5
 from tests.support.kuberay.clients import PIPELINES, make_videos_of
 from tests.support.kuberay.node import add_storage_class, create
 from tests.support.kuberay.site import IMAGE, SMALL_PODS
-from tests.support.models.t5 import write_mt5
-from tests.support.training.new_models import SIZE, TRAINED, write_footage
 
 pytestmark = [pytest.mark.kuberay, pytest.mark.timeout(3600)]
 

@@ -7,7 +7,7 @@ import pytest
 import yaml
 from safetensors.torch import load_file
 
-from tests.support.diffusers.wan_runs import write_clips
+from tests.support.components.architectures.diffusers.wan_runs import write_clips
 from tests.support.kuberay.images import ROOT
 from tests.support.kuberay.node import add_storage_class, kubectl, until
 from tests.support.kuberay.site import HUB_PORT, IMAGE, SMALL_PODS, TAG

@@ -12,11 +12,11 @@ import time
 from argparse import ArgumentParser
 from pathlib import Path
 
-from aiprod_components.training.whole.parts import REQUIRED
-from tests.support.models.t5 import write_mt5
-from tests.support.training.new_models import SIZE, write_footage
+from aiprod.training.pretrain.parts import REQUIRED
+from tests.support.aiprod.training.new_models import SIZE, write_footage
+from tests.support.components.models.t5 import write_mt5
 
-AIPROD = [sys.executable, "-m", "aiprod_cli.main"]
+AIPROD = [sys.executable, "-m", "aiprod.cli.main"]
 TRAIN = [
     *AIPROD,
     *("train", "clips", "--new-model", "tiny", "--steps", "4", "text_encoder=./t5", "precision=float32"),

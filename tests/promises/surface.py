@@ -23,13 +23,13 @@ from typing import Any
 import typer
 import yaml
 
-from aiprod_capacity.pools import Pools
-from aiprod_capacity.times import Times
-from aiprod_capacity.traffic import Traffic
-from aiprod_cli.main import app
+from aiprod.capacity.pools import Pools
+from aiprod.capacity.timing.times import Times
+from aiprod.capacity.traffic import Traffic
+from aiprod.cli.main import app
+from aiprod.training.miniature.objectives import COMPONENTS
 from aiprod_components import errors
 from aiprod_components.architectures import make_family
-from aiprod_components.lab.objectives import COMPONENTS
 from aiprod_components.pipelines import PIPELINES, fields_of, parse_request
 from aiprod_components.plan import describe
 from deployments.api.http.documents import PROBLEM
@@ -39,8 +39,8 @@ from deployments.api.reference import describe_miniature
 from deployments.config.autoscaling import POLICY, PolicyArgs
 from deployments.config.serve_config import BUILDERS
 from deployments.service.catalogue import list_models
+from deployments.service.parsing.request_reader import RequestReader
 from deployments.service.problems import status_of
-from deployments.service.reading.request_reader import RequestReader
 from deployments.telemetry.metric_table import METRICS
 from tests.promises.schemas import fields, interface, model, options
 from tests.support.docs import pages

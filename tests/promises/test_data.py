@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from sqlalchemy import Engine, event
 
-from aiprod_cli.serving.local_server import free_port, running_server
+from aiprod.cli.serving.local_server import free_port, running_server
 from aiprod_client import Client
 from aiprod_components.architectures.remote.made_video import read_made_video
 from aiprod_components.values import VideoShape

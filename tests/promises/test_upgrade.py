@@ -7,7 +7,7 @@ from datetime import timedelta
 import pytest
 from sqlalchemy import inspect
 
-from deployments.jobs import sqlite_backups
+from deployments.jobs.db import sqlite_backups
 from deployments.jobs.migrations import list_revisions
 from deployments.storage.artifacts import OWN_KEY, ArtifactStore
 from tests.promises.test_data import KEPT, answers, clock_of_the_release, folder, release  # noqa: F401

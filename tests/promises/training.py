@@ -61,7 +61,7 @@ def first_numbers(file):
 
 def _interrupt(words):
     """Run a command until it has saved the checkpoint of a step, and stop it as Ctrl-C does."""
-    from aiprod_components.training.tuning.loop import Loop
+    from aiprod.training.engine.loop import Loop
 
     save = Loop._save
 
@@ -103,7 +103,7 @@ def _shrink_weights(file):
 def _write_clips():
     from PIL import Image
 
-    from tests.support.training.awkward import moving, tone, write
+    from tests.support.aiprod.training.awkward import moving, tone, write
 
     for number in range(3):
         frames = moving(17, colour=240 - 60 * number)
@@ -112,8 +112,8 @@ def _write_clips():
 
 
 def _train_model(kept):
-    from aiprod_components.training.whole.parts import REQUIRED
-    from tests.support.models.t5 import write_mt5
+    from aiprod.training.pretrain.parts import REQUIRED
+    from tests.support.components.models.t5 import write_mt5
 
     Path("t5").mkdir()
     write_mt5(Path("t5"))

@@ -8,7 +8,7 @@ from typing import Any
 import torch
 from PIL import Image
 
-from aiprod_components.media.encode import encode_mp4, encode_sound
+from aiprod_components.media.output.encode import encode_mp4, encode_sound
 from aiprod_components.tensors import Frames, Waveform
 from aiprod_components.values import Footage, Picture, Sound
 

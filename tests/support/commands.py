@@ -5,8 +5,8 @@ from unittest.mock import patch
 
 from typer.testing import CliRunner, Result
 
-import aiprod_cli.videos.generating  # noqa: F401 (its help must not name the replaced address)
-from aiprod_cli.main import app
+import aiprod.cli.videos.generate  # noqa: F401 (its help must not name the replaced address)
+from aiprod.cli.main import app
 from tests.support.nobody import NOBODY
 
 

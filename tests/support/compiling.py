@@ -10,14 +10,14 @@ from torch import nn
 from torch._dynamo.utils import counters
 
 from aiprod_components.architectures.diffusers import sequence, sparse_attention, wan_blocks
-from aiprod_components.architectures.hf import attention, flash4, fused_blocks, processors, token_shares
+from aiprod_components.architectures.hf import attention, flash4, fused_blocks, processors, token_shards
 from aiprod_components.architectures.ltx2 import blocks
 from aiprod_components.kernels import float8, fused, tokens
-from aiprod_components.models import lora, lora_hooks, weight_changes
+from aiprod_components.lora import files, hooks, weight_changes
 
 # Our code that compiled blocks run.
 IN_BLOCKS = (
-    *(attention, processors, sequence, token_shares, lora, lora_hooks, weight_changes),
+    *(attention, processors, sequence, token_shards, files, hooks, weight_changes),
     *(float8, fused, tokens, fused_blocks, wan_blocks, blocks, sparse_attention, flash4),
 )
 

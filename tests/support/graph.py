@@ -17,13 +17,13 @@ import yaml
 from safetensors import safe_open
 from safetensors.torch import load_file, save_file
 
-from aiprod_cli.serving.local_server import free_port
+from aiprod.cli.serving.local_server import free_port
 from aiprod_components.architectures import ARCHITECTURES
 from deployments import ray_internals
 from deployments.config.defaults import SHARED_BUILDER
-from deployments.local_cluster import start_ray
+from deployments.local.cluster import start_ray
+from deployments.local.worker_errors import wait_for_worker
 from deployments.telemetry import span_export
-from deployments.worker_errors import wait_for_worker
 from testbed.servers.forked_workers import forking
 from tests.support.collector import Collector, collecting, sent_to
 from tests.support.loopback import LOOPBACK
@@ -48,7 +48,7 @@ ENVIRONMENT = {
 MODULES = (  # slow imports that the workers of a server have in common
     *("fastapi", "grpc", "pandas", "pyarrow.json", "pydantic.v1", "opentelemetry.sdk.trace"),
     *("aiohttp", "requests", "yaml", "uvicorn", "httpcore2"),
-    *("deployments.service.reading.request_reader", "deployments.storage.stores"),
+    *("deployments.service.parsing.request_reader", "deployments.storage.stores"),
     "aiprod_components.stages.reward",
     *ARCHITECTURES["aiprod"].preloads,
 )

@@ -142,7 +142,7 @@ def running_hub(cache, monkeypatch, *, address="127.0.0.1"):
         monkeypatch.setattr(constants, "HF_HUB_CACHE", str(cache))
         monkeypatch.setattr(constants, "HF_ASSETS_CACHE", str(cache / "assets"))
         monkeypatch.setattr(constants, "HF_HUB_OFFLINE", False)
-        monkeypatch.setattr("aiprod_components.hub_timeouts._timed_out_at", {})  # ports are reused
+        monkeypatch.setattr("aiprod_components.hub.timeouts._timed_out_at", {})  # ports are reused
         monkeypatch.setenv("HF_TOKEN", "hf_other")
         Thread(target=hub.serve_forever, kwargs={"poll_interval": 0.01}, daemon=True).start()
         yield hub

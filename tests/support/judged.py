@@ -2,9 +2,9 @@
 
 import re
 
-from aiprod_components.lab.dataset import FRAME_RATE
-from aiprod_components.lab.judge.reading import read_clip, score
-from aiprod_components.lab.world.scenes import BACKGROUNDS, COLOURS, MOTIONS, SHAPES, SIZES, SPEEDS
+from aiprod.training.miniature.dataset import FRAME_RATE
+from aiprod.training.miniature.judge.reader import read_clip, score
+from aiprod.training.miniature.world.scenes import BACKGROUNDS, COLOURS, MOTIONS, SHAPES, SIZES, SPEEDS
 
 WORDS = {"shape": SHAPES, "colour": COLOURS, "size": SIZES, "motion": MOTIONS, "speed": SPEEDS}
 

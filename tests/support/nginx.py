@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from aiprod_cli.serving.local_server import free_port
-from tests.support.api.asking import eventually
+from aiprod.cli.serving.local_server import free_port
+from tests.support.deployments.api.asking import eventually
 from tests.support.docs.pages import blocks
 
 MAIN = """

@@ -4,7 +4,7 @@ import pytest
 from huggingface_hub import is_offline_mode
 
 from aiprod_components.errors import CheckpointError, HubAwayError
-from aiprod_components.hub import fetch_folder
+from aiprod_components.hub.repositories import fetch_folder
 
 
 def published(name, *, with_weights=True):

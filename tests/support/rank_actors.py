@@ -12,8 +12,8 @@ import ray
 from ray import serve
 
 from deployments.config.settings import FamilyArgs
-from deployments.local_cluster import start_ray
-from deployments.stage.replica import StageReplica
+from deployments.local.cluster import start_ray
+from deployments.replica.replica import StageReplica
 from testbed.servers.forked_workers import forking
 from tests.support.graph import ENVIRONMENT, MODULES
 

@@ -15,12 +15,12 @@ from typing import Any
 
 import uvicorn
 
-from aiprod_cli.serving.local_server import free_port
-from aiprod_components.pipelines.first_frame import plan_video
-from aiprod_components.pipelines.video_request import VideoRequest
-from deployments.dispatcher.planning import load_job_request
+from aiprod.cli.serving.local_server import free_port
+from aiprod_components.pipelines.features.first_frame import plan_video
+from aiprod_components.pipelines.request.video_request import VideoRequest
+from deployments.dispatcher.job_planner import load_job_request
 from deployments.jobs.records import Claim, Job, StepReceipt
-from deployments.service import watching
+from deployments.service import watcher
 from deployments.storage.artifacts import preview_key
 from testbed.servers.api import FAMILY, FILES, Api, Files
 from tests.support.receipts import receipt
@@ -28,7 +28,7 @@ from tests.support.scripted import Scripted
 
 SOUNDING = replace(FAMILY, name="sounding", grid=replace(FAMILY.grid, audio_rate=25.0))  # as finely as LTX-2: enough for a plan
 SILENT = replace(FAMILY, name="silent", grid=replace(FAMILY.grid, audio_rate=0.0))
-watching.POLL_SECONDS = 0.05  # there is no dispatcher that says when a job has ended
+watcher.POLL_SECONDS = 0.05  # there is no dispatcher that says when a job has ended
 ERROR = {"code": "worker_lost", "message": "the worker was lost three times; try again later"}
 
 

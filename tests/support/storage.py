@@ -9,7 +9,7 @@ import yaml
 from sqlalchemy import MetaData, create_engine, insert, select
 
 from deployments.config.defaults import API_BUILDER
-from deployments.results.erasing import Eraser
+from deployments.results.erasure import Eraser
 from testbed.servers.api import make_api
 from tests.support.commands import aiprod
 

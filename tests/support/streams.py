@@ -5,7 +5,7 @@ import io
 import av
 
 from deployments.storage import artifacts
-from tests.support.api.asking import eventually
+from tests.support.deployments.api.asking import eventually
 
 
 def times_of(data, kind):

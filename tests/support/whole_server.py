@@ -15,11 +15,11 @@ from deployments.config.settings import FamilyArgs
 from deployments.dispatcher import dispatcher as dispatching
 from deployments.dispatcher import retry_rules
 from deployments.moderation.moderator import Moderator
-from deployments.service.reading.request_reader import RequestReader
-from deployments.stage import progress
+from deployments.replica import progress
+from deployments.service.parsing.request_reader import RequestReader
 from testbed.servers.one_process import Replicas
-from tests.support.api.databases import add_empty_database
-from tests.support.api.grpc.serving import serving_grpc
+from tests.support.deployments.api.databases import add_empty_database
+from tests.support.deployments.api.grpc.serving import serving_grpc
 from tests.support.loopback import LOOPBACK
 from tests.support.served import Server
 

@@ -33,5 +33,5 @@ ARCHITECTURE = Architecture[Family](
     training=Lazy(f"{__name__}.training:TRAINING"),
     warnings=Lazy(f"{__name__}.warnings:warn_of_request"),
     sound_is_optional=True,
-    preloads=("aiprod_components.models.networks", f"{__name__}.denoiser", f"{__name__}.vae_decoder"),
+    preloads=("aiprod_components.models.aiprod_v2.builder", f"{__name__}.denoiser", f"{__name__}.vae_decoder"),
 )

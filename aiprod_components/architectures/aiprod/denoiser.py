@@ -20,21 +20,21 @@ from aiprod_components.architectures.aiprod.network import FlowNetwork, Row, loa
 from aiprod_components.architectures.aiprod.state import FlowState, first_noise, start_flow
 from aiprod_components.architectures.aiprod.step import RunningStep
 from aiprod_components.calls import ChooseDraft, Denoise, DenoiseSound, LoraUse, Pause, Refine
+from aiprod_components.devices.matmul_precision import TF32, matmul_precision
 from aiprod_components.errors import NumericalError
 from aiprod_components.families.options import FLOAT8
 from aiprod_components.kernels.fused import plain_forms
-from aiprod_components.matmul_precision import TF32, matmul_precision
 from aiprod_components.media.frames import to_bytes
-from aiprod_components.models.backbone import HybridBackbone
+from aiprod_components.models.aiprod_v2.backbone import HybridBackbone
 from aiprod_components.stages.base import Progress, run_steps
 from aiprod_components.stages.block_cache import BlockRunner, Computed
 from aiprod_components.stages.draft_scores import choose_draft
 from aiprod_components.stages.guided_step import Predicted, take_steps
-from aiprod_components.stages.kept_state import keep, resume
 from aiprod_components.stages.prepared_sampling import PreparedSampling, PreparesSampling, count_token_bytes
+from aiprod_components.stages.sampler_checkpoint import keep, resume
 from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.stages.stage_loras import StageLoras
-from aiprod_components.stages.tiny_decoding import load_tiny_decoder
+from aiprod_components.stages.tiny_decoder import load_tiny_decoder
 from aiprod_components.tensors import AudioLatents, Latents, TensorTree
 from aiprod_components.values import VideoShape
 

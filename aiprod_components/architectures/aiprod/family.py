@@ -13,17 +13,17 @@ from aiprod_components.errors import CheckpointError
 from aiprod_components.families.base import Family
 from aiprod_components.families.components import Component, Description
 from aiprod_components.families.fingerprint import files_below, files_in, fingerprint_of, sample_of_file
-from aiprod_components.families.loras import Shapes, layers_in
 from aiprod_components.families.magnitudes import Magnitudes, shipped_tables
 from aiprod_components.families.model_file import FAMILY
 from aiprod_components.families.options import AUTO
 from aiprod_components.families.outlined import OutlinedLoras
-from aiprod_components.families.trained_loras import key_of_weights
-from aiprod_components.hub import fetch_folder
+from aiprod_components.hub.repositories import fetch_folder
+from aiprod_components.lora.description import Shapes, layers_in
+from aiprod_components.lora.trained import key_of_weights
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.configs import shapes_in
+from aiprod_components.models.text.token_counts import locate_tokenizer
 from aiprod_components.models.tiny_decoder_file import TinyLatents
-from aiprod_components.models.token_counts import locate_tokenizer
 
 if TYPE_CHECKING:
     from torch import nn
@@ -89,7 +89,7 @@ class AiprodFamily(Family):
 
     def changeable_shapes(self, name: str) -> Shapes:
         if (folder := self.folder_of(name)) is None:
-            from aiprod_components.models.networks import changeable_shapes
+            from aiprod_components.models.aiprod_v2.builder import changeable_shapes
 
             return changeable_shapes(self.components[name].config)
         return layers_in(shapes_in(folder / f"{name}.safetensors")) if self.has(name) else {}

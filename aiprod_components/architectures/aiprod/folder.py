@@ -11,7 +11,7 @@ from aiprod_components.errors import CheckpointError, InvalidRequestError
 from aiprod_components.families.base import Limits, SamplingDefaults
 from aiprod_components.families.magnitudes import read_tables
 from aiprod_components.families.model_file import LORA_FILES, MAGNITUDES_FILE, MODEL_FILE, TOKENIZER_FILES, ModelFile, damaged
-from aiprod_components.hub import fetch_model, find_name
+from aiprod_components.hub.repositories import fetch_model, find_name
 from aiprod_components.models.configs import BackboneConfig, VideoVAEConfig, read_config
 from aiprod_components.models.tiny_decoder_file import OWN_FILE
 from aiprod_components.values import VideoShape

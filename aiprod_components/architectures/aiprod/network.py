@@ -19,9 +19,9 @@ from aiprod_components.diffusion.conditioning import GuideTokens
 from aiprod_components.diffusion.positions import grid_positions
 from aiprod_components.diffusion.samplers import Query
 from aiprod_components.families.weight_sizes import StageNetwork
-from aiprod_components.models.backbone import Context, HybridBackbone, Shared, Tokens, tokens_of
-from aiprod_components.models.lora_fuser import LoraFuser
-from aiprod_components.models.sound_stream import Moments, SoundStream, sound_tokens_of
+from aiprod_components.lora.fuser import LoraFuser
+from aiprod_components.models.aiprod_v2.audio_stream import Moments, SoundStream, sound_tokens_of
+from aiprod_components.models.aiprod_v2.backbone import Context, HybridBackbone, Shared, Tokens, tokens_of
 from aiprod_components.stages.block_cache import BlockRunner, Computed, Streams
 from aiprod_components.stages.guided_step import Predicted
 from aiprod_components.stages.shared_networks import load_once

@@ -7,12 +7,12 @@ from torch import Tensor, nn
 
 from aiprod_components.architectures.aiprod.family import AiprodFamily
 from aiprod_components.architectures.aiprod.options import BackboneOptions
-from aiprod_components.devices import check_float8, lacks_bfloat16
+from aiprod_components.devices.detection import check_float8, lacks_bfloat16
 from aiprod_components.families.options import AUTO, FLOAT8
 from aiprod_components.kernels.attention import named_backend
 from aiprod_components.kernels.float8 import WidenedConv3d, WidenedLinear
 from aiprod_components.kernels.graphs import graph_blocks
-from aiprod_components.models.backbone import AttentionBlock, ConvolutionBlock, HybridBackbone, SelfAttention
+from aiprod_components.models.aiprod_v2.backbone import AttentionBlock, ConvolutionBlock, HybridBackbone, SelfAttention
 
 VARIANTS = 64  # of a compiled block; beyond PyTorch's default of 8, blocks would silently run uncompiled
 

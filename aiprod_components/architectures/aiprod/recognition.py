@@ -5,11 +5,11 @@ from pathlib import Path
 
 from aiprod_components.architectures.hf.hub_folder import INDEX
 from aiprod_components.architectures.hf.unserved import MODULAR_INDEX
-from aiprod_components.catalogue import CATALOGUE, short_name
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.base import RANDOM
 from aiprod_components.families.model_file import FAMILY, MODEL_FILE
-from aiprod_components.hub import find_name, is_named
+from aiprod_components.hub.catalogue import CATALOGUE, short_name
+from aiprod_components.hub.repositories import find_name, is_named
 
 DENOISER_CONFIG = "denoiser.json"
 OF_DIFFUSERS = {INDEX, MODULAR_INDEX}

@@ -15,8 +15,9 @@ from aiprod_components.families.base import RANDOM, Chaining, Family, Limits, Sa
 from aiprod_components.families.components import Component
 from aiprod_components.families.model_file import FAMILY, MODEL_FILE
 from aiprod_components.families.options import AUTO
-from aiprod_components.hub import fetch_folder
+from aiprod_components.hub.repositories import fetch_folder
 from aiprod_components.miniature import SHIPPED_WEIGHTS
+from aiprod_components.models.aiprod_v2.specified import AUDIO_VAE, BACKBONE, SOUND_STREAM, TEXT_ENCODER, UPSAMPLER, VAE, VOCODER
 from aiprod_components.models.configs import (
     RAFT_LARGE,
     AudioVAEConfig,
@@ -31,7 +32,6 @@ from aiprod_components.models.configs import (
     VocoderConfig,
     read_config,
 )
-from aiprod_components.models.specified import AUDIO_VAE, BACKBONE, SOUND_STREAM, TEXT_ENCODER, UPSAMPLER, VAE, VOCODER
 from aiprod_components.values import LatentGrid, VideoShape
 
 SOUND = ("audio_vae", "sound_stream", "vocoder")  # weights without one of these are served silent

@@ -6,7 +6,7 @@ import torch
 
 from aiprod_components.calls import EncodePrompt
 from aiprod_components.families.base import Family
-from aiprod_components.models.text_encoder import TextEncoder, make_tokenizer
+from aiprod_components.models.aiprod_v2.text_encoder import TextEncoder, make_tokenizer
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.tensors import PromptEmbeds

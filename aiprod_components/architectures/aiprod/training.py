@@ -16,11 +16,11 @@ from aiprod_components.diffusion.conditioning import GuideTokens, guide_tokens
 from aiprod_components.diffusion.positions import grid_positions, guide_positions
 from aiprod_components.families.training import NOTHING_GIVEN, Defaults, Placement, Training
 from aiprod_components.miniature import SHIPPED_WEIGHTS
-from aiprod_components.miniature.given_pictures import shows_world
+from aiprod_components.miniature.input_images import shows_world
 from aiprod_components.models.activations import kept_by_pass
-from aiprod_components.models.backbone import BackboneConfig, Context, HybridBackbone, tokens_of
+from aiprod_components.models.aiprod_v2.backbone import BackboneConfig, Context, HybridBackbone, tokens_of
+from aiprod_components.models.aiprod_v2.recomputation import recompute_blocks
 from aiprod_components.models.checkpoint import save_model
-from aiprod_components.models.recomputing import recompute_blocks
 from aiprod_components.tensors import PromptEmbeds
 from aiprod_components.values import VideoShape
 

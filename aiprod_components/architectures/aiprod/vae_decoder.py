@@ -10,15 +10,15 @@ from torch import Tensor
 from aiprod_components.architectures.aiprod.options import BackboneOptions
 from aiprod_components.calls import DecodeClip, DecodeVideo
 from aiprod_components.calls.stream import EncodePart, StreamPart
+from aiprod_components.devices.vae_memory import NO_ROOM
 from aiprod_components.families.base import Family
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.models.tiling import count_chunks, decode_stream, tiling_in, working_bytes
-from aiprod_components.room import NO_ROOM
 from aiprod_components.stages.base import Progress, finish_here
 from aiprod_components.stages.frame_memory import to_host
 from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.stages.vae_decoder import VideoDecoder
-from aiprod_components.stages.vae_room import room_of
+from aiprod_components.stages.vae_memory import room_of
 from aiprod_components.stages.video_file import Pixels
 from aiprod_components.tensors import DecodedClip, Latents
 from aiprod_components.values import Video

@@ -18,19 +18,19 @@ from aiprod_components.calls import (
     EncodePicture,
     EncodeTail,
 )
+from aiprod_components.devices.vae_memory import NO_ROOM
 from aiprod_components.families.base import Family
 from aiprod_components.media.frames import to_unit
-from aiprod_components.media.picture_decoder import fit_picture
-from aiprod_components.media.picture_memory import PictureMemory
-from aiprod_components.media.pictures import as_picture, guess_pixels, read_whole_picture
-from aiprod_components.media.technical_check import cells_of
+from aiprod_components.media.image_cache import PictureMemory
+from aiprod_components.media.images import as_picture, guess_pixels, read_whole_picture
+from aiprod_components.media.output.technical_check import cells_of
+from aiprod_components.media.readers.image_decoder import fit_picture
+from aiprod_components.models.aiprod_v2.video_vae import VideoVAE
 from aiprod_components.models.tiling import decode_last, encode_stream, tiling_in, working_bytes
-from aiprod_components.models.video_vae import VideoVAE
-from aiprod_components.room import NO_ROOM
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.reference import FramesCall, PreparedFrames, apply_estimators, count_frame_bytes, prepare_frames, video_of
 from aiprod_components.stages.shared_networks import load_shared
-from aiprod_components.stages.vae_room import room_of
+from aiprod_components.stages.vae_memory import room_of
 from aiprod_components.tensors import DecodedClip, Latents
 
 

@@ -5,12 +5,12 @@ from aiprod_components.families.base import Family
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.miniature.advice import warn_of_camera, warn_of_prompts
 from aiprod_components.miniature.draft_sizes import warn_of_draft
-from aiprod_components.miniature.given_pictures import is_plain, warn_of_footage, warn_of_pictures
-from aiprod_components.pipelines.drafts import without_pause
+from aiprod_components.miniature.input_images import is_plain, warn_of_footage, warn_of_pictures
+from aiprod_components.pipelines.features.drafts import without_pause
 from aiprod_components.pipelines.ic_lora import ICLora
-from aiprod_components.pipelines.mixins import WithLoras
+from aiprod_components.pipelines.request.mixins import WithLoras
+from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.pipelines.retake import Retake
-from aiprod_components.pipelines.video_request import VideoRequest
 from aiprod_components.plan import Plan
 from aiprod_components.values import Footage, Picture
 

@@ -19,10 +19,10 @@ from aiprod_components.calls import Pause, Sample, SampleRest
 from aiprod_components.errors import InvalidRequestError, NumericalError
 from aiprod_components.families.weight_sizes import arriving_bytes
 from aiprod_components.stages.base import Progress, run_steps
+from aiprod_components.stages.distributed.rank_group import Ranks, SamplerOnRanks
+from aiprod_components.stages.distributed.subgroups import computing_subgroup
 from aiprod_components.stages.prepared_sampling import PreparedSampling, PreparesSampling, count_token_bytes
-from aiprod_components.stages.rank_group import Ranks, SamplerOnRanks
-from aiprod_components.stages.subgroups import computing_subgroup
-from aiprod_components.stages.tiny_decoding import load_tiny_decoder
+from aiprod_components.stages.tiny_decoder import load_tiny_decoder
 from aiprod_components.tensors import TensorTree
 
 

@@ -46,13 +46,13 @@ from aiprod_components.errors import CheckpointError, ConfigError, checkpoint_er
 from aiprod_components.families.base import Family, Limits, SamplingDefaults
 from aiprod_components.families.components import Description
 from aiprod_components.families.division import GUIDANCE, Division
-from aiprod_components.families.loras import LoraFile
 from aiprod_components.families.magnitudes import Magnitudes
 from aiprod_components.families.options import AUTO
-from aiprod_components.hub import is_named
-from aiprod_components.models.lora_headers import Layout, Shapes
+from aiprod_components.hub.repositories import is_named
+from aiprod_components.lora.description import LoraFile
+from aiprod_components.lora.headers import Layout, Shapes
+from aiprod_components.models.text.token_counts import can_count
 from aiprod_components.models.tiny_decoder_file import TinyLatents
-from aiprod_components.models.token_counts import can_count
 from aiprod_components.values import LatentGrid, VideoShape
 
 if TYPE_CHECKING:
@@ -60,7 +60,7 @@ if TYPE_CHECKING:
     from torch import nn
 
     from aiprod_components.architectures.diffusers.sparse_layers import SparseLayers
-    from aiprod_components.models.lora import Lora
+    from aiprod_components.lora.files import Lora
 
 LIBRARIES = ("diffusers", "transformers")
 WEIGHTED = "config.json"  # which only parts with weights have

@@ -10,8 +10,8 @@ from pathlib import Path
 from aiprod_components.architectures.diffusers.sparsity import SLA, VSA
 from aiprod_components.architectures.hf.lora_reader import LibraryLoraReader
 from aiprod_components.architectures.hf.original_names import OriginalNames
-from aiprod_components.models.lora_headers import Layout, read_layout
-from aiprod_components.models.lora_layers import LayerNames, Shapes, rename
+from aiprod_components.lora.headers import Layout, read_layout
+from aiprod_components.lora.layers import LayerNames, Shapes, rename
 
 WAN_LOADERS = ("WanLoraLoaderMixin", "SkyReelsV2LoraLoaderMixin")
 # The layers in which the versions of Wan differ. People use the LoRAs of one with another.

@@ -20,18 +20,18 @@ from aiprod_components.architectures.diffusers.sparse_attention import attend_sp
 from aiprod_components.architectures.diffusers.wan_blocks import fuse_blocks, project_padding_once, sharing_first_attention
 from aiprod_components.architectures.hf.fuser import make_fuser
 from aiprod_components.architectures.hf.prepare import prepare_transformer
-from aiprod_components.architectures.hf.token_shares import Shares, check_heads
+from aiprod_components.architectures.hf.token_shards import Shares, check_heads
 from aiprod_components.calls import LoraUse
 from aiprod_components.errors import ConfigError
 from aiprod_components.families.division import BOTH, GUIDANCE
 from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.kernels.fused import plain_forms
-from aiprod_components.models.lora_fuser import LoraFuser
+from aiprod_components.lora.fuser import LoraFuser
 from aiprod_components.stages.block_cache import BlockRunner, Computed
-from aiprod_components.stages.rank_votes import agree, in_half
+from aiprod_components.stages.distributed.rank_votes import agree, in_half
+from aiprod_components.stages.distributed.subgroups import computing_subgroup
 from aiprod_components.stages.shared_networks import load_once
 from aiprod_components.stages.stage_loras import StageLoras
-from aiprod_components.stages.subgroups import computing_subgroup
 
 
 @dataclass(frozen=True)

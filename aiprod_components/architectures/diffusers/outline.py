@@ -8,11 +8,11 @@ import torch
 from torch import Tensor, nn
 
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
-from aiprod_components.architectures.hf.conversion import Conversion
 from aiprod_components.architectures.hf.outline import as_quantized
+from aiprod_components.architectures.hf.weights.conversion import Conversion
 from aiprod_components.families.base import Family
 from aiprod_components.families.outlined import OutlinedLoras
-from aiprod_components.models.lora import Lora
+from aiprod_components.lora.files import Lora
 
 
 class OutlinedDiffusers(OutlinedLoras, DiffusersFamily):

@@ -8,10 +8,10 @@ import torch
 from torch import nn
 
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
-from aiprod_components.architectures.hf.conversion import Conversion
 from aiprod_components.architectures.hf.hub_folder import INDEX
 from aiprod_components.architectures.hf.networks import load_tokenizer
 from aiprod_components.architectures.hf.outline import build_from_config
+from aiprod_components.architectures.hf.weights.conversion import Conversion
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.stages.shared_networks import load_once

@@ -1,4 +1,4 @@
-"""Divide the tokens of a transformer with Wan's layers among ranks, which exchange them for self-attention (`hf/token_shares.py`).
+"""Divide the tokens of a transformer with Wan's layers among ranks, which exchange them for self-attention (`hf/token_shards.py`).
 
 diffusers' own `enable_parallelism` does not start without a GPU, so nothing could test it, and it has no plan for VACE or SkyReels.
 """
@@ -13,7 +13,7 @@ from jaxtyping import Float
 from torch import Tensor, nn
 
 from aiprod_components.architectures.diffusers.wan_blocks import WanAttention
-from aiprod_components.architectures.hf.token_shares import Shares
+from aiprod_components.architectures.hf.token_shards import Shares
 
 
 class SharedAttention(WanAttention):

@@ -23,8 +23,8 @@ from aiprod_components.architectures.diffusers.loras import wan_name
 from aiprod_components.architectures.diffusers.wan_codec import CONDITION, SEEN, WanCodec, as_latents, as_tokens
 from aiprod_components.architectures.hf.prepare import prepare_transformer
 from aiprod_components.architectures.hf.training import check_in_diffusers, place_for_training, save_transformer
-from aiprod_components.catalogue import CATALOGUE
 from aiprod_components.families.training import NOTHING_GIVEN, Defaults, Expert, Placement, Training
+from aiprod_components.hub.catalogue import CATALOGUE
 from aiprod_components.tensors import PromptEmbeds
 from aiprod_components.values import VideoShape
 

@@ -31,14 +31,14 @@ from aiprod_components.architectures.diffusers.wan_layers import WAN_VAE
 from aiprod_components.architectures.hf.preview import normalize
 from aiprod_components.architectures.hf.vae_ranks import SharedDecoder, gather_tiles
 from aiprod_components.calls import DecodeVideo
-from aiprod_components.devices import CPU
+from aiprod_components.devices.detection import CPU
+from aiprod_components.devices.vae_memory import NO_ROOM, Room
 from aiprod_components.errors import ConfigError, UnavailableError
 from aiprod_components.families.weight_sizes import StageNetwork
-from aiprod_components.room import NO_ROOM, Room
 from aiprod_components.stages.base import Progress
-from aiprod_components.stages.rank_group import Ranks
+from aiprod_components.stages.distributed.rank_group import Ranks
 from aiprod_components.stages.shared_networks import load_once
-from aiprod_components.stages.vae_room import room_of
+from aiprod_components.stages.vae_memory import room_of
 from aiprod_components.stages.video_file import Pixels, in_bytes
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import VideoShape

@@ -20,10 +20,10 @@ from aiprod_components.architectures.diffusers.wan_layers import WAN_VAE
 from aiprod_components.calls import FLOAT, EncodeFirstFrame
 from aiprod_components.media.footage import read_footage
 from aiprod_components.media.frames import widen
+from aiprod_components.media.images import as_picture, guess_pixels, read_picture, read_whole_picture
 from aiprod_components.media.mask_meaning import HALF
 from aiprod_components.media.masks import read_mask
-from aiprod_components.media.pictures import as_picture, guess_pixels, read_picture, read_whole_picture
-from aiprod_components.media.technical_check import cells_of
+from aiprod_components.media.output.technical_check import cells_of
 from aiprod_components.stages.base import Progress
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import Footage, Picture, VideoShape

@@ -9,9 +9,9 @@ from typing import Any
 from torch import Tensor
 
 from aiprod_components.architectures.diffusers.wan_layers import WAN_VAE
+from aiprod_components.devices.vae_memory import Room
 from aiprod_components.models.tile_choice import FRAME_BYTES, WORKSPACE, Cut, Footprint, Size, choose_size, find_cuts
 from aiprod_components.models.tiling import blend_weights, tiles_along
-from aiprod_components.room import Room
 from aiprod_components.values import VideoShape
 
 MODEST_FRAME = 480 * 832  # pixels

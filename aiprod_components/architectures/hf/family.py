@@ -21,24 +21,24 @@ from aiprod_components.architectures.hf.folder import (
 )
 from aiprod_components.architectures.hf.hub_folder import fetch_weights
 from aiprod_components.architectures.hf.options import ComputeOptions
-from aiprod_components.architectures.hf.single_header import FileForm, Header, find_kept, select_keys
-from aiprod_components.digests import digest_of_file, digests_of_files
+from aiprod_components.architectures.hf.weights.single_header import FileForm, Header, find_kept, select_keys
 from aiprod_components.errors import CheckpointError, checkpoint_errors
 from aiprod_components.extras import install_command
 from aiprod_components.families.base import Family
 from aiprod_components.families.components import Component, Description
 from aiprod_components.families.content import Content
 from aiprod_components.families.fingerprint import Files, fingerprint_of
-from aiprod_components.file_changes import SeenFiles
-from aiprod_components.hub import HubName, fetch_header, find_name, is_named
+from aiprod_components.files.digests import digest_of_file, digests_of_files
+from aiprod_components.files.file_changes import SeenFiles
+from aiprod_components.hub.repositories import HubName, fetch_header, find_name, is_named
 from aiprod_components.models.configs import RAFTConfig
 
 if TYPE_CHECKING:
     import torch
     from torch import Tensor, nn
 
-    from aiprod_components.architectures.hf.conversion import Conversion
-    from aiprod_components.architectures.hf.unread import Extension
+    from aiprod_components.architectures.hf.weights.conversion import Conversion
+    from aiprod_components.architectures.hf.weights.weight_sources import Extension
 
 logger = logging.getLogger(__name__)
 
@@ -189,10 +189,10 @@ class FolderFamily(Family):
         """Load a part for inference; `used` as for `load_network`. Raises CheckpointError when its weights are missing or do not fit."""
         if name in self.components:
             return self.components[name].load(name, self.folder_of(name))
-        from aiprod_components.architectures.hf.conversion import read_weights
         from aiprod_components.architectures.hf.networks import seed_noise
-        from aiprod_components.architectures.hf.single_file import load_gguf, open_single_file
-        from aiprod_components.architectures.hf.unread import open_network
+        from aiprod_components.architectures.hf.weights.conversion import read_weights
+        from aiprod_components.architectures.hf.weights.single_file import load_gguf, open_single_file
+        from aiprod_components.architectures.hf.weights.weight_sources import open_network
 
         kind = self.class_of(name)
         dtype = self.dtype_of(name)
@@ -230,7 +230,7 @@ class FolderFamily(Family):
     def tensors(self, name: str, keys: Collection[str]) -> "dict[str, Tensor]":
         """Read some tensors of a part's weights. Raises CheckpointError when one is missing."""
         from aiprod_components.architectures.hf.networks import read_tensors
-        from aiprod_components.architectures.hf.single_file import read_directly
+        from aiprod_components.architectures.hf.weights.single_file import read_directly
 
         if not keys:
             return {}

@@ -10,10 +10,10 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Any, TypeVar
 
-from aiprod_components.downloads import check_download
 from aiprod_components.errors import CheckpointError, repair_hint
 from aiprod_components.families.fingerprint import Files, files_below, files_in
-from aiprod_components.hub_cache import are_of_two_versions
+from aiprod_components.files.unfinished_downloads import check_download
+from aiprod_components.hub.cache import are_of_two_versions
 from aiprod_components.models.tensor_file import TensorFile
 
 Config = dict[str, Any]

@@ -4,7 +4,7 @@ import torch
 from torch import nn
 
 from aiprod_components.architectures.hf.family import FolderFamily
-from aiprod_components.models.lora_fuser import LoraFuser
+from aiprod_components.lora.fuser import LoraFuser
 
 
 def make_fuser(transformer: nn.Module, family: FolderFamily, *, device: torch.device) -> LoraFuser:

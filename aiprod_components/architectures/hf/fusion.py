@@ -12,9 +12,9 @@ import torch
 from jaxtyping import Float
 from torch import Tensor, nn
 
+from aiprod_components.devices.matmul_precision import FULL, matmul_precision
 from aiprod_components.kernels.float8 import LARGEST, NARROW, find_scales, narrow_weight, round_stochastically, split_rows, widen_weight
-from aiprod_components.matmul_precision import FULL, matmul_precision
-from aiprod_components.models.weight_changes import LowRank
+from aiprod_components.lora.weight_changes import LowRank
 
 ENOUGH_KEPT = 0.9  # of a change; where nearest rounding keeps this share, its lower noise counts for more
 PART = 2**18  # numbers at a time, which stay in the processor's cache; so many also decide how a layer is rounded

@@ -10,7 +10,7 @@ from pathlib import Path
 from aiprod_components.architectures.hf.folder import LICENCES, check_weights, read_index, read_json, stem_of, weight_names
 from aiprod_components.architectures.hf.unserved import MODULAR_INDEX, name_modular, names_modular
 from aiprod_components.errors import CheckpointError
-from aiprod_components.hub import COMMIT, HubName, find_name, repository_of
+from aiprod_components.hub.repositories import COMMIT, HubName, find_name, repository_of
 
 INDEX = "model_index.json"
 UNLISTED = ("latent_upsampler", "temporal_latent_upsampler", "transformer_full")  # parts of LTX-2 that its index does not name

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from aiprod_components.architectures.hf.original_names import NO_OTHER_NAMES, OriginalNames
 from aiprod_components.errors import CheckpointError
-from aiprod_components.models.lora_headers import (
+from aiprod_components.lora.headers import (
     KEY,
     NUMBERS,
     ROLES,
@@ -24,13 +24,13 @@ from aiprod_components.models.lora_headers import (
     read_alphas,
     read_layout,
 )
-from aiprod_components.models.lora_layers import LayerNames
+from aiprod_components.lora.layers import LayerNames
 from aiprod_components.models.tensor_file import TensorFile
 
 if TYPE_CHECKING:
     from torch import Tensor
 
-    from aiprod_components.models.lora import Lora
+    from aiprod_components.lora.files import Lora
 
 FACTOR = re.compile(r"\.((?P<down>lora_A|lora_down|down)|lora_B|lora_up|up)(\.default)?\.weight$")
 
@@ -53,7 +53,7 @@ class LibraryLoraReader:
         return replace(layout, skipped=(*layout.skipped, *dropped))
 
     def load(self, file: Path) -> "Lora":
-        from aiprod_components.models.lora import lora_of
+        from aiprod_components.lora.files import lora_of
 
         stored = TensorFile(file)
         alphas = read_alphas(stored)
@@ -65,7 +65,7 @@ class LibraryLoraReader:
 
     def outline(self, file: Path) -> "Lora":
         """Make a LoRA of the same shapes from the file's header."""
-        from aiprod_components.models.lora import outline_lora, outline_tensors
+        from aiprod_components.lora.files import outline_lora, outline_tensors
 
         tensors = outline_tensors(file)
         if (direct := self._direct(file)) is not None:

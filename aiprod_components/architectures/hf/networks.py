@@ -16,7 +16,7 @@ from torch import Tensor, nn
 
 from aiprod_components.architectures.hf.folder import open_weights, weight_files, weight_variant
 from aiprod_components.errors import CheckpointError
-from aiprod_components.models.tokenizer_files import read_tokenizer
+from aiprod_components.models.text.tokenizer_files import read_tokenizer
 
 # PyTorch's own: a config can name an implementation that transformers would download and run.
 ATTENTION = "sdpa"

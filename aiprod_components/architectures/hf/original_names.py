@@ -5,8 +5,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import accumulate, pairwise
 
-from aiprod_components.models.lora_headers import Layer, Layout, Rows
-from aiprod_components.models.lora_layers import Shapes, rename
+from aiprod_components.lora.headers import Layer, Layout, Rows
+from aiprod_components.lora.layers import Shapes, rename
 
 JOINED = (r"_q(_proj)?$", r"_k(_proj)?$", r"_v(_proj)?$", "")  # the order of diffusers' layers within a joined one
 

@@ -7,7 +7,7 @@ import torch
 from torch import nn
 
 from aiprod_components.architectures.hf.options import ComputeOptions
-from aiprod_components.devices import check_float8
+from aiprod_components.devices.detection import check_float8
 from aiprod_components.errors import UnsupportedOptionError
 from aiprod_components.families.options import CONDITIONING, FLOAT8, GROUP, PRODUCTS
 from aiprod_components.kernels.float8 import MULTIPLE, Float8Linear, WidenedLinear, multiplies

@@ -7,8 +7,8 @@ import torch.distributed as dist
 from torch import Tensor
 
 from aiprod_components.families.base import Family
-from aiprod_components.stages.rank_group import Factory, RankHolder, Ranks
-from aiprod_components.stages.rank_votes import agree
+from aiprod_components.stages.distributed.rank_group import Factory, RankHolder, Ranks
+from aiprod_components.stages.distributed.rank_votes import agree
 from aiprod_components.stages.vae_decoder import VideoDecoder
 
 

@@ -24,8 +24,8 @@ from aiprod_components.architectures.ltx2.folder import CLASSES, OPTIONAL_PARTS,
 from aiprod_components.architectures.ltx2.options import VARIANTS
 from aiprod_components.errors import CheckpointError, InvalidRequestError
 from aiprod_components.extras import install_command
-from aiprod_components.file_changes import SeenFiles
-from aiprod_components.user_files import replacing
+from aiprod_components.files.file_changes import SeenFiles
+from aiprod_components.files.user_files import replacing
 
 # Part -> diffusers' class of it, and how its names begin in a single file.
 TRANSLATED = {

@@ -32,12 +32,12 @@ from aiprod_components.errors import NumericalError
 from aiprod_components.families.weight_sizes import arriving_bytes
 from aiprod_components.stages.base import Progress, run_steps
 from aiprod_components.stages.block_cache import Computed
+from aiprod_components.stages.distributed.rank_group import Ranks, SamplerOnRanks
 from aiprod_components.stages.draft_scores import choose_draft
 from aiprod_components.stages.guided_step import take_steps
-from aiprod_components.stages.kept_state import keep, resume
 from aiprod_components.stages.prepared_sampling import PreparedSampling, PreparesSampling
-from aiprod_components.stages.rank_group import Ranks, SamplerOnRanks
-from aiprod_components.stages.tiny_decoding import load_tiny_decoder
+from aiprod_components.stages.sampler_checkpoint import keep, resume
+from aiprod_components.stages.tiny_decoder import load_tiny_decoder
 from aiprod_components.tensors import AudioLatents, Latents, TensorTree
 
 PREVIEW_SIDE = 256  # of the pictures to which colours are fitted: three times as many latents as these have channels

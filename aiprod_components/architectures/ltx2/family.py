@@ -34,12 +34,12 @@ from aiprod_components.architectures.ltx2.negative_prompt import negative_prompt
 from aiprod_components.architectures.ltx2.options import VARIANTS, LTX2Options
 from aiprod_components.calls import Guidance
 from aiprod_components.diffusion.schedulers import TokenShift
-from aiprod_components.digests import digest_of_file
 from aiprod_components.errors import CheckpointError, checkpoint_errors
 from aiprod_components.families.base import Chaining, Family, Limits, SamplingDefaults
-from aiprod_components.families.loras import LoraFile, Shapes
-from aiprod_components.hub import fetch_headers, find_name
-from aiprod_components.models.lora_layers import LayerNames
+from aiprod_components.files.digests import digest_of_file
+from aiprod_components.hub.repositories import fetch_headers, find_name
+from aiprod_components.lora.description import LoraFile, Shapes
+from aiprod_components.lora.layers import LayerNames
 from aiprod_components.models.tiny_decoder_file import TinyLatents
 from aiprod_components.values import LatentGrid, VideoShape
 
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     import torch
     from torch import Tensor, nn
 
-    from aiprod_components.architectures.hf.conversion import Conversion
+    from aiprod_components.architectures.hf.weights.conversion import Conversion
 
 DISTILLED_SIGMAS = (1.0, 0.99375, 0.9875, 0.98125, 0.975, 0.909375, 0.725, 0.421875, 0.0)
 REFINEMENT_SIGMAS = (0.909375, 0.725, 0.421875, 0.0)

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from aiprod_components.architectures.hf.folder import GGUF, Config, check_tokenizer, check_weights, read_json, read_shapes, value_of
-from aiprod_components.catalogue import DISTILLED_20, DISTILLED_23, UPSAMPLER_23
 from aiprod_components.errors import CheckpointError, repair_hint
+from aiprod_components.hub.catalogue import DISTILLED_20, DISTILLED_23, UPSAMPLER_23
 
 FULL = "transformer_full"  # the guided transformer in a folder whose `transformer` is the distilled one
 TEMPORAL = "temporal_latent_upsampler"  # published with 2.5

@@ -1,7 +1,7 @@
 """The names that LoRAs have for the layers of LTX-2: those of diffusers, and LTX-2's own."""
 
-from aiprod_components.families.loras import layers_in
-from aiprod_components.models.lora_layers import LayerNames, Shapes, rename
+from aiprod_components.lora.description import layers_in
+from aiprod_components.lora.layers import LayerNames, Shapes, rename
 
 # Parts of diffusers' names -> those of LTX-2's own.
 LTX2_NAMES = {

@@ -15,10 +15,10 @@ from torch.distributed import ProcessGroup
 from aiprod_components.architectures.hf.fuser import make_fuser
 from aiprod_components.architectures.hf.prepare import prepare_transformer
 from aiprod_components.architectures.hf.routed_blocks import AUDIO, VIDEO, RoutedBlocks, running
-from aiprod_components.architectures.hf.token_shares import Shares
+from aiprod_components.architectures.hf.token_shards import Shares
 from aiprod_components.architectures.ltx2.blocks import fuse_blocks
 from aiprod_components.architectures.ltx2.family import LTX2Family
-from aiprod_components.architectures.ltx2.loading import load_transformer
+from aiprod_components.architectures.ltx2.loader import load_transformer
 from aiprod_components.architectures.ltx2.parallel import share_tokens
 from aiprod_components.architectures.ltx2.rotations import fit_rotations
 from aiprod_components.architectures.ltx2.shared_blocks import SharedBlocks
@@ -26,7 +26,7 @@ from aiprod_components.architectures.ltx2.state import Pinned
 from aiprod_components.calls import LoraUse, Pass
 from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.kernels.fused import plain_forms
-from aiprod_components.models.lora_fuser import LoraFuser
+from aiprod_components.lora.fuser import LoraFuser
 from aiprod_components.stages.block_cache import BlockRunner, Computed
 from aiprod_components.stages.guided_step import Predicted
 from aiprod_components.stages.prepared_sampling import count_token_bytes

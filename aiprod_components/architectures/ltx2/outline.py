@@ -6,13 +6,13 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor, nn
 
-from aiprod_components.architectures.hf.conversion import Conversion
 from aiprod_components.architectures.hf.outline import Sizes, as_quantized, build_network
+from aiprod_components.architectures.hf.weights.conversion import Conversion
 from aiprod_components.architectures.ltx2.family import MAX_TOKENS, LTX2Family
 from aiprod_components.architectures.ltx2.folder import class_of
 from aiprod_components.families.base import Family
-from aiprod_components.families.loras import LoraFile
 from aiprod_components.families.outlined import OutlinedLoras
+from aiprod_components.lora.description import LoraFile
 
 # LTX-2's parts: library, class, and where its config differs from the defaults of the class. 2.5 has the sizes of 2.3.
 GEMMA: Sizes = {

@@ -1,4 +1,4 @@
-"""Share the work of LTX-2's transformer among several processes (ranks), by `hf/token_shares.py`.
+"""Share the work of LTX-2's transformer among several processes (ranks), by `hf/token_shards.py`.
 
 Each rank computes a share of the video tokens, and all of the few audio tokens. Where tokens attend to video tokens (`attn1`,
 `video_to_audio_attn`), ranks exchange them, so that each rank has all tokens for a share of the attention heads.
@@ -13,7 +13,7 @@ import torch
 import torch.distributed as dist
 from torch import Tensor, nn
 
-from aiprod_components.architectures.hf.token_shares import Shares, check_heads
+from aiprod_components.architectures.hf.token_shards import Shares, check_heads
 from aiprod_components.architectures.ltx2.blocks import LTX2Attention
 
 # The transformer's arguments that hold video tokens, and their dimension.

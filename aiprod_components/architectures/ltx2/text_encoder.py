@@ -10,8 +10,8 @@ import torch
 from einops import rearrange
 from torch import Tensor
 
-from aiprod_components.architectures.hf.conversion import Conversion
 from aiprod_components.architectures.hf.placement import prepare_encoder
+from aiprod_components.architectures.hf.weights.conversion import Conversion
 from aiprod_components.architectures.ltx2.family import MAX_TOKENS, LTX2Family
 from aiprod_components.architectures.ltx2.rotations import fit_rotations
 from aiprod_components.calls import EncodePrompt

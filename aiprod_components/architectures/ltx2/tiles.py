@@ -16,9 +16,9 @@ from einops import rearrange
 from jaxtyping import Float, Shaped
 from torch import Tensor
 
+from aiprod_components.devices.vae_memory import Room
 from aiprod_components.media.frames import SENT_PIXELS, split_frames, widen
 from aiprod_components.models.tile_choice import FRAME_BYTES, WORKSPACE, Footprint, Size, choose_size, find_cuts
-from aiprod_components.room import Room
 
 Span = tuple[int, int]
 RunAll = Callable[[list[Tensor]], Iterable[Tensor]]  # runs the tiles of some frames through a network

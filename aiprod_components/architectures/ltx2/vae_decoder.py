@@ -15,8 +15,8 @@ from aiprod_components.architectures.ltx2.tiles import LATENTS, decode_each, dec
 from aiprod_components.architectures.ltx2.vae import load_vae
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.stages.base import Progress
-from aiprod_components.stages.rank_group import Ranks
-from aiprod_components.stages.vae_room import room_of
+from aiprod_components.stages.distributed.rank_group import Ranks
+from aiprod_components.stages.vae_memory import room_of
 from aiprod_components.stages.video_file import Pixels, in_bytes
 from aiprod_components.tensors import Latents
 

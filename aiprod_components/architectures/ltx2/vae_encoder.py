@@ -19,12 +19,12 @@ from aiprod_components.architectures.ltx2.tiles import LATENTS, PIXELS, decode_e
 from aiprod_components.architectures.ltx2.vae import load_vae
 from aiprod_components.calls import FLOAT, EncodePicture, EncodeTail
 from aiprod_components.media.frames import to_bytes
-from aiprod_components.media.picture_memory import PictureMemory
-from aiprod_components.media.pictures import as_picture, guess_pixels, read_whole_picture
-from aiprod_components.media.technical_check import cells_of
+from aiprod_components.media.image_cache import PictureMemory
+from aiprod_components.media.images import as_picture, guess_pixels, read_whole_picture
+from aiprod_components.media.output.technical_check import cells_of
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.reference import FramesCall, PreparedFrames, apply_estimators, count_frame_bytes, prepare_frames, video_of
-from aiprod_components.stages.vae_room import room_of
+from aiprod_components.stages.vae_memory import room_of
 from aiprod_components.tensors import Latents
 
 

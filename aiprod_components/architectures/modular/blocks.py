@@ -10,7 +10,7 @@ from torch import nn
 from aiprod_components.architectures.hf.networks import network_class
 from aiprod_components.architectures.modular.family import ModularFamily
 from aiprod_components.architectures.modular.inputs import Values
-from aiprod_components.devices import CPU
+from aiprod_components.devices.detection import CPU
 from aiprod_components.values import VideoShape
 
 

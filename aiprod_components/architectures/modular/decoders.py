@@ -18,8 +18,8 @@ from aiprod_components.calls import DecodeAudio, DecodeVideo
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.models.tile_choice import WORKSPACE
 from aiprod_components.stages.base import Progress
+from aiprod_components.stages.distributed.rank_group import Ranks
 from aiprod_components.stages.frame_memory import to_host
-from aiprod_components.stages.rank_group import Ranks
 from aiprod_components.stages.video_file import CHUNK, Pixels
 from aiprod_components.tensors import TensorTree, Waveform
 

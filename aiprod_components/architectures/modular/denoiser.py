@@ -1,7 +1,7 @@
 """the blocks before a pipeline's loop -> its `loop_step`, once for each turn -> the blocks after it
 
 The blocks before the loop draw noise and arrange tokens. They run on the host while a call is prepared.
-The model's row has the form of its loop (`loops.py`), and each rank takes its steps (`stepping.py`).
+The model's row has the form of its loop (`loops.py`), and each rank takes its steps (`step.py`).
 """
 
 from collections.abc import Hashable, Sequence
@@ -20,15 +20,15 @@ from aiprod_components.architectures.modular.blocks import StageBlocks, hollow_n
 from aiprod_components.architectures.modular.family import ModularFamily
 from aiprod_components.architectures.modular.inputs import Values
 from aiprod_components.architectures.modular.loops import Latents, Named
-from aiprod_components.architectures.modular.stepping import LoopState, Point, Stepper
+from aiprod_components.architectures.modular.step import LoopState, Point, Stepper
 from aiprod_components.calls import Pause, Sample
-from aiprod_components.devices import CPU
+from aiprod_components.devices.detection import CPU
 from aiprod_components.errors import NumericalError
 from aiprod_components.families.weight_sizes import arriving_bytes
 from aiprod_components.stages.base import Progress, run_steps
+from aiprod_components.stages.distributed.rank_group import Ranks, SamplerOnRanks
 from aiprod_components.stages.prepared_sampling import PreparedSampling, PreparesSampling, count_token_bytes
-from aiprod_components.stages.rank_group import Ranks, SamplerOnRanks
-from aiprod_components.stages.tiny_decoding import load_tiny_decoder
+from aiprod_components.stages.tiny_decoder import load_tiny_decoder
 from aiprod_components.tensors import TensorTree
 
 FITTED_LATENTS = 8  # along a side of the pictures to which the previews' colours are fitted

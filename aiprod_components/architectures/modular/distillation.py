@@ -7,7 +7,7 @@ from pydantic import BaseModel, Field, ValidationError
 
 from aiprod_components.architectures.hf.folder import read_json
 from aiprod_components.errors import CheckpointError, repair_hint, shown
-from aiprod_components.families.lora_names import steps_in_name
+from aiprod_components.lora.names import steps_in_name
 
 CONTRACT = "fastvideo_inference.json"  # beside the parts of FastVideo's folders
 GATE = "to_gate_compress"  # the layer that sparse attention adds to each block

@@ -20,11 +20,11 @@ from aiprod_components.architectures.modular.kinds import PREPARING
 from aiprod_components.architectures.modular.networks import load_networks
 from aiprod_components.architectures.modular.references import IMAGES, SOUNDS, VIDEOS, References
 from aiprod_components.calls import FLOAT, EncodePrompt
-from aiprod_components.calls.pictures import EncodePictures, EncodePromptWithPictures, Pictures
+from aiprod_components.calls.images import EncodePictures, EncodePromptWithPictures, Pictures
+from aiprod_components.media.audio import STEREO, read_sound
 from aiprod_components.media.footage import read_footage
-from aiprod_components.media.pictures import as_picture, guess_pixels, read_picture, read_whole_picture
-from aiprod_components.media.sounds import STEREO, read_sound
-from aiprod_components.media.technical_check import cells_of
+from aiprod_components.media.images import as_picture, guess_pixels, read_picture, read_whole_picture
+from aiprod_components.media.output.technical_check import cells_of
 from aiprod_components.stages.base import Progress
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import Footage, Sound

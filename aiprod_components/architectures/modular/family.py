@@ -11,20 +11,20 @@ from typing import TYPE_CHECKING, Any
 from aiprod_components.architectures.hf.family import FolderFamily
 from aiprod_components.architectures.hf.folder import HASHED_ENDINGS, describe_config
 from aiprod_components.architectures.hf.lora_reader import LibraryLoraReader
-from aiprod_components.architectures.hf.single_header import FileForm
+from aiprod_components.architectures.hf.weights.single_header import FileForm
 from aiprod_components.architectures.modular import ARCHITECTURE
 from aiprod_components.architectures.modular.distillation import UNDISTILLED, Distillation
 from aiprod_components.architectures.modular.kinds import Kind, Workflow
 from aiprod_components.architectures.modular.options import INTERLEAVED, ModularOptions
 from aiprod_components.architectures.modular.references import IMAGES, SOUNDS, VIDEOS, References
-from aiprod_components.calls.pictures import Pictures
+from aiprod_components.calls.images import Pictures
 from aiprod_components.errors import CheckpointError, InvalidRequestError
 from aiprod_components.families.components import Description
 from aiprod_components.families.division import Division
 from aiprod_components.families.fingerprint import Files, files_below, fingerprint_of
-from aiprod_components.families.loras import LoraFile
-from aiprod_components.hub import HubName, fetch_model
-from aiprod_components.models.lora_headers import Layout, Shapes, misfit
+from aiprod_components.hub.repositories import HubName, fetch_model
+from aiprod_components.lora.description import LoraFile
+from aiprod_components.lora.headers import Layout, Shapes, misfit
 from aiprod_components.models.tiny_decoder_file import TinyLatents
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from torch import nn
 
     from aiprod_components.architectures.modular.h3_gates import Gates
-    from aiprod_components.models.lora import Lora
+    from aiprod_components.lora.files import Lora
 
 GUIDANCE = ("negative_prompt", "guidance_scale", "guidance_scale_2", "guidance_interval", "guidance_reuse_after")
 # Fields of requests -> what a model does without them, and the way out.

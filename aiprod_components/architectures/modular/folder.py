@@ -19,7 +19,7 @@ from aiprod_components.architectures.modular.options import STACKED, ModularOpti
 from aiprod_components.calls import Guidance
 from aiprod_components.errors import CheckpointError, ConfigError, checkpoint_errors
 from aiprod_components.families.base import SamplingDefaults
-from aiprod_components.hub import fetch_folder, find_name, is_named
+from aiprod_components.hub.repositories import fetch_folder, find_name, is_named
 
 log = logging.getLogger(__name__)
 

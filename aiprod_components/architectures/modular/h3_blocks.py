@@ -11,7 +11,7 @@ from torch import Tensor, nn
 
 from aiprod_components.architectures.hf.fused_blocks import FusedBlock, Residual
 from aiprod_components.architectures.hf.tiled_attention import TiledAttention
-from aiprod_components.architectures.hf.token_shares import Rotation, Shares
+from aiprod_components.architectures.hf.token_shards import Rotation, Shares
 from aiprod_components.architectures.modular.inputs import Values
 from aiprod_components.architectures.modular.passes import Tuning
 from aiprod_components.kernels.tokens import Norm, normalize_heads_and_rotate, swiglu

@@ -7,11 +7,11 @@ import torch
 from einops import rearrange
 from torch import Tensor, nn
 
-from aiprod_components.architectures.hf.single_header import FileForm, Shapes
+from aiprod_components.architectures.hf.weights.single_header import FileForm, Shapes
 from aiprod_components.architectures.modular.distillation import GATE
 from aiprod_components.architectures.modular.h3_pruned import prune
 from aiprod_components.errors import CheckpointError
-from aiprod_components.models.lora_layers import rename
+from aiprod_components.lora.layers import rename
 
 Tensors = dict[str, Any]  # lazy ones
 

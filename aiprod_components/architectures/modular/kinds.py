@@ -9,13 +9,13 @@ from aiprod_components.architectures.modular.loops import EulerLoop, Loop, Renoi
 from aiprod_components.architectures.modular.references import IMAGES, SOUNDS, VIDEOS, ReferenceRules
 from aiprod_components.families.architecture import Lazy
 from aiprod_components.families.limits import Limits
-from aiprod_components.licences import JOYAI_ECHO, MINIMAX_H3, Licence
+from aiprod_components.hub.licences import JOYAI_ECHO, MINIMAX_H3, Licence
 from aiprod_components.models.tiny_decoder_file import TinyLatents
 from aiprod_components.values import ClipGrid, LatentGrid, VideoShape
 
 if TYPE_CHECKING:
-    from aiprod_components.architectures.hf.single_header import FileForm
-    from aiprod_components.architectures.modular.decoding import Decoding
+    from aiprod_components.architectures.hf.weights.single_header import FileForm
+    from aiprod_components.architectures.modular.decoding_modes import Decoding
     from aiprod_components.architectures.modular.inputs import Inputs
     from aiprod_components.architectures.modular.passes import Tuning
 

@@ -7,15 +7,15 @@ from typing import Any
 import torch
 from torch import nn
 
-from aiprod_components.architectures.hf.conversion import Conversion
 from aiprod_components.architectures.hf.fuser import make_fuser
 from aiprod_components.architectures.hf.placement import check_device, prepare_encoder
 from aiprod_components.architectures.hf.prepare import prepare_transformer
+from aiprod_components.architectures.hf.weights.conversion import Conversion
 from aiprod_components.architectures.modular.family import ModularFamily
 from aiprod_components.architectures.modular.h3_modulations import Modulations
 from aiprod_components.families.options import CONDITIONING
 from aiprod_components.families.weight_sizes import StageNetwork
-from aiprod_components.models.lora_fuser import LoraFuser
+from aiprod_components.lora.fuser import LoraFuser
 from aiprod_components.stages.shared_networks import load_once
 
 

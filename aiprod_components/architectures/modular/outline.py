@@ -5,12 +5,12 @@ from typing import Any
 
 from torch import nn
 
-from aiprod_components.architectures.hf.conversion import Conversion
 from aiprod_components.architectures.hf.outline import as_quantized
+from aiprod_components.architectures.hf.weights.conversion import Conversion
 from aiprod_components.architectures.modular.family import ModularFamily
 from aiprod_components.families.base import Family
 from aiprod_components.families.outlined import OutlinedLoras
-from aiprod_components.models.lora import Lora
+from aiprod_components.lora.files import Lora
 
 OF_PICTURES = ("pixel_values", "image_grid_thw", "pixel_values_videos", "video_grid_thw", "mm_token_type_ids")
 

@@ -14,7 +14,7 @@ import torch.distributed as dist
 from torch import Tensor
 
 from aiprod_components.architectures.hf.routed_blocks import RoutedBlocks
-from aiprod_components.architectures.hf.token_shares import Shares, check_heads
+from aiprod_components.architectures.hf.token_shards import Shares, check_heads
 from aiprod_components.architectures.modular.inputs import Values
 from aiprod_components.stages.block_cache import BlockRunner
 

@@ -19,7 +19,7 @@ from torch.nn.functional import interpolate
 from transformers import ProcessorMixin, Qwen2VLImageProcessorPil
 
 from aiprod_components.architectures.hf.folder import read_json
-from aiprod_components.devices import CPU
+from aiprod_components.devices.detection import CPU
 
 IMAGE_TOKEN = "<|image_pad|>"
 VIDEO_TOKEN = "<|video_pad|>"

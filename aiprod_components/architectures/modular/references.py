@@ -7,10 +7,10 @@ import math
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
-from aiprod_components.calls.pictures import Pictures
+from aiprod_components.calls.images import Pictures
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.media.audio import probe_sound
 from aiprod_components.media.footage import probe_footage
-from aiprod_components.media.sounds import probe_sound
 from aiprod_components.values import Footage, LatentGrid, Sound, VideoShape
 
 IMAGES, VIDEOS, SOUNDS = "reference_images", "reference_videos", "reference_sounds"

@@ -15,7 +15,7 @@ from aiprod_components.architectures.remote.dialect import write_form, write_jso
 from aiprod_components.architectures.remote.family import RemoteFamily
 from aiprod_components.calls import RequestVideo
 from aiprod_components.errors import ConfigError, EngineError
-from aiprod_components.media.pictures import as_picture, read_picture
+from aiprod_components.media.images import as_picture, read_picture
 from aiprod_components.retry_after import is_transient_status, read_retry_after
 from aiprod_components.values import Picture, VideoShape
 

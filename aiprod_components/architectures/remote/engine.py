@@ -14,14 +14,14 @@ from functools import partial
 import torch
 
 from aiprod_components.architectures.remote.client import ANSWER_SECONDS, EngineClient, Job, Status, answer_lost
-from aiprod_components.architectures.remote.deleting import Deleter
+from aiprod_components.architectures.remote.deletion import Deleter
 from aiprod_components.architectures.remote.family import RemoteFamily
 from aiprod_components.architectures.remote.made_video import read_made_video
 from aiprod_components.architectures.remote.overlaps import Overlaps
 from aiprod_components.architectures.remote.places import Places
 from aiprod_components.calls import RequestVideo
 from aiprod_components.errors import EngineError, UnavailableError
-from aiprod_components.media.pictures import as_picture
+from aiprod_components.media.images import as_picture
 from aiprod_components.stages.base import Notes, Progress
 from aiprod_components.values import Video
 

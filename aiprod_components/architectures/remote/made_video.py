@@ -10,10 +10,10 @@ import torch
 from av.error import FFmpegError
 
 from aiprod_components.errors import EngineError
-from aiprod_components.media.colours import as_rgb
-from aiprod_components.media.pictures import read_picture
-from aiprod_components.media.technical_check import TechnicalCheck, cells_of
-from aiprod_components.media.video_probe import ANY_METADATA
+from aiprod_components.media.images import read_picture
+from aiprod_components.media.output.technical_check import TechnicalCheck, cells_of
+from aiprod_components.media.readers.colours import as_rgb
+from aiprod_components.media.readers.video_probe import ANY_METADATA
 from aiprod_components.values import Picture, Video, VideoShape
 
 

@@ -6,7 +6,7 @@ from typing import Annotated, Literal
 from pydantic import BaseModel, ConfigDict, Field, JsonValue
 
 from aiprod_components.families.options import Options
-from aiprod_components.written_values import matching
+from aiprod_components.files.written_values import matching
 
 FieldName = Annotated[str, Field(min_length=1)]
 

@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 from ray.serve.grpc_util import RayServegRPCContext
 
 from aiprod_components import errors
-from aiprod_components.pipelines.field_errors import validated
+from aiprod_components.pipelines.request.field_errors import validated
 from deployments.addresses import is_loopback
 from deployments.api.bearer import bearer_key
 from deployments.api.grpc.errors import EndedJobError
@@ -38,23 +38,23 @@ from deployments.api.proto.messages import (
     video_message,
 )
 from deployments.jobs.records import CANCELLED, COMPLETED
-from deployments.service.answers import Video, requested_of
 from deployments.service.auth import READ, WRITE, Caller
-from deployments.service.batch_documents import Batch
 from deployments.service.batch_input import ENDPOINT, MOST_BYTES
 from deployments.service.content import Content
+from deployments.service.documents.batches import Batch
+from deployments.service.documents.images import describe_image
+from deployments.service.documents.videos import Video, requested_of
 from deployments.service.file_ranges import CHUNK_BYTES, FRONT
-from deployments.service.image_answers import describe_image
 from deployments.service.images import make_images
 from deployments.service.link_urls import file_url, links_object
 from deployments.service.links import LinkFields, new_link
 from deployments.service.pages import USUAL_LIMIT
+from deployments.service.parsing.image_requests import read_images
 from deployments.service.problems import JOB_STATUS, problem_of, problem_of_job
-from deployments.service.reading.image_requests import read_images
+from deployments.service.reports.usage import UsageFields
+from deployments.service.sync_requests import created_for_waiting
 from deployments.service.temporary_space import temporary_space
-from deployments.service.usage import UsageFields
 from deployments.service.videos import Created, Event, VideoEvent, VideoService
-from deployments.service.waiting import created_for_waiting
 
 STREAM_BYTES = 4 * 2**20  # of one call of StreamVideo: without the front, Serve's proxy would hold all that a slow client has not read
 

@@ -16,7 +16,7 @@ from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.api.proto.messages import video_message
 from deployments.api.request_metrics import count_streamed
 from deployments.failures import Failure, failure_of
-from deployments.service.following import MOST_IN_FLIGHT, Followed, count_results
+from deployments.service.follower import MOST_IN_FLIGHT, Followed, count_results
 from deployments.service.problems import problem_of
 
 FIRST_PAUSE = 0.1  # seconds before a request that met a limit is tried again; each further pause is twice as long

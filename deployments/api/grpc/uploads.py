@@ -5,9 +5,9 @@ from collections.abc import AsyncIterator
 from typing import IO
 
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.media.video_probe import MAX_BYTES
+from aiprod_components.media.readers.video_probe import MAX_BYTES
 from deployments.api.proto.aiprod.v1.video_pb2 import UploadMediaRequest
-from deployments.service.upload_room import SILENT_SECONDS, CountBytes
+from deployments.service.upload_budget import SILENT_SECONDS, CountBytes
 
 
 async def receive_media(pieces: AsyncIterator[UploadMediaRequest], file: IO[bytes], count: CountBytes) -> UploadMediaRequest:

@@ -25,7 +25,7 @@ from deployments.api.leaving import CloseWhenEnding, is_in_pod
 from deployments.api.proxies import SlashRedirects, UnderPrefix
 from deployments.api.request_metrics import CountedRequests
 from deployments.api.tracing import TracedRequests
-from deployments.service.reading.request_reader import RequestReader
+from deployments.service.parsing.request_reader import RequestReader
 from deployments.service.videos import VideoService
 from deployments.version import RELEASE
 

@@ -10,7 +10,7 @@ from starlette.exceptions import HTTPException
 from starlette.formparsers import MultiPartException, MultiPartParser
 
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.media.video_probe import MAX_BYTES
+from aiprod_components.media.readers.video_probe import MAX_BYTES
 from deployments.api.http.bodies import read_body, time_limited
 from deployments.api.http.documents import BINARY, JSON, OF_BODIES, answers, ref, takes
 from deployments.api.http.downloads import ContentResponse
@@ -21,9 +21,9 @@ from deployments.service.batch_input import MOST_BYTES, MOST_LINES
 from deployments.service.batches import BYTES, JSON_LINES, BatchService
 from deployments.service.idempotency import LONGEST_KEY
 from deployments.service.pages import MOST_LISTED, USUAL_LIMIT
-from deployments.service.reading.body import parse_form
+from deployments.service.parsing.body import parse_form
 from deployments.service.temporary_space import temporary_space
-from deployments.service.upload_room import CountBytes
+from deployments.service.upload_budget import CountBytes
 from deployments.storage.file_names import describe_name
 
 FORM = "multipart/form-data"

@@ -11,9 +11,9 @@ from starlette.types import Message, Receive
 
 from aiprod_components.errors import InvalidRequestError
 from deployments.service.auth import Caller
-from deployments.service.reading.body import MAX_BYTES, MAX_WITH_FILES, Body, parse_form, parse_json
+from deployments.service.parsing.body import MAX_BYTES, MAX_WITH_FILES, Body, parse_form, parse_json
 from deployments.service.temporary_space import temporary_space
-from deployments.service.upload_room import SILENT_SECONDS, CountBytes, UploadRoom
+from deployments.service.upload_budget import SILENT_SECONDS, CountBytes, UploadRoom
 
 PARSED_AT_ONCE = 100_000  # bytes; larger bodies are parsed in a thread, so that other requests need not wait
 FILE_KINDS = (b"image/", b"video/", b"audio/", b"application/octet-stream")

@@ -6,7 +6,7 @@ from fastapi import Header, Path, Query, Request
 from fastapi.responses import JSONResponse, RedirectResponse, Response, StreamingResponse
 
 from aiprod_components.errors import ConflictError
-from aiprod_components.pipelines.field_errors import validated
+from aiprod_components.pipelines.request.field_errors import validated
 from deployments.api.http.bodies import read_body
 from deployments.api.http.documents import BINARY, FILES, JSON, OF_BODIES, answers, ref, takes
 from deployments.api.http.downloads import cache_headers, file_response
@@ -19,7 +19,7 @@ from deployments.service.auth import READ
 from deployments.service.file_ranges import FRONT
 from deployments.service.link_urls import links_object
 from deployments.service.links import LinkFields, new_link
-from deployments.service.reading.body import drop_blanks
+from deployments.service.parsing.body import drop_blanks
 from deployments.service.videos import VideoService
 
 EVENTS = "text/event-stream"

@@ -10,24 +10,24 @@ from typing_extensions import TypedDict
 
 from aiprod_components.values import SOUND_TYPES
 from deployments.jobs.analytics import Analytics
-from deployments.service.answers import DeletedVideo, OpenRouterVideo, Video
-from deployments.service.batch_documents import Batch, BatchFields, BatchResults, DeletedFile, File, FileForm
-from deployments.service.catalogue_documents import ModelInfo, ModelList, VideoPlan
-from deployments.service.following import LONGEST_ID, MOST_IN_FLIGHT, EndedVideos
-from deployments.service.image_answers import Images
+from deployments.service.documents.batches import Batch, BatchFields, BatchResults, DeletedFile, File, FileForm
+from deployments.service.documents.catalogue import ModelInfo, ModelList, VideoPlan
+from deployments.service.documents.images import Images
+from deployments.service.documents.operator import BulkFields, BulkResult, OperatorAct, OperatorJob, OperatorStatus
+from deployments.service.documents.videos import DeletedVideo, OpenRouterVideo, Video
+from deployments.service.follower import LONGEST_ID, MOST_IN_FLIGHT, EndedVideos
 from deployments.service.links import LinkedVideo, LinkFields, VideoLinks
-from deployments.service.live_graph import TenantGraph
 from deployments.service.names import Names
-from deployments.service.operator_documents import BulkFields, BulkResult, OperatorAct, OperatorJob, OperatorStatus
 from deployments.service.pages import Page
+from deployments.service.parsing.derived_requests import ExtensionFields, FinishFields, RemixFields
+from deployments.service.parsing.image_requests import ImageFields
+from deployments.service.parsing.request_reader import RequestReader
+from deployments.service.parsing.uploads import URL_KEYS
 from deployments.service.problems import ProblemDocument
-from deployments.service.reading.derived_requests import ExtensionFields, FinishFields, RemixFields
-from deployments.service.reading.image_requests import ImageFields
-from deployments.service.reading.request_reader import RequestReader
-from deployments.service.reading.uploads import URL_KEYS
+from deployments.service.reports.live_graph import TenantGraph
+from deployments.service.reports.timelines import TimelineList
+from deployments.service.reports.usage import UsageReport
 from deployments.service.stored_requests import StoredRequest
-from deployments.service.timelines import TimelineList
-from deployments.service.usage import UsageReport
 
 JSON = "application/json"
 PROBLEM = "application/problem+json"

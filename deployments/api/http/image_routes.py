@@ -16,7 +16,7 @@ from deployments.jobs.records import COMPLETED
 from deployments.service.auth import READ, WRITE
 from deployments.service.images import images_object, make_images
 from deployments.service.link_urls import file_url
-from deployments.service.reading.image_requests import read_images
+from deployments.service.parsing.image_requests import read_images
 from deployments.service.videos import VideoService
 
 ImageId = Annotated[str, Path(description="The image's id.")]

@@ -9,7 +9,7 @@ from deployments.api.http.documents import JSON, answers, ref
 from deployments.api.http.routing import Route
 from deployments.service import catalogue
 from deployments.service.auth import READ
-from deployments.service.reading.request_reader import RequestReader
+from deployments.service.parsing.request_reader import RequestReader
 from deployments.service.videos import VideoService
 
 ModelName = Annotated[str, Path(description="Any of the model's names, also one with slashes.")]

@@ -12,10 +12,10 @@ from deployments.api.http.bodies import receive_body
 from deployments.api.http.documents import JSON, REFUSED, answers, ref, takes
 from deployments.api.http.routing import Authorized, IdempotencyKey, Route, VideoId
 from deployments.api.proxies import base_url
-from deployments.service.answers import OpenRouterVideo, Video
 from deployments.service.auth import READ, WRITE, Caller
+from deployments.service.documents.videos import OpenRouterVideo, Video
 from deployments.service.link_urls import file_url
-from deployments.service.reading.other_clients import translate_references
+from deployments.service.parsing.other_clients import translate_references
 from deployments.service.videos import VideoService
 
 VIDEOS = "/v1/openrouter/videos"

@@ -8,16 +8,16 @@ from pydantic import ValidationError
 from starlette.exceptions import HTTPException
 
 from aiprod_components.errors import InvalidRequestError, shown
-from aiprod_components.pipelines.field_errors import explain
+from aiprod_components.pipelines.request.field_errors import explain
 from deployments.api.http.bodies import read_body
 from deployments.api.http.documents import JSON, OF_BODIES, answers, ref, takes
 from deployments.api.http.routing import Authorized, Route, VideoId
-from deployments.jobs.acts import Action
+from deployments.jobs.audit_log import Action
 from deployments.service.auth import OPERATOR
+from deployments.service.documents.operator import BulkFields, ListFields
 from deployments.service.operator import OperatorService
-from deployments.service.operator_documents import BulkFields, ListFields
 from deployments.service.pages import MOST_LISTED, USUAL_LIMIT
-from deployments.service.reading.body import Body
+from deployments.service.parsing.body import Body
 
 ROOT = "/v1/operator"
 

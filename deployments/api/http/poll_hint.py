@@ -1,6 +1,6 @@
 """a video -> how long its client should wait before it asks again: a few polls cost as much as a short job"""
 
-from deployments.service.answers import Video
+from deployments.service.documents.videos import Video
 
 SHORTEST, LONGEST = 0.5, 30.0  # seconds
 SHARE = 0.1  # of the expected wait, by which a client may learn of the end late

@@ -16,8 +16,8 @@ from deployments.api.http.access import Access
 from deployments.api.http.documents import tag_of
 from deployments.api.http.queries import check_query, collect_field_names
 from deployments.service.auth import OPERATOR, READ, Caller
+from deployments.service.documents.operator import BulkFields
 from deployments.service.idempotency import LONGEST_KEY
-from deployments.service.operator_documents import BulkFields
 
 POLLED_PATHS = ("/v1/videos", "/v1/images", "/v1/batches", "/v1/files", "/v1/openrouter")
 

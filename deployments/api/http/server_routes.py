@@ -15,8 +15,8 @@ from deployments.api.metrics_page import CONTENT_TYPE_LATEST
 from deployments.config.settings import MOST_DAYS
 from deployments.jobs.analytics import EPOCH
 from deployments.service.auth import METRICS, READ
-from deployments.service.live_graph import Graph, TenantGraph
-from deployments.service.timelines import FindSteps
+from deployments.service.reports.live_graph import Graph, TenantGraph
+from deployments.service.reports.timelines import FindSteps
 from deployments.service.videos import VideoService
 
 PROMETHEUS = "text/plain"

@@ -13,7 +13,7 @@ from aiprod_components.errors import AiprodError
 from deployments.api.heartbeats import with_heartbeats
 from deployments.service.file_ranges import FILE
 from deployments.service.links import linked_video
-from deployments.service.streaming import Piece
+from deployments.service.streams import Piece
 from deployments.service.videos import Event, VideoEvent
 
 

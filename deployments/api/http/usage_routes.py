@@ -11,7 +11,7 @@ from deployments.api.http.documents import JSON, answers, ref
 from deployments.api.http.routing import Authorized, Route
 from deployments.service.auth import READ
 from deployments.service.names import NameFields, NameService
-from deployments.service.usage import UsageFields, UsageService, to_csv
+from deployments.service.reports.usage import UsageFields, UsageService, to_csv
 
 CSV = "text/csv"
 

@@ -4,7 +4,7 @@ import json
 from collections.abc import Sequence
 from urllib.parse import quote
 
-from deployments.service.answers import StageLine, Video
+from deployments.service.documents.videos import StageLine, Video
 
 # The headers of a video file that `POST /v1/videos/sync` returns.
 FILE_HEADERS = {

@@ -16,13 +16,13 @@ from deployments.api.http.poll_hint import poll_after
 from deployments.api.http.routing import Authorized, IdempotencyKey, Route, VideoId
 from deployments.api.http.video_headers import FILE_HEADERS, video_headers
 from deployments.jobs.records import COMPLETED, FAILED
-from deployments.service.answers import Status, Video, cancelled_as_failed, video_object
 from deployments.service.auth import READ, WRITE, Caller
+from deployments.service.documents.videos import Status, Video, cancelled_as_failed, video_object
 from deployments.service.filters import Name
 from deployments.service.pages import MOST_LISTED, USUAL_LIMIT
 from deployments.service.problems import Problem
+from deployments.service.sync_requests import created_for_waiting
 from deployments.service.videos import Created, VideoService
-from deployments.service.waiting import created_for_waiting
 from deployments.storage.file_names import describe_name
 
 MOST_WAIT = 300.0  # seconds that a GET may wait

@@ -10,8 +10,8 @@ from google.protobuf.struct_pb2 import ListValue, Struct, Value
 
 from aiprod_components.errors import InvalidRequestError
 from deployments.api.proto.aiprod.v1.video_pb2 import Model, Video
-from deployments.service import answers
-from deployments.service.reading.body import (
+from deployments.service.documents import videos
+from deployments.service.parsing.body import (
     MAX_BYTES,
     MAX_TRACK_VALUES,
     MAX_VALUES,
@@ -112,7 +112,7 @@ def to_message(record: Mapping[str, Any], kind: type[Kind]) -> Kind:
     return ParseDict(dict(record), kind(), ignore_unknown_fields=True)
 
 
-def video_message(video: answers.Video) -> Video:
+def video_message(video: videos.Video) -> Video:
     return to_message({**video, "status": video["status"].upper()}, Video)
 
 

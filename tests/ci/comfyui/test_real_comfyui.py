@@ -15,14 +15,14 @@ import pytest
 from PIL import Image
 from websockets.sync.client import connect
 
-from aiprod_cli.serving.local_server import LOOPBACK, free_port
+from aiprod.cli.serving.local_server import LOOPBACK, free_port
 from testbed.servers.api import FILES, make_api
 from testbed.servers.programs import running_program
 from tests.support.bodies import footage, picture
 from tests.support.comfyui.clips import CLIPS, RATE, TRIMMED, TRIMS, assert_shows, sent
 from tests.support.comfyui.loaded import PACK
+from tests.support.components.architectures.remote.asking import until
 from tests.support.graph import Graph
-from tests.support.remote.asking import until
 from tests.support.served import Server, serving
 
 COMMAND = shlex.split(os.environ.get("AIPROD_TEST_COMFYUI", ""))

@@ -12,10 +12,10 @@ import numpy as np
 import pytest
 import torch
 
-from aiprod_components.media import video_probe
-from aiprod_components.media.colour_tags import BT2020, HLG
+from aiprod_components.media.audio import probe_sound, read_sound
 from aiprod_components.media.footage import read_footage
-from aiprod_components.media.sounds import probe_sound, read_sound
+from aiprod_components.media.readers import video_probe
+from aiprod_components.media.readers.colour_tags import BT2020, HLG
 from aiprod_components.values import Footage, FootageShape
 from tests.support.comfyui.clips import CLIPS, COUNT, RATE, TRIMMED, TRIMS, Clip, assert_shows
 from tests.support.comfyui.loaded import PACK, load

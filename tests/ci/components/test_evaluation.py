@@ -10,17 +10,17 @@ from matplotlib.cbook import get_sample_data
 from PIL import Image
 from torchmetrics.functional.image import lpips
 
+from aiprod.training.miniature.dataset import clips_of, scenes_of
+from aiprod.training.miniature.world.scenes import SceneMix
 from aiprod_components import evaluation
 from aiprod_components.errors import CheckpointError, InvalidMediaError, InvalidRequestError
 from aiprod_components.evaluation import compare_videos, frechet, motion_features, pair_up
-from aiprod_components.lab.dataset import clips_of, scenes_of
-from aiprod_components.lab.world.scenes import SceneMix
-from aiprod_components.media.encode import encode_mp4
+from aiprod_components.media.output.encode import encode_mp4
 from aiprod_components.models.dinov2 import DINOv2
 from aiprod_components.models.lpips import load_lpips
 from aiprod_components.tensors import Frames
 from tests.support.commands import refused, run
-from tests.support.models.judges import write_alexnet, write_i3d
+from tests.support.components.models.judges import write_alexnet, write_i3d
 from tests.support.published import published
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from ray import serve
 
-from aiprod_components.families.trained_loras import publish, published
+from aiprod_components.lora.trained import publish, published
 from aiprod_components.stages import stages_of
 from deployments.dispatcher.plan_runner import run_plan
 from deployments.head.stages import find_stages

@@ -5,11 +5,11 @@ from types import SimpleNamespace
 import pytest
 
 from aiprod_components.errors import CheckpointError, ConfigError
-from aiprod_components.hub import fetch_folder
-from deployments import start_patience
+from aiprod_components.hub.repositories import fetch_folder
+from deployments import start_retries
 from deployments.config.settings import ApiArgs, FamilyArgs
 from deployments.dispatcher.dispatcher import Dispatcher
-from deployments.start_patience import patiently
+from deployments.start_retries import patiently
 from testbed.servers.serve_stand_in import ServeStandIn
 from tests.support.hub import running_hub
 
@@ -24,7 +24,7 @@ def pauses(monkeypatch):
         if len(pauses.seconds) >= 3:
             pauses.then()
 
-    monkeypatch.setattr(start_patience, "time", SimpleNamespace(sleep=sleep))
+    monkeypatch.setattr(start_retries, "time", SimpleNamespace(sleep=sleep))
     return pauses
 
 

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 from ray.serve.schema import ApplicationStatusOverview, DeploymentStatusOverview, ServeStatus
 
-from deployments.local_cluster import REASON, describe_unready, noting_errors, start_ray
+from deployments.local.cluster import REASON, describe_unready, noting_errors, start_ray
 from tests.support.wording import mentions
 
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from aiprod_cli.serving.local_server import CONFIG, ServerError, free_port, running_server
-from deployments.local_cluster import LOGS, REASON, noting_errors
-from deployments.worker_errors import describe_failed_worker
+from aiprod.cli.serving.local_server import CONFIG, ServerError, free_port, running_server
+from deployments.local.cluster import LOGS, REASON, noting_errors
+from deployments.local.worker_errors import describe_failed_worker
 
 NO_CORE = "import resource; resource.setrlimit(resource.RLIMIT_CORE, (0, 0))"
 HANDLED = """

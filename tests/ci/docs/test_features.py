@@ -2,7 +2,7 @@
 
 import pytest
 
-from aiprod_components.catalogue import CATALOGUE
+from aiprod_components.hub.catalogue import CATALOGUE
 from tests.support.docs.pages import ROOT, TEXTS
 
 # A model, a feature, its cell, and the page that says so.

@@ -8,12 +8,12 @@ import pytest
 import torch
 from PIL import Image
 
-from aiprod_cli.demo import PROMPT, SETTINGS
+from aiprod.cli.demo import PROMPT, SETTINGS
+from aiprod.training.miniature.playground_greetings import write_ideas
+from aiprod.training.miniature.quality.examiner import Examiner
 from aiprod_components.architectures import make_family
-from aiprod_components.lab.quality.examiner import Examiner
 from aiprod_components.media.decode import decode_video
 from aiprod_components.miniature.advice import EXAMPLES
-from deployments.api.playground.greetings import write_ideas
 from tests.support.commands import run
 from tests.support.docs.pages import blocks, commands
 from tests.support.judged import faults

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from aiprod_capacity.traffic import Traffic
+from aiprod.capacity.traffic import Traffic
 from loadtests.baseline import derive_rate, derive_slos
 
 BASELINE = {"films": 10.0, "drafts": 2.0}

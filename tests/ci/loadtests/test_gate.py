@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from aiprod_capacity.traffic import Traffic
+from aiprod.capacity.traffic import Traffic
 from aiprod_components.errors import InvalidRequestError
 from loadtests.__main__ import DEFAULT_TRAFFIC
 from loadtests.gate import find_faults, parse_slos

@@ -9,16 +9,16 @@ import pytest
 from aiprod_components.extras import EXTRAS
 from tests.support.graph import ROOT
 
-RECIPE = [str(ROOT / "aiprod_components/training/recipes/reward.yaml"), "--output", "weights", "schedule.steps=1"]
+RECIPE = [str(ROOT / "aiprod/training/recipes/reward.yaml"), "--output", "weights", "schedule.steps=1"]
 
 
 @pytest.mark.parametrize(
     ("words", "extra"),
     [
-        (["aiprod_cli.main", "serve", "wan2.2-5b"], "diffusers"),
-        pytest.param(["aiprod_cli.main", "fit", "ltx2"], "diffusers", marks=pytest.mark.slow),
-        pytest.param(["aiprod_cli.main", "train", *RECIPE], "train", marks=pytest.mark.slow),
-        pytest.param(["aiprod_components.lab", *RECIPE], "train", marks=pytest.mark.slow),
+        (["aiprod.cli.main", "serve", "wan2.2-5b"], "diffusers"),
+        pytest.param(["aiprod.cli.main", "fit", "ltx2"], "diffusers", marks=pytest.mark.slow),
+        pytest.param(["aiprod.cli.main", "train", *RECIPE], "train", marks=pytest.mark.slow),
+        pytest.param(["aiprod.training.miniature", *RECIPE], "train", marks=pytest.mark.slow),
     ],
 )
 def test_a_missing_extra_is_one_line(words, extra, tmp_path):

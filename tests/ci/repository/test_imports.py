@@ -45,7 +45,7 @@ assert "torch" not in sys.modules, "the API takes uploads and plans them"
 """
 REPLICA = """
 import sys
-import deployments.stage.replica
+import deployments.replica.replica
 import torch
 from aiprod_components.architectures import make_family
 from aiprod_components.calls import EncodePrompt

@@ -17,40 +17,40 @@ import pytest
 import torch
 import yaml
 
-from aiprod_capacity.cards import CardKind
-from aiprod_capacity.placed_stages import weight_bytes
+from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.memory.placed_stages import weight_bytes
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.aiprod.sizes import COMPONENTS
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.architectures.ltx2 import text_encoder
 from aiprod_components.families.base import RANDOM, Family
 from aiprod_components.media.decode import decode_video
+from aiprod_components.models.aiprod_v2.builder import random_network
 from aiprod_components.models.checkpoint import save_model
-from aiprod_components.models.networks import random_network
 from aiprod_components.stages import stages_of
-from aiprod_components.stages.rank_group import Ranks
+from aiprod_components.stages.distributed.rank_group import Ranks
 from deployments.config.defaults import API_BUILDER, FAMILY_BUILDER
 from deployments.config.serve_config import applications_of, check_config, load_config
 from deployments.config.settings import FamilyArgs, StageConfig
 from deployments.config.view import ServeConfig
-from deployments.stage.weight_swap import SwappableStage
+from deployments.replica.weight_swap import SwappableStage
 from testbed.models.tiny_diffusers import MODELS
 from testbed.models.tiny_ltx2 import make_lora
 from testbed.models.true_sizes import bytes_in_bfloat16, true_networks
-from tests.support.capacity.layouts import made_for
-from tests.support.diffusers.cases import one_of_each_class
+from tests.support.aiprod.capacity.layouts import made_for
+from tests.support.components.architectures.diffusers.cases import one_of_each_class
+from tests.support.components.architectures.ltx2.fixtures import SHORT
+from tests.support.components.architectures.ltx2.rank_processes import RankProcess
+from tests.support.components.architectures.ltx2.sizes import WEIGHTS as LTX2_GIGABYTES
+from tests.support.components.architectures.remote.engines import STAND_INS, running
 from tests.support.graph import ROOT
-from tests.support.ltx2.fixtures import SHORT
-from tests.support.ltx2.rank_processes import RankProcess
-from tests.support.ltx2.sizes import WEIGHTS as LTX2_GIGABYTES
 from tests.support.parameters import slow_but
 from tests.support.pretend_offloading import offloading_on_the_cpu
-from tests.support.remote.engines import STAND_INS, running
 from tests.support.small_videos import CPU, NEAR, distances, plan_small_video, run_steps
 from tests.support.threads import torch_threads
 from tests.support.tiny_models import make_folder, write_model
 
-PLACES = ("*.yaml", "aiprod_cli/*.yaml", "compose/**/*.yaml", "examples/**/*.yaml", "k8s/**/*.yaml")
+PLACES = ("*.yaml", "aiprod/cli/*.yaml", "compose/**/*.yaml", "examples/**/*.yaml", "k8s/**/*.yaml")
 SHIPPED = sorted(
     path.relative_to(ROOT).as_posix()
     for place in PLACES

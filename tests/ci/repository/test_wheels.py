@@ -48,10 +48,10 @@ def test_every_shipped_package_is_marked_as_typed(server: dict[str, bytes], clie
 
 
 def test_defaults_are_those_at_the_root_of_the_repository(server: dict[str, bytes]) -> None:
-    assert server["aiprod_cli/serve_config.yaml"] == (ROOT / "serve_config.yaml").read_bytes()
-    assert server["aiprod_capacity/miniature/times.yaml"] == (ROOT / "examples/capacity/miniature/times.yaml").read_bytes()
+    assert server["aiprod/cli/serve_config.yaml"] == (ROOT / "serve_config.yaml").read_bytes()
+    assert server["aiprod/capacity/miniature/times.yaml"] == (ROOT / "examples/capacity/miniature/times.yaml").read_bytes()
     for name in in_repository("k8s/base", "k8s/components"):
-        assert server[name.replace("k8s/", "aiprod_cli/k8s/shipped/")] == (ROOT / name).read_bytes()
+        assert server[name.replace("k8s/", "aiprod/kubernetes/overlay/shipped/")] == (ROOT / name).read_bytes()
 
 
 def test_either_wheel_has_the_whole_client_and_no_file_is_in_both(server: dict[str, bytes], client: dict[str, bytes]) -> None:

@@ -10,9 +10,9 @@ from aiprod_client.grpc_client import GrpcClient
 from aiprod_components.errors import StorageFullError, UnavailableError
 from deployments.jobs.records import STREAM_BROKEN, Claim
 from testbed.servers.api import make_api
-from tests.support.api.asking import made
-from tests.support.api.databases import add_empty_database
-from tests.support.api.grpc.serving import serving_grpc
+from tests.support.deployments.api.asking import made
+from tests.support.deployments.api.databases import add_empty_database
+from tests.support.deployments.api.grpc.serving import serving_grpc
 from tests.support.served import Server
 
 

@@ -13,12 +13,12 @@ import pytest
 
 from aiprod_client import AiprodClientError, AsyncClient, NoAnswerError, Retries, VideoSettings, http_exchanges, many, routes
 from aiprod_client.grpc_client import SENT_AHEAD, AsyncGrpcClient, GrpcClient
-from deployments.service import following
-from deployments.service.reading import body
+from deployments.service import follower as following
+from deployments.service.parsing import body
 from testbed.servers.api import Api, make_api
-from tests.support.api.asking import NOBODY, eventually
-from tests.support.api.grpc.serving import serving_grpc
 from tests.support.client.either import Awaited, connect_async, connect_sync
+from tests.support.deployments.api.asking import NOBODY, eventually
+from tests.support.deployments.api.grpc.serving import serving_grpc
 from tests.support.deployments.jobs.samples import delete
 from tests.support.nobody import PLACE
 from tests.support.served import ERROR, Server, working

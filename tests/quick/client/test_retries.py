@@ -11,8 +11,8 @@ import pytest
 
 from aiprod_client import AiprodClientError, Client, Retries
 from testbed.servers.api import VIDEO, make_api
-from tests.support.api.databases import add_empty_database
 from tests.support.client.either import Connect
+from tests.support.deployments.api.databases import add_empty_database
 from tests.support.scripted import json_answer, problem
 from tests.support.served import Server
 

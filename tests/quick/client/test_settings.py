@@ -3,13 +3,13 @@
 from dataclasses import fields
 from pathlib import Path
 
-from aiprod_cli.videos.options import FLAGS, OPTIONS
+from aiprod.cli.videos.options import FLAGS, OPTIONS
 from aiprod_client import Keyframe, VideoSettings
 from aiprod_client.grpc_client import ask_for
 from aiprod_client.settings import FILE_LISTS, FILES
 from aiprod_components.pipelines import PIPELINES, fields_of
-from deployments.service.reading.request_reader import PART_OF, RENAMED, VideoFields
-from deployments.service.reading.uploads import MEDIA_NAMES
+from deployments.service.parsing.request_reader import PART_OF, RENAMED, VideoFields
+from deployments.service.parsing.uploads import MEDIA_NAMES
 from tests.support.bodies import picture
 
 

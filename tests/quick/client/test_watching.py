@@ -21,8 +21,8 @@ from aiprod_client import (
     routes,
 )
 from testbed.servers.api import make_api
-from tests.support.api.databases import add_empty_database
 from tests.support.client.either import Connect
+from tests.support.deployments.api.databases import add_empty_database
 from tests.support.scripted import Answer, event, json_answer, problem, stream
 from tests.support.served import Server, serving
 from tests.support.stopwatch import Stopwatch

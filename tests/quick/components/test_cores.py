@@ -4,8 +4,8 @@ import os
 
 import pytest
 
-from aiprod_components import cores
-from aiprod_components.room import total_bytes
+from aiprod_components.devices import cores
+from aiprod_components.devices.vae_memory import total_bytes
 from tests.support.fresh import run_fresh
 
 V1 = "4:memory:/other\n3:cpu,cpuacct:/docker/a1"
@@ -78,14 +78,14 @@ def with_one_cpu(tmp_path):
     return f"from aiprod_components import cores; cores.CGROUPS = cores.Path({str(tmp_path)!r})\n"
 
 
-@pytest.mark.parametrize("entry", ["aiprod_cli.main", pytest.param("aiprod", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("entry", ["aiprod.cli.main", pytest.param("aiprod", marks=pytest.mark.slow)])
 def test_torch_starts_with_the_containers_cores(entry, with_one_cpu):
     script = f"import {entry}, torch; print(torch.get_num_threads())"
     assert run_fresh(with_one_cpu + script).stdout == "1\n"
 
 
 def test_a_server_inherits_only_the_users_own_thread_count(with_one_cpu):
-    script = with_one_cpu + "from aiprod_cli.serving.server_setup import child_environment\n"
+    script = with_one_cpu + "from aiprod.cli.serving.server_setup import child_environment\n"
     script += "print(child_environment().get('OMP_NUM_THREADS'))"
     assert run_fresh(script).stdout == "None\n"
     assert run_fresh(script, OMP_NUM_THREADS=3).stdout == "3\n"

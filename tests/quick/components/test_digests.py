@@ -9,9 +9,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from aiprod_components import digests
-from aiprod_components.digests import Digests, check_as_hashed, digest_of_file, hashed_bytes, only_planning, store_beside
 from aiprod_components.errors import CheckpointError
+from aiprod_components.files import digests
+from aiprod_components.files.digests import Digests, check_as_hashed, digest_of_file, hashed_bytes, only_planning, store_beside
 
 SIZE = 3 << 20
 ZEROS = hashlib.sha256(bytes(SIZE)).hexdigest()

@@ -10,8 +10,8 @@ import pytest
 from huggingface_hub import constants, file_download
 
 from aiprod_components.errors import CheckpointError
-from aiprod_components.hub import cache_of, fetch_folder, find_name
-from aiprod_components.hub_cache import are_of_two_versions
+from aiprod_components.hub.cache import are_of_two_versions
+from aiprod_components.hub.repositories import cache_of, fetch_folder, find_name
 from tests.support.commands import refused, run
 from tests.support.hub import running_hub
 

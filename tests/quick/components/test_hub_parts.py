@@ -6,9 +6,9 @@ from types import SimpleNamespace
 import pytest
 from huggingface_hub.utils import WeakFileLock
 
-from aiprod_components import hub_parts
-from aiprod_components.hub import cache_of, fetch_folder
-from aiprod_components.hub_parts import clear_parts
+from aiprod_components.hub import partial_downloads
+from aiprod_components.hub.partial_downloads import clear_parts
+from aiprod_components.hub.repositories import cache_of, fetch_folder
 from tests.support.hub import running_hub
 
 PART = "abc.0123abcd.incomplete"
@@ -30,7 +30,7 @@ def clock(monkeypatch):
         clock.meanwhile()
 
     clock = SimpleNamespace(now=1000, time=lambda: clock.now, sleep=sleep, meanwhile=lambda: None)
-    monkeypatch.setattr(hub_parts, "time", clock)
+    monkeypatch.setattr(partial_downloads, "time", clock)
     return clock
 
 

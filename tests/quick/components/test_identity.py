@@ -43,9 +43,9 @@ from aiprod_components.calls import (
     SoundPin,
     Upsample,
 )
-from aiprod_components.calls.kept import KeptAudio, KeptFrames
+from aiprod_components.calls.images import EncodePictures, EncodePromptWithPictures, Pictures
 from aiprod_components.calls.partial_guidance import PartialGuidance
-from aiprod_components.calls.pictures import EncodePictures, EncodePromptWithPictures, Pictures
+from aiprod_components.calls.preserved import KeptAudio, KeptFrames
 from aiprod_components.calls.skips import Skips
 from aiprod_components.plan import Call, Plan, PlanBuilder, Ref, Step, Work, fill, identify, uses_uploads
 from aiprod_components.values import Footage, FootageShape, LatentGrid, Picture, Sound, Upload, VideoShape

@@ -5,9 +5,9 @@ from contextlib import suppress
 
 import pytest
 
-from aiprod_components.catalogue import CATALOGUE
 from aiprod_components.errors import CheckpointError
-from aiprod_components.hub import find_name
+from aiprod_components.hub.catalogue import CATALOGUE
+from aiprod_components.hub.repositories import find_name
 from tests.support.commands import run
 from tests.support.hub import running_hub
 

@@ -5,9 +5,9 @@ import shutil
 import huggingface_hub
 import pytest
 
-from aiprod_components import hub_timeouts
 from aiprod_components.errors import HubAwayError
-from aiprod_components.hub import fetch_folder
+from aiprod_components.hub import timeouts
+from aiprod_components.hub.repositories import fetch_folder
 from tests.support.commands import refused, run
 from tests.support.hub import running_hub
 
@@ -30,7 +30,7 @@ def silence(hub, monkeypatch):
         hub.requests = 0
         for limit in ("HF_HUB_ETAG_TIMEOUT", "HF_HUB_DOWNLOAD_TIMEOUT"):
             monkeypatch.setattr(huggingface_hub.constants, limit, 0.2)
-        monkeypatch.setattr(hub_timeouts, "WRITE_SECONDS", 0.2)
+        monkeypatch.setattr(timeouts, "WRITE_SECONDS", 0.2)
 
     return begin
 
@@ -60,7 +60,7 @@ def test_the_limit_outlives_the_librarys_client(hub, silence):
 
 
 def test_publishing_ends(hub, silence, tmp_path, monkeypatch):
-    monkeypatch.setattr("aiprod_cli.training.publish._files_of", lambda *_, **__: {"README.md": b""})
+    monkeypatch.setattr("aiprod.cli.training.publish._files_of", lambda *_, **__: {"README.md": b""})
     silence()
     assert hub.url in refused(run("publish", str(tmp_path), "--to", "me/zorb", "--hub", hub.url), code=1)
 

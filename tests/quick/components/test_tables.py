@@ -9,7 +9,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.tables import read_table
+from aiprod_components.files.tables import read_table
 
 COLUMNS = (("video", "file"), ("caption", "text"))
 ROWS = [{"video": "a.mp4", "caption": "a café, at night"}, {"video": "#2.mp4", "caption": "it’s red"}]

@@ -9,15 +9,15 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from aiprod_capacity.pools import Pools
-from aiprod_capacity.times import Times
-from aiprod_capacity.traffic import Traffic
-from aiprod_components.config_files import read_json, read_yaml
+from aiprod.capacity.pools import Pools
+from aiprod.capacity.timing.times import Times
+from aiprod.capacity.traffic import Traffic
+from aiprod.training.miniature.recipe_files import read_recipe
+from aiprod.training.miniature.world.grammar import read_lexicon
 from aiprod_components.errors import ConfigError, InvalidRequestError
-from aiprod_components.lab.recipe_files import read_recipe
-from aiprod_components.lab.world.grammar import read_lexicon
-from aiprod_components.text_files import read_text
-from aiprod_components.written_values import read_model
+from aiprod_components.files.config_files import read_json, read_yaml
+from aiprod_components.files.text_files import read_text
+from aiprod_components.files.written_values import read_model
 from deployments.config.serve_config import load_config
 
 ROOT = Path(__file__).parents[3]
@@ -28,7 +28,7 @@ KINDS: dict[str, tuple[Path, Callable[[Path], Any]]] = {
     "traffic": (EXAMPLES / "traffic.yaml", lambda path: read_model(path, Traffic)),
     "prices": (EXAMPLES / "pools.yaml", lambda path: read_model(path, Pools)),
     "times": (EXAMPLES / "times.yaml", lambda path: read_model(path, Times)),
-    "recipe": (ROOT / "aiprod_components/training/recipes/preview.yaml", read_recipe),
+    "recipe": (ROOT / "aiprod/training/recipes/preview.yaml", read_recipe),
     "lexicon": (ROOT / "aiprod_components/miniature/lexicon/fr.toml", lambda path: read_lexicon("fr", read_text(path))),
     "pools.yaml": (ROOT / "k8s/overlays/kind/pools.yaml", lambda path: read_model(path, Pools)),
     "result.json": (ROOT / "docs/loadtest/result.json", read_json),
@@ -142,7 +142,7 @@ def test_a_fault_in_json_names_its_line(tmp_path: Path) -> None:
 
 
 def test_a_recipe_takes_replacements_and_refuses_what_is_none(tmp_path: Path) -> None:
-    recipe = ROOT / "aiprod_components/training/recipes/preview.yaml"
+    recipe = ROOT / "aiprod/training/recipes/preview.yaml"
     assert read_recipe(recipe, ["mix.cameras=0.5"])[0].mix.cameras == 0.5
     for wrong in ("steps", "nowhere.steps=7"):
         with pytest.raises(InvalidRequestError, match="replaces nothing"):

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from aiprod_client import files as client_files
-from aiprod_components import user_files
 from aiprod_components.errors import InvalidRequestError
+from aiprod_components.files import user_files
 
 
 @pytest.fixture(params=[user_files.writing, client_files.writing], ids=["commands", "client"])

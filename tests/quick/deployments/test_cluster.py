@@ -17,8 +17,8 @@ from aiprod_components.local import LocalStages, best_device
 from aiprod_components.local import run_plan as run_here
 from aiprod_components.pipelines import pipelines_of
 from deployments.head.stages import find_stages
-from deployments.service.reading.body import parse_json
-from deployments.service.reading.request_reader import RequestReader
+from deployments.service.parsing.body import parse_json
+from deployments.service.parsing.request_reader import RequestReader
 from tests.support.bodies import body_for
 from tests.support.deployments.small_plans import FAMILY, SMALL, small_plan
 from tests.support.graph import PATIENCE, THREADS, Graph, serve_client

@@ -21,10 +21,10 @@ from deployments.config.settings import FamilyArgs
 from deployments.dispatcher import dispatcher as dispatching
 from deployments.dispatcher import retry_rules
 from deployments.dispatcher.dispatcher import Dispatcher
-from deployments.service import watching
-from deployments.stage import progress, replica, reporter, step_cache
+from deployments.replica import progress, replica, reporter, result_cache
+from deployments.service import watcher
 from testbed.servers.serve_stand_in import ServeStandIn
-from tests.support.api.databases import add_empty_database
+from tests.support.deployments.api.databases import add_empty_database
 from tests.support.stage_classes import stand_in
 
 FAMILY = FamilyArgs(name="miniature")
@@ -102,13 +102,13 @@ class World:
 @pytest.fixture
 def running(tmp_path, monkeypatch):
     """No timer fires by itself, so counts do not depend on the machine's speed."""
-    for module, name in ((dispatching, "POLL_SECONDS"), (dispatching, "FLUSH_SECONDS"), (watching, "POLL_SECONDS")):
+    for module, name in ((dispatching, "POLL_SECONDS"), (dispatching, "FLUSH_SECONDS"), (watcher, "POLL_SECONDS")):
         monkeypatch.setattr(module, name, 600)
     monkeypatch.setattr(dispatching, "SURVEY_SECONDS", 600)
     monkeypatch.setattr(dispatching.Maintenance, "rounds", ())
     monkeypatch.setattr(Dispatcher, "_beat", lambda self: asyncio.sleep(600))
     monkeypatch.setattr(reporter, "QUIET_SECONDS", 600)
-    monkeypatch.setattr(step_cache, "FILE_SECONDS", 600)
+    monkeypatch.setattr(result_cache, "FILE_SECONDS", 600)
     monkeypatch.setattr(retry_rules, "REPLICA_SECONDS", 0)
     world = World()
     monkeypatch.setattr(type(FAMILY.make()), "fingerprint", "weights")
@@ -167,7 +167,7 @@ def test_a_step_that_is_cheaper_than_its_file_is_not_stored(running):
 
 
 def test_results_that_were_not_reported_are_found_by_the_next_request_and_counted_once(running, monkeypatch):
-    monkeypatch.setattr(step_cache, "FILE_SECONDS", -1)
+    monkeypatch.setattr(result_cache, "FILE_SECONDS", -1)
 
     async def scene(world):
         await world.make(prompt="a blue ball", seed=1)
@@ -193,7 +193,7 @@ def test_a_job_that_fails_has_the_receipts_of_its_short_steps(running):
 
 
 def test_stored_steps_are_not_run_again_though_their_reports_were_lost_with_a_replica(running, monkeypatch):
-    monkeypatch.setattr(step_cache, "FILE_SECONDS", -1)
+    monkeypatch.setattr(result_cache, "FILE_SECONDS", -1)
 
     async def scene(world):
         def lose_once(stage, progress):

@@ -17,7 +17,7 @@ from deployments.config.settings import FamilyArgs
 from deployments.graph import family
 from deployments.head.stages import find_stages
 from deployments.messages.orders import Order
-from deployments.stage.replica import StageReplica
+from deployments.replica.replica import StageReplica
 from tests.support.stage_classes import REQUIRED, stand_in
 from tests.support.video_reward import make_video_reward
 

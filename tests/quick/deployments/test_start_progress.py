@@ -9,9 +9,9 @@ from unittest.mock import Mock
 import pytest
 import torch
 
-from deployments import start_progress
 from deployments.config.settings import StageConfig
-from deployments.stage.loading import load_stages
+from deployments.local import start_progress
+from deployments.replica.loader import load_stages
 
 
 @pytest.mark.parametrize("moved", [0, start_progress.LEAST_BYTES])

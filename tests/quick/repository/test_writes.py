@@ -1,4 +1,4 @@
-"""Whatever writes a user's file does it through `aiprod_components.user_files`."""
+"""Whatever writes a user's file does it through `aiprod_components.files.user_files`."""
 
 import ast
 import re
@@ -10,29 +10,29 @@ WRITERS = re.compile(r"(.*\.)?(write_text|write_bytes|save_file|rmtree)|shutil\.
 MAY_WRITE = re.compile(r"write_|save|shutil|rename|replace\(|open\(")
 # The beginning of a path -> why it writes by itself.
 EXCEPTIONS = {
-    "aiprod_components/user_files.py": "the one way",
+    "aiprod_components/files/user_files.py": "the one way",
     "aiprod_client/files.py": "its counterpart in the client, which is installed alone",
-    "aiprod_components/lab/": "pages and data of this repository",
-    "aiprod_components/training/": "folders of runs and caches, which it has checked to be its own",
+    "aiprod/training/miniature/": "pages and data of this repository",
+    "aiprod/training/": "folders of runs and caches, which it has checked to be its own",
     "aiprod_components/architectures/ltx2/convert.py": "the inside of a folder from `replacing`",
     "aiprod_components/models/checkpoint.py": "a format; its callers choose the place",
-    "aiprod_components/models/lora.py": "a format",
+    "aiprod_components/lora/files.py": "a format",
     "aiprod_components/models/tiny_decoder.py": "a format",
     "aiprod_components/families/model_file.py": "a format",
-    "aiprod_components/families/trained_loras.py": "the data folder",
+    "aiprod_components/lora/trained.py": "the data folder",
     "aiprod_components/architectures/ltx2/negative_prompt.py": "a cache",
-    "aiprod_components/models/raft_published.py": "a cache",
-    "aiprod_components/digests.py": "a cache",
+    "aiprod_components/models/flow/raft_published.py": "a cache",
+    "aiprod_components/files/digests.py": "a cache",
     "aiprod_components/hub": "a cache",
     "aiprod_components/start_cache.py": "a cache",
-    "aiprod_capacity/shipped_configs.py": "a temporary folder",
-    "aiprod_capacity/training_host.py": "a cache",
-    "aiprod_cli/gpu_check/card_speeds.py": "a temporary folder",
-    "aiprod_cli/gpu_check/processes.py": "a temporary folder",
-    "aiprod_cli/gpu_check/small_models.py": "a temporary folder",
-    "aiprod_cli/gpu_check/vae_checks.py": "a temporary folder",
-    "aiprod_cli/k8s/config_check.py": "a temporary folder",
-    "aiprod_cli/serving/local_server.py": "a temporary folder",
+    "aiprod/capacity/shipped_configs.py": "a temporary folder",
+    "aiprod/training/estimate/host.py": "a cache",
+    "aiprod/cli/gpu_check/gpu_speeds.py": "a temporary folder",
+    "aiprod/cli/gpu_check/processes.py": "a temporary folder",
+    "aiprod/cli/gpu_check/small_models.py": "a temporary folder",
+    "aiprod/cli/gpu_check/vae_checks.py": "a temporary folder",
+    "aiprod/kubernetes/overlay/config_check.py": "a temporary folder",
+    "aiprod/cli/serving/local_server.py": "a temporary folder",
 }
 
 

@@ -18,11 +18,11 @@ import pytest
 import yaml
 from PIL import Image
 
-from aiprod_cli.serving.local_server import free_port
+from aiprod.cli.serving.local_server import free_port
 from aiprod_components.architectures import ARCHITECTURES
 from deployments.config.defaults import SHARED_BUILDER
 from testbed.servers.programs import running_program
-from tests.support.api.asking import data_url
+from tests.support.deployments.api.asking import data_url
 from tests.support.docs.pages import blocks
 from tests.support.graph import PATIENCE, graph_config, running_graph
 from tests.support.loopback import LOOPBACK

@@ -6,9 +6,9 @@ import pytest
 from safetensors.torch import load_file, save_file
 
 from aiprod_components.architectures import make_family
+from tests.support.components.architectures.modular import comfy_files
 from tests.support.docs.hub_models import SMALL, hub_path, make_video, publish_tiny
 from tests.support.docs.reader import runs
-from tests.support.modular import comfy_files
 from tests.support.single_files import write_int8, write_nvfp4
 
 pytestmark = pytest.mark.cluster

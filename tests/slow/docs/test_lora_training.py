@@ -3,11 +3,11 @@
 import pytest
 
 from testbed.models.tiny_aiprod import write_model
+from tests.support.aiprod.training.new_models import write_footage
 from tests.support.docs.reader import runs
 from tests.support.footage import footage
 from tests.support.hub import TOKEN
 from tests.support.published import published
-from tests.support.training.new_models import write_footage
 
 PHASES = ("1-simple", "2-compound", "3-complex", "4-edge-cases", "5-best")
 

@@ -2,11 +2,11 @@
 
 import pytest
 
+from tests.support.aiprod.training.new_models import write_footage
+from tests.support.components.models.judges import write_alexnet, write_i3d
+from tests.support.components.models.t5 import write_mt5
 from tests.support.docs.hub_models import hub_path
 from tests.support.docs.reader import runs
-from tests.support.models.judges import write_alexnet, write_i3d
-from tests.support.models.t5 import write_mt5
-from tests.support.training.new_models import write_footage
 
 SHORTER = "--steps 1 size.width=64 size.height=64 size.num_frames=17 sound=false"
 

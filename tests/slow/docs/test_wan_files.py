@@ -4,7 +4,7 @@ import pytest
 from safetensors.torch import load_file
 
 from aiprod_components.architectures import make_family
-from tests.support.diffusers.loras import write_lora
+from tests.support.components.architectures.diffusers.loras import write_lora
 from tests.support.docs.hub_models import SHORT, SMALL, hub_path, make_video, publish_tiny
 from tests.support.docs.reader import runs
 from tests.support.single_files import write_gguf

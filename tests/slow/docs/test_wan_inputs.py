@@ -33,7 +33,7 @@ def test_inpainting(reader):
 
 @runs("operations: prompt_enhancer")
 def test_the_default_prompt_enhancer(reader):
-    from tests.support.stages.language_model import GOOD, learn, make_tokenizer, save
+    from tests.support.components.stages.language_model import GOOD, learn, make_tokenizer, save
 
     publish_tiny(reader, "wan2.2-5b")
     tokenizer = make_tokenizer(chats=True)

@@ -3,13 +3,13 @@
 import torch
 
 from aiprod_components.models.configs import RAFT_LARGE
-from aiprod_components.models.raft import RAFT
+from aiprod_components.models.flow.raft import RAFT
 from testbed.models.tiny_aiprod import write_model
+from tests.support.aiprod.training.awkward import moving, write
+from tests.support.components.models.t5 import write_mt5
 from tests.support.docs.hub_models import hub_path, publish_tiny
 from tests.support.docs.reader import runs
 from tests.support.footage import footage
-from tests.support.models.t5 import write_mt5
-from tests.support.training.awkward import moving, write
 
 
 @runs("python-api")

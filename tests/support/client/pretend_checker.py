@@ -10,7 +10,7 @@ import pytest
 import torch
 from torch import Tensor, nn
 
-from aiprod_cli.gpu_check.checks import Checker
+from aiprod.cli.gpu_check.checks import Checker
 from tests.support.pretend_attention import pretend_backends
 from tests.support.pretend_offloading import without_cuda
 

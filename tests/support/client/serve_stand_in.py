@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""a stand-in for `python -m deployments.local_cluster`: answers /readyz on the config's port and writes down how it ended
+"""a stand-in for `python -m deployments.local.cluster`: answers /readyz on the config's port and writes down how it ended
 
 The environment says how it behaves: STAND_IN_STATE is the state that it reports, STAND_IN_LOG what it prints, STAND_IN_EXIT a code to end
 with at once, STAND_IN_READY_STAGE a stage that it reports as ready.
@@ -35,7 +35,7 @@ class Server(http.server.HTTPServer):
 
 
 def main() -> None:
-    config = sys.argv[sys.argv.index("deployments.local_cluster") + 1]
+    config = sys.argv[sys.argv.index("deployments.local.cluster") + 1]
     _, _, options = Path(config).read_text().partition("http_options:")
     port = next(int(line.split()[-1]) for line in options.splitlines() if line.strip().startswith("port:"))
     host = next(line.split()[-1].strip("'") for line in options.splitlines() if line.strip().startswith("host:"))

@@ -6,7 +6,7 @@ import sys
 import threading
 from pathlib import Path
 
-from aiprod_cli.gpu_check.results import FAILED, PASSED, SKIPPED, Card, Machine, Result
+from aiprod.cli.gpu_check.results import FAILED, PASSED, SKIPPED, Card, Machine, Result
 
 
 class StandIn:

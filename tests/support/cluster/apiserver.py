@@ -18,8 +18,8 @@ import httpx2
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
-from tests.support.k8s.manifests import Document, read
-from tests.support.k8s.strict import CRDS
+from tests.support.aiprod.kubernetes.manifests import Document, read
+from tests.support.aiprod.kubernetes.strict import CRDS
 
 PROGRAMS = ("etcd", "kube-apiserver", "kube-controller-manager", "kubectl")
 PATIENCE = 240  # seconds for anything to happen, on the slowest machine

@@ -5,10 +5,10 @@ from dataclasses import replace
 import pytest
 
 from deployments.config.settings import ApiArgs
-from deployments.dispatcher.planning import plan_job
+from deployments.dispatcher.job_planner import plan_job
 from deployments.jobs.records import Claim
 from deployments.messages.weights import Weights
-from deployments.results.erasing import Eraser
+from deployments.results.erasure import Eraser
 from deployments.results.index import Kept, ResultIndex
 from deployments.storage.artifacts import file_key, step_key, video_prefix
 from deployments.storage.stores import open_storage

@@ -9,7 +9,7 @@ import pytest
 
 from aiprod_components.architectures import make_family
 from aiprod_components.pipelines import parse_request
-from aiprod_components.pipelines.storage import dump_request
+from aiprod_components.pipelines.request.storage import dump_request
 from aiprod_components.stage_table import STAGES
 from aiprod_components.values import Finding
 from deployments.config.settings import ApiArgs
@@ -18,11 +18,11 @@ from deployments.jobs.records import Job, NewJob
 from deployments.jobs.work import graph_of, to_text
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import KeptStep, Order, Published, Report
-from deployments.stage.step_cache import StepCache
+from deployments.replica.result_cache import StepCache
 from deployments.storage.artifacts import file_key
 from deployments.storage.stores import open_storage
 from testbed.servers.serve_stand_in import ServeStandIn
-from tests.support.api.databases import add_empty_database
+from tests.support.deployments.api.databases import add_empty_database
 from tests.support.receipts import receipt
 
 FAMILY = make_family("miniature").without_sound()

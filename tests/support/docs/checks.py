@@ -9,9 +9,9 @@ import yaml
 from ray.serve.config import AutoscalingPolicy
 from ray.serve.schema import DeploymentSchema, ServeApplicationSchema, ServeDeploySchema
 
-from aiprod_capacity.pools import Pools
-from aiprod_cli.main import app
-from aiprod_components.lab.recipe_files import read_recipe
+from aiprod.capacity.pools import Pools
+from aiprod.cli.main import app
+from aiprod.training.miniature.recipe_files import read_recipe
 from deployments.config.defaults import DISPATCHER, SHARED, SHARED_BUILDER
 from deployments.config.policies import policy_faults
 from deployments.config.settings import ApiArgs, DispatcherConfig, FamilyArgs, SharedArgs, SharedConfig, StageConfig

@@ -5,7 +5,7 @@ import shutil
 from pathlib import Path
 from tempfile import mkdtemp
 
-from aiprod_components.catalogue import CATALOGUE, DISTILLED_23, UPSAMPLER_23
+from aiprod_components.hub.catalogue import CATALOGUE, DISTILLED_23, UPSAMPLER_23
 from tests.support.tiny_models import make_folder, write_echo, write_h3, write_model
 
 SMALL = "--size 64x64 --frames 9"

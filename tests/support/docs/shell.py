@@ -12,7 +12,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from aiprod_cli.serving.local_server import free_port
+from aiprod.cli.serving.local_server import free_port
 from tests.support.docs.pages import ROOT
 
 BASH = ("bash", "-e", "-o", "pipefail", "-c")

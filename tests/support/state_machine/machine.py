@@ -17,12 +17,12 @@ from sqlalchemy import exists, select, update
 from aiprod_components.errors import AiprodError
 from deployments.config.defaults import MODERATOR
 from deployments.jobs import tables
-from deployments.jobs.clock import Clock
+from deployments.jobs.db.clock import Clock
 from deployments.jobs.records import COMPLETED, LIVE
-from deployments.results.erasing import Eraser
+from deployments.results.erasure import Eraser
 from deployments.telemetry.logs import SERVE_LOGGER
 from tests.support.bodies import image_url, picture
-from tests.support.moderation.stand_in import moderations, verdict
+from tests.support.deployments.moderation.stand_in import moderations, verdict
 from tests.support.state_machine import invariants
 from tests.support.state_machine.seen import Batch, Stream, Video
 from tests.support.state_machine.server import DISPATCHER, LORA, TENANTS, traced_server

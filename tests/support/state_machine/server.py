@@ -12,20 +12,20 @@ import obstore
 import pytest
 from sqlalchemy import update
 
-from aiprod_components.media import pictures, uploads
+from aiprod_components.media import images, uploads
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.stages import stages_of
 from deployments.config.defaults import API, INGRESS, MODERATOR, SHARED
 from deployments.config.settings import SharedArgs
 from deployments.jobs.tables import is_claimed, jobs
 from deployments.moderation.moderator import Moderator
-from deployments.service.reading.request_reader import RequestReader
-from deployments.stage.replica import SharedReplica, StageReplica
+from deployments.replica.replica import SharedReplica, StageReplica
+from deployments.service.parsing.request_reader import RequestReader
 from deployments.storage.artifacts import MARKER
 from testbed.servers.one_process import args_of
 from testbed.servers.serve_stand_in import ServeStandIn
-from tests.support.api.databases import add_empty_database
-from tests.support.media.fixtures import read_here
+from tests.support.components.media.fixtures import read_here
+from tests.support.deployments.api.databases import add_empty_database
 from tests.support.state_machine.traced import SamplerStandIn, traced_family
 
 TENANTS = ("alice", "bob", "carol")
@@ -182,7 +182,7 @@ async def traced_server(folder, *, shared=False, copies=1, pauses=SHORT_PAUSES, 
         for module, constants in pauses.items():
             for name, seconds in constants.items():
                 patch.setattr(f"deployments.{module}.{name}", seconds)
-        for module in (pictures, uploads):
+        for module in (images, uploads):
             patch.setattr(module, "read_in_sandbox", read_here)
         server = TracedServer(folder, patch, settings)
         try:

@@ -19,7 +19,7 @@ from aiprod_components.architectures.aiprod import ARCHITECTURE
 from aiprod_components.architectures.aiprod.family import AiprodFamily
 from aiprod_components.calls.stream import EncodePart, StreamPart
 from aiprod_components.errors import WeightsChangedError
-from aiprod_components.media.encode import encode_chunks
+from aiprod_components.media.output.encode import encode_chunks
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import Video
 

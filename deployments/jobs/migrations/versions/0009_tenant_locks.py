@@ -85,7 +85,7 @@ def _create_tables() -> None:
 
 
 def _create_postgresql_triggers() -> None:
-    op.execute("DROP TRIGGER announce_job ON jobs")  # `announcing.py` says why
+    op.execute("DROP TRIGGER announce_job ON jobs")  # `announcer.py` says why
     op.execute(FOR_OLDER_VERSIONS.format(name="announce_job", event="AFTER INSERT OR DELETE OR UPDATE OF version"))
     op.execute(ORDER_JOB)
     op.execute(FOR_OLDER_VERSIONS.format(name="order_job", event="BEFORE INSERT"))

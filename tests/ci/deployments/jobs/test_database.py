@@ -17,9 +17,10 @@ from sqlalchemy.exc import DBAPIError
 
 from aiprod_components.errors import ConfigError, DatabaseUnavailableError, StorageFullError, UnavailableError
 from deployments.config.settings import QueueArgs
-from deployments.jobs import migrations, sqlite_engine
-from deployments.jobs.clock import Clock
-from deployments.jobs.database import open_database
+from deployments.jobs import migrations
+from deployments.jobs.db import sqlite_engine
+from deployments.jobs.db.clock import Clock
+from deployments.jobs.db.database import open_database
 from deployments.jobs.records import Claim
 from deployments.jobs.store import JobStore
 from deployments.jobs.tables import ended_jobs, metadata

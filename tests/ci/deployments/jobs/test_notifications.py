@@ -10,12 +10,12 @@ from aiprod_components.errors import DatabaseUnavailableError
 from deployments.config.settings import ApiArgs, QueueArgs
 from deployments.dispatcher import claim_loop
 from deployments.dispatcher import dispatcher as dispatching
-from deployments.jobs import notifications
-from deployments.jobs.database import open_database
-from deployments.jobs.notifications import CHANGED, QUEUED, Listener
+from deployments.jobs.db import notifications
+from deployments.jobs.db.database import open_database
+from deployments.jobs.db.notifications import CHANGED, QUEUED, Listener
 from deployments.jobs.records import Claim
 from deployments.jobs.store import JobStore
-from deployments.service import watching
+from deployments.service import watcher
 from testbed.servers.api import make_api
 from tests.support.deployments.jobs.samples import LEASE, claim, create
 from tests.support.deployments.stages_here import Stages, ask, ended, working
@@ -60,7 +60,7 @@ def test_what_a_client_would_see_is_announced_and_a_cut_connection_is_made_anew(
 
 
 def test_a_job_is_claimed_and_its_end_is_seen_without_a_poll_or_a_call(postgres, tmp_path, monkeypatch):
-    for module in (watching, claim_loop):
+    for module in (watcher, claim_loop):
         monkeypatch.setattr(module, "SURE_SECONDS", 600)
     monkeypatch.setattr(dispatching, "SURVEY_SECONDS", 600)
     monkeypatch.setattr(dispatching, "POLL_SECONDS", 0.02)

@@ -14,11 +14,11 @@ from sqlalchemy import make_url, text
 
 from aiprod_components.errors import ConfigError
 from deployments.config.settings import ApiArgs, QueueArgs
-from deployments.jobs.database import open_database
-from deployments.jobs.postgresql_engine import make_postgresql_engine
+from deployments.jobs.db.database import open_database
+from deployments.jobs.db.postgresql_engine import make_postgresql_engine
+from deployments.jobs.db.threads import THREADS
 from deployments.jobs.records import Job
 from deployments.jobs.store import JobStore
-from deployments.jobs.threads import THREADS
 from deployments.storage.claims import claim_storage
 from testbed.servers.postgres import hand_over
 from tests.support.deployments.jobs.samples import at_once, create

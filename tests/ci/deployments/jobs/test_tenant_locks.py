@@ -10,11 +10,11 @@ from sqlalchemy import func, select, text
 from deployments.config.settings import DispatcherConfig, QueueArgs
 from deployments.dispatcher.claim_loop import ClaimLoop
 from deployments.dispatcher.known_stages import Stages
-from deployments.jobs.announcing import Announcer
-from deployments.jobs.notifications import CHANGED, Listener
+from deployments.jobs.db.announcer import Announcer
+from deployments.jobs.db.notifications import CHANGED, Listener
 from deployments.jobs.records import Claim
 from deployments.jobs.tenants import Tenant, TenantStore
-from deployments.scheduling.standing import JobClass, Standing
+from deployments.scheduling.job_priority import JobClass, Standing
 from tests.support.deployments.jobs.fixtures import empty
 from tests.support.deployments.jobs.samples import FAMILIES, claim, create, multiply
 

@@ -2,11 +2,11 @@
 
 import pytest
 
-from aiprod_capacity.graph import plan_of
+from aiprod.capacity.simulation.graph import plan_of
 from aiprod_components.architectures import make_family
 from deployments.autoscaling.demand import Rates, group, seconds_left
 from deployments.jobs.work import from_text, graph_of, to_text
-from deployments.service.reading.request_reader import RequestReader
+from deployments.service.parsing.request_reader import RequestReader
 from tests.support.receipts import receipt
 
 DRAFT = {"model": "miniature", "pipeline": "ti2vid_two_stages", "size": "64x64", "num_frames": 5}

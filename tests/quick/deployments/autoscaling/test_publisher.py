@@ -4,7 +4,7 @@ import pytest
 
 from deployments.autoscaling.publisher import LiveWorkPublisher
 from deployments.config.settings import QueueArgs
-from deployments.jobs.database import open_database
+from deployments.jobs.db.database import open_database
 from deployments.jobs.live import LiveJobs
 from deployments.jobs.records import Claim
 from deployments.jobs.store import JobStore

@@ -11,8 +11,8 @@ from deployments.config.families import load_families, redact_paths
 from deployments.config.settings import ApiArgs, FamilyArgs
 from deployments.jobs.records import COMPLETED
 from deployments.service.catalogue import list_models
-from deployments.service.reading.body import Body
-from deployments.service.reading.request_reader import RequestReader
+from deployments.service.parsing.body import Body
+from deployments.service.parsing.request_reader import RequestReader
 from tests.support.deployments.stages_here import Stages, ask, ended, working
 from tests.support.wording import mentions
 

@@ -8,9 +8,9 @@ from deployments.config.settings import ApiArgs, DispatcherConfig
 from deployments.dispatcher import claim_loop
 from deployments.dispatcher.known_stages import Stages
 from deployments.jobs.tenants import Tenant, TenantStore
-from deployments.scheduling.standing import JobClass, Standing
+from deployments.scheduling.job_priority import JobClass, Standing
 from deployments.storage.stores import open_storage
-from tests.support.api.databases import add_empty_database
+from tests.support.deployments.api.databases import add_empty_database
 from tests.support.deployments.jobs.samples import create
 
 

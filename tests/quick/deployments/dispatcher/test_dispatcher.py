@@ -17,7 +17,7 @@ from deployments.dispatcher import retry_rules
 from deployments.jobs.records import COMPLETED, FAILED, Claim
 from deployments.messages.orders import ForJob, Report
 from deployments.messages.weights import Weights
-from deployments.results.erasing import Eraser
+from deployments.results.erasure import Eraser
 from deployments.storage.stores import open_storage
 from tests.support.deployments.stages_here import Stages, ask, ended, new_job, working
 

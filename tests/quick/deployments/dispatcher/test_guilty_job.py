@@ -8,7 +8,7 @@ import pytest
 import torch
 
 from deployments.jobs.records import COMPLETED
-from deployments.stage.replica import Replica
+from deployments.replica.replica import Replica
 from tests.support.bodies import image_url, picture
 from tests.support.state_machine.server import traced_server
 from tests.support.state_machine.traced import SamplerStandIn, StageStandIn

@@ -8,8 +8,8 @@ from aiprod_components.plan import call_cost, cost_of
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher.job_run import JobRun, merge_receipts
 from deployments.messages.orders import Report
-from deployments.scheduling.standing import Standing
-from tests.support.api.databases import add_empty_database
+from deployments.scheduling.job_priority import Standing
+from tests.support.deployments.api.databases import add_empty_database
 from tests.support.deployments.results import Jobs
 from tests.support.receipts import receipt
 

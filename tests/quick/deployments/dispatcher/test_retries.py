@@ -20,7 +20,7 @@ from aiprod_components.values import Finding
 from deployments.config.settings import ApiArgs, DispatcherConfig
 from deployments.dispatcher.retry_rules import Retry, retry_after
 from deployments.failures import is_transient
-from deployments.scheduling.standing import JobClass
+from deployments.scheduling.job_priority import JobClass
 from tests.support.deployments import stages_here
 from tests.support.deployments.stages_here import Stages, ask, ended, working
 

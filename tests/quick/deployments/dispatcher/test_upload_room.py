@@ -7,7 +7,7 @@ from deployments.config.settings import ApiArgs
 from deployments.dispatcher import dispatcher as module
 from deployments.dispatcher import job_worker, retry_rules
 from deployments.jobs.records import COMPLETED
-from deployments.service.upload_room import UploadRoom
+from deployments.service.upload_budget import UploadRoom
 from deployments.storage.artifacts import upload_key
 from tests.support.bodies import picture
 from tests.support.deployments.stages_here import Stages, ended, new_job, working

@@ -11,8 +11,8 @@ from sqlalchemy import insert, select, update
 
 from deployments.dispatcher import webhooks
 from deployments.dispatcher.webhooks import Deliverer, sign
-from deployments.jobs.clock import Clock
-from deployments.jobs.database import open_database
+from deployments.jobs.db.clock import Clock
+from deployments.jobs.db.database import open_database
 from deployments.jobs.keys import webhook_secret
 from deployments.jobs.outbox import Outbox
 from deployments.jobs.tables import outbox as table

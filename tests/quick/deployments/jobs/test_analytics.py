@@ -8,7 +8,7 @@ from sqlalchemy import func, select, text, update
 
 from deployments.config.settings import QueueArgs
 from deployments.jobs.analytics import Day, EndedJobs, Failure, FamilyTimes, Noticed, Spread, StageTimes, Usage, record_ended
-from deployments.jobs.database import open_database
+from deployments.jobs.db.database import open_database
 from deployments.jobs.gauges import GaugeReader
 from deployments.jobs.live import LiveJobs
 from deployments.jobs.records import Claim

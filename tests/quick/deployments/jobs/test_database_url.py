@@ -6,7 +6,7 @@ import pytest
 from psycopg.conninfo import conninfo_to_dict
 from sqlalchemy import create_engine
 
-from deployments.jobs.database_url import parse_url
+from deployments.jobs.db.database_url import parse_url
 
 PRIMARY = "target_session_attrs=read-write"
 URLS = {

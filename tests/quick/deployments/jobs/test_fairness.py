@@ -11,7 +11,7 @@ from deployments.config.settings import QueueArgs
 from deployments.jobs.records import Claim, Job
 from deployments.jobs.store import JobStore
 from deployments.jobs.tenants import Tenant, TenantStore
-from deployments.scheduling.standing import JobClass
+from deployments.scheduling.job_priority import JobClass
 from tests.support.deployments.jobs.fixtures import empty
 from tests.support.deployments.jobs.samples import AT_ONCE, FAMILIES, LEASE, LOST, at_once, claim, create, multiply, pass_time, running
 

@@ -12,9 +12,9 @@ from deployments.jobs.batches import NewBatch
 from deployments.jobs.records import Claim
 from deployments.jobs.tables import spending
 from deployments.jobs.tenants import Tenant, TenantStore
-from deployments.scheduling.standing import JobClass
+from deployments.scheduling.job_priority import JobClass
 from deployments.storage.stores import open_storage
-from tests.support.api.databases import add_empty_database
+from tests.support.deployments.api.databases import add_empty_database
 from tests.support.deployments.jobs.samples import FAMILIES, LEASE, LOST, claim, create, pass_time
 
 DEADLINE = 4e9  # makes a job one of a batch

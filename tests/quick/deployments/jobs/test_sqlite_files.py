@@ -6,9 +6,9 @@ from contextlib import closing
 import pytest
 
 from aiprod_components.errors import DatabaseUnavailableError
-from deployments.jobs import sqlite_space
+from deployments.jobs.db import sqlite_space
 from tests.support.deployments.jobs.samples import create, delete
-from tests.support.operating.erasing import SECRET, files_with
+from tests.support.deployments.operating.erasing import SECRET, files_with
 
 
 @pytest.mark.parametrize("database", ["sqlite"], indirect=True)

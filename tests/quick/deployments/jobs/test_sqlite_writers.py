@@ -10,9 +10,9 @@ from filelock import FileLock, Timeout
 from sqlalchemy import text
 
 from aiprod_components.errors import DatabaseUnavailableError
-from deployments.jobs import database as database_module
-from deployments.jobs.database import open_database
-from deployments.jobs.threads import THREADS, in_database_thread, in_writing_thread
+from deployments.jobs.db import database as database_module
+from deployments.jobs.db.database import open_database
+from deployments.jobs.db.threads import THREADS, in_database_thread, in_writing_thread
 
 
 @pytest.fixture
@@ -55,7 +55,7 @@ def test_the_writers_of_a_process_go_in_the_order_of_their_arrival(opened):
 
 
 def test_a_process_with_a_long_queue_lets_another_process_write_next(opened, tmp_path, monkeypatch):
-    monkeypatch.setattr("deployments.jobs.sqlite_writers.TURNSTILE_SECONDS", 60)
+    monkeypatch.setattr("deployments.jobs.db.sqlite_writers.TURNSTILE_SECONDS", 60)
     ingress = opened()
     dispatcher = opened()
     order = []

@@ -10,7 +10,7 @@ from sqlalchemy import func, select
 
 from aiprod_components.errors import ConflictError
 from deployments.config.settings import QueueArgs
-from deployments.jobs.database import Database
+from deployments.jobs.db.database import Database
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, FINAL, IN_PROGRESS, LIVE, QUEUED, Claim
 from deployments.jobs.store import JobStore
 from deployments.jobs.tables import outbox

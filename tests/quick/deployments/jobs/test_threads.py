@@ -7,7 +7,7 @@ import pytest
 
 from aiprod_components.errors import DatabaseUnavailableError
 from deployments.config.settings import ApiArgs
-from deployments.jobs.threads import THREADS, in_database_thread
+from deployments.jobs.db.threads import THREADS, in_database_thread
 from deployments.storage.stores import open_storage
 from tests.support.deployments.stages_here import new_job
 
@@ -44,5 +44,5 @@ def test_a_calls_own_error_reaches_its_caller():
 
 def test_a_call_may_be_given_more_time_than_others(monkeypatch):
     """As analytics are, which read many rows."""
-    monkeypatch.setattr("deployments.jobs.threads.WAIT_SECONDS", 0.01)
+    monkeypatch.setattr("deployments.jobs.db.threads.WAIT_SECONDS", 0.01)
     assert asyncio.run(in_database_thread(threading.Event().wait, 0.2, seconds=60)) is False

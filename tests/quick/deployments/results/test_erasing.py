@@ -10,7 +10,7 @@ from deployments.config.settings import CacheArgs
 from deployments.jobs import tables
 from deployments.jobs.records import Claim
 from deployments.messages.orders import ForJob, Report
-from deployments.results import erasing, index
+from deployments.results import erasure, index
 from deployments.results.index import Kept, Key
 from deployments.results.reports import take_reports
 from deployments.storage.artifacts import state_key, upload_key
@@ -100,7 +100,7 @@ def refuse_to_delete(patch, jobs, prefix):
 
 
 def test_one_sweep_removes_all_that_is_due_beside_a_job_that_cannot_be_removed(jobs, monkeypatch):
-    monkeypatch.setattr(erasing, "AT_ONCE", 2)
+    monkeypatch.setattr(erasure, "AT_ONCE", 2)
     stuck, *_ = (jobs.make(retention=-1, seed=seed) for seed in range(6))
     fresh = jobs.make(seed=9)
     refuse_to_delete(monkeypatch, jobs, f"videos/{stuck.job.id}")
@@ -190,7 +190,7 @@ def test_a_dispatcher_that_has_just_started_removes_what_was_noted_long_ago(jobs
     results = jobs.make()
     jobs.delete(results)
     jobs.storage.artifacts.put(f"videos/{results.job.id}/1/video", b"late")
-    monkeypatch.setattr(erasing, "LEFTOVER_SECONDS", 0.0)
+    monkeypatch.setattr(erasure, "LEFTOVER_SECONDS", 0.0)
     jobs.eraser.clear()
     assert_empty(jobs)
 

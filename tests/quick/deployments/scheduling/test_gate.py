@@ -6,7 +6,7 @@ import pytest
 
 from deployments.scheduling import batch_gates
 from deployments.scheduling.gate import Gate
-from deployments.scheduling.standing import JobClass, Standing
+from deployments.scheduling.job_priority import JobClass, Standing
 
 
 def test_tenants_take_turns_a_priority_counts_within_one_and_batches_come_last():

@@ -6,8 +6,8 @@ from random import Random
 
 import pytest
 
+from deployments.scheduling.job_priority import JobClass, Standing
 from deployments.scheduling.policy import LINGER_SECONDS, PATIENCE_SECONDS, SLICE_SECONDS, charge, choose
-from deployments.scheduling.standing import JobClass, Standing
 from deployments.scheduling.state import Device, History, Round
 
 PLACES = ("x.denoiser", "x.vae_decoder", "y.denoiser", "y.vae_decoder")

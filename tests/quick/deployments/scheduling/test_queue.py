@@ -2,8 +2,8 @@
 
 import pytest
 
+from deployments.scheduling.job_priority import JobClass
 from deployments.scheduling.queue import Account, Candidate, ClassQueue, choose_turns
-from deployments.scheduling.standing import JobClass
 
 
 def backlog(tenant, families="xxxxxxxx", *, weight=1, tag=0, may_start=99, cost=1, since=0):

@@ -7,10 +7,10 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from aiprod_components.stages.subgroup_sizes import subgroup_sizes
+from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes
+from deployments.scheduling.job_priority import JobClass, Standing
 from deployments.scheduling.policy import charge
 from deployments.scheduling.ranks import assign_ranks, divide_ranks
-from deployments.scheduling.standing import JobClass, Standing
 from deployments.scheduling.state import History
 
 

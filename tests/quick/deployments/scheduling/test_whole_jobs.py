@@ -2,8 +2,8 @@
 
 from dataclasses import dataclass, field
 
+from deployments.scheduling.job_priority import Standing
 from deployments.scheduling.policy import choose
-from deployments.scheduling.standing import Standing
 from deployments.scheduling.state import Device, History, WholeJob
 
 VIDEO = (2.0, 5.0, 2.0)  # seconds of a draft, its refinement and its decoding

@@ -7,11 +7,11 @@ import pytest
 
 from aiprod_components.errors import StorageFullError
 from deployments.jobs.records import Claim
-from deployments.results.erasing import Eraser
+from deployments.results.erasure import Eraser
 from deployments.storage.artifacts import ArtifactStore
 from deployments.storage.data_folder import claim_folder
 from testbed.servers.api import make_api
-from tests.support.api.databases import add_empty_database
+from tests.support.deployments.api.databases import add_empty_database
 from tests.support.deployments.jobs.samples import AT_ONCE, LOST, at_once, create, multiply
 from tests.support.disks import fill, small_disk
 

@@ -7,7 +7,7 @@ import pytest
 from sqlalchemy import delete, text
 
 from deployments.config.settings import QueueArgs
-from deployments.jobs.database import open_database
+from deployments.jobs.db.database import open_database
 from deployments.jobs.store import JobStore
 from deployments.jobs.tables import database_identity, metadata
 

@@ -7,7 +7,7 @@ from alembic.config import Config
 from sqlalchemy import create_engine
 
 from deployments.jobs import migrations
-from deployments.jobs.database import Database
+from deployments.jobs.db.database import Database
 
 
 def at_revision(url, revision):

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 from sqlalchemy import String, cast, insert, literal, select, update
 
 from aiprod_components.errors import AiprodError
-from deployments.jobs.database import Database
+from deployments.jobs.db.database import Database
 from deployments.jobs.records import IN_PROGRESS, LIVE, Job, NewJob
 from deployments.jobs.store import JobStore
 from deployments.jobs.tables import jobs

@@ -14,7 +14,7 @@ from typing import Any
 from sqlalchemy import event
 
 from deployments.config.settings import QueueArgs
-from deployments.jobs.database import open_database
+from deployments.jobs.db.database import open_database
 from deployments.jobs.records import Claim
 from deployments.jobs.store import JobStore
 from tests.support.deployments.jobs.samples import FAMILIES

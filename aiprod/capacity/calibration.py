@@ -1,0 +1,258 @@
+"""Measure stage times, hops, overhead and contention from finished videos.
+
+Videos that ran alone give the times of their steps, which had all cores and never waited. The others give the contention: the exponent with
+which the simulated stages are as busy as the measured ones.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import yaml
+from pydantic import BaseModel, Field, FiniteFloat, ValidationError
+
+from aiprod.capacity.pools import Pools
+from aiprod.capacity.serve_config import Served
+from aiprod.capacity.simulation.graph import graphs_of
+from aiprod.capacity.simulation.scenario import Setting
+from aiprod.capacity.simulation.simulator import simulate
+from aiprod.capacity.time_fit import Sample, line_through, stage_time
+from aiprod.capacity.timing.times import Contention, Hop, Overhead, StageTime, Times
+from aiprod.capacity.traffic import Columns, Traffic
+from aiprod_components.calls.checks import MODERATOR
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.files.user_files import write_file
+from aiprod_components.files.written_values import describe
+from deployments.jobs.work import Graph, Task, graph_of
+from deployments.service.parsing.body import Body
+from deployments.service.parsing.request_reader import RequestReader
+
+COMPLETED = "completed"
+# How a job's overhead is split: before it can be claimed, and in its slot. The rest comes after its end.
+BEFORE, HELD = 0.25, 0.4
+STEEPEST, HALVINGS = 4.0, 12
+MET = 1.05  # if the steepest exponent changes less than this, too few steps overlapped to fit one
+
+
+class Receipt(BaseModel):
+    """What a step took, as the API shows it."""
+
+    step: str
+    stage: str
+    queued_seconds: FiniteFloat
+    run_seconds: FiniteFloat
+    host_seconds: FiniteFloat = 0.0
+    cache_hit: bool = False
+
+
+class Row(BaseModel):
+    """A request of a load test, which arrived `at` seconds after the start."""
+
+    class_name: str = Field(alias="class")
+    at: FiniteFloat
+    latency: FiniteFloat
+    status: str
+    id: str | None = None
+    stages: list[Receipt] = []
+
+
+class LoadTest(BaseModel):
+    """The JSON of a load test, as far as it is needed here."""
+
+    rows: list[Row] = Field(min_length=1)
+
+
+@dataclass(frozen=True)
+class Calibration:
+    """Measured times, the number of videos used for them, and the number of skipped ones."""
+
+    times: Times
+    used: int
+    skipped: int
+
+
+@dataclass(frozen=True)
+class FinishedVideo:
+    """A finished video: its tasks and receipts, and where known, its arrival and latency."""
+
+    graph: Graph
+    receipts: Sequence[Receipt]
+    at: float = float("nan")
+    latency: float = float("nan")
+
+    @property
+    def calls(self) -> list[tuple[Task, Receipt]]:
+        """The steps that were computed, and not found in the cache."""
+        tasks = {task.step: task for task in self.graph.tasks}
+        return [(tasks[receipt.step], receipt) for receipt in self.receipts if not receipt.cache_hit]
+
+    @property
+    def hops(self) -> list[Sample]:
+        return [Sample(task.input_bytes / 1e6, receipt.queued_seconds) for task, receipt in self.calls]
+
+    @property
+    def unaccounted(self) -> float:
+        """Seconds besides its steps and hops."""
+        seconds = {receipt.step: receipt.queued_seconds + receipt.run_seconds + receipt.host_seconds for receipt in self.receipts}
+        ends: list[float] = []
+        for task in self.graph.tasks:
+            ends.append(max((ends[source] for source in task.inputs), default=0.0) + seconds.get(task.step, 0.0))
+        return max(self.latency - max(ends), 0.0)
+
+
+def calibrate_from_jobs(jobs: Sequence[Mapping[str, Any]], served: Served, *, source: str) -> Calibration:
+    """Calibrate from a server's jobs. Those with settings that the API does not show are skipped; their cost reveals them.
+
+    Raises InvalidRequestError when no job can be used.
+    """
+    reader = RequestReader(served.families)
+    silent = RequestReader({name: family.without_sound() for name, family in served.families.items()})
+    made = [found for job in jobs if (found := _read_job(job, reader if _has_sound(job) else silent)) is not None]
+    if not made:
+        raise InvalidRequestError(
+            f"server: none of its {len(jobs)} videos is finished and has all receipts; make some, then calibrate", field="server"
+        )
+    hops = [sample.seconds for each in made for sample in each.hops]
+    hop = Hop(seconds=round(float(np.quantile(hops, 0.1)), 5)) if hops else Hop()  # the fastest ones, since the others include waiting
+    return Calibration(Times(source=source, stages=_stage_times(made), hop=hop), len(made), len(jobs) - len(made))
+
+
+def _has_sound(job: Mapping[str, Any]) -> bool:
+    return any(line["stage"] == "audio_decoder" for line in job.get("stages") or ())
+
+
+def _read_job(job: Mapping[str, Any], reader: RequestReader) -> FinishedVideo | None:
+    if job.get("status") != COMPLETED or not job.get("stages"):
+        return None
+    body = {name: job[name] for name in ("model", "pipeline", "prompt", "size", "num_frames", "fps", "seed") if job.get(name) is not None}
+    try:
+        graph = graph_of(reader.read(Body(body, is_json=True)).plan)
+    except InvalidRequestError:
+        return None
+    receipts = [Receipt.model_validate(line) for line in job["stages"]]
+    is_whole = {receipt.step for receipt in receipts} == {task.step for task in graph.tasks}
+    same_cost = abs(sum(task.units for task in graph.tasks) / 1000 - (job.get("cost") or 0.0)) < 0.001
+    return FinishedVideo(graph, receipts) if is_whole and same_cost else None
+
+
+def calibrate_from_result(
+    result: Any, traffic: Traffic, served: Served, pools: Pools, *, stages_of: Callable[[str], Sequence[Mapping[str, Any]]]
+) -> Calibration:
+    """Calibrate from a load test of this traffic. `stages_of` fetches the receipts of videos whose row has none.
+
+    Raises InvalidRequestError when the result is invalid, or no video ran alone.
+    """
+    try:
+        rows = LoadTest.model_validate(result).rows
+    except ValidationError as error:
+        field, message = describe(result, error.errors()[0], LoadTest)
+        raise InvalidRequestError(f"result: {message}; name a load test's JSON", field=field) from error
+    made = list(_finished(rows, traffic, served, stages_of=stages_of))
+    setting = Setting(traffic, served.families, Times(source="none", stages={}), pools, served.slots, served.limits)
+    spans = [(row.at, row.at + row.latency) for row in rows]
+    alone = [each for each in made if sum(start < each.at + each.latency and end > each.at for start, end in spans) == 1]
+    base = alone if setting.is_shared else made
+    known = {(task.family, task.stage) for each in base for task, _ in each.calls}
+    if lacking := [deployment for deployment in setting.deployments if deployment not in known]:
+        needed = "ran alone" if setting.is_shared else "finished"
+        raise InvalidRequestError(
+            f"result: no video that used {'.'.join(lacking[0])} {needed}; calibrate with a traffic that begins with single requests, "
+            "such as examples/capacity/miniature/calibration.yaml",
+            field="result",
+        )
+    source = f"{len(base)} of {len(rows)} requests of {traffic.name}"
+    times = Times(source=source, stages=_stage_times(base), hop=_hop_of(alone), overhead=_overhead_of(alone))
+    if setting.is_shared:
+        times = times.model_copy(update={"contention": _contention(replace(setting, times=times), rows, made)})
+    return Calibration(times, len(made), len(rows) - len(made))
+
+
+def _finished(
+    rows: Sequence[Row], traffic: Traffic, served: Served, *, stages_of: Callable[[str], Sequence[Mapping[str, Any]]]
+) -> Iterator[FinishedVideo]:
+    """Yield the completed videos. Raises InvalidRequestError for rows of another traffic or another config."""
+    graphs = dict(zip((each.name for each in traffic.classes), graphs_of(traffic, served.families), strict=True))
+    for number, row in enumerate(rows):
+        at = f"rows.{number}"
+        if (graph := graphs.get(row.class_name)) is None:
+            known = f"the traffic, which has {', '.join(graphs)}; name the traffic of this load test"
+            raise InvalidRequestError(f"result: class {row.class_name!r} is not in {known}", field=f"{at}.class")
+        if row.status != COMPLETED:
+            continue
+        if not row.stages and row.id is None:
+            raise InvalidRequestError(f"result: {at} has neither stages nor the id of its video; name a load test's JSON", field=at)
+        receipts = row.stages or [Receipt.model_validate(line) for line in stages_of(str(row.id))]
+        receipts = [receipt for receipt in receipts if receipt.stage != MODERATOR]  # their time counts as overhead
+        steps = [task.step for task in graph.tasks]
+        if strange := next((receipt.step for receipt in receipts if receipt.step not in steps), None):
+            planned = f"the config's plan does not have; it has {', '.join(steps)}; name the config of the load test with --config"
+            raise InvalidRequestError(f"result: {at} has the step {strange}, which {planned}", field=f"{at}.stages")
+        yield FinishedVideo(graph, receipts, row.at, row.latency)
+
+
+def _stage_times(made: Sequence[FinishedVideo]) -> dict[str, dict[str, Any]]:
+    samples: dict[tuple[str, str], list[Sample]] = defaultdict(list)
+    on_host: dict[tuple[str, str], list[Sample]] = defaultdict(list)
+    for each in made:
+        for task, receipt in each.calls:
+            samples[task.family, task.stage].append(Sample(task.units, receipt.run_seconds))
+            on_host[task.family, task.stage].append(Sample(task.units, receipt.host_seconds))
+    found: dict[str, dict[str, Any]] = defaultdict(dict)
+    for (family, stage), calls in samples.items():
+        beside = on_host[family, stage]
+        host = StageTime(points=stage_time(beside).points) if any(each.seconds for each in beside) else None
+        found[family][stage] = stage_time(calls).model_copy(update={"host": host})
+    return dict(found)
+
+
+def _hop_of(alone: Sequence[FinishedVideo]) -> Hop:
+    samples = [sample for each in alone for sample in each.hops]
+    if not samples:
+        return Hop()
+    # Add a hop without payload, since otherwise a fit to hops of one size would start at 0 seconds.
+    base, slope = line_through([*samples, Sample(0.0, min(sample.seconds for sample in samples))])
+    return Hop(seconds=round(base, 5), seconds_per_megabyte=round(slope, 5))
+
+
+def _overhead_of(alone: Sequence[FinishedVideo]) -> Overhead:
+    if not alone:
+        return Overhead()
+    unaccounted = float(np.median([each.unaccounted for each in alone]))
+    shares = {"before": BEFORE, "held": HELD, "after": 1 - BEFORE - HELD}
+    return Overhead(**{name: round(share * unaccounted, 4) for name, share in shares.items()})
+
+
+def _contention(setting: Setting, rows: Sequence[Row], made: Sequence[FinishedVideo]) -> Contention:
+    """Fit the exponent with which the simulated steps take as long in total as the measured ones."""
+    measured = sum(receipt.run_seconds for each in made for _, receipt in each.calls)
+    model, columns = setting.model([1] * len(setting.deployments)), _columns_of(rows, setting.traffic)
+
+    def busy(exponent: float) -> float:
+        machines = tuple(replace(machine, exponent=exponent) for machine in model.machines)
+        return float(simulate(replace(model, machines=machines), columns).busy.sum())
+
+    low, high = 0.0, STEEPEST
+    if busy(high) < MET * busy(low):
+        return Contention()
+    for _ in range(HALVINGS):
+        middle = (low + high) / 2
+        low, high = (middle, high) if busy(middle) < measured else (low, middle)
+    return Contention(exponent=round((low + high) / 2, 3))
+
+
+def _columns_of(rows: Sequence[Row], traffic: Traffic) -> Columns:
+    """Return the arrivals of a load test. Requests that did not complete count as cancelled when they ended."""
+    names = [each.name for each in traffic.classes]
+    ordered = sorted(rows, key=lambda row: row.at)
+    return Columns(
+        np.array([row.at for row in ordered]),
+        np.array([names.index(row.class_name) for row in ordered], dtype=np.int64),
+        np.array([np.inf if row.status == COMPLETED else row.at + row.latency for row in ordered]),
+    )
+
+
+def write_times(times: Times, path: Path) -> None:
+    write_file(path, yaml.safe_dump(times.model_dump(mode="json", exclude_defaults=True), sort_keys=False, width=140))

@@ -1,0 +1,263 @@
+"""a layout -> the Serve applications of its models, for one machine or for a cluster
+
+Ray puts a fraction of a GPU on the fullest one that has room, so fractions alone cannot say which
+stages meet on a card. In a cluster each node has one card, and at most one replica of a deployment.
+On one machine a deployment names its cards (`deployments/replica/gpu/choice.py`).
+Ray chooses the cards of a group of ranks, and gives it all of each. So a stage beside ranks asks for no GPU, and names its cards.
+"""
+
+import json
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from aiprod.capacity.layouts.layout import MOST_THREADS, Deployment, Layout
+from aiprod.capacity.layouts.sizes import equal_share
+from aiprod.capacity.pools import LABEL
+from aiprod_components.stage_table import SAMPLING, STAGES
+from deployments.config.autoscaling import POLICY
+from deployments.config.defaults import DEFAULTS, FAMILY, FAMILY_BUILDER, MOST_TOGETHER, SHARED, SHARED_BUILDER
+from deployments.config.placement import ONE_NODE
+from deployments.replica.gpu.choice import CARDS, KEEP_VISIBLE, ROOM
+
+Options = dict[str, Any]
+
+CPUS = 0.02  # that a replica asks for; they do not limit it, and so it starts on any node
+BOOKING = 0.9  # of a GPU, which one replica asks for on behalf of all on its card
+MIN_RANKS = 1  # of a video; the memory is planned for a whole one on each card
+HORIZON_SECONDS = 300  # a new replica needs a node and its weights
+START_SECONDS = 60  # assumed for a replica without its weights
+READ_SPEED = 250e6  # bytes a second, assumed for weights on a network volume
+DELAYS = {"upscale_delay_s": 10, "downscale_delay_s": 600}
+NO_DELAYS = dict.fromkeys(DELAYS, 0)
+
+
+def cpu_application(args: Mapping[str, Any], stages: Sequence[str], *, threads: int) -> Options:
+    """Return a family's application with one replica of each stage, and no GPU."""
+    deployments = [{"name": stage, "num_replicas": 1, **_on_cpu(threads)} for stage in stages]
+    return _application(args["name"], FAMILY_BUILDER, args, [*deployments, _root(None)])
+
+
+def machine_applications(layout: Layout, cards: Sequence[int], *, threads: int) -> list[Options]:
+    """Return applications with fixed replicas. `cards` has the machine's number for each given card."""
+    placed = [each for each in layout.deployments if each.replicas]
+    are_whole = all(each.gpus == 1 for each in placed)
+    are_alike = len(layout.pools) == 1 and layout.pools[0].cards == len(cards)
+    names_cards = len(cards) > 1 and not (are_whole and are_alike) and not layout.has_groups
+    shares = _booked_shares(placed) if names_cards else {}
+    options: dict[str, Options] = {}
+    for each in layout.deployments:
+        own = _options(each, layout, threads=threads, is_single=each.count == 1)
+        if each.name in shares:
+            own["ray_actor_options"]["num_gpus"] = shares[each.name]
+        if each.name in shares or each.positions:
+            _name_cards(own, [cards[number] for number in each.cards])
+        options[each.name] = {"num_replicas": each.count or 1, **own}
+    return _unshared(_applications(layout, options, cpu_pool=None))
+
+
+def _name_cards(options: Options, numbers: Sequence[int]) -> None:
+    _variables(options).update({CARDS: ",".join(map(str, numbers)), KEEP_VISIBLE: "1"})
+
+
+def _booked_shares(placed: Sequence[Deployment]) -> dict[str, float]:
+    """Return shares that Ray can grant in any order, and that leave it no used card to give away.
+
+    As many replicas as there are cards ask for nearly a whole one. All others fit into one rest.
+    """
+    sharing = sorted((each for each in placed if each.gpus < 1), key=lambda each: -each.count)
+    left = len({card for each in sharing for card in each.cards})
+    replicas = sum(each.count for each in sharing)
+    shares = {each.name: each.gpus for each in placed}
+    for each in sharing:
+        if each.count <= left:
+            left -= each.count
+            shares[each.name] = BOOKING
+        else:
+            shares[each.name] = equal_share(replicas, of=1 - BOOKING)
+    return shares
+
+
+def cluster_applications(
+    layout: Layout,
+    *,
+    cpu_pool: str | None = None,
+    scales: bool = True,
+) -> list[Options]:
+    """Return applications for nodes that are labelled as the layout's pools.
+
+    With `scales`, and unless the layout is fixed, replicas follow the work, and models that take turns in a pool exchange its cards.
+    What needs no GPU runs in `cpu_pool`, or anywhere.
+    """
+    scales = scales and not layout.is_fixed
+    exchanged = _exchanged_cards(layout)
+    options: dict[str, Options] = {}
+    for each in layout.deployments:
+        cpus = [pool.cpus or 1 for pool in layout.pools if pool.name in each.replicas]
+        threads = min(*cpus, MOST_THREADS) if cpus else 1
+        own = _options(each, layout, threads=threads, is_single=not scales and each.count == 1)
+        selector = _selector(list(each.replicas) or [cpu_pool])
+        if each.ranks > 1:
+            own["placement_group_bundle_label_selector"] = list(selector.values())
+        else:
+            own["ray_actor_options"] |= selector
+        if each.positions:
+            _name_cards(own, each.positions)
+            own["max_replicas_per_node"] = len(each.positions)
+        elif 0 < each.gpus < 1:
+            own["max_replicas_per_node"] = 1
+        if scales:
+            is_held = not exchanged.keys().isdisjoint(each.replicas)
+            options[each.name] = {"autoscaling_config": _scaling(each, layout, is_held=is_held), **own}
+        else:
+            options[each.name] = {"num_replicas": each.count or 1, **own}
+    applications = _applications(layout, options, cpu_pool=cpu_pool)
+    if scales:
+        arguments: Options = {"horizon_seconds": HORIZON_SECONDS}
+        if exchanged:
+            arguments["cards"] = list({str(each): each for each in exchanged.values()}.values())
+        for application in applications:
+            application["autoscaling_policy"] = {"policy_function": POLICY, "policy_kwargs": arguments}
+    return _unshared(applications)
+
+
+def _exchanged_cards(layout: Layout) -> dict[str, Options]:
+    """Return the policy's `cards` for each pool in which several models take turns. Pools may have the same."""
+    exchanged: dict[str, Options] = {}
+    for pool in layout.pools:
+        in_turn = [each for each in layout.deployments if each.takes_turns and pool.name in each.replicas]
+        if len({each.places[0].family for each in in_turn}) > 1:
+            names = [".".join(_served_as(each, layout)) for each in in_turn]
+            count = sum(each.cards for each in layout.pools if each.name in in_turn[0].replicas)
+            reading = max(each.loaded for each in in_turn) / READ_SPEED
+            exchanged[pool.name] = {
+                "count": count,
+                "start_seconds": START_SECONDS + round(reading),
+                "deployments": dict.fromkeys(names, 1),
+            }
+    return exchanged
+
+
+def _scaling(deployment: Deployment, layout: Layout, *, is_held: bool) -> Options:
+    """Return the `autoscaling_config`. `is_held`: its pool keeps all cards, also without work.
+
+    Each deployment starts with one replica at most. KubeRay serves nobody until all first replicas run.
+    """
+    count = deployment.count
+    cards = sum(pool.cards for pool in layout.pools if pool.name in deployment.replicas)
+    if is_held and deployment.takes_turns:
+        return {"min_replicas": 1, "max_replicas": cards, **NO_DELAYS}
+    most = count if deployment.takes_turns else max(cards, 1)
+    if not deployment.busy:  # it starts with its first call
+        return {"min_replicas": 0, "initial_replicas": 0, "max_replicas": most, **DELAYS}
+    return {"min_replicas": 1, "max_replicas": most, **DELAYS}
+
+
+def _options(deployment: Deployment, layout: Layout, *, threads: int, is_single: bool) -> Options:
+    """Return the options that a deployment has on a machine and in a cluster."""
+    options = _on_cpu(threads)
+    if not deployment.replicas:
+        return options
+    options["ray_actor_options"]["num_gpus"] = 1 if deployment.gpus == 1 else deployment.gpus
+    if deployment.ranks > 1:
+        options["placement_group_bundles"] = [{"CPU": CPUS, "GPU": 1}] * deployment.ranks
+        options["placement_group_strategy"] = ONE_NODE
+    if deployment.ranks > 1 and not deployment.is_shared:
+        options["user_config"]["min_ranks"] = MIN_RANKS
+    if deployment.room is not None:
+        _variables(options)[ROOM] = f"{deployment.room / 1e9:.3f}"
+    if deployment.batch is not None and deployment.batch < MOST_TOGETHER:
+        options["user_config"]["batch"] = deployment.batch
+    defaults = DEFAULTS[_served_as(deployment, layout)[1]]
+    accepted = accepted_calls(deployment, layout, is_single=is_single)
+    if accepted != defaults["max_ongoing_requests"]:
+        options["max_ongoing_requests"] = accepted
+    waiting = layout.slots * len({place.family for place in deployment.places})
+    if waiting > defaults["max_queued_requests"]:
+        options["max_queued_requests"] = waiting
+    return options
+
+
+def accepted_calls(deployment: Deployment, layout: Layout, *, is_single: bool) -> int:
+    """Return `max_ongoing_requests`.
+
+    A single replica takes the calls of all jobs, to order and batch them. Several take few, since an
+    accepted call cannot move to another one that becomes free.
+    """
+    if deployment.is_shared:
+        has_rounds = len({place.family for place in deployment.places}) > 1
+        return DEFAULTS[SHARED]["max_ongoing_requests"] if is_single or has_rounds else MOST_TOGETHER
+    stage = deployment.places[0].stage
+    if is_single and stage in SAMPLING:
+        return layout.slots
+    return STAGES[stage].ongoing + deployment.ranks - 1
+
+
+def _served_as(deployment: Deployment, layout: Layout) -> tuple[str, str]:
+    """Return the names of the application and of the deployment in the config."""
+    family, stage = deployment.places[0]
+    if layout.form == "shared":
+        return deployment.name, SHARED
+    return (f"{family}-{stage}", SHARED) if len(deployment.places) > 1 else (family, stage)
+
+
+def _applications(layout: Layout, options: Mapping[str, Options], *, cpu_pool: str | None) -> list[Options]:
+    args = {each["name"]: dict(each) for each in layout.families}
+    own: dict[str, list[Options]] = {name: [] for name in args}
+    elsewhere: dict[str, list[str]] = {name: [] for name in args}
+    shared: list[Options] = []
+    for each in layout.deployments:
+        application, name = _served_as(each, layout)
+        deployment = {"name": name, **options[each.name]}
+        if name != SHARED:
+            own[application].append(deployment)
+            continue
+        families = dict.fromkeys(place.family for place in each.places)
+        process: Options = {"families": [args[family] for family in families]}
+        if layout.form == "pools":
+            process["stages"] = list(dict.fromkeys(place.stage for place in each.places))
+        shared.append(_application(application, SHARED_BUILDER, process, [deployment]))
+        for place in each.places:
+            elsewhere[place.family].append(place.stage)
+    pooled: list[Options] = []
+    for name in filter(own.get, args):
+        given = args[name] | ({"shared_stages": elsewhere[name]} if elsewhere[name] else {})
+        pooled.append(_application(name, FAMILY_BUILDER, given, [*own[name], _root(cpu_pool)]))
+    return pooled + shared
+
+
+def _application(name: str, builder: str, args: Mapping[str, Any], deployments: list[Options]) -> Options:
+    return {
+        "name": name,
+        "route_prefix": None,
+        "import_path": builder,
+        "args": dict(args),
+        "deployments": deployments,
+    }
+
+
+def _root(pool: str | None) -> Options:
+    """Return the deployment for programs with a Serve handle, which starts with their first call."""
+    scaling = {"min_replicas": 0, "initial_replicas": 0, "max_replicas": 1, "target_ongoing_requests": 64}
+    root: Options = {"name": FAMILY, "autoscaling_config": scaling}
+    if pool is not None:
+        root["ray_actor_options"] = {"num_cpus": CPUS, **_selector([pool])}
+    return root
+
+
+def _selector(pools: Sequence[str | None]) -> Options:
+    if not (names := [name for name in pools if name]):
+        return {}
+    return {"label_selector": {LABEL: names[0] if len(names) == 1 else f"in({','.join(names)})"}}
+
+
+def _on_cpu(threads: int) -> Options:
+    return {"user_config": {"threads": threads}, "ray_actor_options": {"num_cpus": CPUS}}
+
+
+def _variables(options: Options) -> dict[str, str]:
+    return options["ray_actor_options"].setdefault("runtime_env", {"env_vars": {}})["env_vars"]
+
+
+def _unshared(applications: list[Options]) -> list[Options]:
+    """Return a copy in which no part stands twice, for which YAML would write anchors."""
+    return json.loads(json.dumps(applications))

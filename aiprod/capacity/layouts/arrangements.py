@@ -1,0 +1,207 @@
+"""processes and cards -> the arrangements that are worth comparing
+
+A card that has every process is never idle, whatever their seconds. Where memory forbids that, some
+processes ride on every card that has room for them. The others form groups, which divide the cards
+by their seconds. Or the samplers divide all cards, and the other stages divide the room beside them.
+"""
+
+import math
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from itertools import product
+
+from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.layouts.processes import Process, fit_together
+from aiprod.capacity.layouts.throughput import LEAST_SECONDS, Flow, Load, Supply, find_flow
+
+Group = tuple[Process, ...]
+Allows = Callable[[Group, Supply], bool]
+
+LIGHT = 0.25  # of its card's time; a busier replica beside others makes its calls queue
+HARMLESS = 1.002  # times the period, which fewer replicas of light stages may cost
+
+
+def arrangements(processes: Sequence[Process], supplies: Sequence[Supply]) -> Iterator[list[Load]]:
+    """Yield arrangements in which every process has a card. Some leave the slowest cards out."""
+    by_speed = sorted(supplies, key=lambda each: -each.speed)
+
+    def fits(group: Group, supply: Supply) -> bool:
+        return fit_together(group, supply.card)
+
+    def samples_fast(group: Group, supply: Supply) -> bool:
+        is_slow = supply.speed < by_speed[0].speed
+        return fits(group, supply) and not (is_slow and any(each.samples for each in group))
+
+    for count in range(1, len(by_speed) + 1):
+        used = by_speed[:count]
+        rules = (fits, samples_fast) if count > 1 else (fits,)
+        divisions = dict.fromkeys(each for supply in used for each in _divisions(processes, supply.card))
+        for (riders, groups), allows in product(divisions, rules):
+            loads = _with_riders(apportion(groups, used, allows), riders, allows)
+            if {each for load in loads for each in load.processes} == set(processes):
+                yield _with_pools(loads)
+    if loads := _beside_samplers(processes, by_speed[0], fits):
+        yield loads
+
+
+def _beside_samplers(processes: Sequence[Process], supply: Supply, allows: Allows) -> list[Load]:
+    """Give every card a sampler, and one of the groups that fit beside the largest sampler.
+
+    Each group has a pool. Samplers take turns in all of these, so every pair has a load, even
+    without cards.
+    """
+    busiest = sorted(processes, key=lambda each: -each.work)
+    samplers = [each for each in busiest if each.samples]
+    others = [each for each in busiest if not each.samples]
+    if not samplers or not others:
+        return []
+    largest = max(samplers, key=lambda each: each.least)
+    groups = pack(others, (largest,), supply.card)
+    sampling = apportion([(each,) for each in samplers], [supply], allows)
+    beside = apportion(groups, [supply], lambda group, _: allows((largest, *group), supply))
+    left = {load.processes: load.count for load in sampling}
+    loads: list[Load] = []
+    for number, load in enumerate(sorted(beside, key=lambda load: -load.count), start=1):
+        free = load.count
+        for sampler, cards in left.items():
+            count = min(free, cards)
+            free -= count
+            left[sampler] -= count
+            loads.append(Load(supply, count, sampler + load.processes, _pool_name(supply, number)))
+    return loads
+
+
+def _pool_name(supply: Supply, number: int) -> str:
+    return supply.pool.name + (f"-part{number}" if number > 1 else "")
+
+
+def _divisions(processes: Sequence[Process], card: CardKind) -> Iterator[tuple[Group, tuple[Group, ...]]]:
+    """Yield riders and groups. Riders are the smallest processes, or the busiest."""
+    busiest = sorted(processes, key=lambda each: -each.work)
+    smallest = sorted(processes, key=lambda each: each.least)
+    orders = (smallest, [each for each in smallest if each.work], busiest)
+    chosen = (order[:count] for order in orders for count in range(len(order) + 1))
+    for riders in dict.fromkeys(tuple(each for each in busiest if each in some) for some in chosen):
+        if riders and not fit_together(riders, card):
+            continue
+        others = [each for each in busiest if each not in riders]
+        for apart in range(sum(each.work > 0 for each in others) + 1):
+            alone = [(each,) for each in others[:apart]]
+            yield riders, (*alone, *pack(others[apart:], riders, card))
+        yield riders, tuple(pack(sorted(others, key=lambda each: -each.least), riders, card))
+
+
+def pack(processes: Sequence[Process], riders: Group, card: CardKind) -> list[Group]:
+    """Put each process into the first group that has room for it beside the riders."""
+    groups: list[Group] = []
+    for process in processes:
+        for number, group in enumerate(groups):
+            if fit_together((*group, *riders, process), card):
+                groups[number] = (*group, process)
+                break
+        else:
+            groups.append((process,))
+    return groups
+
+
+def apportion(groups: Sequence[Group], supplies: Sequence[Supply], allows: Allows) -> list[Load]:
+    """Give each group the slowest card that holds it, and each further card to the slowest group."""
+    gains: dict[tuple[Supply, Group], float] = {}
+    for supply, group in product(supplies, groups):
+        if allows(group, supply):
+            seconds = sum(each.time_on(supply.card, math.inf).total for each in group)
+            gains[supply, group] = 1 / max(seconds, LEAST_SECONDS)
+    left = {supply: supply.count for supply in supplies}
+    rates = dict.fromkeys(groups, 0.0)
+    counts = Counter[tuple[Supply, Group]]()
+
+    def give(supply: Supply, group: Group) -> None:
+        left[supply] -= 1
+        counts[supply, group] += 1
+        if group:
+            rates[group] += gains[supply, group]
+
+    def homes(group: Group) -> list[Supply]:
+        return [supply for supply in supplies if left[supply] and (supply, group) in gains]
+
+    for group in sorted(groups, key=lambda group: (len(homes(group)), sum(each.work for each in group))):
+        if not homes(group):
+            return []
+        give(homes(group)[-1], group)
+    for supply in supplies:
+        possible = [group for group in groups if (supply, group) in gains]
+        while left[supply]:
+            give(supply, min(possible, key=rates.__getitem__, default=()))
+    return [Load(supply, count, group) for (supply, group), count in counts.items()]
+
+
+def _with_riders(loads: Sequence[Load], riders: Group, allows: Allows) -> list[Load]:
+    filled: list[Load] = []
+    for load in loads:
+        processes = load.processes
+        for rider in riders:
+            if allows((*processes, rider), load.supply):
+                processes = (*processes, rider)
+        if processes:
+            filled.append(Load(load.supply, load.count, processes))
+    return filled
+
+
+def _with_pools(loads: Sequence[Load]) -> list[Load]:
+    """Name the pool of each load.
+
+    Loads have one pool if they differ only in one process each, which is nowhere else. Those
+    processes then take turns: any card of the pool can pass from one to another.
+    """
+    homes = Counter(each for load in loads for each in load.processes)
+    names: dict[tuple[Supply, frozenset[Process], bool], str] = {}
+    numbers = Counter[Supply]()
+    named: list[Load] = []
+    for load in sorted(loads, key=lambda load: -load.count):
+        own = [each for each in load.processes if homes[each] == 1]
+        takes_turns = len(own) == 1
+        staying = frozenset(load.processes).difference(own if takes_turns else ())
+        key = (load.supply, staying, takes_turns)
+        if key not in names:
+            numbers[load.supply] += 1
+            names[key] = _pool_name(load.supply, numbers[load.supply])
+        named.append(Load(load.supply, load.count, load.processes, names[key]))
+    return named
+
+
+def thin_out(flow: Flow) -> Flow:
+    """Return the flow with no more replicas of light stages than their seconds ask for."""
+    longest = HARMLESS * flow.period
+    for process in sorted(flow.seconds, key=flow.seconds.__getitem__):
+        # A sampler keeps its cards, which it needs when the traffic turns to its model.
+        if process.samples:
+            continue
+        for loads in _with_fewer(process, flow):
+            fewer = find_flow(loads, flow.rooms)
+            cores = process.host_seconds / fewer.period
+            is_light = fewer.seconds[process] <= LIGHT * fewer.period and cores <= fewer.replicas(process)
+            if is_light and fewer.period <= longest:
+                flow = fewer
+                break
+    return flow
+
+
+def _with_fewer(process: Process, flow: Flow) -> Iterator[list[Load]]:
+    """Yield the loads with ever more replicas of a process, all in one pool.
+
+    Ray chooses the cards within a pool, so the busiest ones are assumed.
+    """
+    loads = sorted(flow.loads, key=lambda load: -sum(flow.seconds[each] for each in load.processes))
+    pools = dict.fromkeys(load.pool for load in reversed(loads) if process in load.processes)
+    for count, pool in product(range(1, flow.replicas(process)), pools):
+        left = count
+        changed: list[Load] = []
+        for load in loads:
+            kept = min(left, load.count) if load.pool == pool and process in load.processes else 0
+            left -= kept
+            others = tuple(each for each in load.processes if each is not process)
+            changed.append(replace(load, count=kept))
+            changed.append(replace(load, count=load.count - kept, processes=others))
+        if not left:
+            yield [load for load in changed if load.count and load.processes]

@@ -1,0 +1,97 @@
+"""a layout's throughput -> the ingresses, dispatchers and limits that its jobs need, with their polls and reports"""
+
+import math
+from dataclasses import dataclass
+from typing import Any, cast
+
+from limits import parse
+
+from aiprod.capacity.layouts.layout import Layout
+from deployments.api.http.poll_hint import poll_after
+from deployments.config.settings import ApiArgs, QueueArgs
+from deployments.replica.progress import MOST_SECONDS, REPORT_SECONDS, SHARE
+from deployments.service.documents.videos import Video
+
+# CPU seconds on a 2 GHz Xeon with PostgreSQL; benchmarks/control-plane.md has the measurements.
+DISPATCHER_JOB, DISPATCHER_REPORT = 0.103, 0.008
+INGRESS_JOB, INGRESS_POLL = 0.069, 0.007
+BUSY = 0.5  # the share of its one core that each process is planned to use
+LEAST_REPLICAS = 2  # so that the API outlives the loss of one
+GPUS_A_REPLICA = 2  # at least: a tiny model's computed throughput would ask for dozens of pods beside one GPU
+HEADROOM = 2  # of the limits, over the planned throughput
+QUEUED_SECONDS = 60  # of that throughput, which one tenant may queue
+CONNECTIONS = 16  # to PostgreSQL, of each ingress and each dispatcher
+
+
+@dataclass(frozen=True)
+class ControlPlane:
+    """The replicas of the API, and the API's args that must exceed their defaults.
+
+    `wanted_pods` would serve the whole throughput. They exceed `pods` where videos take a fraction of a second.
+    """
+
+    ingresses: int
+    dispatchers: int
+    args: dict[str, Any]
+    wanted_pods: int
+
+    @property
+    def pods(self) -> int:
+        """Each pod has at most one of either."""
+        return max(self.ingresses, self.dispatchers)
+
+
+def plan_control_plane(layout: Layout) -> ControlPlane:
+    rate = layout.videos_per_hour / 3600
+    gpus = sum(pool.cards for pool in layout.pools)
+    seconds = gpus / rate
+    ingresses = _count_replicas(rate * (INGRESS_JOB + INGRESS_POLL * count_polls(seconds)))
+    dispatchers = _count_replicas(rate * (DISPATCHER_JOB + DISPATCHER_REPORT * count_reports(seconds)))
+    most = max(math.ceil(gpus / GPUS_A_REPLICA), LEAST_REPLICAS)
+    return ControlPlane(
+        ingresses=min(ingresses, most),
+        dispatchers=min(dispatchers, most),
+        args=_raised_limits(rate, slots=layout.slots),
+        wanted_pods=max(ingresses, dispatchers),
+    )
+
+
+def count_polls(seconds: float) -> int:
+    """Return the polls of a client that follows the server's hint, for a job that runs so long."""
+    polls, age = 0, 0.0
+    while age < seconds:
+        video = cast(Video, {"created_at": 0, "progress": int(100 * age / seconds), "queue_position": None})
+        age += poll_after(video, now=age)
+        polls += 1
+    return polls
+
+
+def count_reports(seconds: float) -> int:
+    """Return the most reports of a call that works so long while nobody watches."""
+    reports, worked = 0, 0.0
+    while worked < seconds:
+        worked += min(max(REPORT_SECONDS, SHARE * worked), MOST_SECONDS)
+        reports += 1
+    return reports
+
+
+def _count_replicas(cores: float) -> int:
+    return max(math.ceil(cores / BUSY), LEAST_REPLICAS)
+
+
+def _raised_limits(rate: float, *, slots: int) -> dict[str, Any]:
+    """Let one tenant use the whole cluster, with one key and on one connection."""
+    queued = math.ceil(QUEUED_SECONDS * rate)
+    usual = QueueArgs()
+    needed = {
+        "max_running": HEADROOM * slots,
+        "max_queued": queued,
+        "max_queued_of_all": queued * usual.max_queued_of_all // usual.max_queued,
+    }
+    args: dict[str, Any] = {}
+    if queue := {name: limit for name, limit in needed.items() if limit > getattr(usual, name)}:
+        args["queue"] = queue
+    usual_rate = parse(ApiArgs.model_fields["rate"].default)
+    if HEADROOM * rate > usual_rate.amount / usual_rate.get_expiry():
+        args["rate"] = f"{math.ceil(60 * HEADROOM * rate)}/minute"
+    return args

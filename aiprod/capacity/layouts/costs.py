@@ -1,0 +1,169 @@
+"""What the planner knows of models: the memory and the seconds of their stages.
+
+Seconds and streamed bytes are those of an average video of the whole traffic. So a model that gets
+a third of the requests counts a third of its own.
+"""
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.memory.host_memory import offloaded_bytes
+from aiprod.capacity.timing.times import Overhead
+from aiprod_components.families.options import FLOAT8, GROUP, PRODUCTS
+from aiprod_components.files.written_values import Strict
+from aiprod_components.models.tile_choice import WORKSPACE
+
+USUAL_BATCH = 4  # requests that share the host's launches where a full queue lets a sampler batch them
+COMPUTED = "computed from the GPUs' data sheets, not measured"
+
+
+def computed_from(cards: Iterable[CardKind]) -> str:
+    """Say where the computed seconds of these cards come from."""
+    sources = {f"the speeds in {card.report}" if card.report else "the GPUs' data sheets": None for card in cards}
+    return f"computed from {' and '.join(sources)}, not measured"
+
+
+class Way(Strict):
+    """A way to do a stage's work: the bytes beside its weights, and the seconds by each card's `sheet`."""
+
+    working: float
+    seconds: Mapping[str, float]
+
+
+class StageCost(Strict):
+    """What a stage takes.
+
+    networks      the bytes of each on the card; equal networks have the same key
+    ways          by falling memory; a VAE has several, with smaller and smaller tiles
+    host_seconds  CPU seconds beside the card
+    offloaded     bytes of main memory for weights that are `streamed` to the card in each pass
+    buffers       bytes of main memory for frames and uploads
+    loras         bytes of LoRAs that stay on the card between calls, and `host_loras` in main memory
+    """
+
+    networks: Mapping[str, float]
+    ways: tuple[Way, ...]
+    host_seconds: float = 0.0
+    offloaded: float = 0.0
+    streamed: float = 0.0
+    buffers: float = 0.0
+    loras: float = 0.0
+    host_loras: float = 0.0
+
+    @property
+    def weights(self) -> float:
+        return sum(self.networks.values())
+
+    @property
+    def least(self) -> float:
+        """The least bytes that it needs of a card."""
+        return self.weights + self.ways[-1].working
+
+    def way_in(self, room: float) -> Way:
+        """Return the way that the stage takes in so many bytes."""
+        return next((way for way in self.ways if WORKSPACE * way.working <= room), self.ways[-1])
+
+
+def stage_cost(
+    stage: str,
+    stored: Mapping[str, float],
+    ways: Iterable[Way],
+    *,
+    resident: float,
+    **more: float,
+) -> StageCost:
+    """Return the cost of a stage that has the `resident` share of its `stored` networks on the card."""
+    return StageCost(
+        networks={name: resident * size for name, size in stored.items()},
+        ways=tuple(ways),
+        offloaded=offloaded_bytes(stage, sum(stored.values())) if resident < 1 else 0.0,
+        **more,
+    )
+
+
+class Variant(Strict):
+    """The stages of a model with some options that save memory."""
+
+    options: Mapping[str, Any]
+    stages: Mapping[str, StageCost]
+
+    @property
+    def offloads_blocks(self) -> bool:
+        return self.options.get("offload") == GROUP
+
+    @property
+    def sacrifice(self) -> int:
+        """What it gives up: 0 nothing, 1 the exact frames for float8, 2 speed for offloading in every pass."""
+        return 2 if self.offloads_blocks else int("precision" in self.options)
+
+
+class CallCost(Strict):
+    """A call of a request, after its `inputs`, which are positions among the calls. Seconds are by each card's `sheet`.
+
+    seconds   on a card of its own, in the stage's first way
+    batched   for each request of a `USUAL_BATCH`, where that is less
+    on_ranks  the share of its seconds that it takes on so many ranks
+    host      seconds after those on the card, and `hop` before them
+    """
+
+    stage: str
+    inputs: tuple[int, ...] = ()
+    steps: int = 1
+    units: float = 0.0
+    input_bytes: int = 0
+    seconds: Mapping[str, float]
+    batched: Mapping[str, float] = {}
+    on_ranks: Mapping[str, Mapping[int, float]] = {}
+    host: float = 0.0
+    hop: float = 0.0
+    spread: float = 0.0
+
+    def seconds_on(self, card: CardKind, *, ranks: int) -> float:
+        """Return its seconds in a group of ranks. A stage that takes none computes on the first."""
+        return self.seconds[card.sheet] * self.on_ranks.get(card.sheet, {}).get(ranks, 1.0)
+
+
+class RequestCost(Strict):
+    """The calls of the requests with this `body`, which have a `share` of the whole traffic."""
+
+    body: Mapping[str, Any] = {}
+    share: float = 1.0
+    calls: tuple[CallCost, ...]
+
+
+class ModelCost(Strict):
+    """A model's args and its variants, the plain one first. `unloaded` stages lack their weights.
+
+    `video` is the largest one that the memory is for, as WIDTHxHEIGHTxFRAMES.
+    `requests` are those of the plain variant; `split` moves the share `second` of their sampling.
+    Its samplers can have groups of so many `ranks`. In the `halved` ones, each half takes a pass of guidance.
+    """
+
+    args: Mapping[str, Any]
+    variants: tuple[Variant, ...]
+    unloaded: tuple[str, ...] = ()
+    video: str | None = None
+    requests: tuple[RequestCost, ...] = ()
+    second: float = 0.5
+    ranks: tuple[int, ...] = ()
+    halved: tuple[int, ...] = ()
+
+    @property
+    def name(self) -> str:
+        return self.args["name"]
+
+    @property
+    def barred(self) -> list[str]:
+        """The args that rule out a saving."""
+        given = [name for name in ("precision", "offload") if name in self.args]
+        return [name for name in given if self.args[name] not in (FLOAT8, PRODUCTS, GROUP)]
+
+
+class Costs(Strict):
+    """The models to serve. `source` says where their seconds come from; None: they are not known."""
+
+    models: tuple[ModelCost, ...]
+    source: str | None
+    is_measured: bool = False
+    overhead: Overhead = Overhead()

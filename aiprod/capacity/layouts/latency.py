@@ -1,0 +1,154 @@
+"""layouts and arrivals -> their simulated latencies -> the layout that keeps a latency goal for the most videos"""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+import numpy as np
+
+from aiprod.capacity.layouts.costs import Costs
+from aiprod.capacity.layouts.layout import Choice, Form, Goal, Latency, Layout, Machine
+from aiprod.capacity.layouts.planner import plan_groups, plan_layout
+from aiprod.capacity.layouts.queues import model_of, requests_of
+from aiprod.capacity.plan import EXCERPT, densest_part, smallest
+from aiprod.capacity.pools import Pool
+from aiprod.capacity.simulation.simulator import simulate
+from aiprod.capacity.slo import QUANTILES, Slo
+from aiprod.capacity.traffic import Columns, Traffic
+from aiprod_components.errors import InvalidRequestError
+
+SHOWN_LOADS = (0.3, 0.6, 0.9)  # shares of the throughput at which latencies are given without a traffic
+TRIED_LOADS = tuple(each / 20 for each in range(1, 20))
+ARRIVALS = 1000  # that are simulated at a load, and at least so many for each card:
+ARRIVALS_A_CARD = 30
+EQUAL = 0.02  # of the throughput; among layouts that differ by less, smaller groups are taken
+
+
+def with_latencies(choice: Choice, costs: Costs, traffic: Traffic | None = None) -> Choice:
+    """Return the choice with the latencies of a traffic, or of random arrivals at some loads, if its seconds are known."""
+    if choice.source is None or not requests_of(costs):
+        return choice
+    slo = None if choice.goal is None else choice.goal.slo
+    rates = [load * choice.layout.videos_per_hour for load in SHOWN_LOADS]
+
+    def latencies(layout: Layout) -> tuple[Latency, ...]:
+        if traffic is not None:
+            return (simulate_traffic(costs, layout, traffic, slo),)
+        return tuple(simulate_rate(costs, layout, rate, slo) for rate in rates)
+
+    other = () if slo is None or isinstance(choice.other, str) else latencies(choice.other)
+    return replace(choice, latencies=latencies(choice.layout), other_latencies=other)
+
+
+def plan_for_goal(
+    costs: Costs,
+    pools: Sequence[Pool],
+    slo: Slo,
+    *,
+    traffic: Traffic | None = None,
+    form: Form | None = None,
+    machine: Machine | None = None,
+    node_cards: int | None = None,
+    only_pools: bool = False,
+) -> Choice:
+    """Choose between the layout of `plan_layout` and those with groups of ranks. If none keeps the goal, the fastest is taken.
+
+    `form` is that of the former. With `only_pools`, no group is shared by several stages.
+    Raises ConfigError if nothing fits, and InvalidRequestError if latencies cannot be computed.
+    """
+    slo.check_has_latency()
+    plain = plan_layout(costs, pools, form=form, machine=machine)
+    if plain.source is None or not requests_of(costs):
+        way_out = "name the report of `aiprod doctor --gpu` as the card of `aiprod capacity`, or leave --slo out"
+        raise InvalidRequestError(f"slo: {slo} needs the seconds of these cards, which are not known; {way_out}", field="slo")
+    groups = plan_groups(costs, pools, machine=machine, node_cards=node_cards)
+    layouts = [_fixed(each) for each in (plain.layout, *groups) if not (only_pools and each.has_shared_group)]
+    layout, goal = _keeping_most(costs, layouts, slo) if traffic is None else _keeping_traffic(costs, layouts, slo, traffic)
+    other = layouts[0] if layout.has_groups else plain.other
+    return with_latencies(Choice(layout, other, plain.source, goal=goal), costs, traffic)
+
+
+def simulate_traffic(costs: Costs, layout: Layout, traffic: Traffic, slo: Slo | None = None) -> Latency:
+    """Simulate the densest part of a traffic whose requests the costs have. Cancelled requests do not count in its rate."""
+    bodies = [request.body for _, request in requests_of(costs)]
+    classes = np.array([bodies.index(each.request) for each in traffic.classes])
+    whole = traffic.columns()
+    part = densest_part(whole)
+    rate = 3600 * int(np.isinf(whole.cancelled_at).sum()) / traffic.seconds
+    return _simulate(costs, layout, replace(part, kind=classes[part.kind]), rate, slo)
+
+
+def simulate_rate(costs: Costs, layout: Layout, videos_per_hour: float, slo: Slo | None = None) -> Latency:
+    """Simulate requests that arrive independently. Every rate stretches the same pattern."""
+    count = min(max(ARRIVALS, ARRIVALS_A_CARD * len(layout.cards)), EXCERPT)
+    rng = np.random.default_rng(0)
+    gaps = rng.exponential(size=count)
+    at = np.cumsum(gaps / gaps.mean()) * 3600 / videos_per_hour
+    shares = np.array([request.share for _, request in requests_of(costs)])
+    kinds = rng.choice(len(shares), size=count, p=shares / shares.sum())
+    return _simulate(costs, layout, Columns(at, kinds, np.full(count, np.inf)), videos_per_hour, slo)
+
+
+def _simulate(costs: Costs, layout: Layout, columns: Columns, rate: float, slo: Slo | None) -> Latency:
+    outcome = simulate(model_of(costs, layout), columns)
+    quantiles = sorted({*QUANTILES, *(slo.latency if slo else ())})
+    return Latency(rate, len(columns), outcome.quantiles(quantiles))
+
+
+def _fixed(layout: Layout) -> Layout:
+    """Keep all replicas and nodes: a video that waits for a start would miss the goal."""
+    return replace(layout, pools=tuple(pool.model_copy(update={"min": pool.max}) for pool in layout.pools), is_fixed=True)
+
+
+def _faults(layout: Layout, latency: Latency, slo: Slo) -> tuple[str, ...]:
+    faults = slo.faults(latency.seconds)
+    if latency.videos_per_hour > layout.videos_per_hour:
+        faults.append(f"{latency.videos_per_hour:,.0f} videos an hour arrive, and it makes {layout.videos_per_hour:,.0f}")
+    return tuple(faults)
+
+
+def _fastest(tried: Sequence[tuple[Layout, Latency]], slo: Slo) -> tuple[Layout, Goal]:
+    """Return the layout that misses a goal by the least. One that is overloaded comes last."""
+
+    def miss(each: tuple[Layout, Latency]) -> tuple[float, float]:
+        layout, latency = each
+        load = max(latency.videos_per_hour / layout.videos_per_hour, 1)
+        return load, max(latency.seconds[quantile] / limit for quantile, limit in slo.latency.items())
+
+    layout, latency = min(tried, key=miss)
+    return layout, Goal(slo, _faults(layout, latency, slo))
+
+
+def _keeping_traffic(costs: Costs, layouts: Sequence[Layout], slo: Slo, traffic: Traffic) -> tuple[Layout, Goal]:
+    """Return the layout with the most videos among those that keep the goal for a traffic."""
+
+    def preference(layout: Layout) -> tuple[int, int]:
+        loss = max(1 - layout.videos_per_hour / layouts[0].videos_per_hour, 0)
+        return int(loss / EQUAL), sum(each.ranks - 1 for each in layout.deployments)
+
+    tried: list[tuple[Layout, Latency]] = []
+    for layout in sorted(layouts, key=preference):
+        latency = simulate_traffic(costs, layout, traffic, slo)
+        if not _faults(layout, latency, slo):
+            return layout, Goal(slo, ())
+        tried.append((layout, latency))
+    return _fastest(tried, slo)
+
+
+def _keeping_most(costs: Costs, layouts: Sequence[Layout], slo: Slo) -> tuple[Layout, Goal]:
+    """Return the layout that keeps the goal at the highest rate of arrivals; of equal ones the first."""
+    rates = [load * layouts[0].videos_per_hour for load in TRIED_LOADS]
+    best: Layout | None = None
+    held = 0  # of the rates
+    tried: list[tuple[Layout, Latency]] = []
+    for layout in layouts:
+
+        def breaks(number: int, layout: Layout = layout) -> bool:
+            if number == len(rates) or (number and rates[number] > layout.videos_per_hour):
+                return True
+            tried.append((layout, simulate_rate(costs, layout, rates[number], slo)))
+            return bool(_faults(*tried[-1], slo))
+
+        if not breaks(held):
+            best = layout
+            held = smallest(breaks, held + 1, len(rates))
+    return _fastest(tried, slo) if best is None else (best, Goal(slo, (), rates[held - 1]))

@@ -1,0 +1,158 @@
+"""What the planner returns: which deployments run on which cards, and what that yields."""
+
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, Literal, NamedTuple
+
+from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.pools import Pool
+from aiprod.capacity.slo import Slo
+
+Form = Literal["shared", "pools"]  # all stages in one process, or a deployment for each
+HOST = "host"  # the bottleneck when the cards wait for the encoding of files
+GOAL = 0.95  # of the cards; a layout that uses less says why
+MOST_THREADS = 8  # of a replica beside a card
+
+
+@dataclass(frozen=True)
+class Machine:
+    """The one machine that has all cards: its cores, and its bytes of main memory for weights."""
+
+    cores: float = math.inf
+    main_memory: float = math.inf
+
+
+class Place(NamedTuple):
+    """A stage of a family."""
+
+    family: str
+    stage: str
+
+    def __str__(self) -> str:
+        return f"{self.family}.{self.stage}"
+
+
+@dataclass(frozen=True)
+class Deployment:
+    """Equal processes, at most one on a card.
+
+    places       what it serves: equal stages of some families, or the stages of a shared process
+    replicas     how many there are in each pool that it may use; none for a stage that lacks its weights
+    gpus         what each asks of a card; nothing beside a rank, which has asked for all of it
+    busy         the share of its card's time that a replica takes
+    cards        the numbers of its cards, counted through the given pools
+    takes_turns  whether its pool's cards can pass between it and other deployments
+    room         bytes that a VAE's tiles may take
+    batch        the most requests in a sampler step that leave its neighbours their memory
+    loaded       bytes of weights that a replica reads when it starts
+    ranks        the cards of a replica, which its videos divide at each step
+    positions    the cards that it may take beside the ranks of a node
+    is_shared    whether its process has several stages of a model, which take turns
+    """
+
+    name: str
+    places: tuple[Place, ...]
+    replicas: Mapping[str, int]
+    gpus: float
+    busy: float
+    cards: tuple[int, ...] = ()
+    takes_turns: bool = False
+    room: float | None = None
+    batch: int | None = None
+    loaded: float = 0.0
+    ranks: int = 1
+    positions: tuple[int, ...] = ()
+    is_shared: bool = False
+
+    @property
+    def count(self) -> int:
+        return sum(self.replicas.values())
+
+
+@dataclass(frozen=True)
+class Layout:
+    """Deployments on cards. All figures are computed for a queue that is never empty.
+
+    families  the args of each family, with the `options` that the planner has added
+    videos    the largest video that the memory is planned for, of each rehearsed family
+    pools     nodes of one card or one group of ranks, with the CPUs and the main memory that their stages need
+    cards     the kind of each given card, by its number
+    unused    how many cards of each given pool it leaves out
+    use       the share of all given cards that computes, weighted by their speed
+    limit     what keeps that below the goal, if anything does
+    moves     whether weights take turns on a card
+    cores     that encode the files
+    slots     the jobs at once that keep the cards busy
+    is_fixed  whether all replicas run always: on one machine, and for a latency goal
+    """
+
+    form: Form
+    families: tuple[Mapping[str, Any], ...]
+    options: Mapping[str, Mapping[str, Any]]
+    videos: Mapping[str, str]
+    pools: tuple[Pool, ...]
+    cards: tuple[CardKind, ...]
+    unused: Mapping[str, int]
+    deployments: tuple[Deployment, ...]
+    videos_per_hour: float
+    use: float
+    bottleneck: str
+    limit: str | None
+    moves: bool
+    cores: float
+    slots: int
+    is_fixed: bool = False
+
+    @property
+    def has_groups(self) -> bool:
+        return any(each.ranks > 1 for each in self.deployments)
+
+    @property
+    def has_shared_group(self) -> bool:
+        return any(each.ranks > 1 and each.is_shared for each in self.deployments)
+
+    @property
+    def cost_per_hour(self) -> float | None:
+        """The price of the cards that it takes; None unless all have one."""
+        is_known = all(pool.price or pool.price_per_hour == 0 for pool in self.pools)
+        return sum(pool.price * pool.cards for pool in self.pools) if is_known else None
+
+    @property
+    def cost_per_1000(self) -> float | None:
+        return self.cost_per_hour and 1000 * self.cost_per_hour / self.videos_per_hour
+
+
+@dataclass(frozen=True)
+class Latency:
+    """The simulated seconds by quantile, for so many `arrivals` at a rate of `videos_per_hour`."""
+
+    videos_per_hour: float
+    arrivals: int
+    seconds: Mapping[float, float]
+
+
+@dataclass(frozen=True)
+class Goal:
+    """A latency goal, and the `faults` for which the layout misses it. Without a traffic it holds `up_to` so many videos an hour."""
+
+    slo: Slo
+    faults: tuple[str, ...]
+    up_to: float | None = None
+
+
+@dataclass(frozen=True)
+class Choice:
+    """The chosen layout, and the best of the other form, or the reason why that has none.
+
+    Beside a layout with groups of ranks, the `other` is the best without.
+    `source` says where the seconds come from. Without one, only their proportions mean something.
+    With a `goal`, the `other_latencies` are for the same arrivals as the `latencies`.
+    """
+
+    layout: Layout
+    other: Layout | str
+    source: str | None
+    latencies: tuple[Latency, ...] = ()
+    other_latencies: tuple[Latency, ...] = ()
+    goal: Goal | None = None

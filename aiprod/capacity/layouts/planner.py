@@ -1,0 +1,284 @@
+"""the costs of stages, and cards -> the layout that makes the most videos
+
+Both forms are planned: shared processes, and a deployment for each stage. Float8 changes the frames
+and offloading slows every step, so a model gets them only where nothing fits without.
+"""
+
+import math
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from aiprod.capacity.gpus import format_bytes
+from aiprod.capacity.layouts.arrangements import arrangements
+from aiprod.capacity.layouts.costs import Costs, ModelCost, StageCost, Variant
+from aiprod.capacity.layouts.layout import GOAL, Choice, Form, Layout, Machine, Place
+from aiprod.capacity.layouts.processes import Process, shared_process, stage_processes
+from aiprod.capacity.layouts.rank_groups import group_arrangements, shared_groups
+from aiprod.capacity.layouts.sizes import size_layout
+from aiprod.capacity.layouts.throughput import LEAST_SECONDS, Flow, Load, Supply, find_flow
+from aiprod.capacity.pools import Pool, with_gpus
+from aiprod_components.errors import ConfigError
+
+FORMS: tuple[Form, ...] = ("shared", "pools")
+TIE = 0.995  # of the most videos; among layouts that reach it, the cheapest and simplest is taken
+FOR_SHIFTS = 0.85  # of the most videos, which is enough if the models can then exchange their cards
+
+
+@dataclass(frozen=True)
+class Candidate:
+    """An arrangement, with the variant of each model."""
+
+    variants: Sequence[Variant]
+    flow: Flow
+
+
+def plan_layout(
+    costs: Costs,
+    pools: Sequence[Pool],
+    *,
+    form: Form | None = None,
+    machine: Machine | None = None,
+) -> Choice:
+    """Choose a layout of this `form`, or of the better one, for the cards of a `machine` or a cluster.
+
+    Raises ConfigError, which names the memory that is lacking, if there is none.
+    """
+    supplies = [_supply_of(pool, costs) for pool in with_gpus(pools)]
+    found: dict[Form, Layout | str] = {}
+    sacrifices: dict[Form, int] = {}
+    for each in FORMS:
+        best = _best_within_main_memory(costs.models, supplies, each, machine)
+        if best is None:
+            found[each] = _lack(costs.models, supplies, each, machine)
+        else:
+            found[each] = size_layout(costs.models, best.variants, best.flow, supplies, machine)
+            sacrifices[each] = sum(variant.sacrifice for variant in best.variants)
+    chosen = found.pop(form or _better_form(found, sacrifices, is_timed=costs.source is not None))
+    if isinstance(chosen, str):
+        raise ConfigError(chosen)
+    (other,) = found.values()
+    is_timed = costs.is_measured or all(each.card.tflops for each in supplies)
+    return Choice(chosen, other, costs.source if is_timed else None)
+
+
+def plan_groups(
+    costs: Costs,
+    pools: Sequence[Pool],
+    *,
+    machine: Machine | None = None,
+    node_cards: int | None = None,
+) -> list[Layout]:
+    """Return the layout with the most videos for each size of the groups of ranks, the largest first.
+
+    Those in which the heavy stages of a single model share one group follow.
+    A cluster's machines have `node_cards`; by default the `gpus` of their pool. The precision is that of the best pools.
+    """
+    supplies = [_supply_of(pool, costs) for pool in with_gpus(pools)]
+    if machine is not None and len(supplies) > 1:  # Ray would give a rank any kind of card
+        return []
+    cards = node_cards or max(supplies, key=lambda each: each.speed).pool.gpus or 1
+    main_memory = math.inf if machine is None else machine.main_memory
+    pooled = _best_within_main_memory(costs.models, supplies, "pools", machine)
+    choices = [] if pooled is None else _pools_with_groups(costs.models, pooled.variants, supplies, machine, node_cards=cards)
+    if len(costs.models) == 1 and (best := pooled or _best_within_main_memory(costs.models, supplies, "shared", machine)):
+        sacrifice = best.variants[0].sacrifice
+        groups = shared_groups(costs.models[0], supplies, sacrifice=sacrifice, node_cards=cards, is_one_machine=machine is not None)
+        choices += [[Candidate([variant], find_flow(loads)) for loads in found] for variant, found in groups]
+    held = ([each for each in candidates if _beside(each) <= main_memory] for candidates in choices)
+    chosen = [_choose(candidates, shifts=False) for candidates in held if candidates]
+    return [size_layout(costs.models, each.variants, each.flow, supplies, machine) for each in chosen]
+
+
+def _pools_with_groups(
+    models: Sequence[ModelCost],
+    best: Sequence[Variant],
+    supplies: Sequence[Supply],
+    machine: Machine | None,
+    *,
+    node_cards: int,
+) -> list[list[Candidate]]:
+    """Return the candidates for each size of the groups, the largest first.
+
+    Other variants with the sacrifice of the `best` are tried too: a video of a `split` denoiser has only the ranks of one half at a time.
+    """
+    pairs = zip(models, best, strict=True)
+    tried = [[each for each in model.variants if each.sacrifice == variant.sacrifice] for model, variant in pairs]
+    by_size = defaultdict[tuple[int, ...], list[Candidate]](list)
+    for variants in _first_and_last(tried):
+        processes = stage_processes(_stages_of(models, variants))
+        for loads in group_arrangements(processes, models, supplies, node_cards=node_cards, is_one_machine=machine is not None):
+            ranks = {each.name: each.ranks for load in loads for each in load.processes if each.samples}
+            by_size[tuple(ranks[name] for name in sorted(ranks))].append(Candidate(variants, find_flow(loads)))
+    return [by_size[sizes] for sizes in sorted(by_size, key=sum, reverse=True)]
+
+
+def _supply_of(pool: Pool, costs: Costs) -> Supply:
+    card = pool.card
+    stages = [cost for model in costs.models for cost in model.variants[0].stages.values()]
+    seconds = sum(cost.ways[0].seconds[card.sheet] for cost in stages)
+    return Supply(pool, card, pool.cards, 1 / max(seconds, LEAST_SECONDS))
+
+
+def _better_form(
+    found: Mapping[Form, Layout | str],
+    sacrifices: Mapping[Form, int],
+    *,
+    is_timed: bool,
+) -> Form:
+    shared = found["shared"]
+    pools = found["pools"]
+    if isinstance(pools, str):
+        return "shared"
+    if isinstance(shared, str):
+        return "pools"
+    if sacrifices["shared"] != sacrifices["pools"]:
+        return min(FORMS, key=sacrifices.__getitem__)
+    # Shared processes that keep their cards busy do so for other requests too, which pools may not.
+    enough = GOAL if shared.use >= GOAL else 1.0
+    is_slower = shared.videos_per_hour < enough * pools.videos_per_hour
+    return "pools" if is_timed and is_slower else "shared"
+
+
+def _best_within_main_memory(
+    models: Sequence[ModelCost],
+    supplies: Sequence[Supply],
+    form: Form,
+    machine: Machine | None,
+) -> Candidate | None:
+    """Return the best candidate. Where a machine cannot feed all of its cards, the slowest stay idle."""
+    main_memory = math.inf if machine is None else machine.main_memory
+    left = sorted(supplies, key=lambda each: -each.speed)
+    while left:
+        is_possible = False
+        for candidates in _candidates_by_sacrifice(models, left, form):
+            is_possible |= bool(candidates)
+            if held := [each for each in candidates if _beside(each) <= main_memory]:
+                return _choose(held, shifts=machine is None and len(models) > 1)
+        if not is_possible:
+            break
+        slowest = left.pop()
+        if slowest.count > 1:
+            left.append(replace(slowest, count=slowest.count - 1))
+    return None
+
+
+def _beside(candidate: Candidate) -> float:
+    """Return the bytes of weights in main memory.
+
+    Offloading all blocks on a single card is the last resort, which only the check at the start refuses.
+    """
+    loads = candidate.flow.loads
+    is_chosen = any("offload" in each.options and not each.offloads_blocks for each in candidate.variants)
+    is_last_resort = sum(load.count for load in loads) == 1 and not is_chosen
+    total = 0.0
+    for load in loads:
+        for each in load.processes:
+            total += load.count * (each.waiting_on(load.supply.card) - (each.offloaded if is_last_resort else 0.0))
+    return total
+
+
+def _candidates_by_sacrifice(
+    models: Sequence[ModelCost],
+    supplies: Sequence[Supply],
+    form: Form,
+) -> Iterator[list[Candidate]]:
+    """Yield the candidates without sacrifices. Then the model with the largest stage makes one more."""
+    left = [list(model.variants) for model in models]
+    while True:
+        tried = [[each for each in own if each.sacrifice == own[0].sacrifice] for own in left]
+        yield [
+            Candidate(variants, find_flow(loads))
+            for variants in _first_and_last(tried)
+            for processes in _process_sets(_stages_of(models, variants), form)
+            for loads in arrangements(processes, supplies)
+        ]
+        able = [number for number, own in enumerate(left) if len(own) > len(tried[number])]
+        if not able:
+            return
+        largest = max(able, key=lambda number: max(cost.least for cost in tried[number][-1].stages.values()))
+        left[largest] = left[largest][len(tried[largest]) :]
+
+
+def _first_and_last(variants: Sequence[Sequence[Variant]]) -> list[list[Variant]]:
+    """Return the plainest of each model's variants, and if they differ the ones that need the least memory."""
+    first = [own[0] for own in variants]
+    last = [own[-1] for own in variants]
+    return [first] if first == last else [first, last]
+
+
+def _stages_of(models: Sequence[ModelCost], variants: Sequence[Variant]) -> dict[Place, StageCost]:
+    pairs = zip(models, variants, strict=True)
+    return {Place(model.name, stage): cost for model, each in pairs for stage, cost in each.stages.items()}
+
+
+def _process_sets(stages: Mapping[Place, StageCost], form: Form) -> Iterator[list[Process]]:
+    if form == "pools":
+        yield stage_processes(stages)
+        return
+    names = list(dict.fromkeys(place.family for place in stages))
+    yield [shared_process(stages, names)]
+    if len(names) > 1:
+        yield [shared_process(stages, [name]) for name in names]
+
+
+def _choose(candidates: Sequence[Candidate], *, shifts: bool) -> Candidate:
+    """Return the fastest candidate, unless one that is nearly as fast serves better.
+
+    `shifts`: the traffic may shift between models, whose samplers should then have the same pools.
+    """
+
+    def sampling(candidate: Candidate) -> list[Load]:
+        return [load for load in candidate.flow.loads if any(each.samples for each in load.processes)]
+
+    def has_one_speed(candidate: Candidate) -> bool:
+        return len({load.supply.speed for load in sampling(candidate)}) <= 1
+
+    def can_shift(candidate: Candidate) -> bool:
+        samplers = defaultdict[tuple[Supply, str], set[Process]](set)
+        for load in sampling(candidate):
+            samplers[load.supply, load.pool].update(each for each in load.processes if each.samples)
+        different = {(supply, frozenset(each)) for (supply, _), each in samplers.items()}
+        return len(different) == len({supply for supply, _ in samplers})
+
+    def expense(candidate: Candidate) -> tuple[float, ...]:
+        loads = candidate.flow.loads
+        options = sum(len(each.options) for each in candidate.variants)
+        pools = len({load.pool for load in loads})
+        return sum(load.count for load in loads), options, pools, len(loads), candidate.flow.period
+
+    if shifts:
+        candidates = list(filter(can_shift, _reaching(FOR_SHIFTS, candidates))) or candidates
+    # A video that is sampled on a much slower card takes many times as long, for little gain.
+    candidates = list(filter(has_one_speed, _reaching(GOAL, candidates))) or candidates
+    return min(_reaching(TIE, candidates), key=expense)
+
+
+def _reaching(share: float, candidates: Sequence[Candidate]) -> list[Candidate]:
+    shortest = min(each.flow.period for each in candidates)
+    return [each for each in candidates if share * each.flow.period <= shortest]
+
+
+def _lack(
+    models: Sequence[ModelCost],
+    supplies: Sequence[Supply],
+    form: Form,
+    machine: Machine | None,
+) -> str:
+    """Say which memory prevents every layout of a form, and the way out."""
+    card = max((each.card for each in supplies), key=lambda card: card.memory_gb)
+    processes = stage_processes(_stages_of(models, [model.variants[-1] for model in models]))
+    largest = max(processes, key=lambda each: each.least)
+    total = format_bytes(sum(each.least for each in processes))
+    size = f"{card.memory_gb:.4g} GB"
+    if not card.fits(largest.least):
+        problem = f"{largest.name} needs {format_bytes(largest.least)}, for which a GPU of {size} is too small"
+    elif machine is not None and _best_within_main_memory(models, supplies, form, None):
+        main_memory = f"{format_bytes(machine.main_memory)} of RAM"
+        problem = f"the stages need {total}, for which a GPU of {size} with {main_memory} is too small"
+    else:
+        count = sum(each.count for each in supplies)
+        problem = f"the stages need {total} in processes of their own, for which {count} × {size} is too small"
+    barred = dict.fromkeys(name for model in models for name in model.barred)
+    without = "".join(f"leave out --arg {name}, " for name in barred)
+    return f"{problem}; {without}plan for a smaller video, or use more or larger GPUs"

@@ -1,0 +1,211 @@
+"""the costs of stages -> the processes that serve them, with their memory and seconds on a card
+
+This is the one model of memory: for layouts, pods, `aiprod fit` and the check before a start.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from typing import NamedTuple
+
+from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.layouts.costs import StageCost, Way
+from aiprod.capacity.layouts.layout import Place
+from aiprod_components.devices.vae_memory import room_in_pool, room_in_shared_process
+from aiprod_components.models.tile_choice import WORKSPACE
+from aiprod_components.stage_table import SAMPLING, WITH_VAE
+from deployments.scheduling.policy import PATIENCE_SECONDS
+
+JOBS_A_CARD = 3  # one computes; with fewer beside it, Serve's random routing leaves cards without work
+
+
+class Time(NamedTuple):
+    """The seconds for which a card computes, and for which it waits for weights."""
+
+    computing: float
+    waiting: float
+
+    @property
+    def total(self) -> float:
+        return self.computing + self.waiting
+
+
+@dataclass(frozen=True, eq=False)
+class Process:
+    """A replica: of one stage, which several models may have, or with all stages of some models.
+
+    With several `ranks` it stands for one of them. Under a full queue each has a video of its own.
+    `exchange` are the bytes of NCCL's buffers on each rank.
+    """
+
+    name: str
+    stages: Mapping[Place, StageCost]
+    is_shared: bool = False
+    ranks: int = 1
+    exchange: float = 0.0
+
+    @cached_property
+    def weights(self) -> float:
+        return sum(_networks(self.stages.values()).values())
+
+    @cached_property
+    def working(self) -> float:
+        """The least bytes that it needs beside its weights."""
+        return max(cost.ways[-1].working for cost in self.stages.values())
+
+    @cached_property
+    def least(self) -> float:
+        """The least bytes that it needs of a card. One stage computes at a time."""
+        return self.exchange + max(cost.least for cost in self.stages.values())
+
+    @cached_property
+    def loras(self) -> float:
+        """The bytes of idle LoRAs, which it frees for its own work but not for a neighbour's."""
+        return max(cost.loras for cost in self.stages.values())
+
+    @cached_property
+    def work(self) -> float:
+        """A measure of its work that depends on no card: the seconds on the fastest known one."""
+        return sum(min(cost.ways[0].seconds.values()) for cost in self.stages.values())
+
+    @cached_property
+    def host_seconds(self) -> float:
+        return sum(cost.host_seconds for cost in self.stages.values())
+
+    @cached_property
+    def offloaded(self) -> float:
+        return sum({tuple(cost.networks): cost.offloaded for cost in self.stages.values()}.values())
+
+    @cached_property
+    def buffers(self) -> float:
+        return sum({place.stage: cost.buffers for place, cost in self.stages.items()}.values())
+
+    @cached_property
+    def host_loras(self) -> float:
+        return max(cost.host_loras for cost in self.stages.values())
+
+    @cached_property
+    def samples(self) -> bool:
+        return any(place.stage in SAMPLING for place in self.stages)
+
+    @cached_property
+    def tiles(self) -> bool:
+        return any(place.stage in WITH_VAE for place in self.stages)
+
+    def time_on(self, card: CardKind, room: float) -> Time:
+        """Return what an average video takes while others wait. A shared process finds its own `room` for each stage."""
+        computing = 0.0
+        waiting = 0.0
+        for cost in self.stages.values():
+            seconds = self.way_of(cost, card, room).seconds[card.sheet]
+            computing += seconds
+            waiting += max(card.copy_seconds(cost.streamed) - seconds, 0)  # blocks arrive while others compute
+        if computing and self.is_shared:
+            # Waiting jobs use the loaded weights first, for as long as the scheduler's patience lasts.
+            jobs = min(max(PATIENCE_SECONDS / computing, 1), JOBS_A_CARD)
+            waiting += card.copy_seconds(self.moved_on(card)) / jobs
+        return Time(computing, waiting)
+
+    def way_of(self, cost: StageCost, card: CardKind, room: float) -> Way:
+        """Return the way that one of its stages takes."""
+        return cost.way_in(self._room_of(cost, card) if self.is_shared else room)
+
+    def peak_on(self, card: CardKind) -> float:
+        """Return the bytes that a shared process needs to keep all of its weights on a card."""
+        return self.exchange + self.weights + max(self._working_of(cost, card) for cost in self.stages.values())
+
+    def moves_on(self, card: CardKind) -> bool:
+        return self.is_shared and not card.fits(self.peak_on(card))
+
+    def waiting_on(self, card: CardKind) -> float:
+        """Return the bytes of weights that stay in main memory: offloaded ones, and copies of those that move."""
+        whole = _networks(cost for cost in self.stages.values() if not cost.offloaded)
+        return self.offloaded + (sum(whole.values()) if self.moves_on(card) else 0.0)
+
+    def loading_on(self, card: CardKind) -> float:
+        """Return the bytes of main memory that a stage takes beyond those, on its way to the card.
+
+        Files are read and not mapped, so each process has a copy of its own.
+        """
+        sizes = [cost.weights for cost in self.stages.values() if not cost.offloaded]
+        return 0.0 if self.moves_on(card) else max(sizes, default=0.0)
+
+    def main_memory_on(self, card: CardKind) -> float:
+        """Return the most bytes that it holds beside a card. It may load new weights while it serves."""
+        return self.waiting_on(card) + self.loading_on(card) + self.buffers + self.host_loras
+
+    def moved_on(self, card: CardKind) -> float:
+        """Return the bytes that must come back to the card in each round of the stages."""
+        return sum(self.leaving(card).values())
+
+    def leaving(self, card: CardKind) -> dict[str, float]:
+        """Return the networks that must leave the card in each round of the stages."""
+        used = [cost for cost in self.stages.values() if cost.ways[0].seconds[card.sheet]]
+        kept: dict[str, float] = {}
+        moved: dict[str, float] = {}
+        for name, size in sorted(_networks(used).items(), key=lambda item: -item[1]):
+            tried = kept | {name: size}
+            peaks = (sum({**tried, **cost.networks}.values()) + self._working_of(cost, card) for cost in used)
+            if card.fits(self.exchange + max(peaks)):
+                kept = tried
+            else:
+                moved[name] = size
+        return moved
+
+    def _room_of(self, cost: StageCost, card: CardKind) -> float:
+        memory = card.memory_gb * 1e9
+        return room_in_shared_process(memory, weights=self.weights, own=cost.weights).planned
+
+    def _working_of(self, cost: StageCost, card: CardKind) -> float:
+        return cost.way_in(self._room_of(cost, card)).working
+
+
+def _networks(costs: Iterable[StageCost]) -> dict[str, float]:
+    return {name: size for cost in costs for name, size in cost.networks.items()}
+
+
+def stage_processes(stages: Mapping[Place, StageCost]) -> list[Process]:
+    """Return a process for each stage. Models share one where the networks are equal."""
+    equal: dict[tuple[str, ...], dict[Place, StageCost]] = {}
+    for place, cost in stages.items():
+        equal.setdefault((place.stage, *cost.networks), {})[place] = cost
+    return [Process(str(next(iter(each))), each) for each in equal.values()]
+
+
+def shared_process(stages: Mapping[Place, StageCost], families: Sequence[str]) -> Process:
+    """Return the process with all stages of these families."""
+    own = {place: cost for place, cost in stages.items() if place.family in families}
+    return Process("-".join(families), own, is_shared=True)
+
+
+def fit_together(processes: Sequence[Process], card: CardKind) -> bool:
+    """Return whether processes can compute on a card at once. A shared one needs it whole."""
+    if len(processes) > 1 and processes[0].is_shared:
+        return False
+    return card.fits(_least_together(processes), processes=len(processes))
+
+
+def _least_together(processes: Sequence[Process]) -> float:
+    loras = sum(each.loras for each in processes) if len(processes) > 1 else 0.0
+    return sum(each.least for each in processes) + loras
+
+
+def divide_room(processes: Sequence[Process], card: CardKind) -> dict[Process, float]:
+    """Return the bytes beside its weights that each process on a card may take.
+
+    VAEs get what their largest tiles need, the busiest first. The rest is divided among those that
+    can use it, for larger videos and for batches.
+    """
+    least = _least_together(processes)
+    spare = room_in_pool(card.memory_gb * 1e9, weights=least, processes=len(processes)).most
+    rooms = {each: each.working for each in processes}
+    for each in sorted(processes, key=lambda each: -each.work):
+        if each.tiles:
+            most = each.working + spare
+            wanted = WORKSPACE * max(cost.way_in(most).working for cost in each.stages.values())
+            rooms[each] = min(wanted, most)
+            spare = most - rooms[each]
+    growing = [each for each in processes if each.tiles or each.samples]
+    for each in growing:
+        rooms[each] += spare / len(growing)
+    return rooms

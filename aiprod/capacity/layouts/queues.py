@@ -1,0 +1,130 @@
+"""a layout and the costs of its requests -> the queueing model that is simulated"""
+
+from collections.abc import Mapping, Sequence
+
+from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.layouts.applications import MIN_RANKS, accepted_calls
+from aiprod.capacity.layouts.costs import USUAL_BATCH, CallCost, Costs, ModelCost, RequestCost
+from aiprod.capacity.layouts.layout import Deployment, Layout, Place
+from aiprod.capacity.layouts.processes import Process, divide_room
+from aiprod.capacity.layouts.shared_group import shared_group
+from aiprod.capacity.layouts.throughput import LEAST_SECONDS
+from aiprod.capacity.simulation.model import Line, Model, Seat, Visit
+from deployments.config.defaults import MOST_TOGETHER
+
+
+def requests_of(costs: Costs) -> list[tuple[ModelCost, RequestCost]]:
+    """Return the requests of all models, in the order of the classes of `model_of`."""
+    return [(model, request) for model in costs.models for request in model.requests]
+
+
+def model_of(costs: Costs, layout: Layout, *, seed: int = 0) -> Model:
+    """Return the model of a layout whose replicas all run."""
+    servers = [_Server(each, costs, layout) for each in layout.deployments if each.cards]
+    by_place = {place: (number, each) for number, each in enumerate(servers) for place in each.process.stages}
+    jobs: list[tuple[Visit, ...]] = []
+    for model, request in requests_of(costs):
+        calls = _split(request.calls, model.second) if "split" in layout.options[model.name] else request.calls
+        visits: list[Visit] = []
+        for call in calls:
+            place = Place(model.name, call.stage)
+            line, server = by_place[place]
+            visits.append(server.visit(line, place, call))
+        jobs.append(tuple(visits))
+    families = tuple(number for number, model in enumerate(costs.models) for _ in model.requests)
+    return Model(tuple(each.line for each in servers), tuple(jobs), families, costs.overhead, slots=layout.slots, seed=seed)
+
+
+class _Server:
+    """A deployment with its process. Its visits have the seconds of its first card."""
+
+    def __init__(self, deployment: Deployment, costs: Costs, layout: Layout) -> None:
+        variants = {model.name: each for model in costs.models for each in model.variants if each.options == layout.options[model.name]}
+        stages = {place: variants[place.family].stages[place.stage] for place in deployment.places}
+        self.process = Process(deployment.name, stages, is_shared=deployment.is_shared)
+        self._deployment = deployment
+        self._layout = layout
+        self._card = layout.cards[deployment.cards[0]]
+        self._is_shared_group = self.process.is_shared and deployment.ranks > 1
+        if self._is_shared_group:
+            (model,) = costs.models
+            self.process = shared_group(model, variants[model.name], self._card, ranks=deployment.ranks, is_whole=layout.form == "shared")
+
+    @property
+    def line(self) -> Line:
+        deployment = self._deployment
+        ranks = deployment.ranks
+        groups = [deployment.cards[first : first + ranks] for first in range(0, len(deployment.cards), ranks)]
+        speeds = {card: self._seconds_on(self._card) / self._seconds_on(card) for card in set(self._layout.cards)}
+        return Line(
+            deployment.name,
+            deployment.count,
+            accepts=accepted_calls(deployment, self._layout, is_single=self._layout.is_fixed and deployment.count == 1),
+            batch=1 if self._is_shared_group else deployment.batch or MOST_TOGETHER,
+            seats=tuple(Seat(cards, speeds[self._layout.cards[cards[0]]]) for cards in groups),
+            is_shared=self.process.is_shared,
+            min_ranks=MIN_RANKS if ranks > 1 and not self._is_shared_group else None,
+        )
+
+    def visit(self, line: int, place: Place, call: CallCost) -> Visit:
+        card = self._card
+        cost = self.process.stages[place]
+        alone = call.seconds[card.sheet]
+        batched = call.batched.get(card.sheet, alone)
+        on_ranks = {1: 1.0, **call.on_ranks.get(card.sheet, {})}
+        if self._is_shared_group:
+            alone = batched = call.seconds_on(card, ranks=self._deployment.ranks)
+        if mean := cost.ways[0].seconds[card.sheet]:
+            streaming = card.copy_seconds(cost.streamed) * batched / mean
+            slower = self.process.way_of(cost, card, self._room_on(card)).seconds[card.sheet] / mean
+            if streaming:  # each rank fetches all offloaded weights
+                on_ranks = {size: max(share * alone, streaming) / max(alone, streaming) for size, share in on_ranks.items()}
+            alone = max(slower * alone, streaming)
+            batched = max(slower * batched, streaming)
+        leaving = self.process.leaving(card) if self.process.moves_on(card) else {}
+        moving = tuple(name for name in cost.networks if name in leaving)
+        return Visit(
+            line,
+            alone,
+            call.spread,
+            call.inputs,
+            call.hop,
+            call.steps,
+            kind=(place, call.units),
+            shared=(1 - batched / alone) / (1 - 1 / USUAL_BATCH) if alone else 0.0,
+            host=call.host,
+            on_ranks=on_ranks,
+            place=str(place),
+            moving=moving,
+            load=card.copy_seconds(sum(leaving[name] for name in moving)),
+        )
+
+    def _room_on(self, card: CardKind) -> float:
+        stated = self._deployment.room
+        return divide_room([self.process], card)[self.process] if stated is None else stated
+
+    def _seconds_on(self, card: CardKind) -> float:
+        return max(self.process.time_on(card, self._room_on(card)).total, LEAST_SECONDS)
+
+
+def _split(calls: Sequence[CallCost], second: float) -> list[CallCost]:
+    """Return the calls with each sampling divided between two stages, of which the second has this share."""
+    divided: list[CallCost] = []
+    moved: list[int] = []  # where each call's result is among them
+    for call in calls:
+        whole = call.model_copy(update={"inputs": tuple(moved[each] for each in call.inputs)})
+        if call.stage == "denoiser":
+            rest = _part_of(whole, second).model_copy(update={"stage": "denoiser_2", "inputs": (len(divided),)})
+            divided += [_part_of(whole, 1 - second), rest]
+        else:
+            divided.append(whole)
+        moved.append(len(divided) - 1)
+    return divided
+
+
+def _part_of(call: CallCost, share: float) -> CallCost:
+    def scaled(seconds: Mapping[str, float]) -> dict[str, float]:
+        return {sheet: share * each for sheet, each in seconds.items()}
+
+    steps = max(round(share * call.steps), 1)
+    return call.model_copy(update={"steps": steps, "seconds": scaled(call.seconds), "batched": scaled(call.batched)})

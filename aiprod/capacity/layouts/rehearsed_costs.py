@@ -1,0 +1,160 @@
+"""models and their typical requests -> a rehearsal of each request -> the costs of their stages"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import chain, repeat
+from typing import Any
+
+from aiprod.capacity.gpus import CARDS, CardKind
+from aiprod.capacity.layouts.calls import calls_of, queued_seconds
+from aiprod.capacity.layouts.costs import Costs, RequestCost, Way, computed_from
+from aiprod.capacity.layouts.variants import ModelWork, StageWork, costs_of, make_family_for_layout, with_options
+from aiprod.capacity.layouts.workload import Typical, plan_requests
+from aiprod.capacity.pools import Pool, with_gpus
+from aiprod.capacity.rehearsal.runner import Rehearsal
+from aiprod.capacity.timing.exchanges import Sharing, sharing_of
+from aiprod_components.calls import DecodeTiny, DecodeVideo
+from aiprod_components.devices.vae_memory import LEAST_ROOM, Room
+from aiprod_components.families.base import Family
+from aiprod_components.families.weight_sizes import stored_shares
+from aiprod_components.models.tile_choice import WORKSPACE
+from aiprod_components.pipelines.request.video_request import VideoRequest
+from aiprod_components.stage_table import WITH_VAE
+from aiprod_components.stages.vae_memory import room_alone
+from deployments.jobs.work import graph_of
+
+SMALL_TILES = 1 / 12  # of a card; a VAE that takes less is not rehearsed with smaller ones
+
+
+@dataclass(frozen=True)
+class Rehearsed:
+    """A request, its rehearsal, its share of the traffic, and the body that it was read from."""
+
+    request: VideoRequest
+    rehearsal: Rehearsal
+    share: float = 1.0
+    body: Mapping[str, Any] = field(default_factory=dict[str, Any])
+
+
+def rehearse_models(
+    models: Sequence[Mapping[str, Any]],
+    pools: Sequence[Pool],
+    requests: Sequence[Typical] = (),
+    *,
+    with_ranks: bool = False,
+) -> Costs:
+    """Return the costs of the models with these args, if asked also on several ranks. Raises AiprodError."""
+    families = [make_family_for_layout(args) for args in models]
+    source = computed_from(pool.card for pool in with_gpus(pools))
+    return costs_of(rehearse_work(models, families, pools, requests, with_ranks=with_ranks), source=source)
+
+
+def rehearse_work(
+    models: Sequence[Mapping[str, Any]],
+    families: Sequence[Family],
+    pools: Sequence[Pool],
+    requests: Sequence[Typical],
+    *,
+    with_ranks: bool = False,
+) -> list[ModelWork]:
+    """Rehearse each request, and return the work of each model. Raises AiprodError."""
+    cards = [pool.card for pool in with_gpus(pools)]
+    largest = max(cards, key=lambda card: card.memory_gb)
+    planned = plan_requests(requests, families)
+    bodies = chain((body for body, _ in requests), repeat(dict[str, Any]()))  # the rest are default videos
+    named = list(zip(planned, bodies, strict=False))
+    works: list[ModelWork] = []
+    for args, family in zip(models, families, strict=True):
+        own = [(each, share, body) for (each, share), body in named if each.family.name == family.name]
+        done = [Rehearsed(each.request, Rehearsal(family, each.plan, largest), share, body) for each, share, body in own]
+        works.append(work_of(args, family, done, cards, with_ranks=with_ranks))
+    return works
+
+
+def work_of(
+    args: Mapping[str, Any],
+    family: Family,
+    requests: Sequence[Rehearsed],
+    cards: Sequence[CardKind],
+    *,
+    with_ranks: bool = False,
+) -> ModelWork:
+    """Add up a model's requests: seconds by their shares, and the memory of the largest."""
+    stages: dict[str, StageWork] = {}
+    decoded = [*requests, *_with_vae(family, requests, cards)]
+    for stage in requests[0].rehearsal.stages:
+        needs = [(each.rehearsal.stages[stage], each.share) for each in requests]
+        stages[stage] = StageWork(
+            weights=max(each.weights for each, _ in needs) / stored_shares(family).get(stage, 1),
+            ways=_ways(family, stage, decoded if stage == DecodeVideo.stage else requests, cards),
+            host_seconds=sum(share * each.host_cpu_seconds for each, share in needs),
+            passes=sum(each.share * each.rehearsal.passes_of(stage) for each in requests),
+        )
+    if (encoder := stages.get("vae_encoder")) and not encoder.ways[0].working:
+        # Other requests may bring a picture.
+        working = min(stages["vae_decoder"].ways[-1].working, LEAST_ROOM)
+        way = Way(working=working, seconds=encoder.ways[0].seconds)
+        stages["vae_encoder"] = replace(encoder, ways=(way,))
+    largest = max((each.request.video for each in requests), key=lambda video: video.pixels)
+    video = f"{largest.width}x{largest.height}x{largest.num_frames}"
+    sharing = sharing_of(family) if with_ranks else Sharing()
+    timed = [card for card in _timed(cards) if any(card.sheet == each.sheet for each in cards)]
+    costs = [RequestCost(body=each.body, share=each.share, calls=calls_of(family, each.rehearsal, timed, sharing)) for each in requests]
+    return ModelWork(args, family, stages, _second_share(family, requests), video, tuple(costs), sharing.sizes, sharing.halved)
+
+
+def _with_vae(family: Family, requests: Sequence[Rehearsed], cards: Sequence[CardKind]) -> Iterator[Rehearsed]:
+    """Yield each request for the tiny decoder with the VAE instead, and no share of the traffic: any client may ask for an exact video."""
+    for each in requests if family.tiny_decoder is not None else ():
+        plan = each.request.plan(family)
+        *earlier, last = plan.steps
+        if isinstance(last.call, DecodeTiny):
+            exact = replace(plan, steps=(*earlier, replace(last, call=DecodeVideo(**vars(last.call)))))
+            yield Rehearsed(each.request, Rehearsal(family, exact, max(cards, key=lambda card: card.memory_gb)), share=0.0)
+
+
+def _timed(cards: Sequence[CardKind]) -> list[CardKind]:
+    """Return a card for each `sheet` that there can be."""
+    return [*CARDS, *(card for card in cards if card.measured is not None)]
+
+
+def _ways(
+    family: Family,
+    stage: str,
+    requests: Sequence[Rehearsed],
+    cards: Sequence[CardKind],
+) -> tuple[Way, ...]:
+    """Return the way on the largest card, and for a VAE those with half the memory of the one before."""
+    sizes = [card.memory_gb * 1e9 for card in cards]
+    ways = [_way_in(family, room_alone(family, max(sizes)), stage, requests, cards)]
+    while stage in WITH_VAE and ways[-1].working > SMALL_TILES * min(sizes):
+        room = WORKSPACE * ways[-1].working / 2
+        smaller = _way_in(family, Room(room, room), stage, requests, cards)
+        if smaller.working < ways[-1].working:
+            ways.append(smaller)
+        if smaller.working > room:  # these are its smallest tiles
+            break
+    return tuple(ways)
+
+
+def _way_in(family: Family, room: Room, stage: str, requests: Sequence[Rehearsed], cards: Sequence[CardKind]) -> Way:
+    needs = [(each.rehearsal.needs_in(room, stage), each.share) for each in requests if each.rehearsal.calls(stage)]
+
+    def seconds_on(card: CardKind) -> float:
+        return sum(share * queued_seconds(family, stage, each, card) for each, share in needs)
+
+    seconds = {card.sheet: seconds_on(card) for card in _timed(cards)}
+    return Way(working=max((each.working for each, _ in needs), default=0), seconds=seconds)
+
+
+def _second_share(family: Family, requests: Sequence[Rehearsed]) -> float:
+    """Return the share of the sampling that the second of two transformers does."""
+    if not family.can_split:
+        return 0.0
+    split = with_options(family, {"split": True})
+    units = {"denoiser": 0.0, "denoiser_2": 0.0}
+    for each in requests:
+        for task in graph_of(each.request.plan(split)).tasks:
+            if task.stage in units:
+                units[task.stage] += each.share * task.units
+    return units["denoiser_2"] / (sum(units.values()) or 1)

@@ -1,0 +1,175 @@
+"""Describe a choice of layout, as JSON and in lines for people."""
+
+import math
+from collections.abc import Sequence
+from typing import Any
+
+from aiprod.capacity.layouts.layout import Choice, Deployment, Goal, Latency, Layout
+from aiprod.capacity.pools import Pool
+from aiprod.capacity.slo import quantile_name
+from aiprod_components.errors import AiprodError
+
+TITLES = {"shared": "shared processes", "pools": "a pool for each stage"}
+
+
+def describe_choice(choice: Choice) -> dict[str, Any]:
+    """Return the chosen layout with the `alternative`. Figures are null where seconds are not known."""
+    is_timed = choice.source is not None
+    if isinstance(choice.other, str):
+        other = {"form": _other_form(choice), "cannot": choice.other}
+    else:
+        other = _describe(choice.other, is_timed=is_timed) | {"cannot": None, "latencies": _describe_latencies(choice.other_latencies)}
+    described = _describe(choice.layout, is_timed=is_timed) | {"latencies": _describe_latencies(choice.latencies)}
+    if (goal := choice.goal) is not None:
+        described |= {
+            "slo": str(goal.slo),
+            "holds": not goal.faults,
+            "faults": list(goal.faults),
+            "holds_up_to_videos_per_hour": goal.up_to,
+        }
+    return described | {"alternative": other, "times": choice.source}
+
+
+def _describe_latencies(latencies: Sequence[Latency]) -> list[dict[str, Any]]:
+    return [
+        {
+            "videos_per_hour": each.videos_per_hour,
+            "arrivals": each.arrivals,
+            "latency_seconds": {name: None if math.isnan(seconds) else round(seconds, 4) for name, seconds in _quantiles(each)},
+        }
+        for each in latencies
+    ]
+
+
+def _describe(layout: Layout, *, is_timed: bool) -> dict[str, Any]:
+    figures = {
+        "videos_per_hour": layout.videos_per_hour,
+        "cost_per_1000_videos": layout.cost_per_1000,
+        "use": layout.use,
+        "bottleneck": layout.bottleneck,
+        "limit": layout.limit,
+        "encoding_cores": layout.cores,
+    }
+    deployments = [
+        {
+            "name": each.name,
+            "serves": [str(place) for place in each.places],
+            "replicas": each.replicas,
+            "ranks": each.ranks,
+            "busy": each.busy if is_timed else None,
+        }
+        for each in layout.deployments
+    ]
+    return {
+        "form": layout.form,
+        "options": layout.options,
+        "sized_for": layout.videos,
+        "pools": [pool.model_dump(exclude_defaults=True) | {"max": pool.max} for pool in layout.pools],
+        "unused_cards": layout.unused,
+        "deployments": deployments,
+        "cost_per_hour": layout.cost_per_hour,
+        **(figures if is_timed else dict.fromkeys(figures)),
+    }
+
+
+def summary_of(layout: Layout) -> str:
+    """Say in one line what form a layout has, and which options."""
+    parts = [TITLES[layout.form]]
+    if layout.form == "pools" and layout.has_shared_group:
+        parts = ["one group of ranks for the heavy stages, and a pool for each other stage"]
+    elif layout.has_groups:
+        parts.append("with groups of ranks")
+    if layout.moves:
+        parts.append("idle weights wait in RAM")
+    for family, options in layout.options.items():
+        owner = f" for {family}" if len(layout.options) > 1 else ""
+        parts += [f"{name}: {str(value).lower()}{owner}" for name, value in options.items()]
+    return ", ".join(parts)
+
+
+def lines_of(choice: Choice) -> list[str]:
+    """Return the layout, its deployments and its figures."""
+    layout = choice.layout
+    pools = ", ".join(map(_title_of, layout.pools))
+    placed = [_line_of(each, choice) for each in layout.deployments if each.replicas]
+    why = "would add little" if choice.goal is None else "would add little within the latency goal"
+    unused = [f"  left out: {count} of {pool}, which {why}" for pool, count in layout.unused.items()]
+    sized = [f"memory of {name}: sized for {video}" for name, video in layout.videos.items()]
+    return [f"{summary_of(layout)}; on {pools}", *placed, *unused, *sized, *figures_of(choice)]
+
+
+def _title_of(pool: Pool) -> str:
+    nodes = f", {pool.gpus} to a node" if pool.gpus > 1 else ""
+    return f"{pool.name} ({pool.cards} × {pool.card.name}{nodes})"
+
+
+def _line_of(deployment: Deployment, choice: Choice) -> str:
+    where = " and ".join(f"{count} on {pool}" for pool, count in deployment.replicas.items() if count)
+    line = f"  {deployment.name}: {where}"
+    if deployment.ranks > 1:
+        line += f", {deployment.ranks} ranks each"
+    if choice.source is not None:
+        line += f", {deployment.busy:.0%} busy"
+    if choice.layout.form == "pools" and len(deployment.places) > 1:
+        others = (place.stage if deployment.is_shared else place.family for place in deployment.places[1:])
+        line += f", also for {', '.join(others)}"
+    return line
+
+
+def figures_of(choice: Choice) -> list[str]:
+    """Return the videos an hour, their price, the bottleneck and the alternative that lost."""
+    if choice.source is None:
+        return ["videos an hour are not computed: the seconds of this model on these cards are not known"]
+    layout = choice.layout
+    lines = [_yield_of(layout), f"bottleneck: {layout.bottleneck}; encoding takes {layout.cores:.1f} cores"]
+    if layout.limit is not None:
+        lines.append(f"limited by {layout.limit}")
+    lines += [_line_of_latency(each, layout) for each in choice.latencies]
+    if choice.goal is not None:
+        lines.append(_line_of_goal(choice.goal))
+    if isinstance(choice.other, str):
+        lines.append(f"not possible: {TITLES[_other_form(choice)]}, since {choice.other}")
+    else:
+        lines.append(f"not chosen: {summary_of(choice.other)}; {_yield_of(choice.other)}")
+        lines += [f"  {_line_of_latency(each, choice.other)}" for each in choice.other_latencies]
+    return [*lines, f"times: {choice.source}"]
+
+
+def check_goal(choice: Choice) -> None:
+    """Raise AiprodError if the best layout misses its latency goal."""
+    if choice.goal is not None and choice.goal.faults:
+        way_out = "allow more time, plan for a smaller request, or use more or faster GPUs"
+        raise AiprodError(f"{_line_of_goal(choice.goal)}, in the best layout ({summary_of(choice.layout)}); {way_out}")
+
+
+def _line_of_goal(goal: Goal) -> str:
+    """Say whether a goal holds, and up to which rate or why not."""
+    if goal.faults:
+        return goal.slo.describe_miss(goal.faults)
+    return f"{goal.slo} holds" + ("" if goal.up_to is None else f" up to {_rounded(goal.up_to)} videos an hour")
+
+
+def _line_of_latency(latency: Latency, layout: Layout) -> str:
+    rate = f"at {_rounded(latency.videos_per_hour)} videos an hour ({latency.videos_per_hour / layout.videos_per_hour:.0%} load)"
+    if math.isnan(latency.seconds[0.5]):
+        return f"{rate}: every video is cancelled"
+    return f"{rate}: " + ", ".join(f"{name} {_rounded(seconds)} s" for name, seconds in _quantiles(latency))
+
+
+def _quantiles(latency: Latency) -> list[tuple[str, float]]:
+    return [(quantile_name(quantile), seconds) for quantile, seconds in latency.seconds.items()]
+
+
+def _rounded(number: float) -> str:
+    return f"{number:,.0f}" if number >= 100 else f"{number:.3g}"
+
+
+def _yield_of(layout: Layout) -> str:
+    line = f"{_rounded(layout.videos_per_hour)} videos an hour, using {layout.use:.0%} of the GPUs"
+    if layout.cost_per_hour is None:
+        return line
+    return f"{line}; ${layout.cost_per_hour:,.2f} an hour, ${layout.cost_per_1000:,.2f} for 1,000 videos"
+
+
+def _other_form(choice: Choice) -> str:
+    return "pools" if choice.layout.form == "shared" else "shared"

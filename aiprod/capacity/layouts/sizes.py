@@ -1,0 +1,255 @@
+"""the chosen arrangement -> its deployments, the nodes of its pools, and its figures"""
+
+import math
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from itertools import accumulate, islice
+
+from aiprod.capacity.gpus import format_bytes
+from aiprod.capacity.layouts.arrangements import thin_out
+from aiprod.capacity.layouts.costs import ModelCost, Variant
+from aiprod.capacity.layouts.layout import GOAL, HOST, MOST_THREADS, Deployment, Layout, Machine, Place
+from aiprod.capacity.layouts.processes import JOBS_A_CARD, Process
+from aiprod.capacity.layouts.throughput import Flow, Load, Supply
+from aiprod.capacity.memory.host_memory import node_bytes
+from aiprod.capacity.pools import Pool
+from aiprod_components.devices.vae_memory import MARGIN, PROCESS_GB
+from deployments.config.defaults import MOST_TOGETHER
+
+RAY_UNITS = 10_000  # into which Ray divides a GPU
+TURN = 0.6  # of a GPU: more than half, so that Ray puts no two of those that take turns on one card
+BATCH_SLOTS = MOST_TOGETHER + 2  # a full batch, while one job is encoded and one decoded
+GROUPS_LIMIT = "the groups of ranks, which divide the cards in larger parts than single replicas"
+SHARED_GROUP_LIMIT = "the ranks' exchanges, and the stages that use no ranks"
+
+
+def size_layout(
+    models: Sequence[ModelCost],
+    variants: Sequence[Variant],
+    full: Flow,
+    supplies: Sequence[Supply],
+    machine: Machine | None,
+) -> Layout:
+    """Describe an arrangement. In `full`, light stages are still on every card that may get them."""
+    flow = thin_out(full)
+    host_seconds = sum(each.host_seconds for each in flow.seconds)
+    cores = _given_cores(flow) if machine is None else machine.cores
+    period = max(flow.period, host_seconds / cores)
+    card_use = flow.computing / sum(each.count * each.speed for each in supplies)
+    use = card_use * flow.period / period
+    needed_cores = host_seconds / flow.period
+    has_groups = any(each.ranks > 1 for each in flow.seconds)
+    of_groups = SHARED_GROUP_LIMIT if flow.bottleneck.is_shared else GROUPS_LIMIT
+    limits = [of_groups if has_groups else _memory_limit(flow, supplies, machine)] if card_use < GOAL else []
+    if use < min(GOAL, card_use) and period > flow.period:
+        limits.append(f"the host: encoding needs {needed_cores:.1f} cores, and has {cores:g}")
+
+    pairs = list(zip(models, variants, strict=True))
+    order = [Place(model.name, stage) for model, variant in pairs for stage in variant.stages]
+    processes = sorted(flow.seconds, key=lambda each: order.index(next(iter(each.stages))))
+    deployments = [_deployment(each, flow, full, supplies, period=period) for each in processes]
+    is_shared = all(each.is_shared for each in processes)
+    if not is_shared:
+        unloaded = [Place(model.name, stage) for model in models for stage in model.unloaded]
+        deployments += [Deployment(str(place), (place,), {}, gpus=0, busy=0) for place in unloaded]
+    cards = sum(load.count for load in flow.loads)
+    return Layout(
+        form="shared" if is_shared else "pools",
+        families=tuple({**model.args, **variant.options} for model, variant in pairs),
+        options={model.name: variant.options for model, variant in pairs},
+        videos={model.name: model.video for model in models if model.video},
+        pools=tuple(_pool(name, flow, full) for name in sorted({load.pool for load in flow.loads})),
+        cards=tuple(each.card for each in supplies for _ in range(each.count)),
+        unused=_unused(flow, supplies),
+        deployments=tuple(deployments),
+        videos_per_hour=3600 / period,
+        use=use,
+        bottleneck=HOST if period > flow.period else _slowest_stage(flow),
+        limit="; ".join(limits) or None,
+        moves=any(each.moves_on(load.supply.card) for load in flow.loads for each in load.processes),
+        cores=needed_cores,
+        slots=max(JOBS_A_CARD * cards + math.ceil(min(needed_cores, cards)), BATCH_SLOTS),
+        is_fixed=machine is not None,
+    )
+
+
+def _unused(flow: Flow, supplies: Sequence[Supply]) -> dict[str, int]:
+    left = {each.pool.name: each.count for each in supplies}
+    for load in flow.loads:
+        left[load.supply.pool.name] -= load.count
+    return {name: count for name, count in left.items() if count}
+
+
+def _given_cores(flow: Flow) -> float:
+    """Return the cores beside the cards that decode; infinity where the planner chooses them."""
+    loads = [load for load in flow.loads if any(each.host_seconds for each in load.processes)]
+    return sum(load.count * (_cpus_a_card(load.supply.pool) or math.inf) for load in loads) or math.inf
+
+
+def _cpus_a_card(pool: Pool) -> int | None:
+    return pool.cpus and max(pool.cpus // (pool.gpus or 1), 1)
+
+
+def _slowest_stage(flow: Flow) -> str:
+    process = flow.bottleneck
+    if not process.is_shared:
+        return process.name
+    sheet = next(load.supply.card.sheet for load in flow.loads if process in load.processes)
+    return str(max(process.stages, key=lambda place: process.stages[place].ways[0].seconds[sheet]))
+
+
+def _memory_limit(flow: Flow, supplies: Sequence[Supply], machine: Machine | None) -> str:
+    """Say what keeps the cards from computing. With room for everything on each, nothing would."""
+    card = min((each.card for each in supplies), key=lambda card: card.memory_gb)
+    processes = list(flow.seconds)
+    idle = sum(_unused(flow, supplies).values())
+    is_shared = flow.bottleneck.is_shared
+    peaks = [each.peak_on(card) if is_shared else each.least for each in processes]
+    offloaded = sum(each.offloaded for each in processes)
+    if idle and not all(card.fits(each.least) for each in processes):
+        effect = f"so {idle} of the GPUs can take no work"
+    elif idle and machine is not None and (offloaded or flow.bottleneck.moves_on(card)):
+        main_memory = format_bytes(machine.main_memory)
+        effect = f"and {main_memory} of RAM cannot hold the weights for {idle} of the GPUs"
+    elif offloaded:
+        effect = "so it waits for offloaded weights"
+    elif len(processes) == 1:
+        effect = "so it waits while weights take turns"
+    else:
+        effect = f"so not every card can help {flow.bottleneck.name}"
+        roomy = (each.weights + max(cost.ways[0].working for cost in each.stages.values()) for each in processes)
+        peaks = list(roomy)
+    needed = MARGIN * (sum(peaks) + offloaded) + len(processes) * PROCESS_GB * 1e9
+    sizes = f"all stages together need {format_bytes(needed)}, and a card has {card.memory_gb:.4g} GB"
+    return f"GPU memory: {sizes}, {effect}"
+
+
+def _deployment(
+    process: Process,
+    flow: Flow,
+    full: Flow,
+    supplies: Sequence[Supply],
+    *,
+    period: float,
+) -> Deployment:
+    own = [load for load in flow.loads if process in load.processes]
+    positions = tuple(sorted({each for load in own for each in load.positions}))
+    pools = {load.pool for load in flow.loads if not load.positions}
+    in_turn = {pool for pool in pools if process in _members(pool, flow, full)[1]}
+    on_cards = Counter(dict.fromkeys(in_turn, 0))
+    for load in own:
+        on_cards[load.pool] += load.count
+    replicas = {pool: count // process.ranks for pool, count in on_cards.items()}
+    cards = [card for load, numbers in _number_cards(flow, supplies) if process in load.processes for card in numbers]
+    gpus = int(process.ranks > 1) if positions else min(_share_of(process, pool, flow, full) for pool in replicas)
+    room = flow.rooms[process]
+    return Deployment(
+        name=process.name,
+        places=tuple(process.stages),
+        replicas=dict(sorted(replicas.items())),
+        gpus=gpus,
+        busy=flow.seconds[process] / period if process.work else 0.0,
+        cards=tuple(sorted(cards)),
+        takes_turns=bool(in_turn),
+        room=room if process.tiles and gpus < 1 else None,
+        batch=_largest_batch(process, room) if process.samples and gpus < 1 else None,
+        loaded=max(process.weights, process.offloaded),
+        ranks=process.ranks,
+        positions=() if process.ranks > 1 else positions,
+        is_shared=process.is_shared,
+    )
+
+
+def _number_cards(flow: Flow, supplies: Sequence[Supply]) -> Iterator[tuple[Load, list[int]]]:
+    """Yield each load with the numbers of its cards. Those of a group of ranks follow each other."""
+    starts = accumulate((each.count for each in supplies), initial=0)
+    next_card = dict(zip((each.pool.name for each in supplies), starts, strict=False))
+
+    def take(load: Load, count: int) -> range:
+        first = next_card[load.supply.pool.name]
+        next_card[load.supply.pool.name] += count
+        return range(first, first + count)
+
+    of_groups: dict[str, range] = {}
+    free: dict[tuple[str, tuple[int, ...]], Iterator[int]] = {}
+    for load in flow.loads:
+        if not load.positions:
+            yield load, list(take(load, load.count))
+            continue
+        if load.pool not in of_groups:
+            of_groups[load.pool] = take(load, sum(each.count for each in flow.loads if each.pool == load.pool))
+        firsts = of_groups[load.pool][:: _ranks_in(load)]
+        cards = free.setdefault((load.pool, load.positions), iter([first + each for each in load.positions for first in firsts]))
+        yield load, list(islice(cards, load.count))
+
+
+def _ranks_in(load: Load) -> int:
+    return max(each.ranks for each in load.processes)
+
+
+def _members(pool: str, flow: Flow, full: Flow) -> tuple[set[Process], set[Process]]:
+    """Return the processes that may be on any card of a pool together, and those that take turns."""
+    present = {each for load in flow.loads if load.pool == pool for each in load.processes}
+    possible = [set(load.processes) for load in full.loads if load.pool == pool]
+    everywhere = possible[0].intersection(*possible)
+    return present & everywhere, present.union(*possible) - everywhere
+
+
+def _share_of(process: Process, pool: str, flow: Flow, full: Flow) -> float:
+    """Return a share of a GPU with which all replicas find a card, in whatever order they start."""
+    together, in_turn = _members(pool, flow, full)
+    if process in in_turn:
+        return TURN if together else 1
+    return equal_share(len(together), of=1 - TURN if in_turn else 1)
+
+
+def equal_share(count: int, *, of: float = 1) -> float:
+    """Divide a share of a GPU, rounding down."""
+    return round(RAY_UNITS * of) // count / RAY_UNITS
+
+
+def _largest_batch(process: Process, room: float) -> int:
+    """Return the largest batch that stays within a room.
+
+    A replica admits requests by the memory that is free at the moment. So without a limit a batch
+    could take what a neighbour needs meanwhile.
+    """
+    batch = MOST_TOGETHER
+    while batch > 1 and batch * process.working > room:
+        batch //= 2  # a replica tries powers of two
+    return batch
+
+
+def _pool(name: str, flow: Flow, full: Flow) -> Pool:
+    """Return a pool of nodes with one card or one group of ranks, which have room for any replicas that Ray puts there."""
+    loads = [load for load in flow.loads if load.pool == name]
+    given = loads[0].supply.pool
+    gpus = _ranks_in(loads[0])
+    if gpus > 1:
+        positions = {each: len(load.positions) for load in loads for each in load.processes}
+        nodes = [[each for each, most in positions.items() for _ in range(gpus if each.ranks > 1 else min(most, flow.replicas(each)))]]
+    else:
+        together, in_turn = _members(name, flow, full)
+        nodes = [[*together, each] for each in in_turn] or [list(together)]
+    size = max(node_bytes(each.main_memory_on(given.card) for each in node) for node in nodes)
+    cores = 1 + max(sum(_cores(each, flow) for each in node) for node in nodes)
+    count = sum(load.count for load in loads) // gpus
+    kept = count * given.min // given.max
+    sizes = {
+        "name": name,
+        "part_of": given.part_of or (given.name if name != given.name else None),
+        "gpus": gpus,
+        "min": max(min(len(nodes), count), kept),
+        "max": count,
+        "cpus": gpus * (_cpus_a_card(given) or 0) or cores,
+        "memory": f"{max(math.ceil(size / 2**30), gpus * given.gibibytes_a_card)}Gi",
+        "price_per_hour": given.price or given.price_per_hour,  # a given 0 is a price
+        "stages": {},
+    }
+    return given.model_copy(update=sizes)
+
+
+def _cores(process: Process, flow: Flow) -> int:
+    """Return a core that feeds the card, and twice those that encode on average: files come in bursts."""
+    encoding = process.host_seconds / flow.period / flow.replicas(process)
+    return int(process.work > 0) + min(math.ceil(2 * encoding), MOST_THREADS)

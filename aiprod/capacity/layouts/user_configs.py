@@ -1,0 +1,60 @@
+"""the `user_config` of an operator's stages -> that of the planned deployments which serve them"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from aiprod.capacity.layouts.applications import Options
+from aiprod.capacity.layouts.layout import Place
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.stage_table import STAGES
+from deployments.config.defaults import FAMILY_BUILDER, SHARED, SHARED_BUILDER
+
+
+def keep_user_configs(given: Sequence[Options], planned: Sequence[Options]) -> None:
+    """Copy the given applications' settings into the planned ones, except for `threads` and `min_ranks`.
+
+    Raises InvalidRequestError for a setting that models with one pool cannot share.
+    """
+    own = {place: each.get("user_config") or {} for place, each in _stages(given)}
+    for place, deployment in _stages(planned):
+        is_newly_split = place.stage == "denoiser_2" and place not in own
+        source = Place(place.family, "denoiser") if is_newly_split else place
+        _merge(own.get(source, {}), deployment, place)
+
+
+def _stages(applications: Sequence[Options]) -> Iterator[tuple[Place, Options]]:
+    """Yield each stage with the deployment that serves it."""
+    for application in applications:
+        args = application["args"]
+        for deployment in application.get("deployments") or []:
+            if application["import_path"] == FAMILY_BUILDER:
+                yield Place(args["name"], deployment["name"]), deployment
+            elif application["import_path"] == SHARED_BUILDER:
+                for family in args["families"]:
+                    for stage in args.get("stages") or STAGES:
+                        yield Place(family["name"], stage), deployment
+
+
+def _merge(settings: Mapping[str, Any], deployment: Options, place: Place) -> None:
+    is_shared = deployment["name"] == SHARED
+    applies = {
+        "threads": False,
+        "min_ranks": False,
+        "prompts": place.stage == "text_encoder",
+        "jobs_per_round": is_shared,
+    }
+    for name, value in settings.items():
+        if value is None or not applies.get(name, True):
+            continue
+        merged = deployment["user_config"]
+        present = merged.get(name, value)
+        if name == "prompts":
+            merged[name] = list(dict.fromkeys([*present, *value]))
+        elif name == "batch":
+            merged[name] = min(present, value)
+        elif present != value or (name == "weights" and is_shared):
+            problem = f"{place}.user_config.{name} is {value!r}, and other models share its pool"
+            way_out = "name them in the family's args" if name == "weights" else "give all the same"
+            raise InvalidRequestError(f"config: {problem}; {way_out}", field="config")
+        else:
+            merged[name] = value

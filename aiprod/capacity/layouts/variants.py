@@ -1,0 +1,216 @@
+"""what a model's stages take with its own args -> what they take with each option that saves memory
+
+The variants follow from the headers of the weights, so a model is rehearsed only once.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+from aiprod.capacity.gpus import CARDS, CardKind
+from aiprod.capacity.layouts.costs import Costs, ModelCost, RequestCost, StageCost, Variant, Way, stage_cost
+from aiprod.capacity.memory.host_memory import waiting_bytes
+from aiprod_components.errors import ConfigError
+from aiprod_components.families.base import Family
+from aiprod_components.families.options import CONDITIONING, GROUP
+from aiprod_components.families.weight_sizes import (
+    StageNetwork,
+    is_streamed,
+    loras_on_card,
+    loras_on_host,
+    networks_in,
+    resident_shares,
+    stored_shares,
+    weight_bytes,
+)
+from aiprod_components.stage_table import SAMPLING
+from aiprod_components.stages import stages_of
+from deployments.config.settings import FamilyArgs
+
+UNKNOWN_WORKING = 0.2  # of a card, left for a sampler that was not rehearsed
+
+
+@dataclass(frozen=True)
+class StageWork:
+    """A stage's weights without float8, and its work for an average video of the traffic."""
+
+    weights: float
+    ways: tuple[Way, ...]
+    host_seconds: float = 0.0
+    passes: float = 0.0
+
+    def scaled(self, factor: float) -> "StageWork":
+        """Return the stage with so many times the work."""
+        ways = []
+        for way in self.ways:
+            seconds = {card: factor * each for card, each in way.seconds.items()}
+            ways.append(Way(working=way.working, seconds=seconds))
+        return StageWork(self.weights, tuple(ways), factor * self.host_seconds, factor * self.passes)
+
+
+@dataclass(frozen=True)
+class ModelWork:
+    """A model with its own args. `second` is the share of sampling that `split` would move."""
+
+    args: Mapping[str, Any]
+    family: Family
+    stages: Mapping[str, StageWork]
+    second: float = 0.5
+    video: str | None = None
+    requests: tuple[RequestCost, ...] = ()
+    ranks: tuple[int, ...] = ()
+    halved: tuple[int, ...] = ()
+
+
+def make_family_for_layout(args: Mapping[str, Any]) -> Family:
+    """Make a family. Raises AiprodError, also for one whose args need ranks: the planner chooses those."""
+    family = FamilyArgs.model_validate(args).make()
+    _refuse_ranks(family)
+    return family
+
+
+def _refuse_ranks(family: Family) -> None:
+    if fault := family.unshared_fault:
+        way_out = "and let --slo plan the ranks; or write a config with placement_group_bundles (docs/tuning/performance.md)"
+        raise ConfigError(f"--arg {fault}, {way_out}")
+
+
+def estimate_costs(
+    args: Mapping[str, Any],
+    card: CardKind,
+    sizes: Mapping[str, float] | None = None,
+) -> Costs:
+    """Return a model's costs from its headers or these `sizes`. All stages count as equally slow."""
+    return costs_of([estimate_work(args, card, sizes)], source=None)
+
+
+def estimate_work(
+    args: Mapping[str, Any],
+    card: CardKind,
+    sizes: Mapping[str, float] | None = None,
+) -> ModelWork:
+    """Return a model's work without a rehearsal: its weights, and a second for each stage."""
+    family = make_family_for_layout(args)
+    stages: dict[str, StageWork] = {}
+    for stage in stages_of(family):
+        if stage not in family.missing_weights:
+            working = UNKNOWN_WORKING * card.memory_gb * 1e9 if stage in SAMPLING else 0.0
+            way = Way(working=working, seconds={each.sheet: 1.0 for each in (*CARDS, card)})
+            weights = (sizes or {}).get(stage) or weight_bytes(family, stage)
+            stages[stage] = StageWork(weights, (way,))
+    return ModelWork(args, family, stages)
+
+
+def costs_of(models: Sequence[ModelWork], *, source: str | None, is_measured: bool = False) -> Costs:
+    """Return the costs of models with all their variants, and with their equal parts marked."""
+    networks: list[StageNetwork] = []
+    costs: list[ModelCost] = []
+    for model in models:
+        family = model.family
+        _refuse_ranks(family)
+        keys = _network_keys(model, networks)
+        variants = [_variant(model, options, keys) for options in _savings(model)]
+        unloaded = [stage for stage in stages_of(family) if stage not in model.stages]
+        args = {name: value for name, value in model.args.items() if name != "shared_stages"}
+        cost = ModelCost(
+            args=args,
+            variants=tuple(variants),
+            unloaded=tuple(unloaded),
+            video=model.video,
+            requests=model.requests,
+            second=model.second,
+            ranks=model.ranks,
+            halved=model.halved,
+        )
+        costs.append(cost)
+    return Costs(models=tuple(costs), source=source, is_measured=is_measured)
+
+
+def own_costs(model: ModelWork) -> Mapping[str, StageCost]:
+    """Return the costs of a model's stages with its own options."""
+    return _variant(model, {}, _network_keys(model, [])).stages
+
+
+def with_options(family: Family, options: Mapping[str, Any]) -> Family:
+    return replace(family, options=family.options.changed(**options)) if options else family
+
+
+def _savings(model: ModelWork) -> Iterator[dict[str, Any]]:
+    """Yield the options that the model has, and that its own args leave open."""
+    own = model.family.options
+    exact: list[dict[str, Any]] = [{}]
+    if model.family.can_split and "split" not in model.args:
+        exact.append({"split": True})
+    may_offload = "offload" not in model.args
+    if may_offload and model.family.can_precompute:
+        exact.append({"offload": CONDITIONING})
+    yield from exact
+    if "offload" in own.names() and "precision" not in model.args:
+        for saving in own.savings():
+            if saving.option == "precision":
+                yield from ({"precision": saving.value} | each for each in exact)
+    if may_offload and own.can_offload:
+        yield {"offload": GROUP}
+
+
+def _network_keys(model: ModelWork, known: list[StageNetwork]) -> dict[tuple[str, str], str]:
+    """Name each network of each stage after the first equal one. New ones are added to `known`."""
+    keys: dict[tuple[str, str], str] = {}
+    for stage in model.stages:
+        for network in networks_in(model.family, stage):
+            first = next((each for each in known if network.equals(each, is_exact=False)), network)
+            if first is network:
+                known.append(network)
+            keys[stage, network.name] = f"{first.family.name}.{first.stage}.{first.name}"
+    return keys
+
+
+def _variant(
+    model: ModelWork,
+    options: Mapping[str, Any],
+    keys: Mapping[tuple[str, str], str],
+) -> Variant:
+    family = with_options(model.family, options)
+    works = dict(model.stages)
+    if "split" in options:
+        half = replace(works["denoiser"], weights=works["denoiser"].weights / 2)
+        works["denoiser"] = half.scaled(1 - model.second)
+        works["denoiser_2"] = half.scaled(model.second)
+    stages: dict[str, StageCost] = {}
+    for stage in filter(works.__contains__, stages_of(family)):
+        work = works[stage]
+        stored = work.weights * stored_shares(family).get(stage, 1)
+        networks: dict[str, float] = {}
+        for name, share in _network_shares(family, stage).items():
+            key = keys.get((stage, name), f"{family.name}.{stage}.{name}")
+            if (form := family.options.of_network(name)) != model.family.options.of_network(name):
+                key = f"{key} {form}"
+            networks[key] = share * stored
+        stages[stage] = stage_cost(
+            stage,
+            networks,
+            work.ways,
+            resident=resident_shares(family).get(stage, 1),
+            host_seconds=work.host_seconds,
+            streamed=streamed_bytes(family, stage, weights=stored, passes=work.passes),
+            buffers=waiting_bytes([stage]),
+            loras=loras_on_card(family, stage),
+            host_loras=loras_on_host(family) if stage in SAMPLING else 0,
+        )
+    return Variant(options=options, stages=stages)
+
+
+def _network_shares(family: Family, stage: str) -> dict[str, float]:
+    networks = networks_in(family, stage)
+    if len(networks) < 2:
+        return {networks[0].name if networks else stage: 1.0}
+    sizes = {each.name: each.weight_bytes() or 1 for each in networks}  # random ones have no header
+    return {name: size / sum(sizes.values()) for name, size in sizes.items()}
+
+
+def streamed_bytes(family: Family, stage: str, *, weights: float, passes: float) -> float:
+    """Return the bytes that offloading brings to the card in so many passes of a stage."""
+    if not is_streamed(family, stage):
+        return 0.0
+    has_several = stage in SAMPLING and family.has_two_transformers
+    return passes * weights / (len(family.networks_of(stage)) if has_several else 1)

@@ -1,0 +1,191 @@
+"""a typical request, a traffic file or a server's receipts -> the work that a layout is sized for"""
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+from aiprod.capacity.calibration import COMPLETED, Receipt
+from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.layouts.costs import CallCost, Way
+from aiprod.capacity.layouts.layout import Place
+from aiprod.capacity.layouts.variants import ModelWork, StageWork
+from aiprod.capacity.sample_requests import PROMPT, grey_picture
+from aiprod.capacity.timing.times import Times
+from aiprod.capacity.traffic import Traffic
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.families.base import Family
+from aiprod_components.pipelines import WITH_MEDIA
+from aiprod_components.plan import split_place
+from deployments.jobs.work import graph_of
+from deployments.service.parsing.body import Body
+from deployments.service.parsing.request_reader import RENAMED, PlannedRequest, RequestReader
+
+Typical = tuple[Mapping[str, Any], float]  # a request's body without its prompt, and how often it comes
+Job = Mapping[str, Any]  # as the API shows it
+
+
+@dataclass
+class Seconds:
+    """What a stage was measured to take for an average video of the traffic."""
+
+    card: float = 0.0
+    host: float = 0.0
+
+
+def plan_requests(
+    requests: Sequence[Typical],
+    families: Sequence[Family],
+) -> list[tuple[PlannedRequest, float]]:
+    """Plan requests as the server would, and return them with their shares of the traffic.
+
+    Without any, all models make their default video equally often. Otherwise a model that none
+    names has its default video with a share of 0, and so its memory. Raises InvalidRequestError.
+    """
+    names = [family.name for family in families]
+    if twice := next((name for name in names if names.count(name) > 1), None):
+        raise InvalidRequestError(f"model {twice} is named twice; name it once", field="model")
+    reader = RequestReader(dict(zip(names, families, strict=True)))
+    requests = requests or [({"model": name}, 1.0) for name in names]
+    total = sum(weight for _, weight in requests)
+    planned = [(_plan({"model": names[0], **body}, reader), weight / total) for body, weight in requests]
+    asked = {each.family.name for each, _ in planned}
+    return planned + [(_plan({"model": name}, reader), 0.0) for name in names if name not in asked]
+
+
+def _plan(body: Mapping[str, Any], reader: RequestReader) -> PlannedRequest:
+    files: dict[str, bytes] = {}
+    if family := reader.families.get(str(body["model"]).partition("/")[0]):
+        needed = [RENAMED.get(name, name) for name in family.required_fields]
+        files = {name: grey_picture(family) for name in needed if name not in body}
+    if "reference_images" in files:
+        body = {**body, "reference_images": [{"file": "reference_images"}]}
+    return reader.read(Body({"prompt": PROMPT, **body}, files, is_json=True))
+
+
+def requests_of_traffic(traffic: Traffic) -> list[Typical]:
+    """Return each different request with its arrivals. Raises InvalidRequestError if there are none."""
+    arrivals = Counter[int](traffic.columns().kind.tolist())
+    if not arrivals:
+        problem = f"traffic: no request arrives within its {traffic.seconds:g} seconds"
+        raise InvalidRequestError(f"{problem}; make it longer", field="seconds")
+    bodies = [each.request for each in traffic.classes]
+    counts = Counter[int]()
+    for number, body in enumerate(bodies):
+        counts[bodies.index(body)] += arrivals[number]
+    return [(bodies[number], count) for number, count in counts.items()]
+
+
+def finished_jobs(jobs: Sequence[Job], models: Collection[str]) -> list[Job]:
+    """Return the models' jobs that have receipts. Raises InvalidRequestError if there are none."""
+    done = [job for job in jobs if job.get("status") == COMPLETED and job.get("stages")]
+    own = [job for job in done if _model_of(job) in models]
+    if not own:
+        problem = f"server: none of its {len(jobs)} videos is a finished one of {', '.join(models)}"
+        raise InvalidRequestError(f"{problem}; name its models with --config", field="server")
+    return own
+
+
+def requests_of_jobs(jobs: Sequence[Job]) -> list[Typical]:
+    """Return a request like each model's costliest job, which sizes its memory."""
+    requests: list[Typical] = []
+    for model, count in Counter(map(_model_of, jobs)).items():
+        own = [job for job in jobs if _model_of(job) == model and job.get("pipeline") not in WITH_MEDIA]
+        costliest: Job = max(own, key=lambda job: job.get("cost") or 0, default={})
+        body = {name: costliest[name] for name in ("pipeline", "size", "num_frames") if costliest.get(name)}
+        requests.append(({"model": model, **body}, count))
+    return requests
+
+
+def _model_of(job: Job) -> str:
+    return job["model"].partition("/")[0]
+
+
+def seconds_of_jobs(jobs: Sequence[Job]) -> dict[Place, Seconds]:
+    """Return the mean of the receipts. Steps that were found in the cache count as no work."""
+    seconds = defaultdict[Place, Seconds](Seconds)
+    for job in jobs:
+        for receipt in map(Receipt.model_validate, job["stages"]):
+            mean = seconds[Place(*split_place(receipt.stage, family=_model_of(job)))]
+            if not receipt.cache_hit:
+                mean.card += receipt.run_seconds / len(jobs)
+                mean.host += receipt.host_seconds / len(jobs)
+    return dict(seconds)
+
+
+def seconds_of_times(
+    times: Times,
+    requests: Sequence[Typical],
+    families: Sequence[Family],
+) -> dict[Place, Seconds]:
+    """Return what the requests take in the stages that a file of times has."""
+    seconds = defaultdict[Place, Seconds](Seconds)
+    for planned, share in plan_requests(requests, families):
+        for task in graph_of(planned.plan).tasks:
+            if time := times.stages.get(task.family, {}).get(task.stage):
+                mean = seconds[Place(task.family, task.stage)]
+                mean.card += share * time.seconds(task.units)
+                mean.host += share * time.host_seconds(task.units)
+    return dict(seconds)
+
+
+def with_measured(model: ModelWork, seconds: Mapping[Place, Seconds], card: CardKind) -> ModelWork:
+    """Return the model with the seconds that were measured on a card. Other cards keep their proportion."""
+    own = {place.stage: each for place, each in seconds.items() if place.family == model.family.name}
+    if "denoiser_2" in own and "denoiser_2" not in model.stages:  # measured with `split`
+        first = own.get("denoiser", Seconds())
+        second = own["denoiser_2"]
+        own["denoiser"] = Seconds(first.card + second.card, first.host + second.host)
+        model = replace(model, second=second.card / (own["denoiser"].card or 1))
+    stages = dict(model.stages)
+    for stage in stages.keys() & own.keys():
+        stages[stage] = _corrected(stages[stage], own[stage], card)
+    means = defaultdict[str, float](float)
+    for request in model.requests:
+        for call in request.calls:
+            means[call.stage] += request.share * call.seconds[card.sheet]
+
+    def scaled(call: CallCost) -> CallCost:
+        if call.stage not in own or not means[call.stage]:
+            return call
+        part = call.seconds[card.sheet] / means[call.stage]
+        return _timed_call(call, card, seconds=part * own[call.stage].card, host=part * own[call.stage].host)
+
+    return _with_calls(replace(model, stages=stages), scaled)
+
+
+def with_times(model: ModelWork, times: Times, card: CardKind) -> ModelWork:
+    """Return the model with the time of each call that a file of times has, since its requests may differ."""
+    own = times.stages.get(model.family.name, {})
+
+    def timed(call: CallCost) -> CallCost:
+        call = call.model_copy(update={"hop": times.hop.of(call.input_bytes)})
+        is_split = call.stage == "denoiser" and "denoiser_2" in own.keys() - model.stages.keys()
+        if (time := own.get(call.stage)) is None or is_split:
+            return call
+        call = _timed_call(call, card, seconds=time.seconds(call.units), host=time.host_seconds(call.units))
+        return call.model_copy(update={"spread": time.spread})
+
+    return _with_calls(model, timed)
+
+
+def _timed_call(call: CallCost, card: CardKind, *, seconds: float, host: float) -> CallCost:
+    """Return a call that takes so many seconds on a card, also in a batch. Other cards keep their proportion."""
+    computed = call.seconds[card.sheet]
+    scaled = {sheet: seconds * (each / computed if computed else 1) for sheet, each in call.seconds.items()}
+    return call.model_copy(update={"seconds": scaled, "batched": {}, "host": host or call.host})
+
+
+def _with_calls(model: ModelWork, change: Callable[[CallCost], CallCost]) -> ModelWork:
+    requests = (each.model_copy(update={"calls": tuple(map(change, each.calls))}) for each in model.requests)
+    return replace(model, requests=tuple(requests))
+
+
+def _corrected(work: StageWork, measured: Seconds, card: CardKind) -> StageWork:
+    first = work.ways[0]
+    if computed := first.seconds[card.sheet]:
+        ways = work.scaled(measured.card / computed).ways
+    else:
+        ways = (Way(working=first.working, seconds=dict.fromkeys(first.seconds, measured.card)),)
+    # A receipt has the time on the clock, in which several cores may have worked.
+    return replace(work, ways=ways, host_seconds=max(work.host_seconds, measured.host))

@@ -1,0 +1,1 @@
+"""Compute whether a model's stages fit into GPU memory and RAM."""

@@ -1,0 +1,231 @@
+"""what the stages need -> the cards that they fit on, and what helps where one does not fit"""
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import asdict, dataclass, replace
+from functools import reduce
+from itertools import combinations
+from typing import Any
+
+from aiprod.capacity.gpus import CARDS, CardKind, format_bytes
+from aiprod.capacity.layouts.costs import Way, stage_cost
+from aiprod.capacity.layouts.layout import Place
+from aiprod.capacity.layouts.processes import Process, shared_process
+from aiprod.capacity.layouts.variants import ModelWork, StageWork, own_costs, streamed_bytes
+from aiprod.capacity.memory.placed_stages import divides_tokens
+from aiprod.capacity.rehearsal.runner import Rehearsal, StageNeeds
+from aiprod_components.calls import SampleRest
+from aiprod_components.devices.vae_memory import NO_ROOM, room_in_shared_process
+from aiprod_components.families.base import Family
+from aiprod_components.families.options import CONDITIONING, GROUP, Saving
+from aiprod_components.families.weight_sizes import added_by_stage, loras_on_card, resident_shares, stored_shares
+from aiprod_components.stage_table import OFFLOADED
+from aiprod_components.stages import stages_of
+
+RANKS = (2, 4, 8)
+SPLIT, OFFLOAD = Saving("split", "true", ("denoiser",)), Saving("offload", GROUP, tuple(OFFLOADED))
+PRECOMPUTE = Saving("offload", CONDITIONING, ("text_encoder", "denoiser"))
+
+
+def with_saving(family: Family, saving: Saving) -> Family:
+    """Return the family with this option."""
+    return replace(family, options=family.options.changed(**{saving.option: True if saving is SPLIT else saving.value}))
+
+
+@dataclass(frozen=True)
+class StageFit:
+    """What a stage needs, whether it fits on the card, the known cards that it fits on, and what makes it fit.
+
+    `peak` is the most bytes on the card, and `main_memory` what offloading takes beside it.
+    `loras` are kept on the card beside the peak, as far as it has room. Offloading brings `streamed` bytes to the card.
+    """
+
+    stage: str
+    needs: StageNeeds
+    peak: float
+    main_memory: float
+    fits: bool
+    cards: tuple[str, ...]
+    ways_out: tuple[str, ...]
+    loras: float
+    streamed: float = 0.0
+
+    def seconds(self, card: CardKind) -> float:
+        """Return how long the stage takes. Offloaded blocks arrive while others compute."""
+        return max(self.needs.seconds(card), card.copy_seconds(self.streamed))
+
+
+@dataclass(frozen=True)
+class LoneVideo:
+    """What a video takes in a shared process in which no other one waits.
+
+    `seconds` include the `moving_seconds`, in which `moved` bytes of weights come back to the card.
+    """
+
+    seconds: float
+    moving_seconds: float
+    moved: float
+
+
+@dataclass(frozen=True)
+class ProcessFit:
+    """The bytes that all stages need in one process, which loads equal networks once.
+
+    `peak` has all `weights` on the card. If that does not fit, the process `moves` them.
+    `main_memory` has offloaded weights, `host_loras`, the `waiting` frames and uploads,
+    and the copies of the weights that move; where none move, the largest stage on its way to the card.
+    """
+
+    weights: float
+    peak: float
+    moves: bool
+    loras: float
+    host_loras: float
+    waiting: float
+    main_memory: float
+
+
+def fit(rehearsal: Rehearsal, family: Family, card: CardKind) -> list[StageFit]:
+    """Return for each stage whether it fits on a card of its own."""
+
+    def fitted(stage: str, needs: StageNeeds) -> StageFit:
+        peak, main_memory = memory_of(family, stage, needs)
+        # On a smaller card a VAE takes smaller tiles.
+        least = peak if CARDS[0].fits(peak) else memory_of(family, stage, rehearsal.needs_in(NO_ROOM, stage))[0]
+        cards = tuple(each.name for each in CARDS if each.fits(least))
+        ways_out = () if card.fits(peak) else tuple(_ways_out(stage, needs, rehearsal, family, card))
+        streamed = streamed_bytes(family, stage, weights=needs.weights, passes=rehearsal.passes_of(stage))
+        return StageFit(stage, needs, peak, main_memory, card.fits(peak), cards, ways_out, loras_on_card(family, stage), streamed)
+
+    return [fitted(stage, needs) for stage, needs in rehearsal.stages.items()]
+
+
+def fit_together(rehearsal: Rehearsal, family: Family, card: CardKind) -> ProcessFit:
+    """Return what a shared process needs on the card, and beside it."""
+    process = _shared_process(rehearsal, family, card)
+    added = added_by_stage(family, rehearsal.stages)
+    return ProcessFit(
+        weights=process.weights,
+        peak=process.peak_on(card),
+        moves=process.moves_on(card),
+        loras=sum(added[place.stage] * cost.loras for place, cost in process.stages.items()),
+        host_loras=process.host_loras,
+        waiting=process.buffers,
+        main_memory=process.main_memory_on(card),
+    )
+
+
+def time_lone_video(rehearsal: Rehearsal, family: Family, card: CardKind) -> LoneVideo:
+    """Return what each video takes after the first, if they come one at a time. The card's speed must be known."""
+    process = _shared_process(rehearsal, family, card)
+    moved = process.moved_on(card) if process.moves_on(card) else 0.0
+    stages = sum(max(cost.ways[0].seconds[card.sheet], card.copy_seconds(cost.streamed)) for cost in process.stages.values())
+    moving = card.copy_seconds(moved)
+    return LoneVideo(stages + moving, moving, moved)
+
+
+def _shared_process(rehearsal: Rehearsal, family: Family, card: CardKind) -> Process:
+    """Return the process with all stages. Its VAE takes smaller tiles if only the weights have room."""
+
+    def process_with(stages: Mapping[str, StageNeeds]) -> Process:
+        works: dict[str, StageWork] = {}
+        for stage, needs in rehearsal.stages.items():
+            way = Way(working=stages[stage].working, seconds={card.sheet: needs.seconds(card)})
+            weights = needs.weights / stored_shares(family).get(stage, 1)
+            works[stage] = StageWork(weights, (way,), passes=rehearsal.passes_of(stage))
+        costs = own_costs(ModelWork({}, family, works))
+        return shared_process({Place(family.name, stage): cost for stage, cost in costs.items()}, [family.name])
+
+    process = process_with(rehearsal.stages)
+    decoder = rehearsal.stages.get("vae_decoder")
+    if decoder is None or not card.fits(process.weights) or not process.moves_on(card):
+        return process
+    room = room_in_shared_process(card.memory_gb * 1e9, weights=process.weights, own=decoder.weights)
+    return process_with({stage: rehearsal.needs_in(room, stage) for stage in rehearsal.stages})
+
+
+def memory_of(family: Family, stage: str, needs: StageNeeds) -> tuple[float, float]:
+    """Return the most bytes that a stage has on its card, and in main memory."""
+    way = Way(working=needs.working, seconds={})
+    cost = stage_cost(stage, {stage: needs.weights}, [way], resident=resident_shares(family).get(stage, 1))
+    return cost.least, cost.offloaded
+
+
+def find_enough(savings: Sequence[Saving], fits: Callable[[Sequence[Saving]], bool]) -> Iterator[Sequence[Saving]]:
+    """Yield each choice of savings that `fits` and has none needlessly, the smallest first."""
+    enough: list[set[Saving]] = []
+    for count in range(1, len(savings) + 1):
+        for chosen in combinations(savings, count):
+            if not any(fewer <= set(chosen) for fewer in enough) and fits(chosen):
+                enough.append(set(chosen))
+                yield chosen
+
+
+def _ways_out(stage: str, needs: StageNeeds, rehearsal: Rehearsal, family: Family, card: CardKind) -> Iterator[str]:
+    """Name the options with which a stage fits; then ranks, and a larger card."""
+
+    def memory_with(chosen: Sequence[Saving]) -> tuple[float, float]:
+        # A rehearsal is the same with and without offloading.
+        rehearsed = reduce(with_saving, (each for each in chosen if each.option != OFFLOAD.option), family)
+        changed = needs if rehearsed is family else rehearsal.needs_of(stage, rehearsed)
+        return memory_of(reduce(with_saving, chosen, family), stage, changed)
+
+    savings = [each for each in _savings_of(family) if stage in each.stages]
+    for chosen in find_enough(savings, lambda chosen: card.fits(memory_with(chosen)[0])):
+        peak, main_memory = memory_with(chosen)
+        beside = f", and {format_bytes(main_memory)} of RAM" if main_memory else ""
+        yield f"{' and '.join(map(str, chosen))} ({format_bytes(peak)}{beside})"
+    peak = memory_of(family, stage, needs)[0]
+    possible = (count for count in RANKS if divides_tokens(family, stage, ranks=count))
+    if ranks := next((count for count in possible if card.fits(peak - needs.working * (1 - 1 / count))), None):
+        yield f"{ranks} GPUs for each video"
+    if larger := next((each.name for each in CARDS if each.memory_gb > card.memory_gb and each.fits(peak)), None):
+        yield f"a pool of {larger}"
+
+
+def _savings_of(family: Family) -> list[Saving]:
+    """Return the options that the family takes beside those that it has, and that save memory."""
+    can_split = family.can_split and SampleRest.stage not in stages_of(family)
+    offloads = [PRECOMPUTE] * family.can_precompute + [OFFLOAD] * family.options.can_offload
+    return [*family.options.savings(), *[SPLIT] * can_split, *offloads]
+
+
+def describe_together(together: ProcessFit) -> dict[str, Any]:
+    sizes = {f"{name}_gb": round(size / 1e9, 3) for name, size in asdict(together).items() if name != "moves"}
+    return sizes | {"moves": together.moves}
+
+
+def describe_lone_video(video: LoneVideo) -> dict[str, float]:
+    return {
+        "seconds": round(video.seconds, 4),
+        "moving_seconds": round(video.moving_seconds, 4),
+        "moved_gb": round(video.moved / 1e9, 3),
+    }
+
+
+def describe(fits: list[StageFit], card: CardKind) -> list[dict[str, Any]]:
+    """Return the stages as JSON; seconds are null where the card's speed is not known."""
+
+    def known(seconds: float) -> float | None:
+        return None if card.speeds is None else round(seconds, 4)
+
+    return [
+        {
+            "stage": each.stage,
+            "weights_gb": round(each.needs.weights / 1e9, 3),
+            "peak_gb": round(each.peak / 1e9, 3),
+            "main_memory_gb": round(each.main_memory / 1e9, 3),
+            "loras_gb": round(each.loras / 1e9, 3),
+            "tflop": round(each.needs.flops / 1e12, 4),
+            "moved_gb": round(each.needs.moved / 1e9, 3),
+            "launches": round(each.needs.launches),
+            "seconds": known(each.seconds(card)),
+            "card_seconds": known(each.needs.card_seconds(card)),
+            "launch_seconds": known(each.needs.launch_seconds(card)),
+            "offload_seconds": known(card.copy_seconds(each.streamed)),
+            "host_cpu_seconds": round(each.needs.host_cpu_seconds, 2),
+            "fits": each.fits,
+            "cards": list(each.cards),
+            "ways_out": list(each.ways_out),
+        }
+        for each in fits
+    ]

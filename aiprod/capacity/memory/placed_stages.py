@@ -1,0 +1,198 @@
+"""a serve config -> its stages on GPUs, with the weights that the headers of their files tell -> those that share a card"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from itertools import product
+from typing import NamedTuple
+
+from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.layouts.costs import Way, stage_cost
+from aiprod.capacity.layouts.layout import Place
+from aiprod.capacity.layouts.processes import Process
+from aiprod_components.families.base import Family
+from aiprod_components.families.weight_sizes import added_shares, resident_shares, stored_shares, weight_bytes
+from aiprod_components.stages import stages_of, stages_on_ranks
+from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes
+from deployments.config.view import Deployment, ServeConfig
+from deployments.replica.gpu.choice import CARDS, ROOM, read_room
+
+
+@dataclass(frozen=True)
+class PlacedStage:
+    """A stage with GPUs. `weights` are bytes, in bfloat16 or float8; `resident` is the share of them that is on the card at a time.
+
+    `gpus` is what a replica asks for, and `replicas` how many may share a card. `ranks` share the work of one replica.
+    `is_certain`: whether it starts with the server and keeps all its weights on the card while it computes. `shared` names its shared
+    process, in which one stage computes at a time and the others' weights make room. `added` is the share of its weights
+    that no earlier stage of that process has. `cards` and `room` are what its deployment states, if it does.
+    `processes` counts the ranks of all replicas that it starts with. `is_in_group`: it uses the ranks of a shared process.
+    `groups` are the sizes of the groups of ranks in which it computes.
+    """
+
+    family: str
+    stage: str
+    weights: float
+    resident: float
+    gpus: float
+    replicas: int
+    ranks: int
+    is_certain: bool
+    shared: str | None = None
+    added: float = 1.0
+    cards: str = ""
+    room: float | None = None
+    processes: int = 1
+    is_in_group: bool = False
+    groups: Sequence[int] = field(default=(), hash=False)
+
+    @property
+    def name(self) -> str:
+        return f"{self.family}.{self.stage}"
+
+    def process(self, *, weights: float, working: float = 0.0) -> Process:
+        """Return a replica with this stage alone. `working` is what all of its ranks need beside the weights."""
+        way = Way(working=working / self.ranks, seconds={})
+        cost = stage_cost(self.stage, {self.name: weights}, [way], resident=self.resident)
+        return Process(self.name, {Place(self.family, self.stage): cost})
+
+
+class MainMemory(NamedTuple):
+    """The bytes of weights in a machine's main memory: at `least`, those that are `waiting`, and more while all are `loading`."""
+
+    least: float
+    waiting: float
+    loading: float
+
+
+Group = Sequence[PlacedStage]  # on one card
+
+
+def describe_group(group: Group) -> str:
+    """Name the stages of a group for a message."""
+    return ", ".join(each.name for each in group) + (" together" if len(group) > 1 else "")
+
+
+def find_placed_stages(config: ServeConfig, families: Sequence[Family]) -> list[PlacedStage]:
+    """Return the stages of a checked config that ask for a GPU or name one, and have weights."""
+    by_name = {family.name: family for family in families}
+    placed: list[PlacedStage] = []
+    for pools in config.pools:
+        for deployment in pools.deployments:
+            placed += _place(by_name[pools.args.name], [deployment.name], deployment)
+    for shared in config.shared:
+        process: list[PlacedStage] = []
+        for deployment, family in product(shared.deployments, (by_name[each.name] for each in shared.args.families)):
+            process += _place(family, shared.args.stages_of(family), deployment, shared=shared.name)
+        shares = added_shares([(by_name[each.family], each.stage) for each in process])
+        placed += [replace(each, added=added) for each, added in zip(process, shares, strict=True)]
+    return placed
+
+
+def _place(family: Family, stages: Sequence[str], deployment: Deployment, *, shared: str | None = None) -> list[PlacedStage]:
+    gpus = deployment.ray_actor_options.num_gpus
+    ranks = deployment.ranks
+    shares = stored_shares(family)
+    offloaded = resident_shares(family)
+    cards = deployment.variables.get(CARDS, "")
+    room = read_room(deployment.variables.get(ROOM))
+    groups = (ranks,) if deployment.stage_config.min_ranks is None else subgroup_sizes(ranks)
+    fewest = deployment.stage_config.min_ranks or ranks
+    return [
+        PlacedStage(
+            family.name,
+            stage,
+            weights=weight_bytes(family, stage) * shares.get(stage, 1),
+            resident=offloaded.get(stage, 1),
+            gpus=gpus,
+            replicas=1 if deployment.is_autoscaled or cards else max(min(deployment.first_replicas, int(1 / gpus)), 1),
+            ranks=fewest if divides_tokens(family, stage, ranks=fewest) else 1,
+            is_certain=not deployment.is_autoscaled and not offloaded,
+            shared=shared,
+            cards=cards,
+            room=room and room.planned,
+            processes=deployment.first_replicas * (ranks if stages_on_ranks(family, [stage]) else 1),
+            is_in_group=shared is not None and ranks > 1 and bool(stages_on_ranks(family, [stage])),
+            groups=groups,
+        )
+        for stage in stages
+        if (gpus or cards) and stage in stages_of(family) and stage not in family.missing_weights
+    ]
+
+
+def divides_tokens(family: Family, stage: str, *, ranks: int) -> bool:
+    """Return whether so many ranks would each hold their share of a video. Those that divide tiles or guidance save time alone."""
+    if family.sharing_fault(stage) is not None or not family.architecture.stages[stage].batches:
+        return False
+    return family.division.can_share_tokens(ranks) and not family.division.divides_passes(ranks)
+
+
+def certain_groups(placed: Sequence[PlacedStage], *, cards: int) -> list[list[PlacedStage]]:
+    """Return the stages that are on a card together wherever Ray puts them: all on a single card, and each by itself on several."""
+    certain = [each for each in placed if each.is_certain]
+    return _at_once(certain) if cards == 1 else [[each] for each in certain]
+
+
+def rank_groups(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
+    """Return for each shared process with ranks the stages that stay together on all ranks but the first. Equal networks count once."""
+    groups = ([each for each in stages if each.is_in_group] for stages in _by_process(placed))
+    return [
+        [replace(each, weights=each.weights * (each.added if number else 1)) for number, each in enumerate(own)] for own in groups if own
+    ]
+
+
+def likely_groups(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
+    """Return the stages that share a card: those that name it, and the others as Ray packs them."""
+    on_card: dict[str, list[PlacedStage]] = {}
+    for each in placed:
+        for card in filter(None, each.cards.split(",")):
+            on_card.setdefault(card, []).append(each)
+    named = [group for stages in dict.fromkeys(map(tuple, on_card.values())) for group in _at_once(stages)]
+    return named + _packed([each for each in placed if not each.cards])
+
+
+def _packed(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
+    """Return all fractions of a GPU together where they fit into one, else each stage by itself."""
+    sharing = _at_once([each for each in placed if each.gpus < 1])
+    if not sharing or round(sum(each.gpus * each.replicas for each in sharing[0]), 4) > 1:
+        return [[each] for each in placed]
+    return [*sharing, *([each] for each in placed if each.gpus >= 1)]
+
+
+def _at_once(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
+    """Return each choice of one stage from every process."""
+    return [list(chosen) for chosen in product(*_by_process(placed))] if placed else []
+
+
+def _by_process(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
+    processes: dict[tuple[str, ...], list[PlacedStage]] = {}
+    for each in placed:
+        processes.setdefault((each.family, each.stage) if each.shared is None else (each.shared,), []).append(each)
+    return list(processes.values())
+
+
+def main_memory_of(placed: Sequence[PlacedStage], card: CardKind) -> MainMemory:
+    """Add up the weights of all processes.
+
+    The least is that of one card, since replicas share the weights that come from the start cache.
+    """
+    least = 0.0
+    waiting = 0.0
+    loading = 0.0
+    for stages in _by_process(placed):
+        process = _process_of(stages, is_shared=stages[0].shared is not None)
+        staying = sum(each.added * each.weights for each in stages if each.resident == 1)
+        least += sum(each.replicas * each.added * each.weights for each in stages if each.resident < 1)
+        least += max(staying - card.memory_gb * 1e9, 0) if process.is_shared else 0
+        whole = min(each.processes for each in stages)
+        waiting += max(whole, 1) * process.waiting_on(card)
+        loading += whole * process.loading_on(card)
+        if on_ranks := [each for each in stages if each.processes > whole]:
+            follower = _process_of(on_ranks, is_shared=False)
+            waiting += (on_ranks[0].processes - whole) * follower.waiting_on(card)
+            loading += (on_ranks[0].processes - whole) * follower.loading_on(card)
+    return MainMemory(least, waiting, loading)
+
+
+def _process_of(stages: Sequence[PlacedStage], *, is_shared: bool) -> Process:
+    alone = [each.process(weights=each.added * each.weights) for each in stages]
+    return Process(stages[0].name, {place: cost for each in alone for place, cost in each.stages.items()}, is_shared=is_shared)

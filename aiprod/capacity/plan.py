@@ -1,0 +1,285 @@
+"""Find the fewest replicas that meet an SLO, and what breaks it first; and plan monoliths for comparison.
+
+Replicas are added where late videos waited longest, until the SLO holds. Then every stage gives up what it does not need.
+"""
+
+import math
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+
+import numpy as np
+
+from aiprod.capacity.pools import Monolith, fewest_replicas, hourly_cost
+from aiprod.capacity.simulation.model import UNLIMITED, Model, Outcome
+from aiprod.capacity.simulation.scenario import Setting, work_of
+from aiprod.capacity.simulation.simulator import simulate
+from aiprod.capacity.slo import Slo
+from aiprod.capacity.traffic import Columns
+from aiprod_components.errors import InvalidRequestError, with_hint
+
+EXCERPT = 30_000  # arrivals that the search simulates; its result is checked with all of them
+FACTORS = (1.05, 1.1, 1.25, 1.5, 2.0, 3.0, 4.0, 8.0, 16.0)
+CLOSE = 1.01  # relative precision of the factor at which the SLO breaks
+FULL = 1 + 1e-9  # highest utilisation, plus rounding errors
+NEVER = 2**31
+SLOTS = "the dispatcher's slots"
+
+
+@dataclass(frozen=True)
+class Verdict:
+    """The outcome for these replicas, why it breaks the SLO, and the line at fault: overloaded, or with the longest wait."""
+
+    outcome: Outcome
+    faults: tuple[str, ...]
+    at_fault: str
+
+    @property
+    def holds(self) -> bool:
+        return not self.faults
+
+
+@dataclass(frozen=True)
+class Break:
+    """The factor of traffic at which the SLO breaks (None: not up to `tried`), the line at fault, and why."""
+
+    factor: float | None
+    tried: float
+    line: str = ""
+    faults: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True)
+class MonolithPlan:
+    """Planned monoliths, or in `cannot` the reason why they are impossible."""
+
+    kind: Monolith
+    memory_gb: float
+    replicas: int = 0
+    verdict: Verdict | None = None
+    cannot: str | None = None
+
+    @property
+    def cost_per_hour(self) -> float:
+        return self.replicas * self.kind.price_per_hour
+
+
+@dataclass(frozen=True)
+class Plan:
+    """Replicas of each deployment, their simulated result, and what breaks first."""
+
+    setting: Setting
+    slo: Slo
+    replicas: tuple[int, ...]
+    verdict: Verdict
+    breaks: Break
+    monolith: MonolithPlan | None
+
+    @property
+    def by_stage(self) -> dict[str, int]:
+        """Replicas of each stage, of all families together, since they share pools."""
+        counts: dict[str, int] = {}
+        for (_, stage), count in zip(self.setting.deployments, self.replicas, strict=True):
+            counts[stage] = counts.get(stage, 0) + count
+        return counts
+
+    @property
+    def cost_per_hour(self) -> float:
+        return hourly_cost(self.setting.pools.pools, self.by_stage)
+
+    def cost_per_1000(self, cost_per_hour: float) -> float:
+        """Return the cost of 1,000 videos, when the hardware is paid for as long as the traffic lasts."""
+        completed = int(self.verdict.outcome.completed.sum())
+        return cost_per_hour * self.setting.traffic.seconds / 3600 * 1000 / completed if completed else math.inf
+
+
+def make_plan(setting: Setting, slo: Slo) -> Plan:
+    """Plan replicas for an SLO. Raises InvalidRequestError when no number of replicas meets it."""
+    slo.check_has_latency()
+    columns = setting.traffic.columns()
+    if not len(columns):
+        seconds = setting.traffic.seconds
+        raise InvalidRequestError(f"traffic: no request arrives within its {seconds:g} seconds; make it longer", field="seconds")
+    most = [setting.pools.of(stage).cores or NEVER for _, stage in setting.deployments]  # more than one per core would slow each other down
+    search = Search(setting.model(), slo, columns, setting.traffic.seconds, most)
+    replicas = search.fewest([setting.pools.of(stage).price * setting.pools.share(stage).gpus for _, stage in setting.deployments])
+    monolith = None if setting.pools.monolith is None else _monolith(setting, slo, setting.pools.monolith, columns)
+    return Plan(setting, slo, replicas, search.judge(replicas), find_break(setting, search, replicas), monolith)
+
+
+@dataclass(frozen=True)
+class Search:
+    """Searches for the fewest replicas that meet an SLO, for the arrivals of so many seconds; `most` limits those of each line."""
+
+    model: Model
+    slo: Slo
+    columns: Columns
+    seconds: float
+    most: Sequence[int]
+    _verdicts: dict[tuple[tuple[int, ...], bool], Verdict] = field(default_factory=dict[tuple[tuple[int, ...], bool], Verdict], init=False)
+
+    @cached_property
+    def loads(self) -> list[float]:
+        """The seconds of work per second for each line."""
+        return [work / self.seconds for work in work_of(self.model, self.columns)]
+
+    @cached_property
+    def least(self) -> tuple[int, ...]:
+        """The fewest replicas that can do the work at all."""
+        return tuple(min(fewest_replicas(load), most) for load, most in zip(self.loads, self.most, strict=True))
+
+    @cached_property
+    def part(self) -> Columns:
+        """The densest part of the arrivals, or all of them when that part would break the SLO even without waiting."""
+        part = densest_part(self.columns)
+        return self.columns if part is self.columns or self._faults_without_waiting(part) else part
+
+    def judge(self, replicas: Sequence[int], columns: Columns | None = None) -> Verdict:
+        """Judge replicas by simulating all arrivals, or their `part`. Utilisation always counts all of them."""
+        columns = self.columns if columns is None else columns
+        if (key := (tuple(replicas), columns is self.columns)) not in self._verdicts:
+            self._verdicts[key] = self._judge(self.model.with_replicas(tuple(replicas)), columns)
+        return self._verdicts[key]
+
+    def _judge(self, model: Model, columns: Columns) -> Verdict:
+        outcome = simulate(model, columns)
+        late = self.slo.faults(outcome.quantiles(self.slo.latency))
+        full = _overfull(model, self.loads)
+        overloads = [f"{model.lines[line].name} has {load:.1%} of the work that it can do" for line, load in full.items()]
+        worst = max(full, key=full.__getitem__) if full else None
+        return Verdict(outcome, (*late, *overloads), self._longest_wait(outcome) if worst is None else model.lines[worst].name)
+
+    def _longest_wait(self, outcome: Outcome) -> str:
+        """Return the line where late jobs waited longest."""
+        late = outcome.late(self._limit)
+        waits = outcome.waited[:, late].sum(axis=1)
+        worst = int(np.argmax(waits))
+        return SLOTS if outcome.for_slot[late].sum() > waits[worst] else self.model.lines[worst].name
+
+    @property
+    def _limit(self) -> float:
+        return min(self.slo.latency.values())
+
+    def fewest(self, prices: Sequence[float]) -> tuple[int, ...]:
+        """Find the fewest replicas; with shared cores that cannot meet the SLO, the best ones.
+
+        Raises InvalidRequestError when one video alone breaks the SLO.
+        """
+        if late := self._faults_without_waiting(self.columns):
+            longest = self.model.lines[int(np.argmax(self.loads))].name
+            reason = f"{late[0]} even if no video waits for another, so more replicas do not help"
+            hint = f"allow more time, or make {longest} faster, which has most of the work"
+            raise InvalidRequestError.about("slo", reason, hint=hint, separator=": ")
+        found = self._remove_replicas(self._add_replicas(self.least, self.part), self.least, self.part, prices)
+        # Outside the densest part, other stages may need more replicas.
+        enough = found if len(self.part) == len(self.columns) else self._add_replicas(found, self.columns)
+        return found if enough == found else self._remove_replicas(enough, found, self.columns, prices)
+
+    def _faults_without_waiting(self, columns: Columns) -> list[str]:
+        """Return the faults that remain when no job waits for another."""
+        lines = tuple(replace(line, machine=None) for line in self.model.lines)
+        outcome = simulate(replace(self.model, machines=(), lines=lines, slots=UNLIMITED), columns)
+        return self.slo.faults(outcome.quantiles(self.slo.latency))
+
+    def _add_replicas(self, replicas: tuple[int, ...], columns: Columns) -> tuple[int, ...]:
+        while not (verdict := self.judge(replicas, columns)).holds:
+            outcome = verdict.outcome
+            waits = outcome.waited[:, outcome.late(self._limit)].sum(axis=1)
+            room = [line for line, most in enumerate(self.most) if replicas[line] < most]
+            if not room or not waits[room].any():
+                break
+            line = max(room, key=waits.__getitem__)
+            more = min(replicas[line] + max(replicas[line] // 4, 1), self.most[line])
+            replicas = (*replicas[:line], more, *replicas[line + 1 :])
+        return replicas
+
+    def _remove_replicas(
+        self, replicas: tuple[int, ...], least: tuple[int, ...], columns: Columns, prices: Sequence[float]
+    ) -> tuple[int, ...]:
+        """Remove replicas, from the most expensive stage on, until one less anywhere would break the SLO."""
+        if not (verdict := self.judge(replicas, columns)).holds:  # more than the fewest only where they lower the latency
+            tightest = min(self.slo.latency)
+            few = self.judge(least, columns).outcome.quantile(tightest)
+            return replicas if verdict.outcome.quantile(tightest) < few * 0.99 else least
+        before: tuple[int, ...] = ()
+        while before != replicas:
+            before = replicas
+            for line in sorted(range(len(replicas)), key=prices.__getitem__, reverse=True):
+
+                def is_enough(count: int, line: int = line) -> bool:
+                    return self.judge((*replicas[:line], count, *replicas[line + 1 :]), columns).holds  # noqa: B023
+
+                fewer = smallest(is_enough, least[line], replicas[line])
+                replicas = (*replicas[:line], fewer, *replicas[line + 1 :])
+        return replicas
+
+
+def smallest(is_enough: Callable[[int], bool], least: int, most: int) -> int:
+    """Find the smallest sufficient number from `least` to `most` by bisection; `most` must be sufficient."""
+    while least < most:
+        middle = (least + most) // 2
+        if is_enough(middle):
+            most = middle
+        else:
+            least = middle + 1
+    return most
+
+
+def find_break(setting: Setting, search: Search, replicas: Sequence[int]) -> Break:
+    """Increase the traffic until the SLO breaks."""
+
+    def judge(factor: float) -> Verdict:
+        denser = search if factor == 1 else replace(search, columns=setting.traffic.scaled(factor).columns())
+        return denser.judge(replicas, denser.part)
+
+    kept, broken = 1.0, None
+    for factor in (1.0, *FACTORS):
+        if not (verdict := judge(factor)).holds:
+            broken = factor, verdict
+            break
+        kept = factor
+    if broken is None:
+        return Break(None, FACTORS[-1])
+    factor, verdict = broken
+    while factor > kept * CLOSE:
+        middle = (kept + factor) / 2
+        if (found := judge(middle)).holds:
+            kept = middle
+        else:
+            factor, verdict = middle, found
+    return Break(factor, factor, verdict.at_fault, verdict.faults)
+
+
+def _monolith(setting: Setting, slo: Slo, kind: Monolith, columns: Columns) -> MonolithPlan:
+    memory = setting.memory_gb
+    if kind.memory_gb is not None and memory > kind.memory_gb:
+        reason = f"the weights of all stages are {memory:g} GB, and one {kind.accelerator} has {kind.memory_gb:g}"
+        return MonolithPlan(kind, memory, cannot=reason)
+    search = Search(setting.monolith(kind), slo, columns, setting.traffic.seconds, most=[NEVER])
+    try:
+        replicas = search.fewest([kind.price_per_hour])
+    except InvalidRequestError as error:
+        return MonolithPlan(kind, memory, cannot=with_hint(error.predicate, error.hint))
+    return MonolithPlan(kind, memory, replicas[0], search.judge(replicas))
+
+
+def densest_part(columns: Columns) -> Columns:
+    """Return the densest `EXCERPT` arrivals, which are few enough to simulate repeatedly."""
+    if len(columns) <= EXCERPT:
+        return columns
+    spans = columns.at[EXCERPT:] - columns.at[:-EXCERPT]
+    begin = int(np.argmin(spans))
+    part = slice(begin, begin + EXCERPT)
+    start = columns.at[begin]
+    return Columns(columns.at[part] - start, columns.kind[part], columns.cancelled_at[part] - start)
+
+
+def _overfull(model: Model, loads: Sequence[float]) -> dict[int, float]:
+    """Return the utilisation of overloaded lines; for an overloaded machine, that of the line with most of its work."""
+    full = {place: load / line.replicas for place, (load, line) in enumerate(zip(loads, model.lines, strict=True))}
+    over = {place: load for place, load in full.items() if load > FULL}
+    for number, machine in enumerate(model.machines):
+        on_it = {place: each * model.lines[place].threads for place, each in enumerate(loads) if model.lines[place].machine == number}
+        if (load := sum(on_it.values()) / machine.cores) > FULL:
+            over |= {max(on_it, key=on_it.__getitem__): load}
+    return over

@@ -1,0 +1,127 @@
+"""an operation of PyTorch with its tensors -> the arithmetic and the bytes of its kernel on a card"""
+
+import math
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+import torch
+from torch import Tensor
+from torch.utils.flop_counter import flop_registry
+
+from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.timing.measured_gpu import Numbers
+from aiprod.capacity.timing.speeds import DEFAULT, IN_TRITON, MASKED, Kind
+
+ATTENTION = "scaled_dot_product_attention"
+
+
+class Operation(NamedTuple):
+    """One kernel: the FLOPs of its matrix products, in which numbers, and its bytes read and written.
+
+    `backend` is that of an attention. A kernel that `is_fused` is written in Triton. One that `is_replayed` is part of a CUDA graph.
+    """
+
+    flops: int
+    moved: int
+    name: str = ""
+    numbers: Numbers = "16 bits"
+    backend: str = DEFAULT
+    is_fused: bool = False
+    is_replayed: bool = False
+
+    @property
+    def kind(self) -> Kind:
+        if not self.flops:
+            return "memory"
+        if self.name == ATTENTION or self.backend != DEFAULT:
+            return "attention"
+        return "convolution" if "conv" in self.name else "product"
+
+    def seconds(self, card: CardKind) -> float:
+        """Return how long it takes on a card; nan where the card's speed is not known."""
+        if card.speeds is None:
+            return math.nan
+        return card.speeds.on_card(self.kind, flops=self.flops, moved=self.moved, numbers=self.numbers, backend=self.backend)
+
+    def launch_seconds(self, card: CardKind) -> float:
+        """Return how long the card's host takes to launch it."""
+        if card.speeds is None:
+            return math.nan
+        return 0.0 if self.is_replayed else card.speeds.on_host(is_fused=self.is_fused)
+
+
+REPLAY = Operation(0, 0, "replay", is_fused=True)  # of a block's CUDA graph, whose Python is priced as that of a fused function
+
+
+def fuse_operations(plain: Mapping[Operation, int], name: str, *, moved: int) -> Operation:
+    """Return the kernel in Triton whose plain form has these operations."""
+    attentions = {each: count for each, count in plain.items() if each.kind == "attention"}
+    if not attentions:
+        return Operation(0, moved, name, is_fused=True)
+    flops = sum(each.flops * count for each, count in attentions.items())
+    return Operation(flops, moved, name, next(iter(attentions)).numbers, IN_TRITON, is_fused=True)
+
+
+def _attention_flops(args: Sequence[Any], made: Tensor) -> int:
+    queries, keys = args[:2]
+    return 2 * (queries.numel() + made.numel()) * keys.shape[-2]
+
+
+def _product_flops(args: Sequence[Any], made: Tensor) -> int:
+    return 2 * made.numel() * args[1].shape[-1]
+
+
+# The products for which PyTorch has no formula.
+FORMULAS: Mapping[str, Callable[[Sequence[Any], Tensor], int]] = {
+    ATTENTION: _attention_flops,
+    **dict.fromkeys(("linear", "addmm_", "baddbmm_", "_addmm_activation"), _product_flops),
+}
+# One kernel each on CUDA, although the meta device would take them apart.
+WHOLE = {"rms_norm", "layer_norm", "silu", "silu_", "gelu"}
+
+
+def name_of(func: Any) -> str:
+    return func.__name__.partition(".")[0]
+
+
+def is_one_kernel(func: Any) -> bool:
+    """Return whether an operation is counted whole, even where PyTorch can decompose it."""
+    name = name_of(func)
+    is_product = name in FORMULAS or func._overloadpacket in flop_registry
+    return is_product or name in WHOLE or "upsample" in name
+
+
+def count_flops(func: Any, args: Sequence[Any], kwargs: Mapping[str, Any], made: Any) -> int:
+    """Return the floating-point operations of a product, and 0 for any other operation. `made` is its whole result."""
+    if (own := FORMULAS.get(name_of(func))) is not None:
+        return own(args, made)
+    formula = flop_registry.get(func._overloadpacket)
+    return 0 if formula is None else int(formula(*args, **kwargs, out_val=made))
+
+
+def count_bytes(tensors: Iterable[Tensor]) -> int:
+    """Return the memory that tensors cover. A broadcast dimension counts once."""
+    total = 0
+    for tensor in tensors:
+        sizes = zip(tensor.shape, tensor.stride(), strict=True)
+        total += tensor.itemsize * math.prod(size for size, stride in sizes if stride or not size)
+    return total
+
+
+def backend_of(name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
+    """Return the backend that torch chooses for an operation."""
+    masks = (*args[3:4], kwargs.get("attn_mask"))
+    return MASKED if name == ATTENTION and any(mask is not None for mask in masks) else DEFAULT
+
+
+def numbers_of(name: str, dtype: torch.dtype, *, allows_tf32: bool) -> Numbers:
+    """Return the numbers in which a card computes a product whose result has this dtype.
+
+    PyTorch convolves float32 as TF32. It multiplies matrices so only where a stage allows it.
+    """
+    if name == "_scaled_mm":
+        return "float8"
+    if dtype.itemsize <= 2:
+        return "16 bits"
+    is_tf32 = "conv" in name or (allows_tf32 and name != ATTENTION)
+    return "tf32" if is_tf32 else "float32"

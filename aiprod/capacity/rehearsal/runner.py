@@ -1,0 +1,276 @@
+"""a plan -> each stage run without weights -> its memory and its work
+
+The stages run their own code on PyTorch's meta device, whose tensors have a size and no numbers. What the device allocates is added up as
+it comes and goes, and so are the operations. Of a sampling, one or two steps are rehearsed, and the last stands for all others.
+"""
+
+import warnings
+from collections import Counter
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field, fields, replace
+from functools import cached_property, reduce
+from typing import Any
+
+import torch
+
+from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.rehearsal.meter import CPU, META, Meter
+from aiprod.capacity.rehearsal.operations import Operation
+from aiprod.capacity.timing.speeds import DEFAULT
+from aiprod_components.calls import DecodeVideo, Denoise, DenoiseSound, LoraUse, Pause, Refine, Sample
+from aiprod_components.calls.skips import Skips
+from aiprod_components.devices.vae_memory import Room
+from aiprod_components.errors import ConfigError
+from aiprod_components.families.base import Family
+from aiprod_components.local import NoProgress
+from aiprod_components.plan import Call, Plan, fill
+from aiprod_components.stage_table import SAMPLING, WITH_VAE
+from aiprod_components.stages import make_stage, stages_of
+from aiprod_components.stages.base import SteppedStage
+from aiprod_components.stages.vae_memory import room_alone, room_of
+from aiprod_components.tensors import TensorTree
+from aiprod_components.values import Video, VideoShape
+
+HOST_CPU_SECONDS = 0.06e-6  # for a pixel, from frames to stored files with the default encoder (benchmarks/server.md)
+# The option `attention` -> the backend whose speed it has. auto counts as torch's own, since the others are optional packages.
+BACKENDS: Mapping[str, str] = {"flash3": "flash3", "flash": "flash", "xformers": "flash", "sage": "sage"}
+
+
+@dataclass(frozen=True)
+class StageNeeds:
+    """What a stage needs: bytes of its weights, the most bytes at a time (with them), and its operations with their number.
+
+    `host_cpu_seconds` are spent beside the card, on encoding and storing frames.
+    """
+
+    weights: int
+    peak: int
+    operations: Mapping[Operation, float] = field(default_factory=dict[Operation, float])
+    host_cpu_seconds: float = 0.0
+
+    @property
+    def working(self) -> int:
+        """The most bytes beside the weights."""
+        return self.peak - self.weights
+
+    @cached_property
+    def flops(self) -> float:
+        return sum(each.flops * count for each, count in self.operations.items())
+
+    @cached_property
+    def moved(self) -> float:
+        """The bytes that kernels other than matrix products read and write."""
+        return sum(each.moved * count for each, count in self.operations.items() if not each.flops)
+
+    @cached_property
+    def launches(self) -> float:
+        return sum(count for each, count in self.operations.items() if not each.is_replayed)
+
+    def card_seconds(self, card: CardKind) -> float:
+        """Return how long a card computes."""
+        return sum(each.seconds(card) * count for each, count in self.operations.items())
+
+    def launch_seconds(self, card: CardKind) -> float:
+        """Return how long the card's host takes to launch all kernels."""
+        return sum(each.launch_seconds(card) * count for each, count in self.operations.items())
+
+    def seconds(self, card: CardKind) -> float:
+        """Return how long the stage takes with its weights on the card. The host launches while the card computes."""
+        return max(self.card_seconds(card), self.launch_seconds(card))
+
+    def beside(self, other: "StageNeeds") -> "StageNeeds":
+        """Return the needs of two calls to one stage, one after the other."""
+        operations = Counter(dict(self.operations))
+        operations.update(dict(other.operations))
+        host = self.host_cpu_seconds + other.host_cpu_seconds
+        return StageNeeds(max(self.weights, other.weights), max(self.peak, other.peak), operations, host)
+
+
+class Rehearsal:
+    """The steps of a plan, run without weights. `steps` has what each of them needs.
+
+    A VAE chooses its tiles as on a `card` of its own, by default one of 80 GB.
+    Raises ConfigError for a family that cannot be rehearsed, and for a plan in which another one takes steps.
+    """
+
+    def __init__(self, family: Family, plan: Plan, card: CardKind | None = None) -> None:
+        if other := next((step.place for step in plan.steps if step.other is not None), None):
+            raise ConfigError(f"{other} is another model's stage, and only one model is rehearsed; leave first_frame_model out")
+        if card is not None:
+            family = replace(family, room=room_alone(family, card.memory_gb * 1e9))
+        self._family, self._plan = outlined(family), plan
+        self._backend = _backend_of(family)
+        self._calls: dict[str, Call[Any]] = {}
+        self.steps: dict[str, StageNeeds] = {}
+        self._tried: list[tuple[str, Family, StageNeeds]] = []  # stages with other options; families have no hash
+        results: dict[str, Any] = {}
+        for step in plan.steps:
+            self._calls[step.name] = fill(step.call, results)
+            try:
+                self.steps[step.name], results[step.name] = rehearse(self._family, self._calls[step.name], backend=self._backend)
+            except (IndexError, RuntimeError) as error:
+                raise ConfigError(f"{family.name} cannot be rehearsed: its {step.call.stage} asks for numbers ({error})") from error
+
+    @cached_property
+    def stages(self) -> dict[str, StageNeeds]:
+        """What each stage needs. One without a step in the plan needs its weights."""
+        family = self._family
+        return {stage: self.needs_of(stage) for stage in stages_of(family) if stage not in family.missing_weights}
+
+    @property
+    def plan(self) -> Plan:
+        return self._plan
+
+    def passes_of(self, stage: str) -> int:
+        """Return how often the plan runs a stage's network."""
+        steps = [step for step in self._plan.steps if step.call.stage == stage]
+        return sum(self._plan.work_of(step).network_calls for step in steps)
+
+    def needs_in(self, room: Room, stage: str, family: Family | None = None) -> StageNeeds:
+        """Return what a stage needs when its VAE, if it runs one, has this room."""
+        if stage in WITH_VAE and self.calls(stage) and room != room_of(self._family, META):
+            return self.needs_of(stage, replace(family or self._family, room=room))
+        return self.needs_of(stage, family)
+
+    def calls(self, stage: str) -> bool:
+        """Return whether the plan has a step for a stage."""
+        return any(call.stage == stage for call in self._calls.values())
+
+    def needs_of(self, stage: str, family: Family | None = None) -> StageNeeds:
+        """Return what a stage needs for all its steps; `family` may have other options than the rehearsed one."""
+        own = [name for name, call in self._calls.items() if call.stage == stage]
+        if not own:
+            return _prepare(self._family if family is None else outlined(family), stage)[1]
+        if family is None:
+            return reduce(StageNeeds.beside, (self.steps[name] for name in own))
+        family = replace(family, room=family.room or self._family.room)
+        needs = next((needs for *tried, needs in self._tried if tried == [stage, family]), None)
+        if needs is None:
+            if family.options.dtype_name == self._family.options.dtype_name:
+                steps = (rehearse(outlined(family), self._calls[name], backend=self._backend)[0] for name in own)
+                needs = reduce(StageNeeds.beside, steps)
+            else:  # the stage's inputs change too
+                needs = Rehearsal(family, cut_after(self._plan, {stage})).needs_of(stage)
+            self._tried.append((stage, family, needs))
+        return needs
+
+
+def cut_after(plan: Plan, stages: Collection[str]) -> Plan:
+    """Return the plan up to its last step in one of these stages."""
+    count = max((number for number, step in enumerate(plan.steps, start=1) if step.call.stage in stages), default=0)
+    return replace(plan, steps=plan.steps[:count])
+
+
+def outlined(family: Family) -> Family:
+    """Return the family on the meta device. Raises ConfigError for a model that another server has."""
+    if (outline := family.architecture.outline) is None:
+        raise ConfigError(f"{family.name} is on another server, and needs nothing of the GPUs here; its engine says what it needs there")
+    return outline.load()(family)
+
+
+def _backend_of(family: Family) -> str:
+    return BACKENDS.get(getattr(family.options, "attention", ""), DEFAULT)
+
+
+def _with_backend(operations: Mapping[Operation, float], backend: str) -> dict[Operation, float]:
+    """Return a transformer's operations with this backend of attention. Calls with a mask keep torch's."""
+    return {
+        each._replace(backend=backend) if (each.kind, each.backend) == ("attention", DEFAULT) else each: count
+        for each, count in operations.items()
+    }
+
+
+def rehearse(family: Family, call: Call[Any], *, backend: str = DEFAULT) -> tuple[StageNeeds, Any]:
+    """Run one call of an outlined family, whose transformer has this `backend` of attention. Its result has zeros for numbers."""
+    short = _shortened(call, is_cached=bool(getattr(family.options, "cache", 0)))
+    stage, loaded, meter = _prepare(family, short.stage)
+    each_pass: Mapping[Operation, float] = {}
+    # In any other mode PyTorch takes attention apart before the meter sees it. Its warnings are about the meta device.
+    with torch.inference_mode(), meter, warnings.catch_warnings(action="ignore"):
+        if isinstance(short, DecodeVideo):
+            for _ in stage.frames(short, NoProgress()):  # nothing is encoded
+                pass
+            made: Any = Video(b"", short.video, "")
+        elif isinstance(short, Denoise | DenoiseSound | Refine | Sample):
+            made, each_pass = _sample(stage, short, meter)
+        else:
+            made = stage.run(short, NoProgress())
+    if isinstance(call, Sample) and family.grid.time == 1:
+        made = _as_large_as(call.video, made)
+    passes = call.work(family.grid).network_calls
+    left_out = passes - short.work(family.grid).network_calls
+    counts = {each: count + left_out * each_pass.get(each, 0) for each, count in meter.operations.items()}
+    operations = {each: count for each, count in counts.items() if passes and count > 0}
+    if call.stage in SAMPLING:
+        operations = _with_backend(operations, backend)
+    loras = sum(family.lora(use.name).path.stat().st_size for use in getattr(short, "loras", ()))
+    weights = loras + (loaded if short.stage == call.stage else _prepare(family, call.stage)[1]).weights
+    placed_loras = min(loras, max(meter.taken - loaded.weights, 0))  # they count as weights
+    working = meter.peak - loaded.weights - placed_loras
+    pixels = call.video.num_frames * call.video.height * call.video.width if isinstance(call, DecodeVideo) else 0
+    return StageNeeds(weights, weights + working, operations, pixels * HOST_CPU_SECONDS), made
+
+
+def _sample(stage: SteppedStage[Any, Any, Any], call: Call[Any], meter: Meter) -> tuple[Any, Mapping[Operation, float]]:
+    """Take all steps of a call. Return its result, and one pass's share of the last step's operations."""
+    each_pass: Mapping[Operation, float] = {}
+    state = stage.start(call)
+    while state.done < state.total:
+        before = meter.operations.copy()
+        passes = state.rows
+        (state,) = stage.step([state])
+        each_pass = {each: count / passes for each, count in (meter.operations - before).items()}
+    return stage.finish(state), each_pass
+
+
+def _as_large_as(video: VideoShape, drafted: TensorTree) -> TensorTree:
+    """Return a picture's latents in their true size. FLUX.2 dev reads that from its positions, which have no numbers here."""
+    (latents, *others), settings = drafted.open(CPU)
+    if latents.shape[-2:] != (2, 2):
+        return drafted
+    return TensorTree.of(((latents.new_zeros(*latents.shape[:-2], video.height // 8, video.width // 8), *others), settings))
+
+
+def _prepare(family: Family, stage: str) -> tuple[Any, StageNeeds, Meter]:
+    """Make a stage, and return it with what its weights take and the meter that has counted them."""
+    with (meter := Meter()), meter.repeating_tiles():
+        made = make_stage(stage, family, device=META)
+    weights = meter.begin()
+    return made, StageNeeds(weights, weights), meter
+
+
+def _shortened(call: Call[Any], *, is_cached: bool) -> Call[Any]:
+    """Return the call with as few steps as there can be.
+
+    With the cache that is two: the second holds what the first remembered, and its own. No block is skipped, since all answers are zeros.
+    With LoRAs it is two as well, since the first step places them.
+    """
+    match call:
+        case Denoise() | DenoiseSound() | Refine():
+            sigmas = call.sampling.sigmas[:-1][: 2 if is_cached or call.loras else 1]
+            skips = _after(len(sigmas), call.sampling.skips)
+            return replace(call, sampling=replace(call.sampling, sigmas=(*sigmas, 0.0), skips=skips), loras=_unchecked(call.loras))
+        case Sample():
+            # Noise levels have no numbers here, so the first of two transformers takes every step. The second one has its shape.
+            whole = Sample(**{each.name: getattr(call, each.name) for each in fields(Sample)})
+            scale = max(call.guidance_scale, call.schedule.guidance_scale_2 or 0)
+            schedule = replace(
+                call.schedule, sigmas=None, guidance_scale_2=None, partial_guidance=None, skips=_after(2, call.schedule.skips)
+            )
+            return replace(
+                whole, num_inference_steps=2, high_steps=None, guidance_scale=scale, loras=_unchecked(call.loras), schedule=schedule
+            )
+        case Pause():
+            return _shortened(call.call, is_cached=is_cached)
+        case _:
+            return call
+
+
+def _after(steps: int, skips: Skips | None) -> Skips | None:
+    """Move a call's skips behind its rehearsed steps. So the last step takes the memory that they need, and they take no time."""
+    return None if skips is None else Skips((steps,), (steps,))
+
+
+def _unchecked(loras: tuple[LoraUse, ...]) -> tuple[LoraUse, ...]:
+    """Drop the digests, which the header of a file on the hub would not match."""
+    return tuple(replace(use, digest="") for use in loras)

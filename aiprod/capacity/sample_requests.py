@@ -1,0 +1,45 @@
+"""The requests that are rehearsed. Models that need pictures get grey ones."""
+
+import io
+from collections.abc import Mapping
+from typing import Any
+
+from PIL import Image
+
+from aiprod_components.families.base import Family
+from aiprod_components.pipelines import default_pipeline, fields_of, parse_request, pipelines_of
+from aiprod_components.pipelines.request.video_request import VideoRequest
+from aiprod_components.values import Picture
+
+PROMPT, ONE_STAGE = "waves break on black rocks", "ti2vid_one_stage"
+UNGUIDED: Mapping[str, Any] = {"guidance_scale": 1.0, "modality_guidance_scale": 1.0, "skip_guidance": None, "audio_guidance": {}}
+
+
+def default_request(family: Family) -> VideoRequest:
+    """Return the request that says no more than it must."""
+    return parse_request(_least_fields(family, default_pipeline(family)), family=family)
+
+
+def smallest_request(family: Family) -> VideoRequest:
+    """Return the request for the shortest and smallest video, in one stage and without guidance."""
+    pipeline = ONE_STAGE if ONE_STAGE in pipelines_of(family) else default_pipeline(family)
+    fields = {name: value for name, value in UNGUIDED.items() if name in fields_of(pipeline, family)} | _least_fields(family, pipeline)
+    usual = parse_request(fields, family=family)
+    size = {} if family.has_one_size else dict.fromkeys(("height", "width"), usual.sides(family)[0])
+    return parse_request(fields | size | {"num_frames": usual.lengths(family)[0]}, family=family)
+
+
+def grey_picture(family: Family) -> bytes:
+    """Return a PNG of the size of the family's default video."""
+    Image.new("RGB", (family.video.width, family.video.height), "grey").save(file := io.BytesIO(), "png")
+    return file.getvalue()
+
+
+def _least_fields(family: Family, pipeline: str) -> dict[str, Any]:
+    grey = {name: Picture(grey_picture(family)) for name in family.required_fields}
+    pictures: dict[str, Any] = dict(grey)
+    if "image" in grey:
+        pictures["image"] = {"picture": grey["image"]}
+    if "reference_images" in grey:
+        pictures["reference_images"] = (grey["reference_images"],)
+    return {"prompt": PROMPT, "pipeline": pipeline, **pictures}

@@ -1,0 +1,80 @@
+"""Plan for the catalogue's models without the hub, from configs that come with AIPROD.
+
+They have each network's published size, stand-in tokenizers and no weights, so they can only be
+rehearsed. `python -m testbed.instruments.shipped_configs` writes their file.
+"""
+
+import json
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path, PurePosixPath
+from tempfile import TemporaryDirectory
+from typing import Any
+
+from aiprod_components.files.digests import only_planning
+from aiprod_components.hub.repositories import FALLBACK, WEIGHTS, HubName, cache_of
+
+# Each line has a file's content, and by repository the paths that have it.
+FILE = Path(__file__).with_suffix(".jsonl")
+NO_COMMIT = "0" * 40
+
+
+@dataclass(frozen=True, kw_only=True)
+class ShippedName(HubName):
+    """A repository whose configs are in a temporary folder, never in the hub's cache."""
+
+    folder: Path
+
+    def __str__(self) -> str:
+        """Leave out the commit, so that a saved config names the published model."""
+        return str(PurePosixPath(self.repository, self.path))
+
+    @property
+    def root(self) -> Path:
+        return self.folder / cache_of(self.repository).name / "snapshots" / self.commit
+
+    def list_sizes(self) -> dict[str, int]:
+        return self.sizes_here()
+
+
+@dataclass
+class ShippedConfigs:
+    folder: Path
+    warn: Callable[[str], None]
+    is_used: bool = False
+
+    def find(self, repository: str, path: str) -> HubName | None:
+        """Unpack a repository's configs, and return its name. None: they are not shipped."""
+        name = ShippedName(repository, NO_COMMIT, path, folder=self.folder)
+        if not name.root.is_dir():
+            for entry in map(json.loads, FILE.read_text(encoding="utf-8").splitlines()):
+                for file in entry["paths"].get(repository, ()):
+                    _write(name.root / file, entry["content"])
+        if not name.place.exists():
+            return None
+        if not self.is_used:
+            self.warn(f"the hub is not available, so {repository} is planned from AIPROD's own record of its sizes")
+        self.is_used = True
+        return name
+
+
+@contextmanager
+def shipped_configs(warn: Callable[[str], None]) -> Iterator[None]:
+    """Use the shipped configs inside the block where neither the hub nor its cache has a model. Hash no weights there."""
+    with TemporaryDirectory(prefix="aiprod-configs-") as folder, only_planning():
+        token = FALLBACK.set(ShippedConfigs(Path(folder), warn))
+        try:
+            yield
+        finally:
+            FALLBACK.reset(token)
+
+
+def _write(file: Path, content: Any) -> None:
+    """Write a text or JSON. Of a safetensors file the content is the header, and zeros follow."""
+    data = (content if isinstance(content, str) else json.dumps(content)).encode()
+    if file.suffix == WEIGHTS:
+        size = max(tensor["data_offsets"][1] for tensor in json.loads(data).values())
+        data = len(data).to_bytes(8, "little") + data + bytes(size)
+    file.parent.mkdir(parents=True, exist_ok=True)
+    file.write_bytes(data)

@@ -1,0 +1,108 @@
+"""The pending events of a simulation.
+
+All work on a machine slows down by the same factor. So each machine has a clock that slows down with it, and its events are sorted by that
+clock, however often the speed changes. Work that shares no cores has a clock of constant speed.
+"""
+
+from collections.abc import Callable, Sequence
+from heapq import heappush
+from itertools import count
+from math import inf
+from typing import Any
+
+from aiprod.capacity.simulation.model import Machine
+
+Happen = Callable[[Any, float], None]  # takes the subject of an event, and the time
+
+
+class Clock:
+    """The clock and the events of one machine, or of everything that shares no cores (None)."""
+
+    def __init__(self, machine: Machine | None) -> None:
+        self.events: list[tuple[float, int, Happen, Any]] = []
+        self._machine, self._numbers = machine, count()  # which break ties
+        self._wanted, self._pace = 0.0, 1.0
+        self._reading, self._since = 0.0, 0.0
+
+    def read(self, now: float) -> float:
+        return self._reading + (now - self._since) * self._pace
+
+    def due(self) -> float:
+        """Return the time of the next event."""
+        return self._since + (self.events[0][0] - self._reading) / self._pace if self.events else inf
+
+    def at(self, reading: float, happen: Happen, subject: Any) -> None:
+        heappush(self.events, (reading, next(self._numbers), happen, subject))
+
+    def delay(self, seconds: float, now: float, happen: Happen, subject: Any) -> None:
+        """Let something happen after seconds of work that takes one core."""
+        if self._machine is None:
+            self.at(now + seconds, happen, subject)
+            return
+
+        def end(subject: Any, now: float) -> None:
+            self.want(-1, now)
+            happen(subject, now)
+
+        self.want(1, now)
+        self.at(self.read(now) + seconds, end, subject)
+
+    def want(self, threads: float, now: float) -> None:
+        """Take so many more cores, or give some back."""
+        if self._machine is not None:
+            self._reading, self._since = self.read(now), now
+            self._wanted += threads
+            self._pace = self._machine.pace(self._wanted)
+
+
+Card = list["CardClock"]  # the work that computes on it
+
+
+class CardClock:
+    """The clock of one piece of work on some cards, which has an equal slice of the fullest one.
+
+    It has one event at a time, and keeps that in a `base` clock of constant speed.
+    """
+
+    def __init__(self, base: Clock, cards: Sequence[Card], *, speed: float) -> None:
+        self._base = base
+        self._cards = cards
+        self._speed = speed
+        self._pace = speed
+        self._reading = 0.0
+        self._since = 0.0
+        self._event: tuple[float, Happen, Any] | None = None
+        self._version = 0
+
+    def read(self, now: float) -> float:
+        return self._reading + (now - self._since) * self._pace
+
+    def at(self, reading: float, happen: Happen, subject: Any) -> None:
+        self._event = reading, happen, subject
+        self._version += 1
+        self._base.at(self._since + (reading - self._reading) / self._pace, self._happen, self._version)
+
+    def want(self, threads: float, now: float) -> None:
+        """Take a slice of each card, or with a negative number give it back."""
+        for card in self._cards:
+            if threads > 0:
+                card.append(self)
+            else:
+                card.remove(self)
+        for card in self._cards:
+            for clock in card:
+                clock._set_pace(now)
+
+    def _set_pace(self, now: float) -> None:
+        pace = self._speed / max(map(len, self._cards))
+        if pace != self._pace:
+            self._reading = self.read(now)
+            self._since = now
+            self._pace = pace
+            if self._event is not None:
+                self.at(*self._event)
+
+    def _happen(self, version: int, now: float) -> None:
+        if version == self._version and self._event is not None:
+            _, happen, subject = self._event
+            happen(subject, now)

@@ -1,0 +1,261 @@
+"""calls of a stage -> a replica with room -> turns on its device -> answers
+
+The choice of replicas, the order of turns and the sizes of batches are decided by the code that real replicas use.
+"""
+
+from collections import deque
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import chain
+from random import Random
+from typing import Any
+
+from aiprod.capacity.simulation.clock import Card, CardClock, Clock, Happen
+from aiprod.capacity.simulation.model import Line, Visit
+from deployments.replica.execution.batch_sizes import BatchSizes
+from deployments.scheduling.job_priority import Standing
+from deployments.scheduling.policy import rank
+from deployments.scheduling.routing import Demand, Load, routing_key
+from deployments.scheduling.state import History
+
+# Simulated traffic has one tenant, and its weights stay loaded. So earlier work changes no rank.
+ONE_TENANT = Standing()
+NO_HISTORY = History()
+
+
+@dataclass(slots=True, eq=False)
+class Call:
+    """A job's visit of that `number`, with `left` steps of `step_seconds`. Its replica has had it `since` that time.
+
+    Its job has had a slot since it was `begun`, and has a `rest` of seconds in other calls.
+    """
+
+    job: Any
+    number: int
+    visit: Visit
+    left: int
+    step_seconds: float
+    begun: float = 0.0
+    rest: float = 0.0
+    sent_at: float = 0.0
+    since: float = 0.0
+    worked: float = 0.0
+    replica: "Replica | None" = None
+    standing: Standing = ONE_TENANT
+
+    @property
+    def place(self) -> str:
+        return self.visit.place
+
+    @property
+    def expected(self) -> float:
+        """The seconds that are left, as far as a replica can know them."""
+        return self.left * self.visit.seconds / self.visit.steps
+
+
+@dataclass(slots=True, eq=False)
+class Replica:
+    """A replica with the calls that need its device. `accepted` also counts those on its host."""
+
+    number: int
+    calls: list[Call] = field(default_factory=list[Call])
+    turn: "Turn | None" = None
+    accepted: int = 0
+
+
+@dataclass(slots=True, eq=False)
+class Turn:
+    """`steps` of `seconds` each that calls take together, from the time `began` on. The first begins at the `clock`'s `reading`."""
+
+    replica: Replica
+    calls: list[Call]
+    steps: int
+    seconds: float
+    began: float
+    reading: float
+    clock: Clock | CardClock
+
+    def steps_done(self, now: float) -> int:
+        done = int((self.clock.read(now) - self.reading) / self.seconds) if self.seconds else 0
+        return min(max(done, 0), self.steps - 1)
+
+
+class Replicas:
+    """The replicas of a line. `answer` gets each finished call; `busy` counts their seconds of work."""
+
+    def __init__(self, line: Line, clock: Clock, answer: Happen, *, seed: int, cards: Mapping[int, Card]) -> None:
+        self._cards = cards
+        self.clock, self.busy = clock, 0.0
+        self._line, self._answer, self._random = line, answer, Random(seed).random
+        self._sizes = BatchSizes(line.batch)
+        self._occupied: dict[int, Replica] = {}  # by number; a line may have no limit
+        self._count, self._full = line.replicas, 0
+        self._unaccepted = deque[Call]()
+
+    def send(self, call: Call, now: float) -> None:
+        """Give a call to the replica that the router would choose. While all are full, calls wait in their order."""
+        if self._full == self._count:
+            self._unaccepted.append(call)
+            return
+        replica = self._choose(call, now)
+        self._accept(call, replica, now)
+        self._wake(replica, now)
+
+    def _wake(self, replica: Replica, now: float) -> None:
+        """Let a replica choose among its calls as soon as it can."""
+        if (turn := replica.turn) is None:
+            self._occupied[replica.number] = replica
+            self._go_on(replica, now)
+        else:
+            self._shorten(turn, now)
+
+    def _shorten(self, turn: Turn, now: float) -> None:
+        """End a turn after the step that it is taking."""
+        if (steps := turn.steps_done(now) + 1) < turn.steps:
+            turn.steps = steps
+            turn.clock.at(turn.reading + steps * turn.seconds, self._end, turn)
+
+    def cancel(self, call: Call, now: float) -> None:
+        if (replica := call.replica) is None:
+            self._unaccepted.remove(call)
+            return
+        if not call.left:
+            self._leave_host(call, replica, now)
+            return
+        replica.calls.remove(call)
+        self._release(replica, now)
+        self._interrupt(call, replica, now)
+
+    def _interrupt(self, call: Call, replica: Replica, now: float) -> None:
+        if (turn := replica.turn) is not None and call in turn.calls:
+            self._stop(turn, turn.steps_done(now), now)
+            self._go_on(replica, now)
+
+    def resize(self, count: int, now: float) -> None:
+        """Send calls to so many replicas from now on. The others finish those that they have."""
+        self._count = count
+        self._full = sum(each.accepted == self._line.accepts for each in self._occupied.values() if each.number < count)
+        while self._unaccepted and self._full < count:
+            self.send(self._unaccepted.popleft(), now)
+
+    @property
+    def draining(self) -> int:
+        return sum(number >= self._count for number in self._occupied)
+
+    def _choose(self, call: Call, now: float) -> Replica:
+        """Return the best replica with room. The router's order of equal ones is arbitrary, so here it is random."""
+        demand = Demand(call.place)
+        first = int(self._random() * self._count)
+        replicas = list[Replica]()
+        for number in chain(range(first, self._count), range(first)):
+            replica = self._occupied.get(number) or Replica(number)
+            if not replica.accepted and not self._unloaded(replica, call):
+                return replica  # none can be better
+            if replica.accepted < self._line.accepts:
+                replicas.append(replica)
+
+        def key(replica: Replica) -> tuple[float, ...]:
+            work = sum(each.expected * (1 - self._steps_done(each, now) / each.left) for each in replica.calls)
+            return routing_key(Load(replica.accepted, work, unloaded=self._unloaded(replica, call)), demand)
+
+        return min(replicas, key=key)
+
+    def _unloaded(self, replica: Replica, call: Call) -> frozenset[str]:
+        """Return the call's stage if its weights are not on the replica's GPU."""
+        return frozenset()
+
+    def _steps_done(self, call: Call, now: float) -> int:
+        """Return the steps that a call has taken in the turn under way."""
+        turn = call.replica and call.replica.turn
+        return turn.steps_done(now) if turn and call in turn.calls else 0
+
+    def _accept(self, call: Call, replica: Replica, now: float) -> None:
+        call.replica, call.since = replica, now
+        replica.calls.append(call)
+        replica.accepted += 1
+        self._full += replica.accepted == self._line.accepts
+
+    def _release(self, replica: Replica, now: float) -> None:
+        replica.accepted -= 1
+        if replica.number < self._count:
+            self._full -= replica.accepted + 1 == self._line.accepts
+            if self._unaccepted:
+                self._accept(self._unaccepted.popleft(), replica, now)
+
+    def _go_on(self, replica: Replica, now: float) -> None:
+        """Begin the next turn. It has as many steps as would be chosen one by one, until another call comes."""
+        if not (calls := replica.calls):
+            if not replica.accepted:
+                del self._occupied[replica.number]
+            return
+        first = calls[0]
+        together, steps, seconds = [first], first.left, first.step_seconds
+        if len(calls) > 1:
+            ranked = self._rank(replica, now)
+            first = ranked[0]
+            alike = [call for call in ranked if call.visit.kind == first.visit.kind] if first.visit.shared else [first]
+            together = alike[: self._sizes.choose(first.visit.kind, len(alike))]
+            seconds = sum(call.step_seconds * (1 - call.visit.shared) for call in together) + first.step_seconds * first.visit.shared
+            # Only a call with less work left can become more urgent.
+            stays_first = len(alike) == 1 and self._stays_first(first, calls)
+            steps = first.left if stays_first else 1
+        if first.visit.shared:
+            self._sizes.note(first.visit.kind, len(together), seconds)
+        replica.turn = self._begin(replica, together, steps, seconds, now)
+
+    def _rank(self, replica: Replica, now: float) -> list[Call]:
+        return rank(replica.calls, NO_HISTORY, now=now)
+
+    def _stays_first(self, first: Call, calls: Sequence[Call]) -> bool:
+        return all(call.expected >= first.expected for call in calls)
+
+    def _prepare(self, replica: Replica, calls: Sequence[Call], now: float) -> float:
+        """Return the seconds before the first step of a turn."""
+        return 0.0
+
+    def _begin(self, replica: Replica, calls: list[Call], steps: int, seconds: float, now: float, ranks: range = range(1)) -> Turn:
+        clock = self.clock
+        if self._line.seats:
+            seat = self._line.seats[replica.number]
+            clock = CardClock(self.clock, [self._cards[seat.cards[each]] for each in ranks], speed=seat.speed)
+        clock.want(self._line.threads, now)
+        turn = Turn(replica, calls, steps, seconds, now, clock.read(now) + self._prepare(replica, calls, now), clock)
+        clock.at(turn.reading + steps * seconds, self._end, turn)
+        return turn
+
+    def _is_under_way(self, turn: Turn) -> bool:
+        return turn.replica.turn is turn
+
+    def _stop(self, turn: Turn, steps: int, now: float) -> None:
+        turn.replica.turn = None
+        turn.clock.want(-self._line.threads, now)
+        self.busy += now - turn.began
+        for call in turn.calls:
+            call.left -= steps
+            call.worked += now - turn.began
+
+    def _end(self, turn: Turn, now: float) -> None:
+        if not self._is_under_way(turn):
+            return  # it was cut short
+        self._stop(turn, turn.steps, now)
+        for call in turn.calls:
+            if call.left:
+                continue
+            turn.replica.calls.remove(call)
+            if call.visit.host:
+                call.worked += call.visit.host
+                self.clock.delay(call.visit.host, now, self._finish, call)
+            else:
+                self._release(turn.replica, now)
+                self._answer(call, now)
+        self._go_on(turn.replica, now)
+
+    def _finish(self, call: Call, now: float) -> None:
+        if call.replica is not None:  # else it was cancelled
+            self._leave_host(call, call.replica, now)
+            self._answer(call, now)
+
+    def _leave_host(self, call: Call, replica: Replica, now: float) -> None:
+        call.replica = None
+        self._release(replica, now)
+        self._wake(replica, now)

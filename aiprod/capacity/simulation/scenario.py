@@ -1,0 +1,151 @@
+"""Build the model to simulate from traffic, families, stage times and pools."""
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Any
+
+import numpy as np
+
+from aiprod.capacity.pools import Monolith, Pools
+from aiprod.capacity.simulation.graph import plans_of, sampling_of
+from aiprod.capacity.simulation.model import UNLIMITED, Line, Machine, Model, Visit
+from aiprod.capacity.timing.times import Times
+from aiprod.capacity.traffic import Columns, Traffic
+from aiprod_components.families.base import Family
+from aiprod_components.plan import Call, Plan
+from aiprod_components.stage_table import STAGES
+from deployments.config.defaults import MOST_TOGETHER
+from deployments.jobs.work import Graph, Task, graph_of
+
+Deployment = tuple[str, str]  # family, stage
+
+
+@dataclass(frozen=True)
+class ReplicaLimits:
+    """A stage's `max_ongoing_requests` and `batch` in the config. None: the default."""
+
+    accepts: int | None = None
+    batch: int | None = None
+
+
+@dataclass(frozen=True)
+class Setting:
+    """Everything that a simulation depends on, except the numbers of replicas.
+
+    `slots` limit the jobs in progress only where stages share cores. Otherwise the plan chooses them.
+    """
+
+    traffic: Traffic
+    families: Mapping[str, Family]
+    times: Times
+    pools: Pools
+    slots: int
+    limits: Mapping[Deployment, ReplicaLimits] = field(default_factory=dict[Deployment, ReplicaLimits])
+
+    @cached_property
+    def graphs(self) -> tuple[Graph, ...]:
+        """The tasks of each class of requests."""
+        return tuple(map(graph_of, self._plans))
+
+    @cached_property
+    def _plans(self) -> tuple[Plan, ...]:
+        """The plan of each class of requests.
+
+        Pools that name no audio decoder are planned without the sound of our own families, which takes little beside the pictures.
+        Where they name no stage `reward`, the denoiser is planned to choose between drafts, unless the config names a reward model.
+        """
+        named, families = {stage for pool in self.pools.pools for stage in pool.stages}, dict(self.families)
+        if "audio_decoder" not in named:
+            families |= {name: family.without_sound() for name, family in families.items() if family.architecture.sound_is_optional}
+        if "reward" not in named:
+            families |= {name: family.without_reward() for name, family in families.items() if family.has_reward and family.reward is None}
+        return plans_of(self.traffic, families)
+
+    @cached_property
+    def deployments(self) -> tuple[Deployment, ...]:
+        """The deployments that the traffic needs, in the order of a video's steps."""
+        needed = {(task.family, task.stage) for graph in self.graphs for task in graph.tasks}
+        return tuple(sorted(needed, key=lambda each: (each[0], list(STAGES).index(each[1]))))
+
+    @property
+    def is_shared(self) -> bool:
+        """Whether stages share a machine's cores."""
+        return any(self.pools.of(stage).cores for _, stage in self.deployments)
+
+    def model(self, replicas: Sequence[int] | None = None) -> Model:
+        """Return the model for these replicas of each deployment, or without limits."""
+        shared = [pool for pool in self.pools.pools if pool.cores]
+        machines = tuple(Machine(float(pool.cores or 0), self.times.contention.exponent) for pool in shared)
+        counts = [UNLIMITED] * len(self.deployments) if replicas is None else replicas
+
+        def line(deployment: Deployment, count: int) -> Line:
+            pool, share = self.pools.of(deployment[1]), self.pools.share(deployment[1])
+            machine = shared.index(pool) if pool in shared else None
+            limits = self.limits.get(deployment, ReplicaLimits())
+            accepts, batch = limits.accepts or STAGES[deployment[1]].ongoing, limits.batch or (MOST_TOGETHER if 0 < share.gpus <= 1 else 1)
+            return Line(".".join(deployment), count, machine, float(share.threads), accepts, batch)
+
+        lines = tuple(line(deployment, count) for deployment, count in zip(self.deployments, counts, strict=True))
+        jobs = tuple(
+            tuple(self._visit(task, step.call) for task, step in zip(graph.tasks, plan.steps, strict=True))
+            for graph, plan in zip(self.graphs, self._plans, strict=True)
+        )
+        slots = self.slots if machines else UNLIMITED
+        return Model(lines, jobs, self._family_numbers, self.times.overhead, machines, slots, self.traffic.seed)
+
+    def _visit(self, task: Task, call: Call[Any]) -> Visit:
+        time = self.times.of(task.family, task.stage)
+        seconds, (steps, kind) = time.seconds(task.units), sampling_of(call)
+        shared = min(steps * time.seconds_per_batch / seconds, 1.0) if kind and seconds else 0.0
+        line = self.deployments.index((task.family, task.stage))
+        hop, speed = self.times.hop.of(task.input_bytes), self.pools.of(task.stage).speed
+        return Visit(line, seconds / speed, time.spread, task.inputs, hop, steps, kind, shared, time.host_seconds(task.units))
+
+    @property
+    def _family_numbers(self) -> tuple[int, ...]:
+        names = sorted({graph.family for graph in self.graphs})
+        return tuple(names.index(graph.family) for graph in self.graphs)
+
+    def monolith(self, kind: Monolith) -> Model:
+        """Return the model of monoliths on the same traffic: each replica makes whole videos of all families."""
+
+        def visit(graph: Graph) -> Visit:
+            times = [self.times.of(task.family, task.stage) for task in graph.tasks]
+            takes = [time.seconds(task.units) / kind.speed for time, task in zip(times, graph.tasks, strict=True)]
+            deviation = math.hypot(*(seconds * time.spread for seconds, time in zip(takes, times, strict=True)))
+            host = sum(time.host_seconds(task.units) for time, task in zip(times, graph.tasks, strict=True))
+            return Visit(0, sum(takes), deviation / sum(takes), hop=host)  # like a hop, it delays this video and no other
+
+        jobs = tuple((visit(graph),) for graph in self.graphs)
+        return Model((Line("monolith"),), jobs, (0,) * len(jobs), self.times.overhead, seed=self.traffic.seed)
+
+    @property
+    def memory_gb(self) -> float:
+        """Memory of the weights of all stages that the traffic needs."""
+        return sum(self.pools.share(stage).memory_gb for _, stage in self.deployments)
+
+
+def work_of(model: Model, columns: Columns) -> list[float]:
+    """Return the seconds of work for each line. Cancelled jobs count up to their cancellation, as if they never waited.
+
+    Steps count as in the largest batch, so no fewer replicas can do this work.
+    The host's seconds count where they fill all places of a replica.
+    """
+    work = [0.0] * len(model.lines)
+    places = [0.0] * len(model.lines)
+    for kind, visits in enumerate(model.jobs):
+        here = columns.kind == kind
+        left = (columns.cancelled_at - columns.at)[here] - model.overhead.before - model.overhead.held
+        cancelled = left[np.isfinite(left)]
+        whole = len(left) - len(cancelled)
+        ends: list[float] = []
+        for visit in visits:
+            begin = max((ends[source] for source in visit.inputs), default=0.0) + visit.hop
+            ends.append(begin + visit.seconds + visit.host)
+            line = model.lines[visit.line]
+            alone = whole * visit.seconds + float(np.clip(cancelled - begin, 0.0, visit.seconds).sum())
+            work[visit.line] += alone * (1 - visit.shared + visit.shared / min(line.batch, line.accepts))
+            places[visit.line] += whole * (visit.seconds + visit.host) / line.accepts
+    return list(map(max, work, places))

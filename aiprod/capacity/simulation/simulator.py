@@ -1,0 +1,166 @@
+"""arrivals -> slots -> a call for each visit whose inputs are made -> the outcome, event by event"""
+
+from collections import defaultdict, deque
+from dataclasses import dataclass, field
+from heapq import heappop
+from math import inf
+
+import numpy as np
+
+from aiprod.capacity.simulation.clock import Card, Clock
+from aiprod.capacity.simulation.model import Line, Model, Outcome
+from aiprod.capacity.simulation.rank_groups import RankGroups
+from aiprod.capacity.simulation.replicas import Call, Replicas
+from aiprod.capacity.simulation.shared_replicas import SharedReplicas
+from aiprod.capacity.traffic import Columns
+
+ROUNDING = 1e-9  # seconds
+
+
+@dataclass(slots=True, eq=False)
+class Job:
+    """A request of the class `kind`, with the `seconds` of each visit. In a slot, `missing` counts the inputs that each one waits for.
+
+    It has had the slot since it was `begun`, and its unanswered visits have so many seconds `left`.
+    """
+
+    number: int
+    kind: int
+    seconds: list[float]
+    queued_at: float = 0.0
+    begun: float = 0.0
+    left: float = 0.0
+    missing: list[int] | None = None
+    calls: list[Call] = field(default_factory=list[Call])
+    answered: int = 0
+    is_over: bool = False
+
+
+class Simulation:
+    """One run of a model."""
+
+    def __init__(self, model: Model, columns: Columns) -> None:
+        self._model, self._columns = model, columns
+        self._clocks = [Clock(None), *map(Clock, model.machines)]
+        self._api_clock = self._clocks[1 if model.machines else 0]  # the API runs on the first shared machine
+        clocks = [self._clocks[0 if line.machine is None else line.machine + 1] for line in model.lines]
+        cards = defaultdict[int, Card](list)
+        self._lines = [
+            _kind_of(line)(line, clock, self._answer, seed=model.seed * len(clocks) + number, cards=cards)
+            for number, (line, clock) in enumerate(zip(model.lines, clocks, strict=True))
+        ]
+        # For each class and visit: the visits that need its result, as often as they use it.
+        self._feeds = [
+            [[fed for fed, visit in enumerate(visits) for each in visit.inputs if each == source] for source in range(len(visits))]
+            for visits in model.jobs
+        ]
+        self._slots = dict.fromkeys(model.family, model.slots)
+        self._unclaimed = {family: deque[Job]() for family in model.family}
+        self._at_work = self._peak = 0
+        self._done, self._for_slot = [float("nan")] * len(columns), [0.0] * len(columns)
+        self._waited = [[0.0] * len(columns) for _ in model.lines]
+
+    def run(self) -> Outcome:
+        columns = self._columns
+        drawn = [iter(np.column_stack(visits)) for visits in self._model.service(columns)]
+        arrivals = zip(columns.at.tolist(), columns.kind.tolist(), columns.cancelled_at.tolist(), strict=True)
+        for number, (at, kind, cancelled_at) in enumerate(arrivals):
+            self._run_until(at)
+            job = Job(number, kind, next(drawn[kind]).tolist())
+            self._api_clock.delay(self._model.overhead.before, at, self._queue, job)
+            if cancelled_at < inf:
+                self._clocks[0].at(cancelled_at, self._cancel, job)
+        self._run_until(inf)
+        busy = np.array([line.busy for line in self._lines])
+        return Outcome(columns, np.array(self._done), np.array(self._waited), np.array(self._for_slot), busy, self._peak)
+
+    def _run_until(self, until: float) -> None:
+        if len(self._clocks) == 1:  # the usual case, in a faster loop
+            events = self._clocks[0].events
+            while events and events[0][0] <= until:
+                now, _, happen, subject = heappop(events)
+                happen(subject, now)
+            return
+        while (clock := min(self._clocks, key=Clock.due)).events and (now := clock.due()) <= until:
+            _, _, happen, subject = heappop(clock.events)
+            happen(subject, now)
+
+    def _queue(self, job: Job, now: float) -> None:
+        job.queued_at, family = now, self._model.family[job.kind]
+        self._unclaimed[family].append(job)
+        self._claim(family, now)
+
+    def _claim(self, family: int, now: float) -> None:
+        """Start waiting jobs in order of arrival, while there are slots."""
+        waiting = self._unclaimed[family]
+        while waiting and self._slots[family]:
+            if (job := waiting.popleft()).is_over:
+                continue
+            self._slots[family] -= 1
+            self._at_work += 1
+            self._peak = max(self._peak, self._at_work)
+            self._for_slot[job.number] = now - job.queued_at
+            job.begun = now
+            job.left = sum(visit.seconds for visit in self._model.jobs[job.kind])
+            job.missing = [len(visit.inputs) for visit in self._model.jobs[job.kind]]
+            self._api_clock.delay(self._model.overhead.held, now, self._begin, job)
+
+    def _begin(self, job: Job, now: float) -> None:
+        for number, visit in enumerate(self._model.jobs[job.kind]):
+            if not visit.inputs:
+                self._send(job, number, now)
+
+    def _send(self, job: Job, number: int, now: float) -> None:
+        visit = self._model.jobs[job.kind][number]
+        call = Call(job, number, visit, visit.steps, job.seconds[number] / visit.steps, job.begun, max(job.left - visit.seconds, 0.0))
+        self._lines[visit.line].clock.delay(visit.hop, now, self._reach, call)
+
+    def _reach(self, call: Call, now: float) -> None:
+        if not call.job.is_over:
+            call.sent_at = now
+            call.job.calls.append(call)
+            self._lines[call.visit.line].send(call, now)
+
+    def _answer(self, call: Call, now: float) -> None:
+        job: Job = call.job
+        assert job.missing is not None
+        self._leave(call, now)
+        job.left -= call.visit.seconds
+        for fed in self._feeds[job.kind][call.number]:
+            job.missing[fed] -= 1
+            if not job.missing[fed]:
+                self._send(job, fed, now)
+        job.answered += 1
+        if job.answered == len(job.missing):
+            self._done[job.number] = now + self._model.overhead.after
+            self._finish(job, now)
+
+    def _cancel(self, job: Job, now: float) -> None:
+        if not job.is_over:
+            for call in job.calls[::-1]:
+                self._lines[call.visit.line].cancel(call, now)
+                self._leave(call, now)
+            self._finish(job, now)
+
+    def _leave(self, call: Call, now: float) -> None:
+        call.job.calls.remove(call)
+        if (waited := now - call.sent_at - call.worked) > ROUNDING:
+            self._waited[call.visit.line][call.job.number] += waited
+
+    def _finish(self, job: Job, now: float) -> None:
+        """End a job, and give its slot to the next one."""
+        job.is_over, family = True, self._model.family[job.kind]
+        if job.missing is not None:
+            self._slots[family] += 1
+            self._at_work -= 1
+            self._claim(family, now)
+
+
+def _kind_of(line: Line) -> type[Replicas]:
+    if line.min_ranks is not None:
+        return RankGroups
+    return SharedReplicas if line.is_shared else Replicas
+
+
+def simulate(model: Model, columns: Columns) -> Outcome:
+    return Simulation(model, columns).run()

@@ -1,0 +1,1 @@
+"""Compute or read how long each stage takes on a GPU."""

@@ -1,0 +1,74 @@
+"""Compute the times of stages that nobody measured, from a rehearsal and the figures of their pool's card."""
+
+from collections import defaultdict
+from collections.abc import Mapping
+
+from aiprod.capacity.gpus import CardKind, find_card
+from aiprod.capacity.layouts.variants import streamed_bytes
+from aiprod.capacity.pools import Pools
+from aiprod.capacity.simulation.graph import plans_of
+from aiprod.capacity.timing.measured_gpu import is_report
+from aiprod.capacity.timing.times import StageTime, Times
+from aiprod.capacity.traffic import Traffic
+from aiprod_components.errors import AiprodError
+from aiprod_components.families.base import Family
+from aiprod_components.stage_table import HOST_CALLS
+from deployments.jobs.work import graph_of
+
+Key = tuple[str, str]  # family and stage
+HOST_CORES = 8  # beside a card, which the calls on its host share
+
+
+def completed(times: Times, traffic: Traffic, families: Mapping[str, Family], pools: Pools) -> Times:
+    """Return the times with those that the traffic needs and that are missing. What cannot be computed stays missing.
+
+    Raises InvalidRequestError naming the class that the server would refuse.
+    """
+    found = defaultdict[Key, dict[float, float]](dict)
+    on_host = defaultdict[Key, dict[float, float]](dict)
+    for plan in plans_of(traffic, families):
+        tasks = {task.step: task for task in graph_of(plan).tasks if task.units}  # one of two transformers may have no step
+        missing = {task.step: card for task in tasks.values() if (card := _card_for(task.family, task.stage, times, pools)) is not None}
+        if not missing:
+            continue
+        from aiprod.capacity.rehearsal.runner import Rehearsal  # torch takes seconds to import
+
+        family = families[plan.family]
+        passes = {step.name: plan.work_of(step).network_calls for step in plan.steps}
+        try:
+            steps = Rehearsal(family, plan).steps
+        except AiprodError:
+            continue  # a family cannot be rehearsed
+        for name, card in missing.items():
+            task = tasks[name]
+            streamed = streamed_bytes(family, task.stage, weights=steps[name].weights, passes=passes[name])
+            seconds = max(steps[name].seconds(card), card.copy_seconds(streamed))
+            # Times are divided by the pool's speed, which is here that of its card already.
+            found[task.family, task.stage][task.units] = seconds * pools.of(task.stage).speed
+            if cpu_seconds := steps[name].host_cpu_seconds:
+                on_host[task.family, task.stage][task.units] = cpu_seconds * HOST_CALLS / HOST_CORES
+    if not found:
+        return times
+    stages = {family: dict(own) for family, own in times.stages.items()}
+    for (model, stage), points in found.items():
+        beside = on_host[model, stage]
+        host = StageTime(points=tuple(sorted(beside.items()))) if beside else None
+        stages.setdefault(model, {})[stage] = StageTime(points=tuple(sorted(points.items())), host=host)
+    names = ", ".join(".".join(key) for key in found)
+    return times.model_copy(update={"stages": stages, "source": f"{times.source}; computed for {names}"})
+
+
+def _card_for(family: str, stage: str, times: Times, pools: Pools) -> CardKind | None:
+    """Return the card that a stage without a measured time runs on (None: it has a time, or the card is not known)."""
+    if stage in times.stages.get(family, {}):
+        return None
+    pool = next((pool for pool in pools.pools if stage in pool.stages), None)
+    if pool is None or pool.accelerator is None:
+        return None
+    try:
+        card = find_card(pool.accelerator)
+    except AiprodError:
+        if is_report(pool.accelerator):
+            raise
+        return None
+    return card if card.tflops else None

@@ -1,0 +1,139 @@
+"""a sampling on one card -> its seconds on several ranks, with what they exchange
+
+Ranks that divide the tokens exchange queries, keys and values before each self-attention, and its result after it.
+benchmarks/gpu-times.md, "Several GPUs for one video", has the sources of the constants.
+"""
+
+import math
+from dataclasses import dataclass, replace
+from typing import Any
+
+from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.rehearsal.runner import StageNeeds, outlined
+from aiprod.capacity.simulation.graph import sampling_of
+from aiprod_components.calls import Pause, Sample
+from aiprod_components.families.base import Family
+from aiprod_components.families.division import GUIDANCE, Division
+from aiprod_components.plan import Call, Work
+from aiprod_components.values import VideoShape
+
+STAGE = "denoiser"  # whose transformer stands for those of all samplers
+MOST_RANKS = 8  # the cards of a usual machine
+TENSORS = 4  # that a self-attention exchanges
+EXCHANGES = 2  # in which it does so; attention from the sound to the video takes as many
+MOVES = 4  # of each exchanged byte in the card's own memory: it is read and written to join it, and again to order it
+GRAPH_MOVES = 2  # more, into the fixed buffer of a CUDA graph
+OF_LINK = 0.8  # of NVLink's bandwidth, which collectives reach
+VOTE_SECONDS = 225e-6  # of each host, for a vote and again for each doubling of its ranks
+STEP_VOTES = 4  # around a step's calls, beside one in each pass
+HALF_VOTES = 3  # more, where halves of the ranks take a pass each
+ORDER_SECONDS = 5e-3  # to send the ranks a step and to collect it; assumed
+TILE_WORK = 1.5  # of a decoder's ranks together, beside one GPU: their tiles overlap, and do not divide evenly; assumed
+
+
+@dataclass(frozen=True)
+class Transformer:
+    """A transformer whose tokens ranks can divide: its blocks, and the bytes of a token.
+
+    Where the sound attends to the video, they also exchange each token's key and value, of `audio_bytes` each.
+    """
+
+    blocks: int
+    token_bytes: int
+    audio_bytes: int = 0
+
+    @property
+    def exchanges(self) -> int:
+        """The exchanges of a pass. The last one joins its result."""
+        return self.blocks * EXCHANGES * (2 if self.audio_bytes else 1) + 1
+
+    @property
+    def exchanged_bytes(self) -> int:
+        """The bytes that they carry for each token."""
+        return self.blocks * (TENSORS * self.token_bytes + 2 * self.audio_bytes)
+
+
+@dataclass(frozen=True)
+class Sharing:
+    """How the ranks of a family's samplers divide a step (None: they take no ranks), and the `transformer` if they divide its tokens."""
+
+    division: Division | None = None
+    transformer: Transformer | None = None
+    has_graphs: bool = False
+
+    @property
+    def sizes(self) -> tuple[int, ...]:
+        """The numbers of ranks that a group can have."""
+        return tuple(count for count in range(2, MOST_RANKS + 1) if self.division is not None and self.division.takes(count))
+
+    @property
+    def halved(self) -> tuple[int, ...]:
+        """Those of the `sizes` whose halves take a pass of guidance each."""
+        return tuple(count for count in self.sizes if self.division is not None and self.division.divides_passes(count))
+
+    def seconds(self, call: Call[Any], work: Work, needs: StageNeeds, card: CardKind, *, ranks: int) -> float:
+        """Return how long a sampling takes on so many ranks."""
+        assert self.division is not None, "only a family that takes ranks is priced on them"
+        has_halves = self.division.divides_passes(ranks)
+        passes = _passes_at_once(call, work) if has_halves else 1.0
+        steps = sampling_of(call)[0]
+        # The ranks that divide a pass, with the share of all passes that they compute one after the other.
+        in_pairs = self.division.ranks_of_pair(ranks), (passes - 1) / passes
+        alone = self.division.ranks_of_single(ranks), (2 - passes) / passes
+        on_card = 0.0
+        on_host = steps * (STEP_VOTES + has_halves * HALF_VOTES) * vote_seconds(ranks)
+        for tokens, share in (in_pairs, alone):
+            on_card += share * needs.card_seconds(card) / tokens
+            on_host += share * needs.launch_seconds(card)  # a share of the tokens takes as many kernels as all
+            if self.transformer is not None and tokens > 1 and share:
+                count = share * work.network_calls
+                own = count * self.transformer.exchanged_bytes * work.tokens / tokens
+                moves = MOVES + self.has_graphs * GRAPH_MOVES
+                on_card += _sending_seconds(own * (1 - 1 / tokens), card) + card.seconds(flops=0, moved=moves * own)
+                on_host += count * (vote_seconds(tokens) + self.transformer.exchanges * self._exchange_seconds(card))
+        return max(on_card, on_host) + steps * ORDER_SECONDS
+
+    def _exchange_seconds(self, card: CardKind) -> float:
+        """An exchange is taken to cost its host as much as a fused function. It cuts a CUDA graph, whose next piece costs that again."""
+        assert card.speeds is not None, "only cards of known speed get ranks"
+        return (1 + self.has_graphs) * card.speeds.on_host(is_fused=True)
+
+
+def vote_seconds(ranks: int) -> float:
+    """Return how long the hosts of so many ranks take to agree that all can go on."""
+    return VOTE_SECONDS * (1 + math.log2(ranks))
+
+
+def decoding_seconds(video: VideoShape, needs: StageNeeds, card: CardKind, *, ranks: int) -> float:
+    """Return how long a decoder's ranks take. Each is taken to launch as many kernels as one GPU, and sends its pixels in 16 bits."""
+    sending = _sending_seconds(TILE_WORK * 3 * 2 * video.pixels * (1 - 1 / ranks), card)
+    return max(TILE_WORK * needs.card_seconds(card) / ranks + sending, needs.launch_seconds(card)) + ORDER_SECONDS
+
+
+def sharing_of(family: Family) -> Sharing:
+    """Return what the ranks of a family divide; nothing if it takes none."""
+    if family.sharing_fault(STAGE) is not None:
+        return Sharing()
+    if family.division.parallel == GUIDANCE:
+        return Sharing(family.division)
+    network: Any = outlined(family).load(family.networks_of(STAGE)[0])
+    config = network.config
+    heads = math.gcd(config.num_attention_heads, config.get("audio_num_attention_heads", 0))
+    number_bytes = 4 if family.options.dtype_name == "float32" else 2
+    token_bytes = config.num_attention_heads * config.attention_head_dim * number_bytes
+    audio_bytes = config.get("audio_num_attention_heads", 0) * config.get("audio_attention_head_dim", 0) * number_bytes
+    transformer = Transformer(config.num_layers, token_bytes, audio_bytes)
+    return Sharing(replace(family.division, heads=heads), transformer, has_graphs=getattr(family.options, "cuda_graphs", False))
+
+
+def _passes_at_once(call: Call[Any], work: Work) -> float:
+    """Return how many passes an average step gives to the two halves of the ranks."""
+    whole = call.call if isinstance(call, Pause) else call
+    if isinstance(whole, Sample) and whole.schedule.partial_guidance is None:
+        return min(whole.passes, 2)
+    return min(max(work.network_calls / max(sampling_of(call)[0], 1), 1), 2)
+
+
+def _sending_seconds(size: float, card: CardKind) -> float:
+    """Without NVLink, bytes go to main memory and from there to the other card."""
+    return size / (OF_LINK * card.nvlink * 1e9) if card.nvlink else 2 * card.copy_seconds(size)

@@ -1,0 +1,62 @@
+"""What `aiprod doctor --gpu` measures on a card. Its report holds this under "card"."""
+
+import math
+from pathlib import Path
+from typing import Literal
+
+from pydantic import BaseModel, ConfigDict, Field, ValidationError
+
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.files.config_files import read_json
+
+Numbers = Literal["float8", "16 bits", "tf32", "float32"]  # in which a card multiplies
+MEASURE_AGAIN = "run `aiprod doctor --gpu` on the card to write a new report"
+
+
+class MeasuredCard(BaseModel):
+    """The speeds that large kernels reached on one card, and the speeds of its host."""
+
+    model_config = ConfigDict(extra="forbid", frozen=True)
+
+    name: str
+    memory_gb: float
+    has_bfloat16: bool
+    products: dict[Numbers, float] = Field(description="TFLOP/s of matrix products; numbers that the card lacks are missing.")
+    attention: dict[str, float] = Field(description="TFLOP/s by backend: default for what torch chooses, cudnn, flash, efficient.")
+    convolution: float = Field(description="TFLOP/s in 16 bits.")
+    bandwidth: float = Field(description="GB/s that a kernel reads and writes in GPU memory.")
+    copy_speed: float = Field(description="GB/s to the card from main memory that is not pinned.")
+    launch_seconds: float = Field(description="The host's time for one small operation of torch.")
+
+
+def is_report(text: str) -> bool:
+    """Return whether a text that names a card is the path of a report."""
+    return text.strip().lower().endswith(".json")
+
+
+def read_report(path: str) -> MeasuredCard:
+    """Return the card of a report of `aiprod doctor --gpu`. Raises InvalidRequestError if it has no usable figures."""
+    report = read_json(Path(path).expanduser())
+    figures = report.get("card") if isinstance(report, dict) else None
+    if figures is None:
+        problem = f"{path} has no speeds of a card: it was made on a CPU, by an older version, or without their check"
+        raise InvalidRequestError(f"{problem}; {MEASURE_AGAIN}", field="card")
+    try:
+        card = MeasuredCard.model_validate(figures)
+    except ValidationError as error:
+        fault = error.errors()[0]
+        place = ".".join(map(str, ("card", *fault["loc"])))
+        raise InvalidRequestError(f"{path}: {place}: {fault['msg']}; {MEASURE_AGAIN}", field="card") from error
+    for place, figure in _needed_figures(card).items():
+        if figure is None or not 0 < figure < math.inf:
+            raise InvalidRequestError(f"{path}: card.{place} must be above 0, got {figure}; {MEASURE_AGAIN}", field="card")
+    return card
+
+
+def _needed_figures(card: MeasuredCard) -> dict[str, float | None]:
+    products = {"16 bits": None, "float32": None, **card.products}
+    return {
+        **card.model_dump(include={"memory_gb", "convolution", "bandwidth", "copy_speed", "launch_seconds"}),
+        **{f"products.{numbers}": speed for numbers, speed in products.items()},
+        **{f"attention.{backend}": speed for backend, speed in card.attention.items()},
+    }

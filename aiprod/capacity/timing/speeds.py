@@ -1,0 +1,93 @@
+"""a data sheet or a measured card -> the speeds of lone large kernels -> the seconds of a network's kernels
+
+benchmarks/gpu-times.md, "How seconds are computed", has the sources. `python -m benchmarks.sizing.true_size published`
+compares the result with published times.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Literal
+
+from aiprod.capacity.timing.measured_gpu import Numbers
+
+Generation = Literal["Ampere", "Ada", "Hopper", "Blackwell", "GeForce 50", "RTX PRO"]  # the last two are Blackwell's small chips
+Kind = Literal["product", "attention", "convolution", "memory"]  # of a kernel; the last one has no products
+DEFAULT = "default"  # the backend of attention that torch chooses
+MASKED = "masked"  # the one that it chooses for a call with a mask
+IN_TRITON = "flash"  # the backend that our block-sparse kernel is assumed to be as fast as: FlashAttention 2, whose method it has
+
+# Fitted to published times, with Blackwell's default attention: the shares of a lone kernel's speed that those of a network reach.
+OF_ARITHMETIC = 0.85
+OF_BANDWIDTH = 0.59
+
+# The speeds of lone kernels, as shares of what a card sustains in products of 16 bits.
+ATTENTION_SHARES: Mapping[Generation, Mapping[str, float]] = {
+    "Ampere": {DEFAULT: 0.77, "flash": 0.77, "efficient": 0.48},
+    "Ada": {DEFAULT: 0.9, "flash": 0.9, "efficient": 0.57, "sage": 1.9},
+    "Hopper": {DEFAULT: 0.77, "cudnn": 0.77, "flash": 0.48, "flash3": 0.84, "sage": 0.84},
+    "Blackwell": {DEFAULT: 1.02, "cudnn": 1.02, "flash": 0.3},
+    "GeForce 50": {DEFAULT: 0.83, "flash": 0.83, "efficient": 0.53, "sage": 2.5},
+    "RTX PRO": {DEFAULT: 0.83, "flash": 0.83, "efficient": 0.53, "sage": 1.6},
+}
+CONVOLUTION_SHARE = 0.875
+FLOAT8_SHARE = 0.9  # of the share of its peak that a card sustains in 16 bits
+COPY_SHARE = 0.9  # of the data sheet's bandwidth
+
+LEAST_SECONDS = 5e-6  # of a kernel on the card
+COPY_SPEED = 10e9  # bytes a second from main memory that is not pinned; assumed
+
+# The host's time for the smallest operation, and its multiples for one in a network with the Python around it.
+# All three are measured on a Xeon of 2 GHz, with a block of LTX-2.3 on the null card.
+LAUNCH_SECONDS = 5e-6
+PLAIN_LAUNCH = 7
+FUSED_LAUNCH = 45
+
+
+@dataclass(frozen=True)
+class Speeds:
+    """What lone large kernels sustain on a card, in the units of `MeasuredCard`."""
+
+    products: Mapping[Numbers, float]
+    attention: Mapping[str, float]
+    convolution: float
+    bandwidth: float
+    copy_speed: float = COPY_SPEED / 1e9
+    launch_seconds: float = LAUNCH_SECONDS
+
+    def on_card(self, kind: Kind, *, flops: float, moved: float, numbers: Numbers, backend: str) -> float:
+        """Return the seconds of a network's kernel: those of its arithmetic or its memory, whichever is slower."""
+        moving = moved / (self.bandwidth * 1e9)
+        if kind == "memory":
+            return max(moving / OF_BANDWIDTH, LEAST_SECONDS)
+        computing = flops / (self._tflops(kind, numbers, backend) * 1e12 * OF_ARITHMETIC)
+        return max(computing, moving, LEAST_SECONDS)
+
+    def on_host(self, *, is_fused: bool) -> float:
+        """Return the seconds that the host takes to launch a network's kernel."""
+        return self.launch_seconds * (FUSED_LAUNCH if is_fused else PLAIN_LAUNCH)
+
+    def _tflops(self, kind: Kind, numbers: Numbers, backend: str) -> float:
+        products = self.products.get(numbers, self.products["float32"])
+        if kind == "convolution":
+            return self.convolution * products / self.products["16 bits"]
+        if kind == "attention" and numbers == "16 bits":
+            return self._attention(backend)
+        return products
+
+    def _attention(self, backend: str) -> float:
+        """A backend without a figure counts as the default one, and a card without any attends in float32."""
+        default = self.attention.get(DEFAULT, self.products["float32"])
+        if backend != MASKED:
+            return self.attention.get(backend, default)
+        # FlashAttention takes no mask.
+        others = [self.attention[name] for name in ("cudnn", "efficient") if name in self.attention]
+        return min(default, max(others, default=default))
+
+
+def speeds_of_sheet(peaks: Mapping[Numbers, float], *, bandwidth: float, sustained: float, generation: Generation) -> Speeds:
+    """Return the speeds of a card that sustains this share of its peak TFLOP/s."""
+    products: dict[Numbers, float] = {numbers: sustained * peak for numbers, peak in peaks.items()}
+    if "float8" in products:
+        products["float8"] *= FLOAT8_SHARE
+    attention = {backend: share * products["16 bits"] for backend, share in ATTENTION_SHARES[generation].items()}
+    return Speeds(products, attention, CONVOLUTION_SHARE * products["16 bits"], COPY_SHARE * bandwidth)

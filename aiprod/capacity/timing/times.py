@@ -1,0 +1,99 @@
+"""Stage times (times.yaml): how long stages and hops take, and how work slows down when stages share cores.
+
+A unit of work is one token that passes once through the denoiser: `network_calls x tokens x weight` of a call, a thousandth of `cost` in
+`POST /v1/plans`.
+"""
+
+from collections.abc import Mapping
+from itertools import pairwise
+from typing import Annotated
+
+import numpy as np
+from pydantic import Field, model_validator
+
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.files.written_values import Strict
+
+Seconds = Annotated[float, Field(ge=0, allow_inf_nan=False)]
+Amount = Annotated[float, Field(gt=0, allow_inf_nan=False)]
+
+
+class StageTime(Strict):
+    """Duration of a call on a device of its own: linear in its units of work, or interpolated between measured `points` (units, seconds).
+
+    Beyond the points, time is proportional to the units. `spread` is the standard deviation of the logarithm of a call's duration.
+    `seconds_per_batch` is the part of each sampler step that requests pay once when they take it together; with 0, batches gain nothing.
+    `host` is the time of the call's work beside the device, such as encoding.
+    """
+
+    seconds_per_unit: Seconds = 0.0
+    seconds_per_call: Seconds = 0.0
+    seconds_per_batch: Seconds = 0.0
+    points: tuple[tuple[Amount, Amount], ...] = ()
+    spread: float = Field(default=0.0, ge=0, le=3)
+    host: "StageTime | None" = None
+
+    @model_validator(mode="after")
+    def _takes_time(self) -> "StageTime":
+        if bool(self.points) == bool(self.seconds_per_unit + self.seconds_per_call):
+            raise ValueError("a stage needs either points, or seconds_per_unit, seconds_per_call or both")
+        if any(before >= after for (before, _), (after, _) in pairwise(self.points)):
+            raise ValueError(f"points must have increasing units of work, got {', '.join(f'{units:g}' for units, _ in self.points)}")
+        return self
+
+    def seconds(self, units: float) -> float:
+        if not self.points:
+            return self.seconds_per_call + self.seconds_per_unit * units
+        amounts, seconds = zip(*self.points, strict=True)
+        nearest = min(max(units, amounts[0]), amounts[-1])
+        return float(np.interp(nearest, amounts, seconds)) * units / nearest
+
+    def host_seconds(self, units: float) -> float:
+        return 0.0 if self.host is None else self.host.seconds(units)
+
+
+class Hop(Strict):
+    """Time to send a call to its stage, with its inputs."""
+
+    seconds: Seconds = 0.0
+    seconds_per_megabyte: Seconds = 0.0
+
+    def of(self, size: int) -> float:
+        return self.seconds + self.seconds_per_megabyte * size / 1e6
+
+
+class Overhead(Strict):
+    """Seconds of a job outside its steps: `before` it can be claimed, `held` in its slot, and `after` its end until the client knows."""
+
+    before: Seconds = 0.0
+    held: Seconds = 0.0
+    after: Seconds = 0.0
+
+
+class Contention(Strict):
+    """How stages slow down that want more cores than their machine has: to `(cores / wanted) ** exponent` of their speed.
+
+    With 1 they share the cores fairly. Above 1 their threads also hinder each other; below 1 they do not use all of their cores.
+    """
+
+    exponent: float = Field(default=1.0, ge=0, le=4)
+
+
+class Times(Strict):
+    """Stage times by family and stage. `source` says how they were measured."""
+
+    source: str = Field(min_length=1)
+    stages: Mapping[str, Mapping[str, StageTime]]
+    hop: Hop = Hop()
+    overhead: Overhead = Overhead()
+    contention: Contention = Contention()
+
+    def of(self, family: str, stage: str) -> StageTime:
+        """Return a stage's time. Raises InvalidRequestError when it is missing."""
+        if (found := self.stages.get(family, {}).get(stage)) is None:
+            raise InvalidRequestError(
+                f"times: stages.{family}.{stage} is missing, and the traffic needs that stage; add it, or measure it with "
+                "`aiprod capacity calibrate`",
+                field=f"stages.{family}.{stage}",
+            )
+        return found

@@ -1,0 +1,177 @@
+"""Read traffic files, and draw the same arrivals for simulations and load tests.
+
+Requests arrive at fixed times, whatever became of earlier ones (open loop). Each class has random numbers of its own, so changing one
+class leaves the arrivals of the others as they are.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Annotated, Any, Literal, Self
+
+import numpy as np
+from numpy.typing import NDArray
+from pydantic import Field, field_validator
+
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.files.written_values import Strict
+
+Floats = NDArray[np.float64]
+Positive = Annotated[float, Field(gt=0, allow_inf_nan=False)]
+MOST_ARRIVALS = 20_000_000
+SUBJECTS = ("a red ball moves right", "a blue cube orbits", "a green ring bounces", "a yellow ball grows", "a white cube moves up")
+
+
+class Poisson(Strict):
+    """Independent requests, `per_second` on average."""
+
+    kind: Literal["poisson"]
+    per_second: Positive
+
+    def times(self, seconds: float, rng: np.random.Generator) -> Floats:
+        drawn = np.cumsum(rng.exponential(size=_bounded(self.per_second * seconds)))
+        while drawn[-1] < self.per_second * seconds:
+            drawn = np.concatenate([drawn, drawn[-1] + np.cumsum(rng.exponential(size=64))])
+        # Drawn at a rate of 1, so that another rate stretches the same pattern.
+        return drawn[drawn < self.per_second * seconds] / self.per_second
+
+    def scaled(self, factor: float) -> Self:
+        return self.model_copy(update={"per_second": self.per_second * factor})
+
+
+class Bursts(Strict):
+    """`size` requests within `within` seconds, repeated every `every` seconds."""
+
+    kind: Literal["bursts"]
+    every: Positive
+    size: int = Field(ge=1)
+    within: float = Field(default=0.0, ge=0, allow_inf_nan=False)
+
+    def times(self, seconds: float, rng: np.random.Generator) -> Floats:
+        begins = np.arange(0.0, seconds, self.every)
+        _bounded(len(begins) * self.size)
+        spread = rng.uniform(0.0, self.within, size=(len(begins), self.size)) if self.within else np.zeros((len(begins), self.size))
+        times = np.sort((begins[:, None] + spread).ravel())
+        return times[times < seconds]
+
+    def scaled(self, factor: float) -> Self:
+        return self.model_copy(update={"every": self.every / factor})
+
+
+class At(Strict):
+    """Requests at recorded times, in seconds."""
+
+    kind: Literal["at"]
+    seconds: tuple[Annotated[float, Field(ge=0, allow_inf_nan=False)], ...] = Field(min_length=1)
+
+    def times(self, seconds: float, rng: np.random.Generator) -> Floats:
+        times = np.sort(np.array(self.seconds))
+        return times[times < seconds]
+
+    def scaled(self, factor: float) -> Self:
+        return self.model_copy(update={"seconds": tuple(second / factor for second in self.seconds)})
+
+
+class TrafficClass(Strict):
+    """Requests of one kind: `request` is the body of POST /v1/videos without prompt and seed.
+
+    A share `cancels` of them is cancelled `cancel_after` seconds after arrival.
+    """
+
+    name: str = Field(min_length=1)
+    persona: Literal["steady", "burst", "long_video", "cancel_happy"] = "steady"
+    request: Mapping[str, Any]
+    arrival: Annotated[Poisson | Bursts | At, Field(discriminator="kind")]
+    cancels: float = Field(default=0.0, ge=0, le=1)
+    cancel_after: Positive = 1.0
+
+    @field_validator("request")
+    @classmethod
+    def _has_no_prompt_or_seed(cls, request: Mapping[str, Any]) -> Mapping[str, Any]:
+        for name in ("prompt", "seed"):
+            if name in request:
+                raise ValueError(f"{name} is generated for each request; leave it out")
+        return request
+
+
+@dataclass(frozen=True)
+class Arrival:
+    """A request that arrives `at` seconds after the start, and is cancelled `cancel_after` seconds later unless that is None."""
+
+    at: float
+    class_name: str
+    request: Mapping[str, Any]
+    cancel_after: float | None
+    number: int
+
+    @property
+    def body(self) -> dict[str, Any]:
+        """Return the request's body. Prompt and seed are unique, so that no result comes from the cache."""
+        return {**self.request, "prompt": f"{SUBJECTS[self.number % len(SUBJECTS)]}, take {self.number}", "seed": self.number}
+
+
+@dataclass(frozen=True)
+class Columns:
+    """All arrivals as arrays, by time: arrival time, index of the class, and time of cancellation (infinite for none)."""
+
+    at: Floats
+    kind: NDArray[np.int64]
+    cancelled_at: Floats
+
+    def __len__(self) -> int:
+        return len(self.at)
+
+
+class Traffic(Strict):
+    """Classes of requests, and when they arrive."""
+
+    name: str = Field(min_length=1)
+    seconds: Positive
+    seed: int = Field(default=1, ge=0)
+    classes: tuple[TrafficClass, ...] = Field(min_length=1)
+
+    @field_validator("classes")
+    @classmethod
+    def _have_unique_names(cls, classes: tuple[TrafficClass, ...]) -> tuple[TrafficClass, ...]:
+        names = [each.name for each in classes]
+        if twice := next((name for name in names if names.count(name) > 1), None):
+            raise ValueError(f"two classes are named {twice}; give each its own name")
+        return classes
+
+    def columns(self) -> Columns:
+        """Return the arrivals as arrays."""
+        times: list[Floats] = []
+        ends: list[Floats] = []
+        for place, each in enumerate(self.classes):
+            rng, fate = np.random.default_rng([self.seed, place, 0]), np.random.default_rng([self.seed, place, 1])
+            at = each.arrival.times(self.seconds, rng)
+            times.append(at)
+            ends.append(np.where(fate.random(len(at)) < each.cancels, at + each.cancel_after, np.inf))
+        at = np.concatenate(times)
+        kind = np.repeat(np.arange(len(times)), [len(each) for each in times])
+        order = np.argsort(at, kind="stable")
+        return Columns(at[order], kind[order], np.concatenate(ends)[order])
+
+    def arrivals(self) -> list[Arrival]:
+        """Return the arrivals by time. Every call gives the same."""
+        columns = self.columns()
+        classes = [self.classes[kind] for kind in columns.kind]
+        whens = zip(columns.at.tolist(), columns.cancelled_at.tolist(), strict=True)
+        return [
+            Arrival(at, each.name, each.request, None if end == np.inf else each.cancel_after, number)
+            for number, (each, (at, end)) in enumerate(zip(classes, whens, strict=True))
+        ]
+
+    def scaled(self, factor: float) -> "Traffic":
+        """Return the same pattern, `factor` times as dense."""
+        denser = tuple(each.model_copy(update={"arrival": each.arrival.scaled(factor)}) for each in self.classes)
+        return self.model_copy(update={"classes": denser})
+
+
+def _bounded(count: float) -> int:
+    """Return how many random numbers to draw at first. Raises InvalidRequestError for traffic that does not fit in memory."""
+    if count > MOST_ARRIVALS:
+        raise InvalidRequestError(
+            f"traffic: one class has {count:.3g} arrivals, and at most {MOST_ARRIVALS:,} fit in memory; use fewer seconds or a lower rate",
+            field="traffic",
+        )
+    return int(count + 4 * count**0.5) + 16

@@ -1,0 +1,178 @@
+"""Report what this machine has for AIPROD: device, memory, disk, a running server, extras, versions and weights."""
+
+import math
+import platform
+import shutil
+from dataclasses import dataclass
+from importlib.metadata import PackageNotFoundError, version
+from importlib.util import find_spec
+from pathlib import Path
+
+import av
+import torch
+
+from aiprod.cli.diagnosis.xformers_check import describe_mismatch
+from aiprod_client.client import Client
+from aiprod_components.architectures import FAMILIES, make_family
+from aiprod_components.devices.vae_memory import total_bytes
+from aiprod_components.errors import CheckpointError, DecoderError, UnavailableError
+from aiprod_components.extras import EXTRAS, install_command
+from aiprod_components.hub.repositories import cache_of
+from aiprod_components.kernels.attention import backend_for
+from aiprod_components.local import best_device
+from aiprod_components.media.sandbox.client import try_reader
+from aiprod_components.miniature.advice import FOR_SCENES
+from deployments.config.settings import ApiArgs
+from deployments.version import find_version
+
+PACKAGES = ("torch", "ray", "av", "transformers", "diffusers", "xformers")
+MEGABYTE, GIGABYTE = 1e6, 1e9
+# Readers of the sandbox, with their arguments: those of uploads, of `data check` and of `data split`.
+READERS: dict[str, dict[str, object]] = {
+    "read_whole_picture": {},
+    "check_footage": {},
+    "read_footage": {"num_frames": 2, "height": 16, "width": 16, "period": "1/8"},
+    "read_sound": {},
+    "watch_film": {"descriptor": None, "side": 16},
+    "read_archive": {"descriptor": None, "side": 16},
+}
+
+
+@dataclass(frozen=True)
+class Report:
+    """Versions of packages, and sizes in bytes; None where something is missing or unknown.
+
+    `free` is the room on the disk of each of `folders`. `extras` has the packages that each lacks. `weights` has an entry for each
+    component of a family; a family that ships no weights has none. `mismatches` says why an installed package cannot be used.
+    `decoder_error` says why the sandbox cannot read an intact image or video.
+    """
+
+    device: str
+    device_memory: int | None
+    memory: int | None
+    folders: dict[str, str]
+    free: dict[str, int]
+    server: str
+    is_server_ready: bool
+    server_answers: bool
+    extras: dict[str, list[str]]
+    versions: dict[str, str | None]
+    attention: str
+    threads: int
+    libx264: bool
+    decoder_error: str | None
+    weights: dict[str, dict[str, int | None]]
+    mismatches: dict[str, str]
+
+
+def examine() -> Report:
+    device, memory = best_device(), total_bytes()
+    folders = {"videos": ApiArgs.model_validate({"families": [{"name": "miniature"}]}).folder, "models": cache_of("").parent}
+    with Client() as client:
+        server = client.base_url
+        is_ready = client.ready()
+        answers = is_ready or bool(client.applications())
+    mismatches = {"xformers": describe_mismatch(), "aiprod-client": _check_client()}
+    return Report(
+        device=torch.cuda.get_device_name(device) if device.type == "cuda" else device.type,
+        device_memory=torch.cuda.get_device_properties(device).total_memory if device.type == "cuda" else None,
+        memory=int(memory) if math.isfinite(memory) else None,
+        folders={name: str(folder) for name, folder in folders.items()},
+        free={name: _free_bytes(folder) for name, folder in folders.items()},
+        server=server,
+        is_server_ready=is_ready,
+        server_answers=answers,
+        extras={extra: [name for name, own in EXTRAS.items() if own == extra and not find_spec(name)] for extra in EXTRAS.values()},
+        versions={
+            "aiprod": find_version(),
+            "python": platform.python_version(),
+            **{package: version_of(package) for package in PACKAGES},
+            "cuda": torch.version.cuda,
+        },
+        attention=backend_for(device, torch.float32),
+        threads=torch.get_num_threads(),
+        libx264="libx264" in av.codecs_available,
+        decoder_error=_try_decoders(),
+        weights={family: _weights(family) for family in FAMILIES},
+        mismatches={package: why for package, why in mismatches.items() if why is not None},
+    )
+
+
+def facts_of(report: Report) -> list[tuple[str, str]]:
+    """Describe the report, one fact a line: first what decides what can be done here."""
+    extras = {"installed": [extra for extra, missing in report.extras.items() if not missing]}
+    extras["missing"] = [extra for extra in report.extras if extra not in extras["installed"]]
+    return [
+        ("device", report.device + (f", {report.device_memory / GIGABYTE:.0f} GB" if report.device_memory else "")),
+        ("memory", f"{report.memory / GIGABYTE:.0f} GB" if report.memory else "unknown"),
+        *(("disk", f"{report.free[name] / GIGABYTE:.0f} GB free for {name}, in {folder}") for name, folder in report.folders.items()),
+        ("server", _describe_server(report)),
+        ("extras", "; ".join(f"{state}: {', '.join(names)}" for state, names in extras.items() if names)),
+        ("real models", _way_to_real_models(report)),
+        *((family, _describe(sizes)) for family, sizes in report.weights.items() if sizes),
+        ("libx264", "available" if report.libx264 else "missing: no video can be encoded"),
+        ("decoders", f"broken: {report.decoder_error}" if report.decoder_error else "read a test image and video in the sandbox"),
+        ("attention", report.attention),
+        ("threads", str(report.threads)),
+        *((name, found or "not installed") for name, found in report.versions.items()),
+        *(("mismatch", f"{name} {why}") for name, why in report.mismatches.items()),
+    ]
+
+
+def _describe_server(report: Report) -> str:
+    if report.is_server_ready:
+        return f"ready at {report.server}"
+    if report.server_answers:
+        return f"starting or recovering at {report.server}"
+    return f"none at {report.server}; start one with: aiprod serve"
+
+
+def _try_decoders() -> str | None:
+    try:
+        for kind, arguments in READERS.items():
+            try_reader(kind, arguments)
+    except (DecoderError, UnavailableError) as error:
+        return f"{error.problem}; uploads and training will fail. Install AIPROD again, with the versions of its constraints.txt"
+    return None
+
+
+def _check_client() -> str | None:
+    """Say whether a separately installed client of another version hides this package's own."""
+    client = version_of("aiprod-client")
+    if client is None or client == find_version():
+        return None
+    return f"{client} is imported in place of aiprod's own client; install both from one commit, or uninstall aiprod-client"
+
+
+def _way_to_real_models(report: Report) -> str:
+    install = f"{install_command('diffusers')} && " if report.extras["diffusers"] else ""
+    return f"{'need a GPU, and torch finds none; with one: ' if report.device == 'cpu' else ''}{install}aiprod serve {FOR_SCENES}"
+
+
+def _describe(sizes: dict[str, int | None]) -> str:
+    if missing := [name for name, size in sizes.items() if size is None]:
+        return f"lacks the weights of {', '.join(missing)}; install AIPROD again"
+    return f"{len(sizes)} networks, {sum(filter(None, sizes.values())) / MEGABYTE:.0f} MB"
+
+
+def _free_bytes(folder: Path) -> int:
+    """Return the room for a folder, which may not be there yet."""
+    return shutil.disk_usage(next(each for each in (folder, *folder.absolute().parents) if each.is_dir())).free
+
+
+def version_of(package: str) -> str | None:
+    try:
+        return version(package)
+    except PackageNotFoundError:
+        return None
+
+
+def _weights(name: str) -> dict[str, int | None]:
+    try:
+        family = make_family(name)
+    except CheckpointError:  # the family ships no weights
+        return {}
+    assert family.weights is not None, "random weights are used only where they are asked for"
+    networks = [network for stage in family.architecture.stages for network in family.networks_of(stage)]
+    files = {network: family.file_of(network, family.weights) for network in networks}
+    return {component: file.stat().st_size if file.is_file() else None for component, file in files.items()}

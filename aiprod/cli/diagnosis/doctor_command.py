@@ -1,0 +1,77 @@
+"""The command `aiprod doctor`."""
+
+from dataclasses import asdict
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from aiprod.cli.exits import FAILED, AsJson, err, print_json
+from aiprod.cli.models.named_models import FamilyArg, family_args, split_model
+from aiprod.cli.sizing.options import typical_request
+from aiprod.cli.terminal import print_facts
+from aiprod.cli.videos.outputs import check_output
+from aiprod_components.errors import InvalidRequestError
+
+if TYPE_CHECKING:
+    from aiprod.cli.gpu_check.named_model import NamedModel
+
+REPORT = Path("aiprod-gpu-report.json")
+MODEL = "With --gpu, measure this model's default video in the place of the small ones: a short name, ORG/NAME, or a folder."
+REQUEST = "A field in which the request to --model differs from the default one, such as num_inference_steps=4. Can be repeated."
+
+
+def doctor(
+    gpu: Annotated[bool, typer.Option("--gpu", help="Check and time every kernel and option on the GPUs; exit 1 if one fails.")] = False,
+    out: Annotated[Path | None, typer.Option(help=f"The report of --gpu, to attach to a bug. [default: {REPORT}]")] = None,
+    only: Annotated[str | None, typer.Option(help="Only the checks of --gpu with this text in their names, such as attention.")] = None,
+    as_json: AsJson = False,
+    model: Annotated[str | None, typer.Option(help=MODEL)] = None,
+    arg: FamilyArg = None,
+    request: Annotated[list[str] | None, typer.Option(metavar="FIELD=VALUE", help=REQUEST)] = None,
+) -> None:
+    """Show what this machine has: device, memory, disk, a running server, extras and versions."""
+    if not model and (needing := "--arg" if arg else "--request" if request else None):
+        raise InvalidRequestError(f"{needing} needs --model; add that, or leave it out", field="model")
+    if gpu:
+        from aiprod.cli.gpu_check import default_file
+
+        file = out or default_file(REPORT)
+        check_output(file)
+        named = _fetch_model(model, arg or [], request or []) if model else None
+        _check_gpus(file, only=only or "", model=named, as_json=as_json)
+        return
+    if needing := "--out" if out else "--only" if only else "--model" if model else None:
+        raise InvalidRequestError(f"{needing} needs --gpu; add that, or leave it out", field="gpu")
+    from aiprod.cli.diagnosis.doctor import examine, facts_of
+
+    report = examine()
+    if as_json:
+        print_json(asdict(report))
+    else:
+        print_facts(facts_of(report))
+    if report.decoder_error:
+        raise typer.Exit(FAILED)
+
+
+def _fetch_model(model: str, args: list[str], fields: list[str]) -> "NamedModel":
+    from aiprod.cli.gpu_check.named_model import NamedModel
+
+    name, pipeline = split_model(model)
+    request = typical_request(fields) | ({"pipeline": pipeline} if pipeline else {})
+    named = NamedModel(family_args(name, None, args), request)
+    named.fetch()
+    return named
+
+
+def _check_gpus(file: Path, *, only: str, model: "NamedModel | None", as_json: bool) -> None:
+    from aiprod.cli.gpu_check import check_gpus
+    from aiprod.cli.interrupts import interruptible
+
+    with interruptible():  # so that the process on the card ends too
+        report = check_gpus(file, only=only, model=model, show=err.say if as_json else typer.echo)
+    if as_json:
+        print_json(report.record())
+    err.say(f"{report.summary()}; the report is {file}")
+    if not report.is_well:
+        raise typer.Exit(FAILED)

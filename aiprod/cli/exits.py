@@ -1,0 +1,154 @@
+"""How commands end: data on stdout, an error as one line on stderr, an exit code"""
+
+import io
+import json
+import os
+import re
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, redirect_stdout
+from typing import Annotated, Any, NoReturn
+
+import typer
+
+from aiprod.cli.serving.server_setup import ServerError
+from aiprod.cli.terminal import Terminal, printable
+from aiprod_client.connection import DEFAULT_SERVER
+from aiprod_client.errors import AiprodClientError, NoAnswerError
+from aiprod_components.errors import AiprodError, ConfigError, ConflictError, InvalidRequestError, Subcode, with_hint
+from aiprod_components.extras import explain_import
+
+BAD_INPUT, FAILED = 2, 1
+NO_BARS = "HF_HUB_DISABLE_PROGRESS_BARS"
+RETURN_SECONDS = 600.0  # that a server which stops while it makes a video has to return
+
+# The command line's hints, in the place of those of the API.
+HINTS: dict[str, str] = {
+    Subcode.FILTER_MISSING: "name jobs by their ids, --tenant, --model or the like, or add --all",
+    Subcode.KEY_MISSING: "set AIPROD_API_KEY to one, which `aiprod keys create TENANT` makes",
+    Subcode.VIDEO_NOT_FOUND: "`aiprod jobs list` shows those there are",
+    Subcode.BATCH_NOT_FOUND: "`aiprod batches list` shows those there are",
+    Subcode.FIELD_UNKNOWN: "`aiprod models --json` lists the fields",
+}
+# What `json` leaves as it is, although it ends a line, steers a terminal, or is no UTF-8.
+UNESCAPED = re.compile(r"[\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
+
+err = Terminal(stderr=True)
+
+AsJson = Annotated[bool, typer.Option("--json", help="Print JSON.")]
+ServerUrl = Annotated[str | None, typer.Option("--server", help=f"The server's URL. [default: $AIPROD_SERVER, or {DEFAULT_SERVER}]")]
+
+
+def warn(text: str) -> None:
+    """Print a line on stderr, also with --quiet."""
+    (Terminal(stderr=True) if err.quiet else err).say(text)
+
+
+def report(text: str) -> None:
+    """Print what a lower layer reports. With --quiet, only its warnings remain."""
+    if text.startswith("warning: "):
+        warn(text)
+    else:
+        err.say(text)
+
+
+@contextmanager
+def quietly() -> Iterator[None]:
+    """Hide the block's progress and hints, and the bars of downloads."""
+    with ExitStack() as stack:
+        stack.callback(setattr, err, "quiet", err.quiet)
+        err.quiet = True
+        if NO_BARS not in os.environ:
+            os.environ[NO_BARS] = "1"
+            stack.callback(os.environ.pop, NO_BARS)
+        yield
+
+
+@contextmanager
+def exit_codes() -> Iterator[None]:
+    """Print an expected error as one line, and exit with 2 for bad input, 1 for anything else."""
+    try:
+        yield
+    except (typer.Exit, typer.Abort):  # both are RuntimeErrors
+        raise
+    except (InvalidRequestError, ConfigError) as error:
+        _fail(_for_the_shell(error), code=BAD_INPUT)
+    except AiprodClientError as error:
+        traced = f" (request {error.request_id})" if error.request_id and (error.status or 0) >= 500 else ""
+        _fail(_for_the_shell(error) + traced, code=BAD_INPUT if error.is_bad_input else FAILED)
+    except AiprodError as error:
+        _fail(error.message, code=FAILED)
+    except ImportError as error:
+        _fail(explain_import(error), code=FAILED)
+    except (ServerError, OSError, RuntimeError) as error:
+        _fail(str(error), code=FAILED)
+
+
+def _for_the_shell(error: AiprodClientError | AiprodError) -> str:
+    """Return the message with a way out that is a command, where the API's own is a header or a route."""
+    if hint := HINTS.get(error.subcode or ""):
+        return with_hint(error.message.removesuffix(f"; {error.hint}"), hint)
+    if isinstance(error, NoAnswerError) and error.code == "unreachable":
+        return f"{error.message}; start a server with `aiprod serve`, or name another one with --server"
+    return error.message
+
+
+def _fail(message: str, *, code: int) -> NoReturn:
+    _say_error(message)
+    raise typer.Exit(code)
+
+
+def _say_error(message: str) -> None:
+    typer.echo(f"aiprod: {printable(' '.join(message.split()))}", err=True)
+
+
+class Refusals:
+    """The ids that a command has not changed. One of them does not keep it from the others."""
+
+    def __init__(self) -> None:
+        self._exit_code = 0
+
+    @contextmanager
+    def noting(self) -> Iterator[None]:
+        """Print why the block's id is refused, and go on. What would stop every id is raised."""
+        try:
+            yield
+        except InvalidRequestError as error:
+            self.add(_for_the_shell(error), code=BAD_INPUT)
+        except AiprodClientError as error:
+            if not (error.is_bad_input or error.code == ConflictError.code):
+                raise
+            self.add(_for_the_shell(error), code=BAD_INPUT if error.is_bad_input else FAILED)
+
+    def add(self, reason: str, *, code: int = FAILED) -> None:
+        _say_error(reason)
+        self._exit_code = max(self._exit_code, code)
+
+    def exit_if_any(self) -> None:
+        if self._exit_code:
+            raise typer.Exit(self._exit_code)
+
+
+def print_json(record: Any) -> None:
+    text = json.dumps(record, indent=2, ensure_ascii=False)
+    typer.echo(UNESCAPED.sub(lambda found: f"\\u{ord(found[0]):04x}", text))
+
+
+def print_result(text: object, record: Any, *, as_json: bool) -> None:
+    """Print a command's result on stdout: a line, or with --json the record."""
+    if as_json:
+        print_json(record)
+    else:
+        Terminal().say(str(text))
+
+
+@contextmanager
+def json_result(as_json: bool) -> Iterator[dict[str, Any]]:
+    """Yield a record to fill in. With --json print it last, and the block's output as progress."""
+    record: dict[str, Any] = {}
+    if not as_json:
+        yield record
+        return
+    with redirect_stdout(io.StringIO() if err.quiet else sys.stderr):
+        yield record
+    print_json(record)

@@ -1,0 +1,169 @@
+"""`aiprod doctor --gpu`: the table of checks -> a process that runs them on a card -> one report
+
+This process never touches a GPU. So a check that crashes or hangs ends only its own process, and the next check gets a new one.
+"""
+
+import hashlib
+import json
+import os
+import platform
+import re
+import sys
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from dataclasses import asdict, dataclass, field, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from aiprod.capacity.timing.measured_gpu import MeasuredCard
+from aiprod.cli.gpu_check.processes import Child, ChildError
+from aiprod.cli.gpu_check.results import FAILED, OF_MODEL, PASSED, SKIPPED, SPEEDS, Machine, Result
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.files.user_files import numbered, write_file
+
+if TYPE_CHECKING:
+    from aiprod.cli.gpu_check.named_model import NamedModel
+
+CHECKER = f"{__name__}.checks:Checker"
+PATIENCE = 600.0  # seconds for one check; compiling takes minutes
+FOR_A_MODEL = 6  # times as long for a check of a named model, which loads its weights and makes a whole video
+SECRET = re.compile("KEY|TOKEN|SECRET|PASSWORD|PEPPER|CREDENTIAL", re.IGNORECASE)  # in the name of a variable
+SHORTEST_SECRET = 6  # characters; a shorter value, such as `false`, is a setting
+
+
+@dataclass
+class Report:
+    """What is written to the file. `fault` says why no check could run. `card` has the speeds of the first card that was measured."""
+
+    machine: Machine | None = None
+    fault: str | None = None
+    seconds: float = 0.0
+    checks: list[Result] = field(default_factory=list[Result])
+    card: MeasuredCard | None = None
+
+    @property
+    def is_well(self) -> bool:
+        return self.fault is None and all(check.verdict != FAILED for check in self.checks)
+
+    def add(self, result: Result) -> None:
+        self.checks.append(result)
+        if self.card is None and (result.name, result.verdict) == (SPEEDS, PASSED):
+            self.card = MeasuredCard.model_validate(result.figures)
+
+    def summary(self) -> str:
+        counts = Counter(check.verdict for check in self.checks)
+        return self.fault or ", ".join(f"{counts[verdict]} {verdict}" for verdict in (PASSED, FAILED, SKIPPED))
+
+    def record(self) -> dict[str, Any]:
+        """Return the report as JSON, without the user's folder, the machine's name and the secrets of the environment."""
+        record = _redacted(asdict(self) | {"card": None if self.card is None else self.card.model_dump()})
+        return record | {"checksum": _checksum(record)}
+
+
+def default_file(usual: Path) -> Path:
+    """Return the file for a report that the user has not named: the usual one, unless that is anything but an unedited report."""
+    return next(path for path in numbered(usual) if not os.path.lexists(path) or _is_unedited(path))
+
+
+def _is_unedited(path: Path) -> bool:
+    try:
+        record = dict(json.loads(path.read_bytes()))
+    except (OSError, TypeError, ValueError):
+        return False
+    return record.pop("checksum", None) == _checksum(record)
+
+
+def _checksum(record: dict[str, Any]) -> str:
+    return hashlib.sha256(json.dumps(record).encode()).hexdigest()[:16]
+
+
+def check_gpus(
+    file: Path,
+    *,
+    only: str = "",
+    show: Callable[[str], None],
+    model: "NamedModel | None" = None,
+    checker: str = CHECKER,
+    patience: float = PATIENCE,
+) -> Report:
+    """Run the checks whose names contain `only` on each kind of card. The file is written after each, and `show` gets a line.
+
+    With a `model`, its checks take the place of all but the card's speeds.
+    Raises InvalidRequestError when no name contains `only`, and OSError when the file cannot be written.
+    """
+    report, began = Report(), time.monotonic()
+
+    def write() -> None:
+        report.seconds = round(time.monotonic() - began, 1)
+        write_file(file, json.dumps(report.record(), indent=2, ensure_ascii=False) + "\n")
+
+    with tempfile.TemporaryDirectory(prefix="aiprod-") as folder, closing(_Restarted(checker, Path(folder), patience, model)) as process:
+        try:
+            report.machine = machine = process.ask(0, "machine")
+            report.fault = machine.fault
+            names: list[str] = process.ask(0, "names")
+        except ChildError as error:
+            report.fault = f"torch could not look at the GPUs: {error}\n{error.output}".strip()
+        else:
+            if not (chosen := [name for name in names if only in name]):
+                raise InvalidRequestError(f"--only {only!r} is part of no check's name; they are: {'; '.join(names)}", field="only")
+            for result in () if report.fault else _run(process, chosen, machine, show=show):
+                report.add(result)
+                write()
+                show(result.line())
+    write()
+    return report
+
+
+def _run(process: "_Restarted", names: list[str], machine: Machine, *, show: Callable[[str], None]) -> Iterator[Result]:
+    kinds = [card.name for card in machine.cards]
+    for card in sorted({kinds.index(kind) for kind in kinds}):
+        show(f"card {card}: {kinds[card]}")
+        for name in names:
+            try:
+                result: Result = process.ask(card, "run", name, longer=FOR_A_MODEL if name.startswith(OF_MODEL) else 1)
+            except ChildError as error:
+                result = Result(name, FAILED, reason=str(error), details=error.output)
+            if result.details:
+                process.close()  # after an error its context on the card may be broken
+            yield replace(result, card=card)
+
+
+class _Restarted:
+    """The process that checks. It starts when it is asked, and again after its end or for another card."""
+
+    def __init__(self, checker: str, folder: Path, patience: float, model: "NamedModel | None") -> None:
+        self._checker, self._folder, self._patience = checker, folder, patience
+        self._more = () if model is None else (model,)
+        self._child: Child | None = None
+        self._card = 0
+
+    def ask(self, card: int, method: str, *arguments: Any, longer: float = 1) -> Any:
+        if self._child is None or card != self._card:
+            self.close()
+            self._child, self._card = Child(self._checker, self._folder, card, *self._more, log=self._folder / "log"), card
+        self._child.send(method, *arguments)
+        return self._child.wait(longer * self._patience)
+
+    def close(self) -> None:
+        if self._child is not None:
+            self._child.end()
+        self._child = None
+
+
+def _redacted(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {name: _redacted(each) for name, each in value.items()}
+    if isinstance(value, list | tuple):
+        return [_redacted(each) for each in value]
+    if not isinstance(value, str):
+        return value
+    for name, secret in os.environ.items():
+        if SECRET.search(name) and len(secret) >= SHORTEST_SECRET:
+            value = value.replace(secret, f"${name}")
+    for folder, word in ((sys.prefix, "PYTHON"), (str(Path.home()), "~")):
+        value = value.replace(f"{folder}/", f"{word}/") if len(folder) > 1 else value
+    return re.sub(rf"\b{re.escape(host)}\b", "HOST", value) if len(host := platform.node()) >= SHORTEST_SECRET else value

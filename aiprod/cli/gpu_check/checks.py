@@ -1,0 +1,457 @@
+"""The table of checks, and the process that runs them. Most checks compute the same thing in two ways: their own, and a plain one.
+
+Models are checked as they are served: the stages of a family, with the options of a config, take the steps of a request.
+"""
+
+import gc
+import math
+import os
+import platform
+import traceback
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack
+from dataclasses import dataclass, field, replace
+from functools import partial
+from importlib.util import find_spec
+from pathlib import Path
+from time import perf_counter
+from typing import Any, Protocol
+
+import torch
+import torch.nn.functional as F
+from torch import Tensor, nn
+
+from aiprod.cli.diagnosis.doctor import PACKAGES, version_of
+from aiprod.cli.gpu_check.context import CannotRunError, Place
+from aiprod.cli.gpu_check.full_gpu import FULL_CARD
+from aiprod.cli.gpu_check.gpu_speeds import check_speeds
+from aiprod.cli.gpu_check.large_kernels import NO_FLOAT8, large_kernel_checks, need_triton
+from aiprod.cli.gpu_check.measurements import Measured, Measurement
+from aiprod.cli.gpu_check.model_checks import ModelChecks
+from aiprod.cli.gpu_check.named_model import NamedModel
+from aiprod.cli.gpu_check.processes import Child
+from aiprod.cli.gpu_check.results import FAILED, PASSED, SKIPPED, SPEEDS, Card, Machine, Result
+from aiprod.cli.gpu_check.small_models import small_model
+from aiprod.cli.gpu_check.vae_checks import VAE_SAVINGS, VAESaving
+from aiprod_components.architectures import ARCHITECTURES, make_family
+from aiprod_components.calls import DecodeVideo
+from aiprod_components.devices.detection import ALLOCATOR, CHOICE, CPU, nvidia_driver, usable_gpu
+from aiprod_components.errors import ConfigError, UnsupportedOptionError
+from aiprod_components.extras import install_command
+from aiprod_components.families.base import Family
+from aiprod_components.families.options import AUTO, FLOAT8, GROUP, PRODUCTS
+from aiprod_components.kernels import fused
+from aiprod_components.kernels.attention import attention
+from aiprod_components.kernels.attention_backends import ATTENTIONS
+from aiprod_components.kernels.float8 import Float8Linear, multiplies
+from aiprod_components.kernels.graphs import all_graphs
+from aiprod_components.local import NoProgress
+from aiprod_components.lora.hooks import LayerHooks
+from aiprod_components.lora.weight_changes import LowRank
+from aiprod_components.pipelines import parse_request
+from aiprod_components.plan import Plan, fill
+from aiprod_components.stages import make_stage
+from aiprod_components.stages.base import SharedStage
+from aiprod_components.stages.distributed.rank_group import Factory, Ranks, RankSetup, RankWorker
+from aiprod_components.tensors import Latents, PromptEmbeds, TensorTree, Waveform
+from deployments.replica.gpu.device import set_up_torch
+from deployments.version import find_version
+
+# Packages, beside those of `aiprod doctor`.
+KERNELS = ("diffusers", "triton", "flash-attn", "flash-attn-3", "flash-attn-4", "sageattention")
+VISIBLE = "CUDA_VISIBLE_DEVICES"
+VARIABLES = (VISIBLE, CHOICE, *ALLOCATOR)  # the only ones that the report has
+COMPILING = ("cpu", "cuda", "mps", "xpu")  # the types of devices that PyTorch compiles for
+LOUDNESS_WINDOW = 2048  # samples
+# Tolerances. Rounding leaves about a third of each after a few layers; a wrong kernel is off by about 1.
+FLOAT32 = 0.02  # cards convolve and multiply it with 10 bits (TF32), and frames have 8
+BFLOAT16 = 0.1  # 7 bits
+NARROW = 0.4  # float8 has 3 bits, and sage rounds to 8 in all
+
+Options = Mapping[str, Any]
+Results = Iterator[tuple[str, Tensor]]
+Work = Callable[[], Results]
+
+
+class Check(Protocol):
+    @property
+    def tolerance(self) -> float: ...
+
+    @property
+    def reference(self) -> str: ...
+
+    def prepare(self, place: Place) -> tuple[Work, Work]:
+        """Return its own way and the plain one. Raises CannotRunError."""
+        ...
+
+
+@dataclass(frozen=True)
+class Kernel:
+    """One operation. `forms` returns it and its plain form."""
+
+    forms: Callable[[Place], tuple[Callable[[], Tensor], Callable[[], Tensor]]]
+    tolerance: float = FLOAT32  # one rounding to bfloat16 stays below that too
+    reference: str = "plain PyTorch"
+
+    def prepare(self, place: Place) -> tuple[Work, Work]:
+        own, plain = self.forms(place)
+        return lambda: iter([("result", own())]), lambda: iter([("result", plain())])
+
+
+def _fused(kernel: fused.Kernel[..., Any], place: Place) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
+    need_triton(kernel, place)
+    if fault := kernel.fault(place.device, torch.bfloat16):  # of all its variants and results
+        raise ConfigError(f"replicas fall back to plain PyTorch: {fault}")
+
+    def last_result(form: Callable[..., Any], given: tuple[Any, ...]) -> Tensor:
+        made = form(*given)
+        return made if isinstance(made, Tensor) else made[-1]
+
+    trial = partial(kernel.trial, place.device, torch.bfloat16, tokens=4096)  # for each form, since it may overwrite its arguments
+    return partial(last_result, kernel.triton, trial()), partial(last_result, kernel.plain, trial())
+
+
+def _product(place: Place) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
+    if not multiplies(place.device):
+        raise CannotRunError(NO_FLOAT8)
+    layer, tokens = nn.Linear(4096, 4 * 4096).to(place.device, torch.bfloat16), place.random(4096, 4096)
+    return partial(Float8Linear(layer), tokens), partial(layer, tokens)
+
+
+def _lora(place: Place, *, is_merged: bool) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
+    width = 4096 if place.is_large else 64
+    tokens = place.random(4 * width if is_merged else width // 2, width)
+    change = LowRank(place.random(64, width) / math.sqrt(width), place.random(width, 64) / 8, 1.0)
+
+    def with_lora(*, lean: bool) -> Callable[[], Tensor]:
+        torch.manual_seed(0)
+        layer = nn.Linear(width, width).to(place.device, torch.bfloat16)
+        LayerHooks(layer, lean=lean).active.append((change, (0.8,)))
+        return partial(layer, tokens)
+
+    return with_lora(lean=True), with_lora(lean=False)
+
+
+def _vae(saving: VAESaving, place: Place) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
+    _need_diffusers()
+    return saving.forms(place.device, place.folder, is_large=place.is_large)
+
+
+def _need_diffusers() -> None:
+    if find_spec("diffusers") is None:
+        raise CannotRunError(f"this needs diffusers; install it with: {install_command('diffusers')}")
+
+
+def _attention(place: Place, *, is_masked: bool) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
+    tokens = 4096 if place.is_large else 64
+    q, k, v = place.random(3, 1, tokens, 8, 128)
+    kept = tokens - tokens // 3 * is_masked
+    mask = (torch.arange(tokens) < kept)[None].to(place.device) if is_masked else None
+
+    def plain() -> Tensor:
+        queries, keys, values = (part.float().transpose(1, 2) for part in (q, k[:, :kept], v[:, :kept]))
+        return (F.softmax(queries @ keys.mT / math.sqrt(q.shape[-1]), dim=-1) @ values).transpose(1, 2)
+
+    return partial(attention, q, k, v, mask=mask), plain
+
+
+@dataclass(frozen=True)
+class Model:
+    """A family and its requests: a small one, one that keeps a card busy, and one with several tiles. Videos are frames, height, width."""
+
+    architecture: str
+    plain: Options
+    fields: Options
+    small: tuple[int, int, int]
+    large: tuple[int, int, int]
+    tiled: tuple[int, int, int] = (1, 1, 1)
+
+
+PLAIN = {"precision": "float32", "attention": "native"}
+PROMPT = "a big red ball bounces on a navy background"
+GUIDED = {"num_inference_steps": 2, "guidance_scale": 2.0, "negative_prompt": "blurred"}
+ONE_STAGE = GUIDED | {"pipeline": "ti2vid_one_stage", "skip_guidance": {"scale": 0.0}}
+MODELS = {
+    "miniature": Model("aiprod", PLAIN, {"pipeline": "distilled"}, small=(9, 64, 64), large=(33, 128, 128)),
+    "wan": Model("diffusers", PLAIN, GUIDED, small=(5, 64, 64), large=(17, 512, 512), tiled=(5, 64, 320)),
+    "ltx2": Model("ltx2", PLAIN | {"variant": "dev"}, ONE_STAGE, small=(9, 64, 128), large=(33, 1024, 1024), tiled=(9, 64, 1024)),
+}
+
+
+@dataclass(frozen=True)
+class Served:
+    """A request to a model with the options `own`, beside one without them. Both have the options `both`.
+
+    With `on_cpu` the reference is computed there. `shared` is the stage whose work is shared by ranks, `most_ranks` at most.
+    """
+
+    model: str
+    tolerance: float
+    own: Options = field(default_factory=dict[str, Any])
+    both: Options = field(default_factory=dict[str, Any])
+    on_cpu: bool = False
+    shared: str | None = None
+    most_ranks: int = 8
+    fields: Options = field(default_factory=dict[str, Any])  # of the request, beside the model's
+    folder: str | None = None  # another small model of its kind
+
+    @property
+    def reference(self) -> str:
+        precision = self.both.get("precision", "float32")
+        plain = "reference: true in" if self.both.get("reference") else "plain"
+        return "the CPU" if self.on_cpu else "one card" if self.shared else f"{plain} {precision}"
+
+    def prepare(self, place: Place) -> tuple[Work, Work]:
+        model, heads = MODELS[self.model], 8 if place.is_large else 2
+        if self.shared and place.cards < 2:
+            raise CannotRunError("this needs two cards")
+        if self.own.get("compile") and place.device.type not in COMPILING:
+            raise CannotRunError(f"PyTorch does not compile for {place.device.type}; with {CHOICE}=cpu this is checked on the CPU")
+        if self.model != "miniature":
+            _need_diffusers()
+        weights = {} if self.model == "miniature" else {"weights": str(small_model(self.folder or self.model, place.folder, heads=heads))}
+        plain, own = (make_family(self.model, **weights, **{**model.plain, **self.both, **more}) for more in ({}, self.own))
+        video = model.tiled if "tiling" in self.both else model.large if place.is_large and not self.on_cpu else model.small
+        fields = {"prompt": PROMPT, "seed": 0, **model.fields, **self.fields}
+        plan = parse_request(fields | dict(zip(("num_frames", "height", "width"), video, strict=True)), family=own).plan(own)
+        count = 2 ** int(math.log2(min(place.cards, heads, self.most_ranks)))
+        try:
+            work = _load(own, plan, place, ranks={} if self.shared is None else {self.shared: Ranks(count, _start_rank)})
+        except UnsupportedOptionError as error:  # any other refusal to start is a fault
+            raise CannotRunError(error.message) from error
+        if self.own.get("cuda_graphs"):
+            work = partial(_replaying, work)
+        return work, _load(plain, plan, replace(place, device=CPU) if self.on_cpu else place, ranks={})
+
+
+def _load(family: Family, plan: Plan, place: Place, *, ranks: Mapping[str, Ranks]) -> Work:
+    stages: dict[str, Any] = {}
+    for name in dict.fromkeys(step.call.stage for step in plan.steps):
+        stages[name] = stage = make_stage(name, family, device=place.device, ranks=ranks.get(name))
+        if isinstance(stage, SharedStage):
+            place.held.callback(stage.close)
+
+    def work() -> Results:
+        results: dict[str, Any] = {}
+        for step in plan.steps:
+            stage, call = stages[step.call.stage], fill(step.call, results)
+            if isinstance(call, DecodeVideo):  # encoding the file is no work of the card
+                yield step.name, torch.cat(list(stage.frames(call, NoProgress())), dim=1) - 127.5
+            else:
+                results[step.name] = stage.run(call, NoProgress())
+                yield step.name, _numbers(results[step.name])
+
+    return work
+
+
+def _replaying(work: Work) -> Results:
+    """Do some work, and raise ConfigError unless it has replayed CUDA graphs, and no block has fallen back."""
+    before = sum(graphs.replays for graphs in all_graphs())
+    yield from work()
+    if faults := [f"{block}: {fault}" for graphs in all_graphs() for block, fault in graphs.faults.items()]:
+        raise ConfigError(f"replicas fall back to eager calls of {faults[0]}")
+    if sum(graphs.replays for graphs in all_graphs()) == before:
+        raise ConfigError("no CUDA graph was replayed")
+
+
+def _numbers(result: Any) -> Tensor:
+    match result:
+        case PromptEmbeds():
+            return result.embeds
+        case Latents():
+            return result.video
+        case Waveform():  # how loud it is over time: the phases that a vocoder finds change with the last bits
+            return F.avg_pool1d(result.samples.abs(), LOUDNESS_WINDOW)
+        case TensorTree():
+            return _numbers(result.open(CPU))
+        case Tensor():
+            return result
+        case _:
+            return _numbers(result[0])
+
+
+def _start_rank(factory: Factory, setup: RankSetup) -> Child:
+    """Start a rank that sees its own card alone, as one of Ray does. CUDA may read the variable at the rank's first import."""
+    before = os.environ.get(VISIBLE)
+    cards = before.split(",") if before else [str(card) for card in range(setup.count)]
+    os.environ[VISIBLE] = cards[setup.rank % len(cards)]
+    try:
+        return Child(f"{__name__}:follow", factory, setup)
+    finally:
+        del os.environ[VISIBLE]
+        os.environ.update({} if before is None else {VISIBLE: before})
+
+
+def follow(factory: Factory, setup: RankSetup) -> RankWorker:
+    return RankWorker(factory, setup, device=usable_gpu())
+
+
+# Model -> its savings, each with the request or the small model that adds it to the fused blocks.
+SAVINGS: Mapping[str, Mapping[str, Options]] = {
+    "miniature": {"fused blocks": {}},
+    "wan": {
+        "fused blocks": {"fields": {"guidance_scale": 1.0, "negative_prompt": ""}},
+        "shared first attention": {},
+        "equal timesteps": {"folder": "wan-5b"},
+    },
+    "ltx2": {
+        "fused blocks without a mask": {},
+        "shared blocks": {"fields": {"skip_guidance": {"scale": 1.0, "blocks": (1,)}}},
+    },
+}
+
+
+def _checks_of(name: str) -> Iterator[tuple[str, Check]]:
+    """Yield a check for each value of each option that changes how a model is computed."""
+    architecture, served = ARCHITECTURES[MODELS[name].architecture], partial(Served, name)
+    choices: Mapping[str, tuple[str, ...]] = getattr(architecture.options, "choices", {})
+    half = {"precision": "bfloat16"}
+    yield "precision float32", served(FLOAT32, on_cpu=True)
+    for precision in choices.get("precision", half.values()):
+        if precision != "float32":
+            yield f"precision {precision}", served(NARROW if precision in (FLOAT8, PRODUCTS) else BFLOAT16, {"precision": precision})
+    for saving, asked in SAVINGS[name].items():
+        yield f"reference beside {saving}", served(BFLOAT16, {"reference": False}, half | {"reference": True}, **asked)
+    for backend in (AUTO, *ATTENTIONS):
+        if backend != PLAIN["attention"]:
+            yield f"attention {backend}", served(NARROW if backend == "sage" else BFLOAT16, {"attention": backend}, half)
+    if "offload" in choices:
+        yield f"offload {GROUP}", served(BFLOAT16, {"offload": GROUP}, half)
+        yield f"offload {GROUP} in {FLOAT8}", served(BFLOAT16, {"offload": GROUP}, {"precision": FLOAT8})
+    yield "cache", served(FLOAT32, both={"cache": 1e9}, on_cpu=True)  # skips whenever it can, so that both sides skip the same
+    if "tiling" in choices:
+        yield "tiling", served(FLOAT32, both={"tiling": "always"}, on_cpu=True)
+    yield "compile", served(BFLOAT16, {"compile": True}, half)
+    if PRODUCTS in choices.get("precision", ()):
+        yield f"compile in {PRODUCTS}", served(NARROW, {"compile": True, "precision": PRODUCTS})
+    yield "cuda_graphs", served(BFLOAT16, {"cuda_graphs": True}, half)
+    if architecture.stages["denoiser"].shards:
+        yield "cuda_graphs on ranks", served(BFLOAT16, {"cuda_graphs": True}, half, shared="denoiser")
+        for mode in [each for each in choices.get("parallel", ["sequence"]) if each != AUTO]:
+            own = {"parallel": mode} if "parallel" in choices else {}
+            yield f"parallel {mode}", served(BFLOAT16, own, half, shared="denoiser", most_ranks=2 if mode == "guidance" else 8)
+    if architecture.stages["vae_decoder"].shards:
+        yield "parallel tiles", served(FLOAT32, both={"tiling": "always"}, shared="vae_decoder", most_ranks=2)
+
+
+CHECKS: Mapping[str, Check | Measurement] = {
+    SPEEDS: Measurement(check_speeds),
+    **{f"kernel {name}": Kernel(partial(_fused, each)) for name, each in fused.all_kernels().items()},
+    **dict(large_kernel_checks()),
+    **FULL_CARD,
+    "kernel float8 product": Kernel(_product, BFLOAT16),
+    "lora merged for a call": Kernel(partial(_lora, is_merged=True)),
+    "lora added in place": Kernel(partial(_lora, is_merged=False)),
+    "kernel attention": Kernel(partial(_attention, is_masked=False)),
+    "kernel attention with a mask": Kernel(partial(_attention, is_masked=True)),
+    **{f"{model} {name}": check for model in MODELS for name, check in _checks_of(model)},
+    **{name: Kernel(partial(_vae, each), each.tolerance, each.reference) for name, each in VAE_SAVINGS.items()},
+}
+
+
+class Checker:
+    """Runs checks on one card, in this process. With a `model` these are the card's speeds and the checks of that model."""
+
+    checks = CHECKS
+
+    def __init__(self, folder: Path, card: int, model: NamedModel | None = None) -> None:
+        self._folder, self._card = folder, card
+        if model is not None:
+            self.checks = {SPEEDS: CHECKS[SPEEDS], **ModelChecks(model).table()}
+        set_up_torch()
+
+    def names(self) -> list[str]:
+        return list(self.checks)
+
+    def machine(self) -> Machine:
+        versions: dict[str, str | None] = {"python": platform.python_version(), "aiprod": find_version()}
+        versions |= {name: version_of(name) for name in (*PACKAGES, *KERNELS)}
+        versions |= {"cuda": torch.version.cuda, "hip": torch.version.hip, "driver": nvidia_driver()}
+        machine = Machine(platform.platform(), versions, {name: os.environ[name] for name in VARIABLES if name in os.environ})
+        try:
+            device = usable_gpu()
+        except ConfigError as error:
+            return replace(machine, fault=f"no GPU can be checked: {error.message}")
+        return replace(machine, cards=tuple(_describe(device, card) for card in range(_count(device))))
+
+    def run(self, name: str) -> Result:
+        try:
+            with ExitStack() as held:
+                device = usable_gpu()
+                if self._card:
+                    torch.accelerator.set_device_index(self._card)
+                # Ranks take the cards in their order, so only the first can lead them.
+                place = Place(device, 1 if self._card else _count(device), self._folder, held)
+                check = self.checks[name]
+                return _judge(name, check.measure(place)) if isinstance(check, Measurement) else _compare(name, check, place)
+        except CannotRunError as error:
+            return Result(name, SKIPPED, reason=str(error))
+        except Exception as error:  # noqa: BLE001 - the other checks go on
+            said = str(error).strip().partition("\n")[0]
+            return Result(name, FAILED, reason=f"{type(error).__name__}: {said}", details=traceback.format_exc())
+        finally:
+            gc.collect()
+
+
+def _count(device: torch.device) -> int:
+    return 2 if device.type == "cpu" else torch.accelerator.device_count()  # ranks on a CPU are just processes
+
+
+def _describe(device: torch.device, card: int) -> Card:
+    if device.type == "cuda":
+        known = torch.cuda.get_device_properties(card)
+        return Card(known.name, round(known.total_memory / 1e9, 1), f"sm_{known.major}{known.minor}")
+    if device.type == "mps":
+        return Card(torch.backends.mps.get_name(), round(torch.mps.recommended_max_memory() / 1e9, 1))
+    return Card(device.type)
+
+
+def _judge(name: str, measured: Measured) -> Result:
+    verdict = PASSED if measured.fault is None else FAILED
+    return Result(name, verdict, reason=measured.fault, summary=measured.summary, figures=measured.figures)
+
+
+def _compare(name: str, check: Check, place: Place) -> Result:
+    works = check.prepare(place)
+    (made, first), (expected, plain_first) = (_time(work, place) for work in works)
+    errors = {step: _distance(made[step], expected[step]) for step in expected}
+    best, plain_best = (
+        min((_time(work, place)[1] for _ in range(3 * place.is_large)), key=lambda seconds: sum(seconds.values()), default=only)
+        for work, only in zip(works, (first, plain_first), strict=True)
+    )
+    faults = [
+        f"{step} is not finite, or has another size" if error is None else f"{step} is off by {error:.2g}, more than {check.tolerance:g}"
+        for step, error in errors.items()
+        if error is None or error > check.tolerance
+    ]
+    return Result(
+        name,
+        FAILED if faults else PASSED,
+        reference=check.reference,
+        tolerance=check.tolerance,
+        errors=errors,
+        seconds=sum(best.values()),
+        seconds_by_result=best,
+        first_seconds=sum(first.values()),
+        reference_seconds=sum(plain_best.values()),
+        reason=f"compared with {check.reference}, {faults[0]}" if faults else None,
+    )
+
+
+def _time(work: Work, place: Place) -> tuple[dict[str, Tensor], dict[str, float]]:
+    """Return the results, and the seconds that each took."""
+    results, seconds, began = dict[str, Tensor](), dict[str, float](), perf_counter()
+    with torch.no_grad():
+        for name, results[name] in work():
+            torch.get_device_module(place.device).synchronize()
+            seconds[name], began = round(perf_counter() - began, 6), perf_counter()
+    return results, seconds
+
+
+def _distance(made: Tensor, expected: Tensor) -> float | None:
+    """Return the root mean square of the difference over that of what is expected, or None where there is no such number."""
+    if made.shape != expected.shape:
+        return None
+    made, expected = made.cpu().float(), expected.cpu().float()
+    distance = float((made - expected).norm() / expected.norm().clamp(min=1e-12))
+    return float(f"{distance:.3g}") if math.isfinite(distance) else None

@@ -1,0 +1,134 @@
+"""Fill the card, and see how an allocation and a convolution fail there.
+
+A stage makes room and tries again only after an error that `is_out_of_memory` knows. Where just the workspace of a convolution is
+lacking there may be no error: torch takes cuDNN's next engine, and keeps it for that shape.
+"""
+
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import asdict, dataclass
+from functools import partial
+
+import torch
+import torch.nn.functional as F
+from torch import Tensor
+
+from aiprod.cli.gpu_check.context import CannotRunError, Place
+from aiprod.cli.gpu_check.measurements import Measured, Measurement, free_bytes, need_cuda, need_room, rounded, seconds_of, sixteen_bits
+from aiprod_components.devices.out_of_memory import is_out_of_memory
+
+# The last block of LTX-2's decoder for 1536x1024, with fewer frames.
+CHANNELS = 128
+FRAMES = 34
+SIDES = (256, 384)
+NEEDED = 5e9  # bytes: input, result, and a workspace with a copy of each
+TIGHT = 1.3  # free memory for each byte of the input: enough for the result, and not for a workspace
+LEFT = 1e9  # bytes that stay free for an allocation of twice as many
+SLOWER = 1.5  # the ratio of seconds from which a difference is not noise
+LASTING = 0.3  # seconds of timing
+
+
+@dataclass(frozen=True)
+class Refusal:
+    """The first line of an error on a full card, and whether a stage would take it for a lack of memory."""
+
+    words: str
+    is_recognised: bool
+
+    @property
+    def fault(self) -> str | None:
+        return None if self.is_recognised else f"a full card says {self.words!r}, which stages do not take for a lack of memory"
+
+    def __str__(self) -> str:
+        return f"fails with {self.words.partition('. ')[0]!r}, which is recognised"
+
+
+@dataclass(frozen=True)
+class Convolved:
+    """What a convolution took. Engines differ in their workspaces."""
+
+    seconds_per_frame: float
+    workspace_gb: float
+
+
+def _check_allocation(place: Place) -> Measured:
+    _need_own_memory(place)
+    with _filled(leaving=LEFT):
+        refusal = _refusal_of(partial(torch.empty, int(2 * LEFT), dtype=torch.uint8, device="cuda"))
+    if refusal is None:
+        return Measured("succeeds, so the driver moves tensors to main memory, where they are slow", {"refusal": None})
+    return Measured(str(refusal), {"refusal": asdict(refusal)}, fault=refusal.fault)
+
+
+def _check_convolution(layout: torch.memory_format, place: Place) -> Measured:
+    _need_own_memory(place)
+    need_room(NEEDED)
+    weight = _noise(CHANNELS, CHANNELS, 3, 3, 3, layout=layout)
+    with_room = _time(_noise(1, CHANNELS, FRAMES, *SIDES, layout=layout), weight)
+    x = _noise(1, CHANNELS, FRAMES + 1, *SIDES, layout=layout)  # a shape for which torch has no engine yet
+    with _filled(leaving=TIGHT * x.nbytes):
+        refusal = _refusal_of(partial(_convolve, x, weight))
+    afterwards = _time(x, weight)
+    slowdown = afterwards.seconds_per_frame / with_room.seconds_per_frame
+    keeps_slow_engine = slowdown > SLOWER
+    figures = {
+        "refusal": None if refusal is None else asdict(refusal),
+        "with_room": asdict(with_room),
+        "afterwards": asdict(afterwards),
+        "keeps_slow_engine": keeps_slow_engine,
+    }
+    workspaces = f"a workspace of {afterwards.workspace_gb:.1f} GB (before: {with_room.workspace_gb:.1f})"
+    verdict = "torch keeps a slow engine" if keeps_slow_engine else "it is not slowed"
+    summary = f"{refusal or 'succeeds'}; afterwards {verdict}: {slowdown:.1f} times the seconds, with {workspaces}"
+    return Measured(summary, figures, fault=None if refusal is None else refusal.fault)
+
+
+def _need_own_memory(place: Place) -> None:
+    need_cuda(place)
+    if torch.cuda.get_device_properties(place.device).is_integrated:
+        raise CannotRunError("this card has no memory of its own, and filling it would fill the main memory")
+
+
+@contextmanager
+def _filled(*, leaving: float) -> Iterator[None]:
+    ballast = torch.empty(max(int(free_bytes() - leaving), 0), dtype=torch.uint8, device="cuda")
+    try:
+        yield
+    finally:
+        del ballast
+        torch.cuda.empty_cache()
+
+
+def _refusal_of(work: Callable[[], object]) -> Refusal | None:
+    try:
+        work()
+        torch.cuda.synchronize()
+    except RuntimeError as error:
+        said = str(error).strip().partition("\n")[0]
+        return Refusal(f"{type(error).__name__}: {said}", is_out_of_memory(error))
+    return None
+
+
+def _noise(*sizes: int, layout: torch.memory_format) -> Tensor:
+    return torch.empty(sizes, device="cuda", dtype=sixteen_bits(), memory_format=layout).normal_()
+
+
+def _convolve(x: Tensor, weight: Tensor) -> Tensor:
+    return F.conv3d(x, weight, padding=(0, 1, 1))
+
+
+def _time(x: Tensor, weight: Tensor) -> Convolved:
+    torch.cuda.reset_peak_memory_stats()
+    made = _convolve(x, weight)
+    workspace = torch.cuda.max_memory_allocated() - torch.cuda.memory_allocated()
+    frames = made.shape[2]
+    del made
+    seconds = seconds_of(partial(_convolve, x, weight), lasting=LASTING)
+    return Convolved(rounded(seconds / frames), round(workspace / 1e9, 2))
+
+
+FULL_CARD: Mapping[str, Measurement] = {
+    "full card allocation": Measurement(_check_allocation),
+    "full card convolution with channels first": Measurement(partial(_check_convolution, torch.contiguous_format)),
+    "full card convolution with channels last": Measurement(partial(_check_convolution, torch.channels_last_3d)),
+}

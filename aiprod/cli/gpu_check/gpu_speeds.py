@@ -1,0 +1,161 @@
+"""Measure the speeds that a card reaches, with the tensors of Wan 2.2 5B's default video.
+
+All numbers are random: a card multiplies zeros with less power, and so at a higher clock.
+"""
+
+import warnings
+from collections.abc import Mapping
+from functools import partial
+from pathlib import Path
+from statistics import median
+from time import perf_counter
+
+import torch
+import torch.nn.functional as F
+from torch import Tensor
+from torch.nn.attention import SDPBackend, sdpa_kernel
+
+from aiprod.capacity.timing.measured_gpu import MeasuredCard, Numbers
+from aiprod.cli.gpu_check.context import Place
+from aiprod.cli.gpu_check.measurements import Measured, need_cuda, need_room, rounded, seconds_of, sixteen_bits
+from aiprod_components.devices.matmul_precision import FULL, TF32, matmul_precision
+from aiprod_components.devices.out_of_memory import is_out_of_memory
+from aiprod_components.kernels.float8 import multiplies, narrow, scaled_product
+from aiprod_components.kernels.frame_convolution import convolve_frames
+
+TOKENS = 27_280
+HEADS = 24
+HEAD = 128
+WIDTH = HEADS * HEAD
+FEED_FORWARD = 14_336
+FRAMES = (6, 352, 640, 256)  # in the last block of the VAE's decoder, with the two frames before
+COPIED = 500_000_000  # bytes, far more than a card's caches hold
+NEEDED = 3e9  # bytes; the product in float32 takes the most
+LASTING = 1.0  # seconds for each figure, so that the clock has fallen to what the power limit allows
+LAUNCHES = 500  # in a round; with more than the driver's queue holds, the host would wait for the card
+ROUNDS = 11
+FIRST_WITH_TF32 = 8  # compute capability
+
+FUSED: Mapping[str, SDPBackend] = {
+    "cudnn": SDPBackend.CUDNN_ATTENTION,
+    "flash": SDPBackend.FLASH_ATTENTION,
+    "efficient": SDPBackend.EFFICIENT_ATTENTION,
+}
+
+
+def check_speeds(place: Place) -> Measured:
+    """Measure the card, and keep the result for `recall_speeds`."""
+    need_cuda(place)
+    need_room(NEEDED)
+    known = torch.cuda.get_device_properties(place.device)
+    dtype = sixteen_bits()
+    card = MeasuredCard(
+        name=known.name,
+        memory_gb=round(known.total_memory / 1e9, 1),
+        has_bfloat16=dtype == torch.bfloat16,
+        products=_time_products(place.device, dtype),
+        attention=_time_attention(dtype),
+        convolution=_time_convolution(dtype),
+        bandwidth=_time_memory(dtype),
+        copy_speed=_time_copy(),
+        launch_seconds=_time_launch(),
+    )
+    _file_of(place).write_text(card.model_dump_json(), encoding="utf-8")
+    return Measured(_describe(card), card.model_dump())
+
+
+def recall_speeds(place: Place) -> MeasuredCard | None:
+    """Return what this run has measured on the card, also in an earlier process, or None."""
+    if place.device.type != "cuda" or not (file := _file_of(place)).exists():
+        return None
+    return MeasuredCard.model_validate_json(file.read_text(encoding="utf-8"))
+
+
+def _file_of(place: Place) -> Path:
+    return place.folder / f"card-{torch.cuda.current_device()}.json"
+
+
+def _noise(*sizes: int, dtype: torch.dtype) -> Tensor:
+    return torch.randn(sizes, device="cuda", dtype=dtype)
+
+
+def _time_products(device: torch.device, dtype: torch.dtype) -> dict[Numbers, float]:
+    x = _noise(TOKENS, WIDTH, dtype=dtype)
+    weight = _noise(FEED_FORWARD, WIDTH, dtype=dtype)
+    seconds: dict[Numbers, float] = {"16 bits": seconds_of(partial(F.linear, x, weight), lasting=LASTING)}
+    if multiplies(device):
+        in_float8 = partial(scaled_product, *narrow.plain(x), *narrow.plain(weight), dtype=torch.bfloat16)
+        seconds["float8"] = seconds_of(in_float8, lasting=LASTING)
+    in_float32 = partial(F.linear, x.float(), weight.float())
+    if torch.cuda.get_device_capability()[0] >= FIRST_WITH_TF32:
+        with matmul_precision(TF32):
+            seconds["tf32"] = seconds_of(in_float32, lasting=LASTING)
+    with matmul_precision(FULL):
+        seconds["float32"] = seconds_of(in_float32, lasting=LASTING)
+    flops = 2 * TOKENS * WIDTH * FEED_FORWARD
+    return {numbers: rounded(flops / each / 1e12) for numbers, each in seconds.items()}
+
+
+def _time_attention(dtype: torch.dtype) -> dict[str, float]:
+    q, k, v = _noise(3, 1, TOKENS, HEADS, HEAD, dtype=dtype).transpose(2, 3)
+    flops = 4 * TOKENS * q.numel()
+
+    def reached(*backends: SDPBackend) -> float:
+        with sdpa_kernel(list(backends)), warnings.catch_warnings(action="ignore"):  # which say why a backend is not used
+            seconds = seconds_of(partial(F.scaled_dot_product_attention, q, k, v), lasting=LASTING)
+        return rounded(flops / seconds / 1e12)
+
+    speeds: dict[str, float] = {}
+    for name, backend in FUSED.items():
+        try:
+            speeds[name] = reached(backend)
+        except RuntimeError as error:  # the card or the build of torch lacks it
+            if is_out_of_memory(error):
+                raise
+    # torch may choose among the fused ones only: its plain form would write out a matrix of 71 GB.
+    return {"default": reached(*FUSED.values()), **speeds} if speeds else {}
+
+
+def _time_convolution(dtype: torch.dtype) -> float:
+    frames, height, width, channels = FRAMES
+    x = _noise(*FRAMES, dtype=dtype)
+    weight = _noise(channels, 3, 3, 3, channels, dtype=dtype).movedim(-1, 1)
+    flops = 2 * (frames - 2) * height * width * weight.numel()
+    return rounded(flops / seconds_of(partial(convolve_frames, x, weight), lasting=LASTING) / 1e12)
+
+
+def _time_memory(dtype: torch.dtype) -> float:
+    a, b, total = _noise(3, COPIED // dtype.itemsize, dtype=dtype)
+    return rounded(3 * COPIED / seconds_of(partial(torch.add, a, b, out=total), lasting=LASTING) / 1e9)
+
+
+def _time_copy() -> float:
+    on_host = torch.ones(COPIED, dtype=torch.uint8)  # written, so that its pages exist
+    on_card = torch.empty_like(on_host, device="cuda")
+    return rounded(COPIED / seconds_of(partial(on_card.copy_, on_host), lasting=LASTING) / 1e9)
+
+
+@torch.inference_mode()
+def _time_launch() -> float:
+    x = _noise(HEAD, dtype=torch.float32)
+    rounds: list[float] = []
+    for _ in range(ROUNDS):
+        torch.cuda.synchronize()
+        began = perf_counter()
+        for _ in range(LAUNCHES):
+            torch.add(x, x)
+        rounds.append((perf_counter() - began) / LAUNCHES)
+    return rounded(median(rounds))
+
+
+def _describe(card: MeasuredCard) -> str:
+    products = ", ".join(f"{numbers} {speed:g}" for numbers, speed in card.products.items())
+    attention = ", ".join(f"{backend} {speed:g}" for backend, speed in card.attention.items())
+    lines = (
+        f"{card.name} with {card.memory_gb:g} GB, {'with' if card.has_bfloat16 else 'without'} bfloat16",
+        f"products in TFLOP/s: {products}",
+        f"attention in TFLOP/s: {attention or 'no fused backend'}",
+        f"convolution {card.convolution:g} TFLOP/s, GPU memory {card.bandwidth:g} GB/s",
+        f"copies to the card {card.copy_speed:g} GB/s, a launch {1e6 * card.launch_seconds:.1f} microseconds",
+    )
+    return "\n".join(lines)

@@ -1,0 +1,37 @@
+"""Find where the time of a step goes, with torch's profiler. On a CPU its operations stand for kernels."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+import torch
+from torch.autograd import DeviceType  # pyright: ignore[reportPrivateImportUsage]  # the profiler's events have it
+from torch.profiler import ProfilerActivity, profile
+
+from aiprod.cli.gpu_check.measurements import rounded
+
+LONGEST_NAME = 160  # characters; the rest of a kernel's name is the types of its template
+
+
+@dataclass(frozen=True)
+class KernelTime:
+    """The seconds of all calls of one kernel, or of one kind of copy."""
+
+    name: str
+    calls: int
+    seconds: float
+
+
+@contextmanager
+def timing_kernels(device: torch.device) -> Iterator[list[KernelTime]]:
+    """Yield a list that has the kernels of the block after its end, the longest first."""
+    is_cuda = device.type == "cuda"
+    times: list[KernelTime] = []
+    with profile(activities=[ProfilerActivity.CUDA if is_cuda else ProfilerActivity.CPU]) as profiler:
+        yield times
+    for event in profiler.key_averages():
+        if is_cuda and event.device_type != DeviceType.CUDA:  # the host's calls to the driver
+            continue
+        microseconds = event.self_device_time_total if is_cuda else event.self_cpu_time_total
+        times.append(KernelTime(event.key[:LONGEST_NAME], event.count, rounded(microseconds / 1e6)))
+    times.sort(key=lambda each: each.seconds, reverse=True)

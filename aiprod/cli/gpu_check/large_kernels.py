@@ -1,0 +1,205 @@
+"""Run Triton's kernels on tensors of true size, and on tensors whose offsets need 64 bits.
+
+The plain form of so many tokens would not fit on most cards. Kernels compute each token by itself, so evenly spaced ones are compared.
+"""
+
+import math
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
+from importlib.util import find_spec
+from typing import Any
+
+import torch
+from torch import Tensor
+
+from aiprod.cli.gpu_check.context import CannotRunError, Place
+from aiprod.cli.gpu_check.measurements import Measured, Measurement, need_room, rounded, seconds_of, sixteen_bits
+from aiprod_components.extras import install_command
+from aiprod_components.kernels import float8, fused, tokens, vae
+from aiprod_components.kernels.fused import Noise, Trial
+from aiprod_components.kernels.tokens import Angles, Norm
+
+AnyKernel = fused.Kernel[..., Any]
+Arguments = tuple[Any, ...]
+Case = tuple[Trial, int]  # with its number of tokens, which no other dimension of its tensors has
+
+NO_FLOAT8 = "this device does not multiply float8 by rows, as an H100 does"
+SAMPLES = 16  # tokens that are compared; it divides all numbers of tokens, and the groups that share a scale
+BEYOND = 1.1 * 2**31  # numbers in the first argument
+SPARE = 1.2  # memory for each byte of arguments and results
+LASTING = 0.1  # seconds of timing
+ROUNDING = 0.02  # of 16 bits; a wrong kernel is off by about 1
+FLOAT8_ROUNDING = 0.07
+HEAD = 128
+EPSILON = 1e-6
+# Model -> its heads and the tokens of its default video.
+TRANSFORMERS = {"Wan 5B": (24, 27_280), "Wan 14B": (40, 75_600), "LTX-2": (32, 24_576)}
+FEED_FORWARDS = {"Wan 5B": 14_336, "Wan 14B": 13_824, "LTX-2": 16_384}
+H3_TOKENS = 37_760
+H3_WIDTH = 5376
+H3_GROUPS = 9
+H3_HEADS = 56
+H3_ANGLES = 48
+H3_FEED_FORWARD = 14_336
+# Height, width and channels in Wan's decoders. The rows of a frame stand for its tokens.
+FRAMES = {"Wan 5B, 256 channels": (352, 640, 256), "Wan 5B, 512 channels": (352, 640, 512), "Wan 14B": (720, 1280, 96)}
+
+
+def _norm(model: str, noise: Noise, count: int) -> Arguments:
+    width = HEAD * TRANSFORMERS[model][0]
+    kind = "rms" if model == "LTX-2" else "layer"
+    return noise(1, count, width), Norm(kind, EPSILON, None, noise(1, 1, width), noise(1, 1, width))
+
+
+def _sum(model: str, noise: Noise, count: int) -> Arguments:
+    width = HEAD * TRANSFORMERS[model][0]
+    return noise(1, count, width), noise(1, count, width), noise(1, 1, width)
+
+
+def _sum_and_norm(model: str, noise: Noise, count: int) -> Arguments:
+    _, norm = _norm(model, noise, 1)
+    return *_sum(model, noise, count), norm
+
+
+def _rotation(model: str, noise: Noise, count: int) -> Arguments:
+    heads, _ = TRANSFORMERS[model]
+    is_interleaved = model != "LTX-2"
+    angles = noise(1, count, 1 if is_interleaved else heads, HEAD // 2).float()
+    return noise(1, count, heads * HEAD), noise(heads * HEAD), EPSILON, Angles(angles.cos(), angles.sin(), is_interleaved)
+
+
+def _gates(model: str, noise: Noise, count: int) -> Arguments:
+    heads, _ = TRANSFORMERS[model]
+    return noise(1, count, heads, HEAD), noise(1, count, heads)
+
+
+def _numbered_sum_and_norm(noise: Noise, count: int) -> Arguments:
+    x = noise(1, count, H3_WIDTH)
+    gate, shift, scale = noise(1, H3_GROUPS, 3, H3_WIDTH).unbind(dim=2)
+    groups = torch.arange(count, device=x.device) % H3_GROUPS
+    return x, noise(1, count, H3_WIDTH), gate, Norm("rms", EPSILON, noise(H3_WIDTH), shift, scale), groups
+
+
+def _rotated_heads(noise: Noise, count: int) -> Arguments:
+    angles = noise(count, H3_ANGLES).float()
+    return noise(1, count, H3_HEADS, HEAD), noise(HEAD), EPSILON, angles.cos(), angles.sin()
+
+
+def _gated_rows(noise: Noise, count: int) -> Arguments:
+    return (noise(1, count, 2 * H3_FEED_FORWARD),)
+
+
+def _rows(model: str, noise: Noise, count: int) -> Arguments:
+    return (noise(count, FEED_FORWARDS[model]),)
+
+
+def _activation(decoder: str, noise: Noise, height: int) -> Arguments:
+    _, width, channels = FRAMES[decoder]
+    return noise(4, height, width, channels), noise(channels), noise(channels), noise(2, height, width, channels)
+
+
+def _shortcut(decoder: str, noise: Noise, height: int) -> Arguments:
+    _, width, channels = FRAMES[decoder]
+    return noise(4, height, width, channels), noise(channels), noise(4, height, width, channels)
+
+
+def _in_transformers(arguments: Callable[[str, Noise, int], Arguments]) -> dict[str, Case]:
+    return {model: (partial(arguments, model), count) for model, (_, count) in TRANSFORMERS.items()}
+
+
+def _in_decoders(arguments: Callable[[str, Noise, int], Arguments]) -> dict[str, Case]:
+    return {decoder: (partial(arguments, decoder), height) for decoder, (height, _, _) in FRAMES.items()}
+
+
+# The kernels of AIPROD v2 are missing, since their own trials have its true widths.
+TRUE_WIDTHS: Mapping[AnyKernel, Mapping[str, Case]] = {
+    tokens.normalize: _in_transformers(_norm),
+    tokens.add_gated: _in_transformers(_sum),
+    tokens.add_and_normalize: _in_transformers(_sum_and_norm) | {"H3": (_numbered_sum_and_norm, H3_TOKENS)},
+    tokens.normalize_and_rotate: _in_transformers(_rotation),
+    tokens.normalize_heads_and_rotate: {"H3": (_rotated_heads, H3_TOKENS)},
+    tokens.swiglu: {"H3": (_gated_rows, H3_TOKENS)},
+    tokens.gate_heads: _in_transformers(_gates),
+    float8.narrow: _in_transformers(_rows),
+    vae.activate_frames: _in_decoders(_activation),
+    vae.add_shortcut: _in_decoders(_shortcut),
+}
+
+
+def large_kernel_checks() -> Iterator[tuple[str, Measurement]]:
+    for kernel, cases in TRUE_WIDTHS.items():
+        yield f"kernel {kernel.name} at true widths", Measurement(partial(check_cases, kernel, cases))
+    for name, kernel in fused.all_kernels().items():
+        yield f"kernel {name} beyond 2**31 numbers", Measurement(partial(_check_offsets, kernel))
+
+
+def need_triton(kernel: AnyKernel, place: Place) -> None:
+    """Raise CannotRunError where the kernel is never used."""
+    if place.device.type not in fused.WITH_TRITON:
+        raise CannotRunError(f"Triton's kernels are for CUDA, and the device is {place.device.type}")
+    if find_spec("triton") is None:
+        raise CannotRunError(f"this needs triton; install it with: {install_command('gpu')}")
+    if torch.cuda.get_device_capability()[0] < fused.OLDEST_CARD:
+        raise CannotRunError(f"Triton needs a card of compute capability {fused.OLDEST_CARD}.0 or later")
+    if kernel is float8.narrow and not float8.multiplies(place.device):
+        raise CannotRunError(NO_FLOAT8)
+
+
+def _check_offsets(kernel: AnyKernel, place: Place) -> Measured:
+    trial = kernel.variants[0]
+    first, *_ = trial(_outline, SAMPLES)
+    count = SAMPLES * math.ceil(BEYOND / first.numel())
+    return check_cases(kernel, {f"{count:,} tokens": (trial, count)}, place)
+
+
+def check_cases(kernel: AnyKernel, cases: Mapping[str, Case], place: Place) -> Measured:
+    """Compare and time a kernel in each case."""
+    need_triton(kernel, place)
+    figures: dict[str, dict[str, float | None]] = {}
+    said: list[str] = []
+    faults: list[str] = []
+    tolerance = FLOAT8_ROUNDING if kernel is float8.narrow else ROUNDING
+    for name, (trial, count) in cases.items():
+        error, speed = _run(kernel, trial, count)
+        figures[name] = {"error": rounded(error) if math.isfinite(error) else None, "gb_per_second": rounded(speed)}
+        said.append(f"{name}: error {error:.1e}, {speed:.0f} GB/s")
+        if not error <= tolerance:
+            faults.append(f"compared with plain PyTorch, the result for {name} is off by {error:.2g}; {tolerance:g} is allowed")
+    return Measured("; ".join(said), figures, fault=faults[0] if faults else None)
+
+
+def _run(kernel: AnyKernel, trial: Trial, count: int) -> tuple[float, float]:
+    """Return the largest error of the kernel's results, and the GB/s that it reads and writes."""
+    outlined = trial(_outline, count)
+    tensors = [*_tensors(outlined), *_tensors(kernel.plain(*outlined))]
+    need_room(SPARE * sum(each.untyped_storage().nbytes() for each in tensors))
+    torch.manual_seed(0)
+    given = trial(lambda *sizes: torch.randn(sizes, device="cuda", dtype=sixteen_bits()), count)
+    expected = kernel.plain(*take_samples(given, count))  # first, since a kernel may overwrite its arguments
+    made = take_samples(kernel.triton(*given), count)
+    pairs = zip(_tensors(made), _tensors(expected), strict=True)
+    errors = [(own.float() - plain.float()).norm() / plain.float().norm() for own, plain in pairs]
+    seconds = seconds_of(partial(kernel.triton, *given), lasting=LASTING)
+    return float(torch.stack(errors).max()), sum(each.nbytes for each in tensors) / seconds / 1e9
+
+
+def _outline(*sizes: int) -> Tensor:
+    return torch.empty(sizes, device="meta", dtype=torch.bfloat16)
+
+
+def take_samples(value: Any, count: int) -> Any:
+    """Copy evenly spaced tokens, the last one among them, out of all tensors that have `count` of them."""
+    if isinstance(value, Tensor) and count in value.shape:
+        axis = value.shape.index(count)
+        return value.unflatten(axis, (SAMPLES, -1)).select(axis + 1, -1).clone()
+    if isinstance(value, Angles | Norm):
+        return type(value)(*take_samples(tuple(value), count))
+    if isinstance(value, tuple):
+        return tuple(take_samples(each, count) for each in value)
+    return value
+
+
+def _tensors(value: Any) -> list[Tensor]:
+    if isinstance(value, tuple):
+        return [tensor for each in value for tensor in _tensors(each)]
+    return [value] if isinstance(value, Tensor) else []

@@ -1,0 +1,48 @@
+"""the model and the request of the command -> its family and plans, in either process"""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any
+
+from aiprod.capacity.layouts.workload import plan_requests
+from aiprod.cli.models.named_models import make_with
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.families.base import Family
+from aiprod_components.plan import Plan
+
+FEW_STEPS = 2
+
+
+@dataclass(frozen=True)
+class NamedModel:
+    """The args of a family, and the fields in which the request differs from its default one."""
+
+    args: Mapping[str, Any]
+    request: Mapping[str, Any] = field(default_factory=dict[str, Any])
+
+    def family(self, **more: Any) -> Family:
+        """Make the family, with more args. Raises AiprodError."""
+        return make_with({**self.args, **more})
+
+    def plan(self, family: Family, **more: Any) -> Plan:
+        """Plan the request, with more fields. Raises InvalidRequestError."""
+        ((asked, _),) = plan_requests([({"seed": 0, **self.request, **more}, 1.0)], [family])
+        if other := next((step.place for step in asked.plan.steps if step.other is not None), None):
+            raise InvalidRequestError(f"{other} is another model's stage, and only one model is checked", field="request")
+        return asked.plan
+
+    def short_plan(self, family: Family, **more: Any) -> Plan:
+        """Plan the request with few steps, unless it names their number or the model has a fixed one."""
+        if "num_inference_steps" not in self.request:
+            with suppress(InvalidRequestError):
+                return self.plan(family, num_inference_steps=FEW_STEPS, **more)
+        return self.plan(family, **more)
+
+    def fetch(self) -> None:
+        """Check the request, and then fetch the weights. Raises AiprodError."""
+        family = self.family()
+        if family.architecture.outline is None:
+            raise InvalidRequestError(f"{family.name} is on another server, and uses no GPU here; name a model with weights", field="model")
+        self.plan(family)
+        family.pull()

@@ -1,0 +1,89 @@
+"""Measure the steps of a plan on the device, and compute what `aiprod fit` would say of them."""
+
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from time import perf_counter
+
+import torch
+
+from aiprod.capacity.gpus import CardKind, card_of, find_card
+from aiprod.capacity.rehearsal.runner import StageNeeds
+from aiprod.capacity.timing.measured_gpu import MeasuredCard
+from aiprod_components.errors import InvalidRequestError
+
+
+@dataclass
+class StepCost:
+    """What a step took. Only CUDA tells of memory.
+
+    peak_gb        the most that was allocated on the card, with the weights of other stages
+    working_gb     the part of it that was free again after the step
+    out_of_memory  how often the allocator had no room, also where torch or the stage then found another way
+    """
+
+    seconds: float = 0.0
+    peak_gb: float | None = None
+    working_gb: float | None = None
+    out_of_memory: int | None = None
+
+
+@dataclass(frozen=True)
+class ComputedCost:
+    """What a step should take: `seconds` by the card's measured speeds, and by its data sheet. None: these are not known."""
+
+    seconds: float | None
+    sheet_seconds: float | None
+    working_gb: float
+
+
+@contextmanager
+def measuring_step(device: torch.device) -> Iterator[StepCost]:
+    """Yield a cost that is filled in at the end of the block."""
+    cost = StepCost()
+    is_cuda = device.type == "cuda"
+    refused = _count_refusals() if is_cuda else 0
+    if is_cuda:
+        torch.cuda.reset_peak_memory_stats()
+    began = perf_counter()
+    yield cost
+    torch.get_device_module(device).synchronize()
+    cost.seconds = round(perf_counter() - began, 4)
+    if is_cuda:
+        peak = torch.cuda.max_memory_allocated()
+        cost.peak_gb = round(peak / 1e9, 2)
+        cost.working_gb = round((peak - torch.cuda.memory_allocated()) / 1e9, 2)
+        cost.out_of_memory = _count_refusals() - refused
+
+
+def _count_refusals() -> int:
+    return torch.cuda.memory_stats().get("num_ooms", 0)
+
+
+def compute_costs(steps: Mapping[str, StageNeeds], device: torch.device, measured: MeasuredCard | None) -> dict[str, ComputedCost]:
+    """Return the costs of rehearsed steps on this device."""
+    reached = None if measured is None else card_of(measured)
+    sheet = None
+    if device.type == "cuda":
+        with suppress(InvalidRequestError):
+            sheet = find_card(torch.cuda.get_device_name())
+
+    def seconds(needs: StageNeeds, card: CardKind | None) -> float | None:
+        return None if card is None or card.speeds is None else round(needs.seconds(card), 4)
+
+    return {
+        name: ComputedCost(seconds(needs, reached), seconds(needs, sheet), round(needs.working / 1e9, 2)) for name, needs in steps.items()
+    }
+
+
+def describe_cost(cost: StepCost, computed: ComputedCost | None) -> str:
+    said = f"{cost.seconds:.2f} s"
+    if computed is not None:
+        sources = {"the measured speeds": computed.seconds, "the data sheet": computed.sheet_seconds}
+        if known := [f"{seconds:.2f} by {source}" for source, seconds in sources.items() if seconds is not None]:
+            said += f" (computed: {', '.join(known)})"
+    if cost.peak_gb is not None:
+        said += f"; peak {cost.peak_gb:.1f} GB, of which {cost.working_gb:.1f} beside the weights"
+        if computed is not None:
+            said += f" (computed: {computed.working_gb:.1f})"
+    return said

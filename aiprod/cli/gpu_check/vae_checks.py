@@ -1,0 +1,104 @@
+"""Check and time the savings of Wan's VAE: one stage by itself, beside the same stage without the saving."""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from functools import partial
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+import torch
+from torch import Tensor
+
+from aiprod.cli.gpu_check.small_models import PIPELINES
+from aiprod_components.architectures import make_family
+from aiprod_components.calls import DecodeVideo
+from aiprod_components.devices.detection import CPU
+from aiprod_components.families.base import Family
+from aiprod_components.local import NoProgress
+from aiprod_components.media.output.encode import encode_still
+from aiprod_components.pipelines import parse_request
+from aiprod_components.plan import fill
+from aiprod_components.stages import make_stage
+from aiprod_components.tensors import TensorTree
+from aiprod_components.values import Picture, VideoShape
+
+Form = Callable[[], Tensor]
+Size = tuple[int, int, int]  # frames, height, width
+
+LARGE: Size = (49, 480, 832)
+CHANNELS = 16  # of the latents
+SPACE = 8  # pixels along a latent's side
+ROUNDING = 0.025  # the frames of random weights vary by 20 to 30 levels, so this is 50 dB or more
+SEAMS = 0.4  # random weights look further than tiles overlap, which leaves about 0.1
+
+
+def _decode(family: Family, size: Size, device: torch.device) -> Form:
+    frames, height, width = size
+    shape = (1, CHANNELS, 1 + frames // family.grid.time, height // SPACE, width // SPACE)
+    latents = torch.randn(shape, generator=torch.Generator().manual_seed(0))
+    clip: Any = TensorTree.of(([latents], {}))
+    call = DecodeVideo((clip,), VideoShape(num_frames=frames, height=height, width=width, frame_rate=16.0))
+    stage = make_stage(call.stage, family, device=device)
+    return lambda: torch.cat(list(stage.frames(call, NoProgress())), dim=1) - 127.5
+
+
+def _encode(family: Family, size: Size, device: torch.device) -> Form:
+    frames, height, width = size
+    pixels = torch.randint(256, (height, width, 3), dtype=torch.uint8, generator=torch.Generator().manual_seed(0))
+    image = {"picture": Picture(encode_still(pixels, format="png"))}
+    fields = {"prompt": "a ball", "image": image, "num_frames": frames, "height": height, "width": width}
+    prompt, picture, *_ = parse_request(fields, family=family).plan(family).steps
+    embeds = make_stage(prompt.call.stage, family, device=CPU).run(prompt.call, NoProgress())
+    stage = make_stage(picture.call.stage, family, device=device)
+
+    def encode() -> Tensor:
+        _, (latents,) = stage.run(fill(picture.call, {prompt.name: embeds}), NoProgress()).open(CPU)
+        return latents
+
+    return encode
+
+
+def _write_model(folder: Path, *, is_large: bool) -> Path:
+    """Write a small Wan that begins with a picture, unless it is there. A large one has the VAE of Wan 2.1 at its published size."""
+    if not folder.exists():
+        diffusers = import_module("diffusers")
+        torch.manual_seed(0)
+        parts = PIPELINES["wan"](1).components
+        parts["transformer"] = diffusers.WanTransformer3DModel.from_config(parts["transformer"].config, in_channels=36)
+        if is_large:
+            parts["vae"] = diffusers.AutoencoderKLWan()
+        diffusers.WanImageToVideoPipeline(**parts).save_pretrained(part := folder.with_suffix(".part"))
+        part.rename(folder)
+    return folder
+
+
+@dataclass(frozen=True)
+class VAESaving:
+    """A stage's work in a precision, and the option that turns the saving off. `small` is the video for a device without CUDA."""
+
+    load: Callable[[Family, Size, torch.device], Form]
+    small: Size
+    precision: str = "float32"
+    without: tuple[str, Any] = ("reference", True)
+    tolerance: float = ROUNDING
+
+    @property
+    def reference(self) -> str:
+        option, value = self.without
+        return f"{option}: {value}".lower()
+
+    def forms(self, device: torch.device, parent: Path, *, is_large: bool) -> tuple[Form, Form]:
+        """Return the work with the saving and without it. Raises ImportError without diffusers."""
+        weights = str(_write_model(parent / "wan-vae", is_large=is_large))
+        family = partial(make_family, "wan", weights=weights, precision=self.precision)
+        size = LARGE if is_large else self.small
+        return self.load(family(), size, device), self.load(family(**dict([self.without])), size, device)
+
+
+VAE_SAVINGS: Mapping[str, VAESaving] = {
+    "wan vae decoder": VAESaving(_decode, (5, 32, 32)),
+    "wan vae decoder in 16 bits": VAESaving(_decode, (5, 32, 32), "bfloat16"),
+    "wan vae without tiles": VAESaving(_decode, (1, 32, 320), "bfloat16", ("tiling", "always"), SEAMS),
+    "wan vae empty frames": VAESaving(_encode, (17, 32, 32)),
+}

@@ -1,0 +1,146 @@
+"""What all commands share: help, `--quiet`, and errors as exit codes.
+
+It imports only typer, so that `aiprod --help` starts at once.
+"""
+
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, nullcontext
+from contextvars import ContextVar
+from functools import cache
+from pkgutil import resolve_name
+from typing import Annotated, Any, NamedTuple
+
+import typer
+from typer.core import TyperCommand, TyperGroup
+
+QUIET = "aiprod.quiet"  # the key in the contexts' shared `meta`
+ARGUMENTS = ContextVar[Mapping[str, Any]]("ARGUMENTS")  # of the command that runs, by the names of its parameters
+
+
+class Command(TyperCommand):
+    """A command with `--quiet`, whose help groups the options by their `rich_help_panel`."""
+
+    def __init__(self, *args: Any, **options: Any) -> None:
+        super().__init__(*args, **options)
+        self.params.append(_quiet_option())
+
+    def invoke(self, ctx: Any) -> Any:
+        with _running(ctx):
+            return super().invoke(ctx)
+
+    def format_options(self, ctx: Any, formatter: Any) -> None:
+        sections: dict[str, list[tuple[str, str]]] = {"Arguments": [], "Options": []}
+        for parameter in self.get_params(ctx):
+            if record := parameter.get_help_record(ctx):
+                kind = "Arguments" if parameter.param_type_name == "argument" else "Options"
+                title = getattr(parameter, "rich_help_panel", None) or kind
+                sections.setdefault(title, []).append(record)
+        write_sections(sections, formatter)
+
+
+class Commands(TyperGroup):
+    """A group that prints an expected error as one line on stderr, and ends with its exit code."""
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(**options)
+        self.params.append(_quiet_option())
+
+    def invoke(self, ctx: Any) -> Any:
+        from aiprod.cli.exits import exit_codes
+
+        with exit_codes(), _running(ctx):
+            return super().invoke(ctx)
+
+    def format_commands(self, ctx: Any, formatter: Any) -> None:
+        """List each command with its whole first sentence."""
+        rows = [(name, _first_sentence(each.help or "")) for name, each in self.commands.items()]
+        write_sections({"Commands": rows}, formatter)
+
+
+class _Group(typer.Typer):
+    def command(self, name: str | None = None, **options: Any) -> Any:
+        return super().command(name, cls=Command, **options)
+
+
+def group(name: str, *, help: str, add_completion: bool = False, cls: type[Commands] = Commands) -> typer.Typer:
+    """Return a group of commands."""
+    return _Group(
+        name=name,
+        cls=cls,
+        help=help,
+        no_args_is_help=True,
+        add_completion=add_completion,
+        rich_markup_mode=None,
+        pretty_exceptions_enable=False,
+        context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 120},
+    )
+
+
+class Entry(NamedTuple):
+    """A command's function or group as MODULE:NAME below `aiprod_cli`, and its line in the help."""
+
+    source: str
+    summary: str
+
+
+class LazyCommands(Mapping[str, Any]):
+    """Imports each command when it is asked for."""
+
+    def __init__(self, entries: Mapping[str, Entry]) -> None:
+        self._entries = entries
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._entries)
+
+    def __len__(self) -> int:
+        return len(self._entries)
+
+    def __getitem__(self, name: str) -> Any:
+        found = resolve_name(f"aiprod_cli.{self._entries[name].source}")
+        if isinstance(found, typer.Typer):
+            return typer.main.get_group(found)
+        alone = group(name, help="")
+        alone.command(name)(found)
+        return typer.main.get_command(alone)
+
+
+def write_sections(sections: Mapping[str, list[tuple[str, str]]], formatter: Any) -> None:
+    for title, rows in sections.items():
+        if rows:
+            with formatter.section(title):
+                formatter.write_dl(rows)
+
+
+def _first_sentence(text: str) -> str:
+    return re.split(r"(?<=\.)\s", " ".join(text.split()))[0]
+
+
+@contextmanager
+def _running(context: typer.Context) -> Iterator[None]:
+    from aiprod.cli.exits import quietly
+
+    token = ARGUMENTS.set(context.params)
+    try:
+        with quietly() if context.meta.get(QUIET) else nullcontext():
+            yield
+    finally:
+        ARGUMENTS.reset(token)
+
+
+def _note_quiet(context: typer.Context, is_given: bool) -> None:
+    if is_given:
+        context.meta[QUIET] = True
+
+
+@cache
+def _quiet_option() -> Any:
+    """Make the option, which no command's function gets. typer makes options only of signatures."""
+    meaning = "Print only results, warnings and errors."
+    option = typer.Option("--quiet", "-q", callback=_note_quiet, expose_value=False, help=meaning)
+
+    def signature(quiet: Annotated[bool, option] = False) -> None: ...
+
+    holder = typer.Typer(add_completion=False, rich_markup_mode=None)
+    holder.command()(signature)
+    return typer.main.get_command(holder).params[0]

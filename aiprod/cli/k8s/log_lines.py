@@ -1,0 +1,142 @@
+"""the output of pods -> the lines of a deployment, of a job, or all of them"""
+
+import json
+import re
+import threading
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from queue import SimpleQueue
+from urllib.parse import quote
+
+from aiprod.cli.exits import warn
+from aiprod.kubernetes.cluster.api_server import ApiServer, KubernetesError
+from aiprod.kubernetes.cluster.causes import COLOUR
+from aiprod.kubernetes.cluster.service import HEAD, Pod, Service, find_service, read_pods
+from aiprod_components.errors import InvalidRequestError
+
+JOB = re.compile(r"video_\w+")
+SERVE_RECORD = re.compile(r"[A-Z]+ \d{4}-\d\d-\d\d \S+ (?P<component>\S+) ")  # a replica's component is APPLICATION_DEPLOYMENT
+# How the records of Serve, of Ray's Python and of its C++ begin. Other lines, such as a traceback's, go on with the record before them.
+RECORD = re.compile(r'[A-Z]+ \d{4}-\d\d-\d\d |\[?\d{4}-\d\d-\d\d |\{"|:[a-z_]+:')
+
+Wanted = Callable[[str], bool]
+
+
+@dataclass(frozen=True)
+class Selection:
+    """Pods, and which of their records are wanted; None: all."""
+
+    pods: Sequence[Pod]
+    wanted: Wanted | None = None
+
+
+@dataclass(frozen=True)
+class Line:
+    """`time` is the kubelet's, with nanoseconds in UTC, so that texts sort as times do."""
+
+    time: str
+    source: str
+    text: str
+
+    def __str__(self) -> str:
+        return f"[{self.source}] {self.text}"
+
+
+def select(server: ApiServer, who: str, *, namespace: str, name: str) -> Selection:
+    """Select by a job, a deployment, a pool or a pod's name. A pool of the service never means the pods of another Ray cluster."""
+    service, everyone = find_service(server, namespace=namespace, name=name), read_pods(server, namespace=namespace)
+    if service and JOB.fullmatch(who):
+        return Selection([pod for pod in service.pods if pod.has_started], lambda record: who in record)
+    hosts = service.pools_of(who) if service else []
+    pools = hosts or [who]
+    is_own_pool = service is not None and pools[0] in (HEAD, *(each.name for each in service.pools))
+    pods = service.pods if service and is_own_pool else everyone
+    if chosen := [pod for pod in pods if (who == pod.name or pod.pool in pools) and not pod.is_gated]:
+        return Selection(chosen, _of_deployment(service, who) if service and hosts else None)
+    if is_own_pool:
+        problem = f"pool {' or '.join(pools)} of RayService {name} has no pod now"
+        raise InvalidRequestError(f"{problem}; `aiprod k8s status` shows its pods", field="who")
+    known = ", ".join(dict.fromkeys(pod.pool for pod in everyone)) or "none"
+    raise InvalidRequestError(f"namespace {namespace} has no deployment, pool or pod {who}; its pools are {known}", field="who")
+
+
+def _of_deployment(service: Service, name: str) -> Wanted:
+    """Return a test for the records of a deployment, or of the shared processes that have it as a stage."""
+    places = service.deployments_of(name)
+    components = {f"{application}_{deployment}" for application, deployment in places}
+
+    def is_wanted(record: str) -> bool:
+        if found := SERVE_RECORD.match(record):
+            return found["component"] in components
+        try:
+            fields = json.loads(record)
+            return (fields["application"], fields["deployment"]) in places
+        except (ValueError, KeyError, TypeError):
+            return False
+
+    return is_wanted
+
+
+class Logs:
+    """Reads the selected lines. `container` is Ray's by default."""
+
+    def __init__(self, server: ApiServer, selection: Selection, *, namespace: str, container: str | None) -> None:
+        self._server, self._selection = server, selection
+        self._namespace, self._container = namespace, container
+        self._read_until: dict[str, str] = {}
+        self._failures: dict[str, str] = {}
+
+    def lines(self, *, tail: int, follow: bool) -> Iterator[Line]:
+        """Yield the last lines of each pod in the order of time, and then new ones. Raises KubernetesError if a log could not be read."""
+        pods = self._selection.pods
+        # Which lines are the last of a selection shows only in the whole log.
+        query = {} if self._selection.wanted else {"tailLines": str(max(tail, 1))}
+        last = [line for pod in pods for line in deque(self._read(pod, follow=False, **query), maxlen=tail)]
+        yield from sorted(last, key=lambda line: line.time)
+        if follow:
+            if len(pods) > 1:  # the others may never end
+                for failure in self._failures.values():
+                    warn(f"warning: {failure}")
+            yield from self._follow([pod for pod in pods if pod.name not in self._failures])
+        if self._failures:
+            raise KubernetesError(". ".join(self._failures.values()))
+
+    def _follow(self, pods: Sequence[Pod]) -> Iterator[Line]:
+        lines: SimpleQueue[Line | None] = SimpleQueue()
+
+        def read(pod: Pod) -> None:
+            since = self._read_until.get(pod.name, "")
+            try:
+                for line in self._read(pod, follow=True, **({"sinceTime": since} if since else {})):
+                    if line.time > since:  # the API server counts whole seconds
+                        lines.put(line)
+                if pod.name in self._failures and len(pods) > 1:
+                    warn(f"warning: {self._failures[pod.name]}")
+            finally:
+                lines.put(None)
+
+        for pod in pods:
+            threading.Thread(target=read, args=[pod], daemon=True).start()
+        for _ in pods:
+            yield from iter(lines.get, None)
+
+    def _read(self, pod: Pod, *, follow: bool, **query: str) -> Iterator[Line]:
+        path, container = f"/api/v1/namespaces/{quote(self._namespace)}/pods/{pod.name}/log", self._container or pod.container
+        stamped = self._server.lines(path, follow=follow, container=container, timestamps="true", **query)
+        try:
+            yield from self._wanted(pod, container, stamped)
+        except KubernetesError as error:
+            self._failures[pod.name] = f"the log of pod {pod.name} could not be read: {error}"
+
+    def _wanted(self, pod: Pod, container: str, stamped: Iterable[str]) -> Iterator[Line]:
+        wanted = self._selection.wanted
+        is_wanted = wanted is None
+        for each in stamped:
+            time, _, coloured = each.partition(" ")
+            text = COLOUR.sub("", coloured)
+            self._read_until[pod.name] = time
+            if wanted and RECORD.match(text):
+                is_wanted = wanted(text)
+            if is_wanted:
+                yield Line(time, f"pod/{pod.name}/{container}", text)

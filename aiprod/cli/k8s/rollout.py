@@ -1,0 +1,81 @@
+"""Follow a RayService until it serves what was applied, or cannot"""
+
+from collections import Counter
+from collections.abc import Collection
+from dataclasses import replace
+from time import monotonic, sleep
+
+from aiprod.cli.exits import err
+from aiprod.kubernetes.cluster.api_server import ApiServer, KubernetesError, UnavailableError
+from aiprod.kubernetes.cluster.companions import read_companions
+from aiprod.kubernetes.cluster.service import Service, find_service, read_service, read_warnings
+from aiprod.kubernetes.cluster.verdict import Verdict, judge
+
+POLL_SECONDS = 2.0  # as often as KubeRay looks
+# KubeRay reads the applications' states and then sends the new Serve config, so its first status of a new generation is about the old
+# config. Nothing in the status tells the two apart: an outcome counts when so many polls in a row have seen it.
+AGREEING_POLLS = 6
+LASTING_POLLS = 15  # after which a problem is printed; a normal start has some that pass, such as a claim without its volume
+
+
+class Rollout:
+    """The change of one RayService, with the `jobs` that are applied beside it.
+
+    Make it before applying: what was said until then is not about this change.
+    """
+
+    def __init__(self, server: ApiServer, *, namespace: str, name: str, jobs: Collection[str] = ()) -> None:
+        self._server, self._namespace, self._name = server, namespace, name
+        self._jobs = {f"job/{job}" for job in jobs}
+        self._before = find_service(server, namespace=namespace, name=name)
+        self._old_warnings = set(read_warnings(server, self._before) if self._before else ())
+        self._said: set[str] = set()
+        self._polls_with = Counter[str]()
+
+    def wait(self, applied: Service, *, seconds: float) -> Service:
+        """Print what happens, and return the service when it serves. Raises KubernetesError if it will not, or has not in time."""
+        deadline, last, agreeing = monotonic() + seconds, None, 0
+        while True:
+            service, verdict = self._poll(applied)
+            # Only an outcome that is being confirmed may outlast the deadline, by AGREEING_POLLS at most.
+            if monotonic() >= deadline and (verdict.outcome == "waits" or last not in (None, verdict.outcome)):
+                state = "; ".join([verdict.reason, *verdict.problems])
+                way_out = "KubeRay goes on: see `aiprod k8s status`, or apply again with a longer --timeout"
+                raise KubernetesError(f"gave up waiting for RayService {self._name} after {seconds:g} s: {state}; {way_out}")
+            agreeing, last = (agreeing + 1 if verdict.outcome == last else 1), verdict.outcome
+            self._report(verdict)
+            if verdict.outcome == "fails" and agreeing >= AGREEING_POLLS:
+                raise KubernetesError(f"RayService {self._name} will not serve this: {verdict.reason}")
+            if verdict.outcome == "serves" and agreeing >= AGREEING_POLLS:
+                for problem in verdict.problems:
+                    self._say(f"warning: {problem}")
+                return service
+            sleep(POLL_SECONDS)
+
+    def _poll(self, applied: Service) -> tuple[Service, Verdict]:
+        try:
+            service = read_service(self._server, namespace=self._namespace, name=self._name)
+            companions = read_companions(self._server, namespace=self._namespace, download=service.download)
+            warnings = read_warnings(self._server, service, *companions.problems)
+        except UnavailableError as error:
+            return applied, Verdict("waits", str(error))
+        if service.generation != applied.generation:
+            raise KubernetesError(f"somebody else has changed RayService {self._name} since it was applied; see `aiprod k8s status`")
+        is_changed = self._before is None or self._before.generation != applied.generation
+        if is_changed:
+            warnings = [warning for warning in warnings if warning not in self._old_warnings]
+        companions = replace(companions, failed_jobs={job: why for job, why in companions.failed_jobs.items() if job in self._jobs})
+        return service, judge(service, warnings, stale=self._before if is_changed else None, companions=companions)
+
+    def _report(self, verdict: Verdict) -> None:
+        if verdict.outcome == "waits":
+            self._say(f"waiting: {verdict.reason}")
+        self._polls_with = Counter({problem: self._polls_with[problem] + 1 for problem in verdict.problems})
+        for problem, polls in self._polls_with.items():
+            if polls >= LASTING_POLLS:
+                self._say(f"warning: {problem}")
+
+    def _say(self, line: str) -> None:
+        if line not in self._said:
+            self._said.add(line)
+            err.say(line)

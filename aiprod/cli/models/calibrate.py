@@ -1,0 +1,82 @@
+"""`aiprod calibrate`: measure the table of magnitudes by which a model's fast requests skip passes"""
+
+import math
+from dataclasses import replace
+from functools import cache
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, cast
+
+import typer
+
+from aiprod.cli.exits import AsJson, err, print_result
+from aiprod.cli.models.named_models import FamilyArg, family_args, make_with
+from aiprod.cli.terminal import step_progress
+from aiprod.cli.videos.options import warner, with_settings
+from aiprod.cli.videos.outputs import refuse_dash
+from aiprod_client.settings import VideoSettings
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.files.user_files import check_output, write_file
+
+if TYPE_CHECKING:
+    from aiprod_components.families.base import Family
+
+OUTPUT = "The JSON file. It keeps one table for each number of steps with guidance, and one without."
+OF_SERVERS = ("split", "magnitudes")  # one process holds both transformers, and the file of tables may not exist yet
+
+
+@with_settings
+def calibrate(
+    prompts: Annotated[list[str], typer.Argument(help="One or more typical prompts. Each takes an exact sampling.", show_default=False)],
+    output: Annotated[Path, typer.Option("--output", "-o", help=OUTPUT, show_default=False)],
+    weights: Annotated[str | None, typer.Option(help="A folder of weights for --model, or ORG/NAME on the hub.")] = None,
+    arg: FamilyArg = None,
+    threshold: Annotated[float, typer.Option(min=0, help="The estimated error up to which steps are skipped.")] = 0.06,
+    most_in_a_row: Annotated[int, typer.Option(min=1, help="The most steps in a row that are skipped.")] = 2,
+    retention: Annotated[float, typer.Option(min=0, max=1, help="The share of a transformer's first steps that is never skipped.")] = 0.2,
+    as_json: AsJson = False,
+    *,
+    settings: VideoSettings,
+) -> None:
+    """Measure the step skipping table (MagCache) of `--acceleration regular`, for a model and a number of steps. Runs in this process."""
+    from aiprod.cli.videos.inprocess import understand_for
+    from aiprod_components.calls import Denoise, Sample
+    from aiprod_components.families.base import EXACT
+    from aiprod_components.families.magnitudes import format_tables, read_tables
+    from aiprod_components.pipelines.features.step_skipping import choose_skips, set_skips
+
+    for name, value in (("threshold", threshold), ("retention", retention)):
+        if not math.isfinite(value):
+            raise InvalidRequestError(f"--{name} must be a finite number, got {value}; give one such as 0.1", field=name)
+    refuse_dash(output)
+    check_output(output)  # it may be the file of `--arg magnitudes`: its other tables stay, and any other file is refused as it is read
+    earlier = read_tables(output) if output.is_file() else ()
+    exact = replace(settings, acceleration=EXACT, draft=None, stream=None)
+
+    @cache
+    def make(model: str) -> "Family":
+        args = family_args(model, weights, arg or ())
+        return make_with({name: value for name, value in args.items() if name not in OF_SERVERS})
+
+    seeded = [replace(exact, seed=(settings.seed or 0) + number) for number in range(len(prompts))]
+    asked = [understand_for(prompt, each, make=make, weights=weights) for prompt, each in zip(prompts, seeded, strict=True)]
+    family = asked[0].family
+    warner()([warning for each in asked for warning in each.warnings])
+
+    from aiprod_components import calibration  # torch takes seconds to import
+    from aiprod_components.local import best_device
+
+    call = cast(Denoise | Sample, calibration.calibrated_step(asked[0].plan, family).call)
+    family.pull()
+    names = [f"prompt {number}" for number in range(1, len(prompts) + 1)]
+    with step_progress([(name, call.stage) for name in names], console=err) as start:
+        plans = [each.plan for each in asked]
+        measured = calibration.calibrate(plans, family, device=best_device(), watch=lambda number: start(names[number]))
+    table = measured.model_copy(update={"threshold": threshold, "most_in_a_row": most_in_a_row, "retention": (retention, retention)})
+    others = [each for each in earlier if (each.steps, each.is_guided) != (table.steps, table.is_guided)]
+    write_file(output, format_tables([*others, table]))
+    if len(others) < len(earlier):
+        err.say(f"{output}: its earlier table for {table.steps} steps is replaced; one table serves text-to-video and image-to-video")
+    left_out = set_skips(call, choose_skips(call, family, table)).left_out
+    err.say(f"{output}: the table for {table.steps} steps skips {left_out or 'no pass; raise its threshold'}")
+    err.say(f"use it with: --arg magnitudes={output.absolute()}")
+    print_result(output, {"output": str(output), "table": table.model_dump(mode="json")}, as_json=as_json)

@@ -1,0 +1,186 @@
+"""`aiprod pull`, and what a person types for a model -> the args of its family"""
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import asdict
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from aiprod.cli.exits import AsJson, err, print_json
+from aiprod.cli.videos.options import once
+from aiprod.local.model_names import DENOISER_CONFIG, INDEX, MODEL_FILE, MODULAR_INDEX, check_args, holds_model, resolve_args, split_name
+from aiprod.local.model_names import split_model as split_model
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.files.digests import store_beside
+from aiprod_components.hub.catalogue import CATALOGUE, download_of
+from aiprod_components.hub.repositories import Pull, cache_of, find_name, pulling
+
+if TYPE_CHECKING:
+    from aiprod_components.families.base import Family
+    from deployments.config.settings import FamilyArgs
+
+MODEL = "A short name of `aiprod models`, ORG/NAME[@REVISION] on the Hugging Face Hub, or a folder. NAME=MODEL names it."
+FamilyArg = Annotated[
+    list[str] | None,
+    typer.Option("--arg", metavar="NAME=VALUE", help="An arg of the family, such as loras=FOLDER or transformer=FILE. Can be repeated."),
+]
+ARG_OF_MODELS = "An arg of every model, such as loras=FOLDER, or of one, as in street:loras=FOLDER. Can be repeated."
+ModelsArg = Annotated[list[str] | None, typer.Option("--arg", metavar="[MODEL:]NAME=VALUE", help=ARG_OF_MODELS)]
+
+
+def pull(model: Annotated[str, typer.Argument(help=MODEL, show_default=False)], arg: FamilyArg = None, as_json: AsJson = False) -> None:
+    """Fetch a model's newest commit into the cache of the Hugging Face Hub, and replace files that are cut off or wrong.
+
+    Only the parts and the variant that are served are fetched. Of a folder, the weights are hashed for all machines that mount it.
+    """
+    with pulling() as pulled:
+        if not arg and (folder := _pull_part(model, pulled)):
+            if as_json:
+                print_json({"folder": str(folder)})
+            else:
+                typer.echo(folder)
+            return
+        args = family_args(model, None, arg or ())
+        family = make_with(args)
+        family.pull()
+    _store_digests(family)
+    if as_json:
+        print_json({**args, "folder": str(family.weights)})
+    else:
+        err.say(
+            f"{family.name} is in {family.weights}; serve it with: aiprod serve {model}{''.join(f' --arg {each}' for each in arg or ())}"
+        )
+        typer.echo(family.weights)
+
+
+def _pull_part(model: str, pulled: Pull) -> Path | None:
+    """Check the files that the cache has of a name. If it is no whole model, fetch them at its new commit and return their place."""
+    if (name := find_name(model)) is None:
+        return None
+    here = name.files_here()
+    former = pulled.former[name].files_here() if name in pulled.former else []
+    is_model = not {INDEX, MODULAR_INDEX, MODEL_FILE, DENOISER_CONFIG}.isdisjoint(name.sizes)
+    files = [file for file in dict.fromkeys(here if is_model else here + former) if file in name.sizes]
+    place = name.fetch(files)
+    return None if is_model or not files else place
+
+
+def _store_digests(family: "Family") -> None:
+    files = [*family.hashed_files(), *(file for file in family.lora_files.values() if file not in family.named)]
+    try:
+        store_beside(file for file in files if file.resolve().parent.name != "blobs")  # the hub's cache is its library's
+    except OSError as error:
+        err.say(f"the digests are not stored beside the weights ({error}); other machines hash them at their first start")
+
+
+def names_weights(model: str) -> bool:
+    """Return whether a model is given as a folder, as a name on the hub, or as NAME=MODEL."""
+    return "/" in model or "=" in model or holds_model(model)
+
+
+def is_path(model: str) -> bool:
+    """Return whether MODEL[/PIPELINE] can only mean weights to load here. A MODEL without a slash may be a server's name for it, too."""
+    if split_name(model)[0] is not None:
+        return True
+    return any("/" in name and holds_model(name) for name in (model, model.rpartition("/")[0]))
+
+
+def family_args(model: str, weights: str | None, more: Sequence[str] = ()) -> dict[str, Any]:
+    """Return the args of a family from a command's model, `--weights` and `--arg`. Raises AiprodError."""
+    return resolve_args(model, weights, once(map(_split, more), option="--arg"), spell=_as_option)
+
+
+def args_of_models(models: Sequence[str], more: Sequence[str] = ()) -> list[dict[str, Any]]:
+    """Return the args of models that share a server. Raises AiprodError.
+
+    An `--arg` is for all of them, or as MODEL:NAME=VALUE for the model of that name.
+    """
+    pairs = once(map(_split, more), option="--arg")
+    common = {key: value for key, value in pairs.items() if ":" not in key}
+    found = [resolve_args(model, None, common, spell=_as_option) for model in models]
+    names = _distinct_names(models, found)
+    own: dict[str, dict[str, str]] = {name: {} for name in names}
+    for key in (key for key in pairs if key not in common):
+        name, _, arg = key.partition(":")
+        if name not in own:
+            way_out = f"the models are {', '.join(names)}"
+            raise InvalidRequestError(f"--arg {key} is for an unknown model; {way_out}", field="arg")
+        own[name][arg] = pairs[key]
+    for number, (model, name) in enumerate(zip(models, names, strict=True)):
+        if own[name]:
+            found[number] = resolve_args(model, None, common | own[name], spell=_as_option)
+        found[number]["name"] = name
+    return found
+
+
+def _distinct_names(models: Sequence[str], found: Sequence[dict[str, Any]]) -> list[str]:
+    """Return the models' names. Those whose default names are equal are called as their folders."""
+    from aiprod_components.architectures import name_after_folder
+
+    counts = Counter(args["name"] for args in found)
+    names: list[str] = []
+    for model, args in zip(models, found, strict=True):
+        name = args["name"]
+        is_typed = name in (model, split_name(model)[0])
+        if counts[name] > 1 and not is_typed and "weights" in args:
+            name = name_after_folder(args["weights"])
+            err.say(f"{model} is called {name} here; {args['name']}={model} keeps the name that it has alone")
+        if name in names:
+            way_out = f"give it once, or name one as in other={split_name(model)[1]}"
+            raise InvalidRequestError(f"model {name} is named twice; {way_out}", field="model")
+        names.append(name)
+    return names
+
+
+def make_with(args: dict[str, Any]) -> "Family":
+    """Make a family of what `family_args` returns. Raises AiprodError."""
+    return checked(args).make()
+
+
+def checked(args: dict[str, Any]) -> "FamilyArgs":
+    """Validate what `family_args` returns, without reading any weights. Raises InvalidRequestError."""
+    return check_args(args, spell=_as_option)
+
+
+def _as_option(arg: str) -> str:
+    return "--weights" if arg == "weights" else f"--arg {arg}"
+
+
+def _split(text: str) -> tuple[str, str]:
+    name, _, value = text.partition("=")
+    if not value:
+        raise InvalidRequestError(f"--arg must be NAME=VALUE, such as precision=float8, got {text!r}", field="arg")
+    return name, str(Path(value).expanduser()) if value.startswith("~") else value
+
+
+def list_catalogue() -> list[dict[str, Any]]:
+    """Describe the models that have a short name, each with what the cache holds of it."""
+
+    def cached_gb(repository: str) -> float:
+        files = {file.resolve() for file in (cache_of(repository) / "snapshots").rglob("*") if file.is_file()}
+        return round(sum(file.stat().st_size for file in files) / 1e9, 1)
+
+    return [
+        {
+            "name": name,
+            "repository": each.repository,
+            "gigabytes": each.gigabytes,
+            "licence": each.licence.name,
+            "licence_limits": list(each.licence.limits),
+            "licence_url": each.licence.url,
+            "download": asdict(download_of(name)),
+            "here_gb": cached_gb(each.repository),
+        }
+        for name, each in CATALOGUE.items()
+    ]
+
+
+def list_licences() -> list[str]:
+    """Return a line for each licence of the catalogue. One with limits begins with its models."""
+    lines: list[str] = []
+    for licence in dict.fromkeys(each.licence for each in CATALOGUE.values()):
+        names = ", ".join(name for name, each in CATALOGUE.items() if each.licence == licence)
+        lines.append(f"{names}: {licence}" if licence.limits else str(licence))
+    return lines

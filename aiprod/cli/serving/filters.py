@@ -1,0 +1,28 @@
+"""The options that select jobs, for `aiprod operator` and `aiprod usage`"""
+
+from typing import Annotated
+
+import typer
+
+from aiprod.cli.videos.ids import HINT
+
+Tenant = Annotated[str | None, typer.Option(help="Only this tenant's jobs.")]
+Key = Annotated[str | None, typer.Option(metavar="ID", help=f"Only the jobs of the API key with this id, {HINT}.")]
+User = Annotated[str | None, typer.Option(help="Only the jobs of this end user.")]
+Model = Annotated[str | None, typer.Option(help="Only this model's jobs.")]
+Status = Annotated[
+    str | None,
+    typer.Option(help="Only jobs that are queued, in_progress, completed, failed or cancelled."),
+]
+Error = Annotated[str | None, typer.Option(metavar="CODE", help="Only jobs with this error.")]
+Since = Annotated[
+    str | None,
+    typer.Option(
+        metavar="TIME",
+        help="From 2026-11, 2026-11-30, 2026-11-30T08:00 (UTC) or 2h ago.",
+    ),
+]
+Until = Annotated[
+    str | None,
+    typer.Option(metavar="TIME", help="Up to this time. A month or a day is included."),
+]

@@ -1,0 +1,173 @@
+"""the costs of models and the GPUs of one machine -> a serve config with the planner's layout"""
+
+import json
+import math
+import subprocess
+import sys
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from aiprod.capacity.gpus import CardKind, link_of
+from aiprod.capacity.layouts.applications import cpu_application, machine_applications
+from aiprod.capacity.layouts.costs import Costs, ModelCost
+from aiprod.capacity.layouts.layout import MOST_THREADS, Choice, Machine
+from aiprod.capacity.layouts.planner import plan_layout
+from aiprod.capacity.layouts.report import check_goal, summary_of
+from aiprod.capacity.layouts.variants import make_family_for_layout
+from aiprod.capacity.pools import pools_of
+from aiprod.capacity.serve_config import with_models
+from aiprod.capacity.slo import Slo
+from aiprod.cli.serving.server_setup import CONFIG, ServerError, child_environment
+from aiprod_components.devices.cores import usable_cores
+from aiprod_components.errors import ConfigError, UnsupportedOptionError
+from aiprod_components.families.base import Family
+from aiprod_components.files.user_files import check_output, write_editable
+from aiprod_components.stages import stages_of
+from deployments.config.serve_config import with_api_args
+
+CORES = usable_cores()
+CPU_SLOTS = 2
+APPLE = "Apple"  # how the names of GPUs begin that have no memory of their own, no float8 and no offloading
+
+# Asked in a process of its own, since torch and CUDA would stay in this one for as long as the server runs.
+FIND_CARDS = """
+import json, torch
+from aiprod_components.devices.detection import lacks_bfloat16
+from aiprod_components.local import best_device
+kind = best_device().type
+found = []
+for number in range(torch.cuda.device_count() if kind == "cuda" else 0):
+    card = torch.cuda.get_device_properties(number)
+    found.append([card.name, card.total_memory, not lacks_bfloat16(f"cuda:{number}")])
+if kind == "mps":
+    found.append([torch.backends.mps.get_name(), torch.mps.recommended_max_memory(), True])
+print(json.dumps(found))
+"""
+
+
+@dataclass(frozen=True)
+class MadeConfig:
+    """A serve config, a sentence on how it uses the machine, and its layout if it has GPUs."""
+
+    config: dict[str, Any]
+    summary: str
+    choice: Choice | None = None
+
+    def with_api_args(self, args: Mapping[str, Any]) -> "MadeConfig":
+        """Return the config with these args of its API. Raises ConfigError if they are invalid."""
+        return replace(self, config=with_api_args(self.config, args))
+
+    def write(self, path: Path) -> None:
+        """Write the config. Raises InvalidRequestError for a file that has been edited, or is somebody else's."""
+        check_output(path, field="save")
+        text = yaml.safe_dump(self.config, sort_keys=False, allow_unicode=True, width=140)
+        serve = f"aiprod serve --config {path}"
+        way_out = f"to serve it as it is, run `{serve}`; to plan anew, move it away, or name another file"
+        write_editable(path, f"# Made by `aiprod serve --model`: {self.summary}\n#   {serve}\n{text}", way_out=way_out)
+
+
+def find_cards() -> list[CardKind]:
+    """Return the GPUs that torch can use here."""
+    asked = subprocess.run([sys.executable, "-P", "-c", FIND_CARDS], env=child_environment(), capture_output=True, text=True, check=False)
+    if asked.returncode:
+        raise ServerError(f"torch cannot say which GPUs there are: {(asked.stderr.strip().splitlines() or ['it ended'])[-1]}")
+    found = json.loads(asked.stdout.splitlines()[-1])
+    return [CardKind(name, memory / 1e9, has_bfloat16=has_bfloat16, nvlink=link_of(name)) for name, memory, has_bfloat16 in found]
+
+
+def cards_to_use(cards: Sequence[CardKind]) -> list[CardKind]:
+    """Leave out the cards without bfloat16 beside newer ones: they would force the whole model into float32."""
+    return [card for card in cards if card.has_bfloat16] or list(cards)
+
+
+def check_bfloat16(family: Family, cards: Sequence[CardKind]) -> None:
+    """Raise UnsupportedOptionError if a family samples in bfloat16, and none of the cards has that."""
+    if any(card.has_bfloat16 for card in cards):
+        return
+    if fault := family.options.fault_without_bfloat16(cards[0].name):
+        raise UnsupportedOptionError(f"{family.name}: {fault}")
+
+
+def precision_for(cards: Sequence[CardKind], family: Family, args: Mapping[str, Any]) -> dict[str, str]:
+    """Return the arg that a model needs on cards without bfloat16, or none.
+
+    Raises UnsupportedOptionError if its own `args` name a precision that they lack.
+    """
+    if "precision" in args:
+        check_bfloat16(family, cards)
+        return {}
+    is_narrow = getattr(family.options, "precision", "float32") != "float32"
+    has_bfloat16 = any(card.has_bfloat16 for card in cards)
+    return {"precision": "float32"} if is_narrow and not has_bfloat16 else {}
+
+
+def make_cpu_config(*models: Mapping[str, Any], cpus: int = CORES) -> MadeConfig:
+    """Make a config without GPUs for families. Raises AiprodError for weights that cannot be served."""
+    families = [make_family_for_layout(args) for args in models]
+    stages = {family.name: stages_of(family) for family in families}
+    applications = [cpu_application(args, stages[args["name"]], threads=cpus) for args in models]
+    config = with_models(_shipped(), applications, models, slots=CPU_SLOTS)
+    computes_here = any(family.architecture.outline for family in families)
+    reason = "no GPU found" if computes_here else "the model is on another server"
+    return MadeConfig(config, f"{reason}, every stage runs on the CPU")
+
+
+def make_config(
+    costs: Costs,
+    cards: Sequence[CardKind],
+    *,
+    cpus: float = CORES,
+    main_memory: float = math.inf,
+    pools: bool = False,
+    goal: Slo | None = None,
+) -> MadeConfig:
+    """Make a config for a machine's cards. With `pools` each stage is a deployment, whatever that costs.
+
+    Raises ServerError if the models do not fit, and AiprodError if no layout keeps the latency `goal`.
+    """
+    if cards[0].name.startswith(APPLE):
+        plain = [model.model_copy(update={"variants": model.variants[:1]}) for model in costs.models]
+        costs = costs.model_copy(update={"models": tuple(plain)})
+        main_memory = 0
+    machine = Machine(cpus, main_memory)
+    used = cards_to_use(cards)
+    if not used[0].has_bfloat16:
+        costs = costs.model_copy(update={"models": tuple(map(_with_fixed_precision, costs.models))})
+    if len(used) < len(cards):  # Ray would give a rank one of the others
+        costs = costs.model_copy(update={"models": tuple(each.model_copy(update={"ranks": ()}) for each in costs.models)})
+    form = "pools" if pools else None
+    try:
+        if goal is None:
+            choice = plan_layout(costs, pools_of(used), form=form, machine=machine)
+        else:
+            from aiprod.capacity.layouts.latency import plan_for_goal  # other starts need no simulator
+
+            choice = plan_for_goal(costs, pools_of(used), goal, form=form, machine=machine, only_pools=pools)
+    except ConfigError as error:
+        raise ServerError(f"{error.message}; AIPROD_DEVICE=cpu uses the CPU instead") from error
+    check_goal(choice)
+    layout = choice.layout
+    # Unused cards come last. Since they are counted, the deployments name their own.
+    by_kind = sorted(range(len(cards)), key=lambda number: (cards[number] not in used, cards.index(cards[number])))
+    threads = max(int(min(MOST_THREADS, cpus / 2)), 1)
+    applications = machine_applications(layout, by_kind, threads=threads)
+    config = with_models(_shipped(), applications, layout.families, slots=layout.slots)
+    kinds = ", ".join(f"{count} × {card.name}" for card, count in Counter(used).items())
+    return MadeConfig(config, f"{kinds}; {summary_of(layout)}", choice)
+
+
+def _with_fixed_precision(model: ModelCost) -> ModelCost:
+    """Move the precision from a model's args into each variant, so that the planner does not advise to leave it out."""
+    fixed = {name: value for name, value in model.args.items() if name == "precision"}
+    args = {name: value for name, value in model.args.items() if name not in fixed}
+    variants = tuple(each.model_copy(update={"options": {**fixed, **each.options}}) for each in model.variants)
+    return model.model_copy(update={"args": args, "variants": variants})
+
+
+def _shipped() -> dict[str, Any]:
+    return yaml.safe_load(CONFIG.read_text(encoding="utf-8"))

@@ -1,0 +1,420 @@
+"""Start the graph of a serve config on this machine, wait until it is ready, and stop it whatever happens.
+
+The cluster runs in a child process, `deployments/local/cluster.py`.
+"""
+
+import errno
+import os
+import secrets
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext, suppress
+from dataclasses import dataclass
+from importlib.util import find_spec
+from pathlib import Path
+from types import MappingProxyType
+from typing import IO, TYPE_CHECKING, Any
+
+import yaml
+
+from aiprod.cli.interrupts import interruptible
+from aiprod.cli.serving.server_setup import CONFIG as CONFIG
+from aiprod.cli.serving.server_setup import ServerError as ServerError
+from aiprod.cli.serving.server_setup import child_environment
+from aiprod_client.async_client import DEPLOY_FAILED, RUNNING
+from aiprod_client.client import Client
+from deployments.addresses import LOOPBACK as LOOPBACK
+from deployments.addresses import is_loopback, is_wildcard, join_address
+from deployments.head.listeners import HOST
+from deployments.server_events import EVENTS_PIPE
+
+if TYPE_CHECKING:
+    from aiprod_components.families.base import Family
+    from deployments.config.settings import ApiArgs
+    from deployments.config.view import ServeConfig
+
+START_SECONDS = 600  # without progress
+READY_SECONDS = 1.0  # between two questions; for each, Serve describes all deployments, on the cores that start them
+# A config may name the first. The second adds admission control to it.
+GENERATED_SERVICER = "deployments.api.proto.aiprod.v1.video_pb2_grpc.add_VideoServiceServicer_to_server"
+GRPC_FRONT = "deployments.api.front.grpc.add_video_service"
+NICENESS = "RAY_worker_niceness"
+TOKEN = "RAY_AUTH_TOKEN"
+ENVIRONMENT = {
+    # Whoever can call Ray can run code, and other users of this machine reach its ports.
+    "RAY_AUTH_MODE": "token",
+    # Prometheus does not know the token, and from Ray 2.61 on it would need it.
+    "RAY_AUTH_SKIP_METRICS": "1",
+    # In spite of its name: with 0 every address of the cluster is a loopback one, on Linux too.
+    "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",
+    "RAY_USAGE_STATS_ENABLED": "0",
+    # Ray starts workers ahead that fit no deployment here.
+    "RAY_prestart_worker_first_driver": "0",
+    # Ray lowers its workers' priority, and then every other process of the machine goes before the stages.
+    NICENESS: "0",
+    # Admission control, and downloads at the client's speed.
+    "RAY_SERVE_HTTP_PROXY_CALLBACK_IMPORT_PATH": "deployments.api.front.http.middlewares",
+    # Serve takes gRPC messages of up to two gigabytes before anything of ours sees them.
+    "RAY_SERVE_GRPC_MAX_MESSAGE_SIZE": "40000000",
+    # Serve gives its HTTP proxy three times 5 s to import itself, then gives up for good; a busy machine needs longer.
+    "RAY_SERVE_PROXY_READY_CHECK_TIMEOUT_S": "60",
+    "RAY_SERVE_PROXY_HEALTH_CHECK_TIMEOUT_S": "60",
+    # Else every process does something ten times a second. Serve's switches for throughput do not pay: with user code in the main thread
+    # a job costs the same, and a router in the caller's loop cannot be made in a thread, which a lost head needs.
+    "RAY_SERVE_CONTROL_LOOP_INTERVAL_S": "0.3",  # 1 saves a fiftieth of a core, and the start takes 3 s longer
+    "RAY_SERVE_METRICS_EXPORT_INTERVAL_MS": "10000",  # as often as Ray collects them
+    "REPORTER_UPDATE_INTERVAL_MS": "15000",  # after which Ray's agent looks at every process of the machine again
+    # From how many log files on Ray looks for new ones twice a second, instead of ten times.
+    "RAY_LOG_MONITOR_MANY_FILES_THRESHOLD": "0",
+}
+# Each of these switches needs ports of replicas on all addresses, which `deployments/head/listeners.py` closes.
+WITHOUT_WIDE_PORTS = {
+    "RAY_SERVE_USE_GRPC_BY_DEFAULT": "0",
+    "RAY_SERVE_PROXY_USE_GRPC": "0",
+    "RAY_SERVE_ENABLE_DIRECT_INGRESS": "0",
+    "RAY_SERVE_ENABLE_HA_PROXY": "0",
+}
+# Every process of Ray records these and sends them on, though only the dashboard gives access to them.
+WITHOUT_DASHBOARD = {
+    "RAY_enable_metrics_collection": "0",
+    "RAY_task_events_report_interval_ms": "0",
+}
+SHORT_TEMP, LONGEST_TEMP = "/tmp", 35  # a folder whose name is short, and the most characters that leave room for Ray's own
+HOSTS = "name an address of this machine, or 0.0.0.0 for all"
+ANSWER_SECONDS = 10.0  # for the graph to say what is not ready
+# The signals that stop the graph, each with the seconds it then has to end; on the first one Serve drains its replicas.
+STOP_SIGNALS = ((signal.SIGINT, 60.0), (signal.SIGTERM, 15.0))
+
+
+@dataclass(frozen=True)
+class Server:
+    """A graph that is ready.
+
+    `grpc` is the HOST:PORT of its gRPC API, None where the config has none. `families` has a line for each family with its title and
+    licence, and another for each warning. `needs_keys` by its config, or because its database has some.
+    """
+
+    url: str
+    grpc: str | None
+    seconds_to_ready: float
+    process: subprocess.Popen[bytes]
+    families: tuple[str, ...]
+    needs_keys: bool = False
+    events: Path | None = None  # the pipe for `receiving_events`
+
+
+@contextmanager
+def running_server(
+    config: Path,
+    *,
+    port: int | None,
+    grpc_port: int | None = None,
+    host: str = LOOPBACK,
+    patience: float = START_SECONDS,
+    log: IO[bytes] | None = None,
+    data: Path | None = None,
+    dashboard: bool = False,
+    api_args: Mapping[str, Any] = MappingProxyType({}),
+    warn: Callable[[str], None] | None = None,
+    starting: Callable[[Path], AbstractContextManager[None]] | None = None,
+) -> Iterator[Server]:
+    """Run the graph in a Ray cluster of its own; its output goes to `log` (None: to this process's stderr).
+
+    It listens on `host`; one that other machines reach needs API keys. `port` replaces the config's; gRPC then listens on `grpc_port`
+    or on a free port, since Serve would share a port with another graph. `data` is the folder of jobs and videos if the config names none
+    (None: $AIPROD_DATA, or the user's own). `api_args` replace those of the config's API. `warn` is called from a thread, during the
+    start or after it, where a family's default video does not fit on the GPUs. `starting` surrounds the start of the graph,
+    which begins when all weights are here; it gets the pipe of the server's events.
+
+    Raises ServerError when the graph does not get ready, ConfigError when the config is wrong or another server has its data.
+    SIGTERM ends the block as Ctrl-C does.
+    """
+    from deployments.local.start_progress import PROGRESS_FILE
+    from deployments.storage.claims import claim_storage
+
+    address = _resolve(host)
+    with tempfile.TemporaryDirectory() as folder, interruptible(), ExitStack() as held:
+        settings, families = _config_for(config, host=address, port=port, grpc_port=grpc_port, api_args=api_args)
+        chosen = settings.proxies.http_options.port
+        grpc = settings.proxies.grpc_options.port if settings.content.get("grpc_options") else None
+        reached = ("::1" if ":" in address else LOOPBACK) if is_wildcard(address) else address
+        url = f"http://{join_address(reached, chosen)}"
+        _bypass_proxies(reached)
+        args = settings.api.args
+        if data is not None and args.data is None:
+            args = args.model_copy(update={"data": str(data)})
+        held.enter_context(claim_storage(args, url=url))
+        held.enter_context(hold_port(chosen, host=address, option="--port"))
+        if grpc is not None:
+            held.enter_context(hold_port(grpc, host=address, option="--grpc-port"))
+        held.enter_context(_checking_memory(settings, families, warn))
+        temp = held.enter_context(_private_temp())
+        needs_keys = _has_keys(args) or args.keys
+        for family in families:
+            family.pull()  # after all that can refuse the start; here it shows its progress, and has no limit of time
+        path = Path(folder) / "serve_config.yaml"
+        path.write_text(yaml.safe_dump(settings.content))
+        options = ["--dashboard"] if dashboard else []
+        progress = Path(folder) / "progress"
+        progress.touch()
+        events = Path(folder) / "events"
+        os.mkfifo(events)
+        environment = _spinning(settings) | _cache_reserve(settings) | temp | {PROGRESS_FILE: str(progress), EVENTS_PIPE: str(events)}
+        environment |= WITHOUT_WIDE_PORTS | {HOST: address}
+        if not dashboard:
+            environment |= {name: os.environ.get(name, value) for name, value in WITHOUT_DASHBOARD.items()}
+        if data is not None:
+            environment["AIPROD_DATA"] = str(data)
+        with nullcontext() if starting is None else starting(events):
+            process = _start(path, options, log=log, environment=environment)
+            held.callback(_stop, process)
+            try:
+                seconds = _wait_until_ready(url, process=process, patience=patience, progress=progress)
+            except ServerError as error:
+                raise ServerError(f"{error}: {_reason(path.parent, process)}{place_of(log)}") from error
+        lines = tuple(line for family in families for line in _describe(family))
+        yield Server(url, None if grpc is None else join_address(reached, grpc), seconds, process, lines, needs_keys, events)
+
+
+def _resolve(host: str) -> str:
+    """Return the address that a host stands for; for a name, one of IPv4 if it has that. Raises ServerError."""
+    try:
+        found = socket.getaddrinfo(host.strip("[]"), None, type=socket.SOCK_STREAM)
+    except (OSError, UnicodeError) as error:
+        raise ServerError(f"--host {host!r} is neither an address nor a known name; {HOSTS}") from error
+    return str(min(found, key=lambda each: each[0] != socket.AF_INET)[4][0])
+
+
+def _bypass_proxies(address: str) -> None:
+    """Let this process reach its server directly. Clients do that by themselves only for loopback."""
+    if not is_loopback(address):
+        listed = os.environ.get("no_proxy") or os.environ.get("NO_PROXY")
+        if listed != "*":
+            os.environ["no_proxy"] = ",".join(filter(None, (listed, address)))
+
+
+def _has_keys(args: "ApiArgs") -> bool:
+    """Open the stores as the server will, so that it is refused before any weights are fetched. Raises ConfigError."""
+    from aiprod_components.errors import DatabaseAwayError, UnavailableError
+    from deployments.storage.stores import open_storage
+
+    with suppress(DatabaseAwayError, UnavailableError):  # the replicas wait for these
+        storage = open_storage(args)
+        with closing(storage.database):
+            return storage.keys.has_any()
+    return False
+
+
+def _spinning(settings: "ServeConfig") -> dict[str, str]:
+    """Return the config's way of waiting, unless the user has chosen one."""
+    from deployments.config.waiting_threads import spinning
+
+    return {} if "GOMP_SPINCOUNT" in os.environ else spinning(settings)
+
+
+def _cache_reserve(settings: "ServeConfig") -> dict[str, str]:
+    """Return the variable that keeps the start cache out of the stores' reserve. Raises ConfigError for a wrong size."""
+    from aiprod_components.start_cache import RESERVE, start_cache
+
+    of_stores = settings.api.args.reserve_bytes or 0
+    return {RESERVE: str(max(of_stores, start_cache().reserve) / 1e9)}
+
+
+def free_port() -> int:
+    with socket.socket() as probe:
+        probe.bind((LOOPBACK, 0))
+        return probe.getsockname()[1]
+
+
+def _config_for(
+    config: Path, *, host: str, port: int | None, grpc_port: int | None, api_args: Mapping[str, Any]
+) -> "tuple[ServeConfig, tuple[Family, ...]]":
+    """Return the config with the chosen address and ports, and its families."""
+    if find_spec("ray") is None:
+        raise ServerError("ray is not installed; install it with: pip install 'ray[serve]'")
+    # Ray takes seconds to import, and may not be there.
+    from deployments.config.serve_config import check_exposure, read_config, with_api_args
+    from deployments.config.view import ServeConfig
+
+    written, families = read_config(config)
+    content = with_api_args(written.content, api_args)
+    content["http_options"] = {**(content.get("http_options") or {}), "host": host, "port": port or written.proxies.http_options.port}
+    if grpc := content.get("grpc_options"):
+        chosen = grpc_port or (written.proxies.grpc_options.port if port is None else free_port())
+        functions = [GRPC_FRONT if name == GENERATED_SERVICER else name for name in grpc.get("grpc_servicer_functions", ())]
+        content["grpc_options"] = {**grpc, "port": chosen, "grpc_servicer_functions": functions}
+    settings = ServeConfig(content)
+    check_exposure(settings, host=host)
+    return settings, families
+
+
+def _checking_memory(
+    settings: "ServeConfig", families: "tuple[Family, ...]", warn: Callable[[str], None] | None
+) -> AbstractContextManager[None]:
+    """Raise ServerError where no video fits on the GPUs, and return the block beside which the default videos are rehearsed."""
+    from aiprod.capacity.memory.placed_stages import find_placed_stages
+    from aiprod.cli.serving.unused_gpu import unused_gpu_warnings
+
+    if warn is not None:
+        for line in unused_gpu_warnings(settings, families):
+            warn(line)
+    if not find_placed_stages(settings, families):
+        return nullcontext()
+    from aiprod.cli.serving.memory_check import check_memory, warning_of_memory  # imports the planner, which takes seconds
+
+    card = check_memory(settings, families)
+    return nullcontext() if card is None or warn is None else warning_of_memory(settings, families, card, warn)
+
+
+def _describe(family: "Family") -> Iterator[str]:
+    yield f"{family.name}: {family.title}; licence: {family.licence}"
+    if family.warning is not None:
+        yield f"warning: {family.warning}"
+
+
+@contextmanager
+def hold_port(port: int, *, host: str = LOOPBACK, option: str) -> Iterator[None]:
+    """Keep a free port for this server, which listens there many seconds later: Serve would share it with one that is started meanwhile."""
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    try:
+        with socket.socket(family) as probe:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            probe.bind((host, port))
+    except OSError as error:
+        if error.errno == errno.EADDRINUSE:
+            raise ServerError(f"port {port} is taken; stop what listens there, or choose another with {option}") from error
+        way_out = f"choose a higher port with {option}" if error.errno == errno.EACCES else f"with --host, {HOSTS}"
+        raise ServerError(f"cannot listen on {join_address(host, port)} ({error.strerror}); {way_out}") from error
+    with socket.socket(family) as held:
+        if hasattr(socket, "SO_REUSEPORT"):  # not on Windows
+            held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+            held.bind((host, port))
+        yield
+
+
+@contextmanager
+def _private_temp() -> Iterator[dict[str, str]]:
+    """Give the environment in which Ray keeps its logs, sockets and spilled objects from other users: it opens its own folders to all.
+
+    The folder is kept after a ServerError, for its logs.
+    """
+    parent = Path(os.environ.get("RAY_TMPDIR") or tempfile.gettempdir())
+    try:
+        parent.mkdir(parents=True, exist_ok=True)
+        private = Path(tempfile.mkdtemp(prefix="aiprod-", dir=parent)).absolute()
+    except OSError as error:
+        raise ServerError(
+            f"Ray cannot keep its files in {parent} ({error.strerror}); set RAY_TMPDIR to a folder that it can write"
+        ) from error
+    has_failed = False
+    try:
+        with _short_name(private) as name:
+            yield {"RAY_TMPDIR": name} | ({} if name == str(private) else {"TMPDIR": name})
+    except ServerError:
+        has_failed = any(private.iterdir())
+        raise
+    finally:
+        if not has_failed:
+            shutil.rmtree(private, ignore_errors=True)
+
+
+@contextmanager
+def _short_name(temp: Path) -> Iterator[str]:
+    """Give a name of a folder under which Ray can make its sockets, whose paths have a limit of some 100 characters.
+
+    A batch system's TMPDIR is often longer. Ray then reaches it by a short link, so that large files still go where it says.
+    """
+    if len(os.fsencode(temp)) <= LONGEST_TEMP:
+        yield str(temp)
+        return
+    try:
+        folder = tempfile.TemporaryDirectory(prefix="aiprod-", dir=SHORT_TEMP)
+    except OSError as error:
+        reason = f"{temp.parent} is too long for Ray's sockets, and {SHORT_TEMP} cannot be used instead ({error.strerror})"
+        longest = LONGEST_TEMP - len(f"/{temp.name}")
+        raise ServerError(f"{reason}; set RAY_TMPDIR to a folder with at most {longest} characters") from error
+    with folder as name:
+        link = Path(name) / "t"
+        link.symlink_to(temp)
+        yield str(link)
+
+
+def own_cluster() -> dict[str, str]:
+    """Return the environment of a Ray cluster of this machine, which only its own processes can use.
+
+    A token or a niceness of workers that the user has set stays.
+    """
+    chosen = {name: os.environ[name] for name in (NICENESS, TOKEN) if os.environ.get(name)}
+    return ENVIRONMENT | {TOKEN: secrets.token_hex(32)} | chosen
+
+
+def _start(config: Path, options: list[str], *, log: IO[bytes] | None, environment: dict[str, str]) -> subprocess.Popen[bytes]:
+    return subprocess.Popen(
+        [sys.executable, "-P", "-m", "deployments.local.cluster", config, *options],
+        env=child_environment() | own_cluster() | environment,
+        stdin=subprocess.DEVNULL,
+        stdout=log or sys.stderr.fileno(),
+        stderr=log or sys.stderr.fileno(),
+        # A session of its own: Ctrl-C reaches this process alone, which then stops the child in order.
+        start_new_session=True,
+    )
+
+
+def _wait_until_ready(url: str, *, process: subprocess.Popen[bytes], patience: float, progress: Path) -> float:
+    """Return the seconds that it took. `patience` counts anew whenever a replica touches `progress`."""
+    start = advanced = time.monotonic()
+    touched = progress.stat().st_mtime_ns
+    with Client(url) as client:
+        while time.monotonic() - advanced < patience:
+            applications = client.applications(timeout=15)
+            if set(applications.values()) == {RUNNING}:
+                return time.monotonic() - start
+            if failed := [name for name, state in applications.items() if state == DEPLOY_FAILED]:
+                raise ServerError(f"application {', '.join(failed)} could not start")
+            if process.poll() is not None:
+                raise ServerError("the server ended before it was ready")
+            time.sleep(READY_SECONDS)
+            if (latest := progress.stat().st_mtime_ns) != touched:
+                touched = latest
+                advanced = time.monotonic()
+    raise ServerError(f"the server was not ready after {patience:.0f} s without progress (see `serve --start-timeout`)")
+
+
+def _reason(folder: Path, process: subprocess.Popen[bytes]) -> str:
+    """Return why the graph is not ready. It is asked, and answers, by files beside its config."""
+    from deployments.local.cluster import QUESTION, REASON
+
+    (folder / QUESTION).touch()
+    deadline = time.monotonic() + ANSWER_SECONDS
+    while time.monotonic() < deadline:
+        code = process.poll()
+        if (answer := folder / REASON).is_file():
+            return answer.read_text(encoding="utf-8")
+        if code is not None:
+            return f"its process ended with code {code}"
+        time.sleep(0.1)
+    return "it does not say why"
+
+
+def place_of(log: IO[bytes] | None) -> str:
+    """Return the end of an error message that names the log."""
+    return "" if log is None else f"; its log is {log.name}"
+
+
+def _stop(process: subprocess.Popen[bytes]) -> None:
+    for number, seconds in STOP_SIGNALS:
+        if process.poll() is None:
+            process.send_signal(number)
+        with suppress(subprocess.TimeoutExpired, KeyboardInterrupt):
+            process.wait(seconds)
+            break
+    # After an orderly end nobody is left; after a crash, Ray's own processes are, and its workers end with them.
+    with suppress(ProcessLookupError):
+        os.killpg(process.pid, signal.SIGKILL)
+    process.wait()

@@ -1,0 +1,113 @@
+"""a serve config and the GPUs of this machine -> a refusal before the start, or a warning beside it
+
+Rehearsing a large model takes up to half a minute. So the start waits for a rehearsal only where the weights nearly fill a card.
+"""
+
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import asdict
+from typing import Any
+
+from aiprod.capacity.gpus import CardKind, format_bytes
+from aiprod.capacity.memory import host_memory
+from aiprod.capacity.memory.placed_stages import (
+    Group,
+    certain_groups,
+    describe_group,
+    find_placed_stages,
+    likely_groups,
+    main_memory_of,
+    rank_groups,
+)
+from aiprod.cli.serving import generated_config
+from aiprod.cli.serving.rehearsal_process import REFUSALS, WARNINGS, asking
+from aiprod.cli.serving.server_setup import ServerError
+from aiprod_components.families.base import Family
+from aiprod_components.stage_table import SAMPLING
+from deployments.config.view import ServeConfig
+
+ROOM = 4e9  # bytes beside the weights that are enough for a smallest video: twice what that of LTX-2 takes
+
+
+def check_memory(config: ServeConfig, families: Sequence[Family]) -> CardKind | None:
+    """Return the largest GPU of this machine, or None where the config uses none. Raises ServerError where no video can fit on it.
+
+    That is certain for a stage that exceeds the largest card, and on a single card for all of its processes together. Offloaded weights
+    must fit into main memory. Stages that are scaled automatically are left out. Raises UnsupportedOptionError for a
+    precision that no card has.
+    """
+    placed = find_placed_stages(config, families)
+    cards = generated_config.find_cards() if placed else ()
+    if not cards:
+        return None
+    sampling = {each.family for each in placed if each.stage in SAMPLING}
+    for family in families:
+        if family.name in sampling:
+            generated_config.check_bfloat16(family, cards)
+    card, groups = max(cards, key=lambda card: card.memory_gb), certain_groups(placed, cards=len(cards))
+    resident = [group for group in rank_groups(placed) if all(each.is_certain for each in group)]
+    fullest = max([*groups, *resident], key=lambda group: sum(each.weights for each in group), default=())
+    if (size := sum(each.weights for each in fullest)) > card.memory_gb * 1e9:
+        raise ServerError(
+            f"{describe_group(fullest)}: {size / 1e9:.0f} GB of weights do not fit on {card.name} with {card.memory_gb:.0f} GB; "
+            "see `aiprod fit` for the options and the cards with which they do"
+        )
+    if (least := main_memory_of(placed, card).least) > host_memory.total_bytes():
+        raise ServerError(_lack_of_main_memory(f"at least {format_bytes(least)}", families))
+    if tight := [group for group in groups if _most_weights(group, families) + ROOM > card.memory_gb * 1e9]:
+        with asking(REFUSALS, _question(config, tight, card), is_urgent=True) as answers:
+            refusals = answers()
+        # A family that has room is served, though another one has none.
+        if refusals and all(refusals.get(family.name) for family in families):
+            raise ServerError("; ".join(dict.fromkeys(each for family in families for each in refusals[family.name])))
+    return card
+
+
+@contextmanager
+def warning_of_memory(config: ServeConfig, families: Sequence[Family], card: CardKind, warn: Callable[[str], None]) -> Iterator[None]:
+    """Rehearse each family's default video beside the block, and call `warn` from a thread for each card that it does not fit on."""
+    placed = find_placed_stages(config, families)
+    _, waiting, loading = main_memory_of(placed, card)
+    if waiting > host_memory.room_for_weights():
+        warn(f"warning: {_lack_of_main_memory(f'up to {format_bytes(waiting)}', families)}")
+    elif waiting + loading > host_memory.room_for_weights():
+        warn(f"warning: {_lack_while_loading(waiting + loading)}")
+    with asking(WARNINGS, _question(config, likely_groups(placed), card), is_urgent=False) as answers:
+
+        def tell() -> None:
+            for warnings in answers().values():
+                for warning in warnings:
+                    warn(f"warning: {warning}")
+
+        threading.Thread(target=tell, daemon=True).start()
+        yield
+
+
+def _lack_of_main_memory(taken: str, families: Sequence[Family]) -> str:
+    narrower = [
+        f"set {saving} in the args of {family.name}, or "
+        for family in families
+        for saving in family.options.savings()
+        if saving.option == "precision"
+    ]
+    total = format_bytes(host_memory.total_bytes())
+    problem = f"weights that wait beside the GPU take {taken} of RAM, and this machine has {total}"
+    return f"{problem}; {''.join(narrower)}use a machine with more of it or a larger GPU"
+
+
+def _lack_while_loading(size: float) -> str:
+    total = format_bytes(host_memory.total_bytes())
+    problem = f"replicas and ranks that load together take up to {format_bytes(size)} of RAM, and this machine has {total}"
+    return f"{problem}; if one is killed, start fewer, or use a machine with more of it (docs/tuning/starting.md)"
+
+
+def _most_weights(group: Group, families: Sequence[Family]) -> float:
+    """Add up the weights of a group, twice for the families that may keep them in float32."""
+    wide = {family.name for family in families if family.options.dtype_name == "float32"}
+    return sum(each.weights * (2 if each.family in wide else 1) for each in group)
+
+
+def _question(config: ServeConfig, groups: Sequence[Group], card: CardKind) -> dict[str, Any]:
+    placed = [[asdict(each) for each in group] for group in groups]
+    return {"families": list(config.served_args.values()), "groups": placed, "card": asdict(card)}

@@ -1,0 +1,122 @@
+"""`aiprod serve MODEL...`: plan the layout for this machine, and wait for a rehearsal only if it matters"""
+
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import asdict
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.layouts.costs import Costs
+from aiprod.capacity.layouts.report import figures_of, lines_of
+from aiprod.capacity.layouts.variants import costs_of, estimate_work, make_family_for_layout
+from aiprod.capacity.memory.host_memory import room_for_weights
+from aiprod.capacity.slo import parse_slo
+from aiprod.cli.serving import generated_config
+from aiprod.cli.serving.rehearsal_process import COSTS, FAILURE, asking, typical_requests
+from aiprod.cli.serving.server_setup import ServerError
+from aiprod_components.errors import InvalidRequestError
+
+AMPLE = 20e9  # bytes beside the weights that are enough for a stage's part of any default video
+
+
+@contextmanager
+def planned_config(
+    models: Sequence[Mapping[str, Any]],
+    path: Path,
+    *,
+    request: Mapping[str, Any],
+    pools: bool,
+    api_args: Mapping[str, Any],
+    say: Callable[[str], None],
+    slo: str | None = None,
+) -> Iterator[None]:
+    """Write a config, and `say` what it yields: at once, or from a thread while the block runs.
+
+    `request` has the fields of the typical one, and `slo` its latency goal. The file has the `api_args` too, so that a saved
+    config does not lose its keys or moderation. Raises AiprodError and ServerError.
+    """
+    goal = None if slo is None else parse_slo(slo)
+    families = [make_family_for_layout(args) for args in models]
+    names = ", ".join(family.name for family in families)
+    if request:
+        from aiprod.capacity.layouts.workload import plan_requests
+
+        plan_requests(typical_requests(models, request), families)  # a mistake in it is reported here, not by the child
+    remote = [family.name for family in families if family.architecture.outline is None]
+    is_remote = len(remote) == len(families)
+    cards = [] if is_remote else generated_config.find_cards()
+    if not cards and goal is not None:
+        reason = "runs on another server" if is_remote else "finds no GPU here"
+        raise InvalidRequestError(f"--slo {slo} plans GPUs, and {names} {reason}; leave it out", field="slo")
+    if not cards:
+        made = generated_config.make_cpu_config(*models)
+        made.with_api_args(api_args).write(path)
+        say(made.summary)
+        yield
+        return
+
+    if remote:
+        problem = f"{remote[0]} runs on another server, and has no place in a layout of GPUs"
+        raise InvalidRequestError(f"{problem}; --save a config for the others, and add it there", field="model")
+    used = generated_config.cards_to_use(cards)
+    models = list(models)
+    for number, family in enumerate(families):
+        if precision := generated_config.precision_for(used, family, models[number]):
+            say(f"the {used[0].name} has no bfloat16, so {family.name} gets precision: float32")
+            models[number] = {**models[number], **precision}
+    smallest = min(used, key=lambda card: card.memory_gb)
+    estimate = costs_of([estimate_work(args, smallest) for args in models], source=None)
+    is_wide = any(args.get("precision") == "float32" for args in models)  # the estimate counts two bytes for a weight
+    waits = pools or bool(request) or goal is not None or is_wide or needs_rehearsal(estimate, used)
+    make = partial(generated_config.make_config, cards=cards, main_memory=room_for_weights(), pools=pools, goal=goal)
+    question = {"families": models, "cards": [asdict(card) for card in used], "request": request, "with_ranks": goal is not None}
+    ended = threading.Event()
+    with asking(COSTS, question, is_urgent=waits) as answers:
+
+        def rehearsed() -> Costs:
+            found = answers()
+            if found and FAILURE not in found:
+                return Costs.model_validate(found)
+            reason = found.get(FAILURE, "its process gave no answer; `aiprod fit` repeats it")
+            problem = f"the rehearsal of {names} failed ({reason})"
+            if request or goal is not None:
+                raise ServerError(f"{problem}; leave {'--request' if request else '--slo'} out to plan by the weights alone")
+            if not ended.is_set():  # the end of the block kills the child
+                say(f"warning: {problem}; the layout is planned by the weights alone")
+            return estimate
+
+        def tell_figures() -> None:
+            with suppress(ServerError):  # the check of memory warns of that
+                later = make(rehearsed())
+                is_served = later.config["applications"][0] == made.config["applications"][0]
+                if is_served and later.choice is not None and later.choice.source:
+                    say("\n".join(figures_of(later.choice)))
+
+        made = make(rehearsed() if waits else estimate)
+        made.with_api_args(api_args).write(path)
+        if waits and made.choice is not None:
+            say("\n".join(lines_of(made.choice)))
+        else:
+            say(made.summary)
+            threading.Thread(target=tell_figures, daemon=True).start()
+        try:
+            yield
+        finally:
+            ended.set()
+
+
+def needs_rehearsal(estimate: Costs, cards: Sequence[CardKind]) -> bool:
+    """Return whether the layout depends on seconds, or on the memory of the default video.
+
+    Equal cards that each hold the whole model get shared processes anyway. So does a single card
+    that holds each stage.
+    """
+    if len(set(cards)) > 1 or len(estimate.models) != 1:
+        return True
+    plain, *savings = estimate.models[0].variants
+    weights = [cost.weights for cost in plain.stages.values()]
+    held = sum(weights) if len(cards) > 1 else max(weights)
+    return not cards[0].fits(held + (AMPLE if savings else 0))

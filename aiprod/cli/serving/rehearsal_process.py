@@ -1,0 +1,95 @@
+"""Rehearse in a child process, since torch and diffusers would stay in this one while the server runs."""
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from tempfile import TemporaryFile
+from typing import Any
+
+from aiprod.capacity.gpus import CardKind
+from aiprod.cli.serving.server_setup import child_environment
+from aiprod_components.errors import AiprodError
+
+COSTS = "costs"
+REFUSALS = "refusals"
+WARNINGS = "warnings"
+FAILURE = "failure"  # the key of the reason why no costs were found
+
+
+@contextmanager
+def asking(
+    subject: str,
+    question: Mapping[str, Any],
+    *,
+    is_urgent: bool,
+) -> Iterator[Callable[[], dict[str, Any]]]:
+    """Start the child, and give a function that waits for its findings. One that fails has none."""
+    with TemporaryFile("w+") as file:
+        json.dump({"subject": subject, "is_urgent": is_urgent, **question}, file)
+        file.seek(0)
+        child = subprocess.Popen(
+            [sys.executable, "-P", "-m", __name__],
+            env=child_environment() | {"CUDA_VISIBLE_DEVICES": ""},  # it must take none of the memory that it counts
+            stdin=file,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+        )
+
+    def answers() -> dict[str, Any]:
+        said = child.communicate()[0]
+        return json.loads(said.splitlines()[-1]) if child.returncode == 0 and said else {}
+
+    try:
+        yield answers
+    finally:
+        child.kill()
+        child.wait()
+
+
+def typical_requests(models: Sequence[Mapping[str, Any]], request: Mapping[str, Any]) -> list[tuple[dict[str, Any], float]]:
+    """Return the typical request for each model, with equal shares of the traffic."""
+    return [({"model": args["name"], **request}, 1) for args in models]
+
+
+def answer(question: Mapping[str, Any]) -> dict[str, Any]:
+    """Rehearse in this process, and return the findings."""
+    return _find_costs(question) if question["subject"] == COSTS else _find_faults(question)
+
+
+def _find_costs(question: Mapping[str, Any]) -> dict[str, Any]:
+    from aiprod.capacity.layouts.rehearsed_costs import rehearse_models
+    from aiprod.capacity.pools import pools_of
+
+    pools = pools_of([CardKind(**each) for each in question["cards"]])
+    try:
+        requests = typical_requests(question["families"], question["request"])
+        return rehearse_models(question["families"], pools, requests, with_ranks=question.get("with_ranks", False)).model_dump()
+    except AiprodError as error:
+        return {FAILURE: error.message}
+
+
+def _find_faults(question: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the refusals or the warnings by family. One that cannot be rehearsed is left out."""
+    from aiprod.capacity.memory.gpu_loads import find_refusals, find_warnings
+    from aiprod.capacity.memory.placed_stages import PlacedStage
+    from deployments.config.settings import FamilyArgs
+
+    find = find_refusals if question["subject"] == REFUSALS else find_warnings
+    groups = [[PlacedStage(**each) for each in group] for group in question["groups"]]
+    card = CardKind(**question["card"])
+    found: dict[str, list[str]] = {}
+    for args in question["families"]:
+        if own := [group for group in groups if any(each.family == args["name"] for each in group)]:
+            with suppress(AiprodError):
+                found[args["name"]] = list(find(FamilyArgs.model_validate(args).make(), own, card))
+    return found
+
+
+if __name__ == "__main__":
+    asked = json.load(sys.stdin)
+    if not asked["is_urgent"] and hasattr(os, "nice"):  # not on Windows
+        os.nice(19)  # the stages start meanwhile
+    sys.stdout.write(f"\n{json.dumps(answer(asked))}\n")

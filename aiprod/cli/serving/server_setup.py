@@ -1,0 +1,18 @@
+"""What starting a server, making its config and checking its memory have in common."""
+
+import os
+from pathlib import Path
+
+from aiprod_components.devices.cores import environment_without_limit
+
+CONFIG = Path(__file__).parents[1] / "serve_config.yaml"  # in a checkout a link to the one at its root
+
+
+class ServerError(Exception):
+    """The graph did not start; the message says why."""
+
+
+def child_environment() -> dict[str, str]:
+    """Return the environment of a Python that imports the same AIPROD as this one."""
+    paths = filter(None, (str(Path(__file__).parents[3]), os.environ.get("PYTHONPATH")))
+    return environment_without_limit() | {"PYTHONPATH": os.pathsep.join(paths)}

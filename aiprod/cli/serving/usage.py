@@ -1,0 +1,78 @@
+"""`aiprod usage`: what tenants, keys and end users have used in a period"""
+
+import csv
+import io
+import sys
+from typing import Annotated
+
+import typer
+
+from aiprod.cli.exits import AsJson, ServerUrl, err, print_json, warn
+from aiprod.cli.serving import filters
+from aiprod.cli.terminal import one_line, print_rows
+from aiprod_client import Client, JobFilter, Retries
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.names import show_name
+
+NOTHING = "no such job has ended in this period"
+
+GroupBy = Annotated[
+    list[str] | None,
+    typer.Option(help="Some of tenant,key,user,model,day. [default: tenant,key,user]"),
+]
+
+
+def usage(
+    since: filters.Since = None,
+    until: filters.Until = None,
+    group_by: GroupBy = None,
+    tenant: filters.Tenant = None,
+    key: filters.Key = None,
+    user: filters.User = None,
+    model: filters.Model = None,
+    server: ServerUrl = None,
+    as_csv: Annotated[bool, typer.Option("--csv", help="Print CSV.")] = False,
+    as_json: AsJson = False,
+) -> None:
+    """Report the usage of a period, by default the last 30 days.
+
+    A key with the scope admin or operator sees all tenants, any other key its own.
+    """
+    if as_csv and as_json:
+        raise InvalidRequestError("--csv excludes --json; leave one out", field="csv")
+    with Client(server, retries=Retries(most=1)) as client:
+        where = client.resolve_names(JobFilter(tenant, key, user, model, since=since, until=until))
+        if as_csv:
+            text = client.usage_csv(where, group_by=group_by or ())
+            typer.echo(_for_a_terminal(text) if sys.stdout.isatty() else text.encode(), nl=False)
+            if len(text.splitlines()) == 1:
+                err.say(NOTHING)
+            for warning in client.usage(where, group_by=("model",))["warnings"]:  # CSV has no place for them
+                warn(warning)
+            return
+        report = client.usage(where, group_by=group_by or ())
+    if as_json:
+        print_json(report)
+    elif report["data"]:
+        rows = [[_cell(name, row[name]) for name in report["columns"]] for row in report["data"]]
+        print_rows(report["columns"], rows, spare=("replica_seconds", "cancelled"))
+    else:
+        err.say(NOTHING)
+    for warning in report["warnings"]:
+        warn(warning)
+
+
+def _for_a_terminal(text: str) -> str:
+    """Return CSV with each row on one line."""
+    rows = csv.reader(io.StringIO(text, newline=""))
+    written = io.StringIO()
+    csv.writer(written, lineterminator="\n").writerows(map(one_line, row) for row in rows)
+    return written.getvalue()
+
+
+def _cell(column: str, value: object) -> str:
+    if column in ("tenant", "user") and value:
+        return show_name(str(value))
+    if isinstance(value, float):
+        return f"{value:.2f}"
+    return "-" if value in (None, "") else str(value)

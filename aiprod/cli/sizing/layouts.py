@@ -1,0 +1,89 @@
+"""a command's models and its source of traffic -> the costs that a layout is planned from, and a cluster's layout"""
+
+from collections.abc import Mapping, Sequence
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+from aiprod.capacity.layouts import workload
+from aiprod.capacity.layouts.costs import Costs, computed_from
+from aiprod.capacity.layouts.latency import plan_for_goal, with_latencies
+from aiprod.capacity.layouts.layout import Choice
+from aiprod.capacity.layouts.planner import plan_layout
+from aiprod.capacity.layouts.rehearsed_costs import rehearse_work
+from aiprod.capacity.layouts.variants import costs_of, make_family_for_layout
+from aiprod.capacity.pools import Pool, with_gpus
+from aiprod.capacity.slo import Slo
+from aiprod.capacity.timing.exchanges import MOST_RANKS
+from aiprod.capacity.timing.times import Times
+from aiprod.capacity.traffic import Traffic
+from aiprod.cli.serving.generated_config import check_bfloat16
+from aiprod.cli.sizing.options import MOST_JOBS
+from aiprod_client.client import Client
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.families.base import Family
+from aiprod_components.files.written_values import read_model
+
+
+def find_costs(
+    models: Sequence[Mapping[str, Any]],
+    pools: Sequence[Pool],
+    *,
+    families: Sequence[Family] = (),
+    request: Mapping[str, Any] | None = None,
+    traffic: Path | None = None,
+    server: str | None = None,
+    times: Path | None = None,
+    with_ranks: bool = False,
+) -> Costs:
+    """Rehearse the models, which are made from their args unless `families` has them.
+
+    Measured seconds, of a `server` or in `times`, count for the first pool's card. Raises AiprodError.
+    """
+    _refuse_both(request=request, traffic=traffic, server=server)
+    _refuse_both(server=server, times=times)
+    card = with_gpus(pools)[0].card
+    families = families or [make_family_for_layout(args) for args in models]
+    for family in families:
+        check_bfloat16(family, [pool.card for pool in with_gpus(pools)])
+    names = [family.name for family in families]
+    requests: list[workload.Typical] = [({"model": name, **(request or {})}, 1) for name in names]
+    measured = {}
+    source = computed_from(pool.card for pool in with_gpus(pools))
+    if traffic is not None:
+        requests = workload.requests_of_traffic(read_model(traffic, Traffic))
+    if server is not None:
+        with Client(server) as client:
+            jobs = [job.record for job in islice(client.iterate(), MOST_JOBS)]
+        jobs = workload.finished_jobs(jobs, names)
+        requests = workload.requests_of_jobs(jobs)
+        measured = workload.seconds_of_jobs(jobs)
+        source = f"the receipts of {len(jobs)} videos, taken to be from {card.name}"
+    known = None if times is None else read_model(times, Times)
+    if known is not None:
+        measured = workload.seconds_of_times(known, requests, families)
+        source = f"{known.source}, taken to be from {card.name}" if measured else source
+    works = rehearse_work(models, families, pools, requests, with_ranks=with_ranks)
+    works = [workload.with_measured(each, measured, card) for each in works]
+    if known is None or not measured:
+        return costs_of(works, source=source, is_measured=bool(measured))
+    works = [workload.with_times(each, known, card) for each in works]
+    return costs_of(works, source=source, is_measured=True).model_copy(update={"overhead": known.overhead})
+
+
+def plan_cluster(costs: Costs, pools: Sequence[Pool], *, goal: Slo | None, traffic: Path | None, knows_nodes: bool) -> Choice:
+    """Plan a deployment for each stage, and simulate it. Unless it `knows_nodes`, a machine is taken to have eight cards.
+
+    Raises AiprodError.
+    """
+    arrivals = None if traffic is None else read_model(traffic, Traffic)
+    if goal is None:
+        return with_latencies(plan_layout(costs, pools, form="pools"), costs, arrivals)
+    return plan_for_goal(costs, pools, goal, traffic=arrivals, form="pools", node_cards=None if knows_nodes else MOST_RANKS)
+
+
+def _refuse_both(**options: object) -> None:
+    given = [name for name, value in options.items() if value]
+    if len(given) > 1:
+        problem = f"--{given[0]} and --{given[1]} both say what the work is"
+        raise InvalidRequestError(f"{problem}; leave one out", field=given[1])

@@ -1,0 +1,36 @@
+"""The options with which commands ask for a layout."""
+
+import json
+from collections.abc import Sequence
+from typing import Annotated, Any
+
+import typer
+
+from aiprod.cli.videos.options import once
+from aiprod_components.errors import InvalidRequestError
+
+MOST_JOBS = 1000  # whose receipts are read from a server
+REQUEST = "A field of the typical request that the layout is sized for, such as size=1280x704. Can be repeated."
+TypicalField = Annotated[list[str] | None, typer.Option("--request", metavar="FIELD=VALUE", help=REQUEST)]
+LATENCY = "A latency to keep, such as p95=60s. Several GPUs then work on one video where that helps."
+LatencyGoal = Annotated[str | None, typer.Option("--slo", help=LATENCY)]
+AsPools = Annotated[
+    bool,
+    typer.Option("--pools", help="Give each stage a deployment, also where shared processes would win."),
+]
+
+
+def typical_request(fields: Sequence[str] | None) -> dict[str, Any]:
+    """Return the body that `--request` describes. Raises InvalidRequestError."""
+    return once(map(_split, fields or ()), option="--request")
+
+
+def _split(text: str) -> tuple[str, Any]:
+    name, equals, value = text.partition("=")
+    if not equals:
+        example = "such as num_inference_steps=4"
+        raise InvalidRequestError(f"--request must be FIELD=VALUE, {example}, got {text!r}", field="request")
+    try:
+        return name, json.loads(value)
+    except ValueError:
+        return name, value

@@ -1,0 +1,308 @@
+"""`aiprod data`: the commands that prepare clips for training"""
+
+import shlex
+from collections import ChainMap, Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
+from dataclasses import asdict
+from functools import lru_cache, partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any, TypeVar
+
+import typer
+from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
+
+from aiprod.cli import exits
+from aiprod.cli.encoding_option import Encoding
+from aiprod.cli.exits import FAILED, AsJson, err, print_json, print_result, warn
+from aiprod.cli.groups import group
+from aiprod.cli.interrupts import interruptible
+from aiprod.cli.terminal import Terminal, print_rows
+from aiprod.cli.training.split import split
+from aiprod.cli.training.workers import Workers, data_workers
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.hub.repositories import fetch_folder, is_named
+
+if TYPE_CHECKING:
+    from aiprod.training.data.cache import Example
+    from aiprod.training.data.captions import Captioner, Remarks
+    from aiprod.training.data.check import Clip
+    from aiprod.training.data.rows import Row
+
+T = TypeVar("T")
+R = TypeVar("R")
+
+COLUMNS = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
+
+data = group("data", help="Prepare clips for training: divide, caption and check them.")
+
+Source = Annotated[
+    Path,
+    typer.Argument(
+        metavar="CLIPS", help="A folder of clips, a table of them in JSON, JSON lines or CSV, or their videos.txt.", show_default=False
+    ),
+]
+Model = Annotated[str, typer.Option(help="The model that the clips are for: a name, ORG/NAME or a folder.")]
+
+
+@contextmanager
+def counted(what: str, total: int) -> Iterator[Callable[[int], None]]:
+    """Show a bar with the time that is left. Gives a function that takes how many are done."""
+    with Progress(*COLUMNS, console=err) as bars:
+        bar = bars.add_task(what, total=total)
+        yield lambda done: bars.update(bar, completed=done)
+
+
+class OnTerminal:
+    """Shows a run on stderr."""
+
+    counted = staticmethod(counted)
+
+    def say(self, text: str) -> None:
+        exits.report(text)
+
+
+@data.command()
+def check(
+    clips: Source,
+    model: Model = "miniature",
+    sheet: Annotated[Path | None, typer.Option(help="The contact sheet to write. [default: CLIPS-sheet.png beside CLIPS]")] = None,
+    encoding: Encoding = None,
+    as_json: AsJson = False,
+) -> None:
+    """Decode every file once, and say what is trained of it, or why it is left out."""
+    with err.status("looking at the files"):
+        from aiprod.cli.videos.inprocess import family_named
+        from aiprod.training.data.buckets import make_buckets
+        from aiprod.training.data.check import check_clips, trains_sound
+        from aiprod.training.data.files import readable
+        from aiprod.training.data.prompts import with_prompts
+        from aiprod.training.data.rows import read_rows
+        from aiprod.training.data.sheet import choose_sheet, make_sheet, save_sheet
+
+        family = family_named(model)
+        rows = [with_prompts(row, family) for row in read_rows(clips, encoding=encoding)]
+        place = choose_sheet(clips, rows, named=sheet)
+    with counted("checking", len(rows)) as watch:
+        checked = check_clips(rows, make_buckets(family), sound=trains_sound(family), watch=watch)
+    used = sum(clip.bucket is not None for clip in checked)
+    if as_json:
+        print_json({"given": len(rows), "used": used, "left_out": len(checked) - used, "clips": [describe_clip(clip) for clip in checked]})
+    else:
+        show_clips(checked)
+    err.say(f"{len(rows)} given: {used} used, {len(checked) - used} left out")
+    if any(clip.film is not None and not clip.row.caption for clip in checked):
+        command = shlex.join(["aiprod", "data", "caption", str(clips), *(["--encoding", encoding] if encoding else [])])
+        warn(f"training needs a caption for each clip: run `{command}`, or train with --caption")
+    if (picture := make_sheet(checked)) is not None:
+        save_sheet(picture, place)
+        err.say(f"{readable(place)} shows what the model will see")
+    if len(checked) != len(rows):
+        raise InvalidRequestError(f"{len(rows) - len(checked)} clips were lost while checking; this is a bug", field="data")
+    if not used:
+        raise InvalidRequestError("no clip can be used; the table says why", field="data")
+
+
+@data.command()
+def cache(
+    clips: Source,
+    model: Model = "miniature",
+    weights: Annotated[str | None, typer.Option(help="The folder of weights for --model.")] = None,
+    decode: Annotated[
+        Path | None, typer.Option(help="Write the cached clips to this folder as videos, to see what the model sees.")
+    ] = None,
+    workers: Workers = None,
+    encoding: Encoding = None,
+    as_json: AsJson = False,
+) -> None:
+    """Encode the clips as training does, which then starts at once."""
+    with err.status("loading"):
+        from aiprod.cli.models.named_models import family_args, make_with
+        from aiprod.training.data.buckets import make_buckets
+        from aiprod.training.data.cache import Cache, default_cache, default_facts
+        from aiprod.training.data.check import check_clips, trains_sound
+        from aiprod.training.data.rows import read_rows
+        from aiprod_components.local import best_device
+
+        family, rows, folder = make_with(family_args(model, weights)), read_rows(clips, encoding=encoding), default_cache()
+        kept = Cache(folder, family, device=best_device())
+    with counted("checking", len(rows)) as watch:
+        checked = check_clips(
+            rows, make_buckets(family), facts=default_facts(), sound=trains_sound(family), with_pictures=False, watch=watch
+        )
+    used = [clip for clip in checked if clip.bucket is not None]
+
+    def encode(share: "Sequence[Clip]") -> "list[Example]":
+        return Cache(folder, make_with(family_args(model, weights)), device=best_device()).encode_clips(share, watch=lambda done: None)
+
+    with counted("encoding", len(used)) as watch:
+        if workers is None:
+            examples = kept.encode_clips(used, watch=watch)
+        else:
+            examples = [example for share in _on_workers(workers, encode, used, runs_model=True, watch=watch) for example in share]
+    err.say(f"{len(examples)} of {len(rows)} clips are in {folder}; `aiprod data check` says why others are left out")
+    if decode is not None:
+        with counted("decoding", len(examples)) as watch:
+            kept.decode(examples, decode, watch=watch)
+    print_result(folder, {"folder": str(folder), "given": len(rows), "cached": len(examples)}, as_json=as_json)
+
+
+data.command()(split)
+
+
+@data.command()
+def caption(
+    clips: Source,
+    model: Annotated[
+        str | None,
+        typer.Option(
+            help="A vision-language model: its folder, its name on the Hugging Face Hub, or with --url its name there. "
+            "[default: Qwen/Qwen3-VL-4B-Instruct on a GPU with 11 GB free (20 without BF16), else HuggingFaceTB/SmolVLM-256M-Instruct]"
+        ),
+    ] = None,
+    url: Annotated[str | None, typer.Option(help="A server with OpenAI's chat API, such as http://127.0.0.1:11434/v1.")] = None,
+    hint: Annotated[str, typer.Option(help="What the model cannot see, such as: The pink cross is called zorb.")] = "",
+    workers: Workers = None,
+    encoding: Encoding = None,
+    as_json: AsJson = False,
+    languages: Annotated[str, typer.Option(help="Also translate every caption into these languages, such as de,ja,Swahili.")] = "",
+) -> None:
+    """Let a vision-language model describe the clips that have no caption. It is written beside the clip, as NAME.txt."""
+    with err.status("reading the clips"):
+        from aiprod.training.data.captions import Remarks, caption_into, with_caption_files, write_captions
+        from aiprod.training.data.rows import ON_PURPOSE, check_decoded, read_rows
+        from aiprod.training.data.translator import name_languages, untranslated
+
+        wanted = name_languages(languages)
+        rows = read_rows(clips, encoding=encoding)
+        check_decoded(rows)  # a new caption would go before that of a table which cannot be read
+    open_captioner = partial(_open_captioner, model, url=url, translates=bool(wanted))
+    if workers is None:
+        open_captioner = lru_cache(open_captioner)
+    wordless, remarks = [row for row in rows if not row.caption and not row.fault], Remarks()
+
+    def describe(share: "Sequence[tuple[Row, Path]]") -> "Remarks":
+        return caption_into(share, open_captioner(), hint=hint, watch=lambda done: None)
+
+    if workers is not None:
+        with counted("describing", len(wordless)) as watch:
+            for more in _on_workers(workers, describe, with_caption_files(wordless), runs_model=url is None, watch=watch):
+                remarks.faults.update(more.faults)
+                remarks.unheeded.update(more.unheeded)
+    elif wordless:
+        captioner = open_captioner()
+        with counted("describing", len(wordless)) as watch:
+            remarks = write_captions(wordless, captioner, hint=hint, watch=watch)
+    faults = {row.name: row.fault for row in rows if row.fault} | remarks.faults
+    had, written = sum(bool(row.caption) for row in rows), len(wordless) - len(remarks.faults)
+    missing = len(rows) - had - written
+    record = {"had": had, "written": written, "missing": missing, "faults": faults}
+    summary = f"{had} had captions, {written} were written, {missing} are missing"
+    if wanted:
+        lacking = untranslated(read_rows(clips, encoding=encoding) if written else rows, wanted)
+        failed = _translate(lacking, wanted, open_captioner, workers=workers, runs_model=url is None)
+        faults.update(failed)
+        record["translated"] = len(lacking) - len(failed)
+        summary += f"; {record['translated']} were translated, {len(failed)} lack a language"
+    for line in together(remarks.unheeded | faults):
+        warn(line)
+    print_result(summary, record, as_json=as_json)
+    if set(faults.values()) - ON_PURPOSE:
+        raise typer.Exit(FAILED)
+
+
+def _translate(
+    rows: "Sequence[Row]", wanted: Sequence[str], open_captioner: "Callable[[], Captioner]", *, workers: int | None, runs_model: bool
+) -> dict[str, str]:
+    """Return why some of these clips still lack a language."""
+    from aiprod.training.data.translator import translate_captions
+
+    def translate(share: "Sequence[Row]") -> dict[str, str]:
+        return translate_captions(share, open_captioner(), wanted=wanted, watch=lambda done: None)
+
+    captioner = open_captioner() if rows and workers is None else None
+    with counted("translating", len(rows)) as watch:
+        if workers is not None:
+            return dict(ChainMap(*_on_workers(workers, translate, rows, runs_model=runs_model, watch=watch)))
+        return {} if captioner is None else translate_captions(rows, captioner, wanted=wanted, watch=watch)
+
+
+def _on_workers(
+    workers: int, work: Callable[[Sequence[T]], R], clips: Sequence[T], *, runs_model: bool, watch: Callable[[int], None]
+) -> list[R]:
+    """Return the result of each share of the clips."""
+    results = list[R]()
+    done = 0
+    with interruptible(), closing(data_workers(workers, runs_model=runs_model)(work, clips)) as coming:
+        for share, result in coming:
+            results.append(result)
+            watch(done := done + len(share))
+    return results
+
+
+def _open_captioner(model: str | None, *, url: str | None, translates: bool) -> "Captioner":
+    """Fetching and loading show bars of their own."""
+    from aiprod.cli.training.caption_server import ServerCaptioner
+    from aiprod.training.data.captions import LARGE, SMALL, WAY_OUT, LocalCaptioner, default_model
+    from aiprod_components.local import best_device
+
+    if url is not None:
+        if model is None:
+            raise InvalidRequestError(f"--url needs the name that the model has there; add --model, one of {url}/models", field="model")
+        return ServerCaptioner(url, model=model)
+    device = best_device()
+    if model is None:
+        model = default_model(device)
+        if model == SMALL and translates:
+            way_out = f"add --model {LARGE}, or the --url and --model of any chat model"
+            raise InvalidRequestError(
+                f"--languages needs a model that translates, and {SMALL} writes only English; {way_out}", field="model"
+            )
+        if model == SMALL:
+            err.say(f"{SMALL} describes the clips. It is quick, but invents details and misses motion; --model {LARGE} is better")
+        else:
+            err.say(f"{model} describes the clips; it takes 9 GB, and --model {SMALL} 0.5 GB")
+    if not is_named(model) and not Path(model).is_dir():
+        message = f"--model {model} is neither a folder nor a name on the Hugging Face Hub; {WAY_OUT}, or give its server as --url"
+        raise InvalidRequestError(message, field="model")
+    return LocalCaptioner(fetch_folder(model), device=device)
+
+
+def together(remarks: Mapping[str, str]) -> Iterator[str]:
+    """Yield each remark once, with the first clip that it is about."""
+    for remark, count in Counter(remarks.values()).items():
+        name = next(name for name, said in remarks.items() if said == remark)
+        yield f"{name}{f' and {count - 1} more' if count > 1 else ''}: {remark}"
+
+
+def show_clips(clips: "list[Clip]") -> None:
+    """Print a line for each clip, and how many clips each size and length has."""
+    header = ("clip", "size", "frames", "a second", "seconds", "notes")
+    print_rows(header, [(clip.row.name, *_trained_as(clip), clip.reason or "; ".join(clip.notes)) for clip in clips])
+    sizes = Counter(f"{size}, {frames} frames" for size, frames, *_ in map(_trained_as, clips) if frames)
+    Terminal().say(f"sizes: {'; '.join(f'{size}: {count}' for size, count in sizes.most_common())}")
+
+
+def _trained_as(clip: "Clip") -> tuple[str, str, str, str]:
+    bucket, film = clip.bucket, clip.film
+    if bucket is None or film is None:
+        return "left out", "", "", ""
+    size = f"{bucket.width}x{bucket.height}"
+    if film.num_frames == 1:
+        return size, "1", "", ""
+    return size, str(bucket.num_frames), f"{bucket.frame_rate:g}", f"0 to {min(clip.seconds, film.seconds):.2f} of {film.seconds:.2f}"
+
+
+def describe_clip(clip: "Clip") -> dict[str, Any]:
+    """Convert a checked clip to JSON."""
+    return {
+        "video": clip.row.name,
+        "caption": clip.row.caption,
+        "other_captions": list(clip.row.other_captions),
+        "bucket": None if clip.bucket is None else asdict(clip.bucket),
+        "seconds": [0.0, round(clip.seconds, 3)] if clip.bucket is not None else None,
+        "with_sound": clip.with_sound,
+        "reason": clip.reason or None,
+        "notes": list(clip.notes),
+        "source": None if clip.film is None else asdict(clip.film),
+    }

@@ -1,0 +1,145 @@
+"""`aiprod train --new-model`: clips -> a plan -> all parts of a model, in one folder"""
+
+import shlex
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from aiprod.cli.exits import err, warn
+from aiprod.cli.terminal import print_facts, print_rows
+from aiprod.cli.training.data import together
+from aiprod.cli.training.supervised import supervised
+from aiprod.cli.training.workers import train_on
+from aiprod_components.errors import InvalidRequestError
+
+if TYPE_CHECKING:
+    from aiprod.training.finetune.dataset import Watcher
+    from aiprod.training.pretrain.footage import Footage
+    from aiprod.training.pretrain.planner import ModelRun
+    from aiprod.training.pretrain.recipe import ModelRecipe
+
+
+def train_new_model(
+    source: Path, wishes: dict[str, Any], *, parts: Sequence[str], anew: bool, folder: Path | None, workers: int, only_plan: bool
+) -> dict[str, Any]:
+    """Plan and train the parts that are left, and return the record of the run."""
+    with err.status("loading"):
+        from aiprod.training.estimate.plan import fit_recipe
+        from aiprod.training.pretrain.planner import plan_model
+        from aiprod.training.pretrain.run import training_of
+    if only_plan and "hours" in wishes and _is_empty(source):
+        return {"folder": None, "results": [], **_plan_without_clips(source, wishes, parts=parts, workers=workers)}
+    fit = partial(fit_recipe, workers=workers)
+
+    def plan_and_train(watcher: "Watcher") -> dict[str, Any]:
+        nonlocal anew
+        run = plan_model(source, wishes, parts=parts, folder=folder, watcher=watcher, fit=fit, anew=anew, workers=workers)
+        anew = False  # after damage, these parts resume
+        plan = _show(run, workers=workers, is_here=not only_plan or run.recipe.card is None)
+        if only_plan:
+            return {"folder": str(run.folder), "results": [], "missing_parts": list(run.rounds), **plan}
+        train_on(workers, training_of(run), watcher)
+        missing = list(run.progress.rounds_left(run.recipe))
+        _tell_end(run, missing=missing)
+        print_facts([("result", str(run.output))])
+        return {"folder": str(run.folder), "results": [str(run.output)], "missing_parts": missing, **plan}
+
+    return supervised(plan_and_train)
+
+
+def _is_empty(source: Path) -> bool:
+    return not source.exists() or (source.is_dir() and not any(source.iterdir()))
+
+
+def _plan_without_clips(source: Path, wishes: dict[str, Any], *, parts: Sequence[str], workers: int) -> dict[str, Any]:
+    """Print the plan for the wished hours of footage, which are not here yet."""
+    from aiprod.training.estimate.plan import fit_recipe
+    from aiprod.training.pretrain.planner import named_parts, with_workers
+    from aiprod.training.pretrain.recipe import default_fields, with_wishes
+
+    chosen = named_parts(parts)
+    fields = default_fields(wishes.get("new_model"), wishes) | {"data": str(source), "output": ""}
+    recipe = with_wishes(fields, wishes, chosen=chosen)
+    if recipe.hours is None:
+        raise InvalidRequestError(f"{source} has no clips; say how many hours will come, such as hours=150", field="hours")
+    recipe = with_workers(fit_recipe(recipe, None, wishes, workers=workers), workers)
+    facts = [("model", _title(recipe)), ("clips", f"none in {source} yet; planned for {recipe.hours:g} hours")]
+    planned = [part for part in recipe.trained_parts if part in chosen or not chosen]
+    return _print_plan(facts, recipe, None, parts=planned, workers=workers, folder=None)
+
+
+def _title(recipe: "ModelRecipe") -> str:
+    return f"{recipe.sized.model.title}, {recipe.video.describe()} at {recipe.size.frame_rate:g} a second"
+
+
+def _print_plan(
+    facts: Sequence[tuple[str, str]],
+    recipe: "ModelRecipe",
+    footage: "Footage | None",
+    *,
+    parts: Sequence[str],
+    workers: int,
+    folder: Path | None,
+) -> dict[str, Any]:
+    """Print some facts, then what the run and each of these parts need. With a `folder`, warn of what this machine lacks."""
+    from aiprod.training.estimate.gpu import target_of
+    from aiprod.training.estimate.plan import needs_of
+    from aiprod.training.estimate.report import HEADER, facts_of, lacks_of_machine, little_time, rows_of
+
+    target = target_of(recipe, workers=workers)
+    needs = needs_of(recipe, footage, target)
+    print_facts([*facts, *facts_of(needs, target, parts)])
+    rows = list(rows_of(needs, parts)) if parts else []
+    if rows:
+        print_rows(HEADER, rows)
+    for warning in (*little_time(needs), *(lacks_of_machine(needs, folder=folder) if folder and parts else ())):
+        warn(f"warning: {warning}")
+    table = [dict(zip(HEADER, row, strict=True)) for row in rows]
+    return {"plan": table, "recipe": recipe.model_dump(mode="json")}
+
+
+def _show(run: "ModelRun", *, workers: int, is_here: bool) -> dict[str, Any]:
+    """Print the plan: what is trained, on which clips, and what that takes. It `is_here` unless it is one for another machine."""
+    from aiprod.training.finetune.estimate import duration
+    from aiprod.training.pretrain.curriculum import has_folders
+    from aiprod.training.pretrain.text import count_terms
+    from aiprod_components.models.text.video_vocabulary import NUM_TERMS
+
+    recipe, footage = run.recipe, run.footage
+    trained, held_out = (len({span.digest for span in spans}) for spans in (footage.trained, footage.held_out))
+    heard = len({span.digest for span in footage.trained if span.has_sound})
+    terms = count_terms(caption for span in footage.trained for caption in span.captions)
+    rounds = run.rounds
+    ended = [part for part in recipe.trained_parts if part not in rounds]
+    going_on = [part for part in run.left if rounds[part].number > 1]
+    facts = [
+        ("model", _title(recipe)),
+        ("clips", f"{trained} trained, of {duration(footage.seconds)} in all; {held_out} held out"),
+        *(("left out", line) for line in together({clip.row.name: clip.reason for clip in footage.clips if clip.bucket is None})),
+        ("sound", f"of {heard} clips" if recipe.sound else "none"),
+        ("text", f"{recipe.text_encoder.partition('@')[0]}; the captions have {terms} of {NUM_TERMS} terms of filming"),
+        ("captions", f"in {', '.join(footage.languages) or 'no language that is recognized'}"),
+        ("phases", "by their folders" if has_folders(footage.folders) else "by measured motion, light and error"),
+        *([("ended", ", ".join(ended))] if ended else []),
+        *([("go on", ", ".join(going_on))] if going_on else []),
+        *([("begin anew", f"{', '.join(run.outdated)}; what was trained is set aside")] if run.outdated else []),
+        *([] if run.left else [("steps", "none are left")]),
+        ("folder", str(run.folder)),
+    ]
+    steps = {part: recipe.parts[part].model_copy(update={"steps": rounds[part].steps}) for part in going_on}
+    timed = recipe.model_copy(update={"parts": recipe.parts | steps})
+    plan = _print_plan(facts, timed, footage, parts=run.left, workers=workers, folder=run.folder if is_here else None)
+    return plan | {"recipe": recipe.model_dump(mode="json")}
+
+
+def _tell_end(run: "ModelRun", *, missing: Sequence[str]) -> None:
+    from aiprod.training.finetune.report import report_in
+    from aiprod.training.model_upload import CARD
+
+    if not missing:
+        err.say(f"{run.output} is ready; {report_in(run.folder)} shows its figures and videos")
+        err.say(f"serve it with: aiprod serve {shlex.quote(str(run.output))}")
+        return
+    lacking = f"{run.output} stays as it was, since its successor" if (run.output / CARD).is_file() else run.output
+    warn(f"{lacking} lacks {', '.join(missing)}; train them with: aiprod train {shlex.quote(str(run.folder))}")

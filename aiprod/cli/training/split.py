@@ -1,0 +1,83 @@
+"""`aiprod data split`: divide films, and tell what became of each"""
+
+import shlex
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from aiprod.cli.exits import FAILED, AsJson, err, print_result, warn
+from aiprod.cli.interrupts import interruptible
+from aiprod.cli.training.workers import Workers, data_workers
+from aiprod.cli.videos.outputs import refuse_dash
+from aiprod_components.errors import InvalidRequestError
+
+if TYPE_CHECKING:
+    from aiprod.training.data.split import Outcome
+
+MOST_TIMES = 12  # of scenes that were left out, in one warning
+
+
+def split(
+    film: Annotated[Path, typer.Argument(help="A video of any length, or a folder of them.", show_default=False)],
+    output: Annotated[Path, typer.Option("--output", "-o", help="The folder for the clips.")] = Path("clips"),
+    longest: Annotated[float, typer.Option(min=0.5, help="Seconds of a clip at most; longer scenes are divided.")] = 5.0,
+    side: Annotated[int, typer.Option(min=16, help="Pixels of the shorter side at most.")] = 720,
+    workers: Workers = None,
+    as_json: AsJson = False,
+) -> None:
+    """Divide films at their cuts into clips, each with its audio. A command that was stopped goes on when it is repeated."""
+    refuse_dash(output)
+    with err.status("loading"):
+        from aiprod.training.data.archive import Split, list_films, split_films
+        from aiprod.training.data.files import readable
+        from aiprod.training.data.split import SHORTEST
+        from aiprod.training.engine.disk import full_disk_errors
+        from aiprod.training.finetune.estimate import duration
+    films = list_films(film, output)
+    below = film if film.is_dir() else film.parent
+    results = list[Split]()
+    on_ray = None if workers is None else data_workers(workers, runs_model=False)
+    with interruptible(), full_disk_errors(output), err.status("dividing") as status:
+
+        def watch(seconds: float) -> None:
+            status.update(f"dividing: {len(results)} of {len(films)} films, {duration(seconds)} read")
+
+        with closing(split_films(films, output, below=below, longest=longest, side=side, watch=watch, workers=on_ray)) as coming:
+            for result in coming:
+                if result.fault is not None and not film.is_dir():
+                    raise result.fault
+                results.append(result)
+                status.update(f"dividing: {len(results)} of {len(films)} films")
+                remarks = [] if result.outcome is None or result.was_done else _remarks_on(result.outcome, shortest=SHORTEST)
+                for remark in [result.fault.message] if result.fault is not None else remarks:
+                    warn(readable(f"{result.film.relative_to(below)}: {remark}") if film.is_dir() else remark)
+    clips = [clip for result in sorted(results, key=lambda result: result.film) for clip in result.clips]
+    faults = {readable(result.film): readable(result.fault.message) for result in results if result.fault is not None}
+    if not clips:
+        raise InvalidRequestError(f"{film} has no part of {SHORTEST:g} s or more that shows something; name another film", field="film")
+    scenes = sum(result.outcome.scenes for result in results if result.outcome is not None)
+    earlier = sum(len(result.clips) for result in results if result.was_done)
+    made = f"{len(clips)} clip{'s' * (len(clips) > 1)} of {scenes} scene{'s' * (scenes > 1)}"
+    there = f", of which {earlier} were there" if earlier else ""
+    err.say(f"{output}: {made}{there}; next: aiprod data caption {shlex.quote(str(output))}")
+    print_result(output, {"output": str(output), "scenes": scenes, "clips": list(map(str, clips)), "faults": faults}, as_json=as_json)
+    if faults:
+        raise typer.Exit(FAILED)
+
+
+def _remarks_on(outcome: "Outcome", *, shortest: float) -> Iterator[str]:
+    yield from outcome.troubles
+    if outcome.short:
+        yield f"left out, as shorter than {shortest:g} s: {_scenes_at(outcome.short)}"
+    if outcome.blank:
+        yield f"left out, as empty: {_scenes_at(outcome.blank)}"
+    if outcome.cropped:
+        yield f"black bars were cropped from {outcome.cropped} of {outcome.clips} clips"
+
+
+def _scenes_at(times: Sequence[float]) -> str:
+    more = f" and {len(times) - MOST_TIMES} more" if len(times) > MOST_TIMES else ""
+    return f"the scene{'s' * (len(times) > 1)} at {', '.join(f'{at:.2f} s' for at in times[:MOST_TIMES])}{more}"

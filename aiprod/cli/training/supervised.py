@@ -1,0 +1,26 @@
+"""Surround the planning and training of any run, so that it outlasts damage and ends on a signal."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, TypeVar
+
+from aiprod.cli.interrupts import killed_if_stuck
+from aiprod.cli.training.data import OnTerminal
+
+if TYPE_CHECKING:
+    from aiprod.training.finetune.dataset import Watcher
+
+T = TypeVar("T")
+
+
+def supervised(plan_and_train: Callable[["Watcher"], T]) -> T:
+    import torch
+
+    from aiprod.training.supervision import HangReporter, outlast_damage
+    from aiprod_components.devices.detection import expand_segments
+
+    if torch.cuda.is_available():
+        expand_segments()
+    watcher = HangReporter(OnTerminal())
+    with killed_if_stuck():
+        return outlast_damage(partial(plan_and_train, watcher), watcher)

@@ -1,0 +1,45 @@
+"""Do a command's work in its own process, or with `--workers` on Ray."""
+
+import os
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from aiprod.cli.serving.local_server import own_cluster
+
+if TYPE_CHECKING:
+    from aiprod.training.data.shards import MapShares
+    from aiprod.training.finetune.dataset import Watcher
+    from aiprod.training.runs import Training
+
+Workers = Annotated[
+    int | None,
+    typer.Option(min=1, help="Use so many workers of Ray Data, on the cluster that RAY_ADDRESS names, or else on this machine."),
+]
+
+
+def train_on(workers: int, training: "Training", watcher: "Watcher") -> None:
+    """Hold a run's folder, and train the parts that it has left."""
+    from aiprod.training.finetune.run import claim_run
+
+    with claim_run(training.folder):
+        if workers == 1:
+            training.train_alone(watcher)
+            return
+        _prepare_ray()
+        from aiprod.training.on_ray.train_workers import train_together
+
+        train_together(training, workers=workers, watcher=watcher)
+
+
+def data_workers(workers: int, *, runs_model: bool) -> "MapShares":
+    _prepare_ray()
+    from aiprod.training.on_ray.data_workers import DataWorkers
+
+    return DataWorkers(workers, runs_model=runs_model)
+
+
+def _prepare_ray() -> None:
+    """Set up a cluster of this machine alone, unless RAY_ADDRESS names one. Call it before Ray is imported."""
+    if "RAY_ADDRESS" not in os.environ:
+        os.environ.update(own_cluster())

@@ -1,0 +1,76 @@
+"""Choose between a server and this process."""
+
+import os
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
+import httpx2
+import typer
+
+from aiprod.cli.exits import err
+from aiprod_client import connection
+from aiprod_client.errors import AiprodClientError
+from aiprod_client.transports import BlockingTransport
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.hub.repositories import CHECK_DOWNLOAD
+
+PROBE_SECONDS = 5.0
+
+
+def choose_server(option: str | None) -> str | None:
+    """Return the URL of the server to ask, or None if none is named and none runs on this machine.
+
+    It need not be ready: a server queues jobs while it replaces a replica.
+    Raises AiprodClientError if a named server cannot be reached.
+    """
+    named = option or os.environ.get("AIPROD_SERVER")
+    server = named or connection.DEFAULT_SERVER
+    try:
+        answer = _probe(server)
+    except httpx2.TimeoutException:
+        err.say(f"the server at {server} has not answered in {PROBE_SECONDS:g} s; waiting for it")
+        return server
+    except httpx2.HTTPError as error:
+        if not named:
+            return None
+        source = "--server" if option else "AIPROD_SERVER"
+        problem = f"{server}, which {source} names, cannot be reached ({error})"
+        way_out = "start it with `aiprod serve`, or use --local"
+        raise AiprodClientError(f"{problem}; {way_out}", code="unreachable") from error
+    return server if named or _may_be_aiprod(answer) else None
+
+
+def _probe(server: str) -> httpx2.Response:
+    options = connection.http_options(server, api_key=None, timeout=PROBE_SECONDS)
+    with httpx2.Client(**options, transport=BlockingTransport()) as http:
+        return http.get("/readyz")
+
+
+def _may_be_aiprod(answer: httpx2.Response) -> bool:
+    """Tell other programs on the default port apart. Serve's proxy answers 5xx for a lost API."""
+    with suppress(ValueError, TypeError):
+        if "applications" in answer.json():
+            return True
+    return answer.is_server_error
+
+
+@contextmanager
+def confirming_downloads() -> Iterator[None]:
+    """Ask before the block downloads a large model to a machine without a GPU."""
+    token = CHECK_DOWNLOAD.set(_confirm)
+    try:
+        yield
+    finally:
+        CHECK_DOWNLOAD.reset(token)
+
+
+def _confirm(repository: str, size: int) -> None:
+    from aiprod_components.local import best_device
+
+    if best_device().type != "cpu":
+        return
+    problem = f"no server answers, and {repository} would run on this CPU after a download of {size / 1e9:.1f} GB"
+    if not (sys.stdin.isatty() and typer.confirm(f"{problem}. Go on?", err=True)):
+        way_out = "name a server with --server, or add --local to download it"
+        raise InvalidRequestError(f"{problem}; {way_out}", field="model")

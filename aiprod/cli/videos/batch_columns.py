@@ -1,0 +1,146 @@
+"""Turn the column names and cells that people write into the fields and values of a request."""
+
+import json
+import math
+import re
+import unicodedata
+from collections.abc import Collection
+from dataclasses import fields
+from difflib import get_close_matches
+from functools import cache
+from typing import Any, get_args
+
+from aiprod.cli.videos.options import read_lora
+from aiprod_client.settings import VideoSettings
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.pipelines import PIPELINES
+from aiprod_components.pipelines.request.field_errors import OTHER_NAMES
+from deployments.service.parsing import other_clients
+from deployments.service.parsing.other_clients import Ignored, Neutral, Synonym
+from deployments.service.parsing.request_reader import INTERNAL, RENAMED, VideoFields
+from deployments.service.parsing.shapes import LINES, NAMED_LINES
+from deployments.service.parsing.uploads import MEDIA_NAMES, URL
+
+# Of these columns, the first that a file has holds the prompts.
+PROMPT_COLUMNS = ("prompt", "prompts", "positive_prompt", "prompt_en", "caption", "text")
+# Or else the only one with such a name: video_prompt, Scene prompt, promptText. "My prompts" is a title.
+LIKE_PROMPT = re.compile(
+    r"(?!n[ _-]|enhance|.*(neg|uncond))(?:[\w.-]*(prompt|caption)s?|[\w.-]+ (prompt|caption))(?:[ _-]?(text|en))?",
+    re.IGNORECASE,
+)
+# A field -> other names of its column that can mean nothing else.
+COLUMN_NAMES = {
+    "custom_id": "id",
+    "negative_prompt": "negative neg_prompt n_prompt negative_prompts",
+    "num_frames": "frames frame_num",
+    "seconds": "duration",
+    "fps": "frame_rate",
+    "size": "resolution",
+    "num_inference_steps": "steps num_steps inference_steps sampling_steps sample_steps",
+    "guidance_scale": "cfg cfg_scale guidance",
+    "input_reference": "image image_path image_file image_url img_path input_image first_frame photo picture",
+    "last_frame": "last_frame_path last_image",
+    "reference_images": "reference_image",
+    "sound": "audio_path",
+}
+SYNONYMS = {
+    **{name: field for field, names in COLUMN_NAMES.items() for name in names.split()},
+    **{name: rule.ours for name, rule in other_clients.FIELDS.items() if isinstance(rule, Synonym)},
+}
+FIELDS = {
+    *("custom_id", "size", "aspect_ratio", *MEDIA_NAMES),
+    *(VideoFields.model_fields.keys() - {"metadata"}),  # data sets have a column of that name, with anything in it
+    *(RENAMED.get(name, name) for each in PIPELINES.values() for name in each.model_fields if name not in INTERNAL),
+    # A table's `style` or `quality` is its own, not the field of another server.
+    *(name for name, rule in other_clients.FIELDS.items() if not isinstance(rule, Neutral | Ignored)),
+}
+TEXTS = {
+    *("prompt", "custom_id", "webhook_url", "user", "input_reference"),
+    *(each.name for each in fields(VideoSettings) if str in get_args(each.type)),
+}
+# What pandas, R, databases and spreadsheets write into an empty cell.
+NULLS = {"null", "NULL", "None", "nan", "NaN", "NA", "<NA>", "N/A", "n/a", "#N/A", "\\N"}
+NUMBER = re.compile(r"-?(\d+|\d{1,3}( \d{3})+)([.,]\d+)?")
+# A seed of 1,000 may be 1 or 1000. No field that takes fractions reaches a thousand, so 23,976 has one reading there.
+THOUSANDS = re.compile(r"-?[1-9]\d{0,2},\d{3}")
+THOUSANDS_POINT = re.compile(r"[1-9]\d{0,2}\.000")  # which would pass for a whole number
+FRACTIONS = {
+    *(each.name for each in fields(VideoSettings) if float in get_args(each.type)),
+    *(
+        RENAMED.get(name, name)
+        for each in PIPELINES.values()
+        for name, field in each.model_fields.items()
+        if "float" in str(field.annotation)
+    ),
+}
+RATIO_AS_TIME = re.compile(r"(?:PT)?0?(\d+)[:H]0?(\d+)[:M]00S?")  # what spreadsheets make of 16:9
+PICTURE_ENDING = r"\.(?:png|jpe?g|jfif|webp|avif|hei[cf]|bmp|tiff?)"
+MEDIUM_ENDING = rf"(?:{PICTURE_ENDING}|\.(?:mp4|mov|webm|mkv|wav|mp3))"
+# At the end of a cell, or of an element of its list.
+PICTURE_FILE = re.compile(rf"""(?<=\S){PICTURE_ENDING}(?:\s*$|['",;|?])|data:image/""", re.IGNORECASE)
+OF_PICTURES = re.compile(r"image|img|photo|picture|frame")
+LIKE_A_TYPO = 0.75  # one wrong letter in four
+
+
+@cache
+def field_of(column: str) -> str:
+    """Return a column's name as the API spells it: people write `Negative prompt` or `numFrames`."""
+    words = re.findall(r"[^\W_]+", re.sub(r"(?<=[a-z]{2})(?=[A-Z])", " ", column))
+    name = "_".join(words).lower() or column
+    return SYNONYMS.get(name, name)
+
+
+def resembled_field(name: str, *, beside: Collection[str]) -> str | None:
+    """Return the field that an unknown column may mean, unless the row has that field `beside` it."""
+    return next((field for field in _similar_fields(name) if field not in beside), None)
+
+
+@cache
+def _similar_fields(name: str) -> list[str]:
+    called_so = [field for field, others in OTHER_NAMES.items() if name in others.split()]
+    alike = [each for each in (*FIELDS, *SYNONYMS) if each[:1] == name[:1] and abs(len(each) - len(name)) <= 1]
+    misspelt = get_close_matches(name, alike, n=1, cutoff=LIKE_A_TYPO)
+    meant = (SYNONYMS.get(each, each) for each in (*called_so, *misspelt))
+    return [field for field in meant if field in FIELDS and field != "custom_id"]
+
+
+def names_picture(column: str, cell: Any) -> bool:
+    """Return whether a cell has the file or the URL of a picture, or a list of them."""
+    text = str(cell)
+    return bool(PICTURE_FILE.search(text) or (URL.match(text) and OF_PICTURES.search(field_of(column))))
+
+
+def is_blank(field: str, cell: Any) -> bool:
+    """Return whether a cell says nothing, so that an option may fill it in."""
+    if not isinstance(cell, str):
+        return cell is None or (isinstance(cell, float) and math.isnan(cell))
+    if not cell.strip():
+        return field != "negative_prompt"  # which turns the model's own off
+    return cell in NULLS and field not in ("prompt", "custom_id")
+
+
+def read_cell(field: str, cell: Any) -> tuple[str, Any]:
+    """Return the field and the value that a cell stands for. Raises InvalidRequestError."""
+    if not isinstance(cell, str):
+        return field, cell
+    if field == "size" and (LINES.fullmatch(cell.lower()) or cell.lower() in NAMED_LINES):
+        return "resolution", cell
+    if field == "aspect_ratio" and (time := RATIO_AS_TIME.fullmatch(cell)):
+        return field, f"{time[1]}:{time[2]}"
+    if field in TEXTS:
+        return field, cell
+    if field in ("lora", "loras") and not cell.startswith(("[", "{")):
+        chosen = (read_lora(each.replace(",", ".")) for each in re.split(r";|,(?!\d)", cell) if each.strip())
+        return "loras", [{"name": name.strip(), "scale": scale} for name, scale in chosen]
+    # Spreadsheets write TRUE, and in many countries 2,5.
+    if cell.lower() in ("true", "false"):
+        return field, cell.lower() == "true"
+    number = NUMBER.fullmatch(unicodedata.normalize("NFKC", cell))
+    if field == "seed" and THOUSANDS_POINT.fullmatch(cell):
+        raise InvalidRequestError(f"has the seed {cell}, whose point may mark decimals or thousands; write it without a point")
+    if number and field not in FRACTIONS and THOUSANDS.fullmatch(number[0]):
+        return field, cell
+    try:
+        return field, json.loads(number[0].replace(" ", "").replace(",", ".") if number else cell)
+    except ValueError:
+        return field, cell

@@ -1,0 +1,99 @@
+"""Write files into the folder of `aiprod batch`, and remember their content, so that only these are ever replaced."""
+
+import hashlib
+import json
+from collections import defaultdict
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.files import user_files
+
+CHECKSUMS = ".written.jsonl"
+REPLACED = ".replaced"
+
+
+class WrittenFiles:
+    """The files that the command has written into a folder.
+
+    `listed` are the names in the folder's journal. Releases before 0.5.0 noted no checksums of these, so nobody can tell whether they
+    were edited, and a copy is kept in REPLACED.
+    """
+
+    def __init__(self, folder: Path, *, listed: Collection[str], inputs: Iterable[Path]) -> None:
+        self._folder = folder
+        self._listed = listed
+        self._inputs = {_identity(path) for path in inputs} - {None}
+        self._checksums = defaultdict[str, set[str]](set)
+        for line in read_journal(folder / CHECKSUMS):
+            self._checksums[line["file"]].add(line["sha256"])
+
+    def check(self, names: Iterable[str]) -> None:
+        """Raise InvalidRequestError if one of these files must not be replaced."""
+        obstacles = [f"{self._folder / name} {reason}" for name in names if (reason := self._obstacle(name))]
+        if obstacles:
+            more = f", as would {len(obstacles) - 1} more" if obstacles[1:] else ""
+            message = f"{obstacles[0]}, and would be replaced{more}; name another folder with -o, or rename what is in the way"
+            raise InvalidRequestError(message, field="output")
+
+    def write(self, name: str, content: bytes) -> str:
+        """Write a file, and return its name. That is another one if an obstacle has come up since the check."""
+        path, checksum = self._folder / name, hashlib.sha256(content).hexdigest()
+        is_there = _checksum_of(path) == checksum
+        if not is_there and self._obstacle(name):
+            name = user_files.write_new(path, content).name
+        elif not is_there:
+            if path.exists() and name not in self._checksums:
+                (self._folder / REPLACED).mkdir(exist_ok=True)
+                user_files.write_new(self._folder / REPLACED / name, path.read_bytes())
+            self._note(name, checksum)  # first, so that a kill leaves no file that we do not know
+            user_files.write_file(path, content)
+        self._note(name, checksum)
+        return name
+
+    def _obstacle(self, name: str) -> str | None:
+        path = self._folder / name
+        if _identity(path) in self._inputs:
+            return "is an input of this batch"
+        if not path.exists() and not path.is_symlink():
+            return None
+        if name in self._checksums:
+            return None if _checksum_of(path) in self._checksums[name] else "has been edited"
+        return None if name in self._listed and path.is_file() else "was not written by `aiprod batch`"
+
+    def _note(self, name: str, checksum: str) -> None:
+        if checksum not in self._checksums[name]:
+            self._checksums[name].add(checksum)
+            add_to_journal(self._folder / CHECKSUMS, {"file": name, "sha256": checksum})
+
+
+def read_journal(path: Path) -> list[dict[str, Any]]:
+    """Return the whole lines of a file of JSON lines, which may be missing."""
+    lines: list[dict[str, Any]] = []
+    for line in path.read_bytes().splitlines() if path.exists() else ():
+        with suppress(ValueError):  # the command was killed while it wrote this line
+            lines.append(json.loads(line))
+    return lines
+
+
+def add_to_journal(path: Path, line: dict[str, Any]) -> None:
+    with user_files.streaming(path, append=True) as file:
+        file.write(f"\n{json.dumps(line)}".encode())
+
+
+def _checksum_of(path: Path) -> str | None:
+    if not path.is_file():
+        return None
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
+
+
+def _identity(path: Path) -> tuple[int, int] | None:
+    """Return what all names of one file have in common, or None if there is no file."""
+    try:
+        status = path.stat()
+    except (OSError, ValueError):
+        return None
+    return status.st_dev, status.st_ino

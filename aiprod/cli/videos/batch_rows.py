@@ -1,0 +1,312 @@
+"""the records of a file, and the command's options -> a request for each row"""
+
+import base64
+import hashlib
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import replace
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+from aiprod.cli.videos.batch_columns import (
+    FIELDS,
+    LIKE_PROMPT,
+    PROMPT_COLUMNS,
+    field_of,
+    is_blank,
+    names_picture,
+    read_cell,
+    resembled_field,
+)
+from aiprod.cli.videos.batch_requests import Medium, Row, digest_of
+from aiprod.cli.videos.inline_options import split_prompt
+from aiprod.cli.videos.outputs import PICTURES, for_a_picture
+from aiprod.cli.videos.prompt_files import NAME_THE_COLUMN, Say, read_prompt_file
+from aiprod_client.batches import MOST_LINES
+from aiprod_client.settings import VideoSettings
+from aiprod_components.errors import InvalidRequestError, shown
+from aiprod_components.files.tables.records import Record
+from aiprod_components.files.text_files import same_name
+from aiprod_components.media.readers.video_probe import MAX_BYTES
+from aiprod_components.pipelines import PIPELINES, SCHEDULE
+from aiprod_components.words import words_in
+from deployments.service.batch_input import ENDPOINT, IMAGES_ENDPOINT
+from deployments.service.parsing.body import Body
+from deployments.service.parsing.image_requests import read_images
+from deployments.service.parsing.shapes import SHAPE_FIELDS
+from deployments.service.parsing.uploads import LISTS, URL, URL_KEYS
+
+Fields = dict[str, Any]
+
+LENGTHS = {"seconds", "num_frames"}
+# Two ways to say the same: a row that has one does not take the other from the options.
+ALTERNATIVES = (
+    ({"seconds"}, {"num_frames"}),
+    ({"size"}, {"width", "height", *SHAPE_FIELDS}),
+    ({"input_reference"}, {"first_frame_model"}),
+    ({"mask"}, {"mask_video"}),
+    ({"reference_video"}, {"reference_videos"}),
+    ({"sound"}, {"reference_sounds"}),
+    ({"lora"}, {"loras"}),
+    ({"sigmas"}, SCHEDULE),
+)
+LONGEST_WORDS = 40
+LONGEST_ID = 512
+SHOWN_COLUMNS = 20
+
+
+def read_rows(
+    path: Path,
+    settings: VideoSettings,
+    *,
+    ignored: Collection[str] = (),
+    prompt_column: str | None = None,
+    image_column: str | None = None,
+    plain_prompts: bool = False,
+    encoding: str | None = None,
+    say: Say = lambda note: None,
+) -> list[Row]:
+    """Read a file's rows without the `ignored` columns; `settings` fill in what they leave out.
+
+    With `plain_prompts`, no settings are looked for in prompts. Raises InvalidRequestError for a file that cannot be a batch.
+    """
+    records = read_prompt_file(path, say, column=prompt_column, encoding=encoding, ignored=ignored)
+    if not 1 <= len(records) <= MOST_LINES:
+        way_out = "split it" if records else "write a prompt on each line"
+        message = f"{path} has {len(records)} rows, and a batch 1 to {MOST_LINES}; {way_out}"
+        raise InvalidRequestError(message, field="file")
+    left_out = {column.casefold() for column in ignored}
+    columns = dict.fromkeys(column for record in records for column in record.fields if column.casefold() not in left_out)
+    roles = _chosen_columns(path, columns, {"prompt": prompt_column, "input_reference": image_column})
+    if prompt_column is None and not all(record.fault for record in records):
+        roles = _prompt_columns(path, columns, say) | roles
+    reader = _RowReader(settings, folder=path.parent, ignored=left_out, roles=roles, plain_prompts=plain_prompts)
+    rows = [row for position, record in enumerate(records, 1) for row in reader.read(record, position)]
+    if reader.left_out:
+        say(f"these columns are not fields of a request, and are left out: {_listed(sorted(reader.left_out))}")
+    if taken := reader.taken_from_prompts:
+        say(f"settings in the prompts are taken as {', '.join(sorted(taken))}; if they are text, add --plain-prompts")
+    return rows
+
+
+def _chosen_columns(path: Path, columns: Collection[str], chosen: Mapping[str, str | None]) -> dict[str, str]:
+    """Return the field of each column that an option names. Raises InvalidRequestError."""
+    roles: dict[str, str] = {}
+    for field, name in chosen.items():
+        if name is not None:
+            if not (found := [column for column in columns if same_name(column, name)]):
+                raise InvalidRequestError(f"{path} has no column {shown(name)}; name one of {_listed(columns)}", field="file")
+            roles |= dict.fromkeys(found, field)
+    return roles
+
+
+def _prompt_columns(path: Path, columns: Collection[str], say: Say) -> dict[str, str]:
+    """Return the column of the prompts in each of its spellings. Raises InvalidRequestError where that is not clear."""
+    names = {field_of(column) for column in columns}
+    name = next((each for each in PROMPT_COLUMNS if each in names), None)
+    alike = {field_of(column): column for column in columns if LIKE_PROMPT.fullmatch(column)}
+    if name in ("caption", "text") and "video_prompt" in alike:  # then these may be a post's words, or what is spoken
+        name = None
+    if name is None and len(alike) == 1:
+        (name,) = alike
+        say(f"the prompts are taken from the column {shown(alike[name])}")
+    # Lines in OpenAI's shape have their prompts inside, and some pipelines for videos take none.
+    needs_prompts = names.isdisjoint(("body", "reference_video"))
+    if name is None and (alike or (needs_prompts and not names <= FIELDS)):
+        problem = f"has nothing in a column `prompt`, but has {_listed(alike.values() or columns)}"
+        raise InvalidRequestError(f"{path} {problem}; {NAME_THE_COLUMN}", field="file")
+    return {column: "prompt" for column in columns if field_of(column) == name}
+
+
+def _listed(columns: Iterable[str]) -> str:
+    return ", ".join(map(shown, islice(columns, SHOWN_COLUMNS)))
+
+
+class _RowReader:
+    """Reads the records of one file, in order. `roles` has the fields of the columns whose names need not tell them."""
+
+    def __init__(
+        self, settings: VideoSettings, *, folder: Path, ignored: Collection[str], roles: Mapping[str, str], plain_prompts: bool
+    ) -> None:
+        self.left_out: set[str] = set()
+        self.taken_from_prompts: set[str] = set()
+        self._folder = folder
+        self._ignored = ignored
+        self._roles = roles
+        self._filled_by_roles = set(roles.values())
+        self._plain_prompts = plain_prompts
+        self._files: dict[str, Medium] = {}
+        self._lines_by_id: dict[str, int] = {}
+        self._options = _hold_media(for_a_picture(settings).body(""))
+        del self._options["prompt"]
+
+    def read(self, record: Record, position: int) -> Iterator[Row]:
+        """Yield a record's request, or one for each picture that it asks for."""
+        cells = self._cells(record.fields)
+        outer = {self._field_of(column): cell for column, cell in cells.items()}
+        is_line = isinstance(outer.get("body"), dict)  # in OpenAI's shape
+        prompt = str((outer["body"] if is_line else outer).get("prompt") or "")
+        own_id = outer.get("custom_id", _id_in(record.key, prompt=prompt))
+        row = _named_row(own_id, prompt=prompt, position=position)
+        try:
+            if record.fault:
+                raise InvalidRequestError(record.fault)
+            own, blanks = self._fields(self._cells(outer["body"]) if is_line else cells, is_line=is_line)
+            if isinstance(own.get("prompt"), str) and not (is_line or self._plain_prompts):
+                own = self._with_inline_settings(own)
+                row = _named_row(own_id, prompt=own["prompt"], position=position)
+            bodies = self._bodies(own, url=outer.get("url") if is_line else None)
+            ids = [row.id, *(f"{row.id}-{number}" for number in range(2, len(bodies) + 1))]
+            for each in ids:
+                self._claim(each, record.line)
+        except InvalidRequestError as error:
+            # An error that names a field is a whole sentence.
+            yield replace(row, error=f"line {record.line}{':' if error.field else ''} {error.message}")
+            return
+        for each, body in zip(ids, bodies, strict=True):
+            yield replace(row, id=each, body=body, digest=digest_of(body), blanks=blanks)
+
+    def _cells(self, cells: Fields) -> Fields:
+        return {column: cell for column, cell in cells.items() if column.casefold() not in self._ignored}
+
+    def _field_of(self, column: str) -> str | None:
+        """Return the field that a column's role or name stands for. None: another column has that role."""
+        field = field_of(column)
+        return self._roles.get(column) or (None if field in self._filled_by_roles else field)
+
+    def _fields(self, cells: Fields, *, is_line: bool) -> tuple[Fields, Fields]:
+        """Return a row's filled and blank fields. Only a table's row may have columns of its own."""
+        own: Fields = {}
+        blanks: Fields = {}
+        unknown: list[str] = []
+        for column, cell in cells.items():
+            field = self._roles.get(column, field_of(column)) if is_line else self._field_of(column)
+            if field == "custom_id":
+                continue
+            if field is None:
+                self.left_out.add(column)
+            elif is_blank(field, cell):
+                blanks[field] = cell
+            elif is_line or field in FIELDS:
+                field, value = (field, cell) if is_line else read_cell(field, cell)
+                if own.setdefault(field, value) != value:
+                    raise InvalidRequestError(f"sets {field} twice; {_how_to_ignore(column)}")
+            else:
+                unknown.append(column)
+        for column in unknown:
+            _check_own_column(column, cells[column], beside=own)
+        self.left_out.update(unknown)
+        return own, blanks
+
+    def _with_inline_settings(self, own: Fields) -> Fields:
+        """Return a row's fields with the settings that stand in its prompt."""
+        prompt, settings = split_prompt(own["prompt"])
+        fields = own | {"prompt": prompt}
+        for field, value in settings:
+            if fields.setdefault(field, value) != value:
+                raise InvalidRequestError(f"sets {field} twice, once in its prompt; remove one, or add --plain-prompts")
+        self.taken_from_prompts.update(field for field, _ in settings)
+        return fields
+
+    def _bodies(self, own: Fields, *, url: Any) -> list[Fields]:
+        """Return the body of each job that a row's route makes."""
+        body = self._complete(own)
+        if url in (None, ENDPOINT):
+            return [body]
+        if url != IMAGES_ENDPOINT:
+            raise InvalidRequestError(f"has the url {shown(url)}; write {ENDPOINT} or {IMAGES_ENDPOINT}")
+        fields = {name: value for name, value in body.items() if name in own or name not in LENGTHS}
+        _, pictures = read_images(Body(fields, is_json=True))
+        return [picture.fields for picture in pictures]
+
+    def _complete(self, own: Fields) -> Fields:
+        """Return a row's body, with the files that it names and the options that it leaves open."""
+        body = dict(own)
+        for field in own.keys() & URL_KEYS.keys():
+            body[field] = self._medium(own[field], URL_KEYS[field])
+        for field in own.keys() & LISTS.keys():
+            listed = own[field] if isinstance(own[field], list) else [own[field]]
+            body[field] = [self._medium(each, LISTS[field]) for each in listed]
+        if own.get("output_format") in PICTURES and LENGTHS.isdisjoint(own):
+            body["num_frames"] = 1
+        replaced = _replaced_options(body)
+        return {name: value for name, value in self._options.items() if name not in replaced} | body
+
+    def _medium(self, value: Any, key: str) -> Any:
+        if not isinstance(value, str) or URL.match(value):
+            return value
+        if value not in self._files:
+            self._files[value] = _find_medium(value, self._folder)
+        return {key: self._files[value]}
+
+    def _claim(self, id: str, line: int) -> None:
+        if (known := self._lines_by_id.get(id.casefold())) is not None:
+            raise InvalidRequestError(f"has the id {shown(id)} of line {known}; give each row its own")
+        if len(id) > LONGEST_ID:
+            raise InvalidRequestError(f"has an id of {len(id)} characters; write at most {LONGEST_ID}")
+        self._lines_by_id[id.casefold()] = line
+
+
+def _check_own_column(column: str, cell: Any, *, beside: Fields) -> None:
+    """Raise InvalidRequestError if a column that is no field may be meant as one."""
+    otherwise = _how_to_ignore(column)
+    if names_picture(column, cell):
+        way_out = f"if it is the first frame, add --image-column {shown(column)}. If not, rename the column to its field, or {otherwise}"
+        raise InvalidRequestError(f"names a picture in {shown(column)}: {way_out}")
+    if not LIKE_PROMPT.fullmatch(column) and (meant := resembled_field(field_of(column), beside=beside)):
+        raise InvalidRequestError(f"has {shown(column)}: did you mean {meant}? If not, {otherwise}")
+
+
+def _id_in(key: str, *, prompt: str) -> str | None:
+    """Return a row's key in an object of rows, if it is a name rather than a sentence."""
+    return key if key != prompt and len(key) <= LONGEST_WORDS else None
+
+
+def _named_row(own_id: Any, *, prompt: str, position: int) -> Row:
+    if not is_blank("custom_id", own_id):
+        return Row(str(own_id), prompt, {}, has_own_id=True)
+    words = "-".join(words_in(prompt.lower()))[:LONGEST_WORDS]
+    return Row(f"{position:05}-{words}".strip("-"), prompt, {})
+
+
+def _replaced_options(own: Fields) -> set[str]:
+    """Return the options that a row sets in other words."""
+    replaced = {"pipeline"} if str(own.get("model")).rpartition("/")[2] in PIPELINES else set[str]()
+    for one, other in ALTERNATIVES:
+        if not one.isdisjoint(own):
+            replaced |= other
+        if not other.isdisjoint(own):
+            replaced |= one
+    return replaced
+
+
+def _how_to_ignore(column: str) -> str:
+    return f"leave the column out with --ignore-column {shown(column)}"
+
+
+def _find_medium(name: str, folder: Path) -> Medium:
+    """Hash the file that a cell names, also with Windows' backslashes. Raises InvalidRequestError."""
+    try:
+        path = folder / name
+        if not path.exists():
+            path = folder / name.replace("\\", "/")
+        size = path.stat().st_size
+        if not 1 <= size <= MAX_BYTES:
+            raise InvalidRequestError(f"names a file of {size} bytes, {shown(name)}; it must have 1 to {MAX_BYTES}")
+        with path.open("rb") as file:
+            return Medium(hashlib.file_digest(file, "sha256").hexdigest(), size, path)
+    except (OSError, ValueError) as error:
+        message = f"names a file that cannot be read ({error}); paths begin in {folder.absolute()}"
+        raise InvalidRequestError(message) from error
+
+
+def _hold_media(value: Any, key: str = "") -> Any:
+    """Replace the data URLs in the options' body by media, so that each is uploaded once."""
+    if isinstance(value, Mapping):
+        return {name: _hold_media(inner, name) for name, inner in value.items()}
+    if isinstance(value, list):
+        return [_hold_media(inner) for inner in value]
+    if key not in URL_KEYS.values() or not str(value).startswith("data:"):
+        return value
+    data = base64.b64decode(value.partition(",")[2])
+    return Medium(hashlib.sha256(data).hexdigest(), len(data), data)

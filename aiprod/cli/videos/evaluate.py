@@ -1,0 +1,60 @@
+"""`aiprod evaluate`: how far the videos of two folders are apart"""
+
+from dataclasses import asdict
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from aiprod.cli.exits import AsJson, print_json, warn
+from aiprod.cli.terminal import print_facts
+from aiprod.cli.training.data import counted
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.hub.catalogue import DEFAULT_PARTS, or_default
+from aiprod_components.hub.repositories import fetch_folder
+
+Folder = Annotated[Path, typer.Argument(help="A folder of .mp4, .mov or .webm files.", show_default=False)]
+I3D = Annotated[
+    Path | None, typer.Option("--fvd", help="i3d_torchscript.pt, for FVD. It runs as a program: take it from a source you trust.")
+]
+AlexNet = Annotated[Path | None, typer.Option("--lpips", help="alexnet-owt-7be5be79.pth of torchvision, for LPIPS.")]
+Dino = Annotated[
+    str | None,
+    typer.Option(metavar="MODEL", help=f"For real footage: a DINOv2 on the hub, a folder, or `default` for {DEFAULT_PARTS['dinov2']}."),
+]
+
+# Distance -> what it is of.
+NAMES = {
+    "dinov2_frechet": "Fréchet distance of DINOv2's features",
+    "dinov2_paired": "cosine distance of DINOv2's features in pairs",
+    "frechet": "Fréchet distance of the miniature's latents",
+    "paired": "distance of the miniature's latents in pairs",
+    "reward_frechet": "Fréchet distance of the reward's features",
+    "reward_perceptual": "perceptual distance of the reward's features",
+    "fvd": "FVD",
+    "lpips": "LPIPS",
+}
+
+
+def evaluate(one: Folder, other: Folder, dinov2: Dino = None, fvd: I3D = None, lpips: AlexNet = None, as_json: AsJson = False) -> None:
+    """Say how far the videos of two folders are apart, in pairs by the order of their names; 0 is equal.
+
+    The miniature's networks know its procedural world alone: for anything else add --dinov2. Papers report FVD and LPIPS too.
+    """
+    for option, file in (("--fvd", fvd), ("--lpips", lpips)):
+        if file is not None and not file.is_file():
+            raise InvalidRequestError(f"{option} {file} does not exist; name the file of its weights, or leave it out", field=option)
+    from aiprod_components.evaluation import compare_videos, pair_up
+
+    pairs = pair_up(one, other)
+    folder = None if dinov2 is None else fetch_folder(or_default(dinov2, part="dinov2"))
+    with counted("comparing", len(pairs)) as watch:
+        found = compare_videos(pairs, i3d=fvd, alexnet=lpips, dinov2=folder, watch=watch)
+    if not found.shows_world:
+        way_out = "" if dinov2 else "; add --dinov2 default"
+        warn(f"the miniature's networks know only coloured shapes, so their distances say little of these videos{way_out}")
+    if as_json:
+        print_json(asdict(found))
+        return
+    distances = {name: getattr(found, field) for field, name in NAMES.items()}
+    print_facts([("pairs", str(found.pairs)), *((name, f"{far:.4g}") for name, far in distances.items() if far is not None)])

@@ -1,0 +1,226 @@
+"""`aiprod generate`, `plan` and `models`: the commands that need no server"""
+
+import os
+from collections.abc import Container, Sequence
+from contextlib import nullcontext
+from dataclasses import asdict, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from aiprod.capacity.shipped_configs import shipped_configs
+from aiprod.cli import exits
+from aiprod.cli.exits import RETURN_SECONDS, AsJson, err, print_json, print_result
+from aiprod.cli.interrupts import interruptible, killed_if_stuck
+from aiprod.cli.models import named_models
+from aiprod.cli.terminal import (
+    Terminal,
+    Warn,
+    catalogue_table,
+    job_progress,
+    loras_table,
+    models_table,
+    plan_table,
+    step_progress,
+    summary,
+    times_table,
+    word_left_out,
+)
+from aiprod.cli.videos.backend_choice import choose_server, confirming_downloads
+from aiprod.cli.videos.options import warner, with_settings
+from aiprod.cli.videos.outputs import as_named, check_media_output, for_a_picture, is_stdout, write_named_by, write_output
+from aiprod_client.client import Client
+from aiprod_client.connection import DEFAULT_SERVER
+from aiprod_client.settings import VideoSettings
+from aiprod_client.video import GeneratedVideo
+from aiprod_components.errors import InvalidRequestError
+
+if TYPE_CHECKING:
+    from aiprod_components.families.base import Family
+    from aiprod_components.plan import Plan
+
+Prompt = Annotated[str, typer.Argument(help="What the video shows, in any language.", show_default=False)]
+Weights = Annotated[
+    str | None, typer.Option(help="A folder of weights for --model, or ORG/NAME on the hub. The video is then made in this process.")
+]
+OnlyServer = Annotated[
+    str | None, typer.Option("--server", help=f"The server's URL. [default: $AIPROD_SERVER, or {DEFAULT_SERVER} if it answers]")
+]
+
+
+@with_settings
+def generate(
+    prompt: Prompt,
+    output: Annotated[
+        Path | None,
+        typer.Option(
+            "--output",
+            "-o",
+            help="The file to write: .mp4, .gif; .png, .jpg, .webp for an image; .m4a, .wav for audio; - for stdout. "
+            "[default: named by the prompt]",
+        ),
+    ] = None,
+    server: OnlyServer = None,
+    local: Annotated[bool, typer.Option("--local", help="Make the video in this process, even if a server answers.")] = False,
+    weights: Weights = None,
+    arg: named_models.FamilyArg = None,
+    as_json: AsJson = False,
+    user: Annotated[str | None, typer.Option(help="Your end user, whom the server records for usage and erasure.")] = None,
+    *,
+    settings: VideoSettings,
+) -> None:
+    """Make a video. Prints the name of its file. Ctrl-C cancels it.
+
+    A server that --server or AIPROD_SERVER names must answer. Without either, a server on this machine is used if one runs, else this
+    process.
+    """
+    check_media_output(output, as_json=as_json)
+    if output is not None:
+        settings = as_named(settings, output)
+    settings = for_a_picture(settings)
+    here = "--local" if local else "--weights" if weights else "--arg" if arg else None
+    if settings.model and named_models.is_path(settings.model):
+        here = "a folder as --model"
+    if server and here:
+        raise InvalidRequestError(f"--server excludes {here}; leave one out", field="server")
+    if here and not local and os.environ.get("AIPROD_SERVER"):
+        exits.warn(f"{here} is for this process, so the server that AIPROD_SERVER names is not asked")
+    chosen = None if here else choose_server(server)
+    if user:
+        settings = _for_user(settings, user, server=chosen)
+    err.say(f"asking {chosen}" if chosen else "running in this process")
+    warn = warner()
+    if chosen:
+        video = _ask(chosen, prompt, settings, warn=warn)
+    else:
+        with killed_if_stuck(), nullcontext() if here else confirming_downloads():
+            video = _run_here(prompt, settings, weights=weights, more=arg or (), warn=warn)
+    if output is None:
+        output, size = write_named_by(prompt, video.data, video.media_type), len(video.data)
+    else:
+        size = write_output(video.data, output)
+    err.say(summary(video, path=str(output), size=size))
+    if left_out := word_left_out(video.timings):
+        err.say(f"left out: {left_out}")
+    warn(video.warnings)
+    if settings.draft:
+        again = f"only a server can go on from it, so ask again without --draft and with --seed {video.seed}"
+        err.say(f"this is a draft; {again if video.id is None else f'finish it with: aiprod jobs finish {video.id}'}")
+    if not is_stdout(output):
+        facts = {name: value for name, value in asdict(video).items() if name != "data"}
+        print_result(output, {"output": str(output), "server": chosen, **facts}, as_json=as_json)
+
+
+@with_settings
+@shipped_configs(exits.warn)
+def plan(prompt: Prompt, as_json: AsJson = False, *, settings: VideoSettings) -> None:
+    """Show the steps that a video would take and the work of each. Needs no server and no weights."""
+    from aiprod.cli.videos.inprocess import family_named, understand_for
+    from aiprod_components.plan import cost_of
+    from deployments.service.catalogue import describe_plan
+
+    settings = for_a_picture(settings)
+    asked = understand_for(prompt, settings, make=family_named)
+    described = describe_plan(asked)
+    if as_json:
+        print_json(described)
+    else:
+        out = Terminal()
+        out.print(plan_table(described))
+        out.say(f"cost: {cost_of(asked.plan):,.3f}, as quotas count it")
+        for step in asked.plan.steps:
+            if step.call.left_out:
+                out.say(f"{step.name} leaves out {step.call.left_out}")
+    warner()(asked.warnings)
+
+
+def models(
+    server: OnlyServer = None,
+    local: Annotated[bool, typer.Option("--local", help="Ask no server.")] = False,
+    as_json: AsJson = False,
+) -> None:
+    """List model families: the server's if one answers, or this process's. Then the published models, and where each LoRA acts."""
+    if server and local:
+        raise InvalidRequestError("--server excludes --local; leave one out", field="server")
+    chosen = None if local else choose_server(server)
+    err.say(f"asking {chosen}" if chosen else "in this process")
+    if chosen:
+        with Client(chosen) as client:
+            found = client.models()
+    else:
+        from aiprod.cli.videos import inprocess
+
+        found = inprocess.models()
+    catalogue = named_models.list_catalogue()
+    if as_json:
+        print_json({"server": chosen, "data": found, "catalogue": catalogue})
+    else:
+        out = Terminal()
+        out.print(models_table(found))
+        out.say("published models, for `aiprod serve NAME` (~ is an estimate):")
+        out.print(catalogue_table(catalogue))
+        out.say("their licences, with the main limits; read the whole text before you use a model:")
+        for line in named_models.list_licences():
+            out.say(f" {line}")
+        if (loras := loras_table(found)).row_count:
+            out.say("LoRAs:")
+            out.print(loras)
+
+
+def _for_user(settings: VideoSettings, user: str, *, server: str | None) -> VideoSettings:
+    """Return the settings with an end user. Raises InvalidRequestError where no server would record that."""
+    if server is None:
+        raise InvalidRequestError(
+            "--user is recorded by a server, and this video would be made in this process; leave it out", field="user"
+        )
+    if "user" in settings.more:
+        raise InvalidRequestError("--user and --set both name the end user; leave one out", field="user")
+    return replace(settings, more={**settings.more, "user": user})
+
+
+def _ask(server: str, prompt: str, settings: VideoSettings, *, warn: Warn) -> GeneratedVideo:
+    # SIGTERM cancels the video too, not only Ctrl-C.
+    try:
+        with interruptible(), Client(server) as client, job_progress(console=err, warn=warn) as show:
+            video = client.generate(prompt, settings, on_change=show, patience=RETURN_SECONDS)
+    except KeyboardInterrupt:
+        err.say("stopped; the server was told to cancel the video")
+        raise
+    err.print(times_table(video.timings))
+    return video
+
+
+def _check_lora_folder(family: "Family", plan: "Plan", *, asked_for: Container[str]) -> None:
+    """Raise InvalidRequestError where a video uses nothing of --arg loras=FOLDER, but a trained LoRA: that folder's was meant."""
+    from deployments.messages.receipts import applied_loras
+
+    if family.lora_folder is None:
+        return
+    used = {use["name"] for step in plan.steps for use in applied_loras(step.call)}
+    own = [name for name, file in family.lora_files.items() if file.parent == family.lora_folder]
+    served = [name for name, file in family.trained_lora_files.items() if file.stem in used and file.stem not in asked_for]
+    if served and used.isdisjoint(own):
+        raise InvalidRequestError(
+            f"lora {served[0]!r} is not in {family.lora_folder}, which has {', '.join(own) or 'none'}; name one of that folder, or leave "
+            "out --arg loras to use the one that was trained here",
+            field="loras",
+        )
+
+
+def _run_here(prompt: str, settings: VideoSettings, *, weights: str | None, more: Sequence[str], warn: Warn) -> GeneratedVideo:
+    from aiprod.cli.videos import inprocess
+
+    asked = inprocess.understand_for(
+        prompt, settings, make=lambda model: named_models.make_with(named_models.family_args(model, weights, more)), weights=weights
+    )
+    _check_lora_folder(asked.family, asked.plan, asked_for=settings.loras or ())
+    if asked.family.warning:
+        exits.warn(f"{asked.family.name}: {asked.family.warning}")
+    warn(asked.warnings)
+    asked.family.pull()
+    with err.status("loading"):
+        stages = inprocess.load_stages(asked.family, plan=asked.plan)
+    with step_progress([(step.name, step.call.stage) for step in asked.plan.steps], console=err) as start:
+        video = inprocess.generate(asked.request, plan=asked.plan, stages=stages, watch=lambda step: start(step.name))
+    return replace(video, warnings=(*asked.warnings, *video.warnings))

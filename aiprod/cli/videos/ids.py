@@ -1,0 +1,78 @@
+"""what a person types for an id -> the id: the whole one, a beginning that no other id has, or `last`; `video_` may be left out"""
+
+import re
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+
+from aiprod_client.client import Client
+from aiprod_client.errors import AiprodClientError
+from aiprod_client.operator_api import JobFilter
+from aiprod_components.errors import InvalidRequestError, shown
+from aiprod_components.names import LAST, beginning_of, find_id
+
+HINT = "or its beginning, or `last` for the newest"
+PAGE = 100
+ALL_JOBS = JobFilter()
+
+
+def whole_id(typed: str, ids: Iterable[str], *, kind: str) -> str:
+    """Return the id that is meant; `ids` has the newest first. A text that is no beginning is returned as it is, for others to refuse."""
+    found = _as_whole(typed, kind=kind) or find_id(typed, ids, kind=kind)
+    if found is None and typed == LAST:
+        raise InvalidRequestError(f"there is no {kind} yet", field=kind)
+    return found or typed
+
+
+def whole_video_id(client: Client, typed: str, *, of_any_tenant: bool = False) -> str:
+    """Return the id of one of the key's own videos. `of_any_tenant`: or of another's, if it is an operator's key."""
+    found = whole_id(typed, _own_video_ids(client, typed), kind="video")
+    if of_any_tenant and _as_whole(found, kind="video") is None:
+        with suppress(AiprodClientError):  # the key is no operator's
+            return find_id(typed, _all_video_ids(client, typed, ALL_JOBS), kind="video") or typed
+    return found
+
+
+def whole_job_id(client: Client, typed: str, where: JobFilter = ALL_JOBS) -> str:
+    """Return the id of any tenant's job; `last` is the newest that matches `where`. Raises InvalidRequestError."""
+    found = _as_whole(typed, kind="video") or find_id(typed, _all_video_ids(client, typed, where), kind="video")
+    if found is None:
+        fault = "there is no job to be the `last`" if typed == LAST else f"no job's id begins with {shown(typed)}"
+        raise InvalidRequestError(f"{fault}; `aiprod operator jobs` shows those there are", field="id")
+    return found
+
+
+def whole_batch_id(client: Client, typed: str) -> str:
+    return whole_id(typed, _batch_ids(client), kind="batch")
+
+
+def whole_act_id(client: Client, typed: str) -> str:
+    return whole_id(typed, _act_ids(client), kind="act")
+
+
+def _as_whole(typed: str, *, kind: str) -> str | None:
+    """Return the id if all of its digits were typed. Then no list need be read."""
+    beginning = beginning_of(typed, kind=kind) or ""
+    return beginning if re.fullmatch(rf"{kind}_[0-9a-f]{{32}}", beginning) else None
+
+
+def _own_video_ids(client: Client, typed: str) -> Iterator[str]:
+    yield from (job.id for job in client.iterate(limit=1 if typed == LAST else PAGE))
+
+
+def _all_video_ids(client: Client, typed: str, where: JobFilter) -> Iterator[str]:
+    page = client.list_jobs(where if typed == LAST else JobFilter(id=typed), limit=2)
+    yield from (job["id"] for job in page["data"])
+
+
+def _batch_ids(client: Client) -> Iterator[str]:
+    after = None
+    while page := client.list_batches(limit=PAGE, after=after):
+        yield from (batch.id for batch in page)
+        after = page[-1].id
+
+
+def _act_ids(client: Client) -> Iterator[str]:
+    after = None
+    while page := client.operator_log(limit=PAGE, after=after)["data"]:
+        yield from (act["id"] for act in page)
+        after = page[-1]["id"]

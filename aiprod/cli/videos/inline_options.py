@@ -1,0 +1,140 @@
+"""a prompt with another tool's settings in it -> the prompt alone, and the settings as fields
+
+Settings that can mean only one thing are taken. Anything else that looks like a setting is
+refused, since the model would read it as words.
+"""
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
+
+from aiprod.cli.videos.batch_columns import FIELDS, MEDIUM_ENDING, PICTURE_ENDING, field_of, read_cell
+from aiprod_components.errors import InvalidRequestError, shown
+
+Setting = tuple[str, Any]  # a field and its value
+
+# The short options of musubi-tuner and sd-scripts.
+LETTERS = {
+    "w": "width",
+    "h": "height",
+    "f": "num_frames",
+    "d": "seed",
+    "s": "num_inference_steps",
+    "g": "guidance_scale",
+    "l": "guidance_scale",
+    "fs": "flow_shift",
+    "n": "negative_prompt",
+    "i": "input_reference",
+}
+ALSO_MIDJOURNEYS = {"s", "w"}  # where they are `stylize` and `weird`
+NUMBER = re.compile(r"\d+(\.\d+)?")
+ANY_TEXT = re.compile(r".*", re.DOTALL)
+# The fields that an option may set -> what its value looks like.
+VALUES = {
+    **dict.fromkeys(("width", "height", "num_frames", "seed", "num_inference_steps"), re.compile(r"\d+")),
+    **dict.fromkeys(("seconds", "fps", "guidance_scale", "flow_shift"), NUMBER),
+    **dict.fromkeys(("prompt", "negative_prompt"), ANY_TEXT),
+    "size": re.compile(r"\d+x\d+"),
+    "input_reference": re.compile(rf"https?://\S+|.+{PICTURE_ENDING}", re.IGNORECASE),
+}
+# An option, and its value if that is in quotes. Dashes within these quotes begin no option.
+OPTION = re.compile(r"""(?<![^\s,;])--(?P<name>[A-Za-z][\w-]*+)(?<!-)(?:[\s=]+(?P<quoted>"[^"]*"|'[^']*')(?!\S)|(?![^\s=]))""")
+# What follows a dash in a sentence: words up to a closing dash, as in "the sea --calm and blue-- at dawn", or two words.
+ASIDE = re.compile(r"[^-\d]{0,200}[^\W\d]--(?!\w)")
+TWO_WORDS = re.compile(r"\s+[^\W\d_]+,?\s+[^\W\d_]")
+TAKE_WORDS = {"n", "i", "no", "neg", "style", *FIELDS}  # options whose values may be several words
+LORA = re.compile(r"<lora:([^:<>]+)(?::(-?\d*\.?\d+))?>", re.IGNORECASE)
+PICTURE_MARK = "@@"
+NOT_TAKEN = re.compile(
+    "|".join(
+        (
+            r"<(lora|lyco|hypernet):[^<>]*>?",
+            r"(?<=[^\s@])\s?@@\s?[^\s@]+",
+            # One dash, as Pika and InvokeAI have it, or as a word processor leaves two; or two without a space in front.
+            r"((?<!\S)[-–]|--|—)([a-z]|ar|gs|fs|fps|seed|steps|motion) ?\d[\d:.]*+(?=\s+[-–—]+[a-z]|\s*$)",
+            r"\bnegative[ _]prompt\s*[:=]",
+            r"\b(seed|cfg|cfg[ _]scale)\s*[:=]\s*\d+|\bsteps(=\d+|: \d+,)",
+            r"(?<=[\w.])::-?\d[\d.]*",  # Midjourney's weights
+            r'\{\s*"(reference_path|mask_strategy)"',  # Open-Sora's settings
+            r"^https?://\S+",
+            rf"[|;,\t][^|;,\t]*{MEDIUM_ENDING}\s*$",  # a table without names of columns
+        )
+    ),
+    re.IGNORECASE,
+)
+
+
+@dataclass(frozen=True)
+class _Option:
+    name: str
+    value: str
+
+    def __str__(self) -> str:
+        return f"--{self.name} {self.value}".strip()
+
+
+def split_prompt(written: str) -> tuple[str, list[Setting]]:
+    """Return a prompt without its settings, and these. Raises InvalidRequestError."""
+    if _is_structured(written):
+        return written, []
+    text, options = _split_options(written)
+    settings = list(_read_options(options))
+    if named := [value for field, value in settings if field == "prompt"]:
+        if text or named[1:]:
+            raise _refusal(f"--prompt {named[-1]}")
+        text = named[0]
+        settings.remove(("prompt", text))
+    before, mark, picture = text.rpartition(PICTURE_MARK)
+    if mark and VALUES["input_reference"].fullmatch(picture.strip()):
+        text = before.strip()
+        settings.append(("input_reference", picture.strip()))
+    if loras := [{"name": name.strip(), "scale": float(scale or 1)} for name, scale in LORA.findall(text)]:
+        text = " ".join(LORA.sub(" ", text).split()).strip(", ")
+        settings.append(("loras", loras))
+    if found := NOT_TAKEN.search(text):
+        raise _refusal(found[0].strip())
+    if settings and not text:
+        raise InvalidRequestError("has settings, but no prompt; write them on their prompt's line")
+    return text, settings
+
+
+def _is_structured(prompt: str) -> bool:
+    """Return whether a prompt is written as JSON, as some models are trained to read it."""
+    return re.match(r'\s*\{\s*"', prompt) is not None
+
+
+def _split_options(written: str) -> tuple[str, list[_Option]]:
+    """Return the text in front of the first option, and the options."""
+    found = [each for each in OPTION.finditer(written) if not _is_prose(each)]
+    if not found:
+        return written, []
+    options: list[_Option] = []
+    ends = [*(each.start() for each in found[1:]), len(written)]
+    for each, end in zip(found, ends, strict=True):
+        value = written[each.end("name") : end].strip().removeprefix("=").strip()
+        options.append(_Option(each["name"], value[1:-1] if value == each["quoted"] else value))
+    return written[: found[0].start()].strip().rstrip(",;"), options
+
+
+def _is_prose(found: re.Match[str]) -> bool:
+    """Return whether two hyphens stand for a dash in a sentence."""
+    name = found["name"]
+    if ASIDE.match(found.string, found.end("name")):
+        return True
+    return name.isalpha() and field_of(name) not in TAKE_WORDS and TWO_WORDS.match(found.string, found.end("name")) is not None
+
+
+def _read_options(options: list[_Option]) -> Iterator[Setting]:
+    letters = {option.name for option in options} & LETTERS.keys()
+    for option in options:
+        field = LETTERS.get(option.name) or field_of(option.name)
+        is_ambiguous = option.name in letters and letters <= ALSO_MIDJOURNEYS
+        if is_ambiguous or field not in VALUES or not VALUES[field].fullmatch(option.value):
+            raise _refusal(str(option))
+        yield read_cell(field, option.value)
+
+
+def _refusal(setting: str) -> InvalidRequestError:
+    way_out = "remove it, or give it as a column or an option; if it is text, add --plain-prompts"
+    return InvalidRequestError(f"has {shown(setting)} in its prompt, which looks like another tool's setting; {way_out}")

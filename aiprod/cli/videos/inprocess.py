@@ -1,0 +1,55 @@
+"""Plan and make the videos of commands in this process, with the parts of `aiprod.VideoGenerator`."""
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any
+
+from aiprod.cli.models.named_models import family_args, make_with, names_weights
+from aiprod.local.generation import generate as generate
+from aiprod.local.generation import read_request
+from aiprod.local.model_names import DEFAULT_FAMILY, split_model
+from aiprod_client.settings import VideoSettings
+from aiprod_components.architectures import family_without_weights, make_family
+from aiprod_components.families.base import RANDOM, Family
+from aiprod_components.hub.catalogue import CATALOGUE
+from aiprod_components.plan import Plan
+from deployments.service.catalogue import list_models
+from deployments.service.parsing.request_reader import PlannedRequest, RequestReader
+
+if TYPE_CHECKING:
+    from aiprod.local.device_stages import DeviceStages  # which imports torch; planning needs none
+
+
+def understand_for(prompt: str, settings: VideoSettings, *, make: Callable[[str], Family], weights: str | None = None) -> PlannedRequest:
+    """Plan a request for the family that `make` returns for its model, which may be a folder or a name on the hub."""
+    model, pipeline = split_model(settings.model or DEFAULT_FAMILY, weights)
+    family = make(model)
+    return understand(prompt, replace(settings, model=f"{family.name}/{pipeline}".rstrip("/")), family=family)
+
+
+def family_named(name: str, *, hint: str = "") -> Family:
+    """Describe a family for planning, which reads no weights."""
+    if names_weights(name):
+        return make_with(family_args(name, None))
+    return family_without_weights(name, hint=hint) or make_family(name, weights=None if name in (DEFAULT_FAMILY, *CATALOGUE) else RANDOM)
+
+
+def models() -> list[dict[str, Any]]:
+    """Describe the family that needs no other weights, as a server does in `GET /v1/models`."""
+    family = make_family(DEFAULT_FAMILY)
+    return list_models(RequestReader({family.name: family}))["data"]
+
+
+def understand(prompt: str, settings: VideoSettings, *, family: Family) -> PlannedRequest:
+    """Return the request and its plan. Raises InvalidRequestError with the field, its value and what would work."""
+    return read_request(prompt, settings, reader=RequestReader({family.name: family}))
+
+
+def load_stages(family: Family, *, plan: Plan) -> "DeviceStages":
+    """Load the stages of a plan before it runs, so that the times of its steps do not include loading."""
+    from aiprod.local.device_stages import DeviceStages
+    from aiprod_components.local import best_device
+
+    stages = DeviceStages(family, device=best_device())
+    stages.load(step.call.stage for step in plan.steps)
+    return stages

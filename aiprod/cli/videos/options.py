@@ -1,0 +1,173 @@
+"""The options of `aiprod generate` and `aiprod plan`: one for each field of VideoSettings, with its type and its line of the docstring"""
+
+import functools
+import inspect
+import json
+import re
+from collections.abc import Callable, Iterable
+from dataclasses import fields
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from aiprod.cli import exits
+from aiprod.cli.terminal import Warn
+from aiprod_client.errors import AiprodClientError
+from aiprod_client.settings import FILE_LISTS, FILES, Keyframe, VideoSettings
+from aiprod_components.errors import InvalidRequestError, Subcode, with_hint
+
+SETTINGS = {setting.name: setting.type for setting in fields(VideoSettings)}
+HELP = dict(re.findall(r"^ +(\w+): (.+)$", VideoSettings.__doc__ or "", re.MULTILINE))
+RENAMED = {
+    "num_frames": "frames",
+    "num_inference_steps": "steps",
+    "keyframes": "keyframe",
+    "reference_images": "reference_image",
+    "reference_videos": "reference_video",
+    "reference_sounds": "reference_sound",
+    "tracks": "track",
+    "loras": "lora",
+    "more": "set",
+}
+FLAGS = {name: f"--{RENAMED.get(name, name).replace('_', '-')}" for name in SETTINGS}
+# Fields of the API -> the options by which a person at the terminal knows them. Plain words in a message stay as they are.
+NAMES = {name: flag for name, flag in FLAGS.items() if "_" in name or name in ("keyframes", "tracks")} | {"input_reference": "--image"}
+ALSO_BY_SET = {"seconds", "guidance_scale_2", "guidance_interval", "guidance_reuse_after", "boundary_ratio", "flow_shift"}
+# Settings with several values -> how one is written, and the help.
+REPEATED = {
+    "keyframes": ("FRAME=FILE", "An image for a frame of the video."),
+    "reference_images": ("FILE", "An image of a person or a thing that the video shows."),
+    "reference_videos": ("FILE", "A video that the new one follows: an mp4, mov or webm file. MiniMax-H3 takes several."),
+    "reference_sounds": ("FILE", "A voice or music that the video's audio takes up."),
+    "tracks": ("FRAME:X,Y…", 'A path that a thing follows, in pixels: "0:30,64 32:100,64".'),
+    "loras": ("NAME[=SCALE]", "A LoRA of the family and its scale."),
+    "more": ("FIELD=VALUE", "Any other field of the API; the value is JSON or text."),
+}
+# Headings of the help -> their settings. All others are inputs.
+SECTIONS = {
+    "Model": "model pipeline loras more",
+    "Video": "size num_frames seconds fps output_format stream",
+    "Sampling": "num_inference_steps guidance_scale guidance_scale_2 boundary_ratio flow_shift negative_prompt seed",
+    "Speed and quality": "acceleration guidance_interval guidance_reuse_after draft best_of quality_threshold",
+}
+INPUTS = "Inputs and controls"
+
+
+def _option(name: str) -> Any:
+    section = next((title for title, names in SECTIONS.items() if name in names.split()), INPUTS)
+    option = functools.partial(typer.Option, FLAGS[name], rich_help_panel=section)
+    if name in REPEATED:
+        written, text = REPEATED[name]
+        return Annotated[list[str] | None, option(metavar=written, help=f"{text} Can be repeated.")]
+    text = re.sub(r"`(.*?)`", lambda quoted: FLAGS.get(quoted[1], quoted[1]), HELP.get(name, ""))
+    return Annotated[Path | None if name in FILES else SETTINGS[name], option(help=text)]
+
+
+OPTIONS = {name: _option(name) for name in SETTINGS if name != "reference_video"}  # which is its option, given once
+
+
+def with_option_names(message: str) -> str:
+    return re.sub(rf"\b({'|'.join(NAMES)})\b", lambda found: NAMES[found[0]], message)
+
+
+def warner() -> Warn:
+    """Return a function that prints the warnings which it has not printed yet. Most are known before the work, when Ctrl-C saves it."""
+    said = set[str]()
+
+    def warn(warnings: Iterable[str]) -> None:
+        for warning in warnings:
+            if warning not in said:
+                said.add(warning)
+                exits.warn(with_option_names(warning))
+
+    return warn
+
+
+def _for_options(error: InvalidRequestError | AiprodClientError) -> str:
+    """Return an error's message with the names of options, and the way to give a missing field that has none."""
+    field = error.param if isinstance(error, AiprodClientError) else error.field
+    needs_set = error.subcode == Subcode.FIELD_MISSING and field not in {"prompt", *OPTIONS, *NAMES}
+    hint = f"give what has no option by --set, as in --set {field}=VALUE" if needs_set else None
+    return with_hint(with_option_names(error.message), hint)
+
+
+def with_settings(command: Callable[..., None]) -> Callable[..., None]:
+    """Replace a command's parameter `settings` by the options, and fields in its errors too."""
+    signature = inspect.signature(command)
+    own = [parameter for name, parameter in signature.parameters.items() if name != "settings"]
+    options = [inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY, default=None, annotation=option) for name, option in OPTIONS.items()]
+
+    @functools.wraps(command)
+    def collect(**arguments: Any) -> None:
+        chosen: dict[str, Any] = {name: arguments.pop(name) for name in OPTIONS}
+        chosen |= {name: _read(chosen[name], field=name) for name in FILES if name in chosen}
+        chosen |= {name: tuple(_read(Path(file), field=name) for file in chosen[name] or []) for name in FILE_LISTS}
+        if len(chosen["reference_videos"]) == 1:
+            (chosen["reference_video"],) = chosen.pop("reference_videos")
+        chosen["keyframes"] = tuple(map(_keyframe, chosen["keyframes"] or []))
+        chosen["tracks"] = tuple(map(_track, chosen["tracks"] or []))
+        chosen["loras"] = once(map(read_lora, chosen["loras"] or []), option="--lora")
+        named = [(name, value) for name in ALSO_BY_SET if (value := chosen.pop(name)) is not None]
+        others = [*map(_other, chosen["more"] or []), *named]
+        chosen["more"] = once(others, option="--set")
+        try:
+            command(**arguments, settings=VideoSettings(**chosen))
+        except (InvalidRequestError, AiprodClientError) as error:
+            error.message = _for_options(error)
+            raise
+
+    collect.__signature__ = signature.replace(parameters=[*own, *options])  # pyright: ignore[reportAttributeAccessIssue]
+    return collect
+
+
+def _read(file: Path | None, *, field: str) -> bytes | None:
+    try:
+        return None if file is None else file.read_bytes()
+    except OSError as error:
+        raise InvalidRequestError(f"{field} {file} cannot be read: {error.strerror}", field=field) from error
+
+
+def _keyframe(text: str) -> Keyframe:
+    frame, _, file = text.partition("=")
+    if not re.fullmatch(r"\d{1,9}", frame, re.ASCII) or not file:
+        raise InvalidRequestError(f"keyframe must be FRAME=FILE, such as 16=middle.png, got {text!r}", field="keyframes")
+    picture = _read(Path(file), field="keyframe")
+    assert picture is not None
+    return Keyframe(picture, int(frame))
+
+
+def _track(text: str) -> list[tuple[int, float, float]]:
+    points = [re.fullmatch(r"(\d{1,9}):(\d{1,9}(?:\.\d{1,9})?),(\d{1,9}(?:\.\d{1,9})?)", point, re.ASCII) for point in text.split()]
+    if not points or None in points:
+        raise InvalidRequestError(f'track must be points FRAME:X,Y, such as "0:30,64 32:100,64", got {text!r}', field="tracks")
+    return [(int(point[1]), float(point[2]), float(point[3])) for point in points if point is not None]
+
+
+def read_lora(text: str) -> tuple[str, float]:
+    name, _, scale = text.partition("=")
+    try:
+        return name, float(scale or 1)
+    except ValueError as error:
+        raise InvalidRequestError(f"lora must be NAME or NAME=SCALE, such as style=0.8, got {text!r}", field="loras") from error
+
+
+def once(pairs: Iterable[tuple[str, Any]], *, option: str) -> dict[str, Any]:
+    found: dict[str, Any] = {}
+    for name, value in pairs:
+        if name in found:
+            raise InvalidRequestError(f"{option} gives {name} twice; give it once", field=name)
+        found[name] = value
+    return found
+
+
+def _other(text: str) -> tuple[str, Any]:
+    name, equals, value = text.partition("=")
+    if not equals:
+        raise InvalidRequestError(f"--set must be FIELD=VALUE, such as sampler=heun, got {text!r}", field="set")
+    if name in ("prompt", "input_reference") or name in SETTINGS.keys() - ALSO_BY_SET:
+        raise InvalidRequestError(f"--set {name} is an argument of its own; see --help", field=name)
+    try:
+        return name, json.loads(value)
+    except ValueError:
+        return name, value

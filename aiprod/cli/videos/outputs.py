@@ -1,0 +1,151 @@
+"""Check the output that a command is asked for, choose the settings that make it, and write the finished video."""
+
+import io
+import os
+import re
+import sys
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from itertools import pairwise
+from pathlib import Path
+
+from aiprod.cli.groups import ARGUMENTS
+from aiprod_client.settings import VideoSettings
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.files import user_files
+from aiprod_components.files.generated import mark_as_generated
+from aiprod_components.words import words_in
+
+ENDINGS = {
+    "video/mp4": ".mp4",
+    "image/png": ".png",
+    "image/webp": ".webp",
+    "image/jpeg": ".jpg",
+    "audio/mp4": ".m4a",
+    "audio/wav": ".wav",
+}
+GIF = ".gif"
+STDOUT = "-"
+# The end of a file's name -> the output format that it is made from.
+FORMATS = {GIF: "mp4", ".jpg": "jpeg"} | {f".{name}": name for name in ("mp4", "png", "jpeg", "webp", "m4a", "wav")}
+PICTURES = ("png", "jpeg", "webp")
+MOST_WORDS, LONGEST_NAME = 8, 60  # of a file's name
+GIF_MAX_RATE = 50  # browsers show a frame that lasts under 20 ms for 100 ms
+# The parameters of commands that name what is written, or are only text. Any other may name an input.
+NOT_INPUTS = {"output", "out", "save", "prompt", "prompts", "negative_prompt", "video", "user", "metadata"}
+AROUND_A_FILE = re.compile(r"[=,:]")  # as in 16=middle.png and H100:8,report.json:2
+
+
+def is_stdout(path: Path | None) -> bool:
+    return str(path) in (STDOUT, "/dev/stdout")
+
+
+def check_media_output(path: Path | None, *, as_json: bool = False) -> None:
+    """Raise InvalidRequestError if no video can be written there. It may be stdout, or None for a new file of the current folder."""
+    if path is None:
+        if not os.access(os.curdir, os.W_OK):
+            raise InvalidRequestError("the current folder is read-only; name a file in another one with -o", field="output")
+    elif not is_stdout(path):
+        check_output(path)
+    elif as_json:
+        raise InvalidRequestError(f"--json and -o {path} both write to stdout; name a file", field="output")
+    elif sys.stdout.isatty():
+        raise InvalidRequestError("a terminal cannot show a video; add `| ffplay -`, or name a file with -o", field="output")
+
+
+def refuse_dash(path: Path | None) -> None:
+    """Raise InvalidRequestError for `-` as the name of what cannot go to stdout."""
+    if str(path) == STDOUT:
+        raise InvalidRequestError("this command cannot write to stdout (-); name a path", field="output")
+
+
+def check_output(path: Path) -> None:
+    """Raise InvalidRequestError if no file can be written there, or if another argument of the command names that file."""
+    refuse_dash(path)
+    user_files.check_output(path, inputs=command_inputs())
+
+
+def command_inputs() -> Iterator[Path]:
+    """Yield whatever the arguments of the running command may name as an input, so that no new option needs to be listed."""
+    for name, value in ARGUMENTS.get({}).items():
+        if name not in NOT_INPUTS:
+            for each in value if isinstance(value, list | tuple) else [value]:
+                if isinstance(each, str | Path):
+                    text = str(each)
+                    yield from map(Path, {text, text.partition("=")[2], *AROUND_A_FILE.split(text)} - {""})
+
+
+def write_named_by(prompt: str, data: bytes, media_type: str) -> Path:
+    """Write a new file of the current folder that is named by the prompt, and return it."""
+    name = "-".join(words_in(prompt.lower())[:MOST_WORDS])[:LONGEST_NAME].strip("-") or "video"
+    path = user_files.write_new(Path(name + ENDINGS.get(media_type, ".mp4")), data)
+    mark_as_generated(path)
+    return path
+
+
+def write_output(data: bytes, path: Path) -> int:
+    """Write the file that the user has named: as it is, or an mp4 as a GIF if the path ends so. Return its size."""
+    if is_stdout(path):
+        write_stdout([data])
+        return len(data)
+    if path.suffix.lower() == GIF and not data.startswith(b"GIF"):
+        data = _as_gif(data)
+    user_files.write_file(path, data)
+    mark_as_generated(path)
+    return len(data)
+
+
+def write_stdout(pieces: Iterable[bytes]) -> None:
+    """Pass each piece on at once, until the reader closes the pipe."""
+    try:
+        for data in pieces:
+            sys.stdout.buffer.write(data)
+            sys.stdout.buffer.flush()
+    except BrokenPipeError:  # what is still buffered must not fail again at the exit
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+
+
+def _as_gif(video: bytes) -> bytes:
+    import av
+
+    with av.open(io.BytesIO(video), "r") as container:
+        stream = container.streams.video[0]
+        rate = float(stream.average_rate or 25)
+        frames = [frame.to_image() for frame in container.decode(stream)]
+    if rate > GIF_MAX_RATE:
+        kept = max(round(len(frames) * GIF_MAX_RATE / rate), 1)
+        frames = [frames[number * len(frames) // kept] for number in range(kept)]
+        rate = GIF_MAX_RATE
+    # A GIF counts hundredths of a second: each frame ends at the nearest one, so that the whole lasts as long as the video.
+    ends = [round(100 * number / rate) for number in range(len(frames) + 1)]
+    file = io.BytesIO()
+    first, *others = [frame.quantize(256) for frame in frames]
+    durations = [10 * (end - begin) for begin, end in pairwise(ends)]
+    first.save(file, "GIF", save_all=True, append_images=others, duration=durations, loop=0, optimize=False)
+    return file.getvalue()
+
+
+def as_named(settings: VideoSettings, output: Path) -> VideoSettings:
+    """Take the format from the file's name, unless the settings have one."""
+    ending = output.suffix.lower()
+    if ending == GIF and settings.output_format not in (None, "mp4"):
+        raise InvalidRequestError(f"{output} is made from an mp4; leave out --output-format", field="output")
+    if settings.output_format is not None or not ending:
+        return settings
+    if ending not in FORMATS:
+        raise InvalidRequestError(f"{output} must end in {', '.join(FORMATS)}, or say --output-format", field="output")
+    return replace(settings, output_format=FORMATS[ending])
+
+
+def for_a_picture(settings: VideoSettings) -> VideoSettings:
+    """Ask for one frame where the format has no more."""
+    if settings.output_format == "jpg":
+        settings = replace(settings, output_format="jpeg")
+    if settings.output_format not in PICTURES or "seconds" in settings.more:
+        return settings
+    if settings.num_frames not in (None, 1):
+        kind = settings.output_format
+        raise InvalidRequestError(
+            f"a {kind} has one frame, got --frames {settings.num_frames}; leave it out, or write an .mp4", field="frames"
+        )
+    return replace(settings, num_frames=1)

@@ -1,0 +1,164 @@
+"""Read the rows of a batch from a workbook, a table, JSON or a list of prompts."""
+
+import re
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import replace
+from itertools import islice
+from pathlib import Path
+
+from aiprod.cli.videos.batch_columns import FIELDS, LIKE_PROMPT, PROMPT_COLUMNS, field_of
+from aiprod.cli.videos.workbooks import WORKBOOKS, read_workbook
+from aiprod_components.errors import InvalidRequestError, MissingColumnError, shown
+from aiprod_components.files.tables import read_table
+from aiprod_components.files.tables.grids import HEAD, REMARK, SEPARATORS, Sheet, read_sheet, split_line
+from aiprod_components.files.tables.records import Names, Record, Table
+from aiprod_components.files.text_files import read_user_text
+
+Say = Callable[[str], object]
+
+ANY_PROMPT_COLUMN = (*PROMPT_COLUMNS, LIKE_PROMPT)
+NAME_THE_COLUMN = "name the column of the prompts with --prompt-column NAME"
+KEEP_THE_LINES = "if each line is a prompt, write `prompt` on a line above them"
+TABLES = (".csv", ".tsv", ".json", ".jsonl", ".ndjson")
+JSON_BEGINS = re.compile(r'\s*[\[{][\s{]*"')
+JSON_PROMPT = re.compile(r'(^|[{,])\s*"(\w*prompts?|caption)"\s*:', re.IGNORECASE)
+ALIGNMENT = re.compile(r" {3,}")
+COLUMN_NAME = re.compile(r"(\S{1,40}( \S{1,40}){0,3})?")
+ROW_COLUMNS = {"custom_id", "seed", "index", "idx"}  # which no prompt has among its keywords
+TITLE_LINES = 5  # below which only a line that speaks of prompts names columns; "hand,seed,soil" is a prompt there
+OF_PROMPTS = re.compile(r"prompt|caption", re.IGNORECASE)
+# Each line of these would pass for a prompt.
+DOCUMENTS = (".rtf", ".yaml", ".yml", ".toml", ".xml", ".html", ".htm", ".pdf")
+DOCUMENT_BEGINS = re.compile(r"(?i)\s*({\\rtf|%PDF|<\?xml|<!doctype|<html|---\n|\w+:\n\s*- |- prompt:)")
+COMMENT = re.compile(r"\s*#(?!\d)")  # "#1 fan" is a prompt
+
+
+def read_prompt_file(
+    path: Path, say: Say, *, column: str | None = None, encoding: str | None = None, ignored: Collection[str] = ()
+) -> list[Record]:
+    """Read a file by its name, or by how it begins. `column` has the prompts. Raises InvalidRequestError."""
+    ending = path.suffix.lower()
+    may_be_list = ending not in (*WORKBOOKS, *TABLES) and not column
+    if may_be_list and (records := _read_list(path, say, encoding)) is not None:
+        return records
+    table = _read_sheets(path, say, column) if ending in WORKBOOKS else _read_table(path, column, encoding)
+    _check_unread_keys(table, path, ignored)
+    if table.note:
+        say(f"{path} {table.note}{f'; {KEEP_THE_LINES}' if may_be_list and table.titles else ''}")
+    # One line in OpenAI's shape looks like an object of rows.
+    return [replace(record, fields={"body": record.fields}, key="") if record.key == "body" else record for record in table.records]
+
+
+def _check_unread_keys(table: Table, path: Path, ignored: Collection[str]) -> None:
+    """Raise InvalidRequestError for a setting beside the rows of a JSON object, since no video would get it."""
+    left_out = {name.casefold() for name in ignored}
+    for key in table.unread_keys:
+        if field_of(key) in FIELDS and field_of(key) != "custom_id" and key.casefold() not in left_out:
+            way_out = f"move it into each row or into an option, or leave it out with --ignore-column {shown(key)}"
+            raise InvalidRequestError(f"{path} has the setting {shown(key)} beside its rows, where it is not read; {way_out}", field="file")
+
+
+def _read_table(path: Path, column: str | None, encoding: str | None) -> Table:
+    try:
+        table = read_table(path, columns=[(column,) if column else ANY_PROMPT_COLUMN], encoding=encoding)
+    except MissingColumnError as error:
+        for_lists = "" if column or path.suffix.lower() in TABLES else f"; {KEEP_THE_LINES}"
+        raise InvalidRequestError(f"{error.message}, or {NAME_THE_COLUMN}{for_lists}", field=error.field) from error
+    records = table.records
+    if records and (names := _names_below_title(records[0])):
+        message = f"{path}: line {records[0].line} seems to name columns, {shown(names)}; {NAME_THE_COLUMN}; {KEEP_THE_LINES}"
+        raise InvalidRequestError(message, field="file")
+    return table
+
+
+def _names_below_title(first: Record) -> str | None:
+    """Return a table's first row if it names columns. Then a title such as "Prompts" has passed for the name of the only one."""
+    if len(first.fields) != 1:
+        return None
+    ((title, cell),) = first.fields.items()
+    return cell if title.lower() != "prompt" and isinstance(cell, str) and _names_columns(cell) else None
+
+
+def _read_list(path: Path, say: Say, encoding: str | None) -> list[Record] | None:
+    """Read a prompt from each line. Return None for a file that begins like a table."""
+    way_out = "save it as plain text with a prompt on each line, as CSV or as JSON lines"
+    no_list = f"{path} is no list or table of prompts; {way_out}"
+    if path.suffix.lower() in DOCUMENTS:
+        raise InvalidRequestError(no_list, field="file")
+    lines = read_user_text(path, encoding=encoding).split("\n")
+    filled = {number: line for number, line in enumerate(lines, 1) if line.strip()}
+    kept = {number: line for number, line in filled.items() if not _is_comment(line)}
+    first_lines = list(islice(kept.values(), HEAD))
+    head = "".join(f"{line}\n" for line in first_lines)
+    if DOCUMENT_BEGINS.match(head) or "\0" in head:
+        raise InvalidRequestError(no_list, field="file")
+    if JSON_BEGINS.match(head) or any(map(_has_prompt_column, first_lines[:1])) or _is_table(first_lines, path):
+        return None
+    if comments := filled.keys() - kept.keys():
+        say(f"comments skipped: {len(comments)}, the first on line {min(comments)}")
+    return [Record(number, {"prompt": line.strip()}) for number, line in kept.items()]
+
+
+def _is_table(lines: Sequence[str], path: Path) -> bool:
+    """Return whether a text's first lines are a table, also below a title. Raises InvalidRequestError for JSON below one."""
+    for above, line in enumerate(lines):
+        if JSON_PROMPT.search(line):
+            way_out = f"remove the lines that are not JSON; {KEEP_THE_LINES}"
+            raise InvalidRequestError(f"{path} has JSON below {shown(lines[0])}; {way_out}", field="file")
+        may_be_header = above <= TITLE_LINES or OF_PROMPTS.search(line)
+        if (may_be_header and _names_columns(line)) or line.strip().lower() == "prompt":
+            return True
+    return len(lines) > 1 and all("\t" in line.strip() for line in lines[1:])
+
+
+def _has_prompt_column(line: str) -> bool:
+    cells = (cell for separator in SEPARATORS for cell in split_line(line, separator))
+    return any(cell.lower() in ("prompt", "prompts") for cell in cells)
+
+
+def _names_columns(line: str) -> bool:
+    """Tell the names of several columns from a prompt with commas, such as "a sign, text, photo"."""
+    for separator in SEPARATORS:
+        cells = split_line(ALIGNMENT.sub("\t", line) if separator == "\t" else line, separator)
+        if len(cells) < 2 or not all(map(COLUMN_NAME.fullmatch, cells)):
+            continue
+        names = {field_of(cell) for cell in cells if cell}
+        known = {name for name in names if name in FIELDS or name in ROW_COLUMNS or name in PROMPT_COLUMNS or LIKE_PROMPT.fullmatch(name)}
+        has_prompts = any(word in ("prompt", "prompts") for name in names for word in name.split("_"))
+        if separator in ",;" and f"{separator} " in line:  # as in a sentence
+            has_several = len(known) > 1 and (has_prompts or "custom_id" in known)
+            is_header = has_several or cells[0] == "prompt" or "Prompt" in cells
+        else:
+            is_header = has_prompts or not known.isdisjoint(ROW_COLUMNS) or 2 * len(known) > len(names)
+        if is_header:
+            return True
+    return False
+
+
+def _is_comment(line: str) -> bool:
+    return bool(COMMENT.match(line) or REMARK.match(line))
+
+
+def _read_sheets(path: Path, say: Say, column: str | None) -> Table:
+    """Read the visible sheet that has prompts. One with a usual name for their column goes first."""
+    sheets = read_workbook(path, say)
+    usual, known = ((column,), (column,)) if column else (PROMPT_COLUMNS, ANY_PROMPT_COLUMN)
+    for names in (usual, known):
+        filled = [name for name, rows in sheets.items() if _read_sheet(rows, path, name, names).records]
+        if filled[1:]:
+            problem = f"{path} has prompts in the sheets {', '.join(map(shown, filled))}, and a batch is one sheet"
+            raise InvalidRequestError(f"{problem}; join them, or hide all but one", field="file")
+        if filled:
+            return _read_sheet(sheets[filled[0]], path, filled[0], known)
+    way_out = f"write that above the prompts, or {NAME_THE_COLUMN}"
+    raise InvalidRequestError(f"{path} has no sheet with rows in a column `{usual[0]}`; {way_out}", field="file")
+
+
+def _read_sheet(rows: Sheet, path: Path, name: str, known: Names) -> Table:
+    """Read a sheet. It has no records where a title such as "Prompts" would pass for the name of its only column."""
+    table = read_sheet(rows, f"{path}, sheet {shown(name)}", [known])
+    below = [list(cells.values()) for number, cells in rows if number > table.header_line]
+    has_one_column = any(number == table.header_line and len(cells) == 1 for number, cells in rows)
+    if has_one_column and below and len(below[0]) > 1 and _names_columns("\t".join(below[0]).replace("\n", " ")):
+        return Table([])
+    return table

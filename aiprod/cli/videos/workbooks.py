@@ -1,0 +1,36 @@
+"""Read the filled cells of a workbook's visible sheets as text, with calamine in a child process."""
+
+import json
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+from aiprod.cli.videos import workbook_process
+from aiprod_components.errors import DecoderError, InvalidRequestError
+from aiprod_components.files.tables.grids import Sheet
+
+WORKBOOKS = (".xlsx", ".xlsm", ".xlsb", ".xls", ".ods")
+# The child's memory limit in bytes: so much, and so much more for each byte of the file.
+BASE_MEMORY = 200_000_000
+MEMORY_PER_BYTE = 200
+
+
+def read_workbook(path: Path, say: Callable[[str], object]) -> dict[str, Sheet]:
+    """Return the visible sheets by name. Raises InvalidRequestError."""
+    memory = BASE_MEMORY + MEMORY_PER_BYTE * (path.stat().st_size if path.is_file() else 0)
+    command = [sys.executable, "-P", workbook_process.__file__, str(path), str(memory)]
+    ended = subprocess.run(command, capture_output=True, check=False)
+    if ended.returncode == workbook_process.UNREADABLE:
+        message = f"{path} cannot be read as a workbook ({json.loads(ended.stdout)}); save it again as .xlsx, or as CSV"
+        raise InvalidRequestError(message, field="file")
+    if ended.returncode == workbook_process.TOO_LARGE or ended.returncode < 0:  # calamine aborts when memory runs out
+        problem = f"is damaged, or has a cell so far from the others that it needs over {memory // 10**6} MB"
+        raise InvalidRequestError(f"{path} {problem}; copy the rows into a new workbook, or save them as CSV", field="file")
+    if ended.returncode:
+        last_line = ended.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+        raise DecoderError(f"AIPROD's reader of workbooks failed on {path} ({last_line}); report it, and save the file as CSV")
+    sheets, lacks_values = json.loads(ended.stdout)
+    if lacks_values:
+        say(f"{path} has formulas without values, which are read as empty cells; to calculate them, save it in Excel or LibreOffice")
+    return {name: [(number, dict(cells)) for number, cells in rows] for name, rows in sheets.items()}

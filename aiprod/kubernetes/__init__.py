@@ -1,0 +1,1 @@
+"""Run the server on Kubernetes with KubeRay: write an overlay, apply it, and supervise upgrades."""

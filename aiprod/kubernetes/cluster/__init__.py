@@ -1,0 +1,1 @@
+"""Apply manifests to a Kubernetes cluster, and read the state of its RayService."""

@@ -1,0 +1,91 @@
+"""the Deployments, downloads and claims of a namespace -> what is amiss with those that a RayService depends on"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from urllib.parse import quote
+
+from aiprod.kubernetes.cluster.api_server import ApiServer, Object
+from aiprod.kubernetes.cluster.service import WAITS, parse_pod
+from aiprod.kubernetes.overlay.pods import WEIGHTS_LABEL
+
+
+@dataclass(frozen=True)
+class Companions:
+    """Objects are named as in Events, such as `deployment/redis`.
+
+    problems     what is amiss with each object
+    downloads    the Jobs that fetch weights now
+    failed_jobs  why each of those that have given up did so, the newest last
+    """
+
+    problems: Mapping[str, str] = field(default_factory=dict[str, str])
+    downloads: Sequence[str] = ()
+    failed_jobs: Mapping[str, str] = field(default_factory=dict[str, str])
+
+    @property
+    def is_downloading(self) -> bool:
+        """Whether a download is under way. One whose pod cannot start never fails by itself."""
+        return any(not self.problems.get(job, "").startswith(WAITS) for job in self.downloads)
+
+
+def jobs_path(namespace: str) -> str:
+    return f"/apis/batch/v1/namespaces/{quote(namespace)}/jobs"
+
+
+def read_companions(server: ApiServer, *, namespace: str, download: str | None = None) -> Companions:
+    """Return what the user may list of them. If the service names its `download`, other Jobs are those of earlier overlays."""
+    core = f"/api/v1/namespaces/{quote(namespace)}"
+    pods = sorted(server.items(f"{core}/pods"), key=_created)
+    claims = server.visible_items(f"{core}/persistentvolumeclaims") or []
+    deployments = server.visible_items(f"/apis/apps/v1/namespaces/{quote(namespace)}/deployments") or []
+    jobs = sorted(filter(_is_download, server.visible_items(jobs_path(namespace)) or ()), key=_created)
+    problems = dict(_unbound_claims(claims, pods)) | dict(_unready_deployments(deployments, pods))
+    downloads: list[str] = []
+    failed_jobs: dict[str, str] = {}
+    for job in jobs:
+        subject = f"job/{_name(job)}"
+        if download not in (None, subject):
+            continue
+        ends = {each["type"]: each for each in job.get("status", {}).get("conditions", ()) if each["status"] == "True"}
+        problem = _problem_of_pods(job, pods)
+        if "Failed" in ends:
+            failed_jobs[subject] = problem or ends["Failed"].get("message", "")
+        elif "Complete" not in ends:
+            downloads.append(subject)
+            problems |= {subject: problem} if problem else {}
+    return Companions(problems, downloads, failed_jobs)
+
+
+def _unbound_claims(claims: Sequence[Object], pods: Sequence[Object]) -> Iterator[tuple[str, str]]:
+    volumes = [volume for pod in pods for volume in pod["spec"].get("volumes", ())]
+    used = {volume.get("persistentVolumeClaim", {}).get("claimName") for volume in volumes}
+    for claim in claims:
+        if _name(claim) in used and claim.get("status", {}).get("phase") != "Bound":
+            storage_class = claim["spec"].get("storageClassName") or "none"
+            yield f"persistentvolumeclaim/{_name(claim)}", f"has no volume (storage class: {storage_class})"
+
+
+def _unready_deployments(deployments: Sequence[Object], pods: Sequence[Object]) -> Iterator[tuple[str, str]]:
+    for deployment in deployments:
+        is_ready = deployment.get("status", {}).get("readyReplicas")
+        if problem := _problem_of_pods(deployment, pods) or (None if is_ready else "has no ready pod"):
+            yield f"deployment/{_name(deployment)}", problem
+
+
+def _problem_of_pods(owner: Object, pods: Sequence[Object]) -> str | None:
+    """Return the problem of the newest pod of a Deployment or a Job that has one."""
+    labels = owner["spec"]["selector"].get("matchLabels", {})
+    own = [parse_pod(pod) for pod in pods if labels and labels.items() <= pod["metadata"].get("labels", {}).items()]
+    return next((pod.problem for pod in reversed(own) if pod.problem), None)
+
+
+def _is_download(job: Object) -> bool:
+    return WEIGHTS_LABEL.items() <= job["spec"]["template"].get("metadata", {}).get("labels", {}).items()
+
+
+def _name(found: Object) -> str:
+    return found["metadata"]["name"]
+
+
+def _created(found: Object) -> str:
+    return found["metadata"]["creationTimestamp"]

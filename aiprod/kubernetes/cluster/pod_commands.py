@@ -1,0 +1,32 @@
+"""Run commands in a cluster's pods, such as `aiprod drain`."""
+
+from collections.abc import Iterator, Sequence
+
+import typer
+
+from aiprod.cli.terminal import printable
+from aiprod.kubernetes.cluster.api_server import ApiServer, KubernetesError
+from aiprod.kubernetes.cluster.service import HEAD, Pod, Service
+
+DRAIN_SECONDS = 120  # for `aiprod drain` to start, and to tell the dispatchers
+COMMAND_SECONDS = 60
+
+
+def run_in_head(server: ApiServer, service: Service, cluster: str, command: Sequence[str], *, seconds: float) -> Iterator[str]:
+    """Yield the output of a command in the head of one of the service's clusters. Raises KubernetesError."""
+    heads = [pod for pod in service.pods if (pod.cluster, pod.pool, pod.phase) == (cluster, HEAD, "Running")]
+    if not heads:
+        raise KubernetesError(f"RayService {service.name} has no running head of cluster {cluster}; `aiprod k8s status` shows its pods")
+    return server.execute(command, seconds=seconds, namespace=service.namespace, pod=heads[0].name, container=heads[0].container)
+
+
+def run_in_pod(server: ApiServer, service: Service, pod: Pod, command: Sequence[str]) -> None:
+    """Run a short command in Ray's container. Raises KubernetesError."""
+    for _ in server.execute(command, seconds=COMMAND_SECONDS, namespace=service.namespace, pod=pod.name, container=pod.container):
+        pass
+
+
+def drain_cluster(server: ApiServer, service: Service, cluster: str, *options: str, seconds: float = DRAIN_SECONDS) -> None:
+    """Run `aiprod drain` in a cluster's head, and print what it says."""
+    for output in run_in_head(server, service, cluster, ["aiprod", "drain", *options], seconds=seconds):
+        typer.echo(printable(output), nl=False)

@@ -1,0 +1,114 @@
+"""a cluster's head -> where Serve's replicas run, how many calls its proxies answer, and whether Ray has its state
+
+KubeRay's status has none of that. Only the cluster's own pods reach its ports, so a program in the head asks.
+That needs nothing but Python, and so works in the image of any release.
+"""
+
+import json
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from enum import Enum
+
+from aiprod.kubernetes.cluster.api_server import ApiServer, KubernetesError
+from aiprod.kubernetes.cluster.causes import cause_in
+from aiprod.kubernetes.cluster.pod_commands import run_in_head
+from aiprod.kubernetes.cluster.service import Cluster, Service
+from deployments.config.defaults import DISPATCHER, INGRESS
+
+ANSWER_SECONDS = 60
+OPENER = """\
+opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+opener.addheaders = [("Authorization", "Bearer " + os.environ.get("RAY_AUTH_TOKEN", ""))]"""
+FETCH = f"""
+import os, sys, urllib.request
+{OPENER}
+for url in sys.argv[1:]:
+    print(opener.open(url, timeout=20).read().decode())
+"""
+APPLICATIONS = "http://127.0.0.1:8265/api/serve/applications/"
+WORKER = "http://127.0.0.1:8265/api/v0/workers?filter_keys=worker_id&filter_predicates=%3D&filter_values="
+# Ray writes a worker's record to Redis when it starts, and reads it from there. So that of Serve's controller is as old as the state.
+ASK_STATE = f"""
+import json, os, urllib.request
+{OPENER}
+state = "down"
+try:
+    serve = json.load(opener.open("{APPLICATIONS}", timeout=20))
+    if serve["applications"]:
+        state = "whole"
+        workers = json.load(opener.open("{WORKER}" + serve["controller_info"]["worker_id"], timeout=20))["data"]["result"]
+        if not workers["result"] and workers["num_after_truncation"] == workers["total"]:
+            state = "forgotten"
+except OSError:
+    pass
+print(state)
+"""
+METRICS_PORT = 8080
+OPEN_CALLS = re.compile(r"^ray_serve_num_ongoing_(?:http|grpc)_requests\{.*\} (\S+)$", re.MULTILINE)
+
+
+@dataclass(frozen=True)
+class Replica:
+    """`address` is that of its pod, once it has one. `state` is Serve's, such as STARTING, RUNNING or STOPPING."""
+
+    application: str
+    deployment: str
+    state: str
+    address: str | None
+
+    @property
+    def place(self) -> tuple[str, str]:
+        return self.application, self.deployment
+
+    @property
+    def is_of_api(self) -> bool:
+        return self.deployment in (INGRESS, DISPATCHER)
+
+
+class HeadState(Enum):
+    WHOLE = "whole"
+    FORGOTTEN = "forgotten"  # its applications run, but Redis has lost their records
+    DOWN = "down"  # Serve does not answer, or has no application
+
+
+def read_head_state(server: ApiServer, service: Service, cluster: Cluster) -> HeadState:
+    """Raises KubernetesError if the head cannot be asked, which says nothing about its state."""
+    try:
+        said = "".join(run_in_head(server, service, cluster.name, ["python", "-Ic", ASK_STATE], seconds=ANSWER_SECONDS))
+        return HeadState(said.strip())
+    except (KubernetesError, ValueError) as error:
+        cause = str(error).replace(ASK_STATE, "…")
+        raise KubernetesError(f"the head of cluster {cluster.name} cannot be asked for its state: {cause}") from error
+
+
+def read_replicas(server: ApiServer, service: Service, cluster: Cluster) -> list[Replica]:
+    """Raises KubernetesError if the head does not answer."""
+    try:
+        applications = json.loads(_fetch(server, service, cluster, [APPLICATIONS]))["applications"]
+    except json.JSONDecodeError as error:
+        raise KubernetesError(f"the head of cluster {cluster.name} describes its applications with {error.doc[:200]!r}") from error
+    return [
+        Replica(application, deployment, replica["state"], replica.get("node_ip"))
+        for application, described in applications.items()
+        for deployment, details in described["deployments"].items()
+        for replica in details["replicas"]
+    ]
+
+
+def count_open_calls(server: ApiServer, service: Service, cluster: Cluster) -> int:
+    """Count the calls that the proxies were answering when they last exported their metrics, such as streams and downloads."""
+    hosts = [f"[{pod.address}]" if ":" in pod.address else pod.address for pod in service.pods_in(cluster) if pod.is_ready and pod.address]
+    metrics = _fetch(server, service, cluster, [f"http://{host}:{METRICS_PORT}/metrics" for host in hosts])
+    return round(sum(map(float, OPEN_CALLS.findall(metrics))))
+
+
+def _fetch(server: ApiServer, service: Service, cluster: Cluster, urls: Sequence[str]) -> str:
+    said: list[str] = []
+    try:
+        for output in run_in_head(server, service, cluster.name, ["python", "-Ic", FETCH, *urls], seconds=ANSWER_SECONDS):
+            said.append(output)  # noqa: PERF402 - needed after a failure too
+    except KubernetesError as error:
+        cause = cause_in("".join(said)) or str(error).replace(FETCH, "…")
+        raise KubernetesError(f"the head of cluster {cluster.name} cannot read {', '.join(urls)}: {cause}") from error
+    return "".join(said)

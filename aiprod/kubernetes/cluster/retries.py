@@ -1,0 +1,24 @@
+"""Let `apply` start again what has failed. Kubernetes never runs a failed Job again, nor Serve a config that it has given up on."""
+
+from collections.abc import Iterator, Sequence
+
+from aiprod.kubernetes.cluster.api_server import ApiServer
+from aiprod.kubernetes.cluster.companions import jobs_path, read_companions
+from aiprod.kubernetes.cluster.manifests import Manifest
+from aiprod.kubernetes.cluster.service import Service
+from aiprod.kubernetes.supervisor.clusters import give_up_pending
+
+
+def delete_failed_downloads(server: ApiServer, manifests: Sequence[Manifest]) -> Iterator[str]:
+    """Delete the manifests' downloads that have failed, so that applying creates them anew."""
+    for job in (each for each in manifests if each.kind == "Job"):
+        companions = read_companions(server, namespace=job.namespace)
+        if f"job/{job.name}" in companions.failed_jobs:
+            server.delete(f"{jobs_path(job.namespace)}/{job.name}")
+            yield f"{job} has failed, and starts again"
+
+
+def give_up_failed_start(server: ApiServer, before: Service | None) -> Iterator[str]:
+    """Give up a pending cluster that had failed `before` applying. KubeRay starts another, unless the active one runs what was applied."""
+    if before and before.pending and before.pending.has_failed and give_up_pending(server, before, before.pending):
+        yield f"raycluster.ray.io/{before.pending.name} has failed to start, and is given up"

@@ -1,0 +1,63 @@
+"""manifests and the operator's values -> the Secret `aiprod`, with random values for the rest"""
+
+import secrets
+from base64 import b64encode
+from collections.abc import Mapping, Sequence
+from urllib.parse import quote
+
+from aiprod.kubernetes.cluster.api_server import APPLY, MERGE_PATCH, ApiServer
+from aiprod.kubernetes.cluster.manifests import Manifest
+from aiprod_components.errors import InvalidRequestError
+
+NAME = "aiprod"
+PEPPER = "AIPROD_PEPPER"
+TRIAL_STORES = ("deployment.apps/postgresql", "deployment.apps/redis", "deployment.apps/s3")
+
+
+def write_secret(
+    server: ApiServer,
+    manifests: Sequence[Manifest],
+    given: Mapping[str, str],
+) -> dict[str, str]:
+    """Create or complete the Secret, and say of each key whether it is kept, generated or set.
+
+    Raises InvalidRequestError before anything is changed.
+    """
+    namespace = manifests[-1].namespace
+    root = f"/api/v1/namespaces/{quote(namespace)}"
+    path = f"{root}/secrets/{NAME}"
+    found = server.find(path)
+    kept: dict[str, str] = (found or {}).get("data") or {}
+    if PEPPER in kept and PEPPER in given and kept[PEPPER] != _encode(given[PEPPER]):
+        problem = f"the Secret has another {PEPPER}, without which no API key is valid"
+        raise InvalidRequestError(f"{problem}; to replace it anyway, use kubectl", field=PEPPER)
+
+    missing = _needed_keys(manifests) - kept.keys() - given.keys()
+    stores = [manifest for manifest in manifests if str(manifest) in TRIAL_STORES]
+    if unknown := " ".join(sorted(missing - _needed_keys(stores) - {PEPPER})):
+        way_out = f"export them, and run `aiprod k8s secret OVERLAY {unknown}`"
+        raise InvalidRequestError(f"pods need your stores' passwords; {way_out}", field="variables")
+    values = {key: secrets.token_hex(32) for key in missing} | dict(given)
+    data = {key: _encode(value) for key, value in values.items()}
+
+    if found is None:
+        for manifest in manifests:
+            if (manifest.kind, manifest.name) == ("Namespace", namespace) and not server.find(root):
+                server.patch(root, manifest.body, content_type=APPLY)
+        empty = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": NAME}}
+        server.create(f"{root}/secrets", empty | {"data": data})
+    elif data:
+        # With the version, so that a pepper which somebody has just written is not replaced.
+        metadata = {"resourceVersion": found["metadata"]["resourceVersion"]}
+        server.patch(path, {"metadata": metadata, "data": data}, content_type=MERGE_PATCH)
+    outcomes = {"kept": kept, "generated": missing, "set": given}
+    return {key: outcome for outcome, keys in outcomes.items() for key in keys}
+
+
+def _needed_keys(manifests: Sequence[Manifest]) -> set[str]:
+    needed = [pair for manifest in manifests for pair in manifest.needed_secrets()]
+    return {key for name, key in needed if name == NAME and key}
+
+
+def _encode(value: str) -> str:
+    return b64encode(value.encode()).decode()

@@ -1,0 +1,135 @@
+"""Make a change of the pods' variables a change of the RayService, and keep it from the clusters that run.
+
+A pod reads its ConfigMaps and Secrets once, and KubeRay starts a new cluster when a pod's template changes. So the head's template gets
+a digest of their values, unless they are the first ones that the service was seen with. The same values thus always give the same
+template, also that of a release which knew no digests.
+"""
+
+import hashlib
+import json
+from collections.abc import Iterable, Iterator
+from urllib.parse import quote
+
+from aiprod.kubernetes.cluster.api_server import APPLY, JSON_PATCH, MERGE_PATCH, ApiServer, KubernetesError, Object
+from aiprod.kubernetes.cluster.manifests import Manifest, references
+from aiprod.kubernetes.cluster.service import Cluster, Service, annotations_of, ray_path
+
+CONFIG_MAP = "ConfigMap"
+ANNOTATIONS = {CONFIG_MAP: "aiprod-variables", "Secret": "aiprod-secrets"}  # by the kind that each is about
+FIRST = "-first"  # the end of the RayService's own annotations, which have the first digests
+DIGESTS_MANAGER = "aiprod-variables"
+
+
+def note_first_digests(server: ApiServer, *, namespace: str, name: str, kinds: Iterable[str] = ANNOTATIONS) -> None:
+    """Note the present values as the first ones, in a RayService that has no such note. Call this before changing them."""
+    path = ray_path(namespace, "rayservices", name)
+    if stored := server.find(path):
+        noted = annotations_of(stored)
+        lacked = [kind for kind in kinds if ANNOTATIONS[kind] + FIRST not in noted]
+        if digests := {ANNOTATIONS[kind] + FIRST: digest for kind in lacked if (digest := _digest(server, stored, namespace, kind))}:
+            server.patch(path, {"metadata": {"annotations": digests}}, content_type=MERGE_PATCH, fieldManager=DIGESTS_MANAGER)
+
+
+def add_digests(server: ApiServer, service: Manifest) -> None:
+    """Annotate the head of a RayService that is about to be applied. Who may not read the values leaves their digest as it is."""
+    stored = server.find(ray_path(service.namespace, "rayservices", service.name))
+    head = head_of(service.body)
+    if stored is None or not head:
+        return
+    for kind, annotation in ANNOTATIONS.items():
+        if digest := _due_digest(stored, kind, _digest(server, service.body, service.namespace, kind)):
+            head.setdefault("metadata", {}).setdefault("annotations", {})[annotation] = digest
+
+
+def keep_digests(server: ApiServer, service: Manifest) -> None:
+    """Give the applied digests a second owner, so that applying the same manifests with kubectl leaves them. Remove the others."""
+    applied = annotations_of(head_of(service.body))
+    digests = {annotation: applied.get(annotation) for annotation in ANNOTATIONS.values()}
+    path = ray_path(service.namespace, "rayservices", service.name)
+    if kept := {annotation: digest for annotation, digest in digests.items() if digest}:
+        body = {"apiVersion": service.api_version, "kind": service.kind, "metadata": {"name": service.name}, **in_head(kept)}
+        server.patch(path, body, content_type=APPLY, fieldManager=DIGESTS_MANAGER, force="true")
+    if (digests.keys() - kept.keys()) & annotations_of(head_of(server.find(path) or {})).keys():
+        server.patch(path, in_head(digests), content_type=MERGE_PATCH, fieldManager=DIGESTS_MANAGER)
+
+
+class Variables:
+    """The ConfigMaps of a running service. `due` is the digest that its head should have."""
+
+    def __init__(self, server: ApiServer, service: Service) -> None:
+        self._server, self._service = server, service
+        self._path = ray_path(service.namespace, "rayservices", service.name)
+        stored = server.find(self._path) or {}
+        self.due = _due_digest(stored, CONFIG_MAP, _digest(server, stored, service.namespace, CONFIG_MAP))
+        self.is_changed = self.due != annotations_of(head_of(stored)).get(ANNOTATIONS[CONFIG_MAP])
+        self._names = {reference["name"] for _, reference in references(stored, CONFIG_MAP)}
+
+    def take_up(self) -> None:
+        """Let KubeRay start a cluster with the present values."""
+        patch = in_head({ANNOTATIONS[CONFIG_MAP]: self.due})
+        self._server.patch(self._path, patch, content_type=MERGE_PATCH, fieldManager=DIGESTS_MANAGER)
+
+    def copy_for(self, cluster: Cluster) -> Iterator[str]:
+        """Give a cluster copies of the ConfigMaps, if it was made for their present values. They end with it.
+
+        Otherwise a wrong variable would also stop the pods that this cluster starts later, as when it gets its cards back.
+        """
+        namespace = self._service.namespace
+        path = ray_path(namespace, "rayclusters", cluster.name)
+        stored = self._server.find(path)
+        if stored is None or annotations_of(stored["spec"]["headGroupSpec"]["template"]).get(ANNOTATIONS[CONFIG_MAP]) != self.due:
+            return
+        owner = {"apiVersion": stored["apiVersion"], "kind": stored["kind"], "name": cluster.name, "uid": stored["metadata"]["uid"]}
+        for name in sorted(self._names):
+            places = [place for place, reference in references(stored, CONFIG_MAP) if reference["name"] == name]
+            original = self._server.find(_path(CONFIG_MAP, namespace, name)) if places else None
+            if original is None:
+                continue
+            copy = f"{cluster.name}-{name}"
+            metadata = {"name": copy, "ownerReferences": [owner]}
+            body = {"apiVersion": "v1", "kind": CONFIG_MAP, "metadata": metadata, "data": original.get("data", {})}
+            self._server.patch(_path(CONFIG_MAP, namespace, copy), body, content_type=APPLY)
+            patch = [{"op": "replace", "path": f"{place}/name", "value": copy} for place in places]
+            self._server.patch(path, patch, content_type=JSON_PATCH)
+            yield f"cluster {cluster.name} keeps its variables in configmap/{copy}"
+
+
+def _due_digest(stored: Object, kind: str, digest: str | None) -> str | None:
+    """Return what the head of a stored RayService gets for values with this digest."""
+    annotation = ANNOTATIONS[kind]
+    first = annotations_of(stored).get(annotation + FIRST)
+    if first is None or digest is None:
+        return annotations_of(head_of(stored)).get(annotation)
+    return None if digest == first else digest
+
+
+def _digest(server: ApiServer, service: Object, namespace: str, kind: str) -> str | None:
+    """Digest all values that pods get, or return None to who may not read them.
+
+    Among those of Secrets is the pepper, so nobody can guess a password by the digest.
+    """
+    wanted: dict[str, set[str | None]] = {}  # None stands for all keys
+    for _, reference in references(service.get("spec"), kind):
+        wanted.setdefault(reference["name"], set()).add(reference.get("key"))
+    values: dict[str, str] = {}
+    for name, keys in wanted.items():
+        try:
+            data = (server.find(_path(kind, namespace, name)) or {}).get("data") or {}
+        except KubernetesError as error:
+            if error.status == 403:
+                return None
+            raise
+        values |= {f"{name}/{key}": value for key, value in data.items() if key in keys or None in keys}
+    return hashlib.sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()[:16]
+
+
+def _path(kind: str, namespace: str, name: str) -> str:
+    return f"/api/v1/namespaces/{quote(namespace)}/{kind.lower()}s/{quote(name)}"
+
+
+def head_of(service: Object) -> Object:
+    return service.get("spec", {}).get("rayClusterConfig", {}).get("headGroupSpec", {}).get("template", {})
+
+
+def in_head(annotations: Object) -> Object:
+    return {"spec": {"rayClusterConfig": {"headGroupSpec": {"template": {"metadata": {"annotations": annotations}}}}}}

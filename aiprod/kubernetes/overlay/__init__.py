@@ -1,0 +1,1 @@
+"""Write and check the kustomize overlay of a planned layout. This needs no cluster."""

@@ -1,0 +1,289 @@
+"""a Serve config and KubeRay's worker groups -> the mistakes that would show only once pods run"""
+
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path, PurePosixPath
+from tempfile import TemporaryDirectory
+
+from aiprod.capacity.pools import EDGE, LABEL
+from aiprod.kubernetes.overlay.pods import API_LABEL, Object
+from aiprod.kubernetes.overlay.weights import catalogue_name, hub_names, paths
+from aiprod_components.errors import CheckpointError, ConfigError
+from aiprod_components.families.base import Family
+from aiprod_components.hub.catalogue import download_of
+from aiprod_components.stage_table import STAGES
+from aiprod_components.stages import stages_of
+from deployments.addresses import is_local_host
+from deployments.config.defaults import DISPATCHER, INGRESS
+from deployments.config.resources import NOUNS
+from deployments.config.serve_config import load_config, read_config
+from deployments.config.view import Deployment, ServeConfig
+from deployments.head.unplaced import matches, values_in
+
+OWN_DISK_GB = 20  # the limit of /tmp in worker.yaml
+
+Warn = Callable[[str], None]
+
+
+@dataclass(frozen=True)
+class Group:
+    """A worker group of at most `pods`, each with these `resources` as Ray counts them."""
+
+    name: str
+    labels: Mapping[str, str]
+    pods: float
+    resources: Mapping[str, float]
+    has_database: bool
+    container: Object
+
+    def is_selected(self, selector: Mapping[str, str]) -> bool:
+        """Return whether it may match. Ray sets its own labels only when a node starts."""
+        ours = [key for key in selector if not key.startswith("ray.io/")]
+        return all(matches(self.labels.get(key), selector[key]) for key in ours)
+
+
+@dataclass(frozen=True)
+class Demand:
+    """What a deployment needs to start, and the groups that it selects."""
+
+    at: str
+    per_node: float
+    needs: Mapping[str, float]
+    replicas: int
+    selector: Mapping[str, str]
+    groups: Sequence[Group]
+
+    def room_in(self, group: Group) -> float:
+        """Return how many replicas a group would hold if it had no others."""
+        counts = [self.per_node]
+        for name, amount in self.needs.items():
+            if name not in group.resources:
+                continue
+            if name == "GPU" and amount < 1:  # a share cannot span two cards
+                counts.append(group.resources[name] * math.floor(1 / amount + EDGE))
+            else:
+                counts.append(math.floor(group.resources[name] / amount + EDGE))
+        return min(counts) * group.pods if min(counts) else 0
+
+
+def check_service(service: Object, *, warn: Warn) -> None:
+    """Check the Serve config of a RayService that the API server admits. Raises ConfigError."""
+    spec = service.get("spec", {})
+    groups = spec.get("rayClusterConfig", {}).get("workerGroupSpecs") or []
+    with TemporaryDirectory() as folder:
+        path = Path(folder) / "serveConfigV2"
+        path.write_text(spec.get("serveConfigV2", ""), encoding="utf-8")
+        try:
+            check_on_pools(path, groups, warn=warn)
+        except ConfigError as error:
+            problem = error.message.replace(str(path), path.name)
+            raise ConfigError(f"nothing was applied: {problem}", field=path.name) from error
+
+
+def check_on_pools(path: Path, worker_groups: Sequence[Object], *, warn: Warn) -> None:
+    """Check a Serve config, and compare it with the pods. Raises ConfigError."""
+    config = load_config(path, in_cluster=True)
+    groups = [_read_group(group) for group in worker_groups]
+    demands = list(_demands(config, groups))
+    faults = [*_proxy_faults(config, groups), *_api_faults(config, groups)]
+    faults += list(_placement_faults(demands, groups)) or _crowding_faults(demands)
+    faults += _cache_faults(config, groups)
+    if not faults:
+        elsewhere = set(_unreadable(config, warn=warn))
+        _, families = read_config(path, elsewhere=elsewhere, in_cluster=True)
+        faults += _forgotten_stages(config, families, groups)
+    if faults:
+        raise ConfigError(f"{path}: {'; '.join(faults)}")
+    unknown = _unknown_pools(demands, groups)
+    for warning in (*unknown, *_without_keys(config), *_unmounted(config, groups)):
+        warn(warning)
+
+
+def _read_group(group: Object) -> Group:
+    """Count resources as KubeRay does: the group's own, else Ray's options, else the container's."""
+    template = group["template"]
+    container: Object = next(iter(template.get("spec", {}).get("containers", ())), {})
+    given = container.get("resources", {})
+    amounts = given.get("requests", {}) | given.get("limits", {})
+    options = group.get("rayStartParams") or {}
+    gpus = next((amounts[name] for name in amounts if name.endswith("gpu") or "/mig-" in name), 0)
+    counts = {
+        "CPU": options.get("num-cpus", amounts.get("cpu")),
+        "GPU": options.get("num-gpus", gpus),
+        **{name.upper(): count for name, count in group.get("resources", {}).items()},
+    }
+    return Group(
+        name=group["groupName"],
+        labels=group.get("labels", {}),
+        pods=group.get("maxReplicas", math.inf),
+        resources={name: _whole(str(counts[name])) for name in NOUNS if counts[name] is not None},
+        has_database=API_LABEL.items() <= template.get("metadata", {}).get("labels", {}).items(),
+        container=container,
+    )
+
+
+def _whole(quantity: str) -> int:
+    return math.ceil(float(quantity[:-1]) / 1000 if quantity.endswith("m") else float(quantity))
+
+
+def _demands(config: ServeConfig, groups: Sequence[Group]) -> Iterator[Demand]:
+    for deployment in config.deployments:
+        yield Demand(
+            at=deployment.place,
+            per_node=deployment.max_replicas_per_node or math.inf,
+            needs={name: amount for name in NOUNS if (amount := deployment.needs.get(name))},
+            replicas=deployment.first_replicas,
+            selector=deployment.label_selector,
+            groups=_selected(deployment, groups),
+        )
+
+
+def _selected(deployment: Deployment, groups: Sequence[Group]) -> list[Group]:
+    return [group for group in groups if group.is_selected(deployment.label_selector)]
+
+
+def _placement_faults(demands: Sequence[Demand], groups: Sequence[Group]) -> Iterator[str]:
+    for demand in demands:
+        room = sum(map(demand.room_in, demand.groups))
+        if not demand.groups:
+            selector = ", ".join(f"{key}: {value}" for key, value in demand.selector.items())
+            yield f"{demand.at} selects {selector}, which no pool has; the pools are {_names(groups)}"
+        elif not room:
+            pods = ", ".join(f"{each.name} has {_amounts(each.resources)}" for each in demand.groups)
+            problem = f"{demand.at} needs {_amounts(demand.needs)}, and a pod of {pods}"
+            yield f"{problem}; ask for less, or enlarge the pods in pools.yaml"
+        elif room < demand.replicas:
+            problem = f"{demand.at} starts with {demand.replicas} replicas"
+            yield f"{problem}, and {room:g} fit in {_names(demand.groups)}; raise max in pools.yaml"
+
+
+def _unknown_pools(demands: Sequence[Demand], groups: Sequence[Group]) -> Iterator[str]:
+    """Find names that match nothing in selectors that do find a pool."""
+    pools = {group.labels.get(LABEL) for group in groups}
+    for demand in (each for each in demands if LABEL in each.selector):
+        for name in values_in(demand.selector[LABEL]):
+            if name not in pools:
+                yield f"{demand.at} names the unknown pool {name}; the pools are {_names(groups)}"
+
+
+def _crowding_faults(demands: Sequence[Demand]) -> Iterator[str]:
+    """Compare each selection of pools with all first replicas that can go nowhere else."""
+    selections = {_names(demand.groups): demand.groups for demand in demands}
+    for names, groups in selections.items():
+        confined = [each for each in demands if all(group in groups for group in each.groups)]
+        for resource, noun in NOUNS.items():
+            users = [each for each in confined if each.replicas and resource in each.needs]
+            needed = sum(each.replicas * each.needs[resource] for each in users)
+            if resource == "GPU":  # no two shares above a half fit on one card
+                needed = max(
+                    needed,
+                    sum(each.replicas for each in users if each.needs["GPU"] > 0.5),
+                )
+            there = sum(group.pods * group.resources.get(resource, math.inf) for group in groups)
+            if needed > there + EDGE:
+                problem = f"{', '.join(each.at for each in users)} start with {needed:g} {noun}"
+                yield f"{problem}, and there are {there:g} in {names}; raise max in pools.yaml"
+
+
+def _proxy_faults(config: ServeConfig, groups: Sequence[Group]) -> Iterator[str]:
+    proxies = config.proxies
+    if is_local_host(host := proxies.http_options.host or ""):
+        yield f"http_options.host is {host}, which neither probes nor the Service reach; set 0.0.0.0"
+    if (location := proxies.proxy_location) != "EveryNode":
+        yield f"proxy_location is {location}, and a pod is ready only with a proxy; set EveryNode"
+    ports = [port for group in groups for port in group.container.get("ports", ())]
+    for block, name, port in (
+        ("http_options", "serve", proxies.http_options.port),
+        ("grpc_options", "serve-grpc", proxies.grpc_options.port),
+    ):
+        if others := {each["containerPort"] for each in ports if each.get("name") == name} - {port}:
+            yield f"{block}.port is {port}, and the pods offer {min(others)}; set that"
+
+
+def _api_faults(config: ServeConfig, groups: Sequence[Group]) -> Iterator[str]:
+    for api in config.apis:
+        if fault := api.args.fits_one_machine_only:
+            yield f"api.args: {fault}"
+        for name in (INGRESS, DISPATCHER):
+            if barred := [group for group in _selected(api.deployment(name), groups) if not group.has_database]:
+                problem = f"api.{name} may run in {_names(barred)}, without access to the database"
+                yield f"{problem}; give it the label_selector of a pool with api: true"
+
+
+def _without_keys(config: ServeConfig) -> Iterator[str]:
+    if not all(api.args.keys for api in config.apis):
+        yield "api.args.keys is off, so only clients in its own pods are answered; set keys: true"
+
+
+def _cache_faults(config: ServeConfig, groups: Sequence[Group]) -> Iterator[str]:
+    """Find models whose download would get a pod evicted."""
+    mounts = [mount for group in groups for mount in _mounts(group) if not mount.get("readOnly")]
+    if any(mount["mountPath"] not in ("/tmp", "/start-cache") for mount in mounts):
+        return
+    for args in config.served_args.values():
+        name = catalogue_name(hub_names(args).get("weights", ""))
+        if name and (size := download_of(name)).least_gb > OWN_DISK_GB:
+            problem = f"{args['name']}.args.weights is {name}, with {size.least_gb} GB or more"
+            way_out = f"add `cache: {{gigabytes: {2 * size.most_gb}}}` to pools.yaml"
+            yield f"{problem}, and a pod may write {OWN_DISK_GB}; {way_out}"
+
+
+def _unreadable(config: ServeConfig, *, warn: Warn) -> Iterator[str]:
+    """Yield the names of families that need what only pods have: folders, code, keys or the hub."""
+    for application in config.pools:
+        if any(each.stage_config.weights for each in application.deployments):
+            yield application.args.name
+    for name, written in config.served_args.items():
+        args = config.families[name]
+        has_own_file = "/" in (args.flow_estimator or "")
+        has_own_code = ":" in (args.watermark or "")
+        if paths(written) or written.get("url") or has_own_file or has_own_code:
+            yield args.name
+        elif hub_names(written):
+            try:
+                args.make()
+            except CheckpointError as error:
+                warn(f"the stages of {args.name} are not checked: {error.message}")
+                yield args.name
+
+
+def _forgotten_stages(
+    config: ServeConfig,
+    families: Sequence[Family],
+    groups: Sequence[Group],
+) -> Iterator[str]:
+    """Find heavy stages without a deployment, which would compute on the CPU of any pod."""
+    if not any(group.resources["GPU"] for group in groups):
+        return
+    applications = {each.name: each for each in config.pools}
+    for family in (each for each in families if each.name in applications):
+        application = applications[family.name]
+        placed = {each.name for each in application.deployments}
+        placed.update(application.args.shared_stages or (), family.missing_weights)
+        for stage in stages_of(family):
+            if stage not in placed and not STAGES[stage].is_light:
+                problem = f"{family.name}.{stage} has no deployment, and so no GPU and no pool"
+                yield f"{problem}; add one, or let `aiprod k8s init` plan for this model"
+
+
+def _unmounted(config: ServeConfig, groups: Sequence[Group]) -> Iterator[str]:
+    """Name the paths that are on no volume. An operator's own image may have them."""
+    mounted = {mount["mountPath"] for group in groups for mount in _mounts(group)} - {"/tmp"}
+    for args in config.served_args.values():
+        for arg, path in paths(args).items():
+            if not any(PurePosixPath(path).is_relative_to(each) for each in mounted):
+                problem = f"{args['name']}.args.{arg} is {path}, which is on no volume of the pods"
+                yield f"{problem}; unless the image has it, see `models` in pools.yaml"
+
+
+def _mounts(group: Group) -> list[Object]:
+    return group.container.get("volumeMounts", [])
+
+
+def _names(groups: Sequence[Group]) -> str:
+    return ", ".join(group.name for group in groups)
+
+
+def _amounts(resources: Mapping[str, float]) -> str:
+    return " and ".join(f"{amount:g} {NOUNS[name]}" for name, amount in resources.items())

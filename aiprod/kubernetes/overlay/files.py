@@ -1,0 +1,245 @@
+"""a planned layout and a site -> the files of an overlay that its operator may edit"""
+
+import math
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path, PurePosixPath
+from typing import Any
+
+import yaml
+
+from aiprod.capacity.layouts.applications import cluster_applications
+from aiprod.capacity.layouts.control_plane import CONNECTIONS, plan_control_plane
+from aiprod.capacity.layouts.layout import Choice, Layout
+from aiprod.capacity.layouts.report import lines_of
+from aiprod.capacity.pools import LABEL, Cache, Pool, Pools, StartCache
+from aiprod.cli.serving import server_setup
+from aiprod.kubernetes.overlay.pods import API_LABEL, CACHE_CLAIM, MODELS, PART_OF, Object
+from aiprod.kubernetes.overlay.renderer import (
+    BUDGETS,
+    CONFIG,
+    KUSTOMIZATION,
+    POOLS,
+    SERVICE,
+    SHIPPED,
+    WEIGHTS,
+    dump,
+    manifest,
+)
+from aiprod.kubernetes.overlay.site import Site, ports_of
+from aiprod.kubernetes.overlay.weights import Args, download_gigabytes, hub_names, paths
+from aiprod_components.architectures import ON_THE_HUB
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.files.config_files import read_yaml
+from aiprod_components.files.written_values import read_model
+from aiprod_components.start_cache import FREE_SHARE
+from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY_BUILDER, INGRESS, with_defaults
+
+API_POOL = Pool(name="cpu", min=2, max=4, cpus=4, memory="16Gi", api=True)
+SPARE_API_PODS = 2
+USUAL_CONNECTIONS = 100  # PostgreSQL's `max_connections`
+DRAIN_SECONDS = 300  # for light stages too, which wait for the card that they share
+MODELS_CLAIM = "aiprod-models"  # of components/models
+STORES_CLAIMS = ("postgresql", "redis", "s3")  # of components/stores
+ENVIRONMENT = "environment.yaml"
+EGRESS = "egress.yaml"
+SPARE_GB = 20  # of the cache, for what is added later: LoRAs, or a moderator's classifier
+LEAVING = "deployments.api.leaving.stop_grpc_when_unlisted"
+PROXIES = {
+    "proxy_location": "EveryNode",
+    # Longer than a cloud's load balancer keeps idle connections, or it answers 502 now and then.
+    "http_options": {"host": "0.0.0.0", "port": 8000, "keep_alive_timeout_s": 620},
+}
+
+
+def check_paths(families: Sequence[Args]) -> None:
+    """Raise InvalidRequestError for a file of this machine that pods would not find."""
+    for args in families:
+        for arg, path in paths(args).items():
+            if not PurePosixPath(path).is_relative_to(MODELS):
+                problem = f"{arg} of {args['name']} is {path}, which pods do not have"
+                on_the_hub = "name it on the hub, or " if arg in ON_THE_HUB else ""
+                way_out = f"{on_the_hub}put it below {MODELS}, here and on their volume"
+                raise InvalidRequestError(f"{problem}; {way_out}", field=arg)
+
+
+def memory_warnings(layout: Layout, given: Pools) -> Iterator[str]:
+    """Name the pools whose pods need more main memory than the operator has given them."""
+    sizes = {pool.name: pool.gibibytes_a_card for pool in given.pools}
+    for pool in layout.pools:
+        size = sizes.get(pool.name) or sizes.get(pool.part_of or "")
+        if size and size < pool.gibibytes_a_card:
+            problem = f"pool {pool.name} has memory {size}Gi a card, too little for its stages"
+            yield f"{problem}; its pods ask for {pool.memory}, so check that the nodes have that"
+
+
+def api_warnings(layout: Layout, given: Pools) -> Iterator[str]:
+    """Say what keeps the API from serving the planned throughput."""
+    control = plan_control_plane(layout)
+    pool = next(pool for pool in (*_cpu_pools(layout, given), *layout.pools) if pool.api)
+    if control.pods > max(pool.max, API_POOL.min):
+        yield f"pool {pool.name} has max {pool.max}, and the API needs {control.pods} pods for this throughput; raise it, and plan again"
+    elif control.wanted_pods > control.pods:
+        problem = f"the API has {control.pods} pods, and would need {control.wanted_pods} to keep these GPUs busy with such small videos"
+        yield f"{problem}; for that throughput, raise pool {pool.name} and the num_replicas of {INGRESS} and {DISPATCHER}"
+    connections = CONNECTIONS * (min(control.ingresses, pool.max) + min(control.dispatchers, pool.max))
+    if connections > USUAL_CONNECTIONS:
+        yield f"the API may open {connections} connections to PostgreSQL; raise its max_connections, or use a pooler"
+
+
+def claimed_gigabytes(overlay: Path) -> int:
+    """Return the size of an existing overlay's cache, or 0 if it has none or cannot be read."""
+    try:
+        cache = read_model(overlay / POOLS, Pools).cache
+    except InvalidRequestError:
+        return 0
+    return cache.gigabytes if cache else 0
+
+
+def overlay_files(choice: Choice, site: Site, given: Pools, *, claimed: int = 0) -> dict[str, str]:
+    """Return the texts by name, for a choice on the `given` pools. Rendering adds the rest.
+
+    A planned cache has at least the `claimed` gigabytes, since Kubernetes cannot shrink a claim.
+    """
+    pools = _pools(choice.layout, site, given, claimed=claimed)
+    api_pool = next(pool for pool in pools.pools if pool.api)
+    written = pools.model_dump(mode="json", exclude_defaults=True)
+    for entry, pool in zip(written["pools"], pools.pools, strict=True):
+        entry.update(min=pool.min, max=pool.max)  # also where they are the defaults
+    plan = "".join(f"# {line}\n" for line in lines_of(choice))
+    edit = "# Planned by `aiprod k8s init`. After a change, run `aiprod k8s render` on this folder.\n"
+    files = {
+        CONFIG: f"{edit}#\n{plan}\n{_compact(_serve_config(choice.layout, site, api_pool))}",
+        POOLS: edit + _compact(written),
+        ENVIRONMENT: "# Variables for all pods, and the address of Redis or the class of the trial stores.\n" + dump(_patches(site)),
+    }
+    if policies := list(_egress(site)):
+        files[EGRESS] = "# Pods may reach the ports of your stores.\n" + dump(policies)
+    components = {
+        "models": pools.models == MODELS_CLAIM,
+        "monitoring": site.monitoring,
+        "stores": site.trial_stores,
+    }
+    kustomization = {
+        "apiVersion": "kustomize.config.k8s.io/v1beta1",
+        "kind": "Kustomization",
+        "namespace": site.namespace,
+        "resources": [f"{SHIPPED.name}/base", BUDGETS, WEIGHTS, *files.keys() & {EGRESS}],
+        "components": [f"{SHIPPED.name}/components/{name}" for name in components if components[name]],
+        "patches": [{"path": SERVICE}, {"path": ENVIRONMENT}],
+        "images": [site.image_entry],
+    }
+    return files | {KUSTOMIZATION: dump([kustomization])}
+
+
+def _pools(layout: Layout, site: Site, given: Pools, *, claimed: int) -> Pools:
+    """Return the planned pools, with the operator's other pools and volumes or else defaults."""
+    models = given.models or (MODELS_CLAIM if any(map(paths, layout.families)) else None)
+    cache = given.cache
+    converted = given.start_cache
+    if sources := {source for args in layout.families for source in hub_names(args).values()}:
+        fetched = sum(map(download_gigabytes, sources))
+        # Converted weights are no larger than their files, and are kept only while a share is free.
+        needed = math.ceil((2 * fetched + SPARE_GB) / (1 - FREE_SHARE))
+        cache = cache or Cache(gigabytes=max(needed, claimed))
+        converted = converted or StartCache(claim=CACHE_CLAIM, gigabytes=fetched)
+    if cache is not None:
+        cache = Cache(
+            gigabytes=cache.gigabytes,
+            storage_class=site.storage_class or cache.storage_class,
+            one_node=site.one_node or cache.one_node,
+        )
+    pools = (*_cpu_pools(layout, given), *layout.pools)
+    changes = {"pools": pools, "models": models, "cache": cache, "start_cache": converted}
+    return given.model_copy(update=changes | {"runtime_class": site.runtime_class or given.runtime_class})
+
+
+def _cpu_pools(layout: Layout, given: Pools) -> list[Pool]:
+    """Return the given pools without GPUs, and one for the API unless it has one."""
+    pools: dict[str, Pool] = {}
+    for pool in given.pools:
+        if not pool.cards:
+            sizes = {"cpus": pool.cpus or API_POOL.cpus, "memory": pool.memory or API_POOL.memory}
+            pools[pool.name] = pool.model_copy(update=sizes)
+    if not any(pool.api for pool in (*pools.values(), *layout.pools)):
+        pods = plan_control_plane(layout).pods
+        planned = API_POOL.model_copy(update={"min": pods, "max": pods + SPARE_API_PODS})
+        pools[API_POOL.name] = pools.get(API_POOL.name, planned).model_copy(update={"api": True})
+    return list(pools.values())
+
+
+def _serve_config(layout: Layout, site: Site, api_pool: Pool) -> Object:
+    control = plan_control_plane(layout)
+    replicas = {INGRESS: min(control.ingresses, api_pool.max), DISPATCHER: min(control.dispatchers, api_pool.max)}
+
+    def deployment(name: str, **more: Any) -> Object:
+        # On different pods, so that the API outlives the loss of one.
+        spread = {"num_replicas": replicas[name], "max_replicas_per_node": 1}
+        options = {"num_cpus": 1, "label_selector": {LABEL: api_pool.name}}
+        return {"name": name, **spread, **more, "ray_actor_options": options}
+
+    slots = math.ceil(layout.slots / replicas[DISPATCHER])
+    api = {
+        "name": API,
+        "route_prefix": "/",
+        "import_path": API_BUILDER,
+        "args": {"families": layout.families, "keys": True, **control.args, **site.api_args},
+        "deployments": [deployment(INGRESS), deployment(DISPATCHER, user_config={"slots": slots})],
+    }
+    models = cluster_applications(layout, cpu_pool=api_pool.name)
+    for stage in (each for application in models for each in application["deployments"]):
+        if with_defaults(stage)["graceful_shutdown_timeout_s"] < DRAIN_SECONDS:
+            stage["graceful_shutdown_timeout_s"] = DRAIN_SECONDS
+    applications = [*models, api]
+    _share_args(applications)
+    grpc = read_yaml(server_setup.CONFIG).content["grpc_options"]
+    grpc["grpc_servicer_functions"].append(LEAVING)
+    return {**PROXIES, "grpc_options": grpc, "applications": applications}
+
+
+def _share_args(applications: Sequence[Object]) -> None:
+    """Make each family's args one object, so that YAML has them in one place to edit."""
+    own = {each["name"]: each["args"] for each in applications if each["import_path"] == FAMILY_BUILDER}
+    for args in (each["args"] for each in applications if "families" in each["args"]):
+        args["families"] = [own.setdefault(each["name"], dict(each)) for each in args["families"]]
+
+
+def _patches(site: Site) -> Iterator[Object]:
+    yield manifest("v1", "ConfigMap", "aiprod", data=dict(site.env))
+    if site.stores_class:
+        for claim in STORES_CLAIMS:
+            yield manifest("v1", "PersistentVolumeClaim", claim, spec={"storageClassName": site.stores_class})
+    if not site.trial_stores:
+        cluster = {"gcsFaultToleranceOptions": {"redisAddress": site.address_of("redis")}}
+        yield manifest("ray.io/v1", "RayService", "aiprod", spec={"rayClusterConfig": cluster})
+
+
+def _egress(site: Site) -> Iterator[Object]:
+    """Open the ports of the given addresses: the base has only the usual ones, and none of pods."""
+    users: dict[str, tuple[Mapping[str, str], Sequence[str | None]]] = {
+        "api-to-own-postgresql": (API_LABEL, [site.database]),
+        "head-to-own-redis": ({LABEL: "head"}, [site.redis]),
+        "all-to-own-endpoints": ({}, list(site.env.values())),
+    }
+    outside = {"ipBlock": {"cidr": "0.0.0.0/0", "except": ["169.254.0.0/16"]}}
+    peers: list[Object] = [outside, {"namespaceSelector": {}}]
+    for name, (labels, addresses) in users.items():
+        if ports := sorted({port for each in addresses for port in ports_of(each or "")}):
+            spec = {
+                "podSelector": {"matchLabels": {**PART_OF, **labels}},
+                "policyTypes": ["Egress"],
+                "egress": [
+                    {"to": peers, "ports": [{"protocol": "TCP", "port": port} for port in ports]},
+                ],
+            }
+            yield manifest("networking.k8s.io/v1", "NetworkPolicy", name, spec=spec)
+
+
+def _compact(content: Object) -> str:
+    """Write flat maps on one line."""
+    return yaml.safe_dump(
+        content,
+        sort_keys=False,
+        default_flow_style=None,
+        allow_unicode=True,
+        width=140,
+    )

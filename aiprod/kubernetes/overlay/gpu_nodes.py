@@ -1,0 +1,59 @@
+"""a pool's accelerator -> the labels by which Kubernetes finds nodes that have it"""
+
+from typing import Any
+
+from aiprod.capacity.gpus import BARE_SIZE, SIZE, find_card
+
+DISCOVERY = "nvidia.com/gpu.product"  # of NVIDIA's GPU feature discovery
+MEMORY = "nvidia.com/gpu.memory"  # of the same, in MiB
+GKE = "cloud.google.com/gke-accelerator"
+KARPENTER = "karpenter.k8s.aws/instance-gpu-name"
+EKS = "eks.amazonaws.com/instance-gpu-name"  # in Auto Mode
+REPORTED = 0.9  # of its nominal memory, at least: a card keeps some for error correction
+
+LABELS: dict[str, dict[str, list[str]]] = {
+    "L4": {DISCOVERY: ["NVIDIA-L4"], GKE: ["nvidia-l4"], KARPENTER: ["l4"], EKS: ["l4"]},
+    "RTX 4090": {DISCOVERY: ["NVIDIA-GeForce-RTX-4090"]},
+    "RTX 5090": {DISCOVERY: ["NVIDIA-GeForce-RTX-5090"]},
+    "L40S": {DISCOVERY: ["NVIDIA-L40S"], KARPENTER: ["l40s"], EKS: ["l40s"]},
+    # AWS has one name for both sizes of the A100.
+    "A100": {
+        DISCOVERY: ["NVIDIA-A100-SXM4-80GB", "NVIDIA-A100-80GB-PCIe"],
+        GKE: ["nvidia-a100-80gb"],
+    },
+    "A100 of 40 GB": {
+        DISCOVERY: ["NVIDIA-A100-SXM4-40GB", "NVIDIA-A100-PCIE-40GB"],
+        GKE: ["nvidia-tesla-a100"],
+    },
+    "H100": {
+        DISCOVERY: ["NVIDIA-H100-80GB-HBM3", "NVIDIA-H100-PCIe", "NVIDIA-H100-NVL"],
+        GKE: ["nvidia-h100-80gb", "nvidia-h100-mega-80gb"],
+        KARPENTER: ["h100"],
+        EKS: ["h100"],
+    },
+    "RTX PRO 6000": {
+        DISCOVERY: ["NVIDIA-RTX-PRO-6000-Blackwell-Server-Edition", "NVIDIA-RTX-PRO-6000-Blackwell-Workstation-Edition"],
+        GKE: ["nvidia-rtx-pro-6000"],
+    },
+    "H200": {
+        DISCOVERY: ["NVIDIA-H200", "NVIDIA-H200-NVL"],
+        GKE: ["nvidia-h200-141gb"],
+        KARPENTER: ["h200"],
+        EKS: ["h200"],
+    },
+    "B200": {DISCOVERY: ["NVIDIA-B200"], GKE: ["nvidia-b200"], KARPENTER: ["b200"], EKS: ["b200"]},
+}
+
+
+def node_affinity(accelerator: str) -> dict[str, Any]:
+    """Require any provider's label for a known card, and enough memory for any other."""
+    card = find_card(accelerator)
+    is_size = SIZE.fullmatch(accelerator) or BARE_SIZE.fullmatch(accelerator)
+    if card.name in LABELS and not is_size:
+        labels = LABELS[card.name]
+        choices = [{"key": key, "operator": "In", "values": labels[key]} for key in labels]
+    else:
+        least = int(card.nominal_gb * 1e9 * REPORTED / 2**20)
+        choices = [{"key": MEMORY, "operator": "Gt", "values": [str(least)]}]
+    terms = {"nodeSelectorTerms": [{"matchExpressions": [choice]} for choice in choices]}
+    return {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}}

@@ -1,0 +1,138 @@
+"""What an overlay must know of a cluster beside its GPUs: the image, the stores and the volume."""
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from aiprod.kubernetes.overlay.pods import API_KEYS, OPTIONAL_KEYS
+from aiprod_components.errors import InvalidRequestError
+from deployments.version import RELEASE
+
+LOCAL_IMAGE = f"aiprod:{RELEASE}-gpu"
+IMAGE = (
+    r"(?P<newName>([\w.-]+(:\d+)?/)?[a-z0-9][a-z0-9._/-]*)"
+    r"(:(?P<newTag>\w[\w.-]*))?(@(?P<digest>sha256:[0-9a-f]{64}))?"
+)
+OBJECT_NAME = r"[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?"
+# An option -> its form, and an example.
+FORMS = {
+    "image": (IMAGE, f"registry.example.com/{LOCAL_IMAGE}"),
+    "namespace": (r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?", "aiprod"),
+    "database": (
+        r"postgres(ql)?(\+\w+)?://[^\s\[\]]*",
+        "postgresql://aiprod@postgresql.invalid/aiprod",
+    ),
+    "redis": (r"rediss?://[\w.-]+:\d{1,5}", "rediss://redis.invalid:6379"),
+    "bucket": (r"(s3|gs|az)://[\w.-]+(/\S*)?", "s3://bucket.invalid/artifacts"),
+    "storage_class": (OBJECT_NAME, "standard-rwx"),
+    "stores_class": (OBJECT_NAME, "gp3"),
+    "runtime_class": (OBJECT_NAME, "nvidia"),
+}
+STORES = ("database", "redis", "bucket")
+PASSWORD = re.compile(r"://[^/@:]*:.*@|password=")
+SECRETS = (*API_KEYS, *OPTIONAL_KEYS, "REDIS_PASSWORD")
+DEFAULT_PORTS = {"postgres": 5432, "https": 443, "http": 80}  # by how a scheme begins
+LAST_PORT = 65535
+# Only pods reach this bucket, so files go through the API.
+TRIAL_ARGS = {
+    "database": "postgresql+psycopg://",
+    "artifacts": "s3://aiprod/artifacts",
+    "links": False,
+}
+
+
+@dataclass(frozen=True)
+class Site:
+    """The options of `aiprod k8s init` by their names. Raises InvalidRequestError."""
+
+    image: str | None = None
+    namespace: str = "aiprod"
+    database: str | None = None
+    redis: str | None = None
+    bucket: str | None = None
+    trial_stores: bool = False
+    env: Mapping[str, str] = field(default_factory=dict[str, str])
+    storage_class: str | None = None
+    one_node: bool = False
+    monitoring: bool = False
+    stores_class: str | None = None
+    runtime_class: str | None = None
+
+    def __post_init__(self) -> None:
+        in_secret = "an overlay holds no secrets: give it to `aiprod k8s secret`"
+        for option, (form, example) in FORMS.items():
+            if (value := getattr(self, option)) is None:
+                continue
+            flag = f"--{option.replace('_', '-')}"
+            if PASSWORD.search(value):
+                raise InvalidRequestError(f"{flag} has a password; {in_secret}", field=option)
+            if not re.fullmatch(form, value, re.ASCII):
+                raise InvalidRequestError(
+                    f"{flag} is {value!r}; write it like {example}",
+                    field=option,
+                )
+            _check_ports(value, option=option)
+            if self.trial_stores and option in STORES:
+                problem = f"--trial-stores brings its own {option}"
+                raise InvalidRequestError(
+                    f"{problem}; leave out one of the two options",
+                    field=option,
+                )
+        if self.stores_class and not self.trial_stores:
+            problem = f"--stores-class {self.stores_class} is for the volumes of the trial stores"
+            raise InvalidRequestError(f"{problem}; add --trial-stores, or leave it out", field="stores_class")
+        for name, value in self.env.items():
+            if name in SECRETS:
+                raise InvalidRequestError(f"--env has {name}; {in_secret}", field="env")
+            if PASSWORD.search(value):
+                way_out = "an overlay holds no secrets: add a patch that reads it from a Secret"
+                raise InvalidRequestError(f"--env {name} has a password; {way_out}", field="env")
+            _check_ports(value, option="env")
+
+    @property
+    def image_entry(self) -> dict[str, str]:
+        """The image as kustomize names it. Without a tag it is that of this release."""
+        found = re.fullmatch(IMAGE, self.image or LOCAL_IMAGE)
+        assert found is not None
+        parts = {key: value for key, value in found.groupdict().items() if value}
+        if "digest" not in parts:
+            parts.setdefault("newTag", f"{RELEASE}-gpu")
+        return {"name": "aiprod", **parts}
+
+    @property
+    def api_args(self) -> dict[str, Any]:
+        if self.trial_stores:
+            return dict(TRIAL_ARGS)
+        return {"database": self.address_of("database"), "artifacts": self.address_of("bucket")}
+
+    def address_of(self, store: str) -> str:
+        """Return the URL of a store, or a placeholder that leads nowhere."""
+        return getattr(self, store) or FORMS[store][1]
+
+    def gaps(self) -> Iterator[str]:
+        """Say what keeps the overlay from running."""
+        if self.image is None:
+            yield f"the nodes must have the image {LOCAL_IMAGE}; --image names one in your registry"
+        missing = [f"--{store}" for store in STORES if getattr(self, store) is None]
+        if missing and not self.trial_stores:
+            yield f"the overlay has placeholders for {', '.join(missing)}; give them, or --trial-stores"
+
+
+def _check_ports(value: str, *, option: str) -> None:
+    if (port := max(ports_of(value), default=0)) > LAST_PORT:
+        message = f"--{option} has the port {port}; give one from 1 to {LAST_PORT}"
+        raise InvalidRequestError(message, field=option)
+
+
+def ports_of(text: str) -> set[int]:
+    """Return the ports of a URL, which may have several hosts; none for another text."""
+    url = re.match(r"(?P<scheme>[a-z+]+)://(?P<hosts>[\w.@-][^/?#]*)", text)
+    if url is None:
+        return set()
+    default = next(
+        (port for scheme, port in DEFAULT_PORTS.items() if url["scheme"].startswith(scheme)),
+        0,
+    )
+    named = [re.search(r":(\d+)$", host) for host in url["hosts"].split(",")]
+    return {int(found[1]) if found else default for found in named} - {0}

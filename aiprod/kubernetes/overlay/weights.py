@@ -1,0 +1,61 @@
+"""a family's args -> what pods fetch from the hub, and what must lie on a volume"""
+
+import json
+import math
+from collections.abc import Mapping
+from typing import Any
+
+from aiprod_components.architectures import ON_THE_HUB
+from aiprod_components.families.base import RANDOM
+from aiprod_components.hub.catalogue import CATALOGUE, download_of, or_default, short_name
+from aiprod_components.hub.repositories import NAME, find_name
+
+Args = Mapping[str, Any]
+
+
+def hub_names(args: Args) -> dict[str, str]:
+    """Return the args that name something on the hub."""
+    return {arg: source for arg, source in _sources(args).items() if _is_on_hub(source)}
+
+
+def paths(args: Args) -> dict[str, str]:
+    """Return the args that name a file or a folder."""
+    tables = {"magnitudes": args["magnitudes"]} if args.get("magnitudes") else {}  # never on the hub
+    return {arg: source for arg, source in _sources(args).items() if not _is_on_hub(source)} | tables
+
+
+def catalogue_name(source: str) -> str | None:
+    """Return the short name of a model of the catalogue, however it is written."""
+    name = source.partition("@")[0]
+    return name if name in CATALOGUE else short_name(name)
+
+
+def download_gigabytes(source: str) -> int:
+    """Return the most that fetching a name takes. Raises CheckpointError."""
+    if short := catalogue_name(source):
+        return download_of(short).most_gb
+    name = find_name(source)
+    return math.ceil(sum(name.sizes.values()) / 1e9) if name else 0
+
+
+def pull_command(args: Args) -> list[str]:
+    """Return the command that fetches all weights of a family."""
+    command = ["aiprod", "pull", args["name"]]
+    for arg, value in args.items():
+        if arg != "name" and isinstance(value, str | int | float):
+            text = value if isinstance(value, str) else json.dumps(value)
+            command += ["--arg", f"{arg}={text}"]
+    return command
+
+
+def _sources(args: Args) -> dict[str, str]:
+    given = [arg for arg in ON_THE_HUB if args.get(arg) not in (None, RANDOM)]
+    sources = {arg: or_default(args[arg], part=arg) for arg in given}
+    if args["name"] in CATALOGUE and not args.get("weights") and not args.get("url"):
+        sources["weights"] = args["name"]
+    return sources
+
+
+def _is_on_hub(source: str) -> bool:
+    """Go by the form alone: the folders of this machine say nothing about those of a pod."""
+    return catalogue_name(source) is not None or NAME.fullmatch(source) is not None

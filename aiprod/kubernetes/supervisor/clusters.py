@@ -1,0 +1,173 @@
+"""The steps that change a RayCluster of a service: give it up, take its cards, drain it, and delete it."""
+
+import re
+from collections.abc import Collection, Sequence
+from urllib.parse import quote
+
+from aiprod.kubernetes.cluster.api_server import JSON_PATCH, MERGE_PATCH, ApiServer, KubernetesError, Object
+from aiprod.kubernetes.cluster.pod_commands import DRAIN_SECONDS, run_in_head, run_in_pod
+from aiprod.kubernetes.cluster.replicas import Replica
+from aiprod.kubernetes.cluster.service import (
+    CAUSE,
+    DRAINED,
+    GATE,
+    HOPELESS,
+    LOST,
+    RECOVERING,
+    TAKES_CALLS,
+    Cluster,
+    Pod,
+    Pool,
+    Service,
+    ray_path,
+)
+from deployments.api.leaving import ENDING, UNLISTED
+
+HELD_JOBS = re.compile(r"claims no more jobs, and holds (\d+)")  # as `aiprod drain` prints it
+# A pod that ends keeps its replicas until their successors have loaded, and here none will. With this deadline Serve lets them
+# finish the calls that they have, and stops them.
+HURRY = (
+    'ray drain-node --address "$RAY_ADDRESS" --reason DRAIN_NODE_REASON_PREEMPTION --reason-message handover --deadline-remaining-seconds 1'
+)
+END_PROXY = 'cd /proc; for each in [0-9]*; do if grep -qs "^ray::ProxyActor" $each/cmdline; then kill -KILL $each; fi; done'
+PROXY_SECONDS = 60  # for the calls of a pod behind the Service; Serve ends an idle proxy 30 s after its replicas
+
+
+def give_up_pending(server: ApiServer, service: Service, cluster: Cluster) -> bool:
+    """Make KubeRay forget a pending cluster, and return whether it still was that.
+
+    KubeRay then compares the spec with the active cluster, and starts another only if they differ. It has no other way to end an upgrade.
+    """
+    patch = [
+        {"op": "test", "path": "/status/pendingServiceStatus/rayClusterName", "value": cluster.name},
+        {"op": "replace", "path": "/status/pendingServiceStatus", "value": {}},
+    ]
+    try:
+        server.patch(f"{ray_path(service.namespace, 'rayservices', service.name)}/status", patch, content_type=JSON_PATCH)
+    except KubernetesError as error:
+        if error.status == 422:
+            return False
+        raise
+    return True
+
+
+def close_gates(server: ApiServer, service: Service, cluster: Cluster, pools: Sequence[Pool]) -> None:
+    """Keep further pods of these pools from taking cards.
+
+    Lowering a pool's maximum would not do: Ray's autoscaler would end pods of its own choice.
+    """
+    _set_gates(server, service, cluster, {pool.name for pool in pools if pool.cards}, is_closed=True)
+
+
+def open_gates(server: ApiServer, service: Service, cluster: Cluster) -> None:
+    _set_gates(server, service, cluster, {pool.name for pool in cluster.pools}, is_closed=False)
+
+
+def end_pod(server: ApiServer, service: Service, pod: Pod, *, has_jobs: bool) -> None:
+    """Delete a pod. It gets its whole grace period only if it has the API, or may have steps and latents of its cluster's jobs."""
+    if pod.has_started and (has_jobs or pod.has_api):
+        server.delete(pod_path(service, pod))
+    else:
+        # KubeRay's container that waits for the head ignores SIGTERM, and would hold a card for all that time.
+        seconds = PROXY_SECONDS if pod.has_started and pod.takes_calls else 1
+        server.delete(pod_path(service, pod), gracePeriodSeconds=str(seconds))
+
+
+def hurry(server: ApiServer, service: Service, cluster: Cluster, replicas: Sequence[Replica]) -> None:
+    """Let the replicas of pods that give up their cards finish their calls, and take no more."""
+    working = {replica.address for replica in replicas if replica.state != "STOPPING"}
+    for pod in service.pods_in(cluster):
+        if pod.holds_cards and pod.is_ending and pod.has_started and pod.address in working:
+            run_in_pod(server, service, pod, ["sh", "-c", HURRY])
+
+
+def keep_from_calls(server: ApiServer, service: Service, pod: Pod) -> None:
+    """Take a pod out of the Service. A call that passed through it would end with it, or hold its cards.
+
+    Named target ports would do that too, but then Kubernetes switches between clusters in two steps, and refuses calls in between.
+    """
+    server.patch(pod_path(service, pod), {"metadata": {"labels": {TAKES_CALLS: "false"}}}, content_type=MERGE_PATCH)
+
+
+def move_connections(server: ApiServer, service: Service, cluster: Cluster) -> None:
+    """Tell the clients of a cluster that the Service has left to connect again."""
+    for pod in service.pods_in(cluster):
+        if pod.has_api and pod.has_started:
+            run_in_pod(server, service, pod, ["touch", str(ENDING), str(UNLISTED)])
+
+
+def close_connections(server: ApiServer, service: Service, cluster: Cluster) -> None:
+    """End a cluster's proxies, and so the connections that have not moved.
+
+    Otherwise a proxy could outlive the ingress, and take calls that nobody answers.
+    """
+    for pod in service.pods_in(cluster):
+        if pod.takes_calls and pod.has_started and not pod.is_overdue:
+            run_in_pod(server, service, pod, ["sh", "-c", END_PROXY])
+
+
+def delete(server: ApiServer, service: Service, cluster: Cluster) -> None:
+    """Delete a cluster that holds no job, and answers no call. Its gates must be closed.
+
+    A kubelet keeps the first grace period that it hears of, which may be KubeRay's long one. So the pods with cards go before the cluster.
+    """
+    pods = service.pods_in(cluster)
+    for pod in (each for each in pods if each.holds_cards):
+        server.delete(pod_path(service, pod), gracePeriodSeconds="1")
+    server.delete(ray_path(service.namespace, "rayclusters", cluster.name))
+    for pod in (each for each in pods if not each.holds_cards):
+        server.delete(pod_path(service, pod), gracePeriodSeconds="1")
+
+
+def drain(server: ApiServer, service: Service, cluster: Cluster) -> int:
+    """Tell a cluster to claim no more jobs, and return how many it holds."""
+    if not cluster.is_drained:
+        _annotate(server, service, cluster, {DRAINED: "true"})  # first, so that a drain is undone even if its answer is lost
+    said = "".join(run_in_head(server, service, cluster.name, ["aiprod", "drain"], seconds=DRAIN_SECONDS))
+    if (held := HELD_JOBS.search(said)) is None:
+        raise KubernetesError(f"`aiprod drain` in cluster {cluster.name} does not say how many jobs it holds: {said[-200:]}")
+    return int(held[1])
+
+
+def undo_drain(server: ApiServer, service: Service, cluster: Cluster) -> None:
+    for _ in run_in_head(server, service, cluster.name, ["aiprod", "drain", "--undo"], seconds=DRAIN_SECONDS):
+        pass
+    _annotate(server, service, cluster, {DRAINED: RECOVERING})
+
+
+def note_recovery(server: ApiServer, service: Service, cluster: Cluster) -> None:
+    _annotate(server, service, cluster, {DRAINED: None})
+
+
+def note_hopeless(server: ApiServer, service: Service, cluster: Cluster, *, waited_for: str | None = None) -> None:
+    """Let a pending cluster count as failed, until the service changes. Serve itself waits for room and for weights for ever."""
+    _annotate(server, service, cluster, {HOPELESS: service.attempt, CAUSE: waited_for})
+
+
+def note_loss(server: ApiServer, service: Service, cluster: Cluster, *, is_lost: bool) -> None:
+    _annotate(server, service, cluster, {LOST: "true" if is_lost else None})
+
+
+def pod_path(service: Service, pod: Pod) -> str:
+    return f"/api/v1/namespaces/{quote(service.namespace)}/pods/{pod.name}"
+
+
+def _set_gates(server: ApiServer, service: Service, cluster: Cluster, pools: Collection[str], *, is_closed: bool) -> None:
+    patch: list[Object] = []
+    for place, pool in enumerate(cluster.pools):
+        if pool.name in pools and (GATE in pool.gates) != is_closed:
+            group = f"/spec/workerGroupSpecs/{place}"
+            gates = [each for each in pool.gates if each != GATE] + [GATE] * is_closed
+            patch.append({"op": "test", "path": f"{group}/groupName", "value": pool.name})
+            patch.append({"op": "add", "path": f"{group}/template/spec/schedulingGates", "value": gates})
+    if patch:
+        server.patch(ray_path(service.namespace, "rayclusters", cluster.name), patch, content_type=JSON_PATCH)
+    # KubeRay replaces the pods that wait, with the gate or without.
+    for pod in service.pods_in(cluster):
+        if pod.pool in pools and pod.node is None and pod.is_gated != is_closed:
+            server.delete(pod_path(service, pod))
+
+
+def _annotate(server: ApiServer, service: Service, cluster: Cluster, annotations: Object) -> None:
+    patch = {"metadata": {"annotations": annotations}}
+    server.patch(ray_path(service.namespace, "rayclusters", cluster.name), patch, content_type=MERGE_PATCH)

@@ -1,0 +1,205 @@
+"""a cluster that is not favoured -> its cards go to the one that is, and it is deleted if it was replaced or given up"""
+
+from collections import Counter
+from collections.abc import Callable, Sequence
+from time import monotonic
+
+from aiprod.kubernetes.cluster.api_server import ApiServer, KubernetesError
+from aiprod.kubernetes.cluster.replicas import Replica, count_open_calls, read_replicas
+from aiprod.kubernetes.cluster.service import HEAD, Cluster, Pod, Resources, Service
+from aiprod.kubernetes.cluster.verdict import name_obstacles
+from aiprod.kubernetes.supervisor import clusters
+from aiprod.kubernetes.supervisor.handover import Situation, choose_givers, count_milestones, decide, is_stuck
+
+SETTLE_SECONDS = 15.0  # after a card is free; Kubernetes' scheduler tries a waiting pod again within 10
+JOB_DEADLINES = 6  # times as long as the deadline, for the next job of a drained cluster to end
+MUTE_SECONDS = 300.0  # after which a head that does not answer keeps no card; leases requeue its jobs
+ROUTING_SECONDS = 10.0  # until all nodes route new connections to the cluster that the Service has switched to
+MOVING_SECONDS = 15.0  # until kept connections have moved, and the proxies' metrics show it
+
+
+class Spell:
+    """Measures for how long something has been so at every look."""
+
+    def __init__(self) -> None:
+        self._began: float | None = None
+
+    def seconds(self, is_so: bool) -> float:
+        if not is_so:
+            self._began = None
+            return 0.0
+        if self._began is None:
+            self._began = monotonic()
+        return monotonic() - self._began
+
+    def restart(self) -> None:
+        self._began = monotonic()
+
+
+class Yielding:
+    """Follows one cluster while it has one role, and another one is favoured. Another supervisor finds out again what this has seen."""
+
+    def __init__(self, server: ApiServer, *, say: Callable[[str], None]) -> None:
+        self._server, self._say = server, say
+        self._is_empty = False  # drained, and seen without a job
+        self._is_mute = False
+        self._has_moved_connections = False
+        self._jobs = 0  # that it held when it was last drained
+        self._pods_due = 0  # that the favoured cluster has on nodes once it has taken all the room that was made
+        self._lacked: set[str] = set()  # the resources for which that room was made
+        self._reached = Counter[str]()  # the most that the pending cluster has had of each milestone
+        self._idle = Spell()
+        self._settled, self._stuck, self._faulty, self._retired, self._moved = (Spell() for _ in range(5))
+
+    def step(self, service: Service, cluster: Cluster, favoured: Cluster, *, is_downloading: bool = False) -> None:
+        """Take the next step. Raises KubernetesError."""
+        if cluster not in service.retiring and self._is_overdue(service, is_downloading=is_downloading) and service.pending:
+            clusters.note_hopeless(self._server, service, service.pending, waited_for=name_obstacles(service, service.pending))
+            self._say(f"cluster {service.pending.name} is given up: it has made no progress for {service.deadline} s")
+            return
+        act = self._retire if cluster in service.retiring else self._hand_over
+        try:
+            act(service, cluster, favoured)
+        except KubernetesError:
+            if not self._is_mute and self._faulty.seconds(True) >= MUTE_SECONDS:
+                self._is_mute = True
+                self._say(f"cluster {cluster.name} does not answer, and its jobs will get another attempt")
+            raise
+        self._faulty.seconds(False)
+
+    def _is_overdue(self, service: Service, *, is_downloading: bool) -> bool:
+        """Return whether an upgrade has passed its deadline. A download and an ending pod have limits of their own."""
+        active, pending = service.active, service.pending
+        if active is None or pending is None or pending.has_failed:
+            self._idle.seconds(False)  # a raised deadline gives it the whole time again
+            return False
+        milestones = count_milestones(pending, service.pods_in(pending))
+        has_advanced = not milestones <= self._reached
+        self._reached |= milestones
+        is_freeing = active.is_gated and any(pod.holds_cards and pod.is_ending for pod in service.pods_in(active))
+        seconds = self._idle.seconds(not (has_advanced or is_freeing or is_downloading))
+        return seconds >= service.deadline * (JOB_DEADLINES if self._jobs and active.is_drained else 1)
+
+    def _hand_over(self, service: Service, cluster: Cluster, favoured: Cluster) -> None:
+        """Make room for the favoured cluster's pods."""
+        is_active = cluster is service.active
+        if not is_active and cluster.has_failed and not self._is_empty:
+            self._drain(service, cluster, self._replicas(service, cluster))
+        takers = _takers(service, cluster, favoured)
+        if not takers and not (is_active and cluster.is_gated):
+            return
+        clusters.close_gates(self._server, service, cluster, [pool for pool in cluster.pools if any(map(pool.suits, takers))])
+        replicas = self._replicas(service, cluster)
+        clusters.hurry(self._server, service, cluster, replicas)
+        if not self._has_settled(service):
+            self._stuck.seconds(False)
+            return
+        pods, why = service.pods_in(cluster), f"hands its cards to cluster {favoured.name}"
+        if not is_active:
+            givers = choose_givers(takers, pods, [], may_stop=True)  # no replica of it is needed, not even of the API
+            if givers and self._drain(service, cluster, replicas):
+                self._release(service, cluster, givers, why)
+            return
+        seen = Situation(
+            takers,
+            pods,
+            replicas,
+            nodes=_nodes_beside(service, favoured),
+            misses=self._count_misses(takers),
+            stuck_seconds=self._stuck.seconds(self._is_stuck(service, favoured)),
+            is_running=favoured.is_running,
+        )
+        decision = decide(seen)
+        if not decision.pauses or self._drain(service, cluster, replicas):
+            for offer in decision.offers:
+                self._release(service, cluster, offer.givers, why)
+                self._pods_due += len(offer.takers)
+
+    def _count_misses(self, takers: Sequence[Pod]) -> int:
+        """Count the pods that got no node, although room was made for them. It went to others, or was of no use."""
+        placed = self._reached["placed"]
+        lacked = {name for pod in takers for name in pod.lacks}
+        if not lacked <= self._lacked:  # the room was used up in another resource
+            self._pods_due = placed
+        self._lacked |= lacked
+        self._pods_due = max(self._pods_due, placed)
+        return self._pods_due - placed
+
+    def _retire(self, service: Service, cluster: Cluster, favoured: Cluster) -> None:
+        """Give up a cluster's cards when its jobs have ended, and the rest when its calls have."""
+        pods, retired_seconds = service.pods_in(cluster), self._retired.seconds(True)
+        clusters.close_gates(self._server, service, cluster, cluster.pools)
+        if replicas := self._replicas(service, cluster):
+            if not self._has_moved_connections and retired_seconds >= ROUTING_SECONDS:
+                clusters.move_connections(self._server, service, cluster)
+                self._has_moved_connections = True
+            moved_seconds = self._moved.seconds(self._has_moved_connections)
+            clusters.hurry(self._server, service, cluster, replicas)
+            if not self._drain(service, cluster, replicas):
+                takers = _takers(service, cluster, favoured) if self._has_settled(service) else []
+                self._release(
+                    service, cluster, choose_givers(takers, pods, replicas, may_stop=False), f"hands its cards to cluster {favoured.name}"
+                )
+                return
+            self._release(
+                service, cluster, [pod for pod in pods if pod.holds_cards and not (pod.is_ending or pod.has_api)], "returns its cards"
+            )
+            if moved_seconds < MOVING_SECONDS or count_open_calls(self._server, service, cluster):
+                return
+            clusters.close_connections(self._server, service, cluster)
+        clusters.delete(self._server, service, cluster)
+        self._say(f"cluster {cluster.name} is deleted")
+
+    def _is_stuck(self, service: Service, favoured: Cluster) -> bool:
+        try:
+            return is_stuck(favoured, service.pods_in(favoured), self._replicas_of(service, favoured))
+        except KubernetesError:  # its head is away, which is no fault of the cluster that yields
+            return False
+
+    def _has_settled(self, service: Service) -> bool:
+        """Return whether all cards that were given up are free, and waiting pods have had their chance."""
+        return self._settled.seconds(not any(pod.holds_cards and pod.is_ending for pod in service.pods)) >= SETTLE_SECONDS
+
+    def _replicas(self, service: Service, cluster: Cluster) -> list[Replica]:
+        return [] if self._is_mute or cluster.is_lost else self._replicas_of(service, cluster)
+
+    def _replicas_of(self, service: Service, cluster: Cluster) -> list[Replica]:
+        """Ask a cluster's head, unless no worker has started: that head may never answer."""
+        has_workers = any(pod.pool != HEAD and pod.has_started for pod in service.pods_in(cluster))
+        return read_replicas(self._server, service, cluster) if has_workers else []
+
+    def _drain(self, service: Service, cluster: Cluster, replicas: Sequence[Replica]) -> bool:
+        """Drain a cluster, and return whether it holds no job."""
+        if self._is_empty or not any(each.is_of_api and each.state != "STARTING" for each in replicas):
+            self._count_jobs(0)
+            return True
+        jobs = clusters.drain(self._server, service, cluster)
+        if not cluster.is_drained:
+            self._say(f"cluster {cluster.name} claims no more jobs, and holds {jobs}")
+        self._count_jobs(jobs)
+        self._is_empty = not jobs
+        return self._is_empty
+
+    def _count_jobs(self, jobs: int) -> None:
+        if jobs < self._jobs:
+            self._idle.seconds(False)
+        self._jobs = jobs
+
+    def _release(self, service: Service, cluster: Cluster, pods: Sequence[Pod], why: str) -> None:
+        for pod in pods:
+            clusters.end_pod(self._server, service, pod, has_jobs=not (self._is_empty or self._is_mute or cluster.is_lost))
+            self._idle.seconds(False)
+            self._settled.seconds(False)
+            self._stuck.seconds(False)
+            self._say(f"pod {pod.name} {why}")
+
+
+def _takers(service: Service, cluster: Cluster, favoured: Cluster) -> list[Pod]:
+    """Return the favoured cluster's pods that wait for room on nodes of a kind that `cluster` may have."""
+    return [pod for pod in service.pods_in(favoured) if pod.lacks and any(pool.suits(pod) for pool in cluster.pools)]
+
+
+def _nodes_beside(service: Service, cluster: Cluster) -> dict[str, Resources]:
+    """Return the resources of each known node, without what a cluster holds of them."""
+    pods = service.pods_in(cluster)
+    return {name: whole - sum((pod.resources for pod in pods if pod.node == name), Resources()) for name, whole in service.nodes.items()}

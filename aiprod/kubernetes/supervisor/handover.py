@@ -1,0 +1,163 @@
+"""the pods and replicas of two clusters -> the pods that one gives up, so that those of the other get a node
+
+These functions decide by their arguments alone. `gpu_transfer.py` observes, and acts.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from aiprod.kubernetes.cluster.replicas import Replica
+from aiprod.kubernetes.cluster.service import Cluster, Pod, Resources
+from aiprod.kubernetes.overlay.pods import GPU
+from deployments.config.defaults import DISPATCHER, INGRESS
+
+STUCK_SECONDS = 30.0  # before videos are paused; a replica takes a while to appear in a pod that has started
+MOST_MISSES = 1  # beyond this, further room would go the same way
+
+
+@dataclass(frozen=True)
+class Offer:
+    """The pods that leave a node, and the waiting pods for which they make room."""
+
+    node: str
+    givers: tuple[Pod, ...] = ()
+    takers: tuple[Pod, ...] = ()
+
+    @property
+    def missing(self) -> Resources:
+        """What the node must have free already."""
+        return _total(pod.lacks for pod in self.takers) - _total(pod.resources for pod in self.givers)
+
+
+@dataclass(frozen=True)
+class Situation:
+    """What is seen of an upgrade, once all pods that were given up have ended.
+
+    pods, replicas  of the cluster that serves
+    nodes           what the new cluster does not hold yet of each node, where nodes may be read
+    misses          how often room was made for a pod, and none took it
+    stuck_seconds   for how long nothing of the new cluster has been starting
+    """
+
+    takers: Sequence[Pod]
+    pods: Sequence[Pod]
+    replicas: Sequence[Replica]
+    nodes: Mapping[str, Resources]
+    misses: int
+    stuck_seconds: float
+    is_running: bool
+
+
+@dataclass(frozen=True)
+class Decision:
+    """With `pauses`, the offers have a stage's last replicas, and must wait for their cluster's jobs."""
+
+    offers: Sequence[Offer] = ()
+    pauses: bool = False
+
+
+def decide(seen: Situation) -> Decision:
+    """Give up spare pods first, and a stage's last replica only when nothing else lets the new cluster run."""
+    spare = make_offers(seen.takers, seen.pods, seen.replicas, may_stop=False, nodes=seen.nodes)
+    everything = make_offers(seen.takers, seen.pods, seen.replicas, may_stop=True, nodes=seen.nodes)
+    is_enough = sum(len(offer.takers) for offer in everything) == len(seen.takers)
+    if not (is_enough or seen.is_running):  # a cluster that lacks one of its first pods never runs
+        return Decision()
+    if spare and seen.misses <= MOST_MISSES:
+        return Decision(spare)
+    if everything and not seen.misses and seen.stuck_seconds >= STUCK_SECONDS:
+        return Decision(everything, pauses=True)
+    return Decision()
+
+
+def has_proven_itself(cluster: Cluster, pods: Sequence[Pod]) -> bool:
+    """Return whether a new cluster has done all that it can without cards: built each application, and started its API."""
+    states = list(cluster.states())
+    is_built = bool(states) and {state.application for state in states if state.deployment} == cluster.applications.keys()
+    api_runs = all(state.status == "HEALTHY" for state in states if state.deployment in (INGRESS, DISPATCHER))
+    return is_built and (api_runs or any(pod.has_api and pod.cards and pod.node is None for pod in pods))
+
+
+def is_stuck(cluster: Cluster, pods: Sequence[Pod], replicas: Sequence[Replica]) -> bool:
+    """Return whether a cluster does not run, although all that has a node has started."""
+    has_starting_pod = any(pod.node and not pod.has_started for pod in pods)
+    has_loading_replica = any(replica.address and replica.state == "STARTING" for replica in replicas)
+    return not (cluster.is_running or has_starting_pod or has_loading_replica)
+
+
+def count_milestones(cluster: Cluster, pods: Sequence[Pod]) -> Counter[str]:
+    """Count what a new cluster has reached. A pod that is replaced again and again adds nothing."""
+    return Counter(
+        placed=sum(bool(pod.node) and not pod.is_ending for pod in pods),
+        started=sum(pod.has_started and not pod.is_ending for pod in pods),
+        built=sum(bool(state.deployment) for state in cluster.states()),
+        healthy=sum(state.status in ("HEALTHY", "RUNNING") for state in cluster.states()),
+    )
+
+
+def choose_givers(takers: Sequence[Pod], pods: Sequence[Pod], replicas: Sequence[Replica], *, may_stop: bool) -> list[Pod]:
+    """Return those of a cluster's `pods` that make room for the `takers`."""
+    return [pod for offer in make_offers(takers, pods, replicas, may_stop=may_stop, nodes={}) for pod in offer.givers]
+
+
+def make_offers(
+    takers: Sequence[Pod],
+    pods: Sequence[Pod],
+    replicas: Sequence[Replica],
+    *,
+    may_stop: bool,
+    nodes: Mapping[str, Resources],
+) -> list[Offer]:
+    """Make room for the takers, the largest first. Every deployment keeps a replica; with `may_stop` only those of the API do.
+
+    What a node has free cannot be seen from a namespace. So an offer frees all that its takers lack, or else empties its node.
+    """
+    held = [pod for pod in pods if pod.holds_cards and not pod.is_ending]
+    held.sort(key=lambda pod: (sum(replica.address == pod.address for replica in replicas), pod.name))
+    gone = {pod.address for pod in pods if pod.is_ending}  # their replicas are no reserve
+    offers: dict[str, Offer] = {}
+    for taker in sorted(takers, key=lambda pod: -pod.cards):
+        choices: list[tuple[int, int, Offer]] = []
+        for node in dict.fromkeys(pod.node or "" for pod in held if taker.shares_nodes_with(pod)):
+            before = offers.get(node, Offer(node))
+            on_node = [pod for pod in held if pod.node == node]
+            offer = _make_room(replace(before, takers=(*before.takers, taker)), on_node, replicas, gone=gone, may_stop=may_stop)
+            is_emptied = len(offer.givers) == len(on_node)
+            fits = node not in nodes or _total(pod.resources for pod in offer.takers) <= nodes[node]
+            if fits and (not offer.missing or (is_emptied and _may_suffice(offer, takers))):
+                choices.append((offer.missing[GPU], cards_of(offer.givers) - cards_of(before.givers), offer))
+        if choices:
+            *_, best = min(choices, key=lambda choice: choice[:2])
+            offers[best.node] = best
+            gone |= {pod.address for pod in best.givers}
+    return list(offers.values())
+
+
+def cards_of(pods: Sequence[Pod]) -> int:
+    return sum(pod.cards for pod in pods if pod.holds_cards)
+
+
+def _make_room(offer: Offer, pods: Sequence[Pod], replicas: Sequence[Replica], *, gone: set[str | None], may_stop: bool) -> Offer:
+    """Add those of a node's pods that can go, until nothing is missing."""
+    for pod in pods:
+        leaving = gone | {each.address for each in (*offer.givers, pod)}
+        if offer.missing and pod not in offer.givers and _is_spare(pod, replicas, leaving=leaving, may_stop=may_stop):
+            offer = replace(offer, givers=(*offer.givers, pod))
+    return offer
+
+
+def _may_suffice(offer: Offer, takers: Sequence[Pod]) -> bool:
+    """Return whether an emptied node may hold an offer's takers. It has fewer GPUs free than any pod that waits for them asks for."""
+    return all(offer.missing[GPU] < pod.cards for pod in takers if pod.lacks[GPU] and pod.shares_nodes_with(offer.takers[0]))
+
+
+def _is_spare(pod: Pod, replicas: Sequence[Replica], *, leaving: set[str | None], may_stop: bool) -> bool:
+    """Return whether each deployment on a pod also runs on one that stays."""
+    staying = {each.place for each in replicas if each.state == "RUNNING" and each.address not in leaving}
+    own = [each for each in replicas if each.address and each.address == pod.address and each.state != "STOPPING"]
+    return all(each.place in staying for each in own if each.is_of_api or not may_stop)
+
+
+def _total(amounts: Iterable[Resources]) -> Resources:
+    return sum(amounts, Resources())

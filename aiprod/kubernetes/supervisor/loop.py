@@ -1,0 +1,182 @@
+"""a RayService, at every change and every few seconds of an upgrade -> what KubeRay leaves undone
+
+1. A head whose autoscaler has ended is replaced, pods with cards get no calls, and a deleted pod that has not started ends at once.
+2. Changed variables start a new cluster, and reach no other.
+3. An upgrade to what the active cluster runs already is ended. That is how a rollback looks to KubeRay.
+   So is one whose broken head keeps KubeRay from taking up a later change.
+4. One cluster is favoured: the pending one from when it has proven itself until it fails, else the active one.
+   The others hand it the cards that it waits for, and those that were replaced or given up are removed.
+5. An active cluster that has lost Ray's state is replaced.
+
+All that matters is kept in the cluster's objects, so another supervisor can go on at any point.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from time import sleep
+from typing import NoReturn
+
+from aiprod.kubernetes.cluster.api_server import ApiServer, KubernetesError
+from aiprod.kubernetes.cluster.companions import read_companions
+from aiprod.kubernetes.cluster.replicas import read_replicas
+from aiprod.kubernetes.cluster.service import HEAD, Cluster, Pod, Resources, Service, find_service, read_node
+from aiprod.kubernetes.cluster.variables import CONFIG_MAP, Variables, note_first_digests
+from aiprod.kubernetes.supervisor import clusters
+from aiprod.kubernetes.supervisor.gpu_transfer import Spell, Yielding
+from aiprod.kubernetes.supervisor.handover import has_proven_itself
+from aiprod.kubernetes.supervisor.lost_state import ASK_SECONDS, StateWatch
+from aiprod.kubernetes.supervisor.watcher import watch_service
+
+POLL_SECONDS = 3.0  # while something is under way; Kubernetes announces nothing of jobs and replicas
+APPLY_SECONDS = 10.0  # by which a ConfigMap may be ahead of the RayService that is applied with it
+UNOBSERVED_SECONDS = 60.0  # KubeRay takes up a change within seconds, unless its pending cluster has no head that answers
+
+
+class Supervisor:
+    """Looks after one RayService, and tells `say` what it does."""
+
+    def __init__(self, server: ApiServer, *, namespace: str, name: str, say: Callable[[str], None]) -> None:
+        self._server, self._namespace, self._name = server, namespace, name
+        self._say = say
+        self._faults: dict[str, str] = {}
+        self._changed_variables = Spell()
+        self._unobserved = Spell()
+        self._state_watches: dict[str, StateWatch] = {}  # of the active cluster
+        self._nodes: dict[str, Resources | None] = {}
+        self._is_downloading = False
+        self.is_idle = False  # whether nothing is to do until an object changes
+        self._promising: str | None = None  # the pending cluster, if it is favoured
+        self._yielding: dict[tuple[str, str, bool], Yielding] = {}
+
+    def run(self, *, on_round: Callable[[], None]) -> NoReturn:
+        changed = watch_service(self._server, namespace=self._namespace, name=self._name)
+        while True:
+            changed.clear()
+            with self._trying(f"RayService {self._name}"):
+                self.look()
+                on_round()
+            sleep(POLL_SECONDS)
+            if self.is_idle:
+                changed.wait(ASK_SECONDS)
+
+    def look(self) -> None:
+        """Take the next steps. Raises KubernetesError if the service cannot be read."""
+        service = find_service(self._server, namespace=self._namespace, name=self._name)
+        self.is_idle = service is None or service.is_suspended or _is_settled(service)
+        if service is None or service.is_suspended:
+            return
+        for pod in service.pods:
+            with self._trying(f"pod {pod.name}"):
+                self._tend(service, pod)
+        with self._trying("variables"):
+            self._follow_variables(service)
+        with self._trying("Ray's state"):
+            self._watch_state(service)
+        active, pending = service.active, service.pending
+        if active and pending and pending.digest and pending.digest == active.digest:
+            if clusters.give_up_pending(self._server, service, pending):
+                self._say(f"the upgrade is ended: cluster {active.name} runs what was applied")
+            return
+        is_unobserved = pending is not None and service.observed_generation < service.generation
+        if self._unobserved.seconds(is_unobserved) >= UNOBSERVED_SECONDS and pending:
+            if clusters.give_up_pending(self._server, service, pending):
+                self._say(f"cluster {pending.name} is given up: it keeps KubeRay from taking up a later change")
+            return
+        favoured = pending if pending and (active is None or self._is_promising(service, pending)) else active
+        if favoured is None:
+            return
+        with self._trying(f"cluster {favoured.name}"):
+            self._favour(service, favoured)
+        others = [each for each in (*service.retiring, *service.clusters.values()) if each is not favoured and not each.is_deleted]
+        with self._trying("nodes"):
+            service = replace(service, nodes=self._read_nodes(service, others))
+        earlier, self._yielding = self._yielding, {}
+        for cluster in others:
+            situation = (cluster.name, favoured.name, cluster in service.retiring)
+            self._yielding[situation] = earlier.get(situation) or Yielding(self._server, say=self._say)
+            with self._trying(f"cluster {cluster.name}"):
+                self._yielding[situation].step(service, cluster, favoured, is_downloading=self._is_downloading)
+
+    def _tend(self, service: Service, pod: Pod) -> None:
+        if pod.is_ending:
+            if not (pod.has_started or pod.is_overdue):
+                clusters.end_pod(self._server, service, pod, has_jobs=False)
+        elif pod.pool == HEAD:
+            # KubeRay lets no container of a head start again, and replaces the pod only when Ray's own has ended.
+            if set(pod.ended) == {"autoscaler"}:
+                self._server.delete(clusters.pod_path(service, pod))
+                self._say(f"pod {pod.name} is replaced: {pod.problem}")
+        elif pod.cards and pod.takes_calls and not (pod.has_api or pod.is_ready):  # a ready one may have kept connections
+            clusters.keep_from_calls(self._server, service, pod)
+
+    def _follow_variables(self, service: Service) -> None:
+        note_first_digests(self._server, namespace=service.namespace, name=service.name, kinds=[CONFIG_MAP])  # it may not read Secrets
+        variables = Variables(self._server, service)
+        self.is_idle &= not variables.is_changed
+        if self._changed_variables.seconds(variables.is_changed) >= APPLY_SECONDS:
+            variables.take_up()
+            self._say("the changed variables are taken up")
+        for cluster in service.clusters.values():
+            for line in variables.copy_for(cluster):
+                self._say(line)
+
+    def _watch_state(self, service: Service) -> None:
+        if (active := service.active) is None:
+            return
+        self._state_watches = {active.name: self._state_watches.get(active.name) or StateWatch(self._server, say=self._say)}
+        watch = self._state_watches[active.name]
+        watch.step(service, active)
+        self.is_idle &= not watch.is_in_doubt
+
+    def _read_nodes(self, service: Service, others: Sequence[Cluster]) -> dict[str, Resources]:
+        """Return the resources of the nodes that these clusters could make room on. Each is read once."""
+        names = {pod.node for cluster in others for pod in service.pods_in(cluster) if pod.node and pod.cards}
+        self._nodes = {name: self._nodes[name] if name in self._nodes else read_node(self._server, name) for name in names}
+        return {name: resources for name, resources in self._nodes.items() if resources is not None}
+
+    def _is_promising(self, service: Service, pending: Cluster) -> bool:
+        """Return whether a pending cluster deserves cards. It keeps them while its head is away, and KubeRay tells nothing of it."""
+        if pending.has_failed:
+            self._promising = None
+        elif self._promising != pending.name:
+            companions = read_companions(self._server, namespace=service.namespace, download=service.download or "")
+            self._is_downloading = companions.is_downloading
+            if has_proven_itself(pending, service.pods_in(pending)):
+                if companions.failed_jobs:  # Kubernetes deletes the Job after an hour
+                    clusters.note_hopeless(self._server, service, pending)
+                self._promising = None if companions.downloads or companions.failed_jobs else pending.name
+        return self._promising == pending.name
+
+    def _favour(self, service: Service, cluster: Cluster) -> None:
+        """Let a cluster take cards and jobs again."""
+        clusters.open_gates(self._server, service, cluster)
+        if cluster.is_drained:
+            clusters.undo_drain(self._server, service, cluster)
+            self._say(f"cluster {cluster.name} claims jobs again")
+        elif cluster.is_recovering:
+            replicas = read_replicas(self._server, service, cluster)
+            running = {replica.place for replica in replicas if replica.state == "RUNNING"}
+            if running >= {replica.place for replica in replicas}:
+                clusters.note_recovery(self._server, service, cluster)
+                self._say(f"cluster {cluster.name} has its stages again")
+
+    @contextmanager
+    def _trying(self, subject: str) -> Iterator[None]:
+        """Say a fault once, and go on: the next round begins anew, and one cluster must not hold up the others."""
+        try:
+            yield
+        except KubernetesError as error:
+            self.is_idle = False
+            if self._faults.get(subject) != str(error):
+                self._say(f"warning: {subject}: {error}")
+            self._faults[subject] = str(error)
+        else:
+            self._faults.pop(subject, None)
+
+
+def _is_settled(service: Service) -> bool:
+    """Return whether one cluster serves, and no clock runs."""
+    active = service.active
+    is_alone = service.pending is None and not service.retiring
+    return is_alone and active is not None and bool(active.applications) and not (active.is_drained or active.is_recovering)

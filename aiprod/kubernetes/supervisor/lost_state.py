@@ -1,0 +1,92 @@
+"""an active cluster that has lost Ray's state -> an upgrade to the same spec
+
+After Redis has lost its data, the running replicas go on, but no further one can start. The next head finds Ray's records
+without their classes, and never recovers. A new cluster has keys of its own in Redis.
+"""
+
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
+
+from aiprod.kubernetes.cluster.api_server import MERGE_PATCH, ApiServer
+from aiprod.kubernetes.cluster.replicas import HeadState, read_head_state
+from aiprod.kubernetes.cluster.service import HEAD, Cluster, Service, annotations_of, ray_path
+from aiprod.kubernetes.cluster.variables import head_of, in_head
+from aiprod.kubernetes.supervisor import clusters
+from aiprod.kubernetes.supervisor.gpu_transfer import Spell
+
+ASK_SECONDS = 120.0  # between two questions to a head; nothing announces that Redis has lost its data
+DOUBT_SECONDS = 20.0  # the same, while its state is in doubt
+LOST_SECONDS = 120.0  # a head that recovers has its applications well within this time
+RETRY_SECONDS = 120.0  # for KubeRay to take up a replacement, before another one is started
+REPLACED = "aiprod-replaced"  # an annotation of the head's template, with the times of the last replacements
+MOST_REPLACEMENTS = 3
+PERIOD = timedelta(days=1)
+
+
+class StateWatch:
+    """Asks the active cluster's head for its state, and replaces the cluster when that is gone."""
+
+    def __init__(self, server: ApiServer, *, say: Callable[[str], None]) -> None:
+        self._server, self._say = server, say
+        self._state: HeadState | None = None  # None: it has no ready head
+        self._unasked = Spell()
+        self._down = Spell()
+        self._forgotten = Spell()
+        self._replaced: Spell | None = None  # since the last replacement
+
+    @property
+    def is_in_doubt(self) -> bool:
+        return self._state in (HeadState.FORGOTTEN, HeadState.DOWN)
+
+    def step(self, service: Service, active: Cluster) -> None:
+        """Raises KubernetesError."""
+        heads = [pod for pod in service.pods_in(active) if pod.pool == HEAD]
+        if any(pod.is_ready and not pod.is_ending for pod in heads):
+            self._ask(service, active)
+        else:
+            self._state = None
+        # A head that outlives its grace period is on a lost node. KubeRay counts it, and starts no other.
+        is_stranded = bool(heads) and all(pod.is_overdue for pod in heads)
+        is_down = self._down.seconds(self._state is HeadState.DOWN and not active.applications) >= LOST_SECONDS
+        is_forgotten = self._forgotten.seconds(self._state is HeadState.FORGOTTEN) > DOUBT_SECONDS
+
+        if active.is_lost and self._state in (HeadState.WHOLE, HeadState.FORGOTTEN):
+            clusters.note_loss(self._server, service, active, is_lost=False)
+            self._say(f"cluster {active.name} has its applications again")
+        elif (is_down or is_stranded) and not active.is_lost:
+            clusters.note_loss(self._server, service, active, is_lost=True)
+            self._say(f"cluster {active.name} has lost " + ("the node of its head" if is_stranded else "Ray's state"))
+        elif active.is_lost and (service.pending is None or service.pending.has_failed):
+            self._replace(service, f"cluster {active.name} is replaced")
+        elif is_forgotten and service.pending is None:
+            self._replace(service, f"cluster {active.name} is replaced while it serves: Redis has lost its data")
+
+    def _ask(self, service: Service, active: Cluster) -> None:
+        is_urgent = self.is_in_doubt or not (active.applications or service.pending)
+        if self._unasked.seconds(True) >= (DOUBT_SECONDS if is_urgent else ASK_SECONDS):
+            self._unasked.restart()
+            self._state = read_head_state(self._server, service, active)
+
+    def _replace(self, service: Service, line: str) -> None:
+        if self._replaced is not None and self._replaced.seconds(True) < RETRY_SECONDS:
+            return
+        self._replaced = Spell()
+        self._replaced.restart()
+        if start_replacement(self._server, service):
+            self._say(line)
+
+
+def start_replacement(server: ApiServer, service: Service) -> bool:
+    """Let KubeRay start another cluster, unless it has done so too often. Return whether it will."""
+    path = ray_path(service.namespace, "rayservices", service.name)
+    now = datetime.now(UTC)
+    noted = annotations_of(head_of(server.find(path) or {})).get(REPLACED, "")
+    recent = [each for each in noted.split() if each > _stamp(now - PERIOD)]
+    if len(recent) >= MOST_REPLACEMENTS:
+        return False
+    server.patch(path, in_head({REPLACED: " ".join([*recent, _stamp(now)])}), content_type=MERGE_PATCH, fieldManager=REPLACED)
+    return True
+
+
+def _stamp(time: datetime) -> str:
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ")

@@ -1,0 +1,36 @@
+"""changes of a RayService, its clusters, pods and variables -> one event, for which an idle supervisor waits"""
+
+from collections.abc import Mapping
+from threading import Event, Thread
+from time import sleep
+from urllib.parse import quote
+
+from aiprod.kubernetes.cluster.api_server import ApiServer, KubernetesError
+from aiprod.kubernetes.cluster.service import OWN_PODS, clusters_of, ray_path
+
+RETRY_SECONDS = 3.0
+
+
+def watch_service(server: ApiServer, *, namespace: str, name: str) -> Event:
+    """Return an event that threads set at every change. While a watch fails, they set it every few seconds instead."""
+    core = f"/api/v1/namespaces/{quote(namespace)}"
+    collections = {
+        ray_path(namespace, "rayservices"): {"fieldSelector": f"metadata.name={name}"},
+        ray_path(namespace, "rayclusters"): {"labelSelector": clusters_of(name)},
+        f"{core}/pods": {"labelSelector": OWN_PODS},
+        f"{core}/configmaps": {},
+    }
+    changed = Event()
+    for path, selectors in collections.items():
+        Thread(target=_follow, args=(server, path, selectors, changed), daemon=True).start()
+    return changed
+
+
+def _follow(server: ApiServer, path: str, selectors: Mapping[str, str], changed: Event) -> None:
+    while True:
+        try:
+            for _ in server.watch(path, **selectors):
+                changed.set()
+        except KubernetesError:  # the next look says what is wrong, unless only the right to watch is lacking
+            changed.set()
+        sleep(RETRY_SECONDS)

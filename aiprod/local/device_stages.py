@@ -1,0 +1,125 @@
+"""Keep a family's stages on one device, as a server's shared process does.
+
+Where the GPU is too small for all of them, the weights of idle stages wait in main memory.
+"""
+
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Future
+from contextlib import nullcontext
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any
+
+import torch
+
+from aiprod_components.devices.out_of_memory import is_out_of_memory
+from aiprod_components.errors import ConfigError, DeviceMemoryError
+from aiprod_components.families.base import Family
+from aiprod_components.local import best_device
+from aiprod_components.models.depth_model import load_depth_model
+from aiprod_components.models.pose_model import load_pose_model
+from aiprod_components.stage_table import WITH_VAE
+from aiprod_components.stages import make_stage, stages_of
+from aiprod_components.stages.base import FinishingStage, Progress, Stage, Unfinished, finish_here
+from aiprod_components.stages.gpu_check import check_card
+from aiprod_components.stages.vae_memory import room_of_replica, total_memory
+from deployments.replica.execution.output_queue import Finishers
+from deployments.replica.gpu.out_of_memory import call_error, load_error
+from deployments.replica.gpu.residency import Card
+
+
+def find_device(named: str | torch.device | None) -> torch.device:
+    """Return the named device, or the best one. Raises ConfigError if it is not here."""
+    if named is None:
+        return best_device()
+    known = ["cpu"]
+    if (gpu := torch.accelerator.current_accelerator(check_available=True)) is not None:
+        known.append(gpu.type)
+        known += [f"{gpu.type}:{index}" for index in range(torch.accelerator.device_count())]
+    if str(named) not in known:
+        raise ConfigError(
+            f"device {str(named)!r} is not available to torch {torch.__version__}; take {' or '.join(known)}",
+            field="device",
+        )
+    return torch.device(named)
+
+
+class DeviceStages:
+    """The stages of a family, for `run_plan`. Use it in one thread at a time."""
+
+    def __init__(self, family: Family, *, device: torch.device) -> None:
+        """Raises ConfigError for a precision that the card lacks."""
+        for name in stages_of(family):
+            check_card(family, name, device)
+        self.device = device
+        self._family = family
+        self._loaded: dict[str, Stage[Any, Any]] = {}
+        self._card = Card(device)
+        self._finishers = Finishers()
+
+    def __getitem__(self, name: str) -> Stage[Any, Any]:
+        return _NamedStage(self, name)
+
+    def load(self, names: Iterable[str]) -> None:
+        """Load the stages that are not loaded yet. Raises CheckpointError and DeviceMemoryError."""
+        for name in names:
+            if name not in self._loaded:
+                self._card.add(name, partial(self._loaded.get, name))
+                self._loaded[name] = self._compute(name, partial(self._card.load, name, partial(self._make, name)), load_error)
+
+    def run(self, name: str, call: Any, progress: Progress) -> Any:
+        """Have a stage answer a call. Raises DeviceMemoryError."""
+        self.load([name])
+        answer = partial(self._answer, name, call, progress)
+        made = self._compute(name, partial(self._card.run, name, answer, call=call), call_error)
+        return made.result() if isinstance(made, Future) else made
+
+    def unload(self) -> None:
+        """Drop all weights, and return their memory to the device."""
+        self._loaded.clear()
+        load_depth_model.cache_clear()
+        load_pose_model.cache_clear()
+        self._card = Card(self.device)  # the old one holds the weights that wait in main memory
+        self._card.recover()
+
+    def _answer(self, name: str, call: Any, progress: Progress) -> Any:
+        """Return a stage's answer or its future: while a GPU decodes, another thread encodes."""
+        stage = self._loaded[name]
+        if self._card.is_cpu or not isinstance(stage, FinishingStage):
+            return stage.run(call, progress)
+        made = stage.compute(call, progress)
+        is_streamed = isinstance(made, Unfinished) and isinstance(made.pieces, Iterator)
+        return self._finishers.hand_over(made) if is_streamed else finish_here(made)
+
+    def _make(self, name: str) -> Stage[Any, Any]:
+        family = self._family
+        if name in WITH_VAE and self._card.memory is not None:
+            process = [(family, stage) for stage in stages_of(family)]
+            room = room_of_replica(family, name, process=process, memory=total_memory(self.device))
+            family = replace(family, room=room)
+        return make_stage(name, family, device=self.device)
+
+    def _compute(
+        self,
+        name: str,
+        work: Callable[[], Any],
+        explain: Callable[[Family, str], DeviceMemoryError],
+    ) -> Any:
+        # Triton's kernels and the counters of memory use the current GPU, not that of the tensors.
+        with torch.cuda.device(self.device) if self.device.type == "cuda" else nullcontext():
+            try:
+                return work()
+            except Exception as error:
+                if not is_out_of_memory(error):
+                    raise
+            self._card.recover()  # outside of the `except`, whose error holds the work's tensors
+        raise explain(self._family, name)
+
+
+@dataclass(frozen=True)
+class _NamedStage:
+    stages: DeviceStages
+    name: str
+
+    def run(self, call: Any, progress: Progress) -> Any:
+        return self.stages.run(self.name, call, progress)

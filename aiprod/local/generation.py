@@ -1,0 +1,82 @@
+"""prompt and settings -> request -> plan -> a finished video, in this process
+
+Settings are turned into the body of an HTTP request and read by the server's own reader, so that
+both give the same request and the same errors.
+"""
+
+import json
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from aiprod_client.settings import FILE_LISTS, FILES, VideoSettings
+from aiprod_client.video import GeneratedVideo, StageTime
+from aiprod_components.errors import InvalidRequestError, shown
+from aiprod_components.pipelines.request.video_request import VideoRequest
+from aiprod_components.plan import Plan, Step
+from deployments.service.parsing.body import parse_json
+from deployments.service.parsing.request_reader import PlannedRequest, RequestReader
+
+if TYPE_CHECKING:
+    # torch takes seconds to import, and planning needs none.
+    from aiprod_components.local import StageTable
+    from aiprod_components.stages.base import Progress
+
+WRONG_TYPE = (TypeError, AttributeError)
+
+
+def read_request(prompt: str, settings: VideoSettings, *, reader: RequestReader) -> PlannedRequest:
+    """Return the request and its plan. Raises InvalidRequestError with the field at fault."""
+    try:
+        text = json.dumps(settings.body(prompt))
+    except WRONG_TYPE:
+        _check_types(settings)  # only now, since it reads the files again
+        raise
+    planned = reader.read(parse_json(text.encode()))
+    if planned.webhook_url is not None:
+        raise InvalidRequestError("webhook_url needs a server, which sends the event; leave it out", field="webhook_url")
+    return planned
+
+
+def _check_types(settings: VideoSettings) -> None:
+    """Raise InvalidRequestError for the first setting that a body cannot hold."""
+    for name, value in vars(settings).items():
+        try:
+            json.dumps(VideoSettings(**{name: value}).body(""))
+        except WRONG_TYPE as error:
+            way_out = "give a file's bytes or its path" if name in (*FILES, *FILE_LISTS) else "see help(VideoSettings)"
+            raise InvalidRequestError(f"{name} has a wrong type, got {shown(value)}; {way_out}", field=name) from error
+
+
+def generate(
+    request: VideoRequest,
+    *,
+    plan: Plan,
+    stages: "StageTable",
+    watch: "Callable[[Step], Progress]",
+) -> GeneratedVideo:
+    """Run a request's plan and time its steps. `watch` returns the progress of a step that starts."""
+    from aiprod_components.local import run_plan
+
+    ran: list[Step] = []
+    starts: list[float] = []
+    warnings: list[str] = []
+
+    def timed(step: Step) -> "Progress":
+        ran.append(step)  # not every step of a plan runs: a draft may be good enough already
+        starts.append(time.perf_counter())
+        return watch(step)
+
+    video = run_plan(plan, stages=stages, watch=timed, warn=warnings.append)
+    ends = [*starts[1:], time.perf_counter()]
+    spans = zip(ran, starts, ends, strict=True)
+    return GeneratedVideo(
+        data=video.data,
+        seed=request.seed,
+        pipeline=request.pipeline,
+        frames_sha256=video.frames_digest,
+        seconds=ends[-1] - starts[0],
+        timings=tuple(StageTime(step.name, step.call.stage, end - start, step.call.left_out) for step, start, end in spans),
+        media_type=video.media_type,
+        warnings=tuple(dict.fromkeys(warnings)),
+    )

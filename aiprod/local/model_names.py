@@ -1,0 +1,123 @@
+"""a model's name or folder, with options -> the args of its family"""
+
+import os
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.hub.catalogue import CATALOGUE
+from aiprod_components.hub.repositories import is_named, plain_name
+
+if TYPE_CHECKING:
+    from deployments.config.settings import FamilyArgs
+
+DEFAULT_FAMILY = "miniature"
+# The files that mark a model's folder. Their own modules take too long to import for a command that only asks a server.
+INDEX = "model_index.json"
+MODULAR_INDEX = "modular_model_index.json"
+MODEL_FILE = "model.json"
+DENOISER_CONFIG = "denoiser.json"
+
+Spell = Callable[[str], str]  # the name of an arg -> how its user writes it, for errors
+
+
+def split_name(model: str) -> tuple[str | None, str]:
+    """Return the two parts of [NAME=]MODEL. A path may have an equals sign of its own."""
+    name, equals, rest = model.partition("=")
+    if not equals or "/" in name or os.path.lexists(model.partition("/")[0]):
+        return None, model
+    return name, rest
+
+
+def split_model(model: str, weights: str | None = None) -> tuple[str, str]:
+    """Return the two parts of MODEL[/PIPELINE], where MODEL may have slashes of its own."""
+    from aiprod_components.architectures import FAMILIES
+    from aiprod_components.pipelines import PIPELINES
+
+    if not weights and holds_model(split_name(model)[1]):
+        return model, ""
+    name, slash, pipeline = model.rpartition("/")
+    return (name, pipeline) if slash and (weights or name in (*FAMILIES, *CATALOGUE) or pipeline in PIPELINES) else (model, "")
+
+
+def holds_model(folder: str) -> bool:
+    """Return whether a folder has a model in diffusers' layout, or one that `aiprod train` made."""
+    return any((Path(plain_name(folder)) / file).is_file() for file in (INDEX, MODULAR_INDEX, MODEL_FILE, DENOISER_CONFIG))
+
+
+def resolve_args(
+    model: str,
+    weights: str | None,
+    options: Mapping[str, Any],
+    *,
+    spell: Spell = str,
+) -> dict[str, Any]:
+    """Return a family's args with absolute paths, and with names on the hub at one commit.
+
+    `model` is a family's name, or without `weights` anything that stands for weights,
+    also as NAME=MODEL. Raises AiprodError.
+    """
+    from aiprod_components.architectures import ARCHITECTURES, FAMILIES, ON_THE_HUB, check_packages, name_family, pin_names
+    from aiprod_components.families.base import RANDOM
+    from aiprod_components.families.model_file import FAMILY
+    from aiprod_components.miniature import SHIPPED_WEIGHTS
+
+    for name in ON_THE_HUB:
+        if not isinstance(value := options.get(name, ""), str):
+            raise InvalidRequestError(f"{spell(name)} must be a path or a name on the hub, got {value!r}", field=name)
+    chosen, source = split_name(model)
+    if chosen is not None:
+        _check_naming(model, weights or options.get("weights"), spell=spell)
+        model = chosen
+        weights = source
+    if weights == DEFAULT_FAMILY and not holds_model(DEFAULT_FAMILY):
+        weights = str(SHIPPED_WEIGHTS)
+    if weights is None and model not in FAMILIES and (is_named(model) or "/" in model or Path(model).exists()):
+        weights = model
+        model = ""
+    weights = weights and plain_name(weights)
+    if weights is not None and weights != RANDOM and not _is_folder(weights):
+        if model and chosen is None:
+            way_out = f"name the one with the weights of {model}"
+            raise InvalidRequestError(f"{spell('weights')} {weights} is not a folder; {way_out}", field="weights")
+        for_a_file = f"name the whole model with {spell('transformer')}=FILE"
+        way_out = for_a_file if Path(weights).is_file() else "`aiprod models` lists names"
+        raise InvalidRequestError(f"{weights} is not a folder; {way_out}", field="model")
+    is_given_by_weights = (chosen or not model) and weights != RANDOM
+    if is_given_by_weights and not ARCHITECTURES[FAMILY].claims({"weights": weights}):
+        check_packages(f"model {weights}")  # before anything is fetched
+    if "loras" in options and not _is_folder(options["loras"]):
+        given = f"{spell('loras')}={options['loras']}"
+        raise InvalidRequestError(f"{given} is not a folder; name the one that has the files", field="loras")
+    args = pin_names(model, {"weights": weights, **options})
+    files = (*ON_THE_HUB, "magnitudes")
+    paths = {key: str(Path(args[key]).absolute()) for key in files if isinstance(args.get(key), str) and Path(args[key]).exists()}
+    return {"name": model or name_family(args["weights"])} | args | paths
+
+
+def _check_naming(model: str, weights: str | None, *, spell: Spell) -> None:
+    """Raise InvalidRequestError unless NAME=MODEL has both parts, and nothing else names weights."""
+    if not all(split_name(model)):
+        way_out = "write NAME=MODEL, such as street=my-model"
+        raise InvalidRequestError(f"model {model!r} lacks a part; {way_out}", field="model")
+    if weights is not None:
+        problem = f"{model} and {spell('weights')} both name the weights"
+        raise InvalidRequestError(f"{problem}; leave one out", field="weights")
+
+
+def _is_folder(name: str) -> bool:
+    """Return whether it is a folder here, or may be one on the hub."""
+    return is_named(name) or Path(name).is_dir()
+
+
+def check_args(args: Mapping[str, Any], *, spell: Spell = str) -> "FamilyArgs":
+    """Validate a family's args without reading any weights. Raises InvalidRequestError."""
+    from aiprod_components.pipelines.request.field_errors import validated
+    from deployments.config.settings import FamilyArgs
+
+    for name in args:
+        if name not in FamilyArgs.model_fields:
+            known = ", ".join(FamilyArgs.model_fields)
+            raise InvalidRequestError(f"{spell(name)} is unknown; the args are {known}", field=name)
+    return validated(FamilyArgs, args)

@@ -1,0 +1,94 @@
+"""Sizes and lengths that clips are trained at: clip -> the bucket of nearest aspect, then most frames used, then largest area"""
+
+import math
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+
+from aiprod.training.hooks import hooks_of
+from aiprod_components.calls import Denoise, Sample
+from aiprod_components.families.base import Family
+from aiprod_components.media.films import Film
+from aiprod_components.pipelines import parse_request
+from aiprod_components.values import VideoShape, exact_rate
+
+ASPECTS = (21 / 9, 16 / 9, 3 / 2, 4 / 3, 1.0, 3 / 4, 2 / 3, 9 / 16)
+AREAS = (1.0, 0.5, 0.25)  # of the model's own, for clips that are smaller
+SHORTER = 0.75  # each length to the next: at most a quarter of a clip is left out
+FEWEST_LATENT_FRAMES = 3
+SAME_ASPECT = 0.05  # the share of a frame that may be cropped before another aspect fits better
+ENLARGED = 1.25  # how much a clip may be enlarged; more would teach blur
+
+
+@dataclass(frozen=True)
+class Misfit:
+    """Why a clip fits into no bucket."""
+
+    reason: str
+
+
+def trained_shape(family: Family) -> VideoShape:
+    """Return the size and length that the family's default pipeline asks the denoiser for."""
+    hooks_of(family)  # a model that cannot be trained has no such shape
+    if family.required_fields:  # it plans nothing without pictures, and has one stage
+        return family.video
+    plan = parse_request({"prompt": "a clip"}, family=family).plan(family)
+    return next(step.call.video for step in plan.steps if isinstance(step.call, Denoise | Sample))
+
+
+def make_buckets(family: Family, *, largest: VideoShape | None = None) -> tuple[VideoShape, ...]:
+    """Return all buckets of a family. `largest` replaces the size, length and rate that it is trained at by default."""
+    shape, grid = largest or trained_shape(family), family.grid
+    frames = grid.latent_frame(shape.num_frames - 1) + 1
+    lengths = [frames]
+    while lengths[-1] > FEWEST_LATENT_FRAMES:
+        lengths.append(max(round(lengths[-1] * SHORTER), FEWEST_LATENT_FRAMES))
+    if "image" not in family.required_fields:  # a model that is given the first frame learns nothing from that alone
+        lengths.append(1)  # for pictures
+    sizes = dict.fromkeys(
+        (_multiple(math.sqrt(area * aspect), grid.space), _multiple(math.sqrt(area / aspect), grid.space))
+        for area in (share * shape.height * shape.width for share in AREAS)
+        for aspect in (shape.width / shape.height, *ASPECTS)
+    )
+    buckets = (
+        replace(shape, width=width, height=height, num_frames=grid.frames_in(length)) for width, height in sizes for length in lengths
+    )
+    return tuple(bucket for bucket in buckets if family.limits.takes_size(bucket))
+
+
+def choose_bucket(film: Film, buckets: Iterable[VideoShape]) -> VideoShape | Misfit:
+    """Return the bucket that a clip is trained in. Pictures have their own."""
+    buckets = tuple(buckets)
+    if film.num_frames == 1 and buckets and all(bucket.num_frames > 1 for bucket in buckets):
+        return Misfit("is a picture, and this model learns only what follows one; train its twin for text, whose LoRAs it takes")
+    buckets = tuple(bucket for bucket in buckets if (bucket.num_frames == 1) == (film.num_frames == 1))
+    if not buckets:
+        return Misfit("fits none of the trained sizes; raise size.num_frames, or choose another size.width and size.height")
+    long_enough = [bucket for bucket in buckets if bucket.num_frames <= frames_at(film, bucket.frame_rate)]
+    if not long_enough:
+        shortest = min(buckets, key=lambda bucket: bucket.num_frames)
+        return Misfit(f"is too short: {film.seconds:.2f} s, and {shortest.num_frames / shortest.frame_rate:.2f} s are the least")
+    large_enough = [bucket for bucket in long_enough if enlargement(film, bucket) <= ENLARGED]
+    if not large_enough:
+        smallest = min(buckets, key=lambda bucket: bucket.width * bucket.height)
+        return Misfit(f"is too small: {film.width}x{film.height}, and {smallest.width}x{smallest.height} is the least")
+    aspect = math.log(film.width / film.height)
+
+    def rank(bucket: VideoShape) -> tuple[int, int, int]:
+        difference = abs(aspect - math.log(bucket.width / bucket.height))
+        return int(difference / SAME_ASPECT), -bucket.num_frames, -bucket.width * bucket.height
+
+    return min(large_enough, key=rank)
+
+
+def frames_at(film: Film, frame_rate: float) -> int:
+    """Return how many frames a clip covers at this rate; one frame period may be missing."""
+    return int(film.seconds * exact_rate(frame_rate) + 1e-6) + 1
+
+
+def enlargement(film: Film, bucket: VideoShape) -> float:
+    """Return by how much a clip is enlarged to cover a bucket; below 1 it shrinks."""
+    return max(bucket.width / film.width, bucket.height / film.height)
+
+
+def _multiple(side: float, of: int) -> int:
+    return max(round(side / of), 1) * of

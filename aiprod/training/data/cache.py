@@ -1,0 +1,269 @@
+"""checked clips -> latents and prompt embeds, made by the serving stages once and kept by content
+
+A file's name is the hash of the clip's content, its bucket and the encoder, so that renamed clips are found and changed ones are not.
+"""
+
+import hashlib
+import json
+import logging
+import os
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import asdict, dataclass
+from functools import cached_property, partial
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import torch
+from jaxtyping import Float, UInt8
+from safetensors import safe_open
+from torch import Tensor
+
+from aiprod.training.data.check import Clip
+from aiprod.training.data.entries import are_finite, is_cached, read_entry, save_whole
+from aiprod.training.data.files import free_output, mark_as_output
+from aiprod.training.data.inspection import checked_again_on_failure
+from aiprod.training.data.prefetcher import prefetching
+from aiprod.training.hooks import hooks_of
+from aiprod_components.calls import DecodeAudio, DecodeVideo, EncodeFrames, EncodePrompt, EncodeSound
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.families.base import Family
+from aiprod_components.families.fingerprint import files_below, files_in, fingerprint_of
+from aiprod_components.families.training import LATENTS, Codec
+from aiprod_components.files.user_files import write_file
+from aiprod_components.local import LocalStages, NoProgress
+from aiprod_components.media.controls import CONTROLS
+from aiprod_components.media.films import SAMPLE_RATE, read_film, read_film_mask, read_film_sound
+from aiprod_components.media.output.encode import encode_sound
+from aiprod_components.tensors import Frames, Latents, PromptEmbeds, Waveform
+from aiprod_components.values import LatentGrid, Sound, VideoShape
+
+logger = logging.getLogger(__name__)
+
+DECODED_AHEAD = 4  # clips, at most: one of 1280x704x121 takes 330 MB
+
+Watch = Callable[[int], None]
+
+
+def default_cache() -> Path:
+    """Return the user's own folder for latents and prompt embeds, which may be deleted at any time."""
+    return Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache").expanduser() / "aiprod" / "training"
+
+
+def default_facts() -> Path:
+    """Return the folder for what checks have found out about clips."""
+    return default_cache() / "facts"
+
+
+@dataclass(frozen=True)
+class Control:
+    """What the reference of an in-context LoRA shows, and by how much it is smaller than the clip."""
+
+    name: str
+    downscale: int = 1
+
+
+@dataclass(frozen=True)
+class Example:
+    """A clip as it is trained: the files of its latents, of its reference's, and of its mask; and what messages call it.
+
+    `follows` is the video that the reference was made of. `sound` has the normalized tokens of its sound, where that is trained.
+    `source` is the clip's own file.
+    """
+
+    name: str
+    caption: str
+    video: VideoShape
+    latents: Path
+    reference: Path | None = None
+    mask: Path | None = None
+    follows: Path | None = None
+    sound: Path | None = None
+    source: Path | None = None
+    other_captions: tuple[str, ...] = ()
+
+
+class _View(NamedTuple):
+    """A file as it is encoded: in a shape, and perhaps through a control."""
+
+    path: Path
+    digest: str
+    shape: VideoShape
+    control: str | None = None
+
+    def read(self) -> UInt8[Tensor, "1 T H W 3"]:
+        with checked_again_on_failure(self.digest, default_facts()):
+            pixels = torch.from_numpy(read_film(self.path, self.shape))[None]
+        return pixels if self.control is None else CONTROLS[self.control](pixels)
+
+
+def _views_of(clip: Clip, control: Control | None) -> tuple[_View, _View | None]:
+    """Return the views of a used clip and of its reference."""
+    row, video = clip.row, clip.bucket
+    assert video is not None
+    own = _View(row.video, clip.digest, video)
+    if control is None:
+        return own, None
+    smaller = VideoShape(video.num_frames, video.height // control.downscale, video.width // control.downscale, video.frame_rate)
+    return own, _View(row.reference or row.video, clip.beside.get("reference", clip.digest), smaller, control.name)
+
+
+def read_latents(file: Path, *, name: str) -> Float[Tensor, "1 ..."]:
+    """Read what was cached. Raises DamagedCacheError, naming the clip."""
+    return read_entry(file, name=name)[LATENTS]
+
+
+def read_given(file: Path) -> dict[str, Tensor]:
+    """Read what was cached of a clip beside its latents."""
+    with safe_open(file, "pt") as tensors:
+        return {name: tensors.get_tensor(name) for name in tensors.keys() if name != LATENTS}  # noqa: SIM118
+
+
+@dataclass(frozen=True)
+class StageCodec:
+    """The `Codec` of architectures whose stages answer AIPROD's own calls."""
+
+    stages: LocalStages
+
+    def encode_clip(self, pixels: UInt8[Tensor, "1 T H W 3"], video: VideoShape) -> dict[str, Tensor]:
+        return {LATENTS: self.stages["vae_encoder"].run(EncodeFrames(Frames(pixels, video.frame_rate), video), NoProgress()).video}
+
+    def encode_prompt(self, text: str) -> PromptEmbeds:
+        return self.stages["text_encoder"].run(EncodePrompt(text, None), NoProgress())
+
+    def for_decoder(self, latents: Float[Tensor, "1 C T H W"]) -> Latents:
+        return Latents(latents)
+
+
+class Cache:
+    """The latents and prompt embeds of one family in a folder."""
+
+    def __init__(self, folder: Path, family: Family, *, device: torch.device) -> None:
+        self._folder, self._family, self._device = folder, family, device
+        self._sound_tokens = hooks_of(family).sound
+
+    def _open(self) -> tuple[LocalStages, Codec]:
+        """Return stages and a codec that have loaded nothing yet, and free their networks when they are dropped."""
+        stages, own = LocalStages(self._family, device=self._device), hooks_of(self._family).codec
+        return stages, StageCodec(stages) if own is None else own(self._family, self._device)
+
+    def encode_clips(self, clips: Sequence[Clip], *, control: Control | None = None, watch: Watch) -> list[Example]:
+        """Encode what is not there yet, and return the clips that are used. Raises InvalidRequestError naming a clip that overflows."""
+        examples = list[Example]()
+        stages, codec = self._open()
+        used = (clip for clip in clips if clip.bucket is not None)
+        threads = min(torch.get_num_threads(), DECODED_AHEAD)
+        with prefetching(partial(self._read_missing, control=control), used, threads=threads) as coming:
+            for clip, missing in coming:
+                for view, pixels in missing.result().items():
+                    self._encode(view, pixels, codec, name=clip.row.name)
+                examples.append(self._example(clip, control, stages))
+                watch(len(examples))
+        return examples
+
+    def _read_missing(self, clip: Clip, *, control: Control | None) -> dict[_View, Tensor]:
+        return {view: view.read() for view in _views_of(clip, control) if view is not None and not is_cached(self._latents(view))}
+
+    def _encode(self, view: _View, pixels: Tensor, codec: Codec, *, name: str) -> None:
+        encoded = codec.encode_clip(pixels, view.shape)
+        if not are_finite(encoded):
+            raise InvalidRequestError(f"the latents of {name} are not finite; leave the clip out", field="data")
+        save_whole({key: tensor.contiguous() for key, tensor in encoded.items()}, self._latents(view))
+
+    def _example(self, clip: Clip, control: Control | None, stages: LocalStages) -> Example:
+        """Encode a clip's mask and sound, and name all its files."""
+        row = clip.row
+        own, followed = _views_of(clip, control)
+        reference, follows = (None, None) if followed is None else (self._latents(followed), followed.path)
+        mask = None if row.mask is None else self._mask(row.mask, clip.beside["mask"], own.shape)
+        sound = self._sound(clip, own.shape, stages) if clip.with_sound else None
+        return Example(row.name, row.caption, own.shape, self._latents(own), reference, mask, follows, sound, row.video, row.other_captions)
+
+    def _latents(self, view: _View) -> Path:
+        return self._file("latents", [view.digest, asdict(view.shape), view.control, self._fingerprints["vae_encoder"]])
+
+    def _sound(self, clip: Clip, video: VideoShape, stages: LocalStages) -> Path:
+        """Keep the sound of the clip's span as the denoiser sees it."""
+        file = self._file("sound", [clip.digest, video.num_frames, video.frame_rate, self._fingerprints["audio_encoder"]])
+        if not is_cached(file):
+            assert self._sound_tokens is not None
+            # The stage gets the span alone, since the clip may be longer and larger than an upload.
+            samples = torch.from_numpy(read_film_sound(clip.row.video, seconds=clip.seconds))
+            span = Sound(encode_sound(Waveform(samples[None], SAMPLE_RATE), container="wav"))
+            latents = stages["audio_encoder"].run(EncodeSound(span, 0.0, video), NoProgress()).audio
+            tokens = self._sound_tokens.of_latents(self._family, latents)
+            if not tokens.isfinite().all():
+                raise InvalidRequestError(f"the latents of the sound of {clip.row.name} are not finite; leave the clip out", field="data")
+            save_whole({LATENTS: tokens.contiguous()}, file)
+        return file
+
+    def _mask(self, path: Path, digest: str, video: VideoShape) -> Path:
+        """Keep how much each latent counts: the share of its pixels that the mask selects."""
+        file = self._file("mask", [digest, asdict(video), asdict(self._family.grid), self._fingerprints["vae_encoder"]])
+        if not is_cached(file):
+            mask = read_film_mask(path, video)
+            for warning in mask.warnings:
+                logger.warning("the mask %s", warning)
+            light = torch.stack([torch.from_numpy(frame) for frame in mask.frames])[None].float() / 255
+            save_whole({"weights": latent_means(light, grid=self._family.grid)}, file)
+        return file
+
+    def encode_texts(self, texts: Iterable[str], *, watch: Watch) -> dict[str, Path]:
+        """Encode prompts that are not there yet, and return the file of each."""
+        _, codec = self._open()
+        files = {text: self._file("prompts", [text, self._fingerprints["text_encoder"]]) for text in texts}
+        for done, (text, file) in enumerate(files.items(), 1):
+            if not is_cached(file):
+                embeds = codec.encode_prompt(text)
+                save_whole({name: part.contiguous() for name, part in vars(embeds).items() if part is not None}, file)
+            watch(done)
+        return files
+
+    def decode(self, examples: Sequence[Example], folder: Path, *, watch: Watch) -> None:
+        """Write cached clips as videos, as the model will know them."""
+        stages, codec = self._open()
+        folder.mkdir(parents=True, exist_ok=True)
+        for done, example in enumerate(examples, 1):
+            latents = codec.for_decoder(read_latents(example.latents, name=example.name))
+            sound = None
+            if example.sound is not None and self._sound_tokens is not None:
+                tokens = read_latents(example.sound, name=f"the sound of {example.name}")
+                latents = Latents(latents.video, self._sound_tokens.to_latents(self._family, tokens))
+                sound = stages["audio_decoder"].run(DecodeAudio((latents,), example.video), NoProgress())
+            video = stages["vae_decoder"].run(DecodeVideo((latents,), example.video, sound=sound), NoProgress())
+            write_file(file := free_output(folder / f"{done:04}-{Path(example.name).stem}.mp4"), video.data)
+            mark_as_output([file], folder)
+            watch(done)
+
+    def _file(self, kind: str, content: Any) -> Path:
+        return self._folder / kind / f"{hashlib.sha256(json.dumps(content).encode()).hexdigest()[:32]}.safetensors"
+
+    @cached_property
+    def _fingerprints(self) -> Mapping[str, str]:
+        """What the results of each encoder depend on: its weights, its options, and the code."""
+        return {stage: _fingerprint(self._family, stage) for stage in ("vae_encoder", "audio_encoder", "text_encoder")}
+
+
+def read_embeds(file: Path) -> PromptEmbeds:
+    """Read an encoded prompt."""
+    return PromptEmbeds(**read_entry(file, name="a caption"))
+
+
+def latent_means(values: Float[Tensor, "1 T H W"], *, grid: LatentGrid) -> Float[Tensor, "1 1 t h w"]:
+    """Average over the pixels and frames of each latent; the first latent frame holds one frame."""
+    small = torch.nn.functional.avg_pool2d(values, grid.space)
+    first, rest = small[:, :1], small[:, 1:]
+    return torch.cat([first, rest.unflatten(1, (-1, grid.time)).mean(dim=2)], dim=1)[:, None].contiguous()
+
+
+def _fingerprint(family: Family, stage: str) -> str:
+    weights, named = list[tuple[str, Path]](), dict[str, str]()
+    for network in family.networks_of(stage):
+        if (name := family.hub_of(network)) is not None:  # its files may not be here yet
+            named[network] = str(name)
+        elif (folder := family.folder_of(network)) is not None:
+            weights += files_in(network, folder, f"{network}.safetensors", f"{network}.json")
+            weights += files_below(network, folder / network if (folder / network).is_dir() else None, ".safetensors", ".json")
+            if stage == "text_encoder":
+                weights += files_in("tokenizer", folder, "tokenizer/*")
+    tables = {"family": family.name, "stage": stage, "options": asdict(family.options), "given": sorted(family.required_fields), **named}
+    return fingerprint_of(tables, weights)

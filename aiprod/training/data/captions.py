@@ -1,0 +1,246 @@
+"""clips without captions -> a few pictures of each -> what a vision-language model says -> NAME.txt beside the clip"""
+
+import re
+from collections.abc import Callable, Sequence
+from concurrent.futures import Future
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Protocol
+
+import numpy as np
+import torch
+from jaxtyping import UInt8
+from PIL import Image
+
+from aiprod.training.data.files import MEDIA_ENDINGS, Folders, readable
+from aiprod.training.data.hints import unheeded, with_names
+from aiprod.training.data.prefetcher import prefetching
+from aiprod.training.data.rows import Row
+from aiprod_components.devices.cores import usable_cores
+from aiprod_components.devices.detection import attention_for_any_length, lacks_bfloat16
+from aiprod_components.errors import AiprodError, CheckpointError, ConfigError, shown
+from aiprod_components.files.user_files import write_file
+from aiprod_components.media.films import watch_film
+from aiprod_components.models.pretrained import first_sentence, load_unmapped
+from aiprod_components.models.text.tokenizer_files import check_vocabulary
+
+PICTURES = 8  # of a clip, evenly spaced
+SIDE = 448  # pixels
+MOST_TOKENS, MOST_SENTENCES = 300, 5  # of a caption
+MOST_TRANSLATED_TOKENS = 1200  # other scripts take several times those of English
+# Options of image processors that cut a picture into enlarged parts, to read small print. Eight pictures would then fill a context.
+CUTTING = ("do_image_splitting", "crop_to_patches", "split_image")
+# Both are under Apache-2.0. The first is made for sequences of frames and follows instructions, but takes minutes for a clip on a CPU.
+LARGE, SMALL = "Qwen/Qwen3-VL-4B-Instruct", "HuggingFaceTB/SmolVLM-256M-Instruct"
+LARGE_WEIGHTS = 9e9  # bytes, in bfloat16
+PICTURES_NEED = 2e9  # bytes of a GPU beside the weights
+WAY_OUT = f"name another one, such as {SMALL}"
+# Small models answer to a longer list of what to tell with one word, or with the list.
+INSTRUCTION = (
+    "Describe in detail what {happens} in this {medium}, in three to five sentences. Say only what can be seen, such as the place, the "
+    "light and the camera. Do not mention the {medium} itself."
+)
+VIDEO = f"These are frames of one video, in their order. {INSTRUCTION.format(happens='happens', medium='video')}"
+PICTURE = INSTRUCTION.format(happens="is seen", medium="picture")
+MEDIUM = r"(short |brief )?(video|clip|footage|film|scene|image|picture|frame|sequence)s?( clip| sequence| in (this|the) (image|video))?"
+SHOWS = r"((showcase|show|depict|capture|feature|present|display|portray|illustrate)s?|(begin|open|start)s? with|is of|is about)\b"
+# What models begin with; trained on, these phrases would have to stand in every prompt.
+PREAMBLES = re.compile(
+    "|".join(
+        (
+            r"(sure|certainly|of course)[,!.]",
+            rf"(in|throughout) (this|the|these) {MEDIUM}(,|(?= (an?|the|some|two|three|we|i|you|one|there|it)\b))",
+            rf"(this|the|these) {MEDIUM} {SHOWS}",
+            rf"an? {MEDIUM}( of\b| showing| depicting|\.)",
+            rf"it {SHOWS}",
+            r"(we|i|you|one) can see( that)?\b",
+            r"there (is|are)\b",
+        )
+    ),
+    re.IGNORECASE,
+)
+# What models put between their sentences: announcements, and the numbers and dashes of lists.
+ASIDES = re.compile(r"\bhere(['’]s| is| are)\b[^:.]*(\.\.\.)?:|^\s*(\d+[.)]|[-•])(?=\s|$)|(?<=: )1\.(?=\s|$)", re.IGNORECASE | re.MULTILINE)
+REFUSAL = re.compile(r"((i['’]m|i am) )?(sorry|unable)\b|i (can['’]?t|cannot|can not|won['’]t|apologi[sz]e)\b|as an ai\b", re.IGNORECASE)
+THINKING, THOUGHT = "<think>", "</think>"
+
+
+class Captioner(Protocol):
+    """Describes a clip by some pictures of it, or answers without any. `at_once` is how many clips it may be asked about at a time."""
+
+    at_once: int
+
+    def describe(self, pictures: Sequence[Image.Image], instruction: str) -> str: ...
+
+
+@dataclass(frozen=True)
+class Remarks:
+    """By the names of clips: why some got no caption, and what the captions of others lack of the hint."""
+
+    faults: dict[str, str] = field(default_factory=dict[str, str])
+    unheeded: dict[str, str] = field(default_factory=dict[str, str])
+
+
+def default_model(device: torch.device) -> str:
+    """Return the best model that describes a clip within about a minute on this device."""
+    if device.type != "cuda":
+        return SMALL
+    weights = 2 * LARGE_WEIGHTS if lacks_bfloat16(device) else LARGE_WEIGHTS
+    return LARGE if torch.cuda.mem_get_info(device)[0] >= weights + PICTURES_NEED else SMALL
+
+
+def write_captions(rows: Sequence[Row], captioner: Captioner, *, hint: str = "", watch: Callable[[int], None]) -> Remarks:
+    """Write a caption beside each of these clips.
+
+    `hint` tells the model what it cannot see, such as a name. `watch` is told how many clips are done.
+    """
+    return caption_into(with_caption_files(rows), captioner, hint=hint, watch=watch)
+
+
+def with_caption_files(rows: Sequence[Row]) -> list[tuple[Row, Path]]:
+    """Give each clip NAME.txt, or NAME.mp4.txt where the first is taken, or another clip would read it too."""
+    folders = Folders()
+
+    def file_of(video: Path) -> Path:
+        file = video.with_suffix(".txt")
+        namesakes = (each for each in folders.namesakes(video.parent, video.stem) if each != video)
+        is_taken = _has_text(file) or any(each.suffix.lower() in MEDIA_ENDINGS for each in namesakes)
+        return video.with_name(f"{video.name}.txt") if is_taken else file
+
+    return [(row, file_of(row.video)) for row in rows]
+
+
+def caption_into(targets: Sequence[tuple[Row, Path]], captioner: Captioner, *, hint: str, watch: Callable[[int], None]) -> Remarks:
+    """Write each clip's caption into its file, unless that has one. Other cores decode the next clips while the model answers."""
+    remarks = Remarks()
+
+    def write(decoded: tuple[tuple[Row, Path], Future[list[Image.Image]]]) -> None:
+        (row, file), frames = decoded
+        if _has_text(file):  # by the user meanwhile, or by a worker that was lost
+            return
+        try:
+            pictures = frames.result()
+            instruction = VIDEO if len(pictures) > 1 else PICTURE
+            description = clean_caption(captioner.describe(pictures, f"{instruction} {hint}".strip()))
+            if not description or REFUSAL.match(description):
+                remarks.faults[row.name] = (
+                    f"the model gave no description: {shown(description)}" if description else "the model said nothing"
+                )
+                return
+            caption = with_names(description, hint)
+            if not _has_text(file):
+                write_file(file, f"{caption}\n")
+            if lacking := unheeded(caption, hint):
+                remarks.unheeded[row.name] = lacking
+        except (AiprodError, OSError) as error:
+            remarks.faults[row.name] = readable(str(error))
+
+    with (
+        prefetching(lambda target: pictures_of(target[0].video), targets, threads=usable_cores()) as decoded,
+        prefetching(write, decoded, threads=captioner.at_once) as coming,
+    ):
+        for done, (_, written) in enumerate(coming, 1):
+            written.result()
+            watch(done)
+    return remarks
+
+
+def _has_text(file: Path) -> bool:
+    try:
+        return file.is_file() and bool(file.read_text(encoding="utf-8", errors="replace").strip())
+    except OSError:  # what cannot be read is not overwritten
+        return True
+
+
+def clean_caption(text: str) -> str:
+    """Return what a model says of a clip on one line: as many sentences as it was asked for, without phrases about the video itself.
+
+    Its reasoning is left out. Chat templates open that by themselves, so only its end is marked.
+    """
+    text = text.rpartition(THOUGHT)[2].partition(THINKING)[0]
+    text = re.sub(r"\s+", " ", ASIDES.sub("", re.sub(r"[*#`]+", "", text))).strip().strip('"“”').strip()
+    while found := PREAMBLES.match(text):
+        text = text[found.end() :].strip()
+    sentences = re.split(r"(?<=[.!?]) ", text[:1].upper() + text[1:])
+    return " ".join(sentences[:MOST_SENTENCES])
+
+
+def pictures_of(video: Path) -> list[Image.Image]:
+    """Return evenly spaced frames of a clip, however long it is."""
+    kept, every, number = list[UInt8[np.ndarray, "h w 3"]](), 1, 0
+
+    def see(at: float, picture: UInt8[np.ndarray, "h w 3"]) -> None:
+        nonlocal every, number
+        if number % every == 0:
+            kept.append(picture)
+        if len(kept) > 8 * PICTURES:
+            del kept[1::2]
+            every *= 2
+        number += 1
+
+    watch_film(video, side=SIDE, see=see)
+    chosen = dict.fromkeys(np.linspace(0, len(kept) - 1, PICTURES).round().astype(int).tolist())
+    return [Image.fromarray(kept[index]) for index in chosen]
+
+
+def _load_processor(folder: Path, **options: Any) -> Any:
+    """Load a model's processor. Its part for videos needs torchvision, and is left empty without that: frames are shown as pictures."""
+    from transformers import PROCESSOR_MAPPING, AutoConfig, AutoProcessor
+    from transformers.video_processing_utils import VideoProcessorMixin
+
+    try:
+        return AutoProcessor.from_pretrained(folder, **options)
+    except ImportError:
+        whole: Any = PROCESSOR_MAPPING[type(AutoConfig.from_pretrained(folder, **options))]
+
+    class ForPictures(whole):
+        def check_argument_for_proper_class(self, argument_name: str, argument: Any) -> Any:
+            """Even the check of that part needs torchvision."""
+            return None if argument_name == "video_processor" else super().check_argument_for_proper_class(argument_name, argument)
+
+    return ForPictures.from_pretrained(folder, **options, video_processor=VideoProcessorMixin())
+
+
+class LocalCaptioner:
+    """A vision-language model from a `transformers` folder. Code in the folder is never executed."""
+
+    at_once = 1
+
+    def __init__(self, folder: Path, *, device: torch.device) -> None:
+        from transformers import AutoModelForImageTextToText
+
+        local: dict[str, Any] = {"local_files_only": True, "trust_remote_code": False}
+        # Many processors only emulate half precision, and old GPUs may refuse bfloat16.
+        dtype = torch.float32 if device.type == "cpu" or lacks_bfloat16(device) else "auto"
+        try:
+            self._processor: Any = _load_processor(folder, **local)
+            check_vocabulary(folder, self._processor.tokenizer)
+            model, _ = load_unmapped(AutoModelForImageTextToText, folder, dtype=dtype)
+        except ImportError as error:
+            raise ConfigError(f"{folder} needs a package that is not installed: {first_sentence(error)}") from error
+        except Exception as error:  # transformers raises anything for a folder that it does not understand
+            reason = first_sentence(error)
+            raise CheckpointError(f"{folder} is no vision-language model with its processor ({reason}); {WAY_OUT}") from error
+        if getattr(self._processor, "chat_template", None) is None:
+            raise CheckpointError(f"{folder} has no chat template, so it cannot be asked; {WAY_OUT}")
+        pictures = getattr(self._processor, "image_processor", None)
+        for option in CUTTING:
+            if hasattr(pictures, option):
+                setattr(pictures, option, False)
+        self._model = model.eval().requires_grad_(False).to(device)
+
+    def describe(self, pictures: Sequence[Image.Image], instruction: str) -> str:
+        content = [*({"type": "image", "image": picture} for picture in pictures), {"type": "text", "text": instruction}]
+        asked = self._processor.apply_chat_template(
+            [{"role": "user", "content": content}], add_generation_prompt=True, tokenize=True, return_dict=True, return_tensors="pt"
+        ).to(self._model.device, self._model.dtype)
+        most = MOST_TOKENS if pictures else MOST_TRANSLATED_TOKENS
+        with attention_for_any_length(self._model.device):
+            # Without the penalty small models end up in a circle.
+            answer = self._model.generate(**asked, max_new_tokens=most, do_sample=False, repetition_penalty=1.1)
+        ids = answer[0, asked["input_ids"].shape[1] :]
+        text = self._processor.decode(ids, skip_special_tokens=True)
+        is_thinking = self._processor.decode(asked["input_ids"][0, -4:]).rstrip().endswith(THINKING)
+        if is_thinking and THOUGHT not in text:
+            return ""
+        return text if len(ids) < most else text[: text.rfind(".") + 1] or text  # without the sentence that was cut off

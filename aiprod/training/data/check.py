@@ -1,0 +1,210 @@
+"""rows -> every file decoded once -> for each row its bucket, or why it is left out"""
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from pathlib import Path
+
+from aiprod.training.data.buckets import Misfit, choose_bucket, enlargement, frames_at
+from aiprod.training.data.files import readable
+from aiprod.training.data.inspection import Looked, Pixels, look_at
+from aiprod.training.data.parts import columns_of_part
+from aiprod.training.data.rows import Row
+from aiprod.training.hooks import hooks_of
+from aiprod_components.errors import InvalidMediaError, with_hint
+from aiprod_components.families.base import Family
+from aiprod_components.media.films import Film, measure_peaks
+from aiprod_components.values import VideoShape
+
+SAME_RATE = 0.01
+AUDIBLE = 1e-3  # of full scale, -60 dB: a track that stays below it was muted
+# How the notes begin that a plan warns of.
+CUT, BARS, INTERLACED, BLANK = "has a cut", "has black bars", "is interlaced", "shows nothing but one colour"
+ANIMATED = "is animated, and only its first frame is trained"
+DEFECTS = {
+    CUT: "have a cut inside, which the model would learn; divide them with `aiprod data split`",
+    BARS: "have black bars, which the model would learn; crop them, as `aiprod data split` does",
+    INTERLACED: "are interlaced, and the model would learn their combs; deinterlace them with `aiprod data split`",
+    BLANK: "show nothing but one colour; take them away",
+    ANIMATED: "are animated pictures, of which only the first frame is trained; save them as mp4",
+}
+
+Seen = Mapping[Path, Looked | InvalidMediaError]
+
+
+@dataclass(frozen=True)
+class Clip:
+    """A checked row. `bucket` is the size, length and rate that it is trained at, None where `reason` says why it is left out.
+
+    `beside` has the digests of its reference and its mask, by these names. `notes` say what is unusual about a clip that is used;
+    `pictures` are evenly spaced over its span. `with_sound` says that the sound of that span is trained too.
+    """
+
+    row: Row
+    digest: str = ""
+    film: Film | None = None
+    bucket: VideoShape | None = None
+    reason: str = ""
+    notes: tuple[str, ...] = ()
+    pictures: tuple[Pixels, ...] = field(default=(), repr=False, compare=False)
+    beside: Mapping[str, str] = field(default_factory=dict[str, str])
+    with_sound: bool = False
+
+    @property
+    def seconds(self) -> float:
+        """How much of the clip is used, from its beginning."""
+        return 0.0 if self.bucket is None else self.bucket.num_frames / self.bucket.frame_rate
+
+    def left_out(self, reason: str) -> "Clip":
+        return replace(self, bucket=None, reason=reason, notes=(), pictures=(), with_sound=False)
+
+
+def warn_of(clips: Sequence[Clip], losses: Mapping[str, Callable[[Clip], bool]]) -> list[str]:
+    """Return a warning for each defect of the used clips, and for each of a trainer's own `losses` that some of them have."""
+    tests = {**losses, **{warning: partial(has_note, beginning=note) for note, warning in DEFECTS.items()}}
+    used = [clip for clip in clips if clip.bucket is not None]
+    found = {warning: [clip.row.name for clip in used if applies(clip)] for warning, applies in tests.items()}
+    return [f"{len(names)} of {len(used)} clips, such as {names[0]}, {warning}" for warning, names in found.items() if names]
+
+
+def has_note(clip: Clip, *, beginning: str) -> bool:
+    return any(note.startswith(beginning) for note in clip.notes)
+
+
+def trains_sound(family: Family) -> bool:
+    """Return whether the family learns the sound of clips together with their video. Raises InvalidRequestError if it learns nothing."""
+    return hooks_of(family).sound is not None
+
+
+def check_clips(
+    rows: Sequence[Row],
+    buckets: Sequence[VideoShape],
+    *,
+    facts: Path | None = None,
+    needs_reference: bool = False,
+    sound: bool = False,
+    with_pictures: bool = True,
+    watch: Callable[[int], None] = lambda done: None,
+) -> list[Clip]:
+    """Check all rows. `watch` is told how many are done.
+
+    The folder `facts` has what earlier checks found out, by content. Clips that are known there are not decoded, and have no pictures.
+    With `sound`, the sound of each clip is checked too. Pictures are for a contact sheet, and take 170 kB of memory for each clip.
+    """
+
+    videos = [row.video for row in rows if not row.fault]
+    beside = [file for row in rows if not row.fault for file in (row.reference, row.mask) if file is not None]
+    if not with_pictures:
+        videos, beside = [], [*videos, *beside]
+    seen = look_at(videos, beside, buckets=buckets, facts=facts, watch=lambda share: watch(int(share * len(rows))))
+    clips = [_check(row, seen, buckets, needs_reference=needs_reference) for row in rows]
+    watch(len(rows))
+    return list(_without_doubles(_check_sound(clips, facts=facts) if sound else clips))
+
+
+def _check(row: Row, seen: Seen, buckets: Sequence[VideoShape], *, needs_reference: bool) -> Clip:
+    if row.fault:
+        return Clip(row, reason=row.fault)
+    if isinstance(looked := seen[row.video], InvalidMediaError):
+        return Clip(row, reason=_for_a_person(looked))
+    clip = Clip(row, looked.digest, looked.film)
+    if not row.caption:
+        return replace(clip, reason="; ".join(("has no caption", *row.notes, *_name_mask(row))))
+    if columns := columns_of_part(dict(row.part), looked.film):
+        way_out = "save that part as a file of its own, or remove the column if the file is that part already"
+        return replace(clip, reason=f"means a part of its file by the column {', '.join(columns)}, and files are not cut; {way_out}")
+    bucket = choose_bucket(looked.film, buckets)
+    if isinstance(bucket, Misfit):
+        return replace(clip, reason=bucket.reason)
+    if needs_reference and row.reference is None:
+        return replace(clip, reason="has no reference; put one of the same name into the folder reference")
+    digests = dict[str, str]()
+    for kind, file in (("reference", row.reference), ("mask", row.mask)):
+        if file is None:
+            continue
+        if isinstance(other := seen[file], InvalidMediaError):
+            return replace(clip, reason=f"its {kind} {readable(file)} {_for_a_person(other)}")
+        if other.film.num_frames > 1 and frames_at(other.film, bucket.frame_rate) < bucket.num_frames:
+            return replace(clip, reason=f"has a {kind} that is too short: {other.film.seconds:.2f} s")
+        digests[kind] = other.digest
+    clip = replace(clip, bucket=bucket, beside=digests, pictures=looked.pictures)
+    return replace(clip, notes=(*row.notes, *_name_mask(row), *_notes(looked, clip)))
+
+
+def _check_sound(clips: Sequence[Clip], *, facts: Path | None) -> list[Clip]:
+    """Mark the clips whose span has sound, and note of the others why their video is trained alone."""
+
+    def mark_of(clip: Clip) -> Path | None:
+        """Return the file which says that an earlier check has heard the clip."""
+        return None if facts is None else facts / f"{clip.digest}-{clip.seconds:.3f}.audible"
+
+    tracked = [clip for clip in clips if clip.bucket is not None and clip.film is not None and clip.film.has_sound]
+    unheard = [(clip.row.video, clip.seconds) for clip in tracked if (mark := mark_of(clip)) is None or not mark.is_file()]
+    peaks = dict(zip(unheard, measure_peaks(unheard), strict=True))
+
+    def check(clip: Clip) -> Clip:
+        if clip.bucket is None or clip.film is None or clip.film.num_frames == 1:
+            return clip
+        if not clip.film.has_sound:
+            reason = "is silent: it has no sound track"
+        elif isinstance(peak := peaks.get((clip.row.video, clip.seconds), 1.0), InvalidMediaError):
+            reason = _for_a_person(peak)
+        elif peak <= AUDIBLE:
+            reason = "is silent"
+        else:
+            if (mark := mark_of(clip)) is not None:
+                mark.touch()
+            return replace(clip, with_sound=True)
+        return replace(clip, notes=(*clip.notes, f"{reason}; its video is trained alone"))
+
+    return [check(clip) for clip in clips]
+
+
+def _name_mask(row: Row) -> list[str]:
+    return [f"masked by {readable(Path(*row.mask.parts[-2:]))}"] if row.mask else []
+
+
+def _notes(looked: Looked, clip: Clip) -> Iterator[str]:
+    """Say what people would not expect of the clip."""
+    film, bucket = looked.film, clip.bucket
+    assert bucket is not None
+    if looked.is_blank:
+        yield BLANK
+    if looked.has_bars:
+        yield BARS if film.num_frames == 1 else f"{BARS}; `aiprod data split` crops them"
+    if film.is_animated:
+        yield f"{ANIMATED}; save it as mp4"
+    if film.num_frames == 1:
+        return
+    if film.is_interlaced:
+        yield f"{INTERLACED}; `aiprod data split` deinterlaces it"
+    if film.misstated_seconds is not None:
+        yield f"its header states {film.misstated_seconds:.2f} s; its frames last {film.seconds:.2f} s, and they count"
+    if not film.has_even_rate:
+        yield f"its frames come at uneven times; {bucket.frame_rate:g} a second are taken"
+    elif abs(film.rate / bucket.frame_rate - 1) > SAME_RATE:
+        yield f"has {film.rate:.3g} frames a second"
+    if film.is_turned:
+        yield "turned upright"
+    if film.is_hdr:
+        yield "HDR, converted to sRGB"
+    if enlargement(film, bucket) > 1:
+        yield f"enlarged from {film.width}x{film.height}"
+    if inside := [f"{at:.2f}" for at in looked.cuts if at < clip.seconds]:
+        yield f"{CUT} at {', '.join(inside)} s; `aiprod data split` divides it there"
+
+
+def _without_doubles(clips: Sequence[Clip]) -> Iterator[Clip]:
+    """Leave out clips that an earlier row has with the same caption, reference and mask: they would count twice."""
+    first = dict[tuple[str, ...], Clip]()
+    for clip in clips:
+        if clip.bucket is None:
+            yield clip
+            continue
+        same = first.setdefault((clip.digest, *clip.row.captions, *map(str, clip.beside.items())), clip)
+        yield clip if same is clip else clip.left_out(f"is the same as {same.row.name}")
+
+
+def _for_a_person(error: InvalidMediaError) -> str:
+    """Return an error about a file as it reads beside the file's name."""
+    return readable(with_hint(error.predicate, error.hint))

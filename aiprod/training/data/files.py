@@ -1,0 +1,164 @@
+"""a folder -> the files that may belong to a dataset, without AIPROD's own output; and names as people mean them"""
+
+import os
+import unicodedata
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from itertools import chain
+from pathlib import Path
+
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.files.user_files import numbered, write_file
+from aiprod_components.media.films import PICTURE_ENDINGS, is_picture
+from aiprod_components.media.readers.film_formats import FILM_ENDINGS
+
+MEDIA_ENDINGS = (*FILM_ENDINGS, ".gif", *PICTURE_ENDINGS)
+SYSTEM_FILES = {"thumbs.db", "desktop.ini", "__macosx", "@eadir", "$recycle.bin", "system volume information", "lost+found"}
+CACHES = ("_controls",)  # the depth maps and masks that ai-toolkit computes
+RUN_FILES = ("recipe.yaml", "data.jsonl")  # by which the folder of a run is known
+RUN_FOLDERS = ("samples", "checkpoints")
+OWN_FILES = ".aiprod-output"  # lists the files beside it that a command wrote to be looked at
+SHEET_MARK = "AIPROD contact sheet"  # stands in its header
+SHEET_ENDING = "-sheet.png"
+# A zip file from Windows has its names in one of these. They serve only to find a file that a table names, by its exact bytes.
+ZIP_ENCODINGS = (
+    *(f"cp{number}" for number in range(1250, 1258)),
+    *("cp866", "gb18030", "cp950", "cp932", "euc_jp", "cp949", "cp874", "koi8_r", "cp437", "cp850"),
+)
+
+
+def list_files(folder: Path, above: frozenset[Path] = frozenset()) -> Iterator[Path]:
+    """Yield the files below a folder, links that lead nowhere, and subfolders that cannot be listed. Raises InvalidRequestError.
+
+    `above` are the folders on the way here: a link back to one of them is not followed.
+    """
+    if (real := folder.resolve()) in above:
+        return
+    try:
+        entries = {path.name: path for path in folder.iterdir()}
+    except OSError as error:
+        if not above:
+            raise InvalidRequestError(f"{folder} cannot be listed: {error.strerror}; name another folder", field="data") from error
+        yield folder
+        return
+    is_run = all(name in entries for name in RUN_FILES)
+    if is_run and above:
+        return
+    own = {*CACHES, *(RUN_FOLDERS if is_run else ()), *_own_files(folder)}
+    for name, path in entries.items():
+        if not name.startswith(".") and name.lower() not in SYSTEM_FILES and name not in own:
+            yield from list_files(path, above | {real}) if path.is_dir() else [path]
+
+
+def mark_as_output(files: Iterable[Path], folder: Path) -> None:
+    """Note that these files of a folder are no clips to train on."""
+    names = {*_own_files(folder), *(file.name for file in files)}
+    write_file(folder / OWN_FILES, os.fsencode("\n".join(sorted(names))))
+
+
+def free_output(file: Path) -> Path:
+    """Return this file, or if that is the user's, one with a number: a file that is missing, or was marked as output."""
+    own = _own_files(file.parent)
+    return next(each for each in numbered(file) if each.name in own or not os.path.lexists(each))
+
+
+def _own_files(folder: Path) -> list[str]:
+    try:
+        return os.fsdecode((folder / OWN_FILES).read_bytes()).split("\n")
+    except OSError:
+        return []
+
+
+def is_side_file(file: Path, *, has_namesake: bool) -> bool:
+    """Return whether a file of an unknown ending is no clip: a text such as LICENSE, or what a camera writes beside its namesake."""
+    if file.suffix.lower() in MEDIA_ENDINGS or not file.is_file():
+        return False
+    try:
+        with file.open("rb") as content:
+            beginning = content.read(1024)
+    except OSError:  # which is reported
+        return False
+    return has_namesake or (bool(beginning) and b"\0" not in beginning)
+
+
+def is_sheet(file: Path) -> bool:
+    """Return whether a file without a caption is a contact sheet: by its usual name, or by its header."""
+    return is_picture(file) and (file.name.endswith(SHEET_ENDING) or has_sheet_mark(file))
+
+
+def has_sheet_mark(file: Path) -> bool:
+    try:
+        with file.open("rb") as content:
+            return SHEET_MARK.encode() in content.read(1024)
+    except OSError:
+        return False
+
+
+def readable(name: str | Path) -> str:
+    """Return a name that can be printed and written, also where its bytes are not UTF-8."""
+    return str(name).encode(errors="surrogateescape").decode(errors="backslashreplace")
+
+
+@dataclass(frozen=True)
+class _Listing:
+    """The entries of a folder by their folded names, with and without endings."""
+
+    by_name: dict[str, list[Path]]
+    by_stem: dict[str, list[Path]]
+
+
+class Folders:
+    """Finds files by name, however their accents, capitals and code page were saved. Lists each folder once.
+
+    `encoding` is that of the captions and tables in these folders which are not UTF-8.
+    """
+
+    def __init__(self, encoding: str | None = None) -> None:
+        self.encoding = encoding
+        self._listed = dict[Path, _Listing]()
+
+    def find(self, folder: Path, name: str) -> Path | None:
+        """Return the entry of a folder that a name means."""
+        alike = _look_up(self._list(folder).by_name, name)
+        if len(alike) != 1:
+            return next((file for file in alike if file.name == name), None)
+        return alike[0]
+
+    def follow(self, folder: Path, path: Path) -> Path:
+        """Return the subfolder that a path means, whose parts are found like names."""
+        for part in () if os.path.isdir(folder / path) else path.parts:  # noqa: PTH112 - Path.is_dir raises for a name that is too long
+            if (found := folder / part if part in ("/", "..") else self.find(folder, part)) is None:
+                break
+            folder, path = found, path.relative_to(part)
+        return folder / path
+
+    def namesakes(self, folder: Path, stem: str) -> list[Path]:
+        """Return the entries of a folder that have this name before their ending."""
+        alike = _look_up(self._list(folder).by_stem, stem)
+        return [file for file in alike if file.stem == stem] or alike
+
+    def _list(self, folder: Path) -> _Listing:
+        if folder not in self._listed:
+            listing = self._listed[folder] = _Listing({}, {})
+            with suppress(OSError, ValueError):  # a table may name anything
+                for file in sorted(folder.iterdir(), key=str):
+                    listing.by_name.setdefault(_folded(file.name), []).append(file)
+                    listing.by_stem.setdefault(_folded(file.stem), []).append(file)
+        return self._listed[folder]
+
+
+def _look_up(entries: dict[str, list[Path]], name: str) -> list[Path]:
+    """Return the entries under a name, or else under its bytes in an old code page."""
+    spellings = chain([name], () if name.isascii() else _zipped_names(name))
+    return next(filter(None, (entries.get(_folded(spelling)) for spelling in spellings)), [])
+
+
+def _zipped_names(name: str) -> Iterator[str]:
+    for encoding in ZIP_ENCODINGS:
+        with suppress(UnicodeError):
+            yield name.encode(encoding).decode(errors="surrogateescape")
+
+
+def _folded(name: str) -> str:
+    return unicodedata.normalize("NFC", readable(name)).casefold()

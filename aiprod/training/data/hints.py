@@ -1,0 +1,63 @@
+"""a hint such as "The grey rabbit is called zorb." -> what the captioner is told, and what its caption must then have"""
+
+import re
+from dataclasses import dataclass
+
+from aiprod.training.data.triggers import has_word
+from aiprod_components.words import words_in
+
+NAME = r"""(?:(?:an?|the) )?(?P<name>["“'][^"”']+["”']|[^\s,;!?]+(?: (?-i:[A-Z])[^\s,;!?]*)*)"""
+# Ways to say what something is called. The last word of `thing` is the noun that a caption is searched for.
+NAMINGS = (
+    re.compile(rf"(?:(?P<thing>[^,;]*?),? )?(?<![\w-])(?:called|named) {NAME}", re.IGNORECASE),
+    re.compile(rf"(?P<thing>[^,;]*?)(?:['’]s)? name is {NAME}", re.IGNORECASE),
+    re.compile(rf"\bcall (?P<thing>[^,;]*?) {NAME}$", re.IGNORECASE),
+)
+# What follows the noun: "the man in the suit", "the man wearing a hat" and "the man is also" are all a man.
+PLACES, VERBS = "in|on|at|with|who|that|which|behind|beside|under|near|next to|from", "is|are|was|were|should|must|will"
+AFTER_NOUN = re.compile(rf"['’]s$| (?:{PLACES}|{VERBS}|\w+ing (?:an?|the))(?: .*|$)")
+PRONOUNS = {"it", "he", "she", "they", "him", "her", "his", "its", "them", "this", "that", "is"}
+SHORTEST = 4  # letters of a word by which a hint without a name is recognised
+EMPTY_WORDS = {"this", "that", "these", "with", "from", "have", "were", "they", "there", "video", "clip", "clips", "about", "mention"}
+
+
+@dataclass(frozen=True)
+class Naming:
+    """A name, and the noun for what has it (empty: the hint has none)."""
+
+    name: str
+    noun: str
+
+
+def namings_in(hint: str) -> list[Naming]:
+    """Return the names that a hint in English gives."""
+    found = list[Naming]()
+    for clause in re.split(r"[.;!](?:\s+|$)|,? and (?=the |an? )", hint):
+        if said := next(filter(None, (naming.search(clause) for naming in NAMINGS)), None):
+            noun = (words_in(AFTER_NOUN.sub("", said["thing"] or "")) or [""])[-1]
+            found.append(Naming(said["name"].strip("\"“”'"), "" if noun.lower() in PRONOUNS else noun))
+    return found
+
+
+def with_names(caption: str, hint: str) -> str:
+    """Put each name that the model left out behind the first mention of its noun: small models do not follow hints."""
+    for naming in namings_in(hint):
+        if naming.noun and not has_word(caption, naming.name):
+            named = r"\g<0> called " + naming.name.replace("\\", r"\\")
+            caption = re.sub(rf"(?<![\w-]){re.escape(naming.noun)}(?![\w'’-])", named, caption, count=1, flags=re.IGNORECASE)
+    return caption
+
+
+def unheeded(caption: str, hint: str) -> str:
+    """Say what a caption lacks of the hint, or nothing."""
+    if namings := namings_in(hint):
+        missing = [naming.name for naming in namings if not has_word(caption, naming.name)]
+        way_out = "write it into the caption where it belongs, or let `aiprod train --trigger` put it in front"
+        return f"the model did not use the name {' or '.join(missing)}; {way_out}" if missing else ""
+    telling = [word for word in words_in(hint) if len(word) >= SHORTEST and word.lower() not in EMPTY_WORDS]
+    # A capital inside of a sentence begins a name; otherwise half of the words must be there.
+    names = re.findall(r"(?<=[^\s.!?] )[A-Z]\w+", hint)
+    missing = [word for word in names or telling if not has_word(caption, word)]
+    if missing and (names or 2 * len(missing) > len(telling)):
+        return f"the caption lacks these words of the hint: {', '.join(missing)}; read it, or name a larger --model"
+    return ""

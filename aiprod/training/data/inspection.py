@@ -1,0 +1,117 @@
+"""files -> each content decoded once, or recalled from an earlier check -> its facts, its cuts and a few pictures"""
+
+import json
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from dataclasses import asdict, dataclass
+from functools import partial
+from itertools import count
+from pathlib import Path
+
+import numpy as np
+from jaxtyping import UInt8
+
+from aiprod.training.data.buckets import Misfit, choose_bucket
+from aiprod.training.data.cuts import CutFinder
+from aiprod.training.data.defects import DefectFinder
+from aiprod_components.devices.cores import usable_cores
+from aiprod_components.errors import InvalidMediaError
+from aiprod_components.files.digests import Digests
+from aiprod_components.media.films import Film, See, watch_films
+from aiprod_components.values import VideoShape
+
+SIDE = 160  # of the small pictures that are looked at
+SHEET_PICTURES = 4  # of each clip
+
+Pixels = UInt8[np.ndarray, "h w 3"]
+
+
+@dataclass(frozen=True)
+class Looked:
+    """What was seen of a file. `has_bars` and `is_blank` are of the frames that may be trained."""
+
+    digest: str
+    film: Film
+    cuts: tuple[float, ...] = ()
+    pictures: tuple[Pixels, ...] = ()
+    has_bars: bool = False
+    is_blank: bool = False
+
+
+def look_at(
+    videos: Sequence[Path], beside: Sequence[Path], *, buckets: Sequence[VideoShape], facts: Path | None, watch: Callable[[float], None]
+) -> dict[Path, Looked | InvalidMediaError]:
+    """Return what was seen of each file, or why it cannot be read. `watch` is told the share of the work that is done.
+
+    `videos` get pictures of the span that is trained. The folder `facts` has what was seen before, by content and without pictures.
+    """
+    longest = max(map(_seconds, buckets))
+    files = list(dict.fromkeys((*videos, *beside)))
+    with ThreadPoolExecutor(usable_cores()) as threads:
+        digests = dict(zip(files, threads.map(partial(_digest_of, Digests(facts)), files), strict=True))
+    # The first file of each content, which is a video where one has it.
+    first = {digest: file for file, digest in reversed(digests.items()) if isinstance(digest, str)}
+    seen: dict[str, Looked | InvalidMediaError] = {digest: known for digest in first if (known := _recall(digest, facts)) is not None}
+    new, pictured, done = {file: digest for digest, file in first.items() if digest not in seen}, set(videos), count(1)
+
+    def look(file: Path, decode: Callable[[See], Film]) -> Looked:
+        finder, frames, defects = CutFinder(), list[tuple[float, Pixels]](), DefectFinder()
+
+        def see(at: float, picture: Pixels) -> None:
+            finder.see(at, picture)
+            if at <= longest:
+                defects.see(picture)
+            if file in pictured and at <= longest:
+                frames.append((at, picture))
+
+        film = decode(see)
+        span = _seconds(choose_bucket(film, buckets)) if frames else 0.0
+        found = {"has_bars": defects.has_bars, "is_blank": defects.is_blank}
+        looked = Looked(new[file], film, tuple(finder.cuts), _evenly([picture for at, picture in frames if at <= span]), **found)
+        if facts is not None:
+            facts.mkdir(parents=True, exist_ok=True)
+            (facts / f"{looked.digest}.json").write_text(json.dumps({"film": asdict(film), "cuts": looked.cuts, "defects": found}))
+        return looked
+
+    seen |= zip(new.values(), watch_films(list(new), side=SIDE, look=look, watch=lambda: watch(next(done) / len(new))), strict=True)
+    return {file: seen[digest] if isinstance(digest, str) else digest for file, digest in digests.items()}
+
+
+@contextmanager
+def checked_again_on_failure(digest: str, facts: Path) -> Iterator[None]:
+    """Forget what was seen of a content if the block cannot read it, as after a bad sector. The next check then decodes it."""
+    try:
+        yield
+    except InvalidMediaError:
+        (facts / f"{digest}.json").unlink(missing_ok=True)
+        raise
+
+
+def _seconds(bucket: VideoShape | Misfit) -> float:
+    return 0.0 if isinstance(bucket, Misfit) else bucket.num_frames / bucket.frame_rate
+
+
+def _digest_of(digests: Digests, file: Path) -> str | InvalidMediaError:
+    try:
+        if file.is_file():
+            return digests.of(file)
+        fault = "is no file that can be read" if file.exists() else "does not exist"
+    except OSError as error:
+        fault = f"cannot be opened: {error.strerror}"
+    return InvalidMediaError.about(file.name, fault)
+
+
+def _recall(digest: str, facts: Path | None) -> Looked | None:
+    if facts is None:
+        return None
+    try:
+        record = json.loads((facts / f"{digest}.json").read_text())
+    except (OSError, ValueError):  # also one that a killed command left incomplete
+        return None
+    return Looked(digest, Film(**record["film"]), tuple(record["cuts"]), **record.get("defects", {}))
+
+
+def _evenly(pictures: Sequence[Pixels]) -> tuple[Pixels, ...]:
+    chosen = dict.fromkeys(np.linspace(0, len(pictures) - 1, SHEET_PICTURES).round().astype(int).tolist()) if pictures else ()
+    return tuple(pictures[index] for index in chosen)

@@ -1,0 +1,147 @@
+"""Find where a dataset keeps its files: those that a table names, and the captions, mask and reference of a clip."""
+
+import os
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence, Set
+from dataclasses import dataclass
+from pathlib import Path, PureWindowsPath
+
+from aiprod.training.data.files import MEDIA_ENDINGS, Folders
+from aiprod_components.media.films import is_picture
+
+CAPTION_ENDINGS = (".txt", ".caption")
+TABLE_ENDINGS = (".csv", ".tsv", ".jsonl", ".json")
+UNREAD_TABLES = (".xlsx", ".xls", ".ods", ".parquet")
+CONFIG_ENDINGS = (".yaml", ".yml", ".toml")
+CACHED = (".safetensors", ".npz", ".pt", ".arrow")
+# Files beside clips that are none, and are not counted as such: texts, and what trainers cache.
+OTHER_ENDINGS = (*CAPTION_ENDINGS, *TABLE_ENDINGS, *UNREAD_TABLES, *CONFIG_ENDINGS, ".md", ".html", ".log", *CACHED)
+CLIP_FOLDERS = ("videos", "video", "clips", "images")
+CAPTION_FOLDERS = ("captions", "caption", "prompts")
+REPEATED = re.compile(r"\d+_.+")  # kohya's folders, such as 10_zorb woman
+CLASS_FOLDER = re.compile(r"reg(ulari[sz]ation)?([ _-](images|img|data))?")
+OTHER_SPLITS = ("test", "val", "valid", "validation", "eval")  # Hugging Face's, beside train
+OF_CLASS = "is for regularisation, and would be learnt as the subject; to train on it, rename its top folder, also in tables"
+HELD_OUT = "is held out beside the folder train; to train on it, rename the folder of its split, also in tables"
+
+
+@dataclass(frozen=True)
+class Companion:
+    """A kind of file that belongs to a clip: its field in a row, its folders, and what OneTrainer puts after the clip's name."""
+
+    name: str
+    folders: tuple[str, ...]
+    label: str
+
+
+COMPANIONS = (
+    Companion("reference", ("reference", "references", "control"), "-condlabel"),
+    Companion("mask", ("mask", "masks"), "-masklabel"),
+)
+
+
+def find_namesake(folder: Path, stem: str, folders: Folders) -> Path | None:
+    """Return the video of this name in a folder, whatever its ending is; else the picture, which may be a video's thumbnail."""
+    files = (file for file in folders.namesakes(folder, stem) if file.suffix.lower() not in OTHER_ENDINGS)
+    return min(files, key=lambda file: (file.suffix.lower() not in MEDIA_ENDINGS, is_picture(file)), default=None)
+
+
+def find_set_aside(files: Iterable[Path], root: Path) -> dict[Path, str]:
+    """Return the files of a folder that its layout keeps out of training, each with the reason."""
+    places = {file: tuple(map(str.lower, file.relative_to(root).parts)) for file in files if root in file.parents}
+    tops = {parts[0] for parts in places.values()}
+    with_train = {parts[: parts.index("train")] for parts in places.values() if "train" in parts}
+    found = dict[Path, str]()
+    for file, parts in places.items():
+        if CLASS_FOLDER.fullmatch(parts[0]) and len(tops) > 1 and len(parts) > 2 and REPEATED.fullmatch(parts[1]):
+            found[file] = OF_CLASS
+        elif any(part in OTHER_SPLITS and parts[:at] in with_train for at, part in enumerate(parts)):
+            found[file] = HELD_OUT
+    return found
+
+
+def find_files(folder: Path, names: Iterable[str], folders: Folders) -> dict[str, Path]:
+    """Return the file for each name in a table of this folder. One that is found elsewhere counts only if no other name leads to it."""
+    written = {name: _as_written(folder, name, folders) for name in names}
+    moved = {file: _find_moved(folder, name, folders) for name, file in written.items() if not os.path.lexists(file)}
+    claims = Counter([*written.values(), *moved.values()])
+    return {name: other if (other := moved.get(file)) and claims[other] == 1 else file for name, file in written.items()}
+
+
+def _as_written(folder: Path, written: str, folders: Folders) -> Path:
+    """Return the file that a table names, by its own folder; its ending may be missing. Windows separates folders by backslashes."""
+    place = folder / os.path.expanduser(written)  # noqa: PTH111 - Path.expanduser raises for a name such as ~a.mp4
+    if folders.find(place.parent, place.name) is None:
+        path = Path(written.replace("\\", "/"))
+        place = folders.follow(folder, path.parent) / path.name
+    return folders.find(place.parent, place.name) or find_namesake(place.parent, place.name, folders) or place
+
+
+def _find_moved(folder: Path, written: str, folders: Folders) -> Path | None:
+    """Look for a path of another machine by its longest end that exists here, and for a relative one in the usual folders."""
+    if (path := PureWindowsPath(written)).root:
+        names = ["/".join(path.parts[at:]) for at in range(1, len(path.parts))]
+    else:
+        only_split = () if any(folders.find(folder, name) for name in OTHER_SPLITS) else ("train",)  # the table may be another split's
+        usual = CAPTION_FOLDERS if written.lower().endswith(CAPTION_ENDINGS) else (*CLIP_FOLDERS, *only_split)
+        names = [f"{name}/{written}" for name in usual if folders.find(folder, name)]
+    return next(filter(os.path.isfile, (_as_written(folder, name, folders) for name in names)), None)
+
+
+def find_places(files: Sequence[Path], root: Path, names: Sequence[str], folders: Folders) -> dict[Path, dict[Path, bool]]:
+    """Return for each file the folders of these names that may have its namesake, each with whether it mirrors the file's own.
+
+    videos/x/a.mp4 is mirrored by videos/x/NAME, videos/NAME/x, NAME/videos/x and NAME/x. If no other clip is called a, videos/NAME and
+    NAME count too.
+    """
+    of_companions = {name for kind in COMPANIONS for name in kind.folders}
+    clips = {file for file in files if of_companions.isdisjoint(map(str.lower, file.parts[len(root.parts) :]))}
+    stems = Counter(clip.stem.casefold() for clip in clips)
+    unique = {clip for clip in clips if stems[clip.stem.casefold()] == 1}
+    around = {folder: list(_places_around(folder, root, names, folders)) for folder in {file.parent for file in files}}
+    return {file: {place: mirrors for place, mirrors in around[file.parent] if mirrors or file in unique} for file in files}
+
+
+def _places_around(folder: Path, root: Path, names: Sequence[str], folders: Folders) -> Iterator[tuple[Path, bool]]:
+    root = root.absolute() if folder.is_absolute() else root
+    for above in (folder, *(parent for parent in folder.parents if parent.is_relative_to(root))):
+        parts = folder.relative_to(above).parts
+        for place in filter(None, (folders.find(above, name) for name in names)):
+            for at in () if folder.is_relative_to(place) or ".." in parts else range(len(parts) + 1):
+                yield place.joinpath(*parts[at:]), all(part.lower() in CLIP_FOLDERS for part in parts[:at])
+
+
+def find_companions(kind: Companion, files: Sequence[Path], captioned: Set[Path], root: Path, folders: Folders) -> dict[Path, list[Path]]:
+    """Return for each file its masks, or its references.
+
+    A folder `masks` may hold footage of masks. It holds masks where none of its files has a caption, and most are named after a clip.
+    """
+    media = [file for file in files if file.suffix.lower() in MEDIA_ENDINGS]
+    sizes, with_captions = Counter(file.parent for file in media), {file.parent for file in captioned}
+    places = find_places(media, root, kind.folders, folders)
+
+    def may_belong(other: Path, file: Path, *, mirrors: bool) -> bool:
+        is_peer = not mirrors and file not in captioned and other.suffix == file.suffix  # as hats/1.mp4 and masks/1.mp4 are
+        return not is_peer and other not in captioned and not folders.find(other.parent, f"{other.stem}.txt")
+
+    def namesakes_of(file: Path) -> Iterator[Path]:
+        for place, mirrors in places[file].items():
+            for other in filter(None, (find_namesake(place, stem, folders) for stem in (file.stem, file.name, f"{file.stem}_{kind.name}"))):
+                if may_belong(other, file, mirrors=mirrors):
+                    yield other
+
+    namesakes = {file: list(namesakes_of(file)) for file in media}
+    matches = Counter(other.parent for other in {other for others in namesakes.values() for other in others})
+    of_kind = {folder for folder, count in matches.items() if 2 * count > sizes[folder]} - with_captions
+    twins = {file: twin for file in media if (twin := find_namesake(file.parent, f"{file.stem}_{kind.name}", folders))}
+    alike = [file for file, twin in twins.items() if is_picture(twin) == is_picture(file) and may_belong(twin, file, mirrors=True)]
+
+    def companions_of(file: Path) -> Iterator[Path]:
+        if labelled := find_namesake(file.parent, file.stem + kind.label, folders):
+            yield labelled
+        yield from (other for other in namesakes[file] if other.parent in of_kind)
+        if file in twins and may_belong(twins[file], file, mirrors=len(alike) > 1):  # a single face_mask.mp4 may be footage
+            yield twins[file]
+
+    return {file: found for file in media if (found := list(companions_of(file)))}

@@ -1,0 +1,111 @@
+"""a film's frames, as they are decoded -> pieces of its scenes, each as long as a clip may be
+
+Frames wait in a file until their piece is known, so memory does not grow with the length or the size of clips.
+"""
+
+import os
+from collections import deque
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import BinaryIO
+
+import numpy as np
+from jaxtyping import UInt8
+from PIL import Image
+
+from aiprod.training.data.cuts import HEIGHT, WIDTH, CutFinder
+from aiprod.training.data.defects import is_blank
+from aiprod_components.media.archives import Frame, Planes
+
+PAUSE = 1.0  # seconds without a frame, which end a scene
+AHEAD_SECONDS = 1.5  # that are read beyond a piece: a cut is known by the frames after it, and sound may lie later in the file
+AHEAD_FRAMES = 4
+# BT.709 in limited range: Y, U, V less their offsets -> red, green, blue.
+OFFSETS = np.array([16, 128, 128], np.float32)
+TO_RGB = np.array([[1.164, 1.164, 1.164], [0.0, -0.213, 2.112], [1.793, -0.533, 0.0]], np.float32)
+
+
+@dataclass(frozen=True)
+class Waiting:
+    """A frame in its `slot` of the file."""
+
+    at: float
+    slot: int
+    is_blank: bool
+
+
+@dataclass(frozen=True)
+class Piece:
+    """Consecutive frames of one scene. They can be read until the next piece is asked for."""
+
+    frames: list[Waiting]
+    begins_scene: bool
+    is_full: bool
+
+
+class Scenes:
+    """Divides scenes into pieces of `longest` seconds, and what is left of each. `spool` is an empty file."""
+
+    def __init__(self, spool: BinaryIO, *, longest: float) -> None:
+        self._spool = spool.fileno()
+        self._longest = longest
+        self._finder = CutFinder()
+        self._waiting = deque[Waiting]()
+        self._free = list[int]()
+        self._begins_scene = True
+        self._shapes: list[tuple[int, ...]] = []
+
+    def add(self, frame: Frame) -> Iterator[Piece]:
+        """Take a frame, and yield the pieces that are complete."""
+        if self._waiting and frame.at - self._waiting[-1].at > PAUSE:
+            yield from self.end()
+        small = _small_picture(frame.planes)
+        self._finder.see(frame.at, small)
+        self._waiting.append(Waiting(frame.at, self._store(frame.planes), is_blank(small)))
+        while len(self._waiting) > AHEAD_FRAMES and self._is_known(self._waiting[0].at + self._longest):
+            yield from self._take()
+
+    def end(self) -> Iterator[Piece]:
+        """Yield all that waits. The next frame begins another scene."""
+        while self._waiting:
+            yield from self._take()
+        self._finder = CutFinder()
+        self._begins_scene = True
+
+    def read(self, frame: Waiting) -> Planes:
+        sizes = [height * width for height, width in self._shapes]
+        data = np.frombuffer(os.pread(self._spool, sum(sizes), frame.slot * sum(sizes)), np.uint8)
+        y, u, v = (part.reshape(shape) for part, shape in zip(np.split(data, np.cumsum(sizes)[:2]), self._shapes, strict=True))
+        return y, u, v
+
+    def _is_known(self, until: float) -> bool:
+        return self._waiting[-1].at > until + AHEAD_SECONDS and self._waiting[-AHEAD_FRAMES].at > until
+
+    def _store(self, planes: Planes) -> int:
+        self._shapes = [plane.shape for plane in planes]
+        slot = self._free.pop() if self._free else len(self._waiting)
+        data = memoryview(b"".join(plane.tobytes() for plane in planes))
+        at = slot * len(data)
+        while data:  # the next write raises the error of a full disk
+            written = os.pwrite(self._spool, data, at)
+            data, at = data[written:], at + written
+        return slot
+
+    def _take(self) -> Iterator[Piece]:
+        begin = self._waiting[0].at
+        cut = next((at for at in self._finder.cuts if at > begin), np.inf)
+        full = begin + self._longest - 0.002  # containers round times to milliseconds
+        frames = list[Waiting]()
+        while self._waiting and self._waiting[0].at < min(cut, full):
+            frames.append(self._waiting.popleft())
+        ends_scene = not self._waiting or self._waiting[0].at >= cut
+        yield Piece(frames, self._begins_scene, is_full=not ends_scene)
+        self._begins_scene = ends_scene
+        self._free += (frame.slot for frame in frames)
+        self._finder.forget(before=frames[-1].at)
+
+
+def _small_picture(planes: Planes) -> UInt8[np.ndarray, "h w 3"]:
+    """Shrink as `data check` does. With a sharper filter, a coarse encoding's keyframes look like cuts."""
+    small = [Image.fromarray(plane).resize((WIDTH, HEIGHT), Image.Resampling.BILINEAR, reducing_gap=3.0) for plane in planes]
+    return ((np.stack(list(map(np.asarray, small)), axis=2) - OFFSETS) @ TO_RGB).clip(0, 255).astype(np.uint8)

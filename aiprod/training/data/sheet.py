@@ -1,0 +1,81 @@
+"""checked clips -> a picture of what the model will see: a few frames of each clip at its trained size, above its caption"""
+
+import os
+from collections.abc import Sequence
+from itertools import count
+from math import ceil
+from pathlib import Path
+
+from PIL import Image, ImageDraw, PngImagePlugin
+
+from aiprod.training.data.check import Clip
+from aiprod.training.data.files import SHEET_ENDING, SHEET_MARK, has_sheet_mark
+from aiprod.training.data.inspection import SHEET_PICTURES
+from aiprod.training.data.rows import Row
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.files.user_files import check_output, writing
+from aiprod_components.media.readers.image_decoder import fit_picture
+
+ROW = 120  # pixels of a frame's height
+TEXT = 28
+WIDEST = 640  # of a clip's frames together
+MOST_CLIPS = 300  # of a larger set, evenly chosen ones
+SHAPE = 1.6  # width to height
+
+
+def make_sheet(clips: Sequence[Clip]) -> Image.Image | None:
+    """Return the sheet of the clips that are used, None where there are none."""
+    used = [clip for clip in clips if clip.bucket is not None]
+    if not used:
+        return None
+    shown = used if len(used) <= MOST_CLIPS else [used[index * len(used) // MOST_CLIPS] for index in range(MOST_CLIPS)]
+    width = max(_width(clip) * SHEET_PICTURES for clip in shown)
+    columns = max(round((len(shown) * (ROW + TEXT) * SHAPE / width) ** 0.5), 1)
+    sheet = Image.new("RGB", (columns * width, ceil(len(shown) / columns) * (ROW + TEXT)), "white")
+    for number, clip in enumerate(shown):
+        sheet.paste(_strip(clip, width), (number % columns * width, number // columns * (ROW + TEXT)))
+    return sheet
+
+
+def choose_sheet(clips: Path, rows: Sequence[Row], *, named: Path | None) -> Path:
+    """Return the file for a sheet: the named one, or one beside the clips that is no image of the user's. Raises InvalidRequestError."""
+    if named is not None:
+        inputs = (file for row in rows for file in (row.video, row.reference, row.mask, row.first_frame))
+        check_output(named, inputs=() if has_sheet_mark(named) else (clips, *inputs), field="sheet")
+        return named
+    source = Path(os.path.normpath(clips.absolute()))
+    stems = (source.stem if number == 1 else f"{source.stem}-{number}" for number in count(1))
+    files = (source.parent / f"{stem}{SHEET_ENDING}" for stem in stems)
+    return next(file for file in files if not os.path.lexists(file) or has_sheet_mark(file))
+
+
+def save_sheet(sheet: Image.Image, file: Path) -> None:
+    """Write a sheet with a mark, so that it is never taken for a picture to train on. Raises InvalidRequestError."""
+    header = PngImagePlugin.PngInfo()
+    header.add_text("Software", SHEET_MARK)
+    try:
+        with writing(file) as stream:
+            sheet.save(stream, Image.registered_extensions().get(file.suffix.lower()), pnginfo=header, comment=SHEET_MARK)
+    except (OSError, ValueError) as error:
+        raise InvalidRequestError(f"{file} cannot be written ({error}); name another .png with --sheet", field="sheet") from error
+
+
+def _width(clip: Clip) -> int:
+    """Return the width of a frame on the sheet."""
+    assert clip.bucket is not None
+    return min(round(ROW * clip.bucket.width / clip.bucket.height), WIDEST // SHEET_PICTURES)
+
+
+def _strip(clip: Clip, column: int) -> Image.Image:
+    """Return the frames of a clip beside each other, with its caption."""
+    bucket, width = clip.bucket, _width(clip)
+    assert bucket is not None
+    strip = Image.new("RGB", (column, ROW + TEXT), "white")
+    height = round(width * bucket.height / bucket.width)
+    for place, pixels in enumerate(clip.pictures):
+        trained = fit_picture(Image.fromarray(pixels), height=min(height, bucket.height), width=min(width, bucket.width))
+        strip.paste(trained.resize((width, height), Image.Resampling.NEAREST), (place * width, 0))
+    draw = ImageDraw.Draw(strip)
+    draw.text((2, ROW + 1), f"{clip.row.name}: {bucket.width}x{bucket.height}, {bucket.num_frames} frames", fill="#555555")
+    draw.text((2, ROW + 13), clip.row.caption[: column // 6], fill="black")
+    return strip

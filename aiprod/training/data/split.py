@@ -1,0 +1,148 @@
+"""a film -> its scenes -> clips, each with its own frame rate and its sound, and without black bars"""
+
+from bisect import bisect_right
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from fractions import Fraction
+from math import ceil
+from pathlib import Path
+from tempfile import TemporaryFile
+
+import numpy as np
+import torch
+
+from aiprod.training.data.defects import Bars, find_bars
+from aiprod.training.data.scenes import Piece, Scenes
+from aiprod_components.errors import InvalidMediaError
+from aiprod_components.files.user_files import replacing
+from aiprod_components.media.archives import Archive, Frame, Planes, Trouble, open_archive
+from aiprod_components.media.audio import Block
+from aiprod_components.media.films import SAMPLE_RATE
+from aiprod_components.media.frame_rates import measure_rate
+from aiprod_components.media.output.encode import write_planes
+from aiprod_components.tensors import Waveform
+
+SHORTEST = 0.5  # seconds; shorter scenes are left out
+LOOKED_AT = 12  # frames of a clip, for its bars
+BLACK = 16  # of Y
+
+
+@dataclass
+class Outcome:
+    """What a film has given. `short` and `blank` are the seconds at which scenes begin that were left out."""
+
+    clips: int = 0
+    scenes: int = 0
+    cropped: int = 0
+    short: list[float] = field(default_factory=list[float])
+    blank: list[float] = field(default_factory=list[float])
+    troubles: list[str] = field(default_factory=list[str])
+
+
+def split_film(film: Path, name_clip: Callable[[int], Path], *, longest: float, side: int, watch: Callable[[float], None]) -> Outcome:
+    """Write a film's clips, whose shorter side has at most `side` pixels. `name_clip` gives the file of each, from 1 on.
+
+    A clip that is there stays, so a second call resumes. `watch` is told the seconds that were read.
+    Raises InvalidMediaError for a file of which no frame can be read, and when the decoder is lost: it may have been killed.
+    """
+    with TemporaryFile(dir=name_clip(1).parent) as spool, open_archive(film, side=side) as archive:
+        writer = _Writer(archive, Scenes(spool, longest=longest), name_clip, longest=longest)
+        try:
+            for event in archive:
+                writer.take(event)
+                watch(writer.seconds)
+        except InvalidMediaError as error:
+            if not writer.has_frames:
+                raise
+            problem = f"{error.problem} after {writer.seconds:.2f} s"
+            raise InvalidMediaError(problem, field=error.field, hint="repeat the command, or convert the film") from error
+        writer.end()
+    return writer.outcome
+
+
+class _Writer:
+    def __init__(self, archive: Archive, scenes: Scenes, name_clip: Callable[[int], Path], *, longest: float) -> None:
+        self.outcome = Outcome()
+        self.seconds = 0.0
+        self.has_frames = False
+        self._archive = archive
+        self._scenes = scenes
+        self._name_clip = name_clip
+        self._longest = longest
+        self._blocks = list[Block]()
+        self._damage: str | None = None
+
+    def take(self, event: Frame | Block | Trouble) -> None:
+        if isinstance(event, Block):
+            self._blocks.append(event)
+        elif isinstance(event, Frame):
+            if self._damage is not None:
+                self._note(f"left out, as {self._damage}: {self.seconds:.2f} to {event.at:.2f} s")
+                self._damage = None
+            self.seconds = event.at
+            self.has_frames = True
+            self._write_all(self._scenes.add(event))
+        elif event.track == "video":
+            self._damage = self._damage or event.reason
+            self._write_all(self._scenes.end())
+        else:
+            self._note(f"its sound is left out where it cannot be read: {event.reason}")
+
+    def end(self) -> None:
+        self._write_all(self._scenes.end())
+        if self._damage is not None:
+            self._note(f"left out, as {self._damage}: all after {self.seconds:.2f} s")
+
+    def _note(self, trouble: str) -> None:
+        if trouble not in self.outcome.troubles:
+            self.outcome.troubles.append(trouble)
+
+    def _write_all(self, pieces: Iterator[Piece]) -> None:
+        for piece in pieces:
+            self._write(piece)
+            self._blocks = [block for block in self._blocks if block.start + block.seconds > piece.frames[-1].at]
+
+    def _write(self, piece: Piece) -> None:
+        outcome, times = self.outcome, [frame.at for frame in piece.frames]
+        outcome.scenes += piece.begins_scene
+        rate = measure_rate(times, stated=self._archive.stated_rate, tick=self._archive.tick) or Fraction(0)
+        count = ceil(self._longest * rate - 1e-6) if piece.is_full else round((times[-1] - times[0]) * rate) + 1
+        if not rate or count / rate < SHORTEST:
+            outcome.short += times[:1] if piece.begins_scene else []
+            return
+        if all(frame.is_blank for frame in piece.frames):
+            outcome.blank.append(times[0])
+            return
+        bars = self._bars_of(piece)
+        outcome.clips += 1
+        outcome.cropped += any(bars)
+        file = self._name_clip(outcome.clips)
+        if file.exists():
+            return
+        # The frame that is on the screen, up to half a period early, since times are rounded.
+        shown = (piece.frames[bisect_right(times, times[0] + (number + 0.49) / rate) - 1] for number in range(count))
+        frames = (_without_bars(self._scenes.read(frame), bars) for frame in shown)
+        with replacing(file) as partial:
+            write_planes(frames, partial, rate=rate, sound=self._sound(start=times[0], seconds=float(count / rate)))
+
+    def _bars_of(self, piece: Piece) -> Bars:
+        frames = piece.frames[:: ceil(len(piece.frames) / LOOKED_AT)]
+        bars = find_bars(np.max([self._scenes.read(frame)[0] for frame in frames], axis=0), black=BLACK)
+        return Bars(*(lines + lines % 2 for lines in bars))  # colour has half the lines
+
+    def _sound(self, *, start: float, seconds: float) -> Waveform | None:
+        blocks = [block for block in self._blocks if block.start < start + seconds and block.start + block.seconds > start]
+        try:
+            samples = self._archive.cut_sound(blocks, start=start, seconds=seconds) if blocks else None
+        except InvalidMediaError:
+            self._note(f"the clip at {start:.2f} s is silent, as its channels or its sample rate change")
+            return None
+        return None if samples is None else Waveform(torch.from_numpy(samples)[None], SAMPLE_RATE)
+
+
+def _without_bars(planes: Planes, bars: Bars) -> Planes:
+    def cropped(plane: np.ndarray, shrink: int) -> np.ndarray:
+        top, bottom, left, right = (lines // shrink for lines in bars)
+        return plane[top : len(plane) - bottom, left : plane.shape[1] - right]
+
+    return cropped(planes[0], 1), cropped(planes[1], 2), cropped(planes[2], 2)

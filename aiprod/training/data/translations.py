@@ -1,0 +1,44 @@
+"""The translations of a clip's caption, in NAME.mp4.translations.json beside it. Training draws them like any other caption."""
+
+from pathlib import Path
+
+from pydantic import Field, ValidationError
+
+from aiprod.training.data.files import readable
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.files.config_files import read_json
+from aiprod_components.files.written_values import Strict
+
+ENDING = ".translations.json"
+
+
+class Translations(Strict):
+    """The `caption` that was translated, by which a later correction of it is noticed, and its text in each of some `languages`.
+
+    `earlier` has the translations of the captions that the clip had before, which the user may have corrected.
+    """
+
+    caption: str
+    languages: dict[str, str]
+    earlier: dict[str, dict[str, str]] = Field(default_factory=dict[str, dict[str, str]])
+
+    def of(self, caption: str) -> dict[str, str]:
+        """Return the translations of a caption, by language."""
+        return self.languages if caption == self.caption else self.earlier.get(caption, {})
+
+    def adding(self, caption: str, language: str, text: str) -> "Translations":
+        earlier = {other: texts for other, texts in (self.earlier | {self.caption: self.languages}).items() if other != caption}
+        return Translations(caption=caption, languages=self.of(caption) | {language: text}, earlier=earlier)
+
+
+def translations_file(video: Path) -> Path:
+    return video.with_name(video.name + ENDING)
+
+
+def read_translations(file: Path) -> Translations:
+    """Read a file. Raises InvalidRequestError where it is damaged."""
+    try:
+        return Translations.model_validate(read_json(file, refuse=InvalidRequestError))
+    except (ValidationError, InvalidRequestError) as error:
+        form = '{"caption": "a text", "languages": {"German": "ein Text"}}'
+        raise InvalidRequestError(f"{readable(file.name)} cannot be read; delete it, or write it as {form}", field="data") from error

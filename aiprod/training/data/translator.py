@@ -1,0 +1,95 @@
+"""captioned clips -> what the captioning model says in each language -> the file of translations beside each clip"""
+
+import re
+from collections.abc import Callable, Sequence
+
+from aiprod.training.data.captions import REFUSAL, THINKING, THOUGHT, Captioner
+from aiprod.training.data.files import readable
+from aiprod.training.data.prefetcher import prefetching
+from aiprod.training.data.rows import Row, plain_caption
+from aiprod.training.data.translations import Translations, read_translations, translations_file
+from aiprod.training.data.triggers import PLACEHOLDER
+from aiprod_components.errors import AiprodError, InvalidRequestError, shown
+from aiprod_components.files.user_files import write_file
+from aiprod_components.models.text.languages import find_language, find_script, languages
+
+INSTRUCTION = (
+    "Translate this description of a video into {language}. Keep names and words in square brackets as they are. "
+    "Answer with the translation alone.\n\n{caption}"
+)
+CODE = re.compile(r"(?!lao$|ewe$|twi$)[a-z]{2,3}([-_]\w+)?", re.IGNORECASE)  # those three are names
+ANNOUNCEMENT = re.compile(r"^[^:\n]*\btranslat(ion|ed)\b[^:\n]*:\**", re.IGNORECASE)
+QUOTED = re.compile(r'["“„«「]([^"“”„«»「」]*)["”“»」]')
+
+
+def name_languages(listed: str) -> list[str]:
+    """Return the English names for a list such as "de, Swahili". Raises InvalidRequestError for a code that is not known here."""
+    known = {key.casefold(): each.name for each in languages().values() for key in (each.code, each.name)}
+    entries = [entry.split() for entry in re.split("[,;]", listed)]
+    # "de ja" is two languages, and "Swiss German" is one.
+    words = [word for entry in entries for word in (entry if all(map(CODE.fullmatch, entry)) else [" ".join(entry)])]
+    for word in words:
+        if CODE.fullmatch(word) and word.casefold() not in known:
+            way_out = f"write the language's English name, such as Dutch, or one of {', '.join(languages())}"
+            raise InvalidRequestError(f"--languages has the unknown code {shown(word)}; {way_out}", field="languages")
+    return list(dict.fromkeys(known.get(word.casefold(), word.title()) for word in words))
+
+
+def untranslated(rows: Sequence[Row], wanted: Sequence[str]) -> list[Row]:
+    """Return the clips that lack one of these languages. Of several rows for one file, only the first is translated."""
+    firsts = {row.video: row for row in reversed(rows) if row.caption and not row.fault}
+    return [row for row in reversed(firsts.values()) if set(wanted) - set(row.languages)]
+
+
+def translate_captions(rows: Sequence[Row], captioner: Captioner, *, wanted: Sequence[str], watch: Callable[[int], None]) -> dict[str, str]:
+    """Add the languages that each clip lacks. Return, by the names of clips, why some still lack one."""
+    faults: dict[str, str] = {}
+
+    def translate(row: Row) -> None:
+        for language in wanted:
+            try:
+                _add_language(row, language, captioner)
+            except (AiprodError, OSError) as error:
+                faults[row.name] = readable(str(error))
+
+    with prefetching(translate, rows, threads=captioner.at_once) as coming:
+        for done, (_, translated) in enumerate(coming, 1):
+            translated.result()
+            watch(done)
+    return faults
+
+
+def _add_language(row: Row, language: str, captioner: Captioner) -> None:
+    file = translations_file(row.video)
+
+    def read() -> Translations:
+        return read_translations(file) if file.exists() else Translations(caption=row.caption, languages={})
+
+    if read().of(row.caption).get(language, "").strip():
+        return
+    text = _translation(row.caption, language, captioner)
+    translations = read()  # again, since the user may have corrected one meanwhile
+    if not translations.of(row.caption).get(language, "").strip():
+        write_file(file, translations.adding(row.caption, language, text).model_dump_json(indent=2, exclude_defaults=True) + "\n")
+
+
+def _translation(caption: str, language: str, captioner: Captioner) -> str:
+    """Raises InvalidRequestError where the answer is clearly no translation. Whether it is a good one is not checked."""
+    answer = captioner.describe([], INSTRUCTION.format(language=language, caption=caption))
+    text = plain_caption(ANNOUNCEMENT.sub("", answer.rpartition(THOUGHT)[2].partition(THINKING)[0].strip()))
+    if quoted := QUOTED.fullmatch(text):
+        text = quoted[1].strip()
+    has_lost_trigger = PLACEHOLDER.search(caption) and not PLACEHOLDER.search(text)
+    if not text or REFUSAL.match(text) or has_lost_trigger or not _may_be_in(language, text, source=caption):
+        raise InvalidRequestError(f"the model gave no {language} translation: {shown(text)}; name a larger --model", field="model")
+    return text
+
+
+def _may_be_in(language: str, text: str, *, source: str) -> bool:
+    """Return False for a text in another script, one that has stayed English, and a copy of its source."""
+    found = find_language(text)
+    if found is not None and found.name == language:
+        return True
+    script = next((each.script for each in languages().values() if each.name == language), None)
+    is_english = found is not None and found.code == "en"
+    return text != source and not is_english and script in (None, find_script(text))

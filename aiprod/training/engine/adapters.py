@@ -1,0 +1,84 @@
+"""Train a LoRA: low-rank factors beside a network's layers, which stay as they are, in whatever precision and place they have."""
+
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
+
+import torch
+from torch import Tensor, nn
+
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.lora.files import Lora, lora_targets
+from aiprod_components.lora.weight_changes import LowRank
+
+
+class Adapter(nn.Module):
+    """The factors of one layer. `up` starts at zero, so at first nothing changes. A given `down` stays as it is."""
+
+    down: Tensor
+
+    def __init__(self, layer: nn.Linear | nn.Conv3d, *, rank: int, down: Tensor | None, stack: tuple[int, ...]) -> None:
+        super().__init__()
+        outputs, *rest = layer.weight.shape
+        if down is None:
+            self.down = nn.Parameter(torch.randn(*stack, rank, *rest) * layer.weight[0].numel() ** -0.5)
+        else:
+            self.register_buffer("down", down)
+        self.up = nn.Parameter(torch.zeros(*stack, outputs, rank if down is None else len(down)))
+
+
+class Adapters(nn.Module):
+    """The adapters of all chosen layers of a network."""
+
+    def __init__(
+        self, network: nn.Module, *, modules: str, rank: int, fixed: Mapping[str, Tensor] | None = None, stack: tuple[int, ...] = ()
+    ) -> None:
+        """Freeze the network, and attach adapters to the layers whose name matches the pattern `modules`, and to those in `fixed`.
+
+        `fixed` has the only directions of their input that the adapters of some layers see. With `stack` (N,), linear layers get N
+        LoRAs, and `chosen` names the one of each row of a batch. Raises InvalidRequestError when no layer matches.
+        """
+        super().__init__()
+        network.requires_grad_(False)
+        fixed, self._is_on, self.chosen = fixed or {}, True, list[int]()
+        self._adapters = dict[str, Adapter]()
+        for name, layer in lora_targets(network).items():
+            if (name in fixed or re.search(modules, name)) and (not stack or isinstance(layer, nn.Linear)):
+                self._adapters[name] = Adapter(layer, rank=rank, down=fixed.get(name), stack=stack)
+                layer.register_forward_hook(partial(self._add, self._adapters[name]))
+        if not self._adapters:
+            raise InvalidRequestError(f"no layer of the network matches {modules}; choose other layers", field="layers")
+        self.layers = nn.ModuleDict({name.replace(".", "/"): each for name, each in self._adapters.items()})  # its names can have no dots
+
+    def _add(self, adapter: Adapter, layer: nn.Module, inputs: tuple[Tensor, ...], output: Tensor) -> Tensor:
+        if not self._is_on:
+            return output
+        x, down, up = inputs[0], adapter.down.to(inputs[0].dtype), adapter.up.to(inputs[0].dtype)
+        change = x @ down[self.chosen].mT @ up[self.chosen].mT if self.chosen else LowRank(down, up, 1.0).apply(layer, x)
+        return output + change.to(output.dtype)
+
+    @contextmanager
+    def switched_off(self) -> Iterator[None]:
+        """Let the network answer as it does without them."""
+        self._is_on = False
+        try:
+            yield
+        finally:
+            self._is_on = True
+
+    def as_lora(self, name: str, *index: int) -> Lora:
+        """Return a copy of the factors, by the network's names. `index` chooses one LoRA of a stack."""
+        factors = dict[str, LowRank]()
+        for layer, adapter in self._adapters.items():
+            down, up = (factor[index].detach().clone() for factor in (adapter.down, adapter.up))
+            factors[layer] = LowRank(down, up.reshape(*up.shape, *(1,) * (down.ndim - 2)), 1.0)
+        return Lora(name, factors)
+
+    @torch.no_grad()
+    def set_lora(self, lora: Lora) -> None:
+        """Set the factors to those of a LoRA. Where it has fewer layers or a lower rank, the others stay as they are."""
+        for layer, pair in lora.factors.items():
+            adapter = self._adapters[layer]
+            adapter.down[: len(pair.down)].copy_(pair.down)
+            adapter.up[:, : len(pair.down)].copy_(pair.up.flatten(start_dim=1).float() * pair.strength)

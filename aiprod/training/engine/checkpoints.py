@@ -1,0 +1,144 @@
+"""The checkpoints of a folder: `checkpoint.pt` is the newest, and two older ones stand in for it when it is damaged."""
+
+import hashlib
+import re
+import shutil
+import zipfile
+import zlib
+from collections.abc import Callable, Mapping
+from functools import lru_cache
+from pathlib import Path
+from typing import Any
+
+import torch
+
+from aiprod_components.errors import CheckpointError
+from aiprod_components.files.digests import checked_digests
+from aiprod_components.files.user_files import remove_partials, replacing
+
+CHECKPOINT = "checkpoint.pt"
+FROZEN = "frozen.pt"
+SHARD_DIGESTS = "shard_digests"  # in a checkpoint: the SHA-256 of each file in its folder of shards
+KEPT = 3
+OLDER = re.compile(r"checkpoint-(\d+)\.pt")
+SHARDS = re.compile(r"shards-(\d+)")
+NAMES = (CHECKPOINT, FROZEN, "checkpoint-[0-9]*.pt", "shards-[0-9]*")  # of all that is written and deleted here
+
+
+def name_of_shards(step: int) -> str:
+    """Return the folder with the shards of a step's checkpoint."""
+    return f"shards-{step:06}"
+
+
+def hash_shard(file: Path) -> str:
+    """Return the SHA-256 of a shard that was just written. It is not remembered, so the next start reads the file itself."""
+    with file.open("rb") as content:
+        return hashlib.file_digest(content, "sha256").hexdigest()
+
+
+def list_checkpoints(folder: Path) -> list[Path]:
+    """Return the checkpoints, the newest first."""
+    older = _by_step(folder, OLDER)
+    newest = [folder / CHECKPOINT] if (folder / CHECKPOINT).is_file() else []
+    return [*newest, *(older[step] for step in sorted(older, reverse=True))]
+
+
+def write_checkpoint(state: Mapping[str, Any], folder: Path, *, after_step: int) -> None:
+    """Write the newest checkpoint. `after_step` is the step of the one that was the newest."""
+    for file in list_checkpoints(folder)[KEPT - 1 :]:
+        file.unlink()
+    remove_partials(folder)
+    with replacing(folder / CHECKPOINT) as partial:
+        _save(state, partial)
+        if (folder / CHECKPOINT).is_file():
+            (folder / CHECKPOINT).replace(folder / f"checkpoint-{after_step:06}.pt")
+    # Other ranks may be writing the shards of a later step.
+    oldest = min(_by_step(folder, OLDER), default=state["step"])
+    for step, shards in _by_step(folder, SHARDS).items():
+        if step < oldest:
+            shutil.rmtree(shards)
+
+
+def write_frozen(weights: Mapping[str, torch.Tensor], folder: Path) -> None:
+    with replacing(folder / FROZEN) as partial:
+        _save(weights, partial)
+
+
+def read_frozen(folder: Path) -> dict[str, torch.Tensor] | None:
+    """Return the frozen weights that a run began with, or None if their file is missing or damaged."""
+    file = folder / FROZEN
+    return _load(file, mmap=True) if file.is_file() and _is_whole(file) else None
+
+
+def read_checkpoint(folder: Path, *, mmap: bool = False) -> dict[str, Any]:
+    """Read the newest checkpoint that is whole; it is empty when there is none. Raises CheckpointError when all are damaged."""
+    files = list_checkpoints(folder)
+    for file in files:
+        if _is_usable(file):
+            return _load(file, mmap=mmap)
+    if not files:
+        return {}
+    names = ", ".join(file.name for file in files)
+    raise CheckpointError(f"all checkpoints in {folder} are damaged ({names}); restore one from a backup, or delete them to begin anew")
+
+
+def saved_step(folder: Path) -> int:
+    """Return the step from which a run would go on."""
+    return read_checkpoint(folder, mmap=True).get("step", 0)
+
+
+def drop_damaged(folder: Path, *, warn: Callable[[str], None]) -> None:
+    """Delete the damaged checkpoints that are newer than a whole one, so that they push no whole one out."""
+    step = saved_step(folder)
+    for file in list_checkpoints(folder):
+        if _is_usable(file):
+            return
+        warn(f"{file} is damaged; the run goes on from the checkpoint of step {step}")
+        file.unlink()
+
+
+def remove_checkpoints(folder: Path) -> None:
+    for file in (*list_checkpoints(folder), folder / FROZEN):
+        file.unlink(missing_ok=True)
+
+
+def _by_step(folder: Path, pattern: re.Pattern[str]) -> dict[int, Path]:
+    return {int(match[1]): path for path in folder.glob("*") if (match := pattern.fullmatch(path.name))}
+
+
+def _save(state: Mapping[str, Any], file: Path) -> None:
+    with file.open("wb") as stream:
+        torch.save(state, stream)  # which copies one tensor at a time from the device
+
+
+def _load(file: Path, *, mmap: bool) -> dict[str, Any]:
+    return torch.load(file, map_location="cpu", mmap=mmap, weights_only=True)
+
+
+def _is_usable(file: Path) -> bool:
+    if not _is_whole(file):
+        return False
+    state = _load(file, mmap=True)
+    if state.get("shards") is None:
+        return True
+    folder = file.parent / state["shards"]
+    digests: dict[str, str] = state.get(SHARD_DIGESTS, {})  # checkpoints of earlier releases have none
+    shards = [folder / name for name in digests]
+    return all(each.is_file() for each in (folder / ".metadata", *shards)) and checked_digests(shards) == list(digests.values())
+
+
+def _is_whole(file: Path) -> bool:
+    status = file.stat()
+    return _has_right_sums(file.absolute(), (status.st_ino, status.st_size, status.st_ctime_ns))
+
+
+@lru_cache(maxsize=16)
+def _has_right_sums(file: Path, stamp: tuple[int, ...]) -> bool:
+    """Compare the checksums of a file's records, which `torch.load` does not. Once for each `stamp`, since it reads gigabytes."""
+    try:
+        with zipfile.ZipFile(file) as archive:
+            return archive.testzip() is None
+    except PermissionError:  # which is no damage
+        raise
+    except (zipfile.BadZipFile, zlib.error, EOFError, OSError, RuntimeError, ValueError):
+        return False

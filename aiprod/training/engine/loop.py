@@ -1,0 +1,344 @@
+"""The training loop, for users' clips and for the miniature's recipes: steps, averaged weights, a log and checkpoints.
+
+A step depends only on the recipe and its number, so a resumed run gives the same result as an uninterrupted one. A step that is not
+finite, or whose clips cannot be read, is skipped before it reaches the weights.
+"""
+
+import json
+import logging
+import math
+import random
+import time
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from statistics import fmean
+from typing import Any, NamedTuple
+
+import torch
+from pydantic import PositiveFloat, PositiveInt
+from torch import Tensor, nn
+from torch.optim.swa_utils import get_ema_multi_avg_fn
+
+from aiprod.training.engine.checkpoints import (
+    SHARD_DIGESTS,
+    drop_damaged,
+    hash_shard,
+    name_of_shards,
+    read_frozen,
+    write_checkpoint,
+    write_frozen,
+)
+from aiprod.training.engine.cpu_offload import MasterWeights
+from aiprod.training.engine.precision import autocast
+from aiprod.training.engine.ranks import (
+    Gradients,
+    decide,
+    from_all_ranks,
+    gathered,
+    is_first,
+    is_sharded,
+    own_share,
+    sharded_like,
+    wait_for_all,
+    without_shards,
+)
+from aiprod.training.engine.skipped_steps import Fault, SkippedSteps
+from aiprod_components.errors import InvalidMediaError
+from aiprod_components.files.user_files import write_file
+from aiprod_components.files.written_values import Strict
+
+logger = logging.getLogger(__name__)
+
+LOG_EVERY = 10  # steps
+LOG = "log.jsonl"
+
+Figures = dict[str, float]
+
+
+class Schedule(Strict):
+    """The length of a run, and how far its steps go."""
+
+    steps: PositiveInt
+    learning_rate: PositiveFloat
+    warmup: float = 0.05
+    gradient_clip: PositiveFloat = 1.0
+    ema_decay: float = 0.999
+    checkpoint_every_seconds: PositiveFloat = 180
+
+    def rate_at(self, step: int) -> float:
+        """Return the learning rate of a step: linear warm-up, then half a cosine down to a hundredth of the peak."""
+        progress = (step + 1) / self.steps
+        if progress < self.warmup:
+            return self.learning_rate * progress / self.warmup
+        fall = (progress - self.warmup) / (1 - self.warmup)
+        return self.learning_rate * (0.01 + 0.99 * 0.5 * (1 + math.cos(math.pi * fall)))
+
+
+class Loss(NamedTuple):
+    """`value` is this rank's share of what a step minimizes. `figures` are logged, and warnings name the `clips`."""
+
+    value: Tensor
+    figures: Mapping[str, Tensor]
+    clips: tuple[str, ...] = ()
+
+
+class _Batch(NamedTuple):
+    """What a rank has found for one batch of a step."""
+
+    figures: Figures
+    clips: tuple[str, ...]
+    fault: str | None
+    is_unread: bool = False
+
+
+@dataclass(frozen=True)
+class Observer:
+    """Is told of skipped steps and damaged checkpoints, and of the figures that are logged at a step."""
+
+    warn: Callable[[str], None] = logger.warning
+    track: Callable[[int, Figures], None] = lambda step, figures: None
+
+
+@dataclass
+class Loop:
+    """Trains the parameters of `trained`, and keeps their moving average.
+
+    With `masters`, the optimizer is theirs, and gradients and averages are beside them. Checkpoints are the same with and without.
+    The parameters named in `frozen` are not averaged, and are saved once: a run may overwrite the file that it read them from.
+    """
+
+    trained: nn.Module
+    loss: Callable[[int], Loss]
+    optimizer: torch.optim.Optimizer
+    schedule: Schedule
+    folder: Path
+    device: torch.device
+    dtype: torch.dtype
+    fills_gradients: bool = False  # whether layers that a step does not use get a gradient of zero, as sharded ones always do
+    kept: Mapping[str, Any] = field(default_factory=dict[str, Any])  # in each checkpoint, for the caller
+    accumulation: int = 1  # batches of a step; `loss` gets the number of each in the whole run
+    masters: MasterWeights | None = None
+    frozen: Collection[str] = ()
+    divides_batches: bool = False  # whether ranks take different batches; otherwise `loss` is each one's share of the same batch
+    observer: Observer = field(default_factory=Observer)
+
+    def __post_init__(self) -> None:
+        self.step = self.saved_step = 0
+        self._parameters = [parameter for name, parameter in self.trained.named_parameters() if name not in self.frozen]
+        self._optimized = [(self.masters or {}).get(parameter, parameter) for parameter in self._parameters]
+        self._averages = [parameter.detach().clone() for parameter in self._optimized]
+        self._has_saved_frozen = False
+        self.connect()
+
+    def connect(self) -> None:
+        """Attach the exchange of gradients. All ranks call it again after one has moved the trained weights, which detaches it."""
+        self._gradients = Gradients(self.trained)
+
+    def _update_averages(self) -> None:
+        # The average adapts quickly at first; otherwise a short run would mostly average its start.
+        update = get_ema_multi_avg_fn(min(self.schedule.ema_decay, (1 + self.step) / (10 + self.step)))
+        update(self._averages, [parameter.detach() for parameter in self._optimized], self.step)
+
+    def run(self, *, watch: Callable[[int, Figures | None], None]) -> None:
+        """Take all steps that are left. After each, `watch` is told its number, and now and then the figures that were logged."""
+        saved, recent = time.monotonic(), list[Figures]()
+        resumed = {"resumed_from": self.step} if self.step else {}  # for the first line that is logged
+        skipped = SkippedSteps(self.schedule.steps)
+        if not self.step and is_first():
+            (self.folder / LOG).unlink(missing_ok=True)  # of a start that ended before its first checkpoint
+        while self.step < self.schedule.steps:
+            began = time.monotonic()
+            outcome = self._take_step()
+            self.step += 1
+            if isinstance(outcome, Fault):
+                self._append({"skipped": outcome.reason, "clips": outcome.clips})
+                self.observer.warn(skipped.add(self.step, outcome))
+            else:
+                recent.append(outcome | {"seconds": time.monotonic() - began})
+            figures, is_last = None, self.step == self.schedule.steps
+            if recent and (self.step % LOG_EVERY == 0 or is_last):
+                figures = _means(recent)
+                self.log(figures, **resumed)
+                recent, resumed = [], {}
+            if decide(time.monotonic() - saved > self.schedule.checkpoint_every_seconds, device=self.device) or is_last:
+                self._save()
+                saved, self.saved_step = time.monotonic(), self.step
+            watch(self.step, figures)
+
+    def _take_step(self) -> Figures | Fault:
+        batches = from_all_ranks(self._accumulate())
+        if self.masters is not None:
+            self.masters.collect()
+        for parameter in self._optimized if self.fills_gradients else ():
+            if parameter.requires_grad and parameter.grad is None:
+                parameter.grad = torch.zeros_like(parameter)
+        norm = gathered(nn.utils.get_total_norm([parameter.grad for parameter in self._optimized if parameter.grad is not None]))
+        if (fault := _find_fault(batches, norm)) is not None:
+            self.optimizer.zero_grad()
+            return fault
+        nn.utils.clip_grads_with_norm_(self._optimized, self.schedule.gradient_clip, norm)
+        rate = self.schedule.rate_at(self.step)
+        for group in self.optimizer.param_groups:
+            group["lr"] = rate
+        self.optimizer.step()
+        self.optimizer.zero_grad()
+        self._update_averages()
+        if self.masters is not None:
+            self.masters.upload()
+        return _means([batch.figures for batch in batches]) | {"gradient_norm": norm.item(), "learning_rate": rate}
+
+    def batches_left(self) -> Iterator[int]:
+        """Return the numbers with which this rank will call `loss`."""
+        return (number for step in range(self.step, self.schedule.steps) for number in self._batches_of(step))
+
+    def _batches_of(self, step: int) -> Sequence[int]:
+        numbers = range(step * self.accumulation, (step + 1) * self.accumulation)
+        return own_share(numbers) if self.divides_batches else numbers
+
+    def _accumulate(self) -> list[_Batch]:
+        """Add up the gradients of this rank's batches of the step."""
+        own = self._batches_of(self.step)
+        losses, unread = list[Loss](), list[_Batch]()
+
+        def compute(number: int) -> Tensor:
+            try:
+                with autocast(self.device.type, self.dtype):
+                    loss = self.loss(number)
+            except InvalidMediaError as error:
+                unread.append(_Batch({}, (error.field,) if error.field else (), error.problem, is_unread=True))
+                return self._no_loss()
+            losses.append(Loss(loss.value.detach(), {name: value.detach() for name, value in loss.figures.items()}, loss.clips))
+            return loss.value / self.accumulation
+
+        for number in own:
+            self._gradients.add(partial(compute, number), is_last=number == own[-1])
+        if not own:
+            self._gradients.add(self._no_loss, is_last=True)
+        # Only now, since reading a number waits for the device.
+        return [*map(_read_batch, losses), *unread]
+
+    def _no_loss(self) -> Tensor:
+        """Return a zero whose backward pass takes part in the exchange of gradients, for which the other ranks wait."""
+        return 0 * next(parameter for parameter in self._parameters if parameter.requires_grad).sum()
+
+    @contextmanager
+    def averaged(self) -> Iterator[None]:
+        """Let the trained module have the averages, which are the result, instead of its own last state."""
+        self._exchange()
+        try:
+            yield
+        finally:
+            self._exchange()
+
+    @torch.no_grad()
+    def _exchange(self) -> None:
+        for parameter, average in zip(self._parameters, self._averages, strict=True):
+            own = parameter.clone()
+            parameter.copy_(average)
+            average.copy_(own)
+
+    def log(self, figures: Figures, **counts: int) -> None:
+        self._append(counts | {name: float(f"{value:.5g}") for name, value in figures.items()})
+        self.observer.track(self.step, figures)
+
+    def _append(self, record: Mapping[str, Any]) -> None:
+        if is_first():
+            with (self.folder / LOG).open("a") as log:
+                log.write(json.dumps({"step": self.step, **record}) + "\n")
+
+    def _save(self) -> None:
+        """Write everything that the next step needs; a crash while writing leaves the checkpoint before.
+
+        Each rank writes its own shards, into a folder that the checkpoint names.
+        """
+        weights = self.trained.state_dict()
+        frozen = {name: weights.pop(name) for name in self.frozen}
+        if frozen and not self._has_saved_frozen and is_first():
+            write_frozen(frozen, self.folder)
+            self._has_saved_frozen = True
+        optimizer = self.optimizer.state_dict()
+        state: dict[str, Any] = {"step": self.step, "trained": weights, "averages": self._averages, "optimizer": optimizer}
+        shards = name_of_shards(self.step) if any(map(is_sharded, self._averages)) else None
+        if shards is not None:
+            from torch.distributed.checkpoint.state_dict_saver import save
+
+            save(_tensors_of(state), checkpoint_id=self.folder / shards)
+            files = own_share(sorted((self.folder / shards).iterdir()))  # PyTorch compares no checksums when it loads them
+            state[SHARD_DIGESTS] = dict(from_all_ranks([(file.name, hash_shard(file)) for file in files]))
+        if is_first():
+            write_checkpoint({**without_shards(state), "shards": shards, **self.kept}, self.folder, after_step=self.saved_step)
+
+    @torch.no_grad()
+    def resume(self, state: dict[str, Any]) -> None:
+        """Go on from a checkpoint, which any number of ranks may have written."""
+        self.step = self.saved_step = state["step"]
+        own = self.trained.state_dict()
+        if len(state["averages"]) > len(self._averages):  # a checkpoint that has the frozen weights and their averages
+            names = (name for name, _ in self.trained.named_parameters())
+            state["averages"] = [saved for name, saved in zip(names, state["averages"], strict=True) if name not in self.frozen]
+        elif self.frozen:
+            state["trained"] |= self._read_frozen()
+        state["trained"] = {name: sharded_like(saved, own[name]) for name, saved in state["trained"].items()}
+        state["averages"] = [sharded_like(saved, like) for saved, like in zip(state["averages"], self._parameters, strict=True)]
+        for index, moments in state["optimizer"].get("state", {}).items():
+            moments.update({name: sharded_like(saved, self._parameters[index]) for name, saved in moments.items()})
+        if state.get("shards"):
+            from torch.distributed.checkpoint.state_dict_loader import load
+
+            load(_tensors_of(state), checkpoint_id=self.folder / state["shards"])
+        self.trained.load_state_dict(state["trained"])
+        self.optimizer.load_state_dict(state["optimizer"])
+        if self.masters is not None:
+            self.masters.download()
+        for average, saved in zip(self._averages, state["averages"], strict=True):
+            average.copy_(saved)
+        wait_for_all()  # have read their checkpoint
+        if is_first():
+            drop_damaged(self.folder, warn=self.observer.warn)
+            records = [record for record in read_log(self.folder / LOG) if record["step"] <= self.step]
+            write_file(self.folder / LOG, "".join(json.dumps(record) + "\n" for record in records))
+
+    def _read_frozen(self) -> dict[str, Tensor]:
+        """Return the frozen weights that the run began with, or the module's own where their file is missing or damaged."""
+        saved = read_frozen(self.folder)
+        self._has_saved_frozen = saved is not None
+        return saved or {name: weight for name, weight in self.trained.state_dict().items() if name in self.frozen}
+
+
+def read_log(log: Path) -> list[dict[str, Any]]:
+    """Return the records of a log, without lines that a crash has damaged."""
+    records: list[dict[str, Any]] = []
+    for line in log.read_bytes().splitlines() if log.is_file() else ():
+        with suppress(ValueError):
+            records.append(json.loads(line))
+    return records
+
+
+def _read_batch(loss: Loss) -> _Batch:
+    figures = {name: value.item() for name, value in loss.figures.items()}
+    return _Batch(figures, loss.clips, None if loss.value.isfinite() else "its loss is not finite")
+
+
+def _find_fault(batches: Sequence[_Batch], norm: Tensor) -> Fault | None:
+    faulty = [batch for batch in batches if batch.fault is not None]
+    if not faulty and norm.isfinite():
+        return None
+    clips = tuple(dict.fromkeys(clip for batch in faulty or batches for clip in batch.clips))
+    reason = next((batch.fault for batch in faulty), None) or "its gradient is not finite"
+    return Fault(reason, clips, is_unread=any(batch.is_unread for batch in faulty))
+
+
+def _means(figures: Sequence[Figures]) -> Figures:
+    return {name: fmean(each[name] for each in figures) for name in figures[0]}
+
+
+def _tensors_of(state: Mapping[str, Any]) -> dict[str, Any]:
+    return {"trained": state["trained"], "averages": state["averages"], "moments": state["optimizer"]["state"]}
+
+
+def step_rng(seed: int, step: int) -> random.Random:
+    """Return the random numbers of one training step."""
+    return random.Random(seed * 1_000_003 + step)

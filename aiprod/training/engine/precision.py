@@ -1,0 +1,54 @@
+"""Choose the type in which a device trains fastest."""
+
+from functools import cache
+from timeit import repeat
+
+import torch
+from torch import nn
+
+from aiprod_components.devices.detection import lacks_bfloat16
+from aiprod_components.errors import InvalidRequestError
+
+TIMES = 4  # of which the shortest counts: the first prepares the kernels, and other programs only ever add to one
+
+
+def fastest_dtype(device: str) -> torch.dtype:
+    """Return bfloat16 or float32, whichever trains faster on this device. A GPU of another machine is taken to have bfloat16."""
+    if torch.device(device).type == "cpu":
+        return _fastest_on_cpu()
+    return torch.float32 if lacks_bfloat16(device) else torch.bfloat16
+
+
+def check_precision(precision: str, *, device: str, way_out: str = "leave it out, or write precision=float32") -> None:
+    """Raise InvalidRequestError for bfloat16 on a card that lacks it."""
+    if precision == "bfloat16" and lacks_bfloat16(device):
+        card = torch.cuda.get_device_name(device)
+        raise InvalidRequestError(f"precision is bfloat16, which the {card} lacks; {way_out}", field="precision")
+
+
+@cache
+def _fastest_on_cpu() -> torch.dtype:
+    """Time a step of a small convolution and a matrix product in both types.
+
+    Processors without instructions for bfloat16 emulate it, and are then up to 20 times slower than in float32.
+    """
+    # Wherever this is asked first: gradients are measured too, and the caller's random numbers stay as they are.
+    with torch.inference_mode(False), torch.enable_grad(), torch.random.fork_rng(devices=[]):
+        # A small clip: an emulated step of a large one takes seconds, and every run begins with eight steps.
+        layers = nn.Sequential(nn.Conv3d(64, 64, 3, padding=1), nn.Flatten(2), nn.Linear(4 * 8 * 8, 256))
+        clip = torch.zeros(2, 64, 4, 8, 8)
+        return min(
+            (torch.float32, torch.bfloat16), key=lambda dtype: min(repeat(lambda: _compute(layers, clip, dtype), number=1, repeat=TIMES))
+        )
+
+
+def autocast(device: str, dtype: torch.dtype) -> torch.autocast:
+    """Let networks compute in `dtype`; in float32 they do anyway."""
+    kind = torch.device(device).type
+    # On a card, the cache would hold a narrow copy of all weights. The meta device has no autocast of its own.
+    return torch.autocast("cpu" if kind == "meta" else kind, torch.bfloat16, enabled=dtype == torch.bfloat16, cache_enabled=kind == "cpu")
+
+
+def _compute(layers: nn.Module, clip: torch.Tensor, dtype: torch.dtype) -> None:
+    with autocast("cpu", dtype):
+        layers(clip).float().sum().backward()

@@ -1,0 +1,139 @@
+"""Write a run's settings and clips into its folder at each start, and record how they differ from those of the start before."""
+
+import json
+import shlex
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, cast
+
+import yaml
+
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.files.config_files import read_yaml
+from aiprod_components.files.user_files import is_same_file, write_file
+
+RECIPE = "recipe.yaml"
+ROWS = "data.jsonl"
+CHANGES = "changes.jsonl"
+NAMES = (RECIPE, ROWS, CHANGES, "report.html", "samples", "tensorboard", "workers.jsonl")  # that runs of all kinds write
+NOT_COMPARED = ("video", "reason")  # of a row
+
+Row = Mapping[str, Any]  # a line of ROWS: a clip's name as `video`, its `digest`, the `reason` why it is left out, and what is trained
+
+
+def is_run(folder: Path) -> bool:
+    return (folder / RECIPE).is_file()
+
+
+def check_own_folder(run: Path, folder: Path | None) -> None:
+    """Raise InvalidRequestError if a command resumes a run and names another folder for it."""
+    if folder is not None and folder.resolve() != run.resolve():
+        raise InvalidRequestError(f"{run} is a run, and goes on in its own folder; leave --folder out", field="folder")
+
+
+def read_noted_clips(folder: Path) -> list[dict[str, Any]]:
+    """Return the rows of the last start, or none."""
+    if not (folder / ROWS).is_file():
+        return []
+    lines = (folder / ROWS).read_bytes().splitlines()  # of bytes: a text's lines also end at U+2028, which JSON leaves as it is
+    return [json.loads(line) for line in lines]
+
+
+def write_settings(settings: Mapping[str, Any], folder: Path) -> None:
+    folder.mkdir(parents=True, exist_ok=True)
+    if is_run(folder) and read_yaml(folder / RECIPE).content == settings:  # it may have the user's comments
+        return
+    write_file(folder / RECIPE, yaml.safe_dump(dict(settings), sort_keys=False, allow_unicode=True, width=140))
+
+
+def write_noted_clips(rows: Sequence[Row], folder: Path) -> None:
+    write_file(folder / ROWS, "".join(json.dumps(row) + "\n" for row in rows))
+
+
+def note_start(settings: Mapping[str, Any], rows: Sequence[Row], folder: Path, *, steps: Mapping[str, int]) -> list[str]:
+    """Write the settings and the clips, and return sentences about what has changed. `steps` are those that were taken, by part."""
+    changed: dict[str, tuple[Any, Any]] = {}
+    clips: dict[str, list[str]] = {}
+    if any(steps.values()) and is_run(folder):
+        then, now = (dict(_flattened(each)) for each in (read_yaml(folder / RECIPE).content, settings))
+        changed = {name: (then[name], now[name]) for name in now if name in then and then[name] != now[name]}
+        clips = _compare_clips(read_noted_clips(folder), rows)
+    if changed or clips:
+        record = {"time": datetime.now(UTC).isoformat(timespec="seconds"), "steps": steps, "settings": changed, "clips": clips}
+        earlier = (folder / CHANGES).read_text(encoding="utf-8") if (folder / CHANGES).is_file() else ""
+        write_file(folder / CHANGES, earlier + json.dumps(record) + "\n")
+    write_settings(settings, folder)
+    write_noted_clips(rows, folder)
+    return [
+        *(f"{name.removeprefix('parts.')} changes from {before} to {after}" for name, (before, after) in changed.items()),
+        *(f"clips that are {kind} since the last start: {len(names)}, such as {names[0]}" for kind, names in clips.items()),
+    ]
+
+
+def unseen_clips(rows: Sequence[Row], folder: Path, *, steps: Mapping[str, int]) -> dict[str, list[str]]:
+    """Return the names of the clips that are new, gone or changed since the last step, also where a start has noted them."""
+    unseen = _compare_clips(read_noted_clips(folder), rows)
+    for line in (folder / CHANGES).read_bytes().splitlines() if (folder / CHANGES).is_file() else ():
+        if (record := json.loads(line))["steps"] == steps:
+            unseen |= {kind: [*unseen.get(kind, ()), *names] for kind, names in record["clips"].items()}
+    return unseen
+
+
+def describe_unseen(unseen: Mapping[str, Sequence[str]]) -> str:
+    kind, names = next(iter(unseen.items()))
+    return f"{names[0]} is {kind}" if len(names) == 1 else f"{len(names)} clips are {kind}, such as {names[0]}"
+
+
+def check_same_dataset(rows: Sequence[Row], folder: Path, *, data: str, begun_on: str) -> None:
+    """Raise InvalidRequestError unless the clips that a command names are those of the run in this folder, which has taken steps.
+
+    They are if half of them are known. While the run's own are still where they were, those of another place must be an exact copy.
+    """
+    noted = read_noted_clips(folder)
+    then, now = ({row["digest"] for row in each if row.get("reason") is None} for each in (noted, rows))
+    is_beside = Path(begun_on).exists() and not is_same_file(Path(begun_on), Path(data))
+    if 2 * len(then & now) < min(len(then), len(now)) or (is_beside and _compare_clips(noted, rows)):
+        raise InvalidRequestError(
+            f"{folder} has learnt other clips than those of {data}; add --folder ANOTHER to begin a new run, or let it go on with "
+            f"these: {shlex.join(['aiprod', 'train', str(folder), f'data={data}'])}",
+            field="folder",
+        )
+
+
+def _flattened(settings: Any, prefix: str = "") -> Iterator[tuple[str, Any]]:
+    for name, value in cast(Mapping[str, Any], settings).items():
+        if isinstance(value, Mapping):
+            yield from _flattened(value, f"{prefix}{name}.")
+        else:
+            yield f"{prefix}{name}", value
+
+
+def clip_key(noted: Sequence[Row]) -> Callable[[Row], str]:
+    """Return a function that gives two rows the same key if they train the same.
+
+    Only the fields of the `noted` rows count, since earlier releases noted fewer.
+    """
+    compared = sorted({name for row in noted for name in row}.difference(NOT_COMPARED))
+    return lambda row: json.dumps([row.get(name) for name in compared], sort_keys=True)
+
+
+def _compare_clips(then: Sequence[Row], now: Sequence[Row]) -> dict[str, list[str]]:
+    """Return the names of the used clips that are new, gone, or changed in what is trained of them, such as their captions."""
+    key = clip_key(then)
+
+    def by_content(rows: Sequence[Row]) -> dict[str, dict[str, str]]:
+        found = defaultdict[str, dict[str, str]](dict)
+        for row in rows:
+            if row.get("reason") is None:
+                found[row["digest"]][key(row)] = row["video"]
+        return found
+
+    before, after = by_content(then), by_content(now)
+    kinds = {
+        "new": [after[digest] for digest in after.keys() - before.keys()],
+        "gone": [before[digest] for digest in before.keys() - after.keys()],
+        "changed": [after[digest] for digest in after.keys() & before.keys() if after[digest].keys() != before[digest].keys()],
+    }
+    return {kind: sorted({name for each in found for name in each.values()}) for kind, found in kinds.items() if found}

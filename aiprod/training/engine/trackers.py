@@ -1,0 +1,71 @@
+"""Send figures to trackers that people know by name. Each is loaded only when a recipe names it."""
+
+from collections.abc import Callable, Mapping, Sequence
+from importlib import import_module
+from pathlib import Path
+from types import ModuleType
+from typing import Any, Literal, Protocol
+
+from aiprod.training.engine.loop import Figures, Observer
+from aiprod.training.engine.ranks import is_first
+from aiprod_components.errors import InvalidRequestError
+
+TrackerName = Literal["tensorboard", "wandb", "trackio"]
+
+
+class Tracker(Protocol):
+    def log(self, figures: Mapping[str, float], *, step: int) -> None: ...
+
+
+class TensorBoard:
+    def __init__(self, folder: Path) -> None:
+        from torch.utils.tensorboard import SummaryWriter
+
+        self._writer: Any = SummaryWriter(str(folder / "tensorboard"))
+
+    def log(self, figures: Mapping[str, float], *, step: int) -> None:
+        for name, value in figures.items():
+            self._writer.add_scalar(name, value, step)
+        self._writer.flush()
+
+
+class _Project:
+    """Weights & Biases and trackio, which has its functions."""
+
+    def __init__(self, library: Any, *, name: str, settings: Mapping[str, Any]) -> None:
+        self._run: Any = library.init(project="aiprod", name=name, config=dict(settings))
+        self._library = library
+
+    def log(self, figures: Mapping[str, float], *, step: int) -> None:
+        self._library.log(dict(figures), step=step)
+
+
+def load_tracker(kind: TrackerName) -> ModuleType:
+    """Import a tracker's library. Raises InvalidRequestError if it is not installed."""
+    try:
+        return import_module("torch.utils.tensorboard" if kind == "tensorboard" else kind)
+    except ImportError as error:
+        raise InvalidRequestError(f"report_to names {kind}, which is not installed; run: pip install {kind}", field="report_to") from error
+
+
+class Trackers:
+    """The trackers of the run with this `name`, on the first rank. Raises InvalidRequestError for one that is not installed."""
+
+    def __init__(
+        self, report_to: Sequence[TrackerName], *, name: str, settings: Mapping[str, Any], folder: Path, say: Callable[[str], None]
+    ) -> None:
+        self._say = say
+        self._trackers: list[Tracker] = []
+        for kind in report_to if is_first() else ():
+            library = load_tracker(kind)
+            self._trackers.append(TensorBoard(folder) if kind == "tensorboard" else _Project(library, name=name, settings=settings))
+
+    def observer(self, part: str, *, earlier_steps: int) -> Observer:
+        """Return the observer of a part. Its steps follow the `earlier_steps` of other parts, since trackers take no step twice."""
+
+        def track(step: int, figures: Figures) -> None:
+            named = {f"{part}/{name}" if part else name: value for name, value in figures.items()}
+            for tracker in self._trackers:
+                tracker.log(named, step=earlier_steps + step)
+
+        return Observer(lambda text: self._say(f"warning: {part}: {text}" if part else f"warning: {text}"), track)

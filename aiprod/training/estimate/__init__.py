@@ -1,0 +1,1 @@
+"""Estimate the time, memory and disk that training a new model needs."""

@@ -1,0 +1,71 @@
+"""the recipe of a new model -> the card that its run is planned for"""
+
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from math import nan
+
+import torch
+
+from aiprod.capacity.gpus import OLDER_CARDS, CardKind, find_card
+from aiprod.training.engine.precision import lacks_bfloat16
+from aiprod.training.finetune.estimate import REACHED, free_memory, measured_speed
+from aiprod.training.pretrain.recipe import ModelRecipe
+from aiprod_components.devices.vae_memory import MARGIN, PROCESS_GB
+from aiprod_components.errors import InvalidRequestError
+
+
+@dataclass(frozen=True)
+class Target:
+    """What a run is planned for: the `name` of a device, and the bytes that tensors may take on it (None: any).
+
+    Its speed is that of a data `sheet`, or is measured on the device `measured`; with neither it is not known.
+    """
+
+    name: str
+    room: float | None
+    sheet: CardKind | None = None
+    measured: str | None = None
+    has_bfloat16: bool = True
+    workers: int = 1  # each with such a device
+
+    @property
+    def is_timed(self) -> bool:
+        """Whether a run's steps can be chosen by its speed. That of a CPU differs too much between two measurements."""
+        return self.sheet is not None or self.measured not in (None, "cpu")
+
+    def speed(self, precision: str) -> float:
+        """Return the FLOP/s that steps reach; nan where that is not known."""
+        if self.sheet is not None:
+            return REACHED * 1e12 * ((self.sheet.tflops if precision == "bfloat16" else self.sheet.float32) or nan)
+        return nan if self.measured is None else measured_speed(self.measured, precision)
+
+
+def target_of(recipe: ModelRecipe, *, workers: int = 1) -> Target:
+    """Return the recipe's `card`, or else its device. Raises InvalidRequestError for an unknown card."""
+    return replace(_device_of(recipe), workers=workers)
+
+
+def _device_of(recipe: ModelRecipe) -> Target:
+    wished = None if recipe.memory is None else _room(recipe.memory)
+    if recipe.card is not None:
+        card = find_card(recipe.card, also=OLDER_CARDS)
+        sheet = card if card.tflops and card.measured is None else None
+        return Target(card.name, _room(recipe.memory or card.nominal_gb), sheet, has_bfloat16=card.has_bfloat16)
+    kind = torch.device(recipe.device).type
+    if kind == "cpu" and wished is None:
+        return Target("this CPU", None, measured="cpu")
+    if kind not in ("cpu", "cuda"):
+        return Target(recipe.device, wished, measured=recipe.device)
+    if (free := free_memory(recipe.device)) is None:
+        return Target("a GPU of another machine" if wished is None else f"a card of {recipe.memory:g} GB", wished)
+    name = torch.cuda.get_device_name(recipe.device)
+    room = free / MARGIN if wished is None else min(free / MARGIN, wished)  # CUDA has taken its own share by now
+    here = Target(name, room, measured=recipe.device, has_bfloat16=not lacks_bfloat16(recipe.device))
+    with suppress(InvalidRequestError):
+        if (card := find_card(name, also=OLDER_CARDS)).tflops:
+            return replace(here, sheet=card)
+    return here
+
+
+def _room(memory_gb: float) -> float:
+    return max(memory_gb - PROCESS_GB, 0) * 1e9 / MARGIN

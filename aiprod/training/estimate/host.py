@@ -1,0 +1,140 @@
+"""a few clips of a new model -> the CPU time that its run spends on each span, measured with the run's own code"""
+
+import hashlib
+import platform
+import resource
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import torch
+
+from aiprod.training.data.cache import default_facts
+from aiprod.training.data.entries import read_entry, save_whole
+from aiprod.training.data.inspection import look_at
+from aiprod.training.objectives.backbones import GRID
+from aiprod.training.pretrain.audio import SoundStore
+from aiprod.training.pretrain.encoded import HALF, seen_as
+from aiprod.training.pretrain.footage import Footage, Span
+from aiprod.training.pretrain.pixels import FrameReader
+from aiprod.training.pretrain.recipe import ModelRecipe
+from aiprod.training.pretrain.sizes import SPECIFIED
+from aiprod_components.files.written_values import Strict
+
+TIMED_CLIPS = 3
+
+
+class HostCosts(Strict):
+    """CPU seconds for each frame of a span, and the bytes that it takes in its clip.
+
+    `halving` and `edges` make those views. `storing` writes its latents at half the sides, and `drawing` reads them and draws their noise.
+    """
+
+    checking: float
+    decoding: float
+    halving: float
+    edges: float
+    sound: float = 0.0
+    storing: float
+    drawing: float
+    clip_bytes: float
+
+
+# At the specified size, for the clips that `aiprod data split` makes of 1080p: benchmarks/results/training_host.json.
+USUAL = HostCosts(checking=0.007, decoding=0.02, halving=0.0006, edges=0.009, sound=0.002, storing=4e-5, drawing=1.3e-4, clip_bytes=27_000)
+
+
+def host_costs(recipe: ModelRecipe, footage: Footage | None) -> HostCosts:
+    """Return the costs on this machine, or the usual ones without footage. They are kept, so that a run gets the steps of its plan."""
+    if footage is None:
+        area = recipe.size.width * recipe.size.height / (SPECIFIED.model.video.width * SPECIFIED.model.video.height)
+        return USUAL.model_copy(update={name: area * getattr(USUAL, name) for name in ("halving", "edges", "storing", "drawing")})
+    clips = _some_clips(recipe, footage)
+    timed = (platform.node(), recipe.new_model, [(span.name, span.video, span.has_sound) for spans in clips for span in spans])
+    file = default_facts() / f"costs-{hashlib.sha256(repr(timed).encode()).hexdigest()[:32]}.json"
+    with suppress(OSError, ValueError):
+        return HostCosts.model_validate_json(file.read_bytes())
+    costs = _measure(recipe, clips)
+    with suppress(OSError):
+        file.write_text(costs.model_dump_json())
+    return costs
+
+
+def _some_clips(recipe: ModelRecipe, footage: Footage) -> list[list[Span]]:
+    """Return the spans of the first clips by digest, which is a random choice. They get the recipe's sides, which a plan varies."""
+    clips = defaultdict[str, list[Span]](list)
+    for span in (span for span in footage.trained if span.video.num_frames > 1):
+        if len(clips) == TIMED_CLIPS and span.digest not in clips:
+            break
+        clips[span.digest].append(replace(span, video=replace(span.video, width=recipe.size.width, height=recipe.size.height)))
+    return list(clips.values())
+
+
+def _measure(recipe: ModelRecipe, clips: Sequence[Sequence[Span]]) -> HostCosts:
+    meter = _Meter()
+    all_spans = [span for spans in clips for span in spans]
+    files = [spans[0].file for spans in clips]
+    with _one_thread(), TemporaryDirectory() as scratch:
+        with meter.timing("checking", all_spans):
+            look_at([], files, buckets=[recipe.video], facts=None, watch=lambda share: None)
+        for spans in clips:
+            _time_clip(recipe, spans, meter, scratch=Path(scratch))
+    return HostCosts(**meter.for_a_frame(), clip_bytes=sum(file.stat().st_size for file in files) / _count_frames(all_spans))
+
+
+def _time_clip(recipe: ModelRecipe, spans: Sequence[Span], meter: "_Meter", *, scratch: Path) -> None:
+    first = spans[0]
+    with meter.timing("decoding", spans):
+        frames = FrameReader(spans).frames(first)
+    for name, view in (("halving", HALF), ("edges", "canny")):
+        with meter.timing(name, [first]):
+            seen_as(view, frames)
+    if first.has_sound:
+        with meter.timing("sound", spans):
+            SoundStore(scratch, recipe.sized.audio_vae.sample_rate).add(spans, watch=lambda done: None, warn=lambda text: None)
+    _, length, height, width = GRID.shape_of(first.video)
+    latents = torch.zeros(recipe.sized.vae.latent_channels, length, height // 2, width // 2, dtype=torch.float16)
+    with meter.timing("storing", [first]):
+        save_whole({"latents": latents}, scratch / "latents")
+    with meter.timing("drawing", [first]):
+        batch = torch.stack([read_entry(scratch / "latents", name="a trial")["latents"].float()])
+        torch.randn(batch.shape, generator=torch.Generator())
+
+
+class _Meter:
+    def __init__(self) -> None:
+        self._seconds = defaultdict[str, float](float)
+        self._frames = defaultdict[str, int](int)
+
+    @contextmanager
+    def timing(self, work: str, spans: Sequence[Span]) -> Iterator[None]:
+        before = cpu_seconds()
+        yield
+        self._seconds[work] += cpu_seconds() - before
+        self._frames[work] += _count_frames(spans)
+
+    def for_a_frame(self) -> dict[str, float]:
+        return {work: seconds / self._frames[work] for work, seconds in self._seconds.items()}
+
+
+def cpu_seconds() -> float:
+    """Return the CPU time of this process, and of its children that have ended."""
+    return sum(sum(resource.getrusage(who)[:2]) for who in (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN))
+
+
+def _count_frames(spans: Sequence[Span]) -> int:
+    return sum(span.video.num_frames for span in spans)
+
+
+@contextmanager
+def _one_thread() -> Iterator[None]:
+    """Keep out the CPU time in which torch's other threads spin."""
+    threads = torch.get_num_threads()
+    torch.set_num_threads(1)
+    try:
+        yield
+    finally:
+        torch.set_num_threads(threads)

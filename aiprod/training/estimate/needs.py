@@ -1,0 +1,300 @@
+"""a new model's recipe, its footage and a card -> the time, main memory and disk of each part, and of the run"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from math import ceil, inf, prod
+from statistics import fmean
+from typing import Self
+
+from aiprod.capacity.timing.speeds import COPY_SPEED
+from aiprod.training.engine.checkpoints import KEPT
+from aiprod.training.estimate.host import HostCosts, host_costs
+from aiprod.training.estimate.networks import CAPTION_TOKENS, FLOAT, vae_layers
+from aiprod.training.estimate.steps import StepNeeds, forward_flops, latents_of, step_needs
+from aiprod.training.objectives.backbones import GRID
+from aiprod.training.objectives.flow import HELD_OUT_LEVELS
+from aiprod.training.objectives.vae import STATISTICS_STRIDE
+from aiprod.training.pretrain.encoded import KEYFRAMES, MEASURED
+from aiprod.training.pretrain.footage import Footage
+from aiprod.training.pretrain.part_objectives import FULL_TOKENS, PREFETCHED
+from aiprod.training.pretrain.part_recipes import FITTED_WINDOWS, STATISTICS_WINDOWS, TEACHER_PACE
+from aiprod.training.pretrain.parts import CAMERAS, OPTIONAL_CONTROLS, PHASES
+from aiprod.training.pretrain.pixels import FITTED_WINDOWS_A_SPAN, HELD_OUT_SPANS, KEPT_BYTES, WINDOWS_A_SPAN, spans_at_once
+from aiprod.training.pretrain.recipe import ModelRecipe
+from aiprod_components.models.aiprod_v2.specified import TEXT_ENCODER
+
+# All assumed.
+LAYER_SECONDS = 80e-6  # in which the host starts the kernels of one pass through a layer; a card that is faster waits
+HOST_UPDATE_SECONDS = 3e-9  # for the optimizer and the average of one number in main memory
+DISK_SPEED = 300e6  # bytes a second
+EXCHANGE_SPEED = 100e9  # bytes a second between the GPUs of one machine, as by NVLink
+CAPTION_SECONDS = 0.015  # for the T5's pass over one caption, and its file
+PROCESS_BYTES = 3e9  # of Python, torch and the clips of a step
+TEXT_BYTES = 1.1e9  # of mT5 base in float32
+
+SPLITTING = 1.8  # CPU seconds for a second of 1080p, on a 2 GHz Xeon: benchmarks/results/splitting.json
+
+CONTROLS = ("canny", "flow", *OPTIONAL_CONTROLS)
+WITH_OWN_VIEW = (*CONTROLS, *CAMERAS)
+ON_LATENTS = (*PHASES, "refiner", "distilled", *WITH_OWN_VIEW, "sound", "listening")
+ON_WINDOWS = ("vae", "upsampler", "preview", "tiny_decoder")
+HALF_NUMBER = 2  # bytes in the cache
+
+
+def resized(recipe: ModelRecipe, **sizes: int) -> ModelRecipe:
+    return recipe.model_copy(update={"size": recipe.size.model_copy(update=sizes)})
+
+
+@dataclass(frozen=True)
+class Amount:
+    """How much footage is trained: its spans and their mean frames, its seconds, how many spans have sound, and its captions."""
+
+    spans: float
+    num_frames: int
+    seconds: float
+    heard: float
+    captions: float
+
+    @classmethod
+    def of(cls, recipe: ModelRecipe, footage: Footage | None) -> Self:
+        """Return the recipe's `hours` in whole spans, or else what the footage has."""
+        if recipe.hours is not None:
+            spans = 3600 * recipe.hours / recipe.video.seconds
+            return cls(spans, recipe.size.num_frames, 3600 * recipe.hours, heard=spans * recipe.sound, captions=spans)
+        assert footage is not None
+        trained = footage.trained
+        frames = 1 + GRID.time * round(fmean(span.video.num_frames - 1 for span in trained) / GRID.time)
+        captions = {caption for span in trained for caption in span.captions}
+        return cls(len(trained), frames, footage.seconds, sum(span.has_sound for span in trained), len(captions))
+
+
+@dataclass(frozen=True)
+class Time:
+    """The `seconds` of some work, those of them in which a device is `busy`, and the CPU seconds that the `host` spends on its data."""
+
+    seconds: float = 0.0
+    busy: float = 0.0
+    host: float = 0.0
+
+    def __add__(self, other: "Time") -> "Time":
+        return Time(self.seconds + other.seconds, self.busy + other.busy, self.host + other.host)
+
+    def __rmul__(self, times: float) -> "Time":
+        return Time(times * self.seconds, times * self.busy, times * self.host)
+
+
+@dataclass(frozen=True)
+class RunNeeds:
+    """What a run takes on a device that reaches `speed` FLOP/s (nan: not known).
+
+    `steps` has a step of each part with the longest clips, which decides its memory, and `mean_steps` one that decides its time.
+    Each of the `workers` has such a device, and they share the recipe's threads. `is_timed` says that `host` is of the run's own clips.
+    """
+
+    recipe: ModelRecipe
+    amount: Amount
+    speed: float
+    steps: Mapping[str, StepNeeds]
+    mean_steps: Mapping[str, StepNeeds]
+    host: HostCosts
+    is_timed: bool
+    workers: int
+    is_on_cpu: bool
+
+    @classmethod
+    def of(cls, recipe: ModelRecipe, footage: Footage | None, *, speed: float, workers: int = 1, is_on_cpu: bool = False) -> Self:
+        amount = Amount.of(recipe, footage)
+        steps = {part: step_needs(recipe, part, workers=workers) for part in recipe.trained_parts}
+        mean = resized(recipe, num_frames=amount.num_frames)
+        mean_steps = steps | {part: step_needs(mean, part) for part in steps if part in ON_LATENTS}
+        return cls(recipe, amount, speed, steps, mean_steps, host_costs(recipe, footage), footage is not None, workers, is_on_cpu)
+
+    @cached_property
+    def passes(self) -> float:
+        """How often the five phases see each clip, on average."""
+        return sum(self.recipe.parts[phase].steps * self.steps[phase].clips for phase in PHASES) / self.amount.spans
+
+    @cached_property
+    def seconds(self) -> float:
+        return self.left_seconds(self.recipe.trained_parts)
+
+    def seconds_of(self, part: str) -> float:
+        return self.time_of(part).seconds
+
+    def time_of(self, part: str) -> Time:
+        """Return the time of a part's steps and checkpoints, and of what it alone prepares."""
+        step = self._step(part)
+        checkpoints = min(1, step.seconds / self.recipe.save_every_seconds) * self._checkpoint(part)
+        return self.recipe.parts[part].steps * (step + checkpoints) + self._preparing(part)
+
+    def checkpoint_seconds(self, part: str) -> float:
+        """Return how long a part takes to write a checkpoint, and to measure its loss on held-out clips."""
+        return self._checkpoint(part).seconds
+
+    @property
+    def encoding_seconds(self) -> float:
+        return self.encoding.seconds
+
+    @cached_property
+    def encoding(self) -> Time:
+        """The time in which all spans and captions are read and encoded, some spans at both sizes."""
+        half = self._seen * self._encoding(is_half=True, view=self.host.halving)
+        full = self._subset("refiner", self.recipe.sized.full_spans) * self._encoding(is_half=False, view=0.0)
+        return half + full + Time(self.amount.captions * self._seen / self.amount.spans * CAPTION_SECONDS / self.workers)
+
+    @property
+    def checking(self) -> Time:
+        """The time in which the first start decodes each clip and its sound."""
+        amount = self.amount
+        return self._overlapped(0.0, ahead=amount.num_frames * (amount.spans * self.host.checking + amount.heard * self.host.sound))
+
+    @property
+    def splitting_seconds(self) -> float:
+        return self.amount.seconds * SPLITTING / self.recipe.threads
+
+    @property
+    def clip_bytes(self) -> float:
+        return self.amount.spans * self.amount.num_frames * self.host.clip_bytes
+
+    @cached_property
+    def main_memory(self) -> float:
+        """The most bytes, with a GPU. A network passes through main memory twice while it is loaded or written."""
+        loading = 2 * FLOAT * self.steps["simple"].trained + TEXT_BYTES
+        frames = min(1.5 * KEPT_BYTES, 3 * self._mean.video.pixels * self.amount.spans)  # with those that are being decoded
+        rows = max(self.recipe.parts["simple"].rows, FULL_TOKENS * self.recipe.parts["refiner"].rows)
+        prefetched = 3 * (PREFETCHED + 1) * rows * self._latent_bytes  # as read, stacked, and their noise
+        return self.workers * (PROCESS_BYTES + frames + prefetched + max(loading, *(step.on_host for step in self.steps.values())))
+
+    @cached_property
+    def disk(self) -> Mapping[str, float]:
+        """The bytes of each kind of file in the folders of the run and the model."""
+        recipe, size, amount = self._mean, self.recipe.sized, self.amount
+        frames, height, width = latents_of(recipe, is_half=True)
+        frame = HALF_NUMBER * size.vae.latent_channels * height * width
+        with_stills = amount.spans + 4 * self._subset("refiner", size.full_spans)
+        controls = sum(self._subset(part, size.spans_of(part)) for part in WITH_OWN_VIEW if part in recipe.parts)
+        lessons = self._trajectories * len(size.model.distilled_sigmas)
+        sounds = amount.heard * recipe.video.seconds * size.audio_vae.sample_rate * 2 * HALF_NUMBER
+        denoiser = FLOAT * self.steps["simple"].trained
+        return {
+            "latents": frame * (with_stills * (frames + KEYFRAMES) + (controls + lessons) * frames),
+            "captions and sounds": amount.captions * CAPTION_TOKENS * TEXT_ENCODER.hidden * FLOAT + sounds,
+            "checkpoints": KEPT * max(step.checkpoint for step in self.steps.values()),
+            # Each part keeps its own, and the model's folder has the last ones.
+            "weights": FLOAT * sum(step.trained for step in self.steps.values()) + 1.5 * denoiser + 3 * TEXT_BYTES,
+        }
+
+    def left_seconds(self, parts: Sequence[str]) -> float:
+        return self.time_left(parts).seconds
+
+    def time_left(self, parts: Sequence[str]) -> Time:
+        """Return the time of these parts. Clips are checked for the VAE, and encoded for the first phase."""
+        first = {"vae": self.checking, "simple": self.encoding}
+        return sum((self.time_of(part) + first.get(part, Time()) for part in parts), Time())
+
+    @cached_property
+    def _mean(self) -> ModelRecipe:
+        """The recipe for clips of the mean length."""
+        return resized(self.recipe, num_frames=self.amount.num_frames)
+
+    @cached_property
+    def _pass_seconds(self) -> Mapping[bool, float]:
+        """The time of the denoiser's pass over a clip, by whether that has half the sides."""
+        return {is_half: forward_flops(self._mean, is_half=is_half) / self.speed for is_half in (False, True)}
+
+    @property
+    def _trajectories(self) -> int:
+        distilled = self.recipe.parts["distilled"]
+        return min(self.recipe.sized.trajectories, distilled.steps * distilled.batch)
+
+    def _subset(self, part: str, most: float) -> float:
+        settings = self.recipe.parts[part]
+        return min(most, settings.steps * settings.batch, self.amount.spans)
+
+    @property
+    def _seen(self) -> float:
+        """The spans that the phases encode."""
+        return min(self.amount.spans, sum(self.recipe.parts[phase].steps * self.recipe.parts[phase].batch for phase in PHASES))
+
+    @cached_property
+    def _latent_bytes(self) -> int:
+        """The bytes of a span's latents in a batch, at half the sides."""
+        return FLOAT * self.recipe.sized.vae.latent_channels * prod(latents_of(self._mean, is_half=True))
+
+    def _overlapped(self, busy: float, *, ahead: float, threads: float = inf) -> Time:
+        """Return the time in which each worker's device is `busy`, while up to so many of its `threads` prefetch."""
+        fetching = ahead / min(self.recipe.threads, threads * self.workers)
+        if self.is_on_cpu:  # whose workers share the cores
+            return Time(busy * self.workers + fetching, busy, ahead)
+        return Time(max(busy, fetching), busy, ahead)
+
+    def _checkpoint(self, part: str) -> Time:
+        passes = HELD_OUT_SPANS * len(HELD_OUT_LEVELS) if part in ON_LATENTS else 0
+        measuring = passes * self._pass_seconds[part != "refiner"]
+        return Time(self.steps[part].checkpoint / DISK_SPEED + measuring, measuring / self.workers)
+
+    def _step(self, part: str) -> Time:
+        step, settings = self.mean_steps[part], self.recipe.parts[part]
+        batches = settings.batch // settings.rows
+        workers = 1 if part == "preview" else self.workers
+        share = ceil(batches / workers) / batches  # of the slowest worker
+        busy = share * max(step.flops / self.speed, step.layers * LAYER_SECONDS)
+        unused = busy * (1 - 1 / share / self.workers)  # by those with fewer batches, on average
+        waiting = Time(share * step.copied / COPY_SPEED + step.trained * HOST_UPDATE_SECONDS * self.recipe.offloaded, busy=-unused)
+        waiting += Time(2 * (1 - 1 / workers) * FLOAT * step.trained / EXCHANGE_SPEED)
+        if part in ON_WINDOWS:  # each worker decodes the same spans
+            decoded = self._decoded(settings.steps * settings.batch, FITTED_WINDOWS_A_SPAN if part == "preview" else WINDOWS_A_SPAN)
+            return self._decoding(workers * decoded / settings.steps, busy=busy) + waiting
+        read = self._latents_read(part)
+        uploading = Time(share * 2 * read * self._latent_bytes / COPY_SPEED)  # with their noise
+        return self._overlapped(busy, ahead=read * self.amount.num_frames * self.host.drawing, threads=PREFETCHED) + uploading + waiting
+
+    def _latents_read(self, part: str) -> float:
+        """Count what a step reads, in spans at half the sides. A phase's batch at the full size has as many latents."""
+        each = {"refiner": FULL_TOKENS + 1, **dict.fromkeys(CONTROLS, 2)}.get(part, part in ON_LATENTS)
+        return each * self.recipe.parts[part].batch
+
+    def _decoded(self, windows: float, windows_a_span: int) -> float:
+        """Count the spans that are decoded for so many windows. Those that all fit in RAM count once, for the VAE."""
+        return 0.0 if self._all_stay_decoded else min(windows, spans_at_once(self.recipe.video.pixels)) + windows / windows_a_span
+
+    @property
+    def _all_stay_decoded(self) -> bool:
+        return 3 * self._mean.video.pixels * self.amount.spans <= KEPT_BYTES
+
+    def _decoding(self, spans: float, *, busy: float = 0.0) -> Time:
+        threads = max(spans_at_once(self.recipe.video.pixels) // 2, 1)
+        return self._overlapped(busy, ahead=spans * self.amount.num_frames * self.host.decoding, threads=threads)
+
+    def _preparing(self, part: str) -> Time:
+        size, settings = self.recipe.sized, self.recipe.parts[part]
+        if part == "vae":  # two passes fit its linear code, and one finds its statistics
+            fitted, measured = (min(most, settings.steps * settings.batch) for most in (FITTED_WINDOWS, STATISTICS_WINDOWS))
+            windows = (fitted, fitted, STATISTICS_STRIDE * measured)
+            once = self.amount.spans if self._all_stay_decoded else 0
+            return self._decoding(once + sum(self._decoded(each, FITTED_WINDOWS_A_SPAN) for each in windows))
+        if part in WITH_OWN_VIEW:
+            view = self.host.edges if part == "canny" else self.host.halving
+            return self._subset(part, size.spans_of(part)) * self._encoding(is_half=True, view=view)
+        if part == "distilled":
+            passes = 2 * TEACHER_PACE * (len(size.model.distilled_sigmas) - 1)  # with guidance
+            return self._overlapped(self._trajectories * passes * self._pass_seconds[True] / self.workers, ahead=0.0)
+        if part == "audio_vae":
+            return self._overlapped(0.0, ahead=self._subset(part, self.amount.heard) * self.amount.num_frames * self.host.sound)
+        return Time()
+
+    def _encoding(self, *, is_half: bool, view: float) -> Time:
+        """Return the time for a span with its keyframes. At half the sides a few frames are decoded again.
+
+        `view` is the host's cost of what is encoded, beside decoding it.
+        """
+        size, scale = self._mean.size, 2 if is_half else 1
+        sides = (size.height // scale, size.width // scale)
+        encoder, decoder = vae_layers(self.recipe.sized.vae, (size.num_frames, *sides), number=FLOAT)
+        decoded = is_half * min(MEASURED / latents_of(self._mean, is_half=is_half)[0], 1)
+        flops = encoder.flops * (1 + KEYFRAMES / size.num_frames) + decoder.flops * decoded
+        ahead = size.num_frames * (view + (0 if self._all_stay_decoded else self.host.decoding))
+        storing = size.num_frames * self.host.storing * (1 if is_half else FULL_TOKENS)
+        encoding = self._overlapped(flops / self.speed / self.workers, ahead=ahead, threads=spans_at_once(self.recipe.video.pixels))
+        return encoding + Time(storing / self.workers, host=storing)

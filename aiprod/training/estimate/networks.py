@@ -1,0 +1,178 @@
+"""the config of a network and the size of a clip -> its weights, and the arithmetic and memory of a pass
+
+These are formulas, since a plan tries hundreds of settings and a step on the meta device takes seconds. A test compares them with that
+count. They leave out biases and norms.
+"""
+
+from dataclasses import dataclass
+from math import ceil, prod
+
+from aiprod_components.models.aiprod_v2.audio_stream import RASTER
+from aiprod_components.models.aiprod_v2.linear_code import AROUND
+from aiprod_components.models.aiprod_v2.video_vae import PixelFilter
+from aiprod_components.models.configs import (
+    AudioVAEConfig,
+    BackboneConfig,
+    SoundStreamConfig,
+    UpsamplerConfig,
+    VideoVAEConfig,
+    VocoderConfig,
+)
+from aiprod_components.models.tiny_decoder_file import BLOCKS, TinyDecoderConfig
+
+CAPTION_TOKENS = 128  # assumed
+FLOAT = 4  # bytes
+Grid = tuple[int, int, int]  # frames, height, width
+
+
+@dataclass(frozen=True)
+class Layers:
+    """Some layers of a network, and their forward pass over one clip.
+
+    `weights` and `buffers` count numbers. `kept` are the bytes that wait for the backward pass, and `largest` those of one activation.
+    `count` is that of the layers, each of which costs the host some time.
+    """
+
+    weights: float = 0
+    flops: float = 0
+    kept: float = 0
+    count: float = 0
+    buffers: float = 0
+    largest: float = 0
+
+    def __add__(self, other: "Layers") -> "Layers":
+        return Layers(
+            self.weights + other.weights,
+            self.flops + other.flops,
+            self.kept + other.kept,
+            self.count + other.count,
+            self.buffers + other.buffers,
+            max(self.largest, other.largest),
+        )
+
+    def __mul__(self, times: int) -> "Layers":
+        weights, flops, kept, count, buffers = (times * each for each in (self.weights, self.flops, self.kept, self.count, self.buffers))
+        return Layers(weights, flops, kept, count, buffers, self.largest if times else 0)
+
+
+def _product(weights: float, *, positions: float, kept: float = 0) -> Layers:
+    return Layers(weights, 2 * weights * positions, kept, count=1)
+
+
+def _residual(width: int, *, kernel: int, positions: int, number: int, norms: int = 2, padded: float = 1) -> Layers:
+    """Count a block of two convolutions. `number` is the bytes of one in a product; norms are always in float32."""
+    size = width * positions
+    kept = size * (norms * 2 * FLOAT + (2 - norms) * number + 2 * padded * number)
+    return _product(kernel * width**2, positions=positions) * 2 + Layers(kept=kept, count=2, largest=FLOAT * size)
+
+
+def vae_layers(config: VideoVAEConfig, clip: Grid, *, number: int) -> tuple[Layers, Layers]:
+    """Return the encoder and the decoder, for frames of this size."""
+    pixels = 3 * prod(clip)
+    encoder = Layers(kept=FLOAT * pixels)
+    decoder = Layers(kept=4 * FLOAT * pixels)
+    frames, height, width = clip
+    channels = 3
+    for level, (wide, stride, blocks) in enumerate(zip(config.widths, config.strides, config.residual_blocks, strict=True)):
+        given = channels * (frames + 2) * height * width
+        frames, height, width = ceil(frames / stride[0]), height // stride[1], width // stride[2]
+        positions, padded = frames * height * width, (frames + 2) / frames
+        residual = _residual(wide, kernel=27, positions=positions, number=number, padded=padded) * blocks
+        encoder += residual + _product(channels * wide * 16 * (4 if stride[0] == 2 else 3), positions=positions, kept=number * given)
+        if level:
+            decoder += residual + _product(wide * channels * prod(stride), positions=positions, kept=number * wide * positions)
+        else:
+            last = wide * positions * (2 * FLOAT + (2 + padded) * number)
+            decoder += residual + _product(27 * wide**2, positions=positions) + Layers(kept=last, largest=FLOAT * wide * positions)
+        channels = wide
+    positions, latents = frames * height * width, config.latent_channels
+    encoder += _product(2 * channels * latents, positions=positions, kept=FLOAT * positions * (3 * channels + 4 * latents))
+    decoder += _product(27 * latents * channels + 4 * latents**2, positions=positions, kept=8 * FLOAT * latents * positions)
+    if config.pixel_filter:
+        decoder += _pixel_filter(config, cells=frames * clip[1] * clip[2] // PixelFilter.SIDE**2, number=number)
+    code = 3 * prod(map(prod, config.strides)) * latents if config.linear_code else 0
+    encoder += Layers(buffers=code, flops=2 * code * positions)
+    return encoder, decoder + Layers(buffers=AROUND * code, flops=2 * AROUND * code * positions)
+
+
+def _pixel_filter(config: VideoVAEConfig, *, cells: int, number: int) -> Layers:
+    wide = config.latent_channels // 2
+    numbers = 3 * prod(stride[0] for stride in config.strides) * PixelFilter.SIDE**2
+    block = _product(27 * wide**2, positions=cells, kept=3 * number * wide * cells) + Layers(count=1)
+    return block * PixelFilter.BLOCKS + _product(2 * numbers * wide, positions=cells, kept=number * (numbers + wide) * cells)
+
+
+def tiny_decoder_layers(config: TinyDecoderConfig, latents: Grid, *, number: int) -> Layers:
+    """Count a tiny decoder of the form `super`."""
+    positions, widths = prod(latents), config.widths
+    layers = _product(config.grid.channels * widths[0], positions=positions, kept=number * positions * config.grid.channels)
+    for wide, following, factor in zip(widths, widths[1:], config.time_factors, strict=False):
+        size = number * positions * wide
+        layers += (_product(98 * wide + 12 * wide**2, positions=positions, kept=8 * size) + Layers(count=5, largest=4 * size)) * BLOCKS
+        layers += _product(36 * wide * following, positions=positions, kept=size + 8 * number * positions * following)
+        layers += _product(factor * following**2, positions=4 * positions)
+        positions *= 4 * factor
+    numbers, size = 3 * config.patch**2, number * positions * widths[-1]
+    return (
+        layers + _product(9 * widths[-1] * numbers, positions=positions, kept=size + 3 * FLOAT * positions * numbers) + Layers(largest=size)
+    )
+
+
+def upsampler_layers(config: UpsamplerConfig, low: Grid, *, number: int) -> Layers:
+    """Count an upsampler that doubles the sides of these latents."""
+    few, wide, latents = prod(low), config.width, config.latent_channels
+    many, mapped = 4 * few, AROUND * 4 * latents**2 if config.linear_map else 0
+    layers = _product(27 * latents * wide + 4 * wide**2, positions=few, kept=number * few * (latents + wide))
+    layers += _product(27 * wide * latents, positions=many, kept=many * (2 * number * wide + 4 * FLOAT * latents))
+    for positions in (few, many):
+        layers += _residual(wide, kernel=27, positions=positions, number=number) * config.blocks
+    return layers + Layers(buffers=mapped, flops=2 * mapped * few)
+
+
+def audio_vae_layers(config: AudioVAEConfig, *, latents: int, number: int) -> Layers:
+    wide, frames = config.width, latents * 2**config.halvings
+    layers = _product(2 * 3 * 2 * config.bands * wide, positions=frames, kept=frames * (3 * number * wide + 8 * FLOAT * config.bands))
+    layers += _product(9 * config.latent_channels * wide, positions=latents, kept=2 * number * wide * latents)
+    layers += _residual(wide, kernel=3, positions=frames, number=number, norms=1)
+    layers += _residual(wide, kernel=3, positions=latents, number=number, norms=1) * 2
+    for fewer in (frames // 2**level for level in range(1, config.halvings + 1)):
+        layers += _product(4 * wide**2, positions=fewer, kept=1.5 * number * wide * fewer) * 2
+        for positions in (fewer, 2 * fewer):
+            layers += _residual(wide, kernel=3, positions=positions, number=number, norms=1)
+    return layers
+
+
+def vocoder_layers(config: VocoderConfig, *, frames: int, number: int) -> Layers:
+    """Count the vocoder on both ears of a sound."""
+    wide, positions, bins = config.width, 2 * frames, config.window // 2 + 1
+    ends = _product(wide * (5 * config.bands + bins), positions=positions, kept=positions * (number * wide + 5 * FLOAT * bins))
+    return ends + _residual(wide, kernel=3, positions=positions, number=number, norms=1) * config.blocks
+
+
+def backbone_layers(config: BackboneConfig, *, tokens: int, guides: int = 0) -> Layers:
+    """Count the linear layers and convolutions of a backbone. `models/activations.py` has what it keeps."""
+    wide, both, numbers = config.width, tokens + guides, config.patch * config.latent_channels
+    square, feed_forward = wide**2, 2 * config.feed_forward * wide**2
+    attention = _product(6 * square + feed_forward, positions=both) + _product(2 * square, positions=CAPTION_TOKENS) + Layers(count=10)
+    convolution = _product(27 * square, positions=tokens) + _product(feed_forward, positions=both) + Layers(count=4)
+    ends = _product(2 * numbers * wide, positions=both) + Layers(weights=10 * square + wide * (512 + config.text_width + numbers), count=8)
+    return attention * config.attention_blocks + convolution * config.convolution_blocks + ends
+
+
+def attention_flops(config: BackboneConfig, *, tokens: int) -> float:
+    return 4 * tokens * (tokens + CAPTION_TOKENS) * config.width * config.attention_blocks
+
+
+def lora_weights(config: BackboneConfig, *, rank: int, with_convolutions: bool) -> int:
+    """Count the factors of a LoRA in all layers of the attention blocks, and perhaps of the others."""
+    feed_forward = 2 * (1 + config.feed_forward)
+    sides = (13 + feed_forward) * config.attention_blocks + with_convolutions * (28 + feed_forward) * config.convolution_blocks
+    return rank * config.width * sides
+
+
+def bridge_weights(config: SoundStreamConfig) -> tuple[int, int]:
+    """Count the weights by which the sound looks, and those by which the pictures listen."""
+    pictures, sound, inner = config.video_width, config.sound.width, config.bridge_width
+    look = inner // 4 * (pictures + 3 * RASTER**2 * inner) + 2 * inner * (inner + sound)
+    listen = inner * (7 * sound + pictures)
+    return config.sound.attention_blocks * look, config.sound.attention_blocks * listen

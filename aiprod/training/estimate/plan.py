@@ -1,0 +1,234 @@
+"""the recipe of a new model, a card and a time -> the recipe that fits both
+
+Memory decides `checkpointing`, `offloaded` and each part's `at_once`. A time decides the video's sides and the steps. What the command
+wishes stays as it is.
+"""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from itertools import product
+from math import ceil, inf, sqrt
+from typing import Any
+
+from aiprod.capacity.gpus import format_bytes
+from aiprod.training.estimate.gpu import Target, target_of
+from aiprod.training.estimate.needs import RunNeeds, resized
+from aiprod.training.estimate.steps import step_needs
+from aiprod.training.finetune.estimate import duration
+from aiprod.training.pretrain.footage import Footage
+from aiprod.training.pretrain.parts import PHASES
+from aiprod.training.pretrain.planner import with_workers
+from aiprod.training.pretrain.recipe import FEWEST_FRAMES, SIDE, ModelRecipe, spread_cameras
+from aiprod.training.pretrain.sizes import SIZES
+from aiprod.training.pretrain.times import seconds_in
+from aiprod_components.errors import InvalidRequestError
+
+# A time buys the largest video at which the phases see each clip so often, and take this share of their default steps.
+FEWEST_PASSES = 2.0
+FEWEST_STEPS = 0.1
+NARROWER = 128  # pixels from one width to the next; at multiples of 64, the rows of stage 1 fill their patches
+NARROWEST = 256
+SPARE = 1.15  # times the computed peak must fit where fewer clips at once would do: they are hardly slower
+SAVING_SHARE = 0.03  # of the time, at most, for checkpoints and the held-out loss
+LONGEST_UNSAVED = 4 * 3600  # seconds
+SCALES = (1e-6, 1e6)  # between which the factor of the default steps is sought
+HALVINGS = 16
+UNSCALED = ("preview",)  # more batches than the default do not improve its least squares
+ABOUT_THE_CARD = {"card", "memory", "time", "device"}  # wishes for which memory settings are chosen anew, and not only tightened
+
+
+def fit_recipe(recipe: ModelRecipe, footage: Footage | None, wishes: Mapping[str, Any], *, workers: int = 1) -> ModelRecipe:
+    """Suit a recipe to its card, and to its `time` if that is wished. With `hours` it needs no footage.
+
+    Raises InvalidRequestError, with a way out, where the wishes fit neither the card nor the time.
+    """
+    planner = _Planner(target_of(recipe, workers=workers), footage, spread_cameras(wishes))
+    recipe = planner.with_precision(recipe)
+    if "time" in wishes and recipe.time is not None:
+        return planner.with_time(recipe, seconds_in(recipe.time))
+    return recipe if planner.target.room is None else planner.with_saving(planner.with_memory(recipe))
+
+
+def needs_of(recipe: ModelRecipe, footage: Footage | None, target: Target) -> RunNeeds:
+    return RunNeeds.of(recipe, footage, speed=target.speed(recipe.precision), workers=target.workers, is_on_cpu=target.measured == "cpu")
+
+
+def is_enough(needs: RunNeeds) -> bool:
+    """Return whether the phases take their default steps, or so many that a smaller video would not serve better."""
+    recipe = needs.recipe
+    share = sum(recipe.parts[phase].steps for phase in PHASES) / sum(recipe.sized.steps[phase] for phase in PHASES)
+    return share >= 1 or (share >= FEWEST_STEPS and needs.passes >= FEWEST_PASSES)
+
+
+@dataclass(frozen=True)
+class _Planner:
+    target: Target
+    footage: Footage | None
+    wishes: Mapping[str, Any]
+
+    def with_precision(self, recipe: ModelRecipe) -> ModelRecipe:
+        if "precision" in self.wishes:
+            if recipe.precision == "bfloat16" and not self.target.has_bfloat16:
+                raise InvalidRequestError(
+                    f"precision is bfloat16, which the {self.target.name} lacks; leave it out, or write precision=float32",
+                    field="precision",
+                )
+            return recipe
+        if not self.target.has_bfloat16:
+            return recipe.model_copy(update={"precision": "float32"})
+        return recipe.model_copy(update={"precision": "bfloat16"}) if self.wishes.get("card") else recipe
+
+    def with_memory(self, recipe: ModelRecipe) -> ModelRecipe:
+        """Return the fastest settings that fit. Raises InvalidRequestError where none do."""
+        fitted = self._fitted(recipe)
+        if fitted is None:
+            raise self._too_large(recipe)
+        return fitted
+
+    def with_saving(self, recipe: ModelRecipe) -> ModelRecipe:
+        """Save more rarely where a checkpoint takes long. A run that goes on keeps its own pause."""
+        is_chosen = recipe.save_every_seconds != ModelRecipe.model_fields["save_every_seconds"].default
+        if "save_every_seconds" in self.wishes or (is_chosen and not ABOUT_THE_CARD & self.wishes.keys()):
+            return recipe
+        needs = self._needs(recipe) if self.target.is_timed else RunNeeds.of(recipe, self.footage, speed=inf)
+        minutes = ceil(needs.checkpoint_seconds("simple") / SAVING_SHARE / 60)
+        return recipe.model_copy(update={"save_every_seconds": min(max(60.0 * minutes, recipe.save_every_seconds), LONGEST_UNSAVED)})
+
+    def with_time(self, recipe: ModelRecipe, seconds: float) -> ModelRecipe:
+        """Return the largest video for which the time buys enough steps, or else the smallest, with all steps that it buys."""
+        if not self.target.is_timed:
+            raise InvalidRequestError(
+                f"time needs the speed of a card, and that of {self.target.name} is not known; name one, such as card=gtx1070, or "
+                "give --steps instead",
+                field="time",
+            )
+        best = None
+        for sized in self._sizes(recipe):
+            if (fitted := self._fitted(sized)) is not None:
+                best = self._needs(self._with_steps(self.with_saving(fitted), seconds))
+                if best.seconds <= seconds and is_enough(best):
+                    break
+        if best is None:
+            raise self._too_large(list(self._sizes(recipe))[-1])
+        if best.seconds > seconds:
+            wished = "fewer steps, " if any(self._is_wished(part, "steps") for part in recipe.parts) else ""
+            raise InvalidRequestError(
+                f"time is {recipe.time}, and the {self.target.name} needs at least {duration(best.seconds)}, of which "
+                f"{duration(best.encoding_seconds)} encode the clips; give more time, {wished}less footage, or a smaller --new-model",
+                field="time",
+            )
+        return best.recipe
+
+    def _needs(self, recipe: ModelRecipe) -> RunNeeds:
+        return needs_of(recipe, self.footage, self.target)
+
+    def _is_wished(self, part: str, field: str) -> bool:
+        own = self.wishes.get(part)
+        by_parts = self.wishes.get("parts", {}).get(part)
+        return field in self.wishes or any(isinstance(each, Mapping) and field in each for each in (own, by_parts))
+
+    def _sizes(self, recipe: ModelRecipe) -> Iterator[ModelRecipe]:
+        """Yield the recipe with its size's own sides, and with smaller ones of that shape, unless a side is wished."""
+        if {"width", "height"} & self.wishes.get("size", {}).keys():
+            yield recipe
+            return
+        own = SIZES[recipe.new_model].model.video
+        for width in range(own.width, min(NARROWEST, own.width) - 1, -NARROWER):
+            yield resized(recipe, width=width, height=round(width * own.height / own.width / SIDE) * SIDE)
+
+    def _fitted(self, recipe: ModelRecipe) -> ModelRecipe | None:
+        """Return the recipe with the first way that lets every part fit, and as many clips at once as then do; None without one."""
+        room = self.target.room
+        if room is None:
+            return recipe
+        is_anew = bool(ABOUT_THE_CARD & self.wishes.keys())
+
+        def values(name: str) -> list[bool]:
+            own = getattr(recipe, name)
+            return [own] if name in self.wishes or (own and not is_anew) else [False, True]
+
+        for offloaded, checkpointing in product(values("offloaded"), values("checkpointing")):
+            if offloaded and not checkpointing and "checkpointing" not in self.wishes:
+                continue  # activations outgrow what offloading frees, at any size that needs it
+            way = recipe.model_copy(update={"offloaded": offloaded, "checkpointing": checkpointing})
+            for part in recipe.trained_parts:
+                fitting = (each for each in self._with_rows(way, part, is_anew=is_anew) if self._fits(each, part, room))
+                if (way := next(fitting, None)) is None:
+                    break
+            else:
+                return with_workers(way, self.target.workers)
+        return None
+
+    def _fits(self, recipe: ModelRecipe, part: str, room: float) -> bool:
+        is_choice = recipe.parts[part].rows > 1 and not self._is_wished(part, "at_once")
+        return self._peak(recipe, part) * (SPARE if is_choice else 1) <= room
+
+    def _peak(self, recipe: ModelRecipe, part: str) -> float:
+        return step_needs(recipe, part, workers=self.target.workers).peak
+
+    def _with_rows(self, recipe: ModelRecipe, part: str, *, is_anew: bool) -> Iterator[ModelRecipe]:
+        """Yield the recipe with each number of clips that a part can compute at once, the most first."""
+        settings = recipe.parts[part]
+        if self._is_wished(part, "at_once"):
+            yield recipe
+            return
+        for rows in range(settings.batch if is_anew else settings.rows, 0, -1):
+            if settings.batch % rows == 0:
+                yield _with_parts(recipe, {part: {"at_once": None if rows == settings.batch else rows}})
+
+    def _with_steps(self, recipe: ModelRecipe, seconds: float) -> ModelRecipe:
+        """Multiply the default steps of all parts by the largest factor that the time allows."""
+        defaults = {part: recipe.sized.steps[part] for part in recipe.parts if not self._is_wished(part, "steps")}
+
+        def scaled(factor: float) -> ModelRecipe:
+            steps = {part: own * (min(factor, 1) if part in UNSCALED else factor) for part, own in defaults.items()}
+            return _with_parts(recipe, {part: {"steps": _rounded(count)} for part, count in steps.items()})
+
+        needs = self._needs(recipe)
+        low, high = SCALES
+        for _ in range(HALVINGS):
+            middle = sqrt(low * high)
+            low, high = (middle, high) if replace(needs, recipe=scaled(middle)).seconds <= seconds else (low, middle)
+        return scaled(low)
+
+    def _too_large(self, recipe: ModelRecipe) -> InvalidRequestError:
+        """Return the refusal of a recipe that does not fit, with a change that does."""
+        assert self.target.room is not None
+        tightest = recipe.model_copy(update={name: True for name in ("checkpointing", "offloaded") if name not in self.wishes})
+        peaks = {part: self._peak(list(self._with_rows(tightest, part, is_anew=True))[-1], part) for part in recipe.trained_parts}
+        part = max(peaks, key=peaks.__getitem__)
+        return InvalidRequestError(
+            f"the part {part} needs {format_bytes(peaks[part])} at {recipe.video.describe()}, and {self.target.name} has "
+            f"{format_bytes(self.target.room)} for it; {self._way_out(recipe)}",
+            field="size",
+        )
+
+    def _way_out(self, recipe: ModelRecipe) -> str:
+        if self.target.workers > 1 and replace(self, target=replace(self.target, workers=1))._fitted(recipe) is not None:
+            return "leave out --workers, whose exchange of gradients takes GPU memory"
+        free = _Planner(self.target, self.footage, {"card": recipe.card})
+        wished = [name for name in ("checkpointing", "offloaded") if name in self.wishes and not getattr(recipe, name)]
+        wished += [f"{part}.at_once" for part in recipe.parts if self._is_wished(part, "at_once")]
+        leave_out = f"leave out {', '.join(wished)}" if wished else ""
+        if free._fitted(recipe) is not None:
+            return leave_out
+        also = f", and {leave_out}" if wished else ""
+        for frames in dict.fromkeys((recipe.size.num_frames, FEWEST_FRAMES)):
+            for each in free._sizes(resized(recipe, num_frames=frames)):
+                if free._fitted(each) is not None:
+                    sizes = " ".join(f"size.{name}={getattr(each.size, name)}" for name in ("width", "height", "num_frames"))
+                    return f"begin a run with {sizes}{also}"
+        for name in reversed(list(SIZES)[: list(SIZES).index(recipe.new_model)]):
+            if free._fitted(recipe.model_copy(update={"new_model": name, "size": SIZES[name].model.video})) is not None:
+                return f"begin a run with --new-model {name} at its own size{also}"
+        return "no size of model fits, so take a card with more memory, or device=cpu without card and memory"
+
+
+def _with_parts(recipe: ModelRecipe, changes: Mapping[str, Mapping[str, Any]]) -> ModelRecipe:
+    parts = {part: settings.model_copy(update=changes[part]) if part in changes else settings for part, settings in recipe.parts.items()}
+    return recipe.model_copy(update={"parts": parts})
+
+
+def _rounded(steps: float) -> int:
+    """Round to three digits, and to one step at least."""
+    return max(round(float(f"{steps:.3g}")), 1)

@@ -1,0 +1,109 @@
+"""what a new model's run needs -> the lines of its plan"""
+
+import os
+import shutil
+from collections.abc import Sequence
+from math import isnan
+from pathlib import Path
+
+from aiprod.capacity.gpus import format_bytes
+from aiprod.training.estimate.gpu import Target
+from aiprod.training.estimate.needs import RunNeeds
+from aiprod.training.estimate.plan import FEWEST_PASSES, is_enough
+from aiprod.training.finetune.estimate import duration
+from aiprod_components.devices.vae_memory import total_bytes
+
+HEADER = ("part", "steps", "batch", "at once", "memory", "time")
+
+
+def facts_of(needs: RunNeeds, target: Target, parts: Sequence[str]) -> list[tuple[str, str]]:
+    """Describe the settings and the needs of a run that has these parts left, one fact a line."""
+    recipe = needs.recipe
+    settings = [recipe.precision, *(name for name in ("checkpointing", "offloaded") if getattr(recipe, name))]
+    room = "" if target.room is None else f", of {format_bytes(target.room)} that tensors may take"
+    peak = max(step.peak for step in needs.steps.values())
+    memory = {"memory": f"{format_bytes(peak)} on the card{room}", "main memory": format_bytes(needs.main_memory)}
+    if target.measured == "cpu":
+        memory = {"memory": format_bytes(_on_cpu(needs))}
+    files = ", ".join(f"{kind} {format_bytes(size)}" for kind, size in needs.disk.items())
+    computed = {
+        "passes": f"{_count(needs.passes)} over {_footage(needs.amount.seconds)} of clips, by the five phases",
+        **memory,
+        "disk": f"{format_bytes(sum(needs.disk.values()))}: {files}",
+    }
+    return [
+        ("card", f"{target.name}: {', '.join(settings)}; a checkpoint every {duration(recipe.save_every_seconds)}"),
+        *((name, f"{value} (computed)") for name, value in computed.items()),
+        *([] if recipe.hours is None else [("splitting", _splitting(needs))]),
+        *([("host", _host(needs, parts))] if parts else []),
+        ("time", _time(needs, target, parts)),
+    ]
+
+
+def rows_of(needs: RunNeeds, parts: Sequence[str]) -> list[tuple[str, ...]]:
+    """Return a row of the `HEADER` for each part."""
+    rows = list[tuple[str, ...]]()
+    for part in parts:
+        settings, seconds = needs.recipe.parts[part], needs.seconds_of(part)
+        counts = (settings.steps, settings.batch, settings.rows)
+        rows.append((part, *map(str, counts), format_bytes(needs.steps[part].peak), "-" if isnan(needs.speed) else duration(seconds)))
+    return rows
+
+
+def little_time(needs: RunNeeds) -> list[str]:
+    """Return a warning if the recipe's time buys few steps."""
+    if needs.recipe.time is None or is_enough(needs):
+        return []
+    seen = f"see each clip fewer than {FEWEST_PASSES:g} times" if needs.passes < FEWEST_PASSES else "take few of their default steps"
+    return [f"in {needs.recipe.time} the phases {seen}; more time, a smaller size or a smaller --new-model would learn more"]
+
+
+def lacks_of_machine(needs: RunNeeds, *, folder: Path) -> list[str]:
+    """Return warnings for the main memory and the disk that this machine lacks for a run that begins in `folder`."""
+    lacks = list[str]()
+    memory = _on_cpu(needs) if needs.recipe.device == "cpu" else needs.main_memory
+    is_elsewhere = needs.workers > 1 and "RAY_ADDRESS" in os.environ
+    if memory > total_bytes() and not is_elsewhere:
+        lacks.append(
+            f"the run needs about {format_bytes(memory)} of RAM, and this machine has {format_bytes(total_bytes())}; under WSL, "
+            "raise `memory` in .wslconfig"
+        )
+    disk = sum(needs.disk.values())
+    free = shutil.disk_usage(next(place for place in (folder.absolute(), *folder.absolute().parents) if place.exists())).free
+    if disk > free and not folder.exists():  # a run that goes on has written some of it
+        lacks.append(f"the run writes about {format_bytes(disk)}, and {format_bytes(free)} are free; name a --folder on a larger disk")
+    return lacks
+
+
+def _on_cpu(needs: RunNeeds) -> float:
+    return needs.main_memory + max(step.peak for step in needs.steps.values())
+
+
+def _splitting(needs: RunNeeds) -> str:
+    return f"{duration(needs.splitting_seconds)} from 1080p before the run, into {format_bytes(needs.clip_bytes)} of clips (computed)"
+
+
+def _host(needs: RunNeeds, parts: Sequence[str]) -> str:
+    time = needs.time_left(parts)
+    idle = "" if needs.is_on_cpu or isnan(needs.speed) else f"; the GPU idles for {100 * (1 - time.busy / time.seconds):.0f} % of the run"
+    source = "timing some of the clips" if needs.is_timed else "usual clips"
+    return f"{duration(time.host)} of CPU time read the data, with threads={needs.recipe.threads}{idle} (computed from {source})"
+
+
+def _time(needs: RunNeeds, target: Target, parts: Sequence[str]) -> str:
+    if isnan(needs.speed):
+        return f"not known without the speed of {target.name}; name one, such as card=gtx1070"
+    if not parts:
+        return "no part is left"
+    encoding = f", of which {duration(needs.encoding_seconds)} encode the clips" if "simple" in parts else ""
+    devices = target.name if target.workers == 1 or needs.is_on_cpu else f"{target.workers} x {target.name} in one machine"
+    source = "its data sheet" if target.sheet else "a short measurement"
+    return f"{duration(needs.left_seconds(parts))} on {devices}{encoding} (computed from {source})"
+
+
+def _footage(seconds: float) -> str:
+    return f"{seconds / 3600:.0f} h" if seconds >= 36_000 else duration(seconds)
+
+
+def _count(number: float) -> str:
+    return f"{number:.0f}" if number >= 10 else f"{number:.2g}"

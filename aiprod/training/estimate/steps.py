@@ -1,0 +1,328 @@
+"""the recipe of a new model, and a part -> the memory and the arithmetic of one of its steps"""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+from math import ceil
+
+from aiprod.training.estimate.networks import (
+    CAPTION_TOKENS,
+    FLOAT,
+    Grid,
+    Layers,
+    attention_flops,
+    audio_vae_layers,
+    backbone_layers,
+    bridge_weights,
+    lora_weights,
+    tiny_decoder_layers,
+    upsampler_layers,
+    vae_layers,
+    vocoder_layers,
+)
+from aiprod.training.objectives.audio_stream import SOUNDS_PER_CLIP
+from aiprod.training.objectives.backbones import GRID
+from aiprod.training.objectives.flow import MOST_STILLS
+from aiprod.training.pretrain.part_objectives import FULL_TOKENS, SOUND_LATENTS
+from aiprod.training.pretrain.part_recipes import GIVEN, tiny_decoder_config
+from aiprod.training.pretrain.parts import CAMERAS, OPTIONAL_CONTROLS, PHASES
+from aiprod.training.pretrain.recipe import ModelRecipe
+from aiprod.training.pretrain.sizes import Crop
+from aiprod_components.models.activations import BLOCK_INPUT, kept_by_pass
+from aiprod_components.models.configs import BackboneConfig
+
+MOMENTS = {"adamw": 2, "muon": 1}  # that an optimizer keeps of each trained number
+ATTENTION_BACKWARD = 2.5  # times the forward pass: the kernel computes its scores again
+CAPTION_KEPT = {"float32": 16, "bfloat16": 14}  # bytes of a caption's keys and values in a block, for each token and unit of width
+WITHOUT_GRADIENTS = 56  # bytes of a block that keeps nothing, likewise
+
+
+@dataclass(frozen=True)
+class Batch:
+    """The forward and backward pass over the clips that are computed at once.
+
+    `kept` are the bytes on the device when the backward pass begins, and `working` those that are left when it ends. `offloaded` bytes
+    wait in main memory. `layers` counts the passes through a layer.
+    """
+
+    clips: float
+    flops: float
+    layers: float
+    kept: float
+    working: float = 0
+    offloaded: float = 0
+
+    def mixed(self, other: "Batch", *, share: float) -> "Batch":
+        """Return the mean work, where this `share` of the batches are the other, and the memory of the larger."""
+        larger = max(self, other, key=lambda each: each.kept)
+        return replace(larger, clips=self.clips + share * (other.clips - self.clips), flops=self.flops + share * (other.flops - self.flops))
+
+
+@dataclass(frozen=True)
+class Work:
+    """A part's batch, and the numbers in its `trained` weights and in all others that are on the device."""
+
+    batch: Batch
+    trained: float
+    frozen: float = 0
+
+
+@dataclass(frozen=True)
+class StepNeeds:
+    """What a step of a part takes. Memory is in bytes: the `peak` on the device, what is `on_host`, and what is `copied` between both."""
+
+    clips: float
+    flops: float
+    layers: float
+    peak: float
+    on_host: float
+    copied: float
+    checkpoint: float
+    trained: float  # numbers
+
+
+def step_needs(recipe: ModelRecipe, part: str, *, workers: int = 1) -> StepNeeds:
+    settings, work = recipe.parts[part], WORK[part](recipe, part)
+    batch, batches = work.batch, settings.batch // settings.rows
+    weights = FLOAT * (work.trained + work.frozen)
+    gradients = FLOAT * work.trained
+    state = gradients * (1 + MOMENTS[recipe.sized.optimizer])  # with the average
+    if recipe.offloaded:
+        peak = weights + batch.kept
+        on_host = 2 * gradients + state + batch.offloaded
+        copied = gradients + batches * (gradients + 2 * batch.offloaded)
+    else:
+        # The gradients of a step's first batch come while its activations go.
+        peak = weights + state + (batch.kept + gradients if batches > 1 else max(batch.kept, batch.working + gradients))
+        on_host = copied = 0
+    if workers > 1:
+        peak += 2 * gradients  # DDP's buckets, and the gradients until they are copied there
+    clips, flops, layers = (batches * each for each in (batch.clips, batch.flops, batch.layers))
+    return StepNeeds(clips, flops, layers, peak, on_host, copied, checkpoint=gradients + state, trained=work.trained)
+
+
+def latents_of(recipe: ModelRecipe, *, is_half: bool) -> Grid:
+    _, frames, height, width = GRID.shape_of(recipe.video)
+    return (frames, height // 2, width // 2) if is_half else (frames, height, width)
+
+
+def forward_flops(recipe: ModelRecipe, *, is_half: bool) -> float:
+    """Return the arithmetic of one pass of the denoiser over a clip."""
+    config = recipe.sized.backbone
+    tokens = _tokens(config, latents_of(recipe, is_half=is_half))
+    return backbone_layers(config, tokens=tokens).flops + attention_flops(config, tokens=tokens)
+
+
+def _tokens(config: BackboneConfig, latents: Grid) -> int:
+    frames, height, width = latents
+    return frames * height * ceil(width / config.patch)
+
+
+def _number(recipe: ModelRecipe) -> int:
+    """Return the bytes of a number in a product."""
+    return 2 if recipe.precision == "bfloat16" else FLOAT
+
+
+def _narrowed(recipe: ModelRecipe, weights: float) -> float:
+    """Return the bytes of the copies that autocast makes of weights, which wait for the backward pass too."""
+    return 2 * weights if recipe.precision == "bfloat16" else 0
+
+
+def _window(recipe: ModelRecipe, crop: Crop) -> Grid:
+    size = recipe.size
+    return min(crop.num_frames, size.num_frames), min(crop.side, size.height), min(crop.side, size.width)
+
+
+def _plain(recipe: ModelRecipe, part: str, layers: Layers) -> Work:
+    """Count a network without checkpointing, all of whose weights are trained."""
+    rows = recipe.parts[part].rows
+    kept = rows * (layers.kept + 3 * layers.largest) + _narrowed(recipe, layers.weights)
+    return Work(Batch(rows, 3 * rows * layers.flops, 3 * layers.count, kept), layers.weights, layers.buffers)
+
+
+def _vae(recipe: ModelRecipe, part: str) -> Work:
+    encoder, decoder = vae_layers(recipe.sized.vae, _window(recipe, recipe.sized.vae_crop), number=_number(recipe))
+    return _plain(recipe, part, encoder + decoder)
+
+
+def _upsampler(recipe: ModelRecipe, part: str) -> Work:
+    """The VAE encodes each window at both sizes first."""
+    size, rows = recipe.sized, recipe.parts[part].rows
+    frames, height, width = window = _window(recipe, size.upsampler_crop)
+    encoder, decoder = vae_layers(size.vae, window, number=_number(recipe))
+    low = (ceil(frames / GRID.time), height // GRID.space // 2, width // GRID.space // 2)
+    work = _plain(recipe, part, upsampler_layers(size.upsampler, low, number=_number(recipe)))
+    encoding = rows * _vae_working(encoder, window)
+    batch = replace(
+        work.batch,
+        flops=work.batch.flops + 1.25 * rows * encoder.flops,
+        layers=work.batch.layers + 2 * encoder.count,
+        kept=max(work.batch.kept, encoding),
+    )
+    return Work(batch, work.trained, work.frozen + _numbers(encoder + decoder))
+
+
+def _preview(recipe: ModelRecipe, part: str) -> Work:
+    """Only the VAE computes, one window at a time and in float32."""
+    window, rows = _window(recipe, recipe.sized.vae_crop), recipe.parts[part].rows
+    encoder, decoder = vae_layers(recipe.sized.vae, window, number=FLOAT)
+    vae = encoder + decoder
+    return Work(Batch(rows, rows * vae.flops, rows * vae.count, _vae_working(vae, window)), trained=0, frozen=_numbers(vae))
+
+
+def _tiny_decoder(recipe: ModelRecipe, part: str) -> Work:
+    """The VAE encodes and decodes each window first."""
+    rows = recipe.parts[part].rows
+    frames, height, width = window = _window(recipe, recipe.sized.vae_crop)
+    encoder, decoder = vae_layers(recipe.sized.vae, window, number=_number(recipe))
+    vae = encoder + decoder
+    latents = (ceil(frames / GRID.time), height // GRID.space, width // GRID.space)
+    work = _plain(recipe, part, tiny_decoder_layers(tiny_decoder_config(recipe), latents, number=_number(recipe)))
+    batch = replace(
+        work.batch,
+        flops=work.batch.flops + rows * vae.flops,
+        layers=work.batch.layers + vae.count,
+        kept=max(work.batch.kept, rows * _vae_working(vae, window)),
+    )
+    return Work(batch, work.trained, _numbers(vae))
+
+
+def _vae_working(layers: Layers, window: Grid) -> float:
+    """Return the bytes of a VAE's pass without gradients."""
+    frames, height, width = window
+    return 6 * layers.largest + 4 * FLOAT * 3 * frames * height * width
+
+
+def _numbers(layers: Layers) -> float:
+    return layers.weights + layers.buffers
+
+
+def _audio_vae(recipe: ModelRecipe, part: str) -> Work:
+    return _plain(recipe, part, audio_vae_layers(recipe.sized.audio_vae, latents=SOUND_LATENTS, number=_number(recipe)))
+
+
+def _vocoder(recipe: ModelRecipe, part: str) -> Work:
+    frames = SOUND_LATENTS * 2**recipe.sized.audio_vae.halvings
+    return _plain(recipe, part, vocoder_layers(recipe.sized.vocoder, frames=frames, number=_number(recipe)))
+
+
+def _backbone(
+    recipe: ModelRecipe, config: BackboneConfig, latents: Grid, *, rows: int, guides: float = 0, lora: int | None = None
+) -> Batch:
+    """Count a batch of a backbone with so many latent frames of `guides`. With `lora`, only so many numbers beside it are trained."""
+    frames, _, width = latents
+    tokens = _tokens(config, latents)
+    appended = round(guides * tokens / frames)
+    both, blocks = tokens + appended, max(config.attention_blocks + config.convolution_blocks, 1)
+    levels = 1 if width % config.patch else frames / tokens  # a row that does not fill its patches ends the sharing
+    layers = backbone_layers(config, tokens=tokens, guides=appended)
+    unit = rows * both * config.width
+    is_frozen = lora == 0  # then keys and values need no gradients, and nothing before them is kept
+    of_caption = rows * CAPTION_TOKENS * config.width * (2 * _number(recipe) if is_frozen else CAPTION_KEPT[recipe.precision])
+    of_weights = _narrowed(recipe, layers.weights + (lora or 0))
+    held = unit * kept_by_pass(config, recipe.precision, is_trained=lora is None, checkpointing=recipe.checkpointing, levels=levels)
+    if recipe.checkpointing:
+        held += 2 * of_caption + of_weights / blocks
+        inputs = unit * BLOCK_INPUT * (blocks - 1)
+        working = held - inputs
+    else:
+        held += (config.attention_blocks + (not is_frozen)) * of_caption + of_weights
+        inputs = 0
+        working = held / blocks
+    offloaded = inputs if recipe.offloaded else 0
+    forward = 1 + recipe.checkpointing
+    flops = layers.flops * (forward + (2 if lora is None else 1)) + 2 * (lora or 0) * both * (forward + 2)
+    flops += attention_flops(config, tokens=both) * (forward + ATTENTION_BACKWARD)
+    return Batch(rows, rows * flops, layers.count * (forward + 2), held - offloaded, working, offloaded)
+
+
+def _with_stills(recipe: ModelRecipe, *, is_half: bool, rows: int, lora: int | None = None) -> Batch:
+    """Count a batch of the denoiser, to some of which keyframes are appended."""
+    config, latents = recipe.sized.backbone, latents_of(recipe, is_half=is_half)
+    usual = _backbone(recipe, config, latents, rows=rows, guides=GIVEN.stills * (1 + MOST_STILLS) / 2, lora=lora)
+    return usual.mixed(_backbone(recipe, config, latents, rows=rows, guides=MOST_STILLS, lora=lora), share=0)
+
+
+def _denoiser_weights(recipe: ModelRecipe) -> float:
+    return backbone_layers(recipe.sized.backbone, tokens=0).weights
+
+
+def _lora(recipe: ModelRecipe, *, with_convolutions: bool) -> int:
+    return lora_weights(recipe.sized.backbone, rank=recipe.sized.rank, with_convolutions=with_convolutions)
+
+
+def _phase(recipe: ModelRecipe, part: str) -> Work:
+    rows, weights = recipe.parts[part].rows, _denoiser_weights(recipe)
+    lora = _lora(recipe, with_convolutions=True) if part == "refinement" else None
+    half = _with_stills(recipe, is_half=True, rows=rows, lora=lora)
+    full = _with_stills(recipe, is_half=False, rows=max(rows // FULL_TOKENS, 1), lora=lora)
+    batch = half.mixed(full, share=recipe.sized.full_share)
+    return Work(batch, weights) if lora is None else Work(batch, lora, weights)
+
+
+def _refiner(recipe: ModelRecipe, part: str) -> Work:
+    rows = recipe.parts[part].rows
+    batch = _with_stills(recipe, is_half=False, rows=rows)
+    upsampler = upsampler_layers(recipe.sized.upsampler, latents_of(recipe, is_half=True), number=_number(recipe))
+    return Work(replace(batch, flops=batch.flops + rows * upsampler.flops), _denoiser_weights(recipe), _numbers(upsampler))
+
+
+def _distilled(recipe: ModelRecipe, part: str) -> Work:
+    lora, latents = _lora(recipe, with_convolutions=True), latents_of(recipe, is_half=True)
+    return Work(_backbone(recipe, recipe.sized.backbone, latents, rows=recipe.parts[part].rows, lora=lora), lora, _denoiser_weights(recipe))
+
+
+def _control(recipe: ModelRecipe, part: str) -> Work:
+    lora, latents = _lora(recipe, with_convolutions=False), latents_of(recipe, is_half=True)
+    batch = _backbone(recipe, recipe.sized.backbone, latents, rows=recipe.parts[part].rows, guides=latents[0], lora=lora)
+    return Work(batch, lora, _denoiser_weights(recipe))
+
+
+def _camera(recipe: ModelRecipe, part: str) -> Work:
+    lora = _lora(recipe, with_convolutions=True)
+    return Work(_with_stills(recipe, is_half=True, rows=recipe.parts[part].rows, lora=lora), lora, _denoiser_weights(recipe))
+
+
+def _sound(recipe: ModelRecipe, part: str) -> Work:
+    """The sound learns beside a pass of the pictures without gradients. Listening needs gradients through both."""
+    size, rows, stream = recipe.sized, recipe.parts[part].rows, recipe.sized.sound_stream
+    latents, heard = latents_of(recipe, is_half=True), (round(recipe.video.seconds * size.audio_vae.latent_rate), 1, 1)
+    unit = rows * _tokens(size.backbone, latents) * size.backbone.width
+    look, listen = bridge_weights(stream)
+    own = backbone_layers(stream.sound, tokens=0).weights + look
+    frozen = _denoiser_weights(recipe) + audio_vae_layers(size.audio_vae, latents=1, number=FLOAT).weights
+    bridges = stream.sound.attention_blocks
+    if part == "listening":
+        # Gradients end at the first bridge for the pictures, and at the second for the sound.
+        pictures = _backbone(recipe, replace(size.backbone, attention_blocks=bridges - 1), latents, rows=rows, lora=0)
+        sound = _backbone(recipe, replace(stream.sound, attention_blocks=max(bridges - 2, 0)), heard, rows=rows, lora=0)
+        kept = pictures.kept + sound.kept + unit * bridges * FLOAT + _narrowed(recipe, look + listen)
+        batch = replace(pictures, flops=pictures.flops + sound.flops, layers=pictures.layers + sound.layers, kept=kept)
+        return Work(batch, listen, frozen + own)
+    sound = _backbone(recipe, stream.sound, heard, rows=rows)
+    watched = replace(size.backbone, convolution_blocks=0)
+    tokens = _tokens(watched, latents)
+    layers = backbone_layers(watched, tokens=tokens)
+    flops = rows * (layers.flops + attention_flops(watched, tokens=tokens)) + SOUNDS_PER_CLIP * sound.flops
+    seen = unit * bridges * FLOAT
+    following = SOUNDS_PER_CLIP * (sound.kept + unit * bridges * _number(recipe) + _narrowed(recipe, look))
+    kept = seen + max(following, unit * WITHOUT_GRADIENTS)
+    return Work(Batch(rows, flops, layers.count + SOUNDS_PER_CLIP * sound.layers, kept, working=kept / 3), own, frozen + listen)
+
+
+WORK: Mapping[str, Callable[[ModelRecipe, str], Work]] = {
+    "vae": _vae,
+    **dict.fromkeys(PHASES, _phase),
+    "upsampler": _upsampler,
+    "refiner": _refiner,
+    "distilled": _distilled,
+    "canny": _control,
+    "flow": _control,
+    "preview": _preview,
+    "audio_vae": _audio_vae,
+    "vocoder": _vocoder,
+    "sound": _sound,
+    "listening": _sound,
+    "tiny_decoder": _tiny_decoder,
+    **dict.fromkeys(OPTIONAL_CONTROLS, _control),
+    **dict.fromkeys(CAMERAS, _camera),
+}

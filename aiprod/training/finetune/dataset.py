@@ -1,0 +1,184 @@
+"""The clips of a run: checked with the recipe's captions, noted in its folder, and recognised when it goes on.
+
+A run knows its dataset by the content, captions and buckets of the clips that are used. Their place, names and order do not count, and
+neither do files that are left out. So a run whose clips are the same takes the same steps.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
+from dataclasses import asdict, replace
+from pathlib import Path
+from typing import Any, Protocol
+
+from aiprod.training.data.buckets import make_buckets
+from aiprod.training.data.cache import default_facts
+from aiprod.training.data.check import Clip, check_clips
+from aiprod.training.data.prompts import as_prompt, with_prompts
+from aiprod.training.data.rows import Row, check_decoded, plain_caption, read_rows
+from aiprod.training.data.triggers import PLACEHOLDER
+from aiprod.training.engine.starts import RECIPE, ROWS, clip_key, read_noted_clips, write_noted_clips
+from aiprod.training.finetune.recipe import TuningRecipe
+from aiprod_components.errors import InvalidRequestError, shown
+from aiprod_components.families.base import Family
+from aiprod_components.files.config_files import read_yaml
+from aiprod_components.values import VideoShape
+
+SHOWN_NOTES = 5  # clips whose captions are remarked on; `aiprod data check` has all
+
+Noted = dict[str, Any]  # a line of ROWS
+
+
+class Watcher(Protocol):
+    """Shows a run to the one who started it."""
+
+    def say(self, text: str) -> None: ...
+
+    def counted(self, what: str, total: int) -> AbstractContextManager[Callable[[int], None]]:
+        """Show how much of something is done. Gives a function that takes the number."""
+        ...
+
+
+def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, folder: Path) -> list[Clip]:
+    """Check all clips for the run in this folder. Raises InvalidRequestError where no clip is left, or a new run lacks captions."""
+    is_begun = (folder / ROWS).is_file()
+    if is_begun and not Path(recipe.data).exists():
+        raise InvalidRequestError(
+            f"{recipe.data} does not exist; name the place that the clips have now: aiprod train {folder} data=CLIPS", field="data"
+        )
+    rows = read_rows(Path(recipe.data), encoding=recipe.encoding)
+    rows = [with_prompts(row, family, trigger=recipe.trigger, common=recipe.caption) for row in rows]
+    earlier = read_noted_clips(folder)
+    rows = without_noted_parts(rows, earlier)
+    if is_begun and recipe.directory is None:
+        rows = list(_as_noted(rows, Path(recipe.data), folder=folder))
+    check_decoded(rows, noted=earlier)
+    with watcher.counted("checking clips", len(rows)) as watch:
+        clips = check_clips(
+            rows,
+            make_buckets(family, largest=VideoShape(**recipe.size.model_dump())),
+            facts=default_facts(),
+            needs_reference=recipe.reference is not None and recipe.reference.control == "video",
+            sound=recipe.sound,
+            watch=watch,
+        )
+    if recipe.sound and recipe.kind != "full" and set(recipe.layers) == {"sound"}:
+        reason = "has no sound, and only the layers of the sound are trained"
+        clips = [clip if clip.with_sound or clip.bucket is None else clip.left_out(reason) for clip in clips]
+    check_new_encoding(clips, recipe.encoding, folder=folder)
+    if not is_begun:
+        check_captions(clips)
+    elif recipe.directory is not None:
+        check_captions([clip for clip in clips if clip.bucket is not None])  # the plan lists new files without a caption as left out
+    if all(clip.bucket is None for clip in clips):
+        raise InvalidRequestError(f"{recipe.data}: no clip can be used; {clips[0].row.name} {clips[0].reason}", field="data")
+    noted = [clip.row for clip in clips if clip.bucket is not None and clip.row.notes]
+    for row in noted[:SHOWN_NOTES]:
+        watcher.say(f"{row.name}: {'; '.join(row.notes)}")
+    if len(noted) > SHOWN_NOTES:
+        watcher.say(f"{len(noted) - SHOWN_NOTES} more captions have notes; `aiprod data check` shows them")
+    return clips
+
+
+def check_new_encoding(clips: Sequence[Clip], encoding: str | None, *, folder: Path) -> None:
+    """Raise InvalidRequestError if an encoding that a begun run is given turns its captions into other text."""
+    if encoding is None or not (folder / ROWS).is_file() or read_yaml(folder / RECIPE).content.get("encoding") == encoding:
+        return
+    trained = defaultdict[str, list[str]](list)
+    for line in read_noted_clips(folder):
+        if line.get("reason") is None:  # the run of a new model notes `captions`, and that of a LoRA the other two
+            trained[line["digest"]] += line.get("captions") or [line.get("caption", ""), *line.get("other_captions", ())]
+    for clip in clips:
+        before = trained.get(clip.digest) if clip.bucket is not None else None
+        if before and (other := next((text for text in clip.row.captions if not text.isascii() and text not in before), None)):
+            raise InvalidRequestError(
+                f"with --encoding {encoding}, {clip.row.name} has the caption {shown(other)}, but the run began with {shown(before[0])}; "
+                f"name the encoding that gives that text, or to train on the new one, write `encoding: {encoding}` in {folder / RECIPE}",
+                field="encoding",
+            )
+
+
+def without_noted_parts(rows: Sequence[Row], noted: Sequence[Mapping[str, Any]]) -> list[Row]:
+    """Let a run go on with the files that it has used, also where their rows choose a part of them."""
+    used = {line["video"] for line in noted if line.get("reason") is None}
+    return [replace(row, part=()) if row.part and row.name in used else row for row in rows]
+
+
+def _as_noted(rows: Sequence[Row], data: Path, *, folder: Path) -> Iterator[Row]:
+    """Yield the rows of an early run, whose recipe has no directory, with the captions that it noted, and no mask or reference more.
+
+    It read its clips by other rules: without a folder's table, with a list as one caption, and with AIPROD's own output.
+    """
+    lines = read_noted_clips(folder)
+    times = Counter(plain_caption(line["video"]) for line in lines)
+    noted = {name: line for line in lines if line["bucket"] is not None and times[name := plain_caption(line["video"])] == 1}
+    named = {plain_caption(row.name): row for row in reversed(rows)}
+    for name, line in noted.items():
+        if name not in named and not (data / line["video"]).is_file():
+            continue
+        row = named.get(name) or Row(name, data / line["video"], line["caption"])
+        reference, mask = (file if line.get(kind, True) else None for kind, file in (("reference", row.reference), ("mask", row.mask)))
+        notes = row.notes if row.captions == (line["caption"],) else ("keeps the caption that the run began with",)
+        yield Row(row.name, row.video, line["caption"], reference, mask, notes=notes)
+    yield from (row for row in rows if plain_caption(row.name) not in noted)
+
+
+def check_captions(clips: Sequence[Clip]) -> None:
+    """Raise InvalidRequestError for clips without a caption, which would vanish, and for a placeholder that would be trained."""
+    if wordless := [clip.row for clip in clips if clip.film is not None and not clip.row.caption]:
+        raise InvalidRequestError(
+            f"{len(wordless)} of {len(clips)} clips have no caption, such as {wordless[0].name}; run `aiprod data caption`, give them one "
+            f"with --caption, or take them away{''.join(f'; {note}' for note in wordless[0].notes)}",
+            field="caption",
+        )
+    if unfilled := [clip.row.name for clip in clips if clip.bucket is not None and any(map(PLACEHOLDER.search, clip.row.captions))]:
+        raise InvalidRequestError(f"the caption of {unfilled[0]} has [trigger]; name the word for it with --trigger", field="trigger")
+
+
+def note_clips(clips: Sequence[Clip], folder: Path) -> None:
+    write_noted_clips(rows_of(clips), folder)
+
+
+def rows_of(clips: Sequence[Clip]) -> list[Noted]:
+    """Return what the steps of a run depend on, for each clip."""
+    return [_noted(clip) for clip in clips]
+
+
+def used_in(folder: Path) -> list[Noted]:
+    """Return what a run has noted of the clips that it uses."""
+    return [row for row in read_noted_clips(folder) if row["bucket"] is not None]
+
+
+def as_begun(clips: Sequence[Clip], recipe: TuningRecipe, family: Family, *, folder: Path) -> list[Clip]:
+    """Return the clips in the order and with the captions of the run's last start. Those that are new or changed follow them."""
+    if not (folder / ROWS).is_file():
+        return list(clips)
+    then = used_in(folder)
+    key = clip_key(then)
+    here = defaultdict[str, list[Clip]](list)
+    for clip in (clip for clip in clips if clip.bucket is not None):
+        here[key(_noted(clip))].append(clip)
+    found = list[Clip]()
+    for row in then:
+        # Early runs took a part of a word for the trigger, and kept [trigger] and captions of any length.
+        prompt = as_prompt(row["caption"].removeprefix(f"{recipe.trigger}, "), family, trigger=recipe.trigger)
+        if same := here[key(row)] or here[key(row | {"caption": prompt})]:
+            clip = same.pop(0)
+            found.append(replace(clip, row=replace(clip.row, caption=row["caption"], other_captions=tuple(row.get("other_captions", ())))))
+    new = [clip for same in here.values() for clip in same]
+    return [*found, *new, *(clip for clip in clips if clip.bucket is None)]
+
+
+def _noted(clip: Clip) -> Noted:
+    return {
+        "video": clip.row.name,
+        "digest": clip.digest,
+        "caption": clip.row.caption,
+        "other_captions": list(clip.row.other_captions),
+        "bucket": None if clip.bucket is None else asdict(clip.bucket),
+        "reason": clip.reason or None,
+        "with_sound": clip.with_sound,
+        "reference": None,
+        "mask": None,
+        **clip.beside,
+    }

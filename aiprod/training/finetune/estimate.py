@@ -1,0 +1,114 @@
+"""Estimate what a run needs before anything is loaded: memory by the headers of the weights, time by a short measurement."""
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cache
+from math import ceil, prod
+from statistics import fmean
+from timeit import repeat
+
+import torch
+
+from aiprod.training.data.check import Clip
+from aiprod.training.finetune.recipe import TuningRecipe, experts_of
+from aiprod.training.hooks import hooks_of, pattern_of
+from aiprod_components.families.base import Family
+
+STORED_BYTES = {"float8": 1, "bfloat16": 2, "float32": 4}
+FLOAT = 4  # bytes
+TRAINED_BYTES = FLOAT * 5  # of each trained number: itself, its gradient, two of the optimizer and the average, in float32
+DAY = 86_400  # seconds
+PASSES = 3  # one forward, two backward; with recomputation one more forward
+ELSEWHERE = "an H100"  # stands for the GPU of another machine
+ITS_SPEED = {"bfloat16": 989e12, "float32": 67e12}  # operations a second, by its data sheet
+REACHED = 0.4  # of the speed of one large product, by a step's many small ones
+
+
+@dataclass(frozen=True)
+class Estimate:
+    """Bytes of memory on the device, and seconds of training without samples on the device that `timed_on` names."""
+
+    memory: float
+    seconds: float
+    timed_on: str
+
+
+def estimate(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, workers: int = 1) -> Estimate:
+    """Estimate a run for each worker. Both figures are rough: they say whether it fits, and whether it takes minutes or days."""
+    shapes = family.changeable_shapes("denoiser")
+    chosen = re.compile(pattern_of(recipe.layers, family))
+    weights = sum(map(prod, shapes.values()))
+    factors = sum(recipe.rank * (shape[0] + prod(shape[1:])) for name, shape in shapes.items() if chosen.search(name))
+    blocks = {match[1] for name in shapes if (match := re.match(r"(\w*blocks\.\d+)\.", name))}
+    width = max(shape[0] for name, shape in shapes.items() if re.search(r"attn1\.to_out\.0|attention\.out", name))
+    block = sum(prod(shape) for name, shape in shapes.items() if re.match(r"\w*blocks\.\d+\.", name)) / max(len(blocks), 1)
+    rows, tokens = ceil(recipe.batch / workers), [_tokens_of(clip, recipe, family) for clip in clips if clip.bucket is not None]
+    number = 2 if recipe.precision == "bfloat16" else 4  # bytes
+    stored = STORED_BYTES[recipe.stored_as or family.options.dtype_name]
+    kept, share = stored * weights, workers if recipe.sharded else 1
+    if recipe.offloads_weights:
+        kept = number * (weights - (len(blocks) - 1) * block)  # what is in no block, and one block
+    elif recipe.sharded:
+        kept = stored * (weights / workers + block)
+    trained = weights / share if recipe.kind == "full" else factors
+    passes = PASSES + recipe.checkpointing - (0 if recipe.kind == "full" else 1)  # frozen weights need no gradient
+    passes += recipe.preservation.share  # asked once more, without the LoRA
+    of_pass = fmean(count * (2 * weights + 4 * count * width * len(blocks)) for count in tokens)  # layers, and attention
+    work = of_pass * passes * rows * recipe.steps * recipe.accumulation * len(experts_of(recipe, family))
+    held = _held(recipe, family, blocks=len(blocks), number=number) * width * rows * max(tokens)
+    memory = kept + _trained_bytes(recipe, workers=workers) * trained + held
+    if recipe.device.startswith("cuda") and not torch.cuda.is_available():  # the run is planned here for another machine
+        return Estimate(memory, work / (REACHED * ITS_SPEED[recipe.precision]), ELSEWHERE)
+    return Estimate(memory, work / measured_speed(recipe.device, recipe.precision), recipe.device)
+
+
+def _trained_bytes(recipe: TuningRecipe, *, workers: int) -> int:
+    """Return the bytes on the device for each trained number."""
+    is_exchanged = workers > 1 and not (recipe.sharded and recipe.kind == "full")
+    if recipe.offloads_optimizer:  # itself, and with DDP its gradient and that one's bucket
+        return FLOAT * (3 if is_exchanged else 1)
+    return TRAINED_BYTES + FLOAT * is_exchanged
+
+
+def _held(recipe: TuningRecipe, family: Family, *, blocks: int, number: int) -> float:
+    """Return the bytes that wait for the backward pass, for each token and unit of width."""
+    hooks = hooks_of(family)
+    if hooks.activations is not None:
+        return hooks.activations(family, recipe.precision, recipe.kind == "full", recipe.checkpointing)
+    of_block = hooks.kept(family)
+    return number * (of_block + blocks if recipe.checkpointing else of_block * blocks)
+
+
+def duration(seconds: float) -> str:
+    """Write a time in the unit that suits it."""
+    if seconds < 90:
+        return f"{max(seconds, 1):.0f} s"
+    if seconds < 5400:
+        return f"{seconds / 60:.0f} min"
+    return f"{seconds / 3600:.1f} h" if seconds < 3 * DAY else f"{seconds / DAY:.1f} days"
+
+
+def _tokens_of(clip: Clip, recipe: TuningRecipe, family: Family) -> int:
+    """Count the tokens of a clip's video, reference and sound."""
+    assert clip.bucket is not None
+    video = ceil(family.grid.tokens_of(clip.bucket) / hooks_of(family).patch(family))
+    reference = 0 if recipe.reference is None else video // recipe.reference.downscale**2
+    return video + reference + (family.grid.audio_tokens_of(clip.bucket) if clip.with_sound else 0)
+
+
+@cache
+def measured_speed(name: str, precision: str) -> float:
+    """Measure how many operations a second a device of this machine does."""
+    device, side = torch.device(name), 4096 if name.startswith("cuda") else 768
+    one, other = torch.ones(2, side, side, device=device, dtype=getattr(torch, precision))
+
+    def multiply() -> None:
+        (one @ other)[0, 0].item()
+
+    return REACHED * 2 * side**3 / min(repeat(multiply, number=1, repeat=4))
+
+
+def free_memory(device: str) -> float | None:
+    """Return the bytes that are free on a GPU (None: it is of another machine, or no GPU; there the system swaps before it refuses)."""
+    return float(torch.cuda.mem_get_info(device)[0]) if device.startswith("cuda") and torch.cuda.is_available() else None

@@ -1,0 +1,117 @@
+"""trained factors -> one file for AIPROD, diffusers and ComfyUI, which is read again before it counts
+
+A LoRA that is not finite, is zero or changes nothing is never written.
+"""
+
+import shutil
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+import torch
+from torch import Tensor
+
+from aiprod.training.engine.adapters import Adapters
+from aiprod.training.engine.ranks import gathered, is_first
+from aiprod.training.finetune.recipe import Reference
+from aiprod.training.hooks import hooks_of
+from aiprod_components.errors import CheckpointError, NumericalError
+from aiprod_components.families.base import Family
+from aiprod_components.families.stage_weights import with_weights
+from aiprod_components.families.training import Expert
+from aiprod_components.files.user_files import replacing
+from aiprod_components.lora.description import REFERENCE_FACTOR, describe_lora
+from aiprod_components.lora.files import Lora, save_lora
+
+COMPONENT = "denoiser"
+PREFIX = "diffusion_model."  # ComfyUI and diffusers know the network by this name
+LEAST_EFFECT = 1e-4  # of what the network computes; below it nobody would see a difference
+
+Predict = Callable[[], Tensor]
+
+
+def export_lora(adapters: Adapters, file: Path, *, expert: Expert[Family], reference: Reference | None, predict: Predict) -> None:
+    """Write a LoRA, and check it. `predict` asks the network for an answer, which the LoRA must change.
+
+    Raises NumericalError for factors that must not be served, and CheckpointError when the file does not hold what was trained.
+    """
+    lora, family = adapters.as_lora(file.stem), expert.family
+    _check_factors(lora)
+    renamed = {hooks_of(family).file_name(layer): pair for layer, pair in lora.factors.items()}
+    with replacing(file) as partial:
+        save_lora(Lora(lora.name, renamed), partial, metadata=_metadata(expert, reference), prefix=PREFIX)
+        _check_file(partial, lora, family=family)
+        effect = _effect_of(family.load_lora(partial), adapters, predict)
+        if effect < LEAST_EFFECT:
+            raise NumericalError(
+                f"the LoRA changes nothing that could be seen (by {effect:.1e}); raise learning_rate or steps", field="learning_rate"
+            )
+
+
+def export_weights(network: Any, folder: Path, *, family: Family) -> Family:
+    """Write all weights of a denoiser as the family lays them out, and return the family that has them.
+
+    Raises NumericalError for weights that are not finite, and CheckpointError when the files are not of the same network.
+    """
+    weights = {name: gathered(weight) for name, weight in network.state_dict().items()}
+    if broken := next((name for name, weight in weights.items() if not weight.isfinite().all()), None):
+        raise NumericalError(f"the weights of {broken} are not finite; lower learning_rate, and begin anew", field="learning_rate")
+    if not is_first():
+        return family
+    staged = folder / ".weights.partial"  # a run has ended when its weights are there, so they come whole
+    shutil.rmtree(staged, ignore_errors=True)
+    staged.mkdir(parents=True)
+    hooks_of(family).save(network, weights, staged / family.networks_of(COMPONENT)[0])
+    for part in sorted(staged.iterdir()):
+        with replacing(folder / part.name) as partial:
+            shutil.move(part, partial)
+    staged.rmdir()
+    return with_weights(family, COMPONENT, folder)
+
+
+def _check_factors(lora: Lora) -> None:
+    for module, pair in lora.factors.items():
+        if not (pair.up.isfinite().all() and pair.down.isfinite().all()):
+            raise NumericalError(f"the factors of {module} are not finite; lower learning_rate, and begin anew", field="learning_rate")
+    if not any(pair.up.half().any() for pair in lora.factors.values()):
+        raise NumericalError("the LoRA is zero: nothing was learnt; raise learning_rate or steps", field="learning_rate")
+
+
+def _metadata(expert: Expert[Family], reference: Reference | None) -> Mapping[str, str]:
+    own = {"component": COMPONENT}
+    if hooks_of(expert.family).names_family:
+        own["family"] = expert.family.lora_family
+    if expert.noise is not None:
+        own["transformer"] = expert.noise
+    if reference is None:
+        return own | {"refines": "yes"}  # or stage 2 would draw what is new as something that it knows
+    factor = str(reference.downscale)
+    return own | {"control": reference.control, "downscale": factor, REFERENCE_FACTOR: factor}
+
+
+def _check_file(file: Path, lora: Lora, *, family: Family) -> None:
+    """Read the file as a server does, and as the other programs do that know the model."""
+    described = describe_lora(
+        file, family=family.lora_family, weights={COMPONENT: family.changeable_shapes(COMPONENT)}, read_layout=family.read_lora
+    )
+    if described.fault is not None:
+        raise CheckpointError(f"{file} was written and does not fit: {described.fault}; this is a bug of the trainer")
+    again = family.load_lora(file).factors
+    for module, pair in lora.factors.items():
+        if module not in again or not torch.allclose(again[module].up.float(), pair.up.cpu().float(), rtol=1e-2, atol=1e-6):
+            raise CheckpointError(f"{file} was written, and reads otherwise at {module}; look at the disk, and export it again")
+    hooks_of(family).check_lora(family, file)
+
+
+@torch.no_grad()
+def _effect_of(lora: Lora, adapters: Adapters, predict: Predict) -> float:
+    """Return the difference that a LoRA makes, relative to what the network answers without it."""
+    trained = adapters.as_lora(lora.name)
+    adapters.set_lora(lora)
+    try:
+        changed = predict().float()
+        with adapters.switched_off():
+            plain = predict().float()
+    finally:
+        adapters.set_lora(trained)
+    return ((changed - plain).norm() / plain.norm().clamp(min=1e-12)).item()

@@ -1,0 +1,245 @@
+"""Rectified flow on the user's clips: cached latents, noise levels by the number of tokens -> the error of each clip's velocity
+
+Some clips are shown with prompts that lack the trigger, and their error is the distance to what the network answers without the LoRA. So
+the trigger alone means what is new, and guidance, which steers away from the empty prompt, steers towards it.
+
+Where clips have sound, it gets the noise level of their video, and its mean error is added to the video's.
+
+A step depends on recipe, clips and its number alone.
+"""
+
+import random
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+import torch
+from einops import rearrange, reduce
+from jaxtyping import Float
+from torch import Tensor
+
+from aiprod.training.data.cache import Example, read_embeds, read_given, read_latents
+from aiprod.training.data.entries import read_entry
+from aiprod.training.data.triggers import without_trigger
+from aiprod.training.engine.adapters import Adapters
+from aiprod.training.engine.loop import Loss, step_rng
+from aiprod.training.engine.loss_weights import Stress, weigh_changes
+from aiprod.training.engine.ranks import add_up, own_share
+from aiprod.training.finetune.batches import Batches
+from aiprod.training.finetune.recipe import TuningRecipe
+from aiprod.training.hooks import hooks_of
+from aiprod_components.diffusion.conditioning import add_noise
+from aiprod_components.families.base import Family
+from aiprod_components.families.training import ALL_LEVELS, TrainedNetwork
+
+UNPROMPTED = ""  # what a caption is replaced by: guidance steers away from the encoded empty prompt
+OWN_CAPTIONS = 0.3  # of the preserved prompts: captions without the trigger
+
+
+class Prompt(NamedTuple):
+    """What a clip is shown with. To a `preserved` prompt the network must answer as it does without the LoRA."""
+
+    text: str
+    preserved: bool
+
+
+@dataclass(frozen=True)
+class Errors:
+    """The errors of a step: `clips` names all, `each` has those of the `rows` that this rank computes."""
+
+    clips: tuple[str, ...]
+    rows: tuple[int, ...]
+    each: Float[Tensor, "R"]
+    preserved: tuple[int, ...] = ()  # of the clips, those whose prompt is
+
+    def loss(self, of_clips: Float[Tensor, "B"], stress: Stress) -> Float[Tensor, ""]:
+        """Return this rank's share of the mean, in which hard clips count as `stress` says. `of_clips` are the errors of all ranks."""
+        weights = of_clips.clamp(min=1e-12) ** stress.hard_clips
+        weights[list(self.preserved)] = weights.mean()  # their errors are small, however hard the clip is
+        return (self.each * weights[list(self.rows)]).sum() / weights.sum()
+
+    def of_all_ranks(self) -> Float[Tensor, "B"]:
+        together = torch.zeros(len(self.clips), device=self.each.device)
+        together[list(self.rows)] = self.each.detach()
+        add_up(together)
+        return together
+
+
+class Flow:
+    """Computes the errors of steps. `prompts` maps all texts of `texts_of` to their encoded files, `adapters` are those of a LoRA.
+
+    Noise is drawn between the two `levels`.
+    """
+
+    def __init__(
+        self,
+        recipe: TuningRecipe,
+        family: Family,
+        network: TrainedNetwork,
+        examples: Sequence[Example],
+        prompts: Mapping[str, Path],
+        adapters: Adapters | None = None,
+        levels: tuple[float, float] = ALL_LEVELS,
+    ) -> None:
+        self._recipe, self._network, self._prompts, self._adapters = recipe, network, prompts, adapters
+        self._shift, self._grid, self._bounds = partial(hooks_of(family).shift, family), family.grid, levels
+        self.batches = Batches(examples, size=recipe.batch, steps=recipe.steps * recipe.accumulation, seed=recipe.seed)
+
+    def loss(self, step: int) -> Loss:
+        """Return the loss of a batch. If some clips' errors are not finite, it names only those."""
+        errors = self.errors(step)
+        of_clips = errors.of_all_ranks()
+        broken = tuple(name for name, is_finite in zip(errors.clips, of_clips.isfinite().tolist(), strict=True) if not is_finite)
+        return Loss(errors.loss(of_clips, self._recipe.stress), {"loss": of_clips.mean()}, broken or errors.clips)
+
+    def errors(self, step: int) -> Errors:
+        return self.errors_of(self.batches.at(step), step_rng(self._recipe.seed, step))
+
+    def errors_of(self, examples: Sequence[Example], rng: random.Random) -> Errors:
+        """Return the mean squared error of the predicted velocity, over tokens that are neither given nor masked.
+
+        Chance is drawn for all clips, so that each has the same noise whichever rank computes it.
+        """
+        shape = (len(examples), *self._grid.shape_of(examples[0].video))
+        generator = torch.Generator().manual_seed(rng.getrandbits(62))
+        levels = self._levels(shape, examples, rng, generator)
+        noise = torch.randn(shape, generator=generator)
+        sound_noise = self._sound_noise(examples, generator)
+        prompts = [self._prompt_for(example, rng) for example in examples]
+        preserved = tuple(row for row, prompt in enumerate(prompts) if prompt.preserved)
+        own = own_share(range(len(examples)))
+        rows = list(own) or [0]  # a rank without a clip computes one that does not count, since the others wait for it
+        each = self._errors(
+            [examples[row] for row in rows],
+            [prompts[row] for row in rows],
+            levels=levels[rows],
+            noise=noise[rows],
+            sound_noise=None if sound_noise is None else sound_noise[rows],
+            compares=bool(preserved),
+        )
+        return Errors(tuple(example.name for example in examples), tuple(rows), each if own else each * 0, preserved)
+
+    def _sound_noise(self, examples: Sequence[Example], generator: torch.Generator) -> Float[Tensor, "B L C"] | None:
+        if examples[0].sound is None:
+            return None
+        return torch.randn(len(examples), self._grid.audio_tokens_of(examples[0].video), self._grid.channels, generator=generator)
+
+    def _prompt_for(self, example: Example, rng: random.Random) -> Prompt:
+        """Draw what a clip is shown with: one of its captions, or a prompt without the trigger."""
+        caption = rng.choice((example.caption, *example.other_captions)) if example.other_captions else example.caption
+        preservation = self._recipe.preservation
+        if preservation.share and rng.random() < preservation.share:
+            others = (without_trigger(caption, self._recipe.trigger), *preservation.prompts)
+            return Prompt(others[0] if rng.random() < OWN_CAPTIONS else rng.choice(others), preserved=True)
+        if rng.random() < self._recipe.caption_dropout:
+            return Prompt(UNPROMPTED, preserved=preservation.share > 0)
+        return Prompt(caption, preserved=False)
+
+    def _errors(
+        self,
+        examples: Sequence[Example],
+        prompts: Sequence[Prompt],
+        *,
+        levels: Float[Tensor, "R 1 T H W"],
+        noise: Float[Tensor, "R C T H W"],
+        sound_noise: Float[Tensor, "R L C"] | None,
+        compares: bool,
+    ) -> Float[Tensor, "R"]:
+        """Return the error of each clip. If `compares`, some rank has a clip that is compared with the network without the LoRA."""
+        clean = torch.cat([read_latents(example.latents, name=example.name) for example in examples]).float()
+        noisy, texts = add_noise(clean, noise=noise, sigma=levels), [prompt.text for prompt in prompts]
+        target, sound = rearrange(noise - clean, "b c t h w -> b (t h w) c"), None
+        if sound_noise is not None:
+            clean_sound = _sounds(examples)
+            sound = clean_sound.lerp(sound_noise, reduce(levels, "b c t h w -> b 1 1", "max"))
+            target = torch.cat([target, sound_noise - clean_sound], dim=1)
+        velocity = self._predict(noisy, sound, levels, examples, texts)
+        target = target.to(velocity.device)
+        weights = (levels > 0) * _masks(examples, like=levels) * weigh_changes(clean, self._recipe.stress)
+        if compares and self._adapters is not None:
+            preserved = [row for row, prompt in enumerate(prompts) if prompt.preserved]
+            rows = preserved or [0]  # a network that is sharded is asked by all of them
+            with torch.no_grad(), self._adapters.switched_off():
+                heard = None if sound is None else sound[rows]
+                answers = self._predict(noisy[rows], heard, levels[rows], [examples[row] for row in rows], [texts[row] for row in rows])
+            target[preserved] = answers[: len(preserved)].float()
+            weights[preserved] = (levels[preserved] > 0).float()
+        counted = rearrange(weights, "b 1 t h w -> b (t h w)").to(velocity.device)
+        of_video, of_sound = (velocity.float() - target).square().mean(dim=-1).tensor_split([counted.shape[1]], dim=1)
+        error = (of_video * counted).sum(dim=1) / counted.sum(dim=1).clamp(min=1e-6)
+        return error if sound is None else error + of_sound.mean(dim=1)
+
+    def velocity_of(self, examples: Sequence[Example]) -> Float[Tensor, "B N C"]:
+        """Return what the network answers halfway between these clips and noise: the same question every time."""
+        clean = torch.cat([read_latents(example.latents, name=example.name) for example in examples]).float()
+        generator = torch.Generator().manual_seed(0)
+        noise, levels = torch.randn(clean.shape, generator=generator), torch.full_like(clean[:, :1], 0.5)
+        sound_noise = self._sound_noise(examples, generator)
+        sound = None if sound_noise is None else _sounds(examples).lerp(sound_noise, 0.5)
+        return self._predict(
+            add_noise(clean, noise=noise, sigma=levels), sound, levels, examples, [example.caption for example in examples]
+        )
+
+    def _predict(
+        self, noisy: Tensor, sound: Tensor | None, levels: Tensor, examples: Sequence[Example], captions: Sequence[str]
+    ) -> Float[Tensor, "B N C"]:
+        return self._network.predict(
+            noisy,
+            levels=levels,
+            prompts=[read_embeds(self._prompts[caption]) for caption in captions],
+            video=examples[0].video,
+            reference=_references(examples),
+            sound=sound,
+            given=_given(examples),
+        )
+
+    def _levels(
+        self, shape: Sequence[int], examples: Sequence[Example], rng: random.Random, generator: torch.Generator
+    ) -> Float[Tensor, "B 1 T H W"]:
+        """Draw a noise level for each clip; more tokens need more noise to hide as much. A given first frame has none."""
+        shift = self._shift(examples[0].video) + self._recipe.stress.composition
+        normal = torch.randn(len(examples), 1, 1, 1, 1, generator=generator)
+        drawn = _logit_normal(normal, mean=shift, spread=self._recipe.noise_spread, bounds=self._bounds)
+        levels = drawn.expand(-1, 1, *shape[2:]).clone()
+        for row in range(len(levels)):
+            if rng.random() < self._recipe.given.first_frame and shape[2] > 1:
+                levels[row, :, 0] = 0.0
+        return levels
+
+
+def texts_of(recipe: TuningRecipe, captions: Iterable[str]) -> list[str]:
+    """Return all prompts that clips may be shown with."""
+    preservation, captions = recipe.preservation, list(captions)
+    others = (*(without_trigger(caption, recipe.trigger) for caption in captions), *preservation.prompts) if preservation.share else ()
+    return list(dict.fromkeys((UNPROMPTED, *captions, *others)))
+
+
+def _logit_normal(normal: Tensor, *, mean: float, spread: float, bounds: tuple[float, float]) -> Tensor:
+    """Convert standard normal numbers to levels with normal log-odds. Within `bounds` the distribution keeps its shape."""
+    if bounds == ALL_LEVELS:
+        return torch.sigmoid(mean + spread * normal)
+    least, most = torch.special.ndtr((torch.tensor(bounds).double().logit() - mean) / spread)
+    within = torch.special.ndtri(least.lerp(most, torch.special.ndtr(normal.double())))
+    return torch.sigmoid(mean + spread * within).float().clamp(*bounds)
+
+
+def _given(examples: Sequence[Example]) -> dict[str, Tensor]:
+    of_clips = [read_given(example.latents) for example in examples]
+    return {name: torch.cat([given[name] for given in of_clips]) for name in of_clips[0]}
+
+
+def _references(examples: Sequence[Example]) -> Tensor | None:
+    files = [(example.reference, example.name) for example in examples if example.reference is not None]
+    return torch.cat([read_latents(file, name=f"the reference of {name}") for file, name in files]).float() if files else None
+
+
+def _sounds(examples: Sequence[Example]) -> Float[Tensor, "B L C"]:
+    return torch.cat([read_latents(each.sound, name=f"the sound of {each.name}") for each in examples if each.sound is not None]).float()
+
+
+def _masks(examples: Sequence[Example], *, like: Float[Tensor, "B 1 T H W"]) -> Float[Tensor, "B 1 T H W"]:
+    """Return how much each latent counts."""
+    whole = torch.ones(1, *like.shape[1:])
+    return torch.cat([read_entry(each.mask, name=f"the mask of {each.name}")["weights"] if each.mask else whole for each in examples])

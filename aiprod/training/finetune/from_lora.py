@@ -1,0 +1,73 @@
+"""the LoRAs that a run begins with -> the rank and the layers that hold them, and the factors of each denoiser"""
+
+import re
+from collections.abc import Collection
+from pathlib import Path
+
+from aiprod.training.finetune.export import COMPONENT
+from aiprod.training.finetune.recipe import TuningRecipe, experts_of
+from aiprod.training.hooks import hooks_of
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.families.base import Family
+from aiprod_components.families.training import Expert
+from aiprod_components.lora.description import LoraFile, describe_lora, with_noise
+from aiprod_components.lora.files import Lora
+from aiprod_components.lora.names import names_meant
+
+FIELD = "from_lora"
+
+
+def first_lora(recipe: TuningRecipe, family: Family, expert: Expert[Family]) -> Lora | None:
+    """Read the LoRA that a denoiser begins with, if it has one. Raises InvalidRequestError for one that cannot be trained on."""
+    known = family.loras if family.has_two_transformers else ()
+    files = [_describe(name, family) for given in recipe.from_lora for name in names_meant(given, known=known)]
+    own = [file for file in files if expert.noise is None or file.noise in ("both", expert.noise)]
+    if not own:
+        return None
+    if len(own) > 1:
+        raise InvalidRequestError(f"from_lora has {own[0].name} and {own[1].name} for one transformer; leave one out", field=FIELD)
+    lora = family.load_lora(own[0].fetch())
+    if lora.others:
+        raise InvalidRequestError(
+            f"from_lora {lora.name} changes {lora.others[0][0]} by LoKr, DoRA or a difference, and only pairs of low rank are trained; "
+            "name a plain LoRA",
+            field=FIELD,
+        )
+    return lora
+
+
+def with_room(recipe: TuningRecipe, family: Family, *, wished: Collection[str]) -> TuningRecipe:
+    """Give the recipe the rank of its first LoRAs, and their layers too. Raises InvalidRequestError where `wished` ones are too few."""
+    loras = [lora for expert in experts_of(recipe, family) if (lora := first_lora(recipe, family, expert))]
+    if not loras:
+        raise InvalidRequestError(f"from_lora has no LoRA for the transformer of {recipe.transformer} noise; name that one", field=FIELD)
+    hooks, groups = hooks_of(family), list(recipe.layers)
+    word_layer = hooks.reader if recipe.preservation.share and recipe.preservation.word_factors else None
+    ranks = {layer: len(pair.down) for lora in loras for layer, pair in lora.factors.items() if layer != word_layer}
+    for layer in ranks:
+        holding = [group for group, pattern in hooks.layers.items() if re.search(pattern, layer)]
+        if not holding:
+            way_out = "add the --trigger that it was trained with" if layer == hooks.reader else "name a LoRA of the blocks alone"
+            raise InvalidRequestError(f"from_lora changes {layer}, which this run does not train; {way_out}", field=FIELD)
+        if set(holding).isdisjoint(groups):
+            if "layers" in wished:
+                raise InvalidRequestError(f"from_lora changes {layer}; add {holding[0]} to layers, or leave layers out", field="layers")
+            groups.append(holding[0])
+    rank = max(ranks.values(), default=recipe.rank)
+    if "rank" in wished and recipe.rank < rank:
+        raise InvalidRequestError(f"from_lora has rank {rank}, and rank is {recipe.rank}; raise it, or leave it out", field="rank")
+    return recipe.model_copy(update={"layers": tuple(groups), "rank": recipe.rank if "rank" in wished else rank})
+
+
+def _describe(given: str, family: Family) -> LoraFile:
+    """Describe a file, or a LoRA that the family serves by this name."""
+    if not Path(given).is_file():
+        if given not in family.loras:
+            known = ", ".join(family.loras) or "none"
+            raise InvalidRequestError(f"from_lora {given} is neither a file nor a LoRA of {family.name}; there is {known}", field=FIELD)
+        return family.lora(given)
+    weights = {COMPONENT: family.changeable_shapes(COMPONENT)}
+    file = describe_lora(Path(given), family=family.lora_family, weights=weights, read_layout=family.read_lora)
+    if file.fault is not None:
+        raise InvalidRequestError(f"from_lora {given} does not belong to {family.name}: {file.fault}", field=FIELD)
+    return with_noise(file, among=frozenset(each.stem for each in (file.path, *file.path.parent.glob("*.safetensors"))))

@@ -1,0 +1,268 @@
+"""What a run does, complete: written into its folder when it begins, and what counts from then on."""
+
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+from functools import reduce
+from pathlib import Path
+from typing import Annotated, Any, Literal
+
+from pydantic import AfterValidator, AliasChoices, Field, PositiveFloat, PositiveInt, model_validator
+
+from aiprod.training.engine.checkpoints import saved_step
+from aiprod.training.engine.loss_weights import Stress
+from aiprod.training.engine.starts import RECIPE, write_settings
+from aiprod.training.engine.trackers import TrackerName
+from aiprod.training.hooks import hooks_of
+from aiprod_components.architectures import make_family
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.families.base import Family
+from aiprod_components.families.model_file import VideoSize
+from aiprod_components.families.stage_weights import with_weights
+from aiprod_components.families.training import Expert
+from aiprod_components.files.written_values import EncodingName, Strict, correct, describe, read_model
+from aiprod_components.media.controls import CONTROLS
+
+FULL_RATE = 0.1  # of a LoRA's learning rate, for all weights
+ALIASES = {"fetched": "offloaded", "divided": "sharded"}  # other names of fields
+PATHS = ("data", "weights", "denoiser")  # fields that may name a file or a folder
+# The fields that may change between two starts. The others decide what the checkpoint holds, or what the result is for.
+CHANGEABLE = {
+    *("data", "caption", "encoding", "long_clips", "steps", "batch", "accumulation", "learning_rate", "warmup", "gradient_clip"),
+    *("device", "threads", "precision", "memory", "checkpointing", "stored_as", "offloaded", "sharded"),
+    *("save_every_seconds", "samples", "report_to"),
+}
+ONE_STAGE = "ti2vid_one_stage"
+TRAINED = tuple(name for name in CONTROLS if name != "flow")  # controls that a clip's own frames can show: motion is between them
+
+
+def as_name(text: object) -> str:
+    """Turn a trigger or a folder's name into one for files and commands: "My clips (1)" becomes My-clips-1."""
+    return re.sub(r"[^\w.-]+", "-", re.sub(r"^\W+|[^\w.-]+$", "", str(text))) or "lora"
+
+
+def _check_name(name: str) -> str:
+    if name != as_name(name):
+        raise ValueError(f"must begin with a letter or digit, and have only these and . _ -, such as {as_name(name)}")
+    return name
+
+
+Name = Annotated[str, AfterValidator(_check_name)]
+
+
+class Given(Strict):
+    """Probability, for each clip and step, that the first frame is given, as in image to video."""
+
+    first_frame: float = Field(default=0.3, ge=0, le=1)
+
+
+class Reference(Strict):
+    """The reference of an in-context LoRA: the clip's own, or else the clip itself, seen through a control and made smaller."""
+
+    control: str
+    downscale: Literal[1, 2, 4] = 1
+
+    @model_validator(mode="after")
+    def _is_known(self) -> "Reference":
+        if self.control not in TRAINED:
+            raise ValueError(f"control must be one of {', '.join(TRAINED)}")
+        return self
+
+
+class Preservation(Strict):
+    """What must stay as it is without the LoRA: the answers to `prompts`, to captions without the trigger, and to the empty prompt.
+
+    `share` of the clips are shown with one of the first two, and `caption_dropout` with the last. At 0 nothing is preserved. With
+    `word_factors` the trigger gets factors of its own, which runs begun before these existed lack.
+    """
+
+    share: float = Field(default=0, ge=0, lt=1)
+    prompts: tuple[str, ...] = ()
+    word_factors: bool = False
+
+
+class Samples(Strict):
+    """Videos that are made every so many steps, with and without the LoRA. Without prompts, captions of the clips serve."""
+
+    every: PositiveInt
+    prompts: tuple[str, ...] = ()
+    count: int = Field(default=2, ge=0)
+    pipeline: str = ONE_STAGE
+    steps: PositiveInt | None = None  # of the sampler (None: as many as requests have by default)
+
+
+class TuningRecipe(Strict):
+    """A run on clips of the user's own."""
+
+    name: Name
+    model: str
+    weights: str | None = None
+    denoiser: str | None = None  # a folder with weights for it in place of the family's, such as a run with --full
+    memory: PositiveFloat | None = None  # GB of each GPU that the run may use (None: what is free)
+    stored_as: Literal["float32", "bfloat16", "float8"] | None = None  # the precision of weights that are not trained
+    # These weights stay in RAM, and each layer's move to the GPU when it computes. With kind full: the optimizer's state stays there.
+    offloaded: bool = Field(default=False, validation_alias=AliasChoices("offloaded", "fetched"))
+    trained_as: Literal["float32", "bfloat16"] | None = None  # with kind full: the trained weights (None: as stored_as)
+    sharded: bool = Field(default=False, validation_alias=AliasChoices("sharded", "divided"))  # each worker keeps a part of the weights
+    data: str
+    directory: str | None = None  # where the run was begun, and where relative paths start
+    kind: Literal["lora", "control", "full"] = "lora"
+    reference: Reference | None = None
+    from_lora: tuple[str, ...] = ()  # files or served names of LoRAs to begin with, one for each transformer
+    transformer: Literal["high", "low", "both"] = "both"  # of the two of Wan 2.2 A14B, by their noise; each takes `steps`
+    trigger: str | None = None
+    caption: str | None = None  # of clips that have none
+    encoding: EncodingName | None = None  # of captions and tables that are not UTF-8
+    # Clips that are much longer than `size`. A new run refuses them; a recipe without the field trains their beginning.
+    long_clips: Literal["refused", "beginning"] = "beginning"
+    size: VideoSize  # the largest size, length and rate that clips are trained at
+    steps: PositiveInt
+    batch: PositiveInt
+    accumulation: PositiveInt = 1  # batches whose gradients make a step
+    learning_rate: PositiveFloat
+    warmup: float = Field(default=0.05, ge=0, lt=1)
+    weight_decay: float = Field(default=0.01, ge=0)
+    rank: PositiveInt
+    layers: tuple[str, ...]
+    sound: bool = False  # the sound of clips is trained together with their video
+    caption_dropout: float = Field(default=0.1, ge=0, le=1)
+    given: Given = Given()
+    preservation: Preservation = Preservation()
+    stress: Stress = Stress()
+    noise_spread: PositiveFloat = 1.0  # deviation of the noise levels' log-odds; their mean follows from the number of tokens
+    gradient_clip: PositiveFloat = 1.0
+    ema_decay: float = Field(default=0.99, ge=0, lt=1)
+    checkpointing: bool
+    optimizer: Literal["adamw", "adamw8bit", "muon"] = "adamw"
+    precision: Literal["float32", "bfloat16"]
+    seed: int = 0
+    threads: PositiveInt
+    device: str
+    save_every_seconds: PositiveFloat = 120
+    samples: Samples
+    report_to: tuple[TrackerName, ...] = ()
+
+    @property
+    def teaches_word(self) -> bool:
+        return self.kind == "lora" and self.trigger is not None
+
+    @property
+    def offloads_weights(self) -> bool:
+        return self.offloaded and self.kind != "full"
+
+    @property
+    def offloads_optimizer(self) -> bool:
+        return self.offloaded and self.kind == "full"
+
+    @model_validator(mode="after")
+    def _is_consistent(self) -> "TuningRecipe":
+        if (self.kind == "control") != (self.reference is not None):
+            raise ValueError("reference belongs to kind control, and to no other; give both or neither")
+        if self.preservation.share and not self.teaches_word:
+            raise ValueError("preservation is for a LoRA with a trigger, without which prompts stay as they are; name one, or leave it out")
+        if self.kind == "full" and self.from_lora:
+            raise ValueError("from_lora begins a LoRA, and --full trains none; leave one of them out")
+        if self.kind == "full" and self.optimizer == "muon":
+            raise ValueError("optimizer muon is for the factors of a LoRA; leave it out")
+        return self
+
+
+def open_family(recipe: TuningRecipe) -> Family:
+    """Make the family that a recipe trains. Raises CheckpointError or ConfigError when its weights cannot be used so."""
+    family = make_family(recipe.model, weights=recipe.weights, precision=recipe.stored_as)
+    if recipe.denoiser is None:
+        return family
+    folder = Path(recipe.denoiser)
+    return with_weights(family, "denoiser", folder) if family.has("denoiser") else replace(family, replaced={"denoiser": folder})
+
+
+def experts_of(recipe: TuningRecipe, family: Family) -> list[Expert[Family]]:
+    """Return the denoisers that a recipe trains, in their order."""
+    return [expert for expert in hooks_of(family).experts(family) if recipe.transformer in ("both", expert.noise)]
+
+
+def lora_files(recipe: TuningRecipe, family: Family, *, folder: Path) -> list[Path]:
+    """Return the LoRAs that a run ends with: one for each denoiser."""
+    return [folder / f"{expert.lora_name(recipe.name)}.safetensors" for expert in experts_of(recipe, family)]
+
+
+def has_ended(recipe: TuningRecipe, family: Family, *, folder: Path) -> bool:
+    """Return whether a run has its LoRAs, and they are those of its last step. Its checkpoints may have been deleted."""
+    files = lora_files(recipe, family, folder=folder)
+    steps = (saved_step(folder / expert.label) for expert in experts_of(recipe, family))
+    return all(file.is_file() for file in files) and all(step in (0, recipe.steps) for step in steps)
+
+
+def trained_family(recipe: TuningRecipe, family: Family) -> Family:
+    """Return the family that loads the trained network. Encoders and samples do not use it: float32 would double their memory."""
+    if recipe.trained_as is None:
+        return family
+    return replace(family, options=family.options.changed(precision=recipe.trained_as))
+
+
+def write_recipe(recipe: TuningRecipe, folder: Path) -> None:
+    write_settings(recipe.model_dump(mode="json"), folder)
+
+
+def read_tuning(folder: Path) -> TuningRecipe:
+    """Read the recipe of a run, with paths that hold in the current directory. Raises InvalidRequestError naming line, field and value."""
+    recipe = read_model(folder / RECIPE, TuningRecipe)
+    # The folder above `runs` serves where a project has moved with its runs, and for early runs, which noted no directory.
+    starts = [Path(recipe.directory or "."), *(above.parent for above in folder.absolute().parents if above.name == "runs")]
+    return recipe.model_copy(update={name: _located(path, starts) for name in PATHS if (path := getattr(recipe, name)) is not None})
+
+
+def _located(path: str, starts: Iterable[Path]) -> str:
+    """Return a path as it is, unless it means something else from here. Names on the hub are found nowhere, and stay."""
+    place = next((start / path for start in starts if (start / path).exists()), None)
+    return path if place is None or is_same_place(path, str(place)) else str(place)
+
+
+def is_same_place(one: str | None, other: str | None) -> bool:
+    return one is not None and other is not None and Path(one).resolve() == Path(other).resolve()
+
+
+def validate_recipe(content: dict[str, Any]) -> TuningRecipe:
+    """Return the recipe with these fields. Raises InvalidRequestError naming field, value and way out."""
+    if faults := correct(content, TuningRecipe):
+        field, message = describe(content, faults[0], TuningRecipe)
+        raise InvalidRequestError(message, field=field)
+    return TuningRecipe.model_validate(content)
+
+
+def is_changeable(name: str) -> bool:
+    return ALIASES.get(name, name) in CHANGEABLE
+
+
+def check_same(recipe: TuningRecipe, begun: TuningRecipe, wishes: Mapping[str, Any], *, folder: Path) -> None:
+    """Raise InvalidRequestError when a run was begun with another model, or with other values of these wishes."""
+    for name in ("model", *_wished_fields(wishes)):
+        now, then = (reduce(lambda part, field: getattr(part, field, None), name.split("."), each) for each in (recipe, begun))
+        if now != then and not (name in PATHS and is_same_place(now, then)):
+            raise InvalidRequestError(
+                f"{folder} was begun with {name} {_shown(then)} and not {_shown(now)}; go on with `aiprod train {folder}`, or name "
+                "another --folder",
+                field=name,
+            )
+
+
+def _wished_fields(wishes: Mapping[str, Any]) -> Iterator[str]:
+    for name, value in wishes.items():
+        if isinstance(value, Mapping):
+            yield from (f"{name}.{part}" for part in value)
+        else:
+            yield name
+
+
+def with_changes(begun: TuningRecipe, changes: Mapping[str, Any]) -> TuningRecipe:
+    """Return the recipe of a run that goes on with other values of changeable fields. Raises InvalidRequestError."""
+    content = begun.model_dump(exclude_defaults=True) | {ALIASES.get(name, name): change for name, change in changes.items()}
+    if isinstance(changes.get("samples"), Mapping):
+        content["samples"] = begun.samples.model_dump(exclude_defaults=True) | changes["samples"]
+    data = str(content["data"])
+    content["data"] = begun.data if is_same_place(data, begun.data) else str(Path(data).absolute())
+    return validate_recipe(content)
+
+
+def _shown(value: Any) -> str:
+    return (", ".join(map(str, value)) or "none" if isinstance(value, tuple) else str(value))[:60]

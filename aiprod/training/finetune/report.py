@@ -1,0 +1,99 @@
+"""log.jsonl and the samples -> report.html: curves, and each prompt's videos without and with the LoRA, step by step"""
+
+import re
+from collections.abc import Sequence
+from html import escape
+from pathlib import Path
+
+from aiprod.training.data.files import readable
+from aiprod.training.engine.loop import LOG, read_log
+from aiprod.training.finetune.recipe import TuningRecipe
+from aiprod.training.finetune.samples import FOLDER, WITHOUT, prompt_of
+from aiprod_components.files.user_files import CHECKSUM, is_foreign, numbered, with_checksum, write_file
+
+REPORT = "report.html"
+CURVES = {"loss": "error of the velocity", "gradient_norm": "length of the gradient", "seconds": "seconds of a step"}
+WIDTH, HEIGHT = 360, 120
+PAGE = """<!doctype html>
+<html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width"><meta name="color-scheme" content="light dark">
+<title>{title}</title>
+<style>
+body {{ font: 15px/1.5 system-ui, sans-serif; margin: 2rem auto; max-width: 72rem; padding: 0 1rem }}
+figure {{ display: inline-block; margin: 0 1.5rem 1rem 0; vertical-align: top }}
+figcaption {{ color: GrayText; font-size: 13px }}
+polyline {{ fill: none; stroke: currentColor; stroke-width: 1.5 }}
+table {{ border-collapse: collapse; margin-bottom: 1.5rem }}
+th, td {{ padding: 0.1rem 1.5rem 0.1rem 0; text-align: left }}
+video {{ border-radius: 4px; height: 128px; image-rendering: pixelated }}
+</style>
+<h1>{title}</h1>
+<p>{facts}</p>
+{curves}
+{samples}
+</html>
+"""
+
+
+def write_report(recipe: TuningRecipe, prompts: Sequence[str], *, folder: Path, experts: Sequence[str] = ("",)) -> None:
+    """Write the report of a run as it stands. `experts` are the labels of its denoisers."""
+    logs = {f"{label}: " if label else "": read_log(folder / label / LOG) for label in experts}
+    reached = (f"{label}step {max((each['step'] for each in records), default=0)} of {recipe.steps}" for label, records in logs.items())
+    facts = f"{recipe.kind} for {recipe.model}, {', '.join(reached)}, from {readable(recipe.data)}"
+    curves = "\n".join(
+        curve(label + title, [(record["step"], record[name]) for record in records if name in record])
+        for label, records in logs.items()
+        for name, title in CURVES.items()
+    )
+    samples = "\n".join(_row(number, prompt, folder=folder) for number, prompt in enumerate(prompts, 1))
+    page = PAGE.format(title=escape(recipe.name), facts=escape(facts), curves=curves, samples=samples)
+    save_report(page, folder)
+
+
+def report_in(folder: Path) -> Path:
+    """Return the file of a run's report. One that the user has edited stays, and the report then has a number."""
+    return next(file for file in numbered(folder / REPORT) if not is_foreign(file) or _lacks_only_checksum(file))
+
+
+def save_report(page: str, folder: Path) -> None:
+    file = report_in(folder)
+    write_file(file, with_checksum(page, file))
+
+
+def _lacks_only_checksum(file: Path) -> bool:
+    """Return whether a file is the report of a release that wrote none."""
+    text = file.read_bytes().decode(errors="replace") if file.is_file() else ""
+    return text.startswith(PAGE.partition("{")[0]) and text.endswith("</html>\n") and CHECKSUM not in text
+
+
+def curve(title: str, points: Sequence[tuple[int, float]]) -> str:
+    """Return a figure that shows values by step; nothing for fewer than two."""
+    if len(points) < 2:
+        return ""
+    (first, last), values = (points[0][0], points[-1][0]), [value for _, value in points]
+    low, span = min(values), (max(values) - min(values)) or 1.0
+    places = " ".join(
+        f"{(step - first) / (last - first) * WIDTH:.1f},{HEIGHT - (value - low) / span * HEIGHT:.1f}" for step, value in points
+    )
+    caption = f"{title}: {values[0]:.3g} to {values[-1]:.3g}, steps {first} to {last}"
+    return (
+        f'<figure><svg viewBox="-2 -2 {WIDTH + 4} {HEIGHT + 4}" width="{WIDTH}" role="img" aria-label="{escape(caption)}">'
+        f'<polyline points="{places}"/></svg><figcaption>{escape(caption)}</figcaption></figure>'
+    )
+
+
+def video(file: Path, title: str) -> str:
+    """Return a figure that plays a file, which is named from the report's folder."""
+    player = f'<video src="{escape(file.as_posix())}" autoplay loop muted playsinline controls></video>'
+    return f"<figure>{player}<figcaption>{escape(title)}</figcaption></figure>"
+
+
+def _row(number: int, prompt: str, *, folder: Path) -> str:
+    """Show a prompt's videos: without the LoRA first, then by step."""
+    files = (file for file in (folder / FOLDER).glob(f"*/{number}.mp4") if prompt_of(file) == prompt)
+    made = sorted(files, key=lambda file: (file.parent.name != WITHOUT, file.parent.name))
+    shown = "".join(video(file.relative_to(folder), _title(file.parent.name)) for file in made)
+    return f"<h2>{escape(prompt)}</h2>\n{shown}" if made else ""
+
+
+def _title(samples: str) -> str:
+    return re.sub(r"0*(\d+)$", r"step \1", samples).replace("-", ", ")

@@ -1,0 +1,83 @@
+"""Refuse to go on with a run whose result would not be what the command asks for."""
+
+import shlex
+from collections.abc import Mapping, Sequence
+from math import ceil
+from pathlib import Path
+from typing import Any
+
+from aiprod.training.data.check import Clip
+from aiprod.training.engine.checkpoints import read_checkpoint, saved_step
+from aiprod.training.engine.starts import describe_unseen, unseen_clips
+from aiprod.training.finetune.dataset import rows_of
+from aiprod.training.finetune.recipe import CHANGEABLE, PATHS, TuningRecipe, experts_of, is_same_place
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.families.base import Family
+from aiprod_components.files.digests import digest_of_file
+from aiprod_components.hub.repositories import is_named
+
+SEEN = "seen"  # in a checkpoint: what `seen_by_steps` returned for its last step
+SCHEDULE = {"batch", "accumulation", "learning_rate", "warmup", "gradient_clip"}
+NOT_LEARNT = {*(CHANGEABLE - SCHEDULE), *PATHS, "name", "model", "directory"}
+BASE = "the model's weights"
+
+
+def steps_taken(recipe: TuningRecipe, family: Family, *, folder: Path) -> dict[str, int]:
+    """Return the saved step of each denoiser, by the name that the run's record of changes has for it."""
+    return {expert.label or recipe.name: saved_step(folder / expert.label) for expert in experts_of(recipe, family)}
+
+
+def seen_by_steps(recipe: TuningRecipe, family: Family) -> dict[str, Any]:
+    """Return what decides a step beside its clips: settings, and weights in a folder, which may be trained again."""
+    seen = recipe.model_dump(mode="json", exclude=NOT_LEARNT)
+    if (place := recipe.denoiser or recipe.weights) is not None and not is_named(place):
+        file = family.file_of(family.networks_of("denoiser")[0], Path(place))
+        seen[BASE] = digest_of_file(file) if file.is_file() else None
+    return seen
+
+
+def check_same_aim(recipe: TuningRecipe, begun: TuningRecipe, *, folder: Path) -> None:
+    """Raise InvalidRequestError when a command trains something else than the run in its folder, by the options that it leaves out."""
+    differing = [name for name in ("kind", "trigger") if getattr(recipe, name) != getattr(begun, name)]
+    now, then = (each.weights and each.weights.partition("@")[0] for each in (recipe, begun))  # the hub may have a newer commit
+    if then is not None and now != then and not is_same_place(recipe.weights, begun.weights):
+        differing.append("weights")
+    if differing:
+        name = differing[0]
+        raise InvalidRequestError(
+            f"{folder} was begun with {name} {getattr(begun, name)} and not {getattr(recipe, name)}; go on with "
+            f"`aiprod train {shlex.quote(str(folder))}`, or name another --folder",
+            field=name,
+        )
+
+
+def check_seen(
+    recipe: TuningRecipe, begun: TuningRecipe, family: Family, clips: Sequence[Clip], *, folder: Path, steps: Mapping[str, int]
+) -> None:
+    """Raise InvalidRequestError where too few steps are left to see what has changed since the `steps` that were taken."""
+    if not any(steps.values()):
+        return
+    left = recipe.steps - min(steps.values())
+    epoch = ceil(sum(clip.bucket is not None for clip in clips) / (recipe.batch * recipe.accumulation))
+    unseen = unseen_clips(rows_of(clips), folder, steps=steps)
+    if left:  # a clip that is gone needs no step, and a run that is shorter than an epoch says so in its plan
+        unseen = {kind: names for kind, names in unseen.items() if kind != "gone" and left < epoch <= recipe.steps}
+    change = describe_unseen(unseen) if unseen else None if left else _changed_setting(recipe, begun, family, folder=folder)
+    if change is not None:
+        state = f"has only {left} of {recipe.steps} steps left" if left else f"has ended after {recipe.steps} steps"
+        more = recipe.steps + max(epoch, recipe.steps // 2)
+        raise InvalidRequestError(
+            f"{folder} {state}, and since its last step {change}; give it more steps, as by adding --steps {more}, or begin a new run "
+            "with --folder",
+            field="steps",
+        )
+
+
+def _changed_setting(recipe: TuningRecipe, begun: TuningRecipe, family: Family, *, folder: Path) -> str | None:
+    now = seen_by_steps(recipe, family)
+    checkpoint = read_checkpoint(folder / experts_of(recipe, family)[-1].label, mmap=True)
+    then: dict[str, Any] = checkpoint.get(SEEN) or seen_by_steps(begun, family)
+    name = next((name for name in now if then.get(name, now[name]) != now[name]), None)
+    if name is None:
+        return None
+    return f"{BASE} have changed" if name == BASE else f"{name} has changed from {then[name]} to {now[name]}"

@@ -1,0 +1,157 @@
+"""Make sample videos while a run trains, by the plans and stages that serve, with and without the LoRA from the same seed"""
+
+import gc
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import torch
+
+from aiprod.training.data.cache import Example
+from aiprod.training.data.check import Clip
+from aiprod.training.data.triggers import fill_in
+from aiprod.training.finetune.recipe import TuningRecipe
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.families.base import Family
+from aiprod_components.families.options import GROUP
+from aiprod_components.files.user_files import write_file
+from aiprod_components.local import NoProgress
+from aiprod_components.media.films import read_film
+from aiprod_components.media.output.encode import encode_still
+from aiprod_components.media.readers.video_probe import MAX_BYTES
+from aiprod_components.pipelines import parse_request, pipelines_of
+from aiprod_components.plan import Plan, fill
+from aiprod_components.stages import make_stage
+from aiprod_components.values import Footage, Picture
+
+FOLDER, WITHOUT = "samples", "without"
+FOLLOWING = "ic_lora"  # the pipeline of LoRAs that take a reference
+SETTINGS = {"num_inference_steps": "samples.steps", "prompt": "samples.prompts"}  # a request's field -> the recipe's
+
+
+@dataclass(frozen=True)
+class Trained:
+    """What was trained, as it is served: the family that has it, and the names of its LoRAs (none: the weights were trained)."""
+
+    family: Family
+    loras: tuple[str, ...] = ()
+
+
+def name_of_step(step: int, expert: str = "") -> str:
+    """Return the name of the folders with a step's samples and LoRA. `expert` is the label of one of two."""
+    return f"{expert}-{step:06}" if expert else f"{step:06}"
+
+
+def prompt_of(video: Path) -> str | None:
+    """Return the prompt of a sample, or None if there is no such sample."""
+    text = video.with_suffix(".txt")
+    return text.read_bytes().decode(errors="replace") if video.is_file() and text.is_file() else None
+
+
+def for_samples(family: Family, recipe: TuningRecipe) -> Family:
+    """Return the family with options by which its stages fit where training does."""
+    options: dict[str, Any] = {"split": True} if family.can_split else {}  # there is room for the one transformer that is trained
+    if recipe.device.startswith("cuda"):
+        options |= {"offload": GROUP} if recipe.offloads_weights else {}
+        # `auto` decodes short videos whole, and Wan 2.2 5B takes 22 GB for nine of its frames.
+        options |= {"tiling": "always"} if "tiling" in family.options.names() else {}
+    return replace(family, options=family.options.changed(**options)) if options else family
+
+
+def check_samples(recipe: TuningRecipe, family: Family, clips: Sequence[Clip]) -> None:
+    """Raise InvalidRequestError where the samples cannot be made."""
+    unused = Path()  # plans need no latents and write no file
+    examples = [Example(clip.row.name, clip.row.caption, clip.bucket, unused, source=clip.row.video) for clip in clips if clip.bucket]
+    try:
+        Sampler(recipe, family, examples, folder=unused).plan(family)
+    except InvalidRequestError as error:
+        setting = SETTINGS.get(error.field or "", "samples.pipeline")
+        message = f"{recipe.samples.pipeline} cannot make the samples ({error.problem})"
+        raise InvalidRequestError(f"{message}; leave {setting} out, or add samples.count=0", field=setting) from error
+
+
+class Sampler:
+    """Makes the sample videos of a run. `prompts` are what they show."""
+
+    def __init__(self, recipe: TuningRecipe, family: Family, examples: Sequence[Example], *, folder: Path) -> None:
+        self._family, self._folder, self._device = family, folder / FOLDER, torch.device(recipe.device)
+        self._recipe, self._follows = recipe, recipe.reference is not None
+        count, pipeline = recipe.samples.count, FOLLOWING if self._follows else recipe.samples.pipeline
+        if self._follows:
+            examples = [
+                each for each in examples if each.video.num_frames > 1 and each.follows and each.follows.stat().st_size <= MAX_BYTES
+            ]
+        if pipeline not in pipelines_of(family) or not examples:
+            count = 0
+        chosen = [examples[index * len(examples) // count] for index in range(count)]
+        if chosen:  # one is of the largest bucket, so that what does not fit fails before the first step
+            largest = max(examples, key=lambda example: example.video.pixels)
+            if all(example.video.pixels < largest.video.pixels for example in chosen):
+                chosen[0] = largest
+        if recipe.samples.prompts and count:
+            prompts = (fill_in(prompt, recipe.trigger) for prompt in recipe.samples.prompts)
+            chosen = [replace(chosen[index % count], caption=prompt) for index, prompt in enumerate(prompts)]
+        self._examples = chosen
+        self._pipeline, self._steps = recipe.samples.pipeline, recipe.samples.steps
+        self.prompts = tuple(example.caption for example in chosen)
+
+    def make(self, step: int, trained: Trained | None, *, expert: str = "", is_new: bool = False) -> None:
+        """Write the videos of a step: with what was trained so far, or with the model as it was.
+
+        Those of these prompts stay, unless the step `is_new`: an earlier start may have taken it with other clips or settings.
+        """
+        folder = self._folder / (WITHOUT if trained is None else name_of_step(step, expert))
+        files = [folder / f"{number}.mp4" for number in range(1, len(self._examples) + 1)]
+        if not is_new and tuple(map(prompt_of, files)) == self.prompts:
+            return
+        family, loras = (self._family, ()) if trained is None else (trained.family, trained.loras)
+        family = for_samples(family, self._recipe)
+        plans = self.plan(family, loras)
+        with torch.random.fork_rng():  # the run's random numbers stay as they are
+            videos = self._run(plans, family)
+        folder.mkdir(parents=True, exist_ok=True)
+        for file, video, prompt in zip(files, videos, self.prompts, strict=True):
+            file.unlink(missing_ok=True)  # or a crash would leave the video of a caption beside another prompt
+            write_file(file.with_suffix(".txt"), prompt)
+            write_file(file, video.data)
+
+    def plan(self, family: Family, loras: Sequence[str] = ()) -> list[Plan]:
+        """Plan each sample. Raises InvalidRequestError as for a client's request."""
+        return [parse_request(self._record(each, seed, loras), family=family).plan(family) for seed, each in enumerate(self._examples)]
+
+    def _record(self, example: Example, seed: int, loras: Sequence[str]) -> dict[str, Any]:
+        """Return the request for a sample, as a client would send it."""
+        video = replace(example.video, num_frames=min(example.video.num_frames, self._family.limits.max_frames))
+        record: dict[str, Any] = {"prompt": example.caption, "seed": seed, "num_frames": video.num_frames, "frame_rate": video.frame_rate}
+        if loras and self._follows:
+            assert example.follows is not None
+            shown = {"footage": Footage(example.follows.read_bytes())}
+            return record | {"height": 2 * video.height, "width": 2 * video.width, "reference_video": shown, "control": loras[0]}
+        record |= {"height": video.height, "width": video.width, "pipeline": self._pipeline, **self._pictures(example)}
+        if video.num_frames == 1:
+            record["output_format"] = "mp4"  # as the report shows it
+        if self._steps is not None:
+            record["num_inference_steps"] = self._steps
+        return record | {"loras": [{"name": name, "scale": 1.0} for name in loras]} if loras else record
+
+    def _pictures(self, example: Example) -> dict[str, Any]:
+        """Return the frames of a clip without which the model makes nothing, as fields of a request."""
+        if not (needed := self._family.required_fields):
+            return {}
+        assert example.source is not None
+        frames = torch.from_numpy(read_film(example.source, example.video))
+        first, last = (Picture(encode_still(frames[place], format="png")) for place in (0, -1))
+        return {field: value for field, value in (("image", {"picture": first}), ("last_frame", last)) if field in needed}
+
+    def _run(self, plans: Sequence[Plan], family: Family) -> list[Any]:
+        """Run all plans side by side, one stage after the other, so that only one is in memory at a time and each is loaded once."""
+        results = [dict[str, Any]() for _ in plans]
+        for position, first in enumerate(plans[0].steps):
+            stage = make_stage(first.call.stage, family, device=self._device)
+            for plan, result in zip(plans, results, strict=True):
+                step = plan.steps[position]
+                result[step.name] = stage.run(fill(step.call, result), NoProgress())
+            del stage
+            gc.collect()  # hooks hold their networks in cycles
+        return [result[plan.output] for plan, result in zip(plans, results, strict=True)]

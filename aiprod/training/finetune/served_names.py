@@ -1,0 +1,40 @@
+"""Offer a run's LoRAs to the servers of this machine. A name stays with the run that has it until the user moves it."""
+
+import filecmp
+from pathlib import Path
+
+from aiprod.training.engine.starts import is_run
+from aiprod.training.finetune.planner import CHECKPOINTS
+from aiprod.training.finetune.recipe import TuningRecipe, lora_files
+from aiprod_components.families.base import Family
+from aiprod_components.lora.trained import holder_of, publish, published
+
+
+def offer(recipe: TuningRecipe, family: Family, *, folder: Path, takes_name: bool = False) -> Path | None:
+    """Let servers answer the name with this run's LoRAs. If another run has it, return that one's folder, or its served file."""
+    files = lora_files(recipe, family, folder=folder)
+
+    def held_by_others(served: dict[str, Path]) -> list[Path]:
+        versions = ((served[file.stem], file) for file in files if file.stem in served and not takes_name)
+        return [version for version, file in versions if not _is_own(version, file)]
+
+    if held := [version for version in held_by_others(family.trained_lora_files) if _fits(version, family)]:
+        holder = holder_of(held[0])
+        return holder if holder is not None and holder != folder.resolve() and is_run(holder) else held[0]
+    for key in family.lora_keys:
+        for file in () if held_by_others(published(key)) else files:  # as for other weights of the same name
+            publish(file, family=key, run=folder)
+    return None
+
+
+def _fits(version: Path, family: Family) -> bool:
+    """Return whether the family can use a served file, which may be for other weights of the same name."""
+    return not any(lora.path == version and lora.fault for lora in family.loras.values())
+
+
+def _is_own(version: Path, file: Path) -> bool:
+    """Return whether a served file is this result, or an earlier one of its run. A copy of a run's folder is another run."""
+    folder, holder = file.parent, holder_of(version)
+    if holder is not None and holder != folder.resolve() and is_run(holder):
+        return False
+    return any(filecmp.cmp(version, own, shallow=False) for own in (file, *folder.glob(f"{CHECKPOINTS}/*/{file.name}")))

@@ -1,0 +1,58 @@
+"""Show scenes as controls see them: by the world's exact flow, depth and positions where frames alone do not suffice."""
+
+from collections.abc import Callable, Sequence
+
+import torch
+from jaxtyping import UInt8
+from torch import Tensor
+
+from aiprod.training.miniature.dataset import scenes_of
+from aiprod.training.miniature.world.render import Clip, render
+from aiprod.training.miniature.world.scenes import SceneMix
+from aiprod_components.media.control_images import draw_nearness, draw_poses, draw_tracks
+from aiprod_components.media.controls import CONTROLS
+from aiprod_components.media.flow_images import draw_flow
+from aiprod_components.values import Track, VideoShape
+
+
+def track_of(clip: Clip, thing: int = 0) -> Track:
+    """Return the way of a thing's middle, in pixels."""
+    return tuple((frame, x, y) for frame, (x, y) in enumerate(clip.positions[0, :, thing].tolist()))
+
+
+def _flow(clip: Clip, frame_rate: float) -> UInt8[Tensor, "1 T H W 3"]:
+    """Like pipeline `optical_flow`: the last frame repeats the one before."""
+    pictures = draw_flow(clip.flow, frame_rate=frame_rate)
+    return CONTROLS["flow"](torch.cat([pictures, pictures[:, -1:]], dim=1))
+
+
+def _tracks(clip: Clip, frame_rate: float) -> UInt8[Tensor, "1 T H W 3"]:
+    _, count, height, width, _ = clip.frames.shape
+    tracks = [track_of(clip, thing) for thing in range(clip.positions.shape[2])]
+    return draw_tracks(tracks, video=VideoShape(count, height, width, frame_rate))
+
+
+def _pose(clip: Clip, frame_rate: float) -> UInt8[Tensor, "1 T H W 3"]:
+    """Each thing's line is as long as its radius."""
+    towards = torch.stack([clip.angles.cos(), clip.angles.sin()], dim=-1) * clip.radii[..., None]
+    return draw_poses(clip.positions[0], (clip.positions + towards)[0], height=clip.frames.shape[2], width=clip.frames.shape[3])
+
+
+# Control -> what it shows of a clip and its truth.
+VIEWS: dict[str, Callable[[Clip, float], UInt8[Tensor, "1 T H W 3"]]] = {
+    "flow": _flow,
+    "tracks": _tracks,
+    "depth": lambda clip, frame_rate: draw_nearness(1 - clip.depth),
+    "pose": _pose,
+}
+
+
+def control_clips(
+    control: str, seeds: Sequence[int], *, mix: SceneMix, num_frames: int, size: int, frame_rate: float
+) -> UInt8[Tensor, "B T H W 3"]:
+    """Render what a control shows of the scenes with these seeds. Several, as in flow+tracks, take turns."""
+    names, shown = control.split("+"), list[Tensor]()
+    for seed, scene in zip(seeds, scenes_of(seeds, mix=mix), strict=True):
+        clip, name = render([scene], num_frames=num_frames, height=size, width=size, frame_rate=frame_rate), names[seed % len(names)]
+        shown.append(VIEWS[name](clip, frame_rate) if name in VIEWS else CONTROLS[name](clip.frames))
+    return torch.cat(shown)

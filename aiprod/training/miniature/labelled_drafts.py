@@ -1,0 +1,98 @@
+"""scenes -> captions -> drafts of the denoiser -> their frames, with what the judge measures in each"""
+
+from dataclasses import dataclass
+from pathlib import Path
+from statistics import fmean
+from typing import cast
+
+import torch
+from jaxtyping import Float, UInt8
+from torch import Tensor
+
+from aiprod.training.engine.loop import step_rng
+from aiprod.training.miniature.dataset import FRAME_RATE, scenes_of
+from aiprod.training.miniature.judge.background import read_background
+from aiprod.training.miniature.judge.reader import UNEXPLAINED
+from aiprod.training.miniature.judge.segmentation import find_objects, keep_largest_blob, pool
+from aiprod.training.miniature.judge.tracker import match_shapes, track_things
+from aiprod.training.miniature.latent_cache import open_sampled
+from aiprod.training.miniature.quality.examiner import Examiner, judge_clip
+from aiprod.training.miniature.world.captions import Caption, write_caption
+from aiprod.training.miniature.world.scenes import SHAPES, SceneMix
+from aiprod_components.architectures import make_family
+from aiprod_components.calls import Denoise
+from aiprod_components.local import NoProgress
+from aiprod_components.media.frames import to_bytes
+from aiprod_components.pipelines import parse_request
+from aiprod_components.plan import fill
+
+BATCH = 8
+
+
+@dataclass(frozen=True)
+class LabelledDrafts:
+    """Drafts with the judge's measures of each frame (`measure_frames`), and the share of each caption's attributes that is right."""
+
+    frames: UInt8[Tensor, "N T H W 3"]
+    cover: UInt8[Tensor, "N T H W"]
+    faults: Float[Tensor, "N T F"]
+    right: Float[Tensor, " N"]
+
+
+@dataclass(frozen=True)
+class DraftSet:
+    """`each` guided drafts of the scenes from seed `first` on. Its `repr` is part of the cache's name."""
+
+    first: int
+    each: int
+    steps: int
+
+    def caption(self, row: int) -> Caption:
+        seed = self.first + row // self.each
+        return write_caption(scenes_of([seed], mix=SceneMix())[0], language="en", rng=step_rng(13, seed))
+
+
+def open_drafts(folder: Path, wanted: DraftSet, *, count: int, weights: Path) -> LabelledDrafts:
+    """Read the first `count` drafts from `folder`; make and label those that are not there."""
+    examiner = Examiner(make_family("miniature", weights=str(weights)))
+
+    def make(rows: range) -> dict[str, Tensor]:
+        return label(_make_drafts(examiner, wanted, rows), [wanted.caption(row) for row in rows])
+
+    return LabelledDrafts(**open_sampled(folder / "drafts", wanted, make, count=count, batch=BATCH, weights=weights))
+
+
+@torch.inference_mode()
+def _make_drafts(examiner: Examiner, wanted: DraftSet, rows: range) -> UInt8[Tensor, "N T H W 3"]:
+    family = examiner.family
+
+    def call_of(row: int) -> Denoise:
+        record = {"prompt": wanted.caption(row).text, "seed": wanted.first + row, "num_inference_steps": wanted.steps}
+        prompt, draft, *_ = parse_request(record, family=family).plan(family).steps
+        return cast(Denoise, fill(draft.call, {prompt.name: examiner.stages[prompt.place].run(prompt.call, NoProgress())}))
+
+    return torch.cat([to_bytes(examiner.vae.decode(draft)) for draft in examiner.denoise(map(call_of, rows)).split(1)])
+
+
+def label(clips: UInt8[Tensor, "N T H W 3"], captions: list[Caption]) -> dict[str, Tensor]:
+    """Return the fields of `LabelledDrafts`."""
+    cover, faults = (torch.stack(part) for part in zip(*map(measure_frames, clips), strict=True))
+    right = [fmean(judge_clip(clip, caption).right.values()) for clip, caption in zip(clips, captions, strict=True)]
+    return {"frames": clips, "cover": (255 * cover).round().byte(), "faults": faults, "right": torch.tensor(right)}
+
+
+def measure_frames(frames: UInt8[Tensor, "T H W 3"]) -> tuple[Float[Tensor, "T H W"], Float[Tensor, "T F"]]:
+    """Return how much of each pixel the main thing covers, and each frame's faults from 0 to 1.
+
+    The faults are the wrong pixels of its outline, the pixels of no known colour, and its distance from each shape. Without a thing all
+    are 1.
+    """
+    pixels = pool(frames)
+    background = read_background(pixels, t=torch.arange(len(frames)) / FRAME_RATE)
+    masks, unexplained = ([], pixels) if background.fault else find_objects(pixels, background)
+    if not masks:
+        return torch.zeros(pixels.shape[:3]), torch.ones(len(frames), 2 + len(SHAPES))
+    (track,) = track_things(masks[:1])
+    stray = (unexplained > UNEXPLAINED).sum((1, 2)) / track.mass.clamp(min=20)
+    faults = torch.column_stack([track.misfit, stray, match_shapes(keep_largest_blob(masks[0].alpha)).distances])
+    return masks[0].alpha, faults.nan_to_num(1.0).clamp(0, 1)

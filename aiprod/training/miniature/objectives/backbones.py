@@ -1,0 +1,78 @@
+"""The recipes that train backbones on the rendered world: denoiser, refiner, controls, the distilled LoRA and the sound."""
+
+from pathlib import Path
+
+import torch
+from pydantic import Field, PositiveInt
+
+from aiprod.training.miniature.latent_cache import digest_of_sampling
+from aiprod.training.miniature.objectives.clips import CachedClips, Captions, ClipSource
+from aiprod.training.miniature.workspace import FAMILY, place_in
+from aiprod.training.miniature.world.scenes import SceneMix
+from aiprod.training.objectives.audio_stream import SoundStreamObjective, SoundStreamRecipe
+from aiprod.training.objectives.distillation import DistillationObjective, DistillationRecipe
+from aiprod.training.objectives.flow import FlowObjective, FlowRecipe
+from aiprod.training.objectives.prompts import FrozenPrompts
+from aiprod_components.architectures import make_family
+from aiprod_components.diffusion.schedulers import shifted_flow
+
+OTHER_HITS = 0.5  # share of the given sounds in which something else is heard at each bounce: people clap
+ATTRIBUTE_DROP = 0.3  # of the captions that a teacher samples for
+
+
+class RenderedFlowRecipe(FlowRecipe):
+    cache: str
+    clips: list[CachedClips]
+    captions: Captions
+
+    def source(self, weights: Path) -> ClipSource:
+        return ClipSource(self.clips, self.captions, Path(self.cache), weights, self.device)
+
+
+def flow_objective(recipe: RenderedFlowRecipe, *, output: Path) -> FlowObjective:
+    sigmas = make_family(FAMILY, weights=str(output)).sampling.distilled_sigmas
+    return FlowObjective(recipe, place_in(output), recipe.source(output), prompts_in(output, recipe.device), distilled_sigmas=sigmas)
+
+
+class RenderedDistillationRecipe(DistillationRecipe):
+    cache: str
+    size: PositiveInt
+    num_frames: PositiveInt
+    held_out: PositiveInt  # trajectories of scenes that are not trained on
+    student_steps: PositiveInt
+    mix: SceneMix
+    english_share: float = Field(ge=0, le=1)
+
+
+def distillation_objective(recipe: RenderedDistillationRecipe, *, output: Path) -> DistillationObjective:
+    family = make_family(FAMILY, weights=str(output))
+    kind = CachedClips(size=recipe.size, num_frames=recipe.num_frames, count=recipe.count, batch=recipe.batch, weight=1, mix=recipe.mix)
+    captions = Captions(english_share=recipe.english_share, dropout=0, attribute_drop=ATTRIBUTE_DROP)
+    source = ClipSource([kind], captions, Path(recipe.cache), output, recipe.device, held_out_clips=recipe.held_out)
+    sampled = (kind, captions, recipe.seed, recipe.held_out, recipe.student_steps, recipe.pace, recipe.pinned_share)
+    return DistillationObjective(
+        recipe,
+        place_in(output),
+        source,
+        prompts_in(output, recipe.device),
+        sigmas=shifted_flow(recipe.student_steps, shift=family.sampling.shift.at(family.grid.tokens_of(kind.video))),
+        guidance_scale=family.sampling.guidance.scale,
+        kept=Path(recipe.cache) / f"trajectories_{digest_of_sampling(sampled, weights=output)}",
+    )
+
+
+class RenderedSoundStreamRecipe(SoundStreamRecipe):
+    cache: str
+    clips: list[CachedClips]
+    captions: Captions
+    bouncing: float = Field(ge=0, le=1)  # share of the clips that are drawn among those with bounces: clicks are short and rare
+
+
+def sound_stream_objective(recipe: RenderedSoundStreamRecipe, *, output: Path) -> SoundStreamObjective:
+    other_hits = OTHER_HITS if recipe.listening else 0.0
+    source = ClipSource(recipe.clips, recipe.captions, Path(recipe.cache), output, recipe.device, recipe.bouncing, other_hits)
+    return SoundStreamObjective(recipe, place_in(output), source, prompts_in(output, recipe.device))
+
+
+def prompts_in(weights: Path, device: str) -> FrozenPrompts:
+    return FrozenPrompts(weights, device=torch.device(device))

@@ -1,0 +1,77 @@
+"""Train the camera's LoRAs: one of each stage for patterned grounds, on which a camera can be seen, and a small one for each move.
+
+What the moves have in common is most of what there is to learn, so they learn it together, from the clips of all of them.
+"""
+
+import random
+from pathlib import Path
+from typing import Literal, cast
+
+import torch
+from jaxtyping import Float
+from pydantic import PositiveFloat
+from torch import Tensor
+from torch.nn.functional import max_pool2d
+
+from aiprod.training.engine.adapters import Adapters
+from aiprod.training.engine.loss_weights import Stress
+from aiprod.training.miniature.objectives.backbones import RenderedFlowRecipe, prompts_in
+from aiprod.training.miniature.objectives.clips import GRID, Batch
+from aiprod.training.miniature.workspace import place_in
+from aiprod.training.miniature.world.render import render
+from aiprod.training.miniature.world.scenes import CAMERAS, PATTERNS
+from aiprod.training.objectives.backbones import Factors
+from aiprod.training.objectives.flow import EVEN, FlowObjective
+from aiprod.training.objectives.sources import Clips
+from aiprod_components.diffusion.conditioning import GuideTokens
+from aiprod_components.families.cameras import usual_phrases
+from aiprod_components.miniature.vocabulary import phrases_for
+
+PLACED = 0.88  # noise level below which it is clear where a thing is. Above it, a weight would make things appear everywhere
+
+
+class CameraRecipe(RenderedFlowRecipe):
+    component: Literal["patterns", "patterns_refiner"]  # pyright: ignore[reportIncompatibleVariableOverride]
+    shared: Factors
+    moves: Factors | None = None  # stage 2 sees the move in its draft
+    things: PositiveFloat = 1  # weight of the tokens that show a thing; a pattern has many more
+
+
+class CameraObjective(FlowObjective):
+    def __init__(self, recipe: CameraRecipe, *, output: Path) -> None:
+        super().__init__(recipe, place_in(output), recipe.source(output), prompts_in(output, recipe.device))
+        self._things = recipe.things
+        self.lora = Adapters(self.model, **recipe.shared.model_dump())
+        self.moves = None if recipe.moves is None else Adapters(self.model, **recipe.moves.model_dump(), stack=(len(CAMERAS),))
+        self.model.add_module("lora", self.lora)
+        self.model.add_module("moves", self.moves)
+
+    def velocity_error(
+        self, batch: Clips, *, noise: Tensor, levels: Tensor, appended: GuideTokens | None, rng: random.Random, stress: Stress = EVEN
+    ) -> Tensor:
+        if self.moves is not None:
+            self.moves.chosen = [list(CAMERAS).index(scene.camera) for scene in cast(Batch, batch).scenes]
+        return super().velocity_error(batch, noise=noise, levels=levels, appended=appended, rng=rng, stress=stress)
+
+    def weigh_tokens(self, batch: Clips, levels: Tensor) -> Float[Tensor, "B 1 T H W"]:
+        frames, height, width = levels.shape[2:]
+        rate = batch.video.frame_rate / GRID.time
+        masks = render(cast(Batch, batch).scenes, num_frames=frames, height=4 * height, width=4 * width, frame_rate=rate).masks
+        has_thing = max_pool2d(masks.any(dim=2).float(), 4)[:, None] > 0
+        return super().weigh_tokens(batch, levels) * torch.where(has_thing & (levels < PLACED), self._things, 1.0)
+
+    def finish(self) -> None:
+        component = str(self.recipe.start_from)
+        self.write_lora(self.lora.as_lora(self.recipe.component), component=component)
+        if self.moves is not None:
+            for index, camera in enumerate(CAMERAS):
+                move = camera.replace(" ", "_")
+                lora = self.moves.as_lora(f"camera_{move}", index)
+                self.write_lora(lora, component=component, camera=move, phrases=_phrases_of(camera), needs="patterns+patterns_refiner")
+
+
+def _phrases_of(camera: str) -> str:
+    """Return what asks for a camera's LoRA, a phrase on each line. The model stands still by itself, and needs one only for patterns."""
+    if camera == "static":
+        return "\n".join(sorted({phrase for pattern in PATTERNS[1:] for phrase in phrases_for("pattern", pattern)}))
+    return "\n".join(sorted({*phrases_for("camera", camera), *usual_phrases(camera.replace(" ", "_"))}))

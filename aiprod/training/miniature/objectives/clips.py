@@ -1,0 +1,191 @@
+"""The rendered world as a source for backbones: clips from latent caches, with their captions, stills, controls and sounds."""
+
+import random
+from dataclasses import dataclass, replace
+from functools import cached_property
+from pathlib import Path
+
+import torch
+from jaxtyping import Float
+from pydantic import Field, NonNegativeInt, PositiveFloat, PositiveInt
+from torch import Tensor
+
+from aiprod.training.miniature.dataset import FIRST_HELD_OUT_SEED, FRAME_RATE, scenes_of, stills_of
+from aiprod.training.miniature.latent_cache import ClipSet, open_cache
+from aiprod.training.miniature.objectives.audio import foreign_sound, render_sounds
+from aiprod.training.miniature.world.audio import bounces_in
+from aiprod.training.miniature.world.captions import write_caption
+from aiprod.training.miniature.world.grammar import LANGUAGES
+from aiprod.training.miniature.world.scenes import MOTIONS, Scene, SceneMix
+from aiprod.training.objectives.sources import Pixels, Samples
+from aiprod_components.files.written_values import Strict
+from aiprod_components.media.frames import to_unit
+from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfig
+from aiprod_components.models.checkpoint import load_model
+from aiprod_components.values import LatentGrid, VideoShape
+
+GRID = LatentGrid(time=4, space=16, channels=64)
+ANY_SHAPE = [motion for motion in MOTIONS if motion != "spins"]  # what captions can say of all things
+
+
+class CachedClips(Strict):
+    """One kind of clip: `batch` of them in a step, which is drawn with probability in proportion to `weight`.
+
+    With `shown`, only the first frames are used; the VAE never looks ahead, so they are a valid shorter clip. `half` is the number of
+    cached clips at half the size, for drafts.
+    """
+
+    size: PositiveInt
+    num_frames: PositiveInt
+    count: PositiveInt
+    batch: PositiveInt
+    weight: PositiveFloat
+    mix: SceneMix = SceneMix()
+    shown: PositiveInt | None = None
+    half: NonNegativeInt = 0
+
+    @property
+    def video(self) -> VideoShape:
+        return VideoShape(self.shown or self.num_frames, self.size, self.size, FRAME_RATE)
+
+    def cached(self, *, downscale: int = 1, control: str | None = None) -> ClipSet:
+        """Return the clips whose latents are cached, or the frames of a control."""
+        return ClipSet(self.size // downscale, self.num_frames, self.count, self.mix, control)
+
+
+class Captions(Strict):
+    """Captions: share of English steps (each step has one language), of clips without caption, and of omitted attributes.
+
+    `other_motion` is the share that states any motion: where a reference shows another one, that counts. `no_camera` is the share that
+    does not state the camera's move, which a LoRA makes.
+    """
+
+    english_share: float = Field(ge=0, le=1)
+    dropout: float = Field(ge=0, le=1)
+    attribute_drop: float = Field(ge=0, le=1)
+    other_motion: float = Field(default=0, ge=0, le=1)
+    no_camera: float = Field(default=0, ge=0, le=1)
+
+    def write(self, scenes: list[Scene], rng: random.Random) -> list[str]:
+        # One language per batch, since captions of one script have similar lengths and need little padding.
+        language = "en" if rng.random() < self.english_share else rng.choice(LANGUAGES)
+        return [self._caption(scene, language, rng) for scene in scenes]
+
+    def _caption(self, scene: Scene, language: str, rng: random.Random) -> str:
+        if rng.random() < self.dropout:
+            return ""
+        if self.other_motion and rng.random() < self.other_motion:
+            scene = replace(scene, things=tuple(replace(thing, motion=rng.choice(ANY_SHAPE)) for thing in scene.things))
+        if self.no_camera and rng.random() < self.no_camera:
+            scene = replace(scene, camera="static")
+        return write_caption(scene, language=language, rng=rng, drop=rng.random() * self.attribute_drop).text
+
+
+@dataclass(frozen=True)
+class Batch:
+    """The rendered clips of a step. Their seeds are their `rows` in the caches."""
+
+    source: "ClipSource"
+    kind: CachedClips
+    rows: list[int]
+
+    @property
+    def video(self) -> VideoShape:
+        return self.kind.video
+
+    @cached_property
+    def scenes(self) -> list[Scene]:
+        return scenes_of(self.rows, mix=self.kind.mix)
+
+    @cached_property
+    def latents(self) -> Float[Tensor, "B C T H W"]:
+        return self._latents_of(self.kind.cached())
+
+    def captions(self, rng: random.Random) -> list[str]:
+        return self.source.captions.write(self.scenes, rng)
+
+    def halved(self) -> Float[Tensor, "B C T h w"]:
+        return self._latents_of(replace(self.kind.cached(downscale=2), count=self.kind.half))
+
+    def first_frames(self) -> Float[Tensor, "B C 1 H W"]:
+        return self._still(0)
+
+    def keyframes(self, count: int, rng: random.Random) -> dict[int, Float[Tensor, "B C 1 H W"]]:
+        return {frame: self._still(frame) for frame in sorted(rng.sample(range(1, self.video.num_frames), count))}
+
+    def control(self, name: str, *, downscale: int) -> Float[Tensor, "B C T h w"]:
+        return self._latents_of(self.kind.cached(control=name, downscale=downscale))
+
+    def sounds(self, rng: random.Random, *, seconds: float, rate: int) -> Samples:
+        sounds = render_sounds(self.scenes, seconds=seconds, rate=rate)
+        for row, scene in enumerate(self.scenes):
+            if self.source.other_hits and rng.random() < self.source.other_hits:
+                hits = [time for time, _ in bounces_in(scene, num_frames=self.video.num_frames, frame_rate=self.video.frame_rate)]
+                sounds[row] = foreign_sound(rng, seconds=seconds, rate=rate, hits=hits)
+        return sounds
+
+    def _still(self, frame: int) -> Float[Tensor, "B C 1 H W"]:
+        return self.source.encode(stills_of(self.scenes, frames=[frame], size=self.kind.size))
+
+    def _latents_of(self, clips: ClipSet) -> Float[Tensor, "B C T H W"]:
+        """Read the rows from a cache, or encode those of held-out clips."""
+        is_held_out = self.rows[0] >= FIRST_HELD_OUT_SEED
+        latents = self.source.encode(clips.render(self.rows)) if is_held_out else self.source.open(clips)[self.rows]
+        return latents[:, :, : GRID.shape_of(self.video)[1]].float()
+
+
+@dataclass
+class ClipSource:
+    """Draws batches of the rendered world. `weights` is the folder of the VAE that the caches depend on.
+
+    `bouncing` is the share of clips that are drawn among those with bounces, and `other_hits` the share in which something else is heard
+    at each bounce.
+    """
+
+    clips: list[CachedClips]
+    captions: Captions
+    cache: Path
+    weights: Path
+    device: str
+    bouncing: float = 0.0
+    other_hits: float = 0.0
+    held_out_clips: int | None = None  # None: as many as a batch of the first kind
+
+    def __post_init__(self) -> None:
+        self._opened: dict[ClipSet, Float[Tensor, "N C T H W"]] = {}
+        self._vae = load_vae(self.weights, device=torch.device(self.device))
+        self._bouncing = {kind: _bouncing(kind) for kind in self.clips if self.bouncing}
+
+    def open(self, clips: ClipSet) -> Float[Tensor, "N C T H W"]:
+        """Read latents, or create them."""
+        if clips not in self._opened:
+            self._opened[clips] = open_cache(self.cache, clips, weights=self.weights, device=self.device)
+        return self._opened[clips]
+
+    @torch.no_grad()
+    def encode(self, pixels: Pixels) -> Float[Tensor, "B C t h w"]:
+        return self._vae.encode(to_unit(pixels).to(self.device)).float().cpu()
+
+    def draw(self, number: int, rng: random.Random) -> Batch:
+        kind = rng.choices(self.clips, weights=[clips.weight for clips in self.clips])[0]
+        rows = [rng.randrange(kind.count) for _ in range(kind.batch)]
+        if self.bouncing:
+            rows = [rng.choice(self._bouncing[kind]) if rng.random() < self.bouncing else row for row in rows]
+        return Batch(self, kind, rows)
+
+    def held_out(self) -> list[Batch]:
+        return self._unseen
+
+    @cached_property
+    def _unseen(self) -> list[Batch]:
+        count = self.held_out_clips or self.clips[0].batch
+        return [Batch(self, self.clips[0], list(range(FIRST_HELD_OUT_SEED, FIRST_HELD_OUT_SEED + count)))]
+
+
+def _bouncing(kind: CachedClips) -> list[int]:
+    scenes = scenes_of(range(kind.count), mix=kind.mix)
+    return [row for row, scene in enumerate(scenes) if any(thing.motion == "bounces" for thing in scene.things)]
+
+
+def load_vae(weights: Path, *, device: torch.device) -> VideoVAE:
+    return load_model(VideoVAE, VideoVAEConfig, weights / "vae").to(device)

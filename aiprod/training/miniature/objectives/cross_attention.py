@@ -1,0 +1,82 @@
+"""Compare prompt embeds by what a trained backbone reads in them: by the answers of its cross-attentions to queries as they occur."""
+
+import random
+from pathlib import Path
+
+import torch
+from einops import rearrange
+from jaxtyping import Bool, Float
+from torch import Tensor, nn
+
+from aiprod.training.miniature.dataset import FRAME_RATE, clips_of, scenes_of
+from aiprod.training.miniature.objectives.clips import GRID, Captions, load_vae
+from aiprod.training.miniature.world.scenes import SceneMix
+from aiprod.training.objectives.prompts import FrozenPrompts
+from aiprod_components.diffusion.conditioning import add_noise
+from aiprod_components.diffusion.positions import grid_positions
+from aiprod_components.media.frames import to_unit
+from aiprod_components.models.aiprod_v2.backbone import BackboneConfig, CrossAttention, HybridBackbone, tokens_of
+from aiprod_components.models.checkpoint import load_model
+from aiprod_components.values import VideoShape
+
+VIDEO = VideoShape(33, 64, 64, FRAME_RATE)
+CLIPS, QUERIES = 8, 64  # from which queries are collected; in a comparison
+
+
+class BackboneReader:
+    """The cross-attentions of a backbone, and what they ask while it denoises some clips."""
+
+    def __init__(self, name: str, *, weights: Path, device: torch.device) -> None:
+        self._backbone = load_model(HybridBackbone, BackboneConfig, weights / name).to(device)
+        self._layers = [module for module in self._backbone.modules() if isinstance(module, CrossAttention)]
+        self._asked = self._collect(weights, device)
+
+    def distance(
+        self,
+        embeds: Float[Tensor, "B S E"],
+        mask: Bool[Tensor, "B S"],
+        known: Float[Tensor, "B R E"],
+        known_mask: Bool[Tensor, "B R"],
+        *,
+        rng: random.Random,
+    ) -> Float[Tensor, ""]:
+        """Return how far what one layer, drawn at random, reads in `embeds` lies from what it reads in `known`.
+
+        1 is as far as captions lie apart.
+        """
+        layer, asked = rng.choice(list(zip(self._layers, self._asked, strict=True)))
+        queries = asked[rng.sample(range(len(asked)), QUERIES)].expand(len(embeds), -1, -1)
+        with torch.no_grad():
+            wanted = layer(queries, self._backbone.text(known), known_mask)
+        spread = (wanted - wanted.mean(dim=0)).square().mean()
+        return (layer(queries, self._backbone.text(embeds), mask) - wanted).square().mean() / spread.clamp(min=1e-6)
+
+    @torch.no_grad()
+    def read(self, embeds: Float[Tensor, "B S E"], mask: Bool[Tensor, "B S"], *, queries: int) -> Float[Tensor, "B L A"]:
+        """Return what each layer answers to so many queries, which are always the same."""
+        text, picked = self._backbone.text(embeds), random.Random(0).sample(range(len(self._asked[0])), queries)
+        pairs = zip(self._layers, self._asked, strict=True)
+        return torch.stack([layer(asked[picked].expand(len(text), -1, -1), text, mask).flatten(1) for layer, asked in pairs], dim=1)
+
+    @torch.no_grad()
+    def _collect(self, weights: Path, device: torch.device) -> list[Float[Tensor, "N W"]]:
+        """Let the backbone denoise clips with English captions, and keep what its cross-attentions get."""
+        scenes = scenes_of(range(CLIPS), mix=SceneMix())
+        latents = load_vae(weights, device=device).encode(to_unit(clips_of(scenes, num_frames=33, size=64)).to(device))
+        generator = torch.Generator().manual_seed(0)
+        levels = torch.rand(CLIPS, 1, 1, 1, 1, generator=generator).expand(-1, 1, *latents.shape[2:]).to(device)
+        noisy = add_noise(latents, noise=torch.randn(latents.shape, generator=generator).to(device), sigma=levels)
+        captions = Captions(english_share=1, dropout=0, attribute_drop=0).write(scenes, random.Random(0))
+        asked: list[Tensor] = []
+
+        def keep(_: nn.Module, given: tuple[Tensor, ...]) -> None:
+            asked.append(rearrange(given[0], "b n w -> (b n) w"))
+
+        hooks = [layer.register_forward_pre_hook(keep) for layer in self._layers]
+        self._backbone(
+            tokens_of(noisy, levels=levels, positions=grid_positions(VIDEO, grid=GRID).to(device)),
+            FrozenPrompts(weights, device=device).encode(captions, video=VIDEO),
+        )
+        for hook in hooks:
+            hook.remove()
+        return asked

@@ -1,0 +1,93 @@
+"""The rendered world as a source of pixels, and the recipes that train the VAE and its preview on them."""
+
+import random
+from dataclasses import dataclass
+from pathlib import Path
+
+from pydantic import Field, PositiveInt
+
+from aiprod.training.miniature.dataset import clips_of, crops_of, draw_seeds, scenes_of
+from aiprod.training.miniature.workspace import place_in
+from aiprod.training.miniature.world.scenes import SceneMix
+from aiprod.training.objectives.preview import PreviewObjective, PreviewRecipe
+from aiprod.training.objectives.sources import Pixels
+from aiprod.training.objectives.vae import VAEObjective, VAERecipe
+from aiprod_components.files.written_values import Strict
+
+
+class ClipShape(Strict):
+    """One kind of batch, drawn with probability in proportion to a weight that moves from `weight` to `final_weight` during the run."""
+
+    batch: PositiveInt
+    num_frames: PositiveInt
+    size: PositiveInt
+    crop: PositiveInt | None = None  # side in pixels of a window around a thing; None for the whole frame
+    weight: float = Field(ge=0)
+    final_weight: float = Field(ge=0)
+
+
+class WeightedMix(Strict):
+    """One kind of scene, drawn with probability in proportion to `weight`."""
+
+    mix: SceneMix
+    weight: float = Field(ge=0)
+
+
+class RenderedVAERecipe(VAERecipe):
+    clips: list[ClipShape]
+    mixes: list[WeightedMix]
+
+
+@dataclass(frozen=True)
+class CropSource:
+    recipe: RenderedVAERecipe
+
+    def draw(self, number: int, rng: random.Random) -> Pixels:
+        recipe = self.recipe
+        progress = min(number / recipe.batches, 1.0)
+        weights = [clip.weight + progress * (clip.final_weight - clip.weight) for clip in recipe.clips]
+        shape = rng.choices(recipe.clips, weights=weights)[0]
+        mixes = rng.choices(recipe.mixes, weights=[kind.weight for kind in recipe.mixes], k=shape.batch)
+        drawn = zip(mixes, draw_seeds(rng, shape.batch), strict=True)
+        scenes = [scene for kind, seed in drawn for scene in scenes_of([seed], mix=kind.mix)]
+        return crops_of(scenes, num_frames=shape.num_frames, size=shape.size, crop=shape.crop or shape.size)
+
+    def held_out(self) -> list[Pixels]:
+        return []  # no scene is drawn twice
+
+
+def vae_objective(recipe: RenderedVAERecipe, *, output: Path) -> VAEObjective:
+    return VAEObjective(recipe, place_in(output), CropSource(recipe))
+
+
+class PreviewClips(Strict):
+    """The clips of the first `count` seeds, at one size."""
+
+    size: PositiveInt
+    num_frames: PositiveInt
+    count: PositiveInt
+
+
+class RenderedPreviewRecipe(PreviewRecipe):
+    clips: list[PreviewClips]
+    mix: SceneMix
+
+
+class PreviewSource:
+    """Gives each clip of a recipe as a batch of its own."""
+
+    def __init__(self, recipe: RenderedPreviewRecipe) -> None:
+        self.mix = recipe.mix
+        self.clips = [(kind, seed) for kind in recipe.clips for seed in range(kind.count)]
+
+    def draw(self, number: int, rng: random.Random) -> Pixels:
+        kind, seed = self.clips[number]
+        return clips_of(scenes_of([seed], mix=self.mix), num_frames=kind.num_frames, size=kind.size)
+
+    def held_out(self) -> list[Pixels]:
+        return []
+
+
+def preview_objective(recipe: RenderedPreviewRecipe, *, output: Path) -> PreviewObjective:
+    source = PreviewSource(recipe)
+    return PreviewObjective(recipe, place_in(output), source, batches=len(source.clips))

@@ -1,0 +1,111 @@
+"""Train the reward model on what the judge measures in drafts.
+
+The steps teach the convolutions the measures of single frames, of which a draft has many. The verdict on a clip has one label a draft, so
+it has few weights, and is fitted at the end.
+"""
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Literal
+
+import torch
+import torch.nn.functional as F
+from jaxtyping import Float, UInt8
+from pydantic import PositiveFloat, PositiveInt
+from torch import Tensor
+
+from aiprod.training.miniature.workspace import place_in
+from aiprod.training.objectives.base import BaseRecipe, Objective
+from aiprod_components.models.configs import RewardConfig
+from aiprod_components.models.reward import CELL, STATISTICS, RewardHead, summarize
+
+if TYPE_CHECKING:
+    from aiprod.training.miniature.labelled_drafts import LabelledDrafts
+
+FIRST_SEED, FIRST_VALIDATION_SEED = 1_000_000, 2_000_000  # of scenes; beyond those of the denoiser's clips, and below the report's
+CHOICES = 4  # drafts of each validation prompt
+LEAST_FAULT, USUAL_FAULT = 0.02, 0.1
+COVER_WEIGHT = 30.0
+
+
+class RewardRecipe(BaseRecipe):
+    component: Literal["reward"]
+    model: RewardConfig
+    cache: str
+    drafts: PositiveInt
+    validation_prompts: PositiveInt
+    draft_steps: PositiveInt
+    batch: PositiveInt  # frames
+    crops: tuple[PositiveInt, ...]  # sides of the windows around things, multiples of 8; most of a frame is background
+    ridge: PositiveFloat  # penalty on the weights of the verdict
+
+
+class RewardObjective(Objective[RewardRecipe, RewardHead]):
+    def __init__(self, recipe: RewardRecipe, *, output: Path) -> None:
+        from aiprod.training.miniature.labelled_drafts import (  # the judge needs the extra `train`; other recipes do not
+            DraftSet,
+            open_drafts,
+        )
+
+        super().__init__(recipe, place_in(output))
+        self.model = RewardHead(recipe.model)
+        self.drafts, self.validation = (
+            open_drafts(Path(recipe.cache), DraftSet(first, each, recipe.draft_steps), count=each * prompts, weights=output)
+            for first, each, prompts in ((FIRST_SEED, 1, recipe.drafts), (FIRST_VALIDATION_SEED, CHOICES, recipe.validation_prompts))
+        )
+        self._boxes = _boxes_of(self.drafts.cover.flatten(0, 1))
+
+    def loss(self, step: int) -> dict[str, Tensor]:
+        x, cover, faults = self._batch(step)
+        seen = self.model(x)
+        errors = F.smooth_l1_loss(seen.faults.float(), ((faults + LEAST_FAULT) / USUAL_FAULT).log(), reduction="none", beta=0.3)
+        outline, others, covered = errors[:, 0].mean(), errors[:, 1:].mean(), F.mse_loss(seen.cover.float(), cover)
+        return {"loss": outline + 2 * others + COVER_WEIGHT * covered, "outline": outline, "others": others, "cover": covered}
+
+    def _batch(self, step: int) -> tuple[Tensor, Tensor, Tensor]:
+        """Return windows that hold a whole thing, mirrored and with exchanged colours, none of which changes a fault; and their labels."""
+        rng = self.rng(step)
+        frames, cover, faults = (part.flatten(0, 1) for part in (self.drafts.frames, self.drafts.cover, self.drafts.faults))
+        sides = self._boxes.diff(dim=2).amax(dim=(1, 2))
+        size = rng.choice([crop for crop in self.recipe.crops if crop >= sides.min()] or [frames.shape[1]])
+        rows = rng.choices((sides <= size).nonzero()[:, 0].tolist(), k=self.recipe.batch)
+        whole = torch.cat([self.model.prepare(frames[rows]), cover[rows, None].to(self.device) / 255], dim=1)
+        windows = list[Tensor]()
+        for planes, box in zip(whole, self._boxes[rows].tolist(), strict=True):
+            y, x = (rng.randint(max(end - size, 0), min(begin, frames.shape[1] - size)) for begin, end in box)
+            window = planes[[*rng.sample(range(3), 3), 3, 4], y : y + size, x : x + size].flip(rng.choice([(), (1,), (2,), (1, 2)]))
+            windows.append(window.mT if rng.random() < 0.5 else window)
+        batch = torch.stack(windows)
+        return batch[:, :4], F.avg_pool2d(batch[:, 4], CELL), faults[rows].to(self.device)
+
+    def held_out(self) -> dict[str, Tensor]:
+        """Return the share of attributes that is right in any validation draft of a prompt, in the chosen one, and in the best."""
+        weight, _ = fit_verdict(_statistics(self.model, self.drafts), self.drafts.right, ridge=self.recipe.ridge)
+        scores, right = (_statistics(self.model, self.validation) @ weight).view(-1, CHOICES), self.validation.right.view(-1, CHOICES)
+        return {"any": right.mean(), "chosen": right.gather(1, scores.argmax(dim=1, keepdim=True)).mean(), "best": right.amax(dim=1).mean()}
+
+    def finish(self) -> None:
+        weight, bias = fit_verdict(_statistics(self.model, self.drafts), self.drafts.right, ridge=self.recipe.ridge)
+        self.model.verdict.load_state_dict({"weight": weight[None], "bias": bias[None]})
+        super().finish()
+
+
+def _boxes_of(cover: UInt8[Tensor, "N H W"]) -> Tensor:
+    """Return (top, bottom) and (left, right) of what is covered in each frame; the whole of an empty one."""
+    profiles = [(cover.amax(dim=dim) > 64).int() for dim in (2, 1)]
+    return torch.stack([torch.stack([each.argmax(dim=1), each.shape[1] - each.flip(1).argmax(dim=1)], dim=1) for each in profiles], dim=1)
+
+
+def _statistics(model: RewardHead, drafts: "LabelledDrafts") -> Float[Tensor, "N S"]:
+    return torch.stack([summarize(model.read(frames)) for frames in drafts.frames]).double().cpu()
+
+
+def fit_verdict(statistics: Float[Tensor, "N S"], right: Float[Tensor, " N"], *, ridge: float) -> tuple[Tensor, Tensor]:
+    """Return weight and bias of a logistic regression, by Newton's method."""
+    mean, deviation = statistics.mean(dim=0), statistics.std(dim=0, correction=0).clamp(min=1e-3)
+    x = F.pad((statistics - mean) / deviation, (0, 1), value=1.0)
+    fitted, penalty = x.new_zeros(STATISTICS + 1), ridge * len(x) * torch.eye(STATISTICS + 1, dtype=x.dtype)
+    for _ in range(20):
+        p = (x @ fitted).sigmoid()
+        fitted -= torch.linalg.solve(x.T * (p * (1 - p)) @ x + penalty, x.T @ (p - right) + penalty @ fitted)
+    weight = fitted[:-1] / deviation
+    return weight, fitted[-1] - weight @ mean

@@ -1,0 +1,68 @@
+"""Render the pictures and clips that the page offers for its tasks: python -m aiprod.training.miniature.playground_samples"""
+
+import json
+from dataclasses import replace
+from typing import NotRequired, TypedDict
+
+from aiprod.training.miniature.world.audio import render_sound
+from aiprod.training.miniature.world.render import render_frames, render_stills
+from aiprod.training.miniature.world.scenes import Scene, Thing
+from aiprod_components.media.output.encode import encode_chunks, encode_still
+from aiprod_components.tensors import Waveform
+from deployments.api.playground import STATIC
+
+FOLDER = STATIC / "samples"
+FRAMES, RATE, SAMPLE_RATE = 33, 16.0, 48_000
+PICTURE_SIDE, CLIP_SIDE = 512, 256
+RETAKE_SIDE = 96  # a retake has its clip's size, and the miniature's outlines are cleanest at this one
+
+
+class Sample(TypedDict):
+    """What is given with the first idea: files by their fields, and paths in shares of the frame."""
+
+    files: NotRequired[dict[str, str]]
+    keyframes: NotRequired[list[str]]
+    tracks: NotRequired[list[list[tuple[float, float]]]]
+
+
+# By the tasks of tasks.js. tests/ci/deployments/playground/test_ideas.py has them judged.
+SAMPLES: dict[str, Sample] = {
+    "image": {"files": {"input_reference": "ball-left.png"}},
+    "keyframes": {"keyframes": ["ball-left.png", "ball-right.png"]},
+    "follow": {"files": {"reference_video": "pink-ball.mp4"}},
+    "draw": {"files": {"input_reference": "ball-left.png"}, "tracks": [[(0.35, 0.5), (0.65, 0.5)]]},
+    "retake": {"files": {"reference_video": "orange-ball.mp4"}},
+    "motion": {"files": {"reference_video": "orange-ball.mp4"}},
+    "hear": {"files": {"sound": "orange-ball.mp4"}},
+}
+TABLE = f"export default {json.dumps(SAMPLES)};\n"
+
+
+def make_files() -> dict[str, bytes]:
+    """Return the content of every file by its name."""
+    ball = Thing("ball", "orange", "big", "moves right", "slowly", start=(-0.15, 0.0))
+    moving = Scene((ball,), "navy")
+    pink = Scene((replace(ball, colour="pink"),), "teal")
+    left, right = render_stills([moving], seconds=[0, (FRAMES - 1) / RATE], height=PICTURE_SIDE, width=PICTURE_SIDE)[0]
+    return {
+        "tasks.js": TABLE.encode(),
+        "ball-left.png": encode_still(left, format="png"),
+        "ball-right.png": encode_still(right, format="png"),
+        "orange-ball.mp4": _film(moving, side=RETAKE_SIDE),
+        # A video that follows a clip loses its audio, and a warning would say so.
+        "pink-ball.mp4": _film(pink, side=CLIP_SIDE, has_audio=False),
+    }
+
+
+def _film(scene: Scene, *, side: int, has_audio: bool = True) -> bytes:
+    frames = render_frames([scene], num_frames=FRAMES, height=side, width=side, frame_rate=RATE)
+    if not has_audio:
+        return encode_chunks([frames], frame_rate=RATE)
+    sound = render_sound(scene, num_samples=round(FRAMES / RATE * SAMPLE_RATE), sample_rate=SAMPLE_RATE)
+    return encode_chunks([frames], frame_rate=RATE, sound=Waveform(sound[None], SAMPLE_RATE))
+
+
+if __name__ == "__main__":
+    FOLDER.mkdir(exist_ok=True)
+    for name, content in make_files().items():
+        (FOLDER / name).write_bytes(content)

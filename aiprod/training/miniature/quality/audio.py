@@ -1,0 +1,85 @@
+"""Measure the sound of the shipped weights: how true the audio VAE is, and whether what is heard goes with what is seen."""
+
+import math
+from collections.abc import Sequence
+from statistics import fmean, median
+from typing import cast
+
+import torch
+from jaxtyping import Float
+from torch import Tensor
+from torchmetrics.functional.image import structural_similarity_index_measure
+
+from aiprod.training.miniature.dataset import FRAME_RATE
+from aiprod.training.miniature.judge.reader import find_onsets, read_clip
+from aiprod.training.miniature.objectives.audio import SOUNDING, render_sounds
+from aiprod.training.miniature.quality.examiner import NUM_FRAMES, Examiner, Figures, held_out_caption, held_out_scenes
+from aiprod.training.miniature.world.scenes import SceneMix
+from aiprod_components.media.audio import read_sound
+from aiprod_components.media.decode import decode_video
+from aiprod_components.media.mel import SILENCE
+from aiprod_components.media.output.encode import encode_sound
+from aiprod_components.models.aiprod_v2.audio_vae import AudioVAE
+from aiprod_components.tensors import Waveform
+from aiprod_components.values import Footage, Sound, Video
+
+RATE = 16_000
+SECONDS = NUM_FRAMES / FRAME_RATE
+
+Moments = tuple[Sequence[float], Sequence[float]]  # at which a thing is seen to bounce, and at which it clicks
+
+
+def sound_reconstruction(examiner: Examiner, *, count: int) -> Figures:
+    """Encode and decode the sounds of held-out scenes: SSIM of their log-mel spectrograms."""
+    vae, scenes = cast(AudioVAE, examiner.family.load("audio_vae")), held_out_scenes(count, mix=SceneMix(motions=SOUNDING))
+    spectrograms = vae.spectrogram(render_sounds(scenes, seconds=SECONDS, rate=vae.config.sample_rate))
+    with torch.inference_mode():
+        again = vae.decode(vae.encode(spectrograms))
+    similarity = cast(Tensor, structural_similarity_index_measure(again, spectrograms, data_range=-math.log(SILENCE)))
+    return {"clips": count, "mel_ssim": round(float(similarity), 4)}
+
+
+def sound_in_time(examiner: Examiner, *, count: int) -> Figures:
+    """Make videos of bouncing things, whose sound is made too or, for half as many, given: does it click when a thing bounces?"""
+    made, given = list[Moments](), list[Moments]()
+    for index, scene in enumerate(held_out_scenes(count, mix=SceneMix(motions=("bounces",)))):
+        record = {"prompt": held_out_caption(scene, index).text, "seed": index}
+        video = examiner.make(record)
+        samples = torch.from_numpy(read_sound(Footage(video.data), sample_rate=RATE, start=0.0, seconds=SECONDS))
+        made.append((contacts_seen(video), find_onsets(samples, sample_rate=RATE)))
+        if index < max(count // 2, 1):
+            samples = render_sounds([scene], seconds=SECONDS, rate=RATE)
+            sound = Sound(encode_sound(Waveform(samples, RATE), container="wav"), SECONDS)
+            video = examiner.make({**record, "pipeline": "audio_to_video", "sound": {"sound": sound}})
+            given.append((contacts_seen(video), find_onsets(samples[0], sample_rate=RATE)))
+    return {"heard when it is seen": _agreement(made), "seen when it is heard: `audio_to_video`": _agreement(given)}
+
+
+def contacts_seen(video: Video) -> list[float]:
+    """Return when the thing of a clip touches the floor, in seconds: where the lines before and after its lowest frame meet."""
+    reading = read_clip(decode_video(video.data), frame_rate=FRAME_RATE)
+    if not reading.things:
+        return []
+    down = reading.things[0].track[:, 1]
+    return [time / FRAME_RATE for frame in range(2, len(down) - 2) if (time := _cusp(down, frame)) is not None]
+
+
+def _cusp(down: Float[Tensor, " T"], frame: int) -> float | None:
+    near = down[frame - 2 : frame + 3]
+    if not near.isfinite().all() or near.argmax() != 2 or near[2] - near[[0, 4]].max() < 1:
+        return None
+    falling, rising = near[1] - near[0], near[4] - near[3]
+    met = (near[3] - 3 * rising - near[0]) / (falling - rising)  # in frames after the first of the five
+    return frame - 2 + float(met.clamp(1, 3))
+
+
+def _agreement(pairs: Sequence[Moments]) -> Figures:
+    """Compare moments that were seen with moments that were heard. Those at a clip's ends cannot be told apart, and do not count."""
+    inside = [(time, heard) for seen, heard in pairs for time in seen if 0.15 < time < SECONDS - 0.2]
+    errors = [min((abs(time - click) for click in heard), default=SECONDS) * FRAME_RATE for time, heard in inside]
+    return {
+        "clips": len(pairs),
+        "bounces": len(errors),
+        "within_a_frame": round(fmean(error <= 1 for error in errors), 4) if errors else 0.0,
+        "median_error": round(median(errors), 2) if errors else SECONDS * FRAME_RATE,
+    }

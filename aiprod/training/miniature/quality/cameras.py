@@ -1,0 +1,37 @@
+"""Measure whether the camera moves as a request says, over patterned grounds, where it can be seen. Prompts do not name the move."""
+
+import torch
+
+from aiprod.training.miniature.dataset import FRAME_RATE
+from aiprod.training.miniature.judge.background import read_background
+from aiprod.training.miniature.judge.segmentation import pool
+from aiprod.training.miniature.quality.examiner import Examiner, Figures, Sample, average, follow_prompts, held_out_scenes, summarize
+from aiprod.training.miniature.world.scenes import CAMERAS, SceneMix
+
+PIPELINES = ("ti2vid_two_stages", "distilled")
+
+
+def cameras(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
+    """Make `count` videos with each pipeline; the moves take turns."""
+    figures, shown = Figures(), list[Sample]()
+    for pipeline in PIPELINES:
+        clips, samples = list[Figures](), list[Sample]()
+        for index, scene in enumerate(held_out_scenes(count, mix=SceneMix(patterns=1.0))):
+            camera = list(CAMERAS)[(index + 1) % len(CAMERAS)]
+            samples.append(examiner.ask(scene, index, pipeline=pipeline, camera=camera.replace(" ", "_")))
+            clips.append({"camera_right": ground_shows(samples[-1], camera), "clean": samples[-1].refused is None})
+        figures[pipeline] = average(clips) | {"attributes_legible": summarize(samples)["attributes_legible"]}
+        shown += samples
+    return figures, shown
+
+
+def patterns(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
+    """Make videos with patterned grounds that ask for no camera; theirs should stand still."""
+    samples = follow_prompts(examiner, count=count, mix=SceneMix(patterns=1.0))
+    return summarize(samples) | average([{"camera_still": ground_shows(sample, "static")} for sample in samples]), samples
+
+
+def ground_shows(sample: Sample, camera: str) -> bool:
+    """Whether the ground has a pattern that moves as under this camera. Stripes do so under two."""
+    ground = read_background(pool(sample.frames), t=torch.arange(len(sample.frames)) / FRAME_RATE)
+    return ground.fault is None and ground.pattern != "plain" and camera in dict(ground.cameras)

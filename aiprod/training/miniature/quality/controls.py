@@ -1,0 +1,151 @@
+"""Measure how closely videos follow the controls of `ic_lora`, by the world's exact truth.
+
+Prompts state another motion than the reference shows, so that only the reference can say where a thing is.
+"""
+
+import math
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from statistics import median
+from typing import Any
+
+import torch
+from jaxtyping import UInt8
+from torch import Tensor
+from torch.nn.functional import interpolate
+
+from aiprod.training.miniature.control_clips import VIEWS, track_of
+from aiprod.training.miniature.dataset import FRAME_RATE
+from aiprod.training.miniature.judge.background import read_background
+from aiprod.training.miniature.judge.reader import read_clip
+from aiprod.training.miniature.judge.segmentation import WORK_HEIGHT, ObjectMask, find_objects, pool
+from aiprod.training.miniature.judge.tracker import SYMMETRY, track_things
+from aiprod.training.miniature.quality.examiner import (
+    NUM_FRAMES,
+    SIZE,
+    Examiner,
+    Figures,
+    Sample,
+    average,
+    held_out_scenes,
+    likeness,
+    png,
+)
+from aiprod.training.miniature.world.render import Clip, render
+from aiprod.training.miniature.world.scenes import ROUND_SHAPES, SHAPES, Scene, SceneMix
+from aiprod_components.media.control_images import without_detail
+from aiprod_components.media.frames import to_bytes, to_unit
+from aiprod_components.media.output.encode import encode_mp4
+from aiprod_components.tensors import Frames
+from aiprod_components.values import Footage, Picture
+
+OPPOSITE = {"moves left": "moves right", "moves right": "moves left", "moves up": "moves down", "moves down": "moves up"}
+TOLD = OPPOSITE | {"orbits": "stays still"}  # true motion -> that of the prompt. A thing that is told to stand still does not spin
+STRAIGHT = SceneMix(motions=tuple(OPPOSITE))
+# Row of the report -> the control, and the scenes of its clips.
+ROWS = {
+    "depth": ("depth", STRAIGHT),
+    "detail": ("detail", STRAIGHT),
+    "pose": ("pose", SceneMix(motions=("orbits",))),
+    "pose, turning": ("pose", SceneMix(motions=("spins",), shapes=tuple(shape for shape in SHAPES if shape not in ROUND_SHAPES))),
+}
+NEAR = 2.0  # pixels at 64 rows by which a thing may miss its path
+POSED, TURNED = 1.0, math.radians(10)  # by how much it may miss a pose: pixels at 64 rows, and angle
+
+
+def paths(examiner: Examiner, *, count: int) -> Figures:
+    """Compare the ways to follow a motion with videos that are not told of it: how many are near its path, and how far they are."""
+    missed = defaultdict[str, list[float]](list)
+    for index, told, truth in _contradicted(count, STRAIGHT):
+        first = {"image": {"picture": Picture(png(truth.frames[0, 0]))}}
+        videos = {
+            "control `flow`": examiner.ask(told, index, control="flow", **_given(examiner, "flow", truth)).frames,
+            "control `tracks`, with the true first frame": examiner.ask(told, index, tracks=[track_of(truth)], **first).frames,
+            "none": examiner.ask(told, index, pipeline="distilled").frames,
+        }
+        for way, frames in videos.items():
+            missed[way].append(distance_from_path(frames, truth))
+    return {way: average([{"near": each <= NEAR, "distance": each} for each in found], distance=median) for way, found in missed.items()}
+
+
+def controls(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
+    """Follow each other control, and make the same videos without it."""
+    figures, samples = Figures(), list[Sample]()
+    for row, (control, mix) in ROWS.items():
+        compare, clips = COMPARED[control], list[Figures]()
+        for index, told, truth in _contradicted(count, mix):
+            sample = examiner.ask(told, index, control=control, **_given(examiner, control, truth))
+            rival = _seen_by_stage1(truth.frames)[0] if control == "detail" else examiner.ask(told, index, pipeline="distilled").frames
+            clips.append({"followed": compare(sample.frames, truth), "without": compare(rival, truth)})
+            samples += [sample] if index == 0 else []
+        figures[row] = average(clips)
+    return figures, samples
+
+
+def _contradicted(count: int, mix: SceneMix) -> Iterator[tuple[int, Scene, Clip]]:
+    """Yield a seed, the scene that the prompt tells, and the true clip."""
+    for index, scene in enumerate(held_out_scenes(count, mix=mix)):
+        told = replace(scene, things=tuple(replace(thing, motion=TOLD.get(thing.motion, thing.motion)) for thing in scene.things))
+        yield index, told, render([scene], num_frames=NUM_FRAMES, height=SIZE, width=SIZE, frame_rate=FRAME_RATE)
+
+
+def _given(examiner: Examiner, control: str, truth: Clip) -> dict[str, Any]:
+    """What a client sends: the video, or where nothing here finds the control in a video, its pictures."""
+    if control in ("detail", "pose", "flow"):
+        return {"reference_video": {"footage": Footage(encode_mp4(Frames(truth.frames, FRAME_RATE)))}}
+    shown = VIEWS[control](truth, FRAME_RATE)
+    return {"reference_video": {"footage": Footage(encode_mp4(Frames(shown, FRAME_RATE)))}, "reference_shows": "control"}
+
+
+def _seen_by_stage1(frames: UInt8[Tensor, "1 T H W 3"]) -> UInt8[Tensor, "1 T H W 3"]:
+    """Return what control `detail` shows of a video to stage 1, which draws at half the size, enlarged to the whole size."""
+    _, count, height, width, _ = frames.shape
+    half = interpolate(to_unit(frames), size=(count, height // 2, width // 2), mode="area")
+    return to_bytes(interpolate(to_unit(without_detail(to_bytes(half))), size=(count, height, width), mode="trilinear"))
+
+
+def distance_from_path(frames: UInt8[Tensor, "T H W 3"], truth: Clip) -> float:
+    """Return the thing's mean distance from its path, in pixels at 64 rows. Where it is not found, it is as far as the frame is high."""
+    things = read_clip(frames, frame_rate=FRAME_RATE).things
+    if not things:
+        return WORK_HEIGHT
+    missed = (things[0].track - truth.positions[0, :, 0]).norm(dim=1) * WORK_HEIGHT / SIZE
+    return missed.nan_to_num(WORK_HEIGHT).mean().item()
+
+
+def _find_things(frames: UInt8[Tensor, "T H W 3"]) -> list[ObjectMask]:
+    pixels = pool(frames)
+    return find_objects(pixels, read_background(pixels, t=torch.arange(len(frames)) / FRAME_RATE))[0]
+
+
+def _is_posed(frames: UInt8[Tensor, "T H W 3"], truth: Clip) -> bool:
+    """Whether the thing has its shape, and lies and is turned as the poses say in the median frame. Round shapes have no angle."""
+    masks = _find_things(frames)
+    if not masks:
+        return False
+    track, height = track_things(masks)[0], frames.shape[1]
+    if track.shape != track_things(_find_things(truth.frames[0]))[0].shape:  # a blur of all angles reads as a ball
+        return False
+    true = (truth.positions[0, :, 0] - height / 2) / height
+    missed = (track.poses[:, :2] - true).norm(dim=1) * WORK_HEIGHT
+    symmetry = SYMMETRY[track.shape]
+    turned = (((track.poses[:, 3] - truth.angles[0, :, 0]) * symmetry).cos().clamp(-1, 1).acos() / max(symmetry, 1)).nan_to_num(math.pi)
+    return missed.nan_to_num(WORK_HEIGHT).median().item() <= POSED and turned.median().item() <= TURNED
+
+
+def _overlap(frames: UInt8[Tensor, "T H W 3"], truth: Clip) -> float:
+    """Return the intersection over union of the thing's silhouette with the true one."""
+    masks = _find_things(frames)
+    if not masks:
+        return 0.0
+    ours, true = masks[0].alpha > 0.5, pool(truth.masks[0, :, 0, ..., None].expand(-1, -1, -1, 3))[..., 0] > 0.5
+    return ((ours & true).sum() / (ours | true).sum()).item()
+
+
+# Control -> how well a video follows it; `page.CONTROLS` says in which unit.
+COMPARED: dict[str, Callable[[UInt8[Tensor, "T H W 3"], Clip], float]] = {
+    "depth": _overlap,
+    "pose": _is_posed,
+    "detail": lambda frames, truth: likeness(frames, truth.frames[0]),
+}

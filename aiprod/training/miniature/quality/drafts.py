@@ -1,0 +1,116 @@
+"""Measure what a choice between drafts gains, and what it costs. All measures here read the same videos, which are made once."""
+
+import time
+from collections import defaultdict
+from dataclasses import dataclass
+from functools import lru_cache
+from statistics import fmean
+from typing import Any, cast
+
+import torch
+
+from aiprod.training.miniature.dataset import FRAME_RATE, clips_of
+from aiprod.training.miniature.quality.examiner import (
+    Examiner,
+    Figures,
+    Sample,
+    average,
+    held_out_caption,
+    held_out_scenes,
+    judge_clip,
+    summarize,
+)
+from aiprod.training.miniature.world.captions import Caption
+from aiprod_components.calls import ChooseDraft
+from aiprod_components.evaluation import reward_distances
+from aiprod_components.local import NoProgress
+from aiprod_components.media.decode import decode_video
+from aiprod_components.media.frames import to_bytes
+from aiprod_components.media.output.encode import encode_mp4
+from aiprod_components.models.reward import RewardHead
+from aiprod_components.pipelines import parse_request
+from aiprod_components.plan import fill
+from aiprod_components.tensors import Frames, Latents
+
+DRAFTS, STEPS = 4, 8
+
+
+@dataclass(frozen=True)
+class Outcome:
+    """A finished video, and the CPU seconds that each stage took for it."""
+
+    sample: Sample
+    seconds: dict[str, float]
+
+
+@dataclass(frozen=True)
+class Trial:
+    """A prompt's videos by their number of drafts, and the share of attributes that is right in its drafts, by who chooses."""
+
+    outcomes: dict[int, Outcome]
+    right: dict[str, float]
+
+
+def best_of(examiner: Examiner, *, count: int) -> Figures:
+    """Compare videos of the same prompts and seeds from one draft, and from the best of four. Times are relative to that of one draft."""
+    trials = _trials(examiner, count)
+
+    def seconds(drafts: int, stage: str) -> float:
+        return sum(trial.outcomes[drafts].seconds.get(stage, 0.0) for trial in trials)
+
+    def row(drafts: int) -> Figures:
+        making, scoring = (round(seconds(drafts, stage) / seconds(1, "denoiser"), 2) for stage in ("denoiser", "reward"))
+        return summarize([trial.outcomes[drafts].sample for trial in trials]) | {"time": making, "reward_time": scoring}
+
+    return {str(drafts): row(drafts) for drafts in (1, DRAFTS)}
+
+
+def choices(examiner: Examiner, *, count: int) -> Figures:
+    """Return the share of attributes that is right in any of four drafts, in the denoiser's choice, in the reward's, and in the best."""
+    return average([trial.right for trial in _trials(examiner, count)])
+
+
+@torch.inference_mode()
+def distances(examiner: Examiner, *, count: int) -> Figures:
+    """Return how far videos are from the true clips of their scenes, on the reward model's features. True clips give the scale."""
+    head, video = cast(RewardHead, examiner.family.load("reward")), examiner.family.video
+    rendered = [clips_of([scene], num_frames=video.num_frames, size=video.height)[0] for scene in held_out_scenes(2 * count)]
+    sets = {
+        "the true clips as mp4": [decode_video(encode_mp4(Frames(clip[None], FRAME_RATE))) for clip in rendered[:count]],
+        "true clips of other scenes": rendered[count:],
+        "made from one draft": [trial.outcomes[1].sample.frames for trial in _trials(examiner, count)],
+        f"made from the best of {DRAFTS}": [trial.outcomes[DRAFTS].sample.frames for trial in _trials(examiner, count)],
+    }
+    truth, figures = [head.read(clip).features for clip in rendered[:count]], Figures()
+    for name, clips in sets.items():
+        frechet, perceptual = reward_distances([(true, head.read(clip).features) for true, clip in zip(truth, clips, strict=True)])
+        figures[name] = {"clips": count, "frechet": round(frechet, 4), "perceptual": round(perceptual, 4)}
+    return figures
+
+
+@lru_cache(maxsize=1)
+def _trials(examiner: Examiner, count: int) -> list[Trial]:
+    return [_trial(examiner, held_out_caption(scene, index), seed=index) for index, scene in enumerate(held_out_scenes(count))]
+
+
+@torch.inference_mode()
+def _trial(examiner: Examiner, caption: Caption, *, seed: int) -> Trial:
+    outcomes, calls, results, spent = dict[int, Outcome](), dict[str, Any](), dict[str, Any](), dict[str, float]()
+    for count in (1, DRAFTS):
+        record = {"prompt": caption.text, "seed": seed, "num_inference_steps": STEPS, "best_of": count}
+        seconds = defaultdict[str, float](float)
+        for step in parse_request(record, family=examiner.family).plan(examiner.family).steps:
+            if count == 1 or step.name not in ("prompt", "draft"):  # these two are the same in both plans
+                stage, start = examiner.stages[step.place], time.process_time()
+                calls[step.name], results[step.name] = step.call, stage.run(fill(step.call, results), NoProgress())
+                spent[step.name] = time.process_time() - start
+            seconds[step.place] += spent[step.name]
+        outcomes[count] = Outcome(judge_clip(decode_video(results["video"].data), caption), seconds)
+    drafts = tuple(draft for name, draft in results.items() if name.startswith("draft"))
+    right = [fmean(judge_clip(to_bytes(examiner.vae.decode(draft.video))[0], caption).right.values()) for draft in drafts]
+
+    def right_in(chosen: Latents) -> float:
+        return next(share for share, draft in zip(right, drafts, strict=True) if draft.video is chosen.video)
+
+    by_error = examiner.stages["denoiser"].run(ChooseDraft(results["prompt"], drafts, calls["draft"].video), NoProgress())
+    return Trial(outcomes, {"any": fmean(right), "by_error": right_in(by_error), "chosen": right_in(results["best"]), "best": max(right)})

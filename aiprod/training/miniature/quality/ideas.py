@@ -1,0 +1,147 @@
+"""Find the prompts that the page and the warnings recommend: python -m aiprod.training.miniature.quality.ideas [LANGUAGE ...]
+
+example scene -> its phrasings in a language, ranked by how the denoiser reads them -> the first that the judge passes -> ideas.json
+"""
+
+import argparse
+import json
+import random
+import sys
+from functools import cache
+from pathlib import Path
+from typing import NamedTuple, cast
+
+import torch
+from jaxtyping import Float
+from torch import Tensor
+
+from aiprod.training.miniature.objectives.cross_attention import BackboneReader
+from aiprod.training.miniature.quality.examiner import Examiner, judge_clip
+from aiprod.training.miniature.world.captions import Caption, write_caption
+from aiprod.training.miniature.world.grammar import LANGUAGES
+from aiprod.training.miniature.world.scenes import BACKGROUNDS, COLOURS, MOTIONS, SHAPES, Scene, Thing
+from aiprod_components.architectures import make_family
+from aiprod_components.miniature import SHIPPED_WEIGHTS
+from aiprod_components.models.aiprod_v2.text_encoder import TextEncoder, make_tokenizer
+
+FILE = Path(__file__).with_suffix(".json")
+STATED = ("shape", "colour", "size", "motion", "speed", "background")
+PHRASINGS, MOST_JUDGED = 24, 3  # of an example in a language
+# In the units of `misread`. Towards 0.5 the seed decides between two values, so a video that passes says little about the next.
+WELL_READ, MOST_MISREAD = 0.2, 0.35
+PLAINEST_BONUS = 0.05
+SEEDS = range(3)  # a phrasing that is well read is judged with the first alone
+FEWEST = 3  # ideas in a language
+
+
+class Example(NamedTuple):
+    shape: str
+    colour: str
+    motion: str
+    background: str
+
+
+# Warnings and samples take the first. Orbits and bounces are left out, since many seeds smear them.
+EXAMPLES = (
+    Example("ball", "orange", "moves right", "navy"),
+    Example("ball", "purple", "shrinks", "gray"),
+    Example("ball", "white", "grows", "teal"),
+    Example("square", "blue", "moves down", "black"),
+    Example("ring", "pink", "moves up", "black"),
+)
+# For languages that keep fewer than `FEWEST` of those.
+SPARES = tuple(
+    Example("ball", colour, motion, background)
+    for colour, background in (("yellow", "black"), ("red", "navy"), ("green", "gray"), ("cyan", "brown"))
+    for motion in ("moves down", "moves left", "moves right", "moves up", "shrinks", "grows")
+)
+
+
+class _Tidy(random.Random):
+    """Chooses any words, and neither a capital nor a full stop."""
+
+    def getrandbits(self, k: int, /) -> int:  # without it, `choice` would draw from `random`
+        return super().getrandbits(k)
+
+    def random(self) -> float:
+        return 0.999
+
+
+class _Plainest(_Tidy):
+    """Chooses the first word and phrasing of each list."""
+
+    def getrandbits(self, k: int, /) -> int:
+        return 0
+
+
+def describe(example: Example, *, language: str = "en", phrasing: int = 0) -> Caption:
+    """Describe an example. Phrasing 0 is the plainest."""
+    scene = Scene((Thing(example.shape, example.colour, "big", example.motion, "slowly", start=(0.0, 0.0)),), example.background)
+    return write_caption(scene, language=language, rng=_Tidy(phrasing) if phrasing else _Plainest(), slots=STATED)
+
+
+def read_ideas() -> dict[str, dict[str, str]]:
+    """Return the ideas of each language by their English texts."""
+    return json.loads(FILE.read_text(encoding="utf-8"))
+
+
+class IdeaFinder:
+    def __init__(self, examiner: Examiner) -> None:
+        self._examiner = examiner
+        self._encoder = cast(TextEncoder, examiner.family.load("text_encoder"))
+        self._tokenize = make_tokenizer(self._encoder.config)
+        self._reader = BackboneReader("denoiser", weights=SHIPPED_WEIGHTS, device=torch.device("cpu"))
+        self._neighbours = cache(self._read_neighbours)
+
+    def find(self, language: str) -> dict[str, str]:
+        """Return a language's ideas by their English texts, without the examples that no phrasing brings out."""
+        found: dict[str, str] = {}
+        for example in (*EXAMPLES, *SPARES):
+            if (example in EXAMPLES or len(found) < FEWEST) and (text := self._phrase(example, language)):
+                found[describe(example).text] = text
+        return found
+
+    def misread(self, texts: list[str], example: Example) -> list[float]:
+        """Return how far the denoiser reads each text on the way from an example to the likeliest other one, from 0 to about 1."""
+        known = self._neighbours(example)
+        ways = known[1:] - known[0]
+        return ((self._read(texts) - known[0]) @ ways.T / ways.square().sum(dim=1)).amax(dim=1).tolist()
+
+    def comes_out(self, text: str, example: Example, *, seed: int) -> bool:
+        return all(judge_clip(self._examiner.frames({"prompt": text, "seed": seed}), describe(example)).right.values())
+
+    def _phrase(self, example: Example, language: str) -> str | None:
+        texts = list(dict.fromkeys(describe(example, language=language, phrasing=each).text for each in range(PHRASINGS)))
+        shares = {text: share for text, share in zip(texts, self.misread(texts, example), strict=True) if share <= MOST_MISREAD}
+        for text in sorted(shares, key=lambda text: shares[text] - PLAINEST_BONUS * (text == texts[0]))[:MOST_JUDGED]:
+            if all(self.comes_out(text, example, seed=seed) for seed in (SEEDS[:1] if shares[text] <= WELL_READ else SEEDS)):
+                return text
+        return None
+
+    def _read_neighbours(self, example: Example) -> Float[Tensor, "N A"]:
+        """Read an example in English, then all that differ from it in one value."""
+        slots = zip(Example._fields, (SHAPES, COLOURS, MOTIONS, BACKGROUNDS), strict=True)
+        others = (example._replace(**{slot: value}) for slot, values in slots for value in values)
+        return self._read([describe(each).text for each in dict.fromkeys((example, *others))])
+
+    def _read(self, texts: list[str]) -> Float[Tensor, "N A"]:
+        tokens = self._tokenize(texts)
+        return self._reader.read(self._encoder(tokens), tokens.mask, queries=16).flatten(1)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=f"Find prompts that the judge passes, and write them to {FILE.name}.")
+    parser.add_argument("languages", nargs="*", default=LANGUAGES, metavar="LANGUAGE", help="default: all, at about a minute each")
+    languages = parser.parse_args().languages
+    if unknown := [language for language in languages if language not in LANGUAGES]:
+        parser.error(f"language {unknown[0]!r} has no lexicon; the languages are {', '.join(LANGUAGES)}")
+    finder = IdeaFinder(Examiner(make_family("miniature")))
+    for language in languages:
+        found = finder.find(language)
+        ideas = dict(sorted((read_ideas() | {language: found}).items()))
+        FILE.write_text(f"{json.dumps(ideas, ensure_ascii=False, indent=2)}\n", encoding="utf-8")
+        sys.stderr.write(f"{language}: {len(found)} ideas\n")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,170 @@
+"""Measure the pipelines that take pictures or videos, frame by frame against the true render."""
+
+from statistics import fmean, median, median_high
+
+import torch
+from einops import rearrange
+from jaxtyping import Float, UInt8
+from torch import Tensor
+from torch.nn.functional import interpolate
+
+from aiprod.training.miniature.dataset import FRAME_RATE, clips_of
+from aiprod.training.miniature.quality.examiner import (
+    NUM_FRAMES,
+    SIZE,
+    Examiner,
+    Figures,
+    Sample,
+    average,
+    held_out_scenes,
+    likeness,
+    png,
+    psnr,
+)
+from aiprod.training.miniature.world.render import render
+from aiprod.training.miniature.world.scenes import SceneMix
+from aiprod_components.calls import EstimateFlow
+from aiprod_components.local import NoProgress
+from aiprod_components.media.canny import canny_edges, edge_f1
+from aiprod_components.media.frames import to_unit
+from aiprod_components.media.output.encode import encode_mp4
+from aiprod_components.tensors import Frames
+from aiprod_components.values import Footage, Picture, VideoShape
+
+KEYFRAMES = (0, 16, 32)  # the first is pinned, the others are appended tokens
+EDGE_TOLERANCE = 2  # pixels at 128x128; one pixel of the draft, where the edges are followed
+MOVING = 0.1  # pixels from frame to frame, from which on a thing counts as moving
+LONG = 81  # frames, which take three chunks
+LONG_MOTIONS = ("stays still", "spins", "orbits", "bounces")  # the things stay in the frame for five seconds
+FLOW_MIXES = {
+    "plain ground": SceneMix(),
+    "patterns": SceneMix(patterns=1.0),
+    "patterns, two objects, cameras": SceneMix(two_objects=1.0, patterns=1.0, cameras=1.0),
+}
+
+
+def keyframes(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
+    """Give three true frames and the caption: how close is the video at these frames and in between, and is it smooth?"""
+    clips, samples = list[Figures](), list[Sample]()
+    for index, scene in enumerate(held_out_scenes(count)):
+        truth = clips_of([scene], num_frames=NUM_FRAMES, size=SIZE)[0]
+        given = [{"picture": Picture(png(truth[frame])), "frame": frame} for frame in KEYFRAMES]
+        sample = examiner.ask(scene, index, keyframes=given)
+        samples.append(sample)
+        near = [likeness(sample.frames[frame : frame + 1], truth[frame : frame + 1]) for frame in range(NUM_FRAMES)]
+        at_keyframes = [near[frame] for frame in KEYFRAMES[1:]]
+        clips.append(
+            {
+                "psnr_of_first": near[0],
+                "psnr_at_keyframes": fmean(at_keyframes),
+                "lowest_at_a_keyframe": min(at_keyframes),
+                "psnr_between": fmean(near[frame] for frame in range(NUM_FRAMES) if frame not in KEYFRAMES),
+                "largest_step": max(_steps(sample.frames)) / max(*_steps(truth), 1e-3),
+            }
+        )
+    return average(clips, lowest_at_a_keyframe=min, largest_step=median_high), samples
+
+
+def canny(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
+    """Give the edges of a held-out clip and the caption: does the video have the same edges, and the stated colours?
+
+    Videos of the same prompts and seeds without the reference are measured for comparison.
+    """
+    clips, samples = list[Figures](), list[Sample]()
+    for index, scene in enumerate(held_out_scenes(count)):
+        truth = clips_of([scene], num_frames=NUM_FRAMES, size=SIZE)
+        sample = examiner.ask(scene, index, reference_video={"footage": Footage(encode_mp4(Frames(truth, FRAME_RATE)))})
+        samples.append(sample)
+        rival = examiner.ask(scene, index)
+        ours, others, edges = (canny_edges(frames) for frames in (sample.frames[None], rival.frames[None], truth))
+        clips.append(
+            {
+                "edge_f1": edge_f1(ours, edges, tolerance=EDGE_TOLERANCE),
+                "edge_f1_without": edge_f1(others, edges, tolerance=EDGE_TOLERANCE),
+                "colours_legible": fmean(sample.legible[slot] for slot in ("colour", "background")),
+            }
+        )
+    return average(clips), samples
+
+
+def flow_errors(examiner: Examiner, *, count: int) -> Figures:
+    """Estimate the optical flow of encoded held-out clips: its end-point error in pixels on things that move, and that of no motion."""
+    return {name: _flow_error(examiner, mix=mix, count=count) for name, mix in FLOW_MIXES.items()}
+
+
+def _flow_error(examiner: Examiner, *, mix: SceneMix, count: int) -> Figures:
+    errors, speeds = list[Tensor](), list[Tensor]()
+    for scene in held_out_scenes(count, mix=mix):
+        clip = render([scene], num_frames=NUM_FRAMES, height=SIZE, width=SIZE, frame_rate=FRAME_RATE)
+        call = EstimateFlow(Footage(encode_mp4(Frames(clip.frames, FRAME_RATE))), 0, VideoShape(NUM_FRAMES, SIZE, SIZE, FRAME_RATE))
+        flow = examiner.stages["optical_flow"].run(call, NoProgress()).forward.float()
+        speed = clip.flow.norm(dim=2)
+        moving = clip.masks[:, :-1].any(dim=2) & (speed > MOVING)
+        errors.append((flow - clip.flow).norm(dim=2)[moving])
+        speeds.append(speed[moving])
+    return {"clips": count, "error": round(torch.cat(errors).mean().item(), 3), "error_of_zero": round(torch.cat(speeds).mean().item(), 3)}
+
+
+def chained(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
+    """Make videos of three chunks: is the change between frames at the joins like that elsewhere in the video?"""
+    family = examiner.family
+    window, overlap = family.chaining.window, family.grid.frames_in(family.chaining.overlap)
+    joins = [window - 1, 2 * window - overlap - 1]  # the steps from one chunk to the next
+    clips, samples = list[Figures](), list[Sample]()
+    for index, scene in enumerate(held_out_scenes(count, mix=SceneMix(motions=LONG_MOTIONS))):
+        samples.append(examiner.ask(scene, index, num_frames=LONG))
+        steps = _steps(samples[-1].frames)
+        largest = max(steps[join] for join in joins)
+        others = [step for number, step in enumerate(steps) if number not in joins]
+        clips.append({"joins_within_range": largest <= max(others), "step_at_joins": largest / max(median(others), 1e-3)})
+    return {"frames": LONG, **average(clips, step_at_joins=median_high)}, samples
+
+
+# Upsampler -> (size, frames, frame rate) of its input and of its output.
+UPSAMPLERS: dict[str, tuple[tuple[int, int, float], tuple[int, int, float]]] = {
+    "upsampler": ((64, 33, 16.0), (128, 33, 16.0)),
+    "upsampler_3_2": ((64, 33, 16.0), (96, 33, 16.0)),
+    "upsampler_3_4": ((64, 33, 16.0), (48, 33, 16.0)),
+    "upsampler_4_1": ((32, 33, 16.0), (128, 33, 16.0)),
+    "temporal_upsampler": ((128, 33, 16.0), (128, 65, 32.0)),
+}
+
+
+def upsamplers(examiner: Examiner, *, count: int) -> Figures:
+    """Compare upsampled true clips with the true render at the new size or rate.
+
+    The rival resamples decoded frames: bicubic in space, the mean of two neighbours in time. The ceiling is the true render, encoded and
+    decoded.
+    """
+    return {name: _upsampled(examiner, name, count=count) for name in UPSAMPLERS if examiner.family.has(name)}
+
+
+@torch.inference_mode()
+def _upsampled(examiner: Examiner, name: str, *, count: int) -> Figures:
+    vae, network, clips = examiner.vae, examiner.family.load(name), list[Figures]()
+    for scene in held_out_scenes(count):
+        shapes = UPSAMPLERS[name]
+        given, truth = (to_unit(clips_of([scene], num_frames=frames, size=size, frame_rate=rate)) for size, frames, rate in shapes)
+        latents = vae.encode(given)
+        shown = {
+            "psnr": vae.decode(network(latents)),
+            "psnr_rival": _resampled(vae.decode(latents), like=truth),
+            "psnr_ceiling": vae.decode(vae.encode(truth)),
+        }
+        clips.append({name: psnr(clip, truth) for name, clip in shown.items()})
+    return average(clips)
+
+
+def _resampled(clip: Float[Tensor, "1 3 T H W"], *, like: Float[Tensor, "1 3 t h w"]) -> Float[Tensor, "1 3 t h w"]:
+    if clip.shape[2] != like.shape[2]:
+        between = (clip[:, :, 1:] + clip[:, :, :-1]) / 2
+        pairs = rearrange([clip[:, :, :-1], between], "two b c t h w -> b c (t two) h w")
+        return torch.cat([pairs, clip[:, :, -1:]], dim=2)
+    frames = rearrange(clip, "1 c t h w -> t c h w")
+    resized = interpolate(frames, size=tuple(like.shape[-2:]), mode="bicubic", antialias=True).clamp(0, 1)
+    return rearrange(resized, "t c h w -> 1 c t h w")
+
+
+def _steps(frames: UInt8[Tensor, "T H W 3"]) -> list[float]:
+    """Return the mean absolute difference, in levels, between consecutive frames."""
+    return (frames[1:].float() - frames[:-1].float()).abs().mean(dim=(1, 2, 3)).tolist()

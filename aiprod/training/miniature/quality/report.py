@@ -1,0 +1,140 @@
+"""Measure the shipped weights, and write docs/quality.json, and the contact sheets with their page docs/quality.md.
+
+python -m aiprod.training.miniature.quality.report [--count 100] [--only NAME ...]
+
+`python -m benchmarks.page` then puts the figures into the benchmarks' page; `make quality` does both.
+"""
+
+import argparse
+import hashlib
+import json
+import sys
+from collections.abc import Callable, Iterable
+from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import torch
+from einops import rearrange
+from PIL import Image, ImageDraw
+
+from aiprod.training.miniature.quality.audio import sound_in_time, sound_reconstruction
+from aiprod.training.miniature.quality.cameras import cameras, patterns
+from aiprod.training.miniature.quality.controls import controls, paths
+from aiprod.training.miniature.quality.drafts import best_of, choices, distances
+from aiprod.training.miniature.quality.examiner import (
+    Examiner,
+    Figures,
+    Sample,
+    follow_prompts,
+    image_to_video,
+    reconstruction,
+    refinement,
+    summarize,
+)
+from aiprod.training.miniature.quality.page import render_sheets, sheet_files
+from aiprod.training.miniature.quality.pipelines import canny, chained, flow_errors, keyframes, upsamplers
+from aiprod.training.miniature.quality.sampling import guider_table, language_table, sampler_table, schedule_table
+from aiprod.training.miniature.world.scenes import SceneMix
+from aiprod_components.architectures import make_family
+from aiprod_components.miniature import SHIPPED_WEIGHTS
+
+# Networks that ordinary videos do not depend on.
+BESIDE = {"controls", "flow", "depth", "detail", "pose", "preview", "raft", "reward", "audio_vae", "sound_stream", "vocoder"}
+SHEET_FRAMES = 9
+DOCS = Path(__file__).parents[4] / "docs"
+
+
+def follow(examiner: Examiner, *, count: int, **fields: Any) -> tuple[Figures, list[Sample]]:
+    samples = follow_prompts(examiner, count=count, **fields)
+    return summarize(samples), samples
+
+
+# Name -> by how much `--count` is divided for it, and the function that measures. Some return samples beside the figures.
+MEASURES: dict[str, tuple[int, Callable[..., Figures | tuple[Figures, list[Sample]]]]] = {
+    "reconstruction": (1, reconstruction),
+    "english": (1, follow),
+    "unseen_combinations": (2, partial(follow, mix=SceneMix(pairs="unseen"))),
+    "two_objects": (2, partial(follow, mix=SceneMix(two_objects=1.0))),
+    "patterns": (2, patterns),
+    "distilled": (1, partial(follow, pipeline="distilled")),
+    "eight_steps": (2, partial(follow, num_inference_steps=8)),
+    "one_stage": (4, partial(follow, pipeline="ti2vid_one_stage")),
+    "best_of": (1, best_of),
+    "choices": (1, choices),
+    "distances": (1, distances),
+    "refinement": (2, refinement),
+    "image_to_video": (4, image_to_video),
+    "keyframes": (4, keyframes),
+    "canny": (4, canny),
+    "paths": (2, paths),
+    "controls": (4, controls),
+    "cameras": (2, cameras),
+    "chained": (8, chained),
+    "audio_vae": (1, sound_reconstruction),
+    "sound": (2, sound_in_time),
+    "samplers": (5, sampler_table),
+    "schedulers": (5, schedule_table),
+    "guiders": (5, guider_table),
+    "upsamplers": (4, upsamplers),
+    "optical_flow": (5, flow_errors),
+    "languages": (5, language_table),
+}
+
+
+def contact_sheet(sample: Sample) -> Image.Image:
+    """Draw nine frames in a row, below the prompt and what the judge missed."""
+    picked = sample.frames[:: len(sample.frames) // (SHEET_FRAMES - 1)][:SHEET_FRAMES]
+    row = Image.fromarray(rearrange(picked, "t h w c -> h (t w) c").contiguous().numpy())
+    sheet = Image.new("RGB", (row.width, row.height + 30), "white")
+    sheet.paste(row, (0, 30))
+    missed = [slot for slot, right in sample.right.items() if not right]
+    verdict = f"judge: {sample.refused or ('missed ' + ', '.join(missed) if missed else 'all right')}"
+    ImageDraw.Draw(sheet).text((4, 2), f"{sample.caption.text}\n{verdict}", fill="black")
+    return sheet
+
+
+def digest_of_weights() -> str:
+    """Hash all shipped weights that influence pictures."""
+    digest = hashlib.sha256()
+    for file in sorted(SHIPPED_WEIGHTS.rglob("*.safetensors")):
+        if file.stem not in BESIDE and not file.stem.startswith(("camera_", "patterns")):
+            digest.update(file.name.encode() + file.read_bytes())
+    return digest.hexdigest()[:12]
+
+
+def write_report(names: Iterable[str], *, count: int, folder: Path) -> None:
+    """Take these measures again, keep the others of the same weights, and write the figures and the page of contact sheets."""
+    pictures, record, weights = folder / "quality", folder / "quality.json", digest_of_weights()
+    pictures.mkdir(parents=True, exist_ok=True)
+    figures: Figures = json.loads(record.read_text()) if record.is_file() else {}
+    if figures.get("weights") != weights:
+        figures = {"weights": weights}
+    figures["date"] = datetime.now(UTC).date().isoformat()
+    examiner = Examiner(make_family("miniature"))
+    for name in names:
+        part, measure = MEASURES[name]
+        found = measure(examiner, count=max(count // part, 1))
+        figures[name], samples = found if isinstance(found, tuple) else (found, [])
+        for file, sample in zip(sheet_files(name), samples, strict=False):
+            contact_sheet(sample).save(pictures / file)
+        sys.stdout.write(f"{name} {json.dumps(figures[name])}\n")
+        record.write_text(json.dumps(figures, indent=2) + "\n")
+    (folder / "quality.md").write_text(render_sheets(figures))
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(
+        prog="python -m aiprod.training.miniature.quality.report", description="Measure the miniature; write docs/quality.*"
+    )
+    parser.add_argument("--count", type=int, default=100, help="clips of the largest measure; the others take a fraction of it")
+    parser.add_argument("--only", nargs="*", choices=MEASURES, default=list(MEASURES), help="measure these again, keep the rest")
+    parser.add_argument("--threads", type=int, default=2)
+    arguments = parser.parse_args()
+    torch.set_num_threads(arguments.threads)
+    write_report(arguments.only, count=arguments.count, folder=DOCS)
+
+
+if __name__ == "__main__":
+    main()

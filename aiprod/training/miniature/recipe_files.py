@@ -1,0 +1,50 @@
+"""recipe.yaml, KEY=VALUE … -> a recipe, and what makes its objective"""
+
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any
+
+import yaml
+from pydantic import BaseModel
+
+from aiprod.training.labels import lack_of_labels
+from aiprod.training.miniature.objectives import COMPONENTS
+from aiprod_components.errors import InvalidRequestError, shown
+from aiprod_components.files.config_files import read_yaml
+from aiprod_components.files.written_values import correct, fit
+
+
+class _Head(BaseModel):
+    """What every recipe begins with."""
+
+    component: str
+
+
+def read_recipe(path: str | Path, overrides: Iterable[str] = ()) -> tuple[Any, Any]:
+    """Read a recipe with some values replaced, as in `schedule.steps=100`. Errors name file, line, field, value and way out."""
+    file = read_yaml(path)
+    correct(file.content, _Head)
+    component = file.content.get("component") if isinstance(file.content, dict) else None
+    if component not in COMPONENTS:
+        other = "; if this is another trainer's config, name the folder of your clips instead" if component is None else ""
+        raise InvalidRequestError(
+            f"{path}: line {file.line_of(['component'])}: component must be one of {', '.join(COMPONENTS)}, got {shown(component)}{other}",
+            field="component",
+        )
+    for override in overrides:
+        if override.startswith("data="):
+            way_out = "this recipe renders its clips; to train on your own, run: aiprod train CLIPS --new-model tiny --output FOLDER"
+            raise InvalidRequestError(lack_of_labels(component) or way_out, field="data")
+        _replace(file.content, override)
+    recipe_class, objective_class = COMPONENTS[component]
+    return fit(file, recipe_class), objective_class
+
+
+def _replace(record: Any, override: str) -> None:
+    place, equals, value = override.partition("=")
+    *parents, leaf = place.split(".")
+    for parent in parents:
+        record = record.get(parent) if isinstance(record, dict) else None
+    if not equals or not isinstance(record, dict):
+        raise InvalidRequestError(f"{override!r} replaces nothing; write KEY=VALUE, such as schedule.steps=100", field=place)
+    record[leaf] = yaml.safe_load(value)

@@ -1,0 +1,73 @@
+"""Synthesize the sound of a scene in stereo.
+
+Bounces click, the pitch of a moving thing follows its height, and a quiet ambience identifies the background's pattern. A sound comes
+from the place of its thing in the world, whatever the camera does.
+"""
+
+import math
+
+import torch
+from jaxtyping import Float
+from torch import Tensor
+
+from aiprod.training.miniature.world.scenes import BOUNCE_PERIOD, HEADINGS, MOTIONS, Scene
+
+CLICK_PITCH, CLICK_DECAY, CLICK_LEVEL = 2400.0, 0.008, 0.6  # Hz, seconds, peak
+TONE_PITCH, TONE_OCTAVES, TONE_LEVEL = 220.0, 2.0, 0.15  # Hz at the frame's bottom, octaves up to its top, peak
+FADE = 0.02  # seconds in which tones fade in, since an abrupt start would click
+AMBIENCE_LEVEL = 0.03
+AMBIENCES: dict[str, tuple[float, float]] = {  # pattern: pitch, and how often per second it swells
+    "plain": (70.0, 0.0),
+    "stripes": (110.0, 4.0),
+    "dots": (150.0, 8.0),
+    "checkerboard": (190.0, 2.0),
+}
+
+
+def bounces_in(scene: Scene, *, num_frames: int, frame_rate: float) -> list[tuple[float, float]]:
+    """Return when things touch the floor within a clip, in seconds, and how far right they are then (-1 to 1)."""
+    duration, found = num_frames / frame_rate, list[tuple[float, float]]()
+    for thing in scene.things:
+        if thing.motion == "bounces":
+            period, first = BOUNCE_PERIOD[thing.speed], math.ceil(thing.phase - 0.5)
+            # At period * (n + 1/2 - phase); see `world._bounce`.
+            times = (period * (n + 0.5 - thing.phase) for n in range(first, first + math.ceil(duration / period) + 1))
+            found += [(time, 2 * thing.start[0]) for time in times if time < duration]
+    return sorted(found)
+
+
+def render_sound(scene: Scene, *, num_samples: int, sample_rate: int) -> Float[Tensor, "2 S"]:
+    """Return the sound of a scene, within -1 and 1. The same scene always gives the same sound."""
+    t = torch.arange(num_samples, dtype=torch.float64) / sample_rate
+    sound = _ambience(scene.pattern, t).expand(2, -1)
+    for time, side in bounces_in(scene, num_frames=num_samples, frame_rate=sample_rate):
+        sound = sound + _pan(_click(t - time), torch.tensor(side))
+    for thing in scene.things:
+        if thing.motion in HEADINGS:
+            pose = MOTIONS[thing.motion](t, thing.speed, thing.phase)
+            sound = sound + _pan(_tone(thing.start[1] + pose.y, t), 2 * (thing.start[0] + pose.x))
+    return sound.clamp(-1, 1).float()
+
+
+def _click(since: Float[Tensor, " S"]) -> Float[Tensor, " S"]:
+    ringing = torch.exp(-since.clamp(min=0) / CLICK_DECAY) * torch.cos(2 * math.pi * CLICK_PITCH * since)
+    return CLICK_LEVEL * ringing * (since >= 0)
+
+
+def _tone(y: Float[Tensor, " S"], t: Float[Tensor, " S"]) -> Float[Tensor, " S"]:
+    """A sine wave whose pitch rises with height; y is -1/2 at the frame's top and 1/2 at its bottom."""
+    pitch = TONE_PITCH * 2 ** (TONE_OCTAVES * (0.5 - y))
+    step = t[1] - t[0] if len(t) > 1 else 0.0
+    return TONE_LEVEL * torch.sin(2 * math.pi * torch.cumsum(pitch, dim=0) * step) * (t / FADE).clamp(max=1)
+
+
+def _ambience(pattern: str, t: Float[Tensor, " S"]) -> Float[Tensor, " S"]:
+    pitch, swell = AMBIENCES[pattern]
+    chord = torch.sin(2 * math.pi * pitch * t) + 0.5 * torch.sin(3 * math.pi * pitch * t)
+    return AMBIENCE_LEVEL * chord * (0.5 + 0.5 * torch.cos(2 * math.pi * swell * t)) * (t / FADE).clamp(max=1)
+
+
+def _pan(sound: Float[Tensor, " S"], side: Tensor) -> Float[Tensor, "2 S"]:
+    """Pan a sound to the left (side -1) or right (side 1) at equal power."""
+    turn = (side.clamp(-1, 1) + 1) * math.pi / 4
+    return torch.stack([sound * torch.cos(turn), sound * torch.sin(turn)])

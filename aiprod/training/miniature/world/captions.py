@@ -1,0 +1,151 @@
+"""Write captions: a scene, a language and random numbers give a text, with the attributes that it states."""
+
+import random
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from typing import Literal
+
+from aiprod.training.miniature.world import scenes as world
+from aiprod.training.miniature.world.grammar import (
+    EMPTY,
+    OBJECT_SLOTS,
+    SECOND,
+    SLOTS,
+    Lexicon,
+    OneOf,
+    Ref,
+    Template,
+    Word,
+    class_of,
+    load_lexicon,
+)
+
+DROPPABLE = frozenset(slot for slot in SLOTS if slot.removesuffix(SECOND) not in ("shape", "relation"))
+# Probabilities: that a caption mentions a static camera, and how people type.
+STATIC_CAMERA, CAPITALISED, STOPPED, LOWERED = 0.1, 0.4, 0.3, 0.08
+
+
+@dataclass(frozen=True)
+class Caption:
+    """A text, and the value of every slot that it states."""
+
+    text: str
+    attributes: dict[str, str]
+
+
+def write_caption(
+    scene: world.Scene,
+    *,
+    language: str,
+    rng: random.Random,
+    drop: float = 0.0,
+    phrasings: Literal["seen", "held_out"] = "seen",
+    slots: Collection[str] | None = None,
+) -> Caption:
+    """Describe a scene: with the attributes in `slots`, or with all but those that are left out with probability `drop`.
+
+    Shapes and relations are always stated, unless `slots` omits them.
+    """
+    lexicon = load_lexicon(language)
+    facts = _facts(scene)
+    stated = _draw_slots(facts, drop=drop, rng=rng) if slots is None else slots
+    facts = {slot: value for slot, value in facts.items() if slot in stated}
+    nouns = {"": _noun(lexicon, facts["shape"], rng)}
+    if "relation" in facts:
+        nouns[SECOND] = _noun(lexicon, facts["shape_2"], rng)
+    phrasing = rng.choice(lexicon.phrasings["two" if "relation" in facts else "one", phrasings])
+    phrase = _Writer(lexicon, facts, nouns, rng).write(phrasing, "base", "")
+    assert phrase is not None, "the checks of the lexicon exclude this"
+    return Caption(_typed(phrase.text, lexicon, rng), {slot: facts[slot] for slot in SLOTS if slot in phrase.slots})
+
+
+def _draw_slots(facts: Mapping[str, str], *, drop: float, rng: random.Random) -> set[str]:
+    """Choose what a caption states. Of a static camera, few captions speak."""
+    unsaid = {"camera"} if facts["camera"] == "static" and rng.random() >= STATIC_CAMERA else set[str]()
+    return {slot for slot in facts if slot not in unsaid and (slot not in DROPPABLE or rng.random() >= drop)}
+
+
+def _facts(scene: world.Scene) -> dict[str, str]:
+    """Return the value of every slot. The first object is the one that the relation is about."""
+    facts = {"background": scene.background}
+    if scene.pattern != "plain":
+        facts["pattern"] = scene.pattern
+    facts["camera"] = scene.camera
+    things = scene.things
+    if scene.relation is not None:
+        facts["relation"] = scene.relation
+        # The nearer thing is last in the scene, but a caption names it first: "X in front of Y".
+        things = things[::-1] if scene.relation == "in front of" else things
+    elif things[0].motion != "stays still":
+        facts["speed"] = things[0].speed
+    for suffix, thing in zip(("", SECOND), things, strict=False):
+        facts |= {f"shape{suffix}": thing.shape, f"colour{suffix}": thing.colour}
+        facts |= {f"size{suffix}": thing.size, f"motion{suffix}": thing.motion}
+    return facts
+
+
+@dataclass(frozen=True)
+class _Phrase:
+    text: str
+    slots: tuple[str, ...]
+
+
+@dataclass(frozen=True)
+class _Writer:
+    lexicon: Lexicon
+    facts: Mapping[str, str]
+    nouns: Mapping[str, tuple[Word, str]]  # the noun chosen for each object, and its class
+    rng: random.Random
+
+    def write(self, word: Word, form: str, suffix: str) -> _Phrase | None:
+        """Write a word in this form about this object; None when a fact that it needs is missing."""
+        while not isinstance(word, Template):
+            if isinstance(word, OneOf):
+                word = self.rng.choice(word.words)
+            else:
+                word = word.get(form, self.nouns[suffix][1]) or EMPTY
+        for alternative in word.alternatives:
+            if (phrase := self._sequence(alternative, form, suffix)) is not None:
+                return phrase
+        return _Phrase("", ()) if word.optional else None
+
+    def _sequence(self, nodes: "tuple[str | Ref | Template, ...]", form: str, suffix: str) -> _Phrase | None:
+        text, slots = "", ()
+        for node in nodes:
+            if isinstance(node, str):
+                text += node
+                continue
+            phrase = self._ref(node, form, suffix) if isinstance(node, Ref) else self.write(node, form, suffix)
+            if phrase is None:
+                return None
+            text, slots = text + phrase.text, slots + phrase.slots
+        return _Phrase(text, slots)
+
+    def _ref(self, ref: Ref, form: str, suffix: str) -> _Phrase | None:
+        form, suffix = ref.form or form, ref.suffix or suffix
+        if ref.name in self.lexicon.phrases:
+            return self.write(self.lexicon.phrases[ref.name], form, suffix)
+        slot = ref.name + suffix if ref.name in OBJECT_SLOTS else ref.name
+        if slot not in self.facts:
+            return None
+        word = self.nouns[suffix][0] if ref.name == "shape" else self.lexicon.words[ref.name, self.facts[slot]]
+        phrase = self.write(word, form, suffix)
+        return phrase and _Phrase(phrase.text, (*phrase.slots, slot))
+
+
+def _noun(lexicon: Lexicon, shape: str, rng: random.Random) -> tuple[Word, str]:
+    """Choose the noun for a shape first, since other words agree with its class."""
+    word = lexicon.words["shape", shape]
+    word = rng.choice(word.words) if isinstance(word, OneOf) else word
+    return word, class_of(word)
+
+
+def _typed(text: str, lexicon: Lexicon, rng: random.Random) -> str:
+    """Vary the text as people type it: with or without a capital and a full stop, sometimes all in lower case."""
+    for pattern, replacement in lexicon.rules:
+        text = pattern.sub(replacement, text)
+    if rng.random() < LOWERED:
+        text = text.lower()
+    if rng.random() < CAPITALISED:
+        text = lexicon.capitals.get(text[0], text[0].title()) + text[1:]
+    return text + lexicon.stop if rng.random() < STOPPED else text

@@ -1,0 +1,111 @@
+"""Render textured layers that move over each other, with their exact flow: what optical flow needs to learn for real footage.
+
+A layer's motion is a function of the place. An earlier frame shows at each pixel what the next one shows where that pixel moves to.
+"""
+
+import math
+from dataclasses import dataclass
+from random import Random
+
+import torch
+import torch.nn.functional as F
+from einops import rearrange
+from jaxtyping import Float
+from torch import Tensor
+
+from aiprod.training.miniature.world.textures import SIDE, draw_silhouette, draw_texture
+
+STILL = 0.2  # the share of clips whose camera does not move
+MOST_THINGS = 3
+Places = Float[Tensor, "H W 2"]  # right and down from the middle of the frame, in pixels
+
+
+@dataclass(frozen=True)
+class LayeredClip:
+    frames: Float[Tensor, "3 T H W"]  # in [0, 1]
+    flow: Float[Tensor, "T-1 2 H W"]
+
+
+@dataclass(frozen=True)
+class _Motion:
+    """A shift, an affine map around `centre`, and two waves that bend the layer."""
+
+    centre: Float[Tensor, "2"]
+    shift: Float[Tensor, "2"]
+    affine: Float[Tensor, "2 2"]
+    frequencies: Float[Tensor, "2 2"]
+    amplitudes: Float[Tensor, "2 2"]
+
+    def at(self, places: Places) -> Places:
+        near = places - self.centre
+        return self.shift + near @ self.affine + (near @ self.frequencies + 1).sin() @ self.amplitudes
+
+
+class LayeredWorld:
+    """Draws its textures once, since that takes longer than to render a clip. Layers shift by up to `top_speed` pixels a frame."""
+
+    def __init__(self, rng: Random, *, textures: int, top_speed: float) -> None:
+        self._textures = [draw_texture(rng) for _ in range(textures)]
+        self._silhouettes = [draw_silhouette(rng) for _ in range(textures)]
+        self._top_speed = top_speed
+
+    def render(self, rng: Random, *, num_frames: int, size: int) -> LayeredClip:
+        """Render a ground and up to `MOST_THINGS` things before it."""
+        along = torch.arange(size) - (size - 1) / 2
+        pixels = torch.stack(torch.meshgrid(along, along, indexing="xy"), dim=-1)
+        frames, flow = torch.zeros(num_frames, 3, size, size), torch.zeros(num_frames - 1, 2, size, size)
+        light = _log_uniform(rng, 0.6, 1.2)
+        for layer in range(1 + rng.randint(0, MOST_THINGS)):
+            is_still = layer == 0 and rng.random() < STILL
+            motion = _draw_motion(rng, size=size, top_speed=0 if is_still else self._top_speed)
+            places = [pixels]
+            for _ in range(num_frames - 1):
+                places.insert(0, places[0] + motion.at(places[0]))
+            near = torch.stack(places) - motion.centre
+            texture = _sample(rng.choice(self._textures), near, rng, zoom=_log_uniform(rng, 0.7, 2), is_endless=True)
+            cover = torch.ones(num_frames, 1, 1, 1)
+            if layer > 0:
+                cover = _sample(rng.choice(self._silhouettes), near, rng, zoom=_log_uniform(rng, 0.35, 1.5), is_endless=False)
+            frames = torch.lerp(frames, light * _coloured(texture, rng), cover)
+            flow = torch.where(cover[:-1] > 0.5, rearrange(motion.at(pixels), "h w xy -> xy h w"), flow)
+        flicker = 1 + _normal(rng, num_frames, 1) * 0.04 * rng.random() ** 3
+        return LayeredClip(rearrange(frames * flicker[..., None, None], "t c h w -> c t h w").clamp(0, 1), flow)
+
+
+def _draw_motion(rng: Random, *, size: int, top_speed: float) -> _Motion:
+    """Most motion is slow, as in videos. Fast layers also turn, grow and bend more."""
+    speed, direction = top_speed * rng.random() ** 2.2, rng.uniform(0, math.tau)
+    change = min(speed, 6) * rng.random()
+    grows, turns = (rng.gauss(0, 0.012 * change) for _ in range(2))
+    return _Motion(
+        centre=torch.tensor([rng.uniform(-size / 2, size / 2) for _ in range(2)]),
+        shift=speed * torch.tensor([math.cos(direction), math.sin(direction)]),
+        affine=torch.tensor([[grows, turns], [-turns, grows]]) + _normal(rng, 2, 2) * 0.004 * change,
+        frequencies=_normal(rng, 2, 2) * 0.04,
+        amplitudes=_normal(rng, 2, 2) * 0.3 * change * rng.random(),
+    )
+
+
+def _sample(picture: Tensor, places: Float[Tensor, "T H W 2"], rng: Random, *, zoom: float, is_endless: bool) -> Float[Tensor, "T C H W"]:
+    """Return a picture at these places, enlarged and turned at random. An endless one is mirrored at its borders, and begins anywhere."""
+    turn = rng.choice((rng.uniform(0, math.tau), rng.randrange(4) * math.pi / 2 + rng.gauss(0, 0.03)))  # much of the world is upright
+    cos, sin = math.cos(turn), math.sin(turn)
+    grid = places @ torch.tensor([[cos, sin], [-sin, cos]]) * (2 / SIDE / zoom)
+    if is_endless:
+        grid = grid + torch.tensor([rng.uniform(-0.6, 0.6) for _ in range(2)])
+    padding = "reflection" if is_endless else "zeros"
+    return F.grid_sample(picture.expand(len(places), -1, -1, -1), grid, padding_mode=padding, align_corners=False)
+
+
+def _coloured(texture: Float[Tensor, "T 3 H W"], rng: Random) -> Float[Tensor, "T 3 H W"]:
+    """Give a texture a mean colour and a contrast, from nearly plain to harsh."""
+    mean = rng.gauss(0, 0.7) + _normal(rng, 3, 1) * 0.6 * rng.random()
+    return (mean[..., None] + texture * rng.choice((-1, 1)) * _log_uniform(rng, 0.35, 2.2)).sigmoid()
+
+
+def _normal(rng: Random, rows: int, columns: int) -> Tensor:
+    return torch.tensor([[rng.gauss(0, 1) for _ in range(columns)] for _ in range(rows)])
+
+
+def _log_uniform(rng: Random, low: float, high: float) -> float:
+    return math.exp(rng.uniform(math.log(low), math.log(high)))

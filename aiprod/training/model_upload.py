@@ -1,0 +1,94 @@
+"""List what is published of the folder of a trained model.
+
+Only what is listed here leaves the machine. Users may keep their captions or checkpoints in the same folder.
+"""
+
+import json
+import os
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from safetensors.torch import load_file, save
+
+from aiprod_components.architectures import make_family
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.families.base import Family
+from aiprod_components.families.model_file import FAMILY, LORA_FILES, MAGNITUDES_FILE, MODEL_FILE, TOKENIZER_FILES
+from aiprod_components.hub.repositories import is_named
+from aiprod_components.lora.description import BESIDE, REFERENCE_FACTOR
+from aiprod_components.lora.headers import ALPHA_FIELDS, CONFIG_KEY, read_metadata
+from aiprod_components.models.text.token_counts import BYTES
+from aiprod_components.models.tiny_decoder_file import OWN_FILE
+
+CARD = "README.md"  # training writes it last
+PLACEHOLDER = b"USER/NAME"  # for the repository, in the card
+BESIDE_NETWORKS = (MODEL_FILE, MAGNITUDES_FILE, OWN_FILE, *LORA_FILES, *TOKENIZER_FILES)
+REQUIRED = ("vae", "text_encoder", "denoiser")  # no video is made without them
+OWN_TOKENIZER = "./tokenizer"
+VOCABULARIES = ("tokenizer.json", "vocab.json", "added_tokens.json")  # whose words may look like paths
+PATH_FIELD = re.compile(r"(.*_)?(path|file|dir)")  # as transformers notes where it has read something
+# What serving reads of a LoRA's header. Other trainers also write their captions, folders and user there.
+LORA_FIELDS = {*BESIDE, *ALPHA_FIELDS, CONFIG_KEY, REFERENCE_FACTOR, "family", "phrases", "needs", "format"}
+
+
+def model_files(folder: Path, *, repository: str) -> dict[str, Path | bytes]:
+    """Return what is published of a model, by its name there. Networks are paths, which the hub's client streams.
+
+    Raises InvalidRequestError for an unfinished model, and CheckpointError for a damaged one.
+    """
+    family = make_family(FAMILY, weights=str(folder.absolute()))
+    lacking = [CARD] if not (folder / CARD).is_file() else [name for name in REQUIRED if not family.has(name)]
+    if lacking:
+        raise InvalidRequestError(
+            f"{folder} is not finished: it has no {', '.join(lacking)}; run the `aiprod train` command that began it again, "
+            "which goes on where it stopped",
+            field="run",
+        )
+    _check_tokenizer(family, folder)
+    others = sorted(file for pattern in BESIDE_NETWORKS for file in folder.glob(pattern))
+    card = (folder / CARD).read_bytes().replace(PLACEHOLDER, repository.encode())
+    shown = [file for file in sorted(folder.glob("samples/*.mp4")) if os.fsencode(f"samples/{file.name}") in card]
+    files = [file for file in (*_network_files(family, folder), *others, *shown) if file.is_file() and not file.name.startswith(".")]
+    return {CARD: card, **{file.relative_to(folder).as_posix(): _without_private(file) for file in files}}
+
+
+def _without_private(file: Path) -> Path | bytes:
+    """Return a file, or its content without what it tells of this machine and of the training data."""
+    if file.suffix == ".json" and file.name not in VOCABULARIES:
+        content = json.loads(file.read_bytes())
+        public = _without_paths(content)
+        return file if public == content else json.dumps(public, indent=2).encode()
+    if file.parent.name == "loras" and not LORA_FIELDS.issuperset(metadata := read_metadata(file)):
+        return save(load_file(file), {name: value for name, value in metadata.items() if name in LORA_FIELDS})
+    return file
+
+
+def _without_paths(content: Any) -> Any:
+    if not isinstance(content, dict):
+        return content
+    fields: dict[str, Any] = content
+    paths = {name for name, value in fields.items() if value and isinstance(value, str) and PATH_FIELD.fullmatch(name)}
+    return {name: _without_paths(value) for name, value in fields.items() if name not in paths}
+
+
+def _network_files(family: Family, folder: Path) -> Iterator[Path]:
+    """Yield config and weights of each network that a stage would load from the folder."""
+    networks = {name for stage in family.architecture.stages for name in family.networks_of(stage)}
+    for name in sorted(networks):
+        if (weights := family.file_of(name, folder)).is_file():
+            family.describe(name, folder)  # a file that is cut is refused here, not by whoever fetches it
+            yield from (weights.with_suffix(".json"), weights)
+
+
+def _check_tokenizer(family: Family, folder: Path) -> None:
+    """Raise InvalidRequestError for a tokenizer that others would not get with the model."""
+    tokenizer = family.describe("text_encoder", folder).config["tokenizer"]
+    is_inside = tokenizer == OWN_TOKENIZER and (folder / tokenizer).is_dir()
+    if not (is_inside or tokenizer == BYTES or is_named(tokenizer)):
+        raise InvalidRequestError(
+            f"the tokenizer {tokenizer} is not in {folder}; copy its files to {folder / OWN_TOKENIZER}, "
+            f'and write "tokenizer": "{OWN_TOKENIZER}" in text_encoder.json',
+            field="run",
+        )

@@ -1,0 +1,108 @@
+"""Train the audio VAE and the vocoder."""
+
+from typing import Literal
+
+import torch
+import torch.nn.functional as F
+from jaxtyping import Float
+from pydantic import Field, PositiveInt
+from torch import Tensor
+
+from aiprod.training.objectives.base import BaseRecipe, Objective, Place, mean_figures
+from aiprod.training.objectives.sources import Samples, Source
+from aiprod_components.media.mel import log_mel, mel_filters
+from aiprod_components.models.aiprod_v2.audio_vae import AudioVAE
+from aiprod_components.models.aiprod_v2.vocoder import FAINTEST, Vocoder
+from aiprod_components.models.checkpoint import load_model
+from aiprod_components.models.configs import AudioVAEConfig, VocoderConfig
+
+LEAST_DEVIATION = 1e-3  # of a channel that the sounds never use
+
+
+class AudioVAERecipe(BaseRecipe):
+    component: Literal["audio_vae"]
+    model: AudioVAEConfig
+    start_from: Literal["audio_vae"] | None = None
+    kept: float = Field(default=0.0, ge=0)  # weight of how far latents move from those that other networks were trained on
+    kl_weight: float
+    statistics_batches: PositiveInt = 16
+
+
+class VocoderRecipe(BaseRecipe):
+    component: Literal["vocoder"]
+    model: VocoderConfig
+    start_from: Literal["vocoder"] | None = None
+    blur: float  # standard deviation of noise on the spectrogram, since generated ones are imperfect
+
+
+class AudioVAEObjective(Objective[AudioVAERecipe, AudioVAE]):
+    """The first `new_rows` of each batch are kinds of sound that the first weights do not know, so their latents are free to move."""
+
+    def __init__(self, recipe: AudioVAERecipe, place: Place, source: Source[Samples], *, new_rows: int = 0) -> None:
+        super().__init__(recipe, place)
+        self.source = source
+        self.known_rows = slice(new_rows, None)
+        self.model = AudioVAE(recipe.model)
+        self.known = None
+        if recipe.start_from is not None:
+            self.known = load_model(AudioVAE, AudioVAEConfig, place.weights / recipe.start_from).to(recipe.device)
+            self.model.load_state_dict(self.known.state_dict())
+
+    def loss(self, step: int) -> dict[str, Tensor]:
+        return self._errors(self._spectrogram(self.source.draw(step, self.rng(step))), seed=step)
+
+    def held_out(self) -> dict[str, Tensor]:
+        errors = mean_figures(self._errors(self._spectrogram(sounds), seed=0) for sounds in self.source.held_out())
+        return {"held_out": errors["loss"]} if errors else {}
+
+    def finish(self) -> None:
+        """Store the statistics of the latents in the weights, then write them."""
+        if self.known is None:
+            numbers = range(self.recipe.batches, self.recipe.batches + self.recipe.statistics_batches)
+            batches = (self._spectrogram(self.source.draw(number, self.rng(number))) for number in numbers)
+            latents = torch.cat([self.model.posterior(batch)[0] for batch in batches])
+            self.model.mean.copy_(latents.mean(dim=(0, 2)))
+            self.model.std.copy_(latents.std(dim=(0, 2)).clamp(min=LEAST_DEVIATION))
+        super().finish()
+
+    def _errors(self, spectrogram: Float[Tensor, "B 2 T bands"], *, seed: int) -> dict[str, Tensor]:
+        mu, logvar = self.model.posterior(spectrogram)
+        noise = torch.randn(mu.shape, generator=torch.Generator().manual_seed(seed)).to(mu.device)
+        again = self.model.reconstruct(mu + noise * torch.exp(0.5 * logvar))
+        l1, mse = F.l1_loss(again, spectrogram), F.mse_loss(again, spectrogram)
+        kl = -0.5 * torch.mean(1 + logvar - mu.square() - logvar.exp())
+        loss = l1 + mse + self.recipe.kl_weight * kl
+        if self.known is None:
+            return {"loss": loss, "l1": l1, "mse": mse, "kl": kl}
+        with torch.no_grad():
+            wanted = self.known.posterior(spectrogram[self.known_rows])[0]
+        moved = ((mu[self.known_rows] - wanted) / self.known.std[:, None]).square().mean()
+        return {"loss": loss + self.recipe.kept * moved, "l1": l1, "mse": mse, "kl": kl, "moved": moved}
+
+    def _spectrogram(self, sounds: Samples) -> Float[Tensor, "B 2 T bands"]:
+        return self.model.spectrogram(sounds).to(self.device)
+
+
+class VocoderObjective(Objective[VocoderRecipe, Vocoder]):
+    def __init__(self, recipe: VocoderRecipe, place: Place, source: Source[Samples]) -> None:
+        super().__init__(recipe, place)
+        self.source = source
+        self.begin(Vocoder(recipe.model), recipe.start_from)
+
+    def loss(self, step: int) -> dict[str, Tensor]:
+        return self._errors(self.source.draw(step, self.rng(step)), seed=step)
+
+    def held_out(self) -> dict[str, Tensor]:
+        errors = mean_figures(self._errors(sounds, seed=0) for sounds in self.source.held_out())
+        return {"held_out": errors["loss"]} if errors else {}
+
+    def _errors(self, samples: Samples, *, seed: int) -> dict[str, Tensor]:
+        config, sounds = self.recipe.model, samples.flatten(0, 1)
+        filters = mel_filters(rate=config.sample_rate, window=config.window, bands=config.bands)
+        spectrogram = log_mel(sounds, window=config.window, hop=config.hop, filters=filters)
+        window = torch.hann_window(config.window)
+        wanted = torch.stft(sounds, config.window, config.hop, window=window, pad_mode="reflect", return_complex=True).abs()
+        noise = torch.randn(spectrogram.shape, generator=torch.Generator().manual_seed(seed))
+        found = self.model.magnitudes((spectrogram + self.recipe.blur * noise).to(self.device))
+        wanted = wanted.to(self.device).clamp(min=1e-7).log().clamp(min=FAINTEST)
+        return {"loss": F.l1_loss(found, wanted), "linear": F.l1_loss(found.exp(), wanted.exp())}

@@ -1,0 +1,135 @@
+"""Train the sound beside the pictures: clips and their sounds -> noisy tokens of both -> velocities.
+
+First the sound learns to follow the pictures, which needs no gradients through their backbone. Then, with `listening`, the pictures learn
+to follow a given sound. The backbone of the pictures stays as it is all the time, and in the second round so does the sound's.
+"""
+
+import random
+from typing import Literal, NamedTuple
+
+import torch
+import torch.nn.functional as F
+from einops import rearrange
+from jaxtyping import Float
+from pydantic import Field
+from torch import Tensor
+
+from aiprod.training.data.prefetcher import Prefetcher
+from aiprod.training.objectives.backbones import (
+    Latents,
+    NoiseLevels,
+    as_latents,
+    generator_of,
+    load_backbone,
+    tokens_in,
+)
+from aiprod.training.objectives.base import BaseRecipe, Objective, Place, mean_figures
+from aiprod.training.objectives.prompts import Prompts
+from aiprod.training.objectives.sources import Clips, Samples, Source
+from aiprod_components.diffusion.conditioning import add_noise
+from aiprod_components.models.aiprod_v2.audio_stream import SoundStream, sound_tokens_of
+from aiprod_components.models.aiprod_v2.audio_vae import AudioVAE
+from aiprod_components.models.aiprod_v2.backbone import Tokens
+from aiprod_components.models.aiprod_v2.recomputation import recompute_blocks
+from aiprod_components.models.checkpoint import load_model
+from aiprod_components.models.configs import AudioVAEConfig, SoundStreamConfig
+
+SOUNDS_PER_CLIP = 3  # from different noise, while the sound follows: the pictures cost more than it
+
+
+class SoundStreamRecipe(BaseRecipe):
+    component: Literal["sound_stream"]
+    model: SoundStreamConfig
+    start_from: Literal["sound_stream"] | None
+    listening: bool
+    sigmas: NoiseLevels
+    given: float = Field(ge=0, le=1)  # share of the clips whose pictures are clean, while the sound learns to follow them
+    apart: float = Field(ge=0, le=1)  # and of those whose sound does not see them
+
+
+class HeardClips(NamedTuple):
+    """A batch with its sound and the noise of its video, in main memory. `generator` draws the rest."""
+
+    batch: Clips
+    captions: list[str]
+    samples: Samples
+    noise: Latents
+    levels: Float[Tensor, " B"]
+    sound_levels: Float[Tensor, " B"]
+    generator: torch.Generator
+
+
+class SoundStreamObjective(Objective[SoundStreamRecipe, SoundStream]):
+    def __init__(self, recipe: SoundStreamRecipe, place: Place, source: Source[Clips], prompts: Prompts) -> None:
+        super().__init__(recipe, place)
+        self.source = source
+        self.prompts = prompts
+        self.prefetcher = self._batches = Prefetcher(self.draw)
+        self.begin(SoundStream(recipe.model), recipe.start_from)
+        self.model.requires_grad_(not recipe.listening)
+        self.model.listen.requires_grad_(recipe.listening)
+        self.backbone = load_backbone(place.weights / "denoiser").to(self.device)
+        self.vae = load_model(AudioVAE, AudioVAEConfig, place.weights / "audio_vae").to(self.device)
+        for backbone in (self.backbone, self.model.sound) if recipe.checkpointing else ():
+            recompute_blocks(backbone, offloaded=recipe.offloaded)
+
+    def draw(self, step: int) -> HeardClips:
+        rng = self.rng(step)
+        return self._with_noise(self.source.draw(step, rng), rng)
+
+    def loss(self, step: int) -> dict[str, Tensor]:
+        return {"loss": self._error(self._batches.take(step))}
+
+    def held_out(self) -> dict[str, Tensor]:
+        """Return the error on held-out clips, with the same noise every time."""
+        batches = enumerate(self.source.held_out())
+        return mean_figures({"held_out": self.velocity_error(batch, rng=random.Random(number))} for number, batch in batches)
+
+    def _with_noise(self, batch: Clips, rng: random.Random) -> HeardClips:
+        recipe, config, generator = self.recipe, self.vae.config, generator_of(rng.getrandbits(62))
+        levels = torch.sigmoid(recipe.sigmas.mean + recipe.sigmas.std * torch.randn(len(batch.latents), generator=generator))
+        sound_levels = torch.zeros_like(levels) if recipe.listening else recipe.model.lagging(levels)
+        if not recipe.listening:
+            levels = torch.where(torch.rand(len(levels), generator=generator) < recipe.given, 0.0, levels)
+        captions = batch.captions(rng)
+        noise = torch.randn(batch.latents.shape, generator=generator)
+        seconds = max(round(batch.video.seconds * config.latent_rate), 1) / config.latent_rate  # of whole audio latents
+        samples = batch.sounds(rng, seconds=seconds, rate=config.sample_rate)
+        return HeardClips(batch, captions, samples, noise, levels, sound_levels, generator)
+
+    def velocity_error(self, batch: Clips, *, rng: random.Random) -> Float[Tensor, ""]:
+        """Return the mean squared error of the velocity that is learned: the sound's, or with `listening` the pictures'."""
+        return self._error(self._with_noise(batch, rng))
+
+    def _error(self, drawn: HeardClips) -> Float[Tensor, ""]:
+        model, recipe = self.model, self.recipe
+        batch, captions, samples, noise, levels, sound_levels, generator = drawn
+        context = self.prompts.encode(captions, video=batch.video)
+        clean = batch.latents.to(self.device)
+        noise = noise.to(self.device)
+        of_latents = rearrange(levels, "b -> b 1 1 1 1").to(self.device).expand_as(noise[:, :1])
+        pictures = tokens_in(add_noise(clean, noise=noise, sigma=of_latents), of_latents, video=batch.video)
+        sounds = self._encode(samples)
+        if recipe.listening:
+            sound, _ = self._noisy(sounds, sound_levels, generator)
+            velocity = as_latents(model(self.backbone, pictures, sound, context).pictures, like=noise)
+            return F.mse_loss(velocity, noise - clean)
+        seen = model.watch(self.backbone, pictures, context)
+        joined = (torch.rand(len(levels), generator=generator) >= recipe.apart).float().to(self.device)
+        errors = [
+            F.mse_loss(model.follow(seen, pictures, sound, context, joined, patch=self.backbone.config.patch).float(), wanted)
+            for sound, wanted in (self._noisy(sounds, sound_levels, generator) for _ in range(SOUNDS_PER_CLIP))
+        ]
+        return torch.stack(errors).mean()
+
+    @torch.no_grad()
+    def _encode(self, samples: Samples) -> Float[Tensor, "B L A"]:
+        spectrogram = self.vae.spectrogram(samples)
+        return rearrange(self.vae.encode(spectrogram.to(self.device)).float().to(spectrogram.device), "b a l 1 -> b l a")
+
+    def _noisy(self, sounds: Float[Tensor, "B L A"], levels: Float[Tensor, " B"], generator: torch.Generator) -> tuple[Tokens, Tensor]:
+        """Return the sounds with new noise, and their velocity."""
+        noise = torch.randn(sounds.shape, generator=generator)
+        noisy = add_noise(sounds, noise=noise, sigma=levels[:, None, None])
+        tokens = sound_tokens_of(noisy, levels=levels[:, None].expand(-1, sounds.shape[1]), rate=self.vae.config.latent_rate)
+        return tokens.to(self.device), (noise - sounds).to(self.device)

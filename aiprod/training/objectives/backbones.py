@@ -1,0 +1,68 @@
+"""What the objectives of backbones share: noise levels, low-rank factors, and a pass from latents to their velocity."""
+
+import math
+from dataclasses import replace
+from pathlib import Path
+
+import torch
+from einops import rearrange
+from jaxtyping import Float
+from pydantic import Field, PositiveFloat, PositiveInt
+from torch import Tensor
+
+from aiprod_components.diffusion.conditioning import GuideTokens
+from aiprod_components.diffusion.positions import grid_positions
+from aiprod_components.files.written_values import Strict
+from aiprod_components.models.aiprod_v2.backbone import BackboneConfig, Context, HybridBackbone, Tokens, tokens_of
+from aiprod_components.models.checkpoint import load_model
+from aiprod_components.values import LatentGrid, VideoShape
+
+GRID = LatentGrid(time=4, space=16, channels=0)  # for positions and shapes, which do not depend on the channels
+
+Latents = Float[Tensor, "B C T H W"]
+Levels = Float[Tensor, "B 1 T H W"]  # of noise; equal within a latent frame
+
+
+class NoiseLevels(Strict):
+    """sigma = sigmoid(normal(mean, std)); for a refiner, times its first sigma."""
+
+    mean: float
+    std: PositiveFloat
+    # Share of clips at the very first level. What fills the frame, such as a pattern, shows through any less noise: text decides it here.
+    highest: float = Field(default=0, ge=0, le=1)
+
+
+class Factors(Strict):
+    """The low-rank factors of a LoRA."""
+
+    rank: PositiveInt
+    modules: str  # regular expression for the modules that get them
+
+
+def load_backbone(path: Path) -> HybridBackbone:
+    return load_model(HybridBackbone, BackboneConfig, path)
+
+
+def tokens_in(noisy: Latents, levels: Levels, *, video: VideoShape, guides: GuideTokens | None = None) -> Tokens:
+    """Return a batch's tokens on the device of `noisy`. Those of a frame, and all guides, share a noise level, which is embedded once."""
+    device = noisy.device
+    if guides is not None:
+        guides = GuideTokens(guides.values.to(device), guides.positions.to(device), guides.levels.to(device))
+    tokens = tokens_of(noisy, levels=levels.to(device), positions=grid_positions(video, grid=GRID).to(device), guides=guides)
+    return replace(tokens, group=math.gcd(noisy.shape[3] * noisy.shape[4], 0 if guides is None else guides.values.shape[1]))
+
+
+def predict(
+    backbone: HybridBackbone, noisy: Latents, levels: Levels, context: Context, *, video: VideoShape, guides: GuideTokens | None = None
+) -> Latents:
+    """Return the velocity, on the device of the context."""
+    tokens = tokens_in(noisy.to(context.mask.device), levels, video=video, guides=guides)
+    return as_latents(backbone(tokens, context), like=noisy)
+
+
+def as_latents(velocity: Float[Tensor, "B G C"], *, like: Latents) -> Latents:
+    return rearrange(velocity.float(), "b (t h w) c -> b c t h w", t=like.shape[2], h=like.shape[3])
+
+
+def generator_of(seed: int) -> torch.Generator:
+    return torch.Generator().manual_seed(seed)

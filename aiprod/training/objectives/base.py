@@ -1,0 +1,275 @@
+"""What all objectives have in common: recipe -> a network and its loss -> the training loop -> weights"""
+
+import random
+import re
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from copy import deepcopy
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Generic, Literal, TypeVar
+
+import torch
+from pydantic import Field, PositiveInt
+from torch import Tensor, nn
+
+from aiprod.training.data.prefetcher import Prefetcher
+from aiprod.training.engine.checkpoints import read_checkpoint
+from aiprod.training.engine.cpu_offload import MasterWeights
+from aiprod.training.engine.loop import Figures, Loop, Loss, Observer, Schedule, step_rng
+from aiprod.training.engine.matrix_optimizer import MatrixOptimizer
+from aiprod.training.engine.precision import autocast, check_precision, fastest_dtype, lacks_bfloat16
+from aiprod.training.engine.ranks import copy_from_first, is_first, set_threads
+from aiprod.training.objectives.sources import NamingSource
+from aiprod_components.devices.out_of_memory import is_out_of_memory
+from aiprod_components.errors import DeviceMemoryError
+from aiprod_components.files.written_values import Strict
+from aiprod_components.lora.files import Lora, save_lora
+from aiprod_components.models.checkpoint import load_model, save_model
+
+
+class RecipeSchedule(Schedule):
+    """`share` is how far the result moves from the initial weights to the trained ones.
+
+    A short run on new data forgets what the network knew; weights in between keep most of both (Wortsman et al. 2022).
+    """
+
+    weight_decay: float = 0.01
+    share: float = Field(default=1.0, gt=0, le=1)
+
+
+class BaseRecipe(Strict):
+    """Fields of every recipe that is trained. `seed` determines the data and the noise of all steps.
+
+    A step adds up the gradients of `accumulation` batches. With `checkpointing`, a backbone's blocks are computed again in the backward
+    pass. With `offloaded`, the gradients, the optimizer's state and the averaged weights stay in main memory, and so do the inputs of
+    those blocks until then.
+    """
+
+    component: Any  # each recipe says which
+    schedule: RecipeSchedule
+    seed: int = 0
+    threads: PositiveInt = 2
+    device: str = "cpu"
+    precision: Literal["fastest", "bfloat16", "float32"] = "fastest"  # measured when a run begins; a resumed run keeps its own
+    optimizer: Literal["muon", "adamw"] = "muon"
+    accumulation: PositiveInt = 1
+    checkpointing: bool = False
+    offloaded: bool = False
+
+    @property
+    def batches(self) -> int:
+        """How many the whole run draws."""
+        return self.schedule.steps * self.accumulation
+
+
+@dataclass(frozen=True)
+class Place:
+    """The folders from which an objective reads other networks, and to which it writes its own. LoRAs name the `family`."""
+
+    family: str
+    weights: Path
+    output: Path
+
+
+R = TypeVar("R", bound=BaseRecipe)
+M = TypeVar("M", bound=nn.Module)
+
+
+class Objective(Generic[R, M]):
+    """A network, the loss of each step, and where the result goes.
+
+    Several ranks divide the batches of a step, and the first writes the result. It calls `on_checkpoint` with the step of each
+    checkpoint, without gradients, on the averaged weights.
+
+    One whose batches cost the host much time takes them from its `prefetcher`. So many `prefetch_threads` then draw them ahead;
+    there are none by default, since the sources of the lab use the device.
+    """
+
+    model: M
+    prefetcher: Prefetcher[Any] | None = None
+    prefetch_threads = 0
+
+    def __init__(self, recipe: R, place: Place) -> None:
+        self.recipe = recipe
+        self.place = place
+        self.device = torch.device(recipe.device)
+        self.on_checkpoint: Callable[[int], None] = lambda step: None
+        set_threads(recipe.threads)
+        torch.manual_seed(recipe.seed)
+
+    def prepare(self) -> None:
+        """Compute what needs no steps. Called without gradients when a run begins, and not when it resumes."""
+
+    def loss(self, step: int) -> dict[str, Tensor]:
+        """Return the figures of a batch: `loss` is minimized, all are logged. With accumulation, `step` counts batches."""
+        raise NotImplementedError
+
+    def name_clips(self, step: int) -> tuple[str, ...]:
+        """Return the names of a batch's clips, if they have any."""
+        source = getattr(self, "source", None)
+        return source.name_clips(step, self.rng(step)) if isinstance(source, NamingSource) else ()
+
+    def held_out(self) -> dict[str, Tensor]:
+        """Return figures on held-out data, if there is some. Called at every checkpoint, without gradients, on the averaged weights."""
+        return {}
+
+    def finish(self) -> None:
+        """Write the weights where the family finds them. Called without gradients, on the averaged weights."""
+        save_model(self.model, self.place.output / self.recipe.component, dtype=torch.float16)
+
+    def rng(self, step: int) -> random.Random:
+        return step_rng(self.recipe.seed, step)
+
+    def begin(self, model: Any, component: str | None) -> None:
+        """Take this network to train, with the weights of a component if one is named."""
+        self.model = model
+        if component is not None:
+            model.load_state_dict(load_model(type(model), type(model.config), self.place.weights / component).state_dict())
+
+    def write_lora(self, lora: Lora, **header: str) -> None:
+        file = self.place.output / "loras" / f"{lora.name}.safetensors"
+        save_lora(lora, file, metadata={"family": self.place.family, **header})
+
+    def train(self, folder: Path, *, watch: Callable[[int], None] = lambda step: None, observer: Observer | None = None) -> Figures:
+        """Train to the last step, from where the run in `folder` was, write the result, and return its figures on held-out data.
+
+        Raises DeviceMemoryError, with the settings that need less, when the device runs out of memory.
+        """
+        folder.mkdir(parents=True, exist_ok=True)
+        with self._memory_errors():
+            loop = self._open_loop(folder, observer or Observer())
+            try:
+                return self._carry_out(loop, watch)
+            finally:
+                if loop.masters is not None:
+                    loop.masters.release()
+
+    def _open_loop(self, folder: Path, observer: Observer) -> Loop:
+        """Return the loop of the run in a folder, at its last checkpoint if it has one."""
+        recipe = self.recipe
+        state = read_checkpoint(folder, mmap=True)  # a large one would not fit into main memory beside what is made of it
+        dtype = self._dtype(state)
+        model = self.model.to(self.device)
+        frozen = {name for name, parameter in model.named_parameters() if not parameter.requires_grad}
+        if state:
+            start = deepcopy(_renamed(state["start"]))
+            state["optimizer"] = deepcopy(state["optimizer"])  # or the optimizer would keep the file
+        else:
+            with torch.no_grad():
+                if is_first():
+                    self.prepare()
+                copy_from_first(model)
+            # Kept, since a run may overwrite the weights that it started from.
+            shared = model.named_parameters() if recipe.schedule.share < 1 else ()
+            start = {name: each.detach().to("cpu", copy=True) for name, each in shared if name not in frozen}
+        masters = MasterWeights(model.parameters()) if recipe.offloaded else None
+        loop = Loop(
+            model,
+            self._loss,
+            self._make_optimizer(model, dtype, masters),
+            recipe.schedule,
+            folder,
+            self.device,
+            dtype,
+            kept={"dtype": dtype, "start": start},
+            accumulation=recipe.accumulation,
+            masters=masters,
+            frozen=frozen,
+            divides_batches=True,
+            observer=observer,
+        )
+        if "model" in state:  # the other layout of checkpoints, with averages by name
+            average = _renamed(state["average"])
+            state |= {"trained": _renamed(state["model"]), "averages": [average[name] for name, _ in model.named_parameters()]}
+        if state:
+            loop.resume(state)
+        return loop
+
+    def _dtype(self, state: dict[str, Any]) -> torch.dtype:
+        """Return the type in which the run computes. A resumed one keeps what was the fastest, unless its GPU lacks that."""
+        recipe = self.recipe
+        if state:
+            own = state.get("dtype", torch.bfloat16) if recipe.precision == "fastest" else getattr(torch, recipe.precision)
+            return torch.float32 if lacks_bfloat16(recipe.device) else own
+        check_precision(recipe.precision, device=recipe.device)
+        return fastest_dtype(recipe.device) if recipe.precision == "fastest" else getattr(torch, recipe.precision)
+
+    def _carry_out(self, loop: Loop, watch: Callable[[int], None]) -> Figures:
+        recipe, start = self.recipe, loop.kept["start"]
+
+        def evaluate() -> Figures:
+            with torch.no_grad(), autocast(recipe.device, loop.dtype):
+                figures = {name: value.item() for name, value in self.held_out().items()}
+                self.on_checkpoint(loop.step)
+            if figures:
+                loop.log(figures)
+            return figures
+
+        def watch_step(step: int, _: Figures | None) -> None:
+            watch(step)
+            if is_first() and step == loop.saved_step < recipe.schedule.steps:
+                with loop.averaged():
+                    evaluate()
+
+        with self._drawing_ahead(loop):
+            loop.run(watch=watch_step)
+        if not is_first():
+            return {}
+        with loop.averaged(), torch.no_grad():
+            for name, parameter in self.model.named_parameters() if recipe.schedule.share < 1 else ():
+                if parameter.requires_grad:
+                    parameter.copy_(torch.lerp(start[name].to(self.device), parameter, recipe.schedule.share))
+            figures = evaluate()
+            self.finish()
+        return figures
+
+    def _drawing_ahead(self, loop: Loop) -> AbstractContextManager[None]:
+        if self.prefetcher is None or not self.prefetch_threads:
+            return nullcontext()
+        return self.prefetcher.ahead(loop.batches_left(), threads=self.prefetch_threads)
+
+    @contextmanager
+    def _memory_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except RuntimeError as error:
+            if not is_out_of_memory(error):
+                raise
+            recipe = self.recipe
+            unused = [f"add {name}=true" for name in ("checkpointing", "offloaded") if not getattr(recipe, name)]
+            ways = ", ".join(["compute fewer clips at once (PART.at_once=1 for a new model)", *unused])
+            raise DeviceMemoryError(
+                f"{recipe.device} has too little memory to train the {recipe.component}; {ways}, or begin a run with a smaller "
+                "size.width, size.height or size.num_frames",
+                field="size",
+            ) from error
+
+    def _make_optimizer(self, model: nn.Module, dtype: torch.dtype, masters: MasterWeights | None) -> torch.optim.Optimizer:
+        decay = self.recipe.schedule.weight_decay
+        if self.recipe.optimizer == "muon":
+            is_beside_card = masters is not None and self.device.type != "cpu"  # whose processor may only emulate the card's type
+            return MatrixOptimizer(model, weight_decay=decay, dtype=torch.float32 if is_beside_card else dtype, masters=masters)
+        trained = [(masters or {}).get(parameter, parameter) for parameter in model.parameters() if parameter.requires_grad]
+        return torch.optim.AdamW(trained, betas=(0.9, 0.98), weight_decay=decay, fused=True)
+
+    def _loss(self, step: int) -> Loss:
+        figures = self.loss(step)
+        return Loss(figures["loss"], figures, self.name_clips(step))
+
+
+def mean_figures(of_batches: Iterable[dict[str, Tensor]]) -> dict[str, Tensor]:
+    """Return the mean of each figure over some batches; nothing if there are none."""
+    found = list(of_batches)
+    return {name: torch.stack([figures[name].float() for figures in found]).mean() for name in (found[0] if found else ())}
+
+
+def _renamed(weights: dict[str, Tensor]) -> dict[str, Tensor]:
+    """Return a checkpoint's weights by the names of `Adapters`, where it has a LoRA's factors inside the layers that they change."""
+
+    def rename(name: str) -> str:
+        if match := re.fullmatch(r"(.+)\.(parametrizations\.weight\.0|moves)\.(down|up)", name):
+            return f"{'moves' if match[2] == 'moves' else 'lora'}.layers.{match[1].replace('.', '/')}.{match[3]}"
+        return name.replace(".parametrizations.weight.original", ".weight")
+
+    return {rename(name): weight for name, weight in weights.items()}

@@ -1,0 +1,147 @@
+"""Distil the guided denoiser into a LoRA that needs few steps and no guidance.
+
+In one step the student learns to cover several guided steps of its teacher (progressive distillation, Salimans & Ho 2022, with guidance
+included as in Meng et al. 2023): its target is the mean velocity between two noise levels of a sampled trajectory.
+"""
+
+import hashlib
+import random
+from collections.abc import Callable, Sequence
+from math import ceil
+from pathlib import Path
+from typing import Literal, NamedTuple
+
+import torch
+from einops import rearrange
+from jaxtyping import Float
+from pydantic import Field, PositiveInt
+from torch import Tensor
+
+from aiprod.training.data.entries import is_cached, read_entry, save_whole
+from aiprod.training.data.prefetcher import Prefetcher
+from aiprod.training.engine.adapters import Adapters
+from aiprod.training.engine.loop import step_rng
+from aiprod.training.objectives.backbones import load_backbone, predict
+from aiprod.training.objectives.base import BaseRecipe, Objective, Place, mean_figures
+from aiprod.training.objectives.prompts import Prompts
+from aiprod.training.objectives.sources import Clips, Source
+from aiprod.training.objectives.trajectories import Teacher, Trajectories
+from aiprod_components.lora.files import read_lora
+from aiprod_components.models.aiprod_v2.backbone import HybridBackbone
+from aiprod_components.models.aiprod_v2.recomputation import recompute_blocks
+from aiprod_components.values import VideoShape
+
+
+class DistillationRecipe(BaseRecipe):
+    component: Literal["distilled"]
+    teacher: Literal["denoiser"]
+    start_from: Literal["distilled"] | None = None  # LoRA whose factors are the initial ones
+    rank: PositiveInt
+    modules: str  # regular expression for the modules that get low-rank factors
+    count: PositiveInt  # of trajectories
+    batch: PositiveInt  # as the source draws them
+    pace: PositiveInt  # steps of the teacher for each of the student
+    pinned_share: float = Field(ge=0, le=1)
+
+
+class Lesson(NamedTuple):
+    """What the teacher has sampled for a batch of captions."""
+
+    trajectories: Trajectories
+    captions: list[str]
+    video: VideoShape
+
+
+class DistillationObjective(Objective[DistillationRecipe, HybridBackbone]):
+    """`sigmas` are the student's noise levels. The folder `kept` gets the teacher's trajectories, each when it is first needed."""
+
+    def __init__(
+        self,
+        recipe: DistillationRecipe,
+        place: Place,
+        source: Source[Clips],
+        prompts: Prompts,
+        *,
+        sigmas: Sequence[float],
+        guidance_scale: float,
+        kept: Path,
+    ) -> None:
+        super().__init__(recipe, place)
+        self.source = source
+        self.prompts = prompts
+        self.sigmas = sigmas
+        self.kept = kept
+        self.prefetcher = self._lessons = Prefetcher(self.draw)
+        self.model = load_backbone(place.weights / recipe.teacher)
+        if recipe.checkpointing:
+            recompute_blocks(self.model, offloaded=recipe.offloaded)
+        self.model.lora = self.lora = Adapters(self.model, rank=recipe.rank, modules=recipe.modules)
+        if recipe.start_from is not None:
+            self.lora.set_lora(read_lora(place.weights / "loras" / f"{recipe.start_from}.safetensors"))
+        self.teacher = Teacher(self.model, prompts, sigmas, recipe.pace, guidance_scale, recipe.pinned_share)
+
+    def draw(self, step: int) -> tuple[Callable[[], Lesson], random.Random]:
+        rng = self.rng(step)
+        return self._numbered(rng.randrange(ceil(self.recipe.count / self.recipe.batch))), rng
+
+    def loss(self, step: int) -> dict[str, Tensor]:
+        take_lesson, rng = self._lessons.take(step)
+        lesson = take_lesson()
+        return {"loss": self.velocity_error(lesson, levels=[rng.randrange(len(self.sigmas) - 1) for _ in lesson.captions])}
+
+    def name_clips(self, step: int) -> tuple[str, ...]:
+        return ()  # it learns from its teacher's videos
+
+    def held_out(self) -> dict[str, Tensor]:
+        """Return the loss on trajectories for the captions of held-out clips."""
+        figures = list[dict[str, Tensor]]()
+        for number, batch in enumerate(self.source.held_out()):
+            lesson = self._open(f"held-out-{number}", batch, random.Random(number))()
+            levels = [(number + row) % (len(self.sigmas) - 1) for row in range(len(lesson.captions))]
+            figures.append({"held_out": self.velocity_error(lesson, levels=levels)})
+        return mean_figures(figures)
+
+    def finish(self) -> None:
+        self.write_lora(self.lora.as_lora(self.recipe.component), component=self.recipe.teacher)
+
+    def lesson(self, number: int) -> Lesson:
+        return self._numbered(number)()
+
+    def _numbered(self, number: int) -> Callable[[], Lesson]:
+        rng = step_rng(self.recipe.seed + 1, number)  # not the numbers of the step that has this number
+        return self._open(str(number), self.source.draw(number, rng), rng)
+
+    def _open(self, name: str, batch: Clips, rng: random.Random) -> Callable[[], Lesson]:
+        """Return a function that gives a lesson. A stored one is read now; the teacher walks only in that function's thread."""
+        captions = batch.captions(rng)
+        # By its captions too, since a run's clips may change.
+        digest = hashlib.sha256(repr((captions, batch.video)).encode()).hexdigest()
+        file = self.kept / f"{name}-{digest[:16]}.safetensors"
+
+        def walk_and_read() -> Lesson:
+            if not is_cached(file):
+                with self.lora.switched_off():
+                    walked = self.teacher.walk(batch, captions, rng)
+                save_whole({"latents": walked.latents.half().contiguous(), "free": walked.free.contiguous()}, file)
+            return read()
+
+        def read() -> Lesson:
+            return Lesson(Trajectories(**read_entry(file, name="a trajectory")), captions, batch.video)
+
+        if not is_cached(file):
+            return walk_and_read
+        lesson = read()
+        return lambda: lesson
+
+    def velocity_error(self, lesson: Lesson, *, levels: list[int]) -> Float[Tensor, ""]:
+        """Return the student's error, each row at its own one of the noise levels."""
+        latents, free = lesson.trajectories.latents, lesson.trajectories.free.to(self.device)
+        rows, following = list(range(len(levels))), [level + 1 for level in levels]
+        here, there = (latents[rows, each].to(self.device).float() for each in (levels, following))
+        sigmas = rearrange(torch.tensor(self.sigmas), "k -> k 1 1 1 1")
+        sigma, next_sigma = (sigmas[each].to(self.device) for each in (levels, following))
+        context = self.prompts.encode(lesson.captions, video=lesson.video)
+        velocity = predict(self.model, here, free * sigma, context, video=lesson.video)
+        target = (there - here) / (next_sigma - sigma)
+        errors = (velocity - target).square().mean(dim=1, keepdim=True)
+        return (errors * free).sum() / free.sum()

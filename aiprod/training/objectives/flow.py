@@ -1,0 +1,309 @@
+"""Train the denoiser, the refiner and controls: latents, captions -> noisy tokens -> velocity.
+
+Rectified flow with logit-normal noise levels (Esser et al. 2024). Conditioning is learnt along the way: some clips have their first
+latent frame given, wholly or in part, or the first few frames, as in an extension; some steps append frames as pictures (keyframes).
+Frames that are given wholly are not in the loss.
+
+A refiner starts from a noised draft, x = (1 - first) draft + first noise. Rectified flow from the true latents reaches the same x if its
+noise is noise + (1 - first) / first (draft - true). With that noise the refiner learns to remove the draft's errors; trained on noised true
+latents, it would trust them.
+"""
+
+import random
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Literal, NamedTuple
+
+import torch
+from jaxtyping import Bool, Float
+from pydantic import Field, PositiveInt
+from torch import Tensor
+
+from aiprod.training.data.prefetcher import Prefetcher
+from aiprod.training.engine.adapters import Adapters
+from aiprod.training.engine.loss_weights import Stress, weigh_changes
+from aiprod.training.objectives.backbones import (
+    GRID,
+    Factors,
+    Latents,
+    Levels,
+    NoiseLevels,
+    generator_of,
+    predict,
+)
+from aiprod.training.objectives.base import BaseRecipe, Objective, Place, mean_figures
+from aiprod.training.objectives.own_steps import learn_steps
+from aiprod.training.objectives.prompts import Prompts
+from aiprod.training.objectives.sources import Clips, Source
+from aiprod_components.diffusion.conditioning import GuideTokens, add_noise, guide_tokens, join_guides
+from aiprod_components.diffusion.positions import guide_positions
+from aiprod_components.files.written_values import Strict
+from aiprod_components.lora.files import read_lora
+from aiprod_components.lora.fuser import LoraFuser
+from aiprod_components.models.aiprod_v2.backbone import BackboneConfig, HybridBackbone
+from aiprod_components.models.aiprod_v2.recomputation import recompute_blocks
+from aiprod_components.models.aiprod_v2.upsampler import LatentUpsampler, UpsamplerConfig
+from aiprod_components.models.checkpoint import load_model, save_model
+
+LONGEST_BEGINNING = 4  # latent frames
+MOST_STILLS = 3
+EVEN = Stress()
+HELD_OUT_LEVELS = (0.6, 0.85)  # for a refiner, times its highest first sigma
+
+ByClip = Float[Tensor, "B 1 1 1 1"]
+
+
+class Given(Strict):
+    """Probabilities that frames are given."""
+
+    first: float = Field(ge=0, le=1)  # per clip: the first latent frame
+    beginning: float = Field(ge=0, le=1)  # per clip: the first two to four latent frames
+    stills: float = Field(ge=0, le=1)  # per batch: one to three frames as pictures
+
+
+class Drafts(Strict):
+    """A refiner's drafts: the same clips at half the size, upsampled. Their first sigma is uniform in lowest...highest."""
+
+    blur: float  # standard deviation of noise on the half-size latents, since generated drafts are imperfect
+    lowest: float = Field(gt=0, le=1)
+    highest: float = Field(gt=0, le=1)
+
+
+class Control(Factors):
+    """An in-context LoRA: low-rank factors learn to follow the control's frames, while the network stays as it is."""
+
+    name: str  # as in a LoRA's header; with several, such as flow+tracks, the clips take turns
+    downscale: PositiveInt = 1  # by which the reference is smaller than the clip
+    start_from: str | None = None  # LoRA whose factors are the initial ones
+    noisy: float = Field(default=0, ge=0, le=1)  # share of steps whose references are noisy, for lower strengths
+    own_steps: bool = False  # whether they learn beside the distilled LoRA, in the steps of a request, and not at single noise levels
+
+
+class Camera(Factors):
+    """A LoRA that learns the one `move` of the camera that all its clips have."""
+
+    move: str
+    start_from: str | None = None  # LoRA whose factors are the initial ones
+
+
+class FlowRecipe(BaseRecipe):
+    component: Literal["denoiser", "refiner", "canny", "controls", "flow", "depth", "detail", "pose", "camera"]
+    model: BackboneConfig
+    start_from: str | None  # component whose weights are the initial ones
+    sigmas: NoiseLevels
+    given: Given
+    drafts: Drafts | None = None
+    control: Control | None = None
+    camera: Camera | None = None
+    stress: Stress = Stress()
+    merged: Factors | None = None  # only these are trained, and then added to the weights
+    stored_as: Literal["float16", "float32"] = "float16"  # float16 would round away what a next round at a low rate learns
+
+
+class NoisedClips(NamedTuple):
+    """A batch with its random numbers, in main memory. `halves` are what a refiner's drafts are made of, and `rng` draws the captions."""
+
+    batch: Clips
+    first: ByClip
+    noise: Latents
+    levels: Levels
+    halves: Latents | None
+    appended: GuideTokens | None
+    rng: random.Random
+
+
+class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
+    """`distilled_sigmas` are the steps of a request, for a control that learns in them."""
+
+    def __init__(
+        self, recipe: FlowRecipe, place: Place, source: Source[Clips], prompts: Prompts, *, distilled_sigmas: Sequence[float] = ()
+    ) -> None:
+        super().__init__(recipe, place)
+        self.source = source
+        self.prompts = prompts
+        self.distilled_sigmas = distilled_sigmas
+        self.begin(HybridBackbone(recipe.model), recipe.start_from)
+        if recipe.checkpointing:
+            recompute_blocks(self.model, offloaded=recipe.offloaded)
+        if recipe.control is not None and recipe.control.own_steps:
+            LoraFuser(self.model).fuse([(read_lora(place.weights / "loras" / "distilled.safetensors"), 1.0)])
+        if (factors := recipe.control or recipe.camera or recipe.merged) is not None:
+            self.model.lora = self.lora = Adapters(self.model, rank=factors.rank, modules=factors.modules)
+        if (own := recipe.control or recipe.camera) is not None and own.start_from is not None:
+            self.lora.set_lora(read_lora(place.weights / "loras" / f"{own.start_from}.safetensors"))
+        if prompts.learnt is not None:
+            self.model.add_module("prompts", prompts.learnt)
+        self.prefetcher = self._batches = Prefetcher(self.draw)
+        self.upsampler = None
+        if recipe.drafts is not None:
+            self.upsampler = load_model(LatentUpsampler, UpsamplerConfig, place.weights / "upsampler").to(self.device)
+
+    def draw(self, step: int) -> NoisedClips:
+        """Read a batch, and draw its noise. The CPU does that, so that a run takes the same steps on any device."""
+        batch, rng, generator = self._draw_clips(step)
+        first = self.draw_first_sigmas(len(batch.latents), generator)
+        noise = torch.randn(batch.latents.shape, generator=generator)
+        levels = self.draw_noise_levels(batch, rng, generator, first=first)
+        halves = self.draw_halves(batch, generator)
+        appended = self.append_stills(batch, rng) if self.recipe.control is None else self.append_reference(batch, rng)
+        return NoisedClips(batch, first, noise, levels, halves, appended, rng)
+
+    def _draw_clips(self, step: int) -> tuple[Clips, random.Random, torch.Generator]:
+        rng = self.rng(step)
+        batch = self.source.draw(step, rng)
+        return batch, rng, generator_of(rng.getrandbits(62))
+
+    def loss(self, step: int) -> dict[str, Tensor]:
+        if self.recipe.control is not None and self.recipe.control.own_steps:
+            batch, rng, generator = self._draw_clips(step)
+            return {"loss": self.walk(batch, generator, rng=rng)[0]}
+        batch, first, noise, levels, halves, appended, rng = self._batches.take(step)
+        noise = self._with_draft_error(batch, noise, halves, first=first, levels=levels)
+        stress = self.recipe.stress
+        return {"loss": self.velocity_error(batch, noise=noise, levels=levels, appended=appended, rng=rng, stress=stress)}
+
+    def held_out(self) -> dict[str, Tensor]:
+        """Return the loss on held-out clips at two noise levels; it rises when the network memorizes its clips."""
+        return mean_figures(map(self._held_out_errors, self.source.held_out()))
+
+    def _held_out_errors(self, batch: Clips) -> dict[str, Tensor]:
+        generator, drafts = generator_of(0), self.recipe.drafts
+        if self.recipe.control is not None and self.recipe.control.own_steps:
+            return {"held_out": (self.walk(batch, generator)[1] - batch.latents).square().mean()}
+        first = torch.full((len(batch.latents), 1, 1, 1, 1), 1.0 if drafts is None else drafts.highest)
+        noise = self.add_draft_error(batch, torch.randn(batch.latents.shape, generator=generator), generator, first=first)
+        highest = first.expand_as(noise[:, :1])
+        appended = self.append_reference(batch)
+        return {
+            f"held_out_{level}": self.velocity_error(batch, noise=noise, levels=level * highest, appended=appended, rng=random.Random(0))
+            for level in HELD_OUT_LEVELS
+        }
+
+    def finish(self) -> None:
+        recipe, control = self.recipe, self.recipe.control
+        if control is not None:
+            lora = self.lora.as_lora(recipe.component)
+            self.write_lora(lora, component=str(recipe.start_from), control=control.name, downscale=str(control.downscale))
+            return
+        if recipe.camera is not None:
+            self.write_lora(self.lora.as_lora(f"camera_{recipe.camera.move}"), component=str(recipe.start_from), camera=recipe.camera.move)
+            return
+        if recipe.merged is not None:
+            del self.model.lora
+            # In main memory, since the fuser copies every weight that it changes.
+            LoraFuser(self.model.cpu()).fuse([(self.lora.as_lora(recipe.component), 1.0)])
+        if self.prompts.learnt is not None:
+            del self.model.prompts
+            self.prompts.write(self.place.output)
+        save_model(self.model, self.place.output / recipe.component, dtype=getattr(torch, recipe.stored_as))
+
+    def velocity_error(
+        self, batch: Clips, *, noise: Latents, levels: Levels, appended: GuideTokens | None, rng: random.Random, stress: Stress = EVEN
+    ) -> Float[Tensor, ""]:
+        context = self.prompts.encode(batch.captions(rng), video=batch.video)
+        clean = batch.latents.to(self.device)
+        noise = noise.to(self.device)
+        weights = self.weigh_tokens(batch, levels).to(self.device) * weigh_changes(clean, stress)
+        noisy = add_noise(clean, noise=noise, sigma=levels.to(self.device))
+        target = noise - clean
+        del clean, noise  # the forward pass needs their memory
+        velocity = predict(self.model, noisy, levels, context, video=batch.video, guides=appended)
+        errors = (velocity - target).square().mean(dim=1, keepdim=True)
+        # Not relative to the other clips of the batch, which a small card computes one at a time.
+        hardness = _mean_by_clip(errors.detach(), counted=weights > 0) ** stress.hard_clips
+        return (errors * hardness * weights).sum() / weights.sum()
+
+    def weigh_tokens(self, batch: Clips, levels: Levels) -> Levels:
+        """Return how much each token counts in the loss."""
+        return (levels > 0).float()
+
+    def walk(self, batch: Clips, generator: torch.Generator, *, rng: random.Random | None = None) -> tuple[Float[Tensor, ""], Latents]:
+        """Take all steps of a request; return their error and where they lead. References are clean without `rng`."""
+        noise = torch.randn(batch.latents.shape, generator=generator)
+        context = self.prompts.encode(batch.captions(rng or random.Random(0)), video=batch.video)
+        guides = self.append_reference(batch, rng)
+        free = torch.ones_like(noise[:, :1])
+        free[torch.rand(len(noise), generator=generator) < (0 if rng is None else self.recipe.given.first), :, 0] = 0
+
+        def velocity_at(latents: Tensor, levels: Tensor) -> Tensor:
+            return predict(self.model, latents, levels, context, video=batch.video, guides=guides).cpu()
+
+        return learn_steps(velocity_at, batch.latents, noise, free, self.distilled_sigmas)
+
+    def draw_halves(self, batch: Clips, generator: torch.Generator) -> Latents | None:
+        """Return the blurred latents at half the sides, for a refiner."""
+        if self.recipe.drafts is None:
+            return None
+        halves = batch.halved()
+        return halves + self.recipe.drafts.blur * torch.randn(halves.shape, generator=generator)
+
+    def add_draft_error(self, batch: Clips, plain: Latents, generator: torch.Generator, *, first: ByClip) -> Latents:
+        """Add the draft's error to the noise of a refiner, where no frame is given."""
+        return self._with_draft_error(batch, plain, self.draw_halves(batch, generator), first=first, levels=first.expand_as(plain[:, :1]))
+
+    def _with_draft_error(self, batch: Clips, plain: Latents, halves: Latents | None, *, first: ByClip, levels: Levels) -> Latents:
+        if halves is None or self.upsampler is None:
+            return plain
+        plain, first, levels, clean = (each.to(self.device) for each in (plain, first, levels, batch.latents))
+        with torch.no_grad():
+            draft = self.upsampler(halves.to(self.device)).float()
+        # A frame that is partly given starts from its picture, not from the draft.
+        given_in_part = levels < levels.amax(dim=(2, 3, 4), keepdim=True)
+        return torch.where(given_in_part, plain, plain + (1 - first) / first * (draft - clean))
+
+    def draw_first_sigmas(self, count: int, generator: torch.Generator) -> ByClip:
+        if self.recipe.drafts is None:
+            return torch.ones(count, 1, 1, 1, 1)
+        lowest, highest = self.recipe.drafts.lowest, self.recipe.drafts.highest
+        return lowest + (highest - lowest) * torch.rand(count, 1, 1, 1, 1, generator=generator)
+
+    def draw_noise_levels(self, batch: Clips, rng: random.Random, generator: torch.Generator, *, first: ByClip) -> Levels:
+        sigmas, given = self.recipe.sigmas, self.recipe.given
+        mean = sigmas.mean + self.recipe.stress.composition
+        drawn = torch.sigmoid(mean + sigmas.std * torch.randn(first.shape, generator=generator)) * first
+        if sigmas.highest:
+            drawn = torch.where(torch.rand(first.shape, generator=generator) < sigmas.highest, first, drawn)
+        levels = drawn.expand(-1, 1, *batch.latents.shape[2:]).clone()
+        longest = min(LONGEST_BEGINNING, levels.shape[2] - 1)  # one latent frame must be left to learn from
+        for row in range(len(levels)):
+            lot = rng.random()
+            if lot < given.first and longest >= 1:
+                levels[row, :, 0] *= 0.0 if rng.random() < 0.8 else rng.random()
+            elif lot < given.first + given.beginning and longest >= 2:
+                levels[row, :, : rng.randint(2, longest)] = 0.0
+        return levels
+
+    def append_reference(self, batch: Clips, rng: random.Random | None = None) -> GuideTokens | None:
+        """Append the control's frames at the same positions; a smaller reference covers the same area. They are clean without `rng`."""
+        control, video = self.recipe.control, batch.video
+        if control is None:
+            return None
+        size = replace(video, height=video.height // control.downscale, width=video.width // control.downscale)
+        positions = guide_positions(size, video=video, frame=0, grid=GRID)
+        guides = guide_tokens(batch.control(control.name, downscale=control.downscale), positions, patch=self.recipe.model.patch)
+        return _noisy(guides, rng) if rng is not None and control.noisy > 0 and rng.random() < control.noisy else guides
+
+    def append_stills(self, batch: Clips, rng: random.Random) -> GuideTokens | None:
+        """Append pictures of later frames: clean in 80 % of the cases, otherwise with some noise."""
+        if rng.random() >= self.recipe.given.stills or batch.video.num_frames == 1:
+            return None
+        still, parts = replace(batch.video, num_frames=1), list[GuideTokens]()
+        for frame, latents in batch.keyframes(rng.randint(1, MOST_STILLS), rng).items():
+            positions = guide_positions(still, video=batch.video, frame=frame, grid=GRID)
+            parts.append(guide_tokens(latents, positions, patch=self.recipe.model.patch))
+        stills = join_guides(parts)
+        return stills if rng.random() < 0.8 else _noisy(stills, rng)
+
+
+def _mean_by_clip(errors: Float[Tensor, "B 1 T H W"], *, counted: Bool[Tensor, "B 1 T H W"]) -> ByClip:
+    within = (2, 3, 4)
+    return (errors * counted).sum(dim=within, keepdim=True) / counted.sum(dim=within, keepdim=True).clamp(min=1)
+
+
+def _noisy(guides: GuideTokens, rng: random.Random) -> GuideTokens:
+    """Add noise of a random level."""
+    level = rng.random()
+    noise = torch.randn(guides.values.shape, generator=generator_of(rng.getrandbits(62)))
+    return replace(
+        guides, values=add_noise(guides.values, noise=noise, sigma=torch.tensor(level)), levels=torch.full_like(guides.levels, level)
+    )

@@ -1,0 +1,49 @@
+"""Encode the captions of a batch for a backbone."""
+
+from pathlib import Path
+from typing import Protocol
+
+import torch
+from torch import Tensor, nn
+
+from aiprod_components.models.aiprod_v2.backbone import Context
+from aiprod_components.models.aiprod_v2.text_encoder import TextEncoder, TextEncoderConfig, make_tokenizer
+from aiprod_components.models.checkpoint import load_model
+from aiprod_components.values import VideoShape
+
+
+class Prompts(Protocol):
+    """`learnt` has the layers of the text encoder that are trained with the backbone (None: it is frozen)."""
+
+    @property
+    def learnt(self) -> nn.Module | None: ...
+
+    def encode(self, texts: list[str], *, video: VideoShape) -> Context: ...
+
+    def write(self, folder: Path) -> None:
+        """Write the text encoder with its learnt layers."""
+        ...
+
+
+class FrozenPrompts:
+    """Runs a text encoder on every batch, for captions that never repeat."""
+
+    learnt = None
+
+    def __init__(self, weights: Path, *, device: torch.device) -> None:
+        self._device = device
+        self._encoder = load_model(TextEncoder, TextEncoderConfig, weights / "text_encoder").to(device)
+        self._tokenize = make_tokenizer(self._encoder.config, beside=weights)
+
+    @torch.no_grad()
+    def encode(self, texts: list[str], *, video: VideoShape) -> Context:
+        tokens = self._tokenize(texts).to(self._device)
+        return context_of(self._encoder(tokens), tokens.mask, video=video)
+
+    def write(self, folder: Path) -> None:
+        pass
+
+
+def context_of(embeds: Tensor, mask: Tensor, *, video: VideoShape) -> Context:
+    size = torch.tensor([[video.height, video.width, video.frame_rate]], device=embeds.device).float()
+    return Context(embeds, mask, size.expand(len(embeds), -1))

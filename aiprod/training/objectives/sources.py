@@ -1,0 +1,79 @@
+"""What objectives ask of the source of their clips.
+
+A user's footage is one source (`training/pretrain/sources.py`), and the rendered world of the lab is another.
+"""
+
+import random
+from collections.abc import Sequence
+from functools import cached_property
+from typing import NamedTuple, Protocol, TypeVar, runtime_checkable
+
+from jaxtyping import Float, UInt8
+from torch import Tensor
+
+from aiprod_components.values import VideoShape
+
+T_co = TypeVar("T_co", covariant=True)
+
+Pixels = UInt8[Tensor, "B T H W 3"]
+Samples = Float[Tensor, "B 2 N"]  # of sound, for both ears
+
+
+class Source(Protocol[T_co]):
+    """Gives an objective its batches."""
+
+    def draw(self, number: int, rng: random.Random) -> T_co:
+        """Return the batch of this number. It depends on nothing but the number and `rng`, so a resumed run draws the same."""
+        ...
+
+    def held_out(self) -> Sequence[T_co]:
+        """Return batches that are never drawn. They are the same every time."""
+        ...
+
+
+@runtime_checkable
+class NamingSource(Protocol):
+    """A source of files, which warnings can name."""
+
+    def name_clips(self, number: int, rng: random.Random) -> tuple[str, ...]:
+        """Return the clips of what `draw` returns for the same arguments, without reading them."""
+        ...
+
+
+class Pair(NamedTuple):
+    """The latents of the same clips at a low and at a high size or frame rate."""
+
+    low: Float[Tensor, "B C t h w"]
+    high: Float[Tensor, "B C T H W"]
+
+
+class Clips(Protocol):
+    """A batch of encoded clips of one shape, for a backbone."""
+
+    @property
+    def video(self) -> VideoShape: ...
+
+    @cached_property
+    def latents(self) -> Float[Tensor, "B C T H W"]: ...
+
+    def captions(self, rng: random.Random) -> list[str]:
+        """Return a caption for each clip. Some are empty, since guidance steers away from the empty prompt."""
+        ...
+
+    def halved(self) -> Float[Tensor, "B C T h w"]:
+        """Return the latents of the clips at half their sides."""
+        ...
+
+    def first_frames(self) -> Float[Tensor, "B C 1 H W"]: ...
+
+    def keyframes(self, count: int, rng: random.Random) -> dict[int, Float[Tensor, "B C 1 H W"]]:
+        """Return up to `count` frames after the first by their numbers, each encoded as a picture."""
+        ...
+
+    def control(self, name: str, *, downscale: int) -> Float[Tensor, "B C T h w"]:
+        """Return the latents of what a control shows of the clips."""
+        ...
+
+    def sounds(self, rng: random.Random, *, seconds: float, rate: int) -> Samples:
+        """Return what is heard from the first frame on."""
+        ...

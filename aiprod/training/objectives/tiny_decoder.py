@@ -1,0 +1,69 @@
+"""Distil a tiny decoder: clips -> the VAE's latents, a little noisy -> the frames that the VAE decodes from them -> MSE + L1."""
+
+from typing import Literal
+
+import torch
+import torch.nn.functional as F
+from torch import Tensor
+
+from aiprod.training.objectives.base import BaseRecipe, Objective, Place, mean_figures
+from aiprod.training.objectives.sources import Pixels, Source
+from aiprod_components.architectures import make_family
+from aiprod_components.families.model_file import FAMILY
+from aiprod_components.media.frames import to_unit
+from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfig
+from aiprod_components.models.checkpoint import load_model
+from aiprod_components.models.tiny_decoder import TinyDecoder, read_tiny_decoder, write_tiny_decoder
+from aiprod_components.models.tiny_decoder_file import OWN_FILE, TinyDecoderConfig
+
+GREY = 0.5
+
+
+class TinyDecoderRecipe(BaseRecipe):
+    component: Literal["tiny_decoder"]
+    model: TinyDecoderConfig
+    start_from: Literal["tiny_decoder"] | None = None
+    l1_weight: float
+    noise: float  # the largest deviation that is added to latents: a denoiser's are not quite the encoder's
+
+
+class TinyDecoderObjective(Objective[TinyDecoderRecipe, TinyDecoder]):
+    def __init__(self, recipe: TinyDecoderRecipe, place: Place, source: Source[Pixels]) -> None:
+        super().__init__(recipe, place)
+        self.source = source
+        self.begin(TinyDecoder(recipe.model), None)
+        self.vae = load_model(VideoVAE, VideoVAEConfig, place.weights / "vae").to(self.device)
+
+    def prepare(self) -> None:
+        if self.recipe.start_from is not None:
+            latents = make_family(FAMILY, weights=str(self.place.weights)).tiny_latents
+            assert latents is not None
+            self.model.load_state_dict(read_tiny_decoder(self.place.weights / OWN_FILE, latents).state_dict())
+            return
+        assert self.model.leave.bias is not None
+        self.model.leave.bias.fill_(GREY)
+
+    def loss(self, step: int) -> dict[str, Tensor]:
+        rng = self.rng(step)
+        latents = self._encoded(self.source.draw(step, rng))
+        noise = torch.randn(latents.shape, generator=torch.Generator().manual_seed(step)).to(latents)
+        return self._errors(latents + rng.uniform(0, self.recipe.noise) * noise)
+
+    def held_out(self) -> dict[str, Tensor]:
+        errors = mean_figures(self._errors(self._encoded(pixels)) for pixels in self.source.held_out())
+        return {"held_out": errors["loss"]} if errors else {}
+
+    def finish(self) -> None:
+        write_tiny_decoder(self.model, self.place.output / OWN_FILE)
+
+    @torch.no_grad()
+    def _encoded(self, pixels: Pixels) -> Tensor:
+        return self.vae.encode(to_unit(pixels).to(self.device))
+
+    def _errors(self, latents: Tensor) -> dict[str, Tensor]:
+        with torch.no_grad():
+            wanted = self.vae.decode(latents).float()
+        made = self.model(latents).float()
+        mse = F.mse_loss(made, wanted)
+        l1 = F.l1_loss(made, wanted)
+        return {"loss": mse + self.recipe.l1_weight * l1, "mse": mse, "l1": l1}

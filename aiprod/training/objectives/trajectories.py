@@ -1,0 +1,59 @@
+"""Let a teacher sample with guidance, and keep its latents at the noise levels of a student with fewer steps."""
+
+import random
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+
+import torch
+from jaxtyping import Float
+from torch import Tensor
+
+from aiprod.training.objectives.backbones import GRID, Levels, generator_of, predict
+from aiprod.training.objectives.prompts import Prompts
+from aiprod.training.objectives.sources import Clips
+from aiprod_components.models.aiprod_v2.backbone import Context, HybridBackbone
+
+
+@dataclass(frozen=True)
+class Trajectories:
+    """The latents of a batch at each of the student's noise levels. `free` is 0 where a first frame was given."""
+
+    latents: Float[Tensor, "B K C T H W"]
+    free: Levels
+
+
+@dataclass(frozen=True)
+class Teacher:
+    """Takes `pace` steps of Euler's method between two of the student's `sigmas`."""
+
+    backbone: HybridBackbone
+    prompts: Prompts
+    sigmas: Sequence[float]
+    pace: int
+    guidance_scale: float
+    pinned_share: float
+
+    @torch.no_grad()
+    def walk(self, batch: Clips, captions: list[str], rng: random.Random) -> Trajectories:
+        shape = (len(captions), self.backbone.config.latent_channels, *GRID.shape_of(batch.video)[1:])
+        x = torch.randn(shape, generator=generator_of(rng.getrandbits(62)))
+        free = torch.ones_like(x[:, :1])
+        pinned = [row for row in range(len(x)) if rng.random() < self.pinned_share and shape[2] > 1]
+        if pinned:
+            x[pinned, :, :1] = batch.first_frames()[pinned]
+            free[pinned, :, 0] = 0.0
+        contexts = [self.prompts.encode(texts, video=batch.video) for texts in (captions, [""] * len(captions))]
+        seen = [x]
+        device = contexts[0].mask.device
+        x = x.to(device)
+        moving = free.to(device)
+        for start, end in pairwise(self.sigmas):
+            for sigma, following in pairwise(torch.linspace(start, end, self.pace + 1).tolist()):
+                x = x + moving * (following - sigma) * self._guided(x, moving * sigma, contexts, batch)
+            seen.append(x.to(free.device))
+        return Trajectories(torch.stack(seen, dim=1), free)
+
+    def _guided(self, x: Tensor, levels: Levels, contexts: Sequence[Context], batch: Clips) -> Tensor:
+        prompted, unprompted = (predict(self.backbone, x, levels, context, video=batch.video) for context in contexts)
+        return torch.lerp(unprompted, prompted, self.guidance_scale)

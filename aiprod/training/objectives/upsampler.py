@@ -1,0 +1,84 @@
+"""Train a latent upsampler on pairs: latents of a clip at a low size or frame rate, and at a high one."""
+
+from collections.abc import Sequence
+from math import ceil
+
+import torch
+import torch.nn.functional as F
+from einops import rearrange
+from jaxtyping import Float
+from torch import Tensor
+
+from aiprod.training.objectives.backbones import Latents
+from aiprod.training.objectives.base import BaseRecipe, Objective, Place, mean_figures
+from aiprod.training.objectives.least_squares import fit_map
+from aiprod.training.objectives.sources import Pair, Source
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.models.aiprod_v2.linear_code import AROUND, LinearCode, with_neighbours
+from aiprod_components.models.aiprod_v2.upsampler import LatentUpsampler, UpsamplerConfig
+from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfig
+from aiprod_components.models.checkpoint import load_model
+
+RIDGE = 1e-6
+FITTED_BATCHES = 32  # around which a linear map is fitted
+SPREAD = 0.1  # of the noise on them, by which the fit sees all directions
+ROWS_AN_INPUT = 4  # that the fit has for each input of the map
+
+
+class UpsamplerRecipe(BaseRecipe):
+    model: UpsamplerConfig
+    start_from: str | None = None  # component whose weights are the initial ones
+    blur: float  # standard deviation of noise on the low latents, since generated drafts are imperfect
+
+
+class UpsamplerObjective(Objective[UpsamplerRecipe, LatentUpsampler]):
+    def __init__(self, recipe: UpsamplerRecipe, place: Place, source: Source[Pair]) -> None:
+        super().__init__(recipe, place)
+        self.source = source
+        self.begin(LatentUpsampler(recipe.model), recipe.start_from)
+
+    def prepare(self) -> None:
+        if self.recipe.model.linear_map and self.recipe.start_from is None:
+            code = load_model(VideoVAE, VideoVAEConfig, self.place.weights / "vae").linear
+            if code is None or self.model.steps != (1, 2, 2):
+                message = "model.linear_map is for doubling the sides of a VAE with a linear code; leave it out"
+                raise InvalidRequestError(message, field="model.linear_map")
+            numbers = range(min(self.recipe.batches, FITTED_BATCHES))
+            lows = [self.source.draw(number, self.rng(number)).low.to(self.device) for number in numbers]
+            self.model.linear_map.copy_(interpolating_map(code.to(self.device), lows))
+
+    def loss(self, step: int) -> dict[str, Tensor]:
+        return self._errors(self._blurred(step))
+
+    def held_out(self) -> dict[str, Tensor]:
+        errors = mean_figures(map(self._errors, self.source.held_out()))
+        return {"held_out": errors["loss"]} if errors else {}
+
+    def _errors(self, pair: Pair) -> dict[str, Tensor]:
+        predicted = self.model(pair.low.to(self.device)).float()
+        high = pair.high.to(self.device)
+        return {"loss": F.l1_loss(predicted, high), "mse": F.mse_loss(predicted, high)}
+
+    def _blurred(self, number: int) -> Pair:
+        rng = self.rng(number)
+        low, high = self.source.draw(number, rng)
+        noise = torch.randn(low.shape, generator=torch.Generator().manual_seed(rng.getrandbits(62)))
+        return Pair(low + self.recipe.blur * noise.to(low.device), high)
+
+
+def interpolating_map(code: LinearCode, lows: Sequence[Latents]) -> Float[Tensor, "I O"]:
+    """Return the linear map that comes nearest to decoding latents, doubling the frames' sides bicubically, and encoding them again.
+
+    It is fitted around the latents `lows`. Fitted to the true high latents, it learns their chance features too, and is a decibel worse.
+    """
+
+    def rows(seed: int) -> tuple[Tensor, Tensor]:
+        low = lows[seed % len(lows)]
+        low = low + SPREAD * torch.randn(low.shape, generator=torch.Generator().manual_seed(seed)).to(low.device)
+        frames = rearrange(code.decode(low, is_first=False), "b c t h w -> (b t) c h w")
+        larger = rearrange(F.interpolate(frames, scale_factor=2, mode="bicubic"), "(b t) c h w -> b c t h w", b=len(low))
+        high = rearrange(code.encode(larger, is_first=False), "b c t (h sh) (w sw) -> (b t h w) (sh sw c)", sh=2, sw=2)
+        return with_neighbours(low).flatten(end_dim=-2), high
+
+    wanted = ROWS_AN_INPUT * AROUND * code.basis.shape[1]
+    return fit_map(map(rows, range(max(ceil(wanted / lows[0][:, 0].numel()), len(lows)))), ridge=RIDGE)

@@ -1,0 +1,111 @@
+"""Train the VAE: clips -> reconstruction and posterior -> MSE + L1 + KL."""
+
+from collections.abc import Iterator
+from typing import Literal
+
+import torch
+import torch.nn.functional as F
+from einops import rearrange
+from pydantic import PositiveInt
+from torch import Tensor
+
+from aiprod.training.objectives.base import BaseRecipe, Objective, Place, mean_figures
+from aiprod.training.objectives.least_squares import fit_map, principal_components
+from aiprod.training.objectives.sources import Pixels, Source
+from aiprod_components.media.frames import to_unit
+from aiprod_components.models.aiprod_v2.linear_code import LinearCode, with_neighbours
+from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfig
+
+RIDGE = 1e-4
+STATISTICS_STRIDE = 4  # batches: neighbouring ones are cut from the same clips
+FAINTEST = 1e-2  # standard deviation that a component counts as having at least: plain clips have few
+
+
+class VAERecipe(BaseRecipe):
+    component: Literal["vae"]
+    model: VideoVAEConfig
+    start_from: str | None  # component whose weights are the initial ones
+    frozen_encoder: bool = False  # train the decoder alone, so that latents stay what other networks were trained on
+    mse_weight: float = 1.0
+    l1_weight: float = 0.0
+    kl_weight: float = 0.1
+    statistics_clips: PositiveInt = 256
+    fitted_batches: PositiveInt = 256  # from which a linear code is computed
+
+
+class VAEObjective(Objective[VAERecipe, VideoVAE]):
+    """The linear code and the latents' statistics come from few batches. A source that is more `varied` may give these."""
+
+    def __init__(self, recipe: VAERecipe, place: Place, source: Source[Pixels], *, varied: Source[Pixels] | None = None) -> None:
+        super().__init__(recipe, place)
+        self.source = source
+        self.varied = varied
+        self.begin(VideoVAE(recipe.model), recipe.start_from)
+        self.model.to(memory_format=torch.channels_last_3d)  # pyright: ignore[reportCallIssue]  # missing in torch's stubs
+        self.model.encoder.requires_grad_(not recipe.frozen_encoder)
+
+    def prepare(self) -> None:
+        if self.model.linear is not None and self.recipe.start_from is None:
+            self._fit(self.model.linear)
+
+    def loss(self, step: int) -> dict[str, Tensor]:
+        return self._errors(self._batch(self.source, step), seed=step)
+
+    def held_out(self) -> dict[str, Tensor]:
+        errors = mean_figures(self._errors(to_unit(pixels).to(self.device), seed=0) for pixels in self.source.held_out())
+        return {"held_out": errors["loss"]} if errors else {}
+
+    def finish(self) -> None:
+        """Store the statistics of the latents in the weights, then write them."""
+        if not self.recipe.frozen_encoder:
+            latents = self._latents_for_statistics()
+            self.model.mean.copy_(latents.mean(dim=1))
+            deviations = latents.std(dim=1)
+            # One scale keeps what `_fit` has chosen for the channels of a linear code.
+            self.model.std.copy_(deviations if self.model.linear is None else deviations.square().mean().sqrt().clamp(min=FAINTEST))
+        super().finish()
+
+    def _errors(self, frames: Tensor, *, seed: int) -> dict[str, Tensor]:
+        recipe = self.recipe
+        shape = (len(frames), recipe.model.latent_channels, (frames.shape[2] + 3) // 4, frames.shape[3] // 16, frames.shape[4] // 16)
+        noise = torch.randn(shape, generator=torch.Generator().manual_seed(seed))
+        reconstruction, posterior = self.model(frames, noise.to(frames.device))
+        mse = F.mse_loss(reconstruction, frames)
+        l1 = F.l1_loss(reconstruction, frames)
+        kl = posterior.kl()
+        return {"loss": recipe.mse_weight * mse + recipe.l1_weight * l1 + recipe.kl_weight * kl, "mse": mse, "l1": l1, "kl": kl}
+
+    def _batch(self, source: Source[Pixels], number: int) -> Tensor:
+        return to_unit(source.draw(number, self.rng(number)).to(self.device))
+
+    def _latents_for_statistics(self) -> Tensor:
+        """Encode clips that follow those of the last step."""
+        source, stride = (self.source, 1) if self.varied is None else (self.varied, STATISTICS_STRIDE)
+        latents, clips = list[Tensor](), 0
+        while clips < self.recipe.statistics_clips:
+            frames = self._batch(source, self.recipe.batches + stride * len(latents))
+            latents.append(rearrange(self.model.posterior(frames).mu.float(), "b c t h w -> c (b t h w)").cpu())
+            clips += len(frames)
+        return torch.cat(latents, dim=1)
+
+    def _fit(self, code: LinearCode) -> None:
+        """Let the code keep the principal components of blocks, and find the best linear way back.
+
+        Each component is divided by the root of its deviation. Divided by all of it, the faintest texture would count as much for the
+        denoiser as a block's brightness, whose errors show as tiles. Not divided at all, texture would drown in any noise.
+        """
+
+        def batches() -> Iterator[Tensor]:
+            return (2 * self._batch(self.varied or self.source, number) - 1 for number in range(self.recipe.fitted_batches))
+
+        def moving(blocks: Tensor) -> Tensor:
+            """Leave out the blocks of first frames, which short crops have far more often than videos."""
+            return blocks[:, 1:].flatten(end_dim=-2)
+
+        blocks = (moving(code.blocks_of(frames)) for frames in batches())
+        centre, directions, deviations = principal_components(blocks, count=self.recipe.model.latent_channels)
+        deviations = deviations.clamp(min=FAINTEST)
+        code.centre.copy_(centre)
+        code.basis.copy_(directions / (deviations * deviations.mean()).sqrt())
+        pairs = ((with_neighbours(code.encode(frames)), code.blocks_of(frames) - code.centre) for frames in batches())
+        code.synthesis.copy_(fit_map(((moving(codes), moving(wanted)) for codes, wanted in pairs), ridge=RIDGE))

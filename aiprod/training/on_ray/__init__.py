@@ -1,0 +1,1 @@
+"""Train with Ray Train, and prepare clips with Ray Data, for commands with `--workers`."""

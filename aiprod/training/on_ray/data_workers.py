@@ -1,0 +1,71 @@
+"""films or clips -> shares of them -> tasks of Ray Data, which read and write a disk that all nodes see"""
+
+import logging
+import pickle
+import warnings
+from collections.abc import Callable, Generator, Sequence
+from dataclasses import dataclass
+from functools import partial
+from math import ceil
+from pathlib import Path
+from typing import Any, TypeVar
+
+from aiprod.training.on_ray.worker_cluster import LOSSES, enter_directory, worker_cluster
+from aiprod_components.errors import AiprodError, ConfigError, UnavailableError
+from aiprod_components.extras import install_command
+
+T = TypeVar("T")
+R = TypeVar("R")
+
+LARGEST_SHARE = 200  # clips for which a task loads its model; also what a lost worker can cost
+
+
+@dataclass(frozen=True)
+class DataWorkers:
+    """A `MapShares` with so many tasks at a time. One that `runs_model` takes a GPU if the cluster has any; another takes one item."""
+
+    workers: int
+    runs_model: bool
+
+    def __call__(self, work: Callable[[Sequence[T]], R], items: Sequence[T]) -> Generator[tuple[Sequence[T], R]]:
+        if not items:
+            return
+        try:
+            import ray.data
+        except ImportError as error:
+            raise ConfigError(f"--workers needs Ray Data; install it with: {install_command('train')}") from error
+        from ray.exceptions import RayError
+
+        size = min(ceil(len(items) / self.workers), LARGEST_SHARE) if self.runs_model else 1
+        shares = [items[first : first + size] for first in range(0, len(items), size)]
+        with worker_cluster(self.workers, uses_gpu=False):
+            ray.data.DataContext.get_current().enable_progress_bars = False
+            logging.getLogger("ray.data").setLevel(logging.ERROR)
+            # Without `max_retries`, a share that kills its worker would be tried for ever. Ray Data takes it until 2.63.
+            warnings.filterwarnings("ignore", message="`ray_remote_args` is deprecated")
+            rows = [{"number": number, "share": pickle.dumps(share)} for number, share in enumerate(shares)]
+            results = ray.data.from_items(rows, override_num_blocks=len(rows)).map(
+                partial(_do_share, work, Path.cwd()),
+                compute=ray.data.TaskPoolStrategy(size=min(self.workers, len(rows))),
+                num_cpus=1,
+                num_gpus=int(self.runs_model and "GPU" in ray.cluster_resources()),
+                max_retries=LOSSES,
+            )
+            try:
+                for row in results.iter_rows():
+                    if isinstance(result := pickle.loads(row["result"]), AiprodError):
+                        raise result
+                    yield shares[row["number"]], result
+            except RayError as error:
+                cause = str(error).strip().splitlines()[-1]
+                raise UnavailableError(f"a worker has failed ({cause}); repeat the command, which resumes") from error
+
+
+def _do_share(work: Callable[[Any], object], directory: Path, row: dict[str, Any]) -> dict[str, Any]:
+
+    try:
+        enter_directory(directory)
+        result = work(pickle.loads(row["share"]))
+    except AiprodError as error:
+        result = error
+    return {"number": row["number"], "result": pickle.dumps(result)}

@@ -1,0 +1,177 @@
+"""a planned run -> workers of a Ray cluster that take its steps together, begun again from the last checkpoint when one is lost
+
+The run's folder, its clips and the cache must lie where all workers see them.
+"""
+
+import json
+import os
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, wait
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from threading import Thread
+from typing import TYPE_CHECKING, Any
+
+from aiprod.training.engine.checkpoints import CHECKPOINT
+from aiprod.training.engine.ranks import is_first
+from aiprod.training.finetune.dataset import Watcher
+from aiprod.training.finetune.planner import Run
+from aiprod.training.finetune.run import result_of, tuning_of
+from aiprod.training.on_ray.worker_cluster import LOSSES, enter_directory, worker_cluster
+from aiprod.training.pretrain.progress import RESULT
+from aiprod.training.runs import Training
+from aiprod_components import errors
+from aiprod_components.errors import AiprodError, ConfigError, UnavailableError
+from aiprod_components.extras import install_command
+
+if TYPE_CHECKING:
+    from ray.train.torch import TorchTrainer
+
+PATIENCE = 2 * 3600  # seconds that workers wait for each other: the first also makes the samples
+STORY = "workers.jsonl"
+
+
+def carry_out_together(run: Run, *, workers: int, watcher: Watcher) -> Path:
+    """Train a LoRA or a denoiser with several workers, and return what `carry_out` returns."""
+    train_together(tuning_of(run), workers=workers, watcher=watcher)
+    return result_of(run)
+
+
+def train_together(training: Training, *, workers: int, watcher: Watcher) -> None:
+    """Train a run with several workers, each on a GPU of its own where it uses GPUs.
+
+    The cluster is the one that RAY_ADDRESS names, else one of this machine. Raises the run's own errors, ConfigError when the machine has
+    too few GPUs, and UnavailableError when workers are lost again and again.
+    """
+    try:
+        from ray.train import RunConfig, ScalingConfig, TrainingFailedError
+        from ray.train.torch import TorchConfig, TorchTrainer
+
+        from aiprod.training.on_ray.local_ranks import LocalTorchConfig
+    except ImportError as error:
+        raise ConfigError(f"--workers needs Ray Train; install it with: {install_command('train')}") from error
+
+    folder, uses_gpu = training.folder.absolute(), training.recipe.device.startswith("cuda")
+    folder.mkdir(parents=True, exist_ok=True)
+    losses, saved = 0, _last_save(folder)
+    with (
+        worker_cluster(workers, uses_gpu=uses_gpu),
+        _Story(folder / STORY, watcher) as story,
+        TemporaryDirectory(prefix=".ray-", dir=folder, ignore_cleanup_errors=True) as notes,  # Ray's own
+        TemporaryDirectory(prefix="aiprod-", ignore_cleanup_errors=True) as meeting,
+    ):
+        joining = TorchConfig if "RAY_ADDRESS" in os.environ else partial(LocalTorchConfig, folder=Path(meeting))
+        training.begin(watcher)
+        while True:
+            wanted = (1, workers) if losses and training.is_elastic else workers  # the lost one's node may not come back
+            trainer = TorchTrainer(
+                partial(_train, training, folder, Path.cwd()),
+                scaling_config=ScalingConfig(num_workers=wanted, use_gpu=uses_gpu),
+                run_config=RunConfig(name="run", storage_path=notes),
+                torch_config=joining(timeout_s=PATIENCE),
+            )
+            try:
+                return _fit(trainer, story)
+            except TrainingFailedError as error:
+                if story.error is not None:
+                    raise story.error from error
+                losses, saved = (losses + 1 if saved == _last_save(folder) else 1), _last_save(folder)
+                if losses > LOSSES:
+                    raise UnavailableError(f"workers were lost {losses} times without a new checkpoint between; {error}") from error
+                watcher.say("a worker was lost; the run goes on from its last checkpoint")
+
+
+def _train(training: Training, folder: Path, directory: Path) -> None:
+    """Be one of the workers."""
+    teller = _Teller(folder / STORY, is_heard=is_first())
+    try:
+        enter_directory(directory)
+        training.train_parts(teller)
+    except AiprodError as error:
+        teller.fail(error)
+        raise
+
+
+def _fit(trainer: "TorchTrainer", story: "_Story") -> None:
+    """Tell what happens until the run has ended. Ray works in a thread of its own, so that an interrupt ends the command as always."""
+    ended = Future[Any]()
+
+    def fit() -> None:
+        try:
+            ended.set_result(trainer.fit())
+        except BaseException as error:  # noqa: BLE001 - raised again where the result is awaited
+            ended.set_exception(error)
+
+    Thread(target=fit, daemon=True).start()
+    while not ended.done():
+        wait([ended], timeout=0.3)
+        story.tell()
+    story.tell()  # what came since
+    ended.result()
+
+
+def _last_save(folder: Path) -> float:
+    """Return when the run has last saved a checkpoint, ended a part, or encoded a clip."""
+    saved = (f"{depth}{name}" for depth in ("", "*/", "*/round-*/") for name in (CHECKPOINT, RESULT))
+    patterns = (*saved, "cache/latents/*/*/*")  # the folders of latents
+    return max((file.stat().st_mtime for pattern in patterns for file in folder.glob(pattern)), default=0.0)
+
+
+class _Teller:
+    """A `Watcher` in the first worker. It writes to a file, since the one who watches is another process."""
+
+    def __init__(self, file: Path, *, is_heard: bool) -> None:
+        self._file, self._is_heard = file, is_heard
+
+    def write(self, **record: Any) -> None:
+        with self._file.open("a", encoding="utf-8") as file:
+            file.write(json.dumps(record) + "\n")
+
+    def fail(self, error: AiprodError) -> None:
+        self.write(error=type(error).__name__, message=error.message, field=error.field)
+
+    def say(self, text: str) -> None:
+        if self._is_heard:
+            self.write(said=text)
+
+    @contextmanager
+    def counted(self, what: str, total: int) -> Iterator[Callable[[int], None]]:
+        if self._is_heard:
+            self.write(what=what, total=total)
+        yield lambda done: self.write(done=done) if self._is_heard else None
+
+
+class _Story:
+    """Tells a watcher what the first worker writes. `error` is the run's own, which no new try would mend."""
+
+    def __init__(self, file: Path, watcher: Watcher) -> None:
+        self._file, self._watcher, self._read = file, watcher, 0
+        self._bar = ExitStack()
+        self._show: Callable[[int], None] = lambda done: None
+        self.error: AiprodError | None = None
+
+    def __enter__(self) -> "_Story":
+        self._file.write_text("")
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._bar.close()
+        self._file.unlink(missing_ok=True)
+
+    def tell(self) -> None:
+        with self._file.open("rb") as file:
+            file.seek(self._read)
+            whole = file.read().rpartition(b"\n")[0]
+        self._read += len(whole) + bool(whole)
+        for record in map(json.loads, whole.splitlines()):
+            if "said" in record:
+                self._watcher.say(record["said"])
+            elif "what" in record:
+                self._bar.close()
+                self._show = self._bar.enter_context(self._watcher.counted(record["what"], record["total"]))
+            elif "done" in record:
+                self._show(record["done"])
+            else:
+                self.error = getattr(errors, record["error"], AiprodError)(record["message"], field=record["field"])

@@ -1,0 +1,55 @@
+"""The Ray cluster of a command with `--workers`: the one that RAY_ADDRESS names, else one of this machine."""
+
+import os
+import signal
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from aiprod_components.devices.cores import usable_cores
+from aiprod_components.errors import ConfigError
+from deployments.local.cluster import make_job_config, start_ray
+from deployments.local.worker_errors import wait_for_worker
+
+LOSSES = 3  # of workers without progress between them; one more ends the command
+SMALL_STORE = 200_000_000  # bytes for what workers send each other by Ray, which is next to nothing
+
+
+def enter_directory(directory: Path) -> None:
+    """Give a worker the command's directory, since paths may be relative. Raises ConfigError where its node lacks that."""
+    if not directory.is_dir():
+        raise ConfigError(f"a worker's node has no {directory}; start the command on a disk that all nodes mount at the same path")
+    os.chdir(directory)
+
+
+@contextmanager
+def worker_cluster(workers: int, *, uses_gpu: bool) -> Iterator[None]:
+    """Connect to the cluster, or start one of this machine alone."""
+    import ray
+
+    with ExitStack() as stack:
+        if "RAY_ADDRESS" in os.environ:
+            with _keeping_sigterm():
+                ray.init(job_config=make_job_config(), log_to_driver=False)  # which would write to stdout
+            stack.callback(ray.shutdown)
+            yield  # its autoscaler may add what it lacks
+            return
+        folder = Path(stack.enter_context(TemporaryDirectory(prefix="aiprod-", ignore_cleanup_errors=True)))
+        cpus = max(usable_cores(), workers)
+        with _keeping_sigterm():
+            logs = start_ray(folder, num_cpus=cpus, object_store_memory=SMALL_STORE, log_to_driver=False)
+        stack.callback(ray.shutdown)
+        if uses_gpu and (there := ray.cluster_resources().get("GPU", 0)) < workers:
+            raise ConfigError(f"{workers} workers need {workers} GPUs, and this machine has {there:g}; lower --workers")
+        wait_for_worker(logs)
+        yield
+
+
+@contextmanager
+def _keeping_sigterm() -> Iterator[None]:
+    """Restore the caller's handler of SIGTERM, which `ray.init` replaces in the main thread."""
+    handler = signal.getsignal(signal.SIGTERM)
+    yield
+    if callable(handler) and signal.getsignal(signal.SIGTERM) is not handler:
+        signal.signal(signal.SIGTERM, handler)

@@ -1,0 +1,80 @@
+"""Refuse at the start what would harm a user's folder, or fail only after weeks of training."""
+
+import filecmp
+from collections.abc import Collection
+from importlib.util import find_spec
+from pathlib import Path
+
+import torch
+
+from aiprod.training.engine import starts
+from aiprod.training.pretrain.progress import NAMES, SET_ASIDE, UNTRAINED, WEIGHTS, Progress
+from aiprod.training.pretrain.recipe import ModelRecipe
+from aiprod_components.architectures import make_family
+from aiprod_components.errors import ConfigError, InvalidRequestError
+from aiprod_components.evaluation import motion_features
+from aiprod_components.extras import install_command
+from aiprod_components.families.base import RANDOM
+from aiprod_components.families.model_file import FAMILY, MODEL_FILE
+from aiprod_components.files.user_files import PARTIAL, check_folder
+from aiprod_components.hub.repositories import fetch_folder
+from aiprod_components.models.depth_model import load_depth_model
+from aiprod_components.models.lpips import load_lpips
+from aiprod_components.models.pose_model import load_pose_model
+from aiprod_components.pipelines import parse_request
+
+
+def check_output(output: Path, progress: Progress, *, former: Path | None, is_copy: bool = False) -> None:
+    """Raise InvalidRequestError unless a run may write its model there. `former` is where it has written so far, if it has.
+
+    A run that `is_copy` of another may leave that folder to the other.
+    """
+    folder = progress.folder
+    if folder.resolve().is_relative_to(output.resolve()):
+        message = f"the run's folder {folder} has your captions, and lies in the model's; name another --folder"
+        raise InvalidRequestError(message, field="folder")
+    if former is None:
+        check_folder(folder, names=(*starts.NAMES, *NAMES), field="folder")
+    own = next((name for name in (*starts.NAMES, *NAMES) if output.resolve().is_relative_to(folder.resolve() / name)), None)
+    if own is not None and (former is None or former.resolve() != output.resolve()):
+        raise InvalidRequestError(f"the run needs {folder / own} for itself; name another --output or --folder", field="output")
+    is_moved = former is not None and former.resolve() != output.resolve()
+    if former is not None and is_moved and not is_copy and _has_model_of(former, progress) and progress.has_begun("vae"):
+        raise InvalidRequestError(f"{folder} is the run of {former}; name that as --output, or another --folder", field="output")
+    is_empty = not output.exists() or (output.is_dir() and all(PARTIAL.fullmatch(file.name) for file in output.iterdir()))
+    is_own = former is not None and _has_model_of(output, progress) and (not is_moved or progress.has_ended("vae"))
+    if not is_empty and not is_own:
+        way_out = "name an empty or new --output, or the --folder of the run that has made it"
+        raise InvalidRequestError(f"{output} is not empty; {way_out}", field="output")
+
+
+def _has_model_of(output: Path, progress: Progress) -> bool:
+    """Return whether a folder has the model of this run, as far as its VAE tells."""
+    if not (output / MODEL_FILE).is_file():
+        return False
+    there = output / "vae.safetensors"
+    parts = (folder for part in ("vae", UNTRAINED) for place in (part, f"{SET_ASIDE}/*/{part}") for folder in progress.folder.glob(place))
+    own = (file for folder in parts for file in folder.glob(f"**/{WEIGHTS}/vae.safetensors"))
+    return not there.is_file() or any(filecmp.cmp(there, file) for file in own)
+
+
+def check_estimators(recipe: ModelRecipe, parts: Collection[str]) -> None:
+    """Fetch and load the models that make the references of these parts. Raises CheckpointError."""
+    for part, load in (("depth", load_depth_model), ("pose", load_pose_model)):
+        if part in parts:
+            load(fetch_folder(recipe.estimators[part]), torch.device("cpu"))
+
+
+def check_report(recipe: ModelRecipe) -> None:
+    """Raise AiprodError for what the report and the model card would fail on."""
+    if find_spec("torchmetrics") is None:
+        raise ConfigError(f"the report of a new model needs torchmetrics; install it with: {install_command('train')}")
+    for name, file, load in (("i3d", recipe.i3d, motion_features), ("alexnet", recipe.alexnet, load_lpips)):
+        if file is None:
+            continue
+        if not Path(file).is_file():
+            raise InvalidRequestError(f"{name}={file} is no file; name the one with its weights, or {name}=null", field=name)
+        load(Path(file))
+    for prompt in recipe.prompts:
+        family = make_family(FAMILY, weights=RANDOM)
+        parse_request({"prompt": prompt}, family=family).plan(family)

@@ -1,0 +1,65 @@
+"""Give each of the five phases its clips: by the user's folders, or by measured motion, light and error."""
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import NamedTuple
+
+import torch
+import torch.nn.functional as F
+from jaxtyping import Float
+from torch import Tensor
+
+from aiprod.training.pretrain.footage import Span
+from aiprod.training.pretrain.pixels import Frames
+from aiprod_components.media.frames import to_unit
+
+# From where to where each phase's clips lie among all, from the easiest to the hardest. These are the specification's hours of 100, and
+# phases 2 and 3 begin with the ten hardest of the phase before.
+SHARES = {"simple": (0.0, 0.3), "compound": (0.2, 0.5), "complex": (0.4, 0.8), "edge_cases": (0.8, 1.0)}
+BEST_SHARE = 0.15
+CELLS = 4  # along a side, in which light is measured
+
+
+class Measures(NamedTuple):
+    """How hard a span is: how much its pixels change, how much its light varies in space and time, and the VAE's error."""
+
+    motion: float
+    light: float
+    error: float
+
+
+def measure(frames: Frames, decoded: Float[Tensor, "1 3 t H W"]) -> Measures:
+    """Measure a span, on the device of `decoded`. That is what the VAE has made of its first frames."""
+    pixels = to_unit(frames[None].to(decoded.device))
+    brightness = pixels[0].mean(dim=0)
+    cells = F.adaptive_avg_pool2d(brightness, CELLS)
+    return Measures(
+        motion=brightness.diff(dim=0).abs().mean().item() if len(frames) > 1 else 0.0,
+        light=(cells.mean(dim=0).std() + cells.std(dim=0, correction=0).mean()).item(),
+        error=(decoded - pixels[:, :, : decoded.shape[2]]).square().mean().sqrt().item(),
+    )
+
+
+def has_folders(folders: Mapping[str, frozenset[str]]) -> bool:
+    """Return whether the user has sorted the clips. A single folder with a phase's name may be chance."""
+    return SHARES.keys() <= folders.keys()
+
+
+def spans_of_phase(
+    phase: str, spans: Sequence[Span], *, folders: Mapping[str, frozenset[str]], measures: Callable[[Span], Measures]
+) -> list[Span]:
+    """Return the own spans of a phase, at least one."""
+    if has_folders(folders) and (own := [span for span in spans if span.digest in folders.get(phase, ())]):
+        return own
+    measured = torch.tensor([measures(span) for span in spans])
+    if phase in SHARES:
+        order, (begin, end) = _ranks(measured).sum(dim=1).argsort(stable=True), SHARES[phase]
+    else:  # the best clips are those that the VAE keeps best, for how much happens in them
+        ranks = _ranks(measured)
+        order, (begin, end) = (ranks[:, 2] - ranks[:, :2].mean(dim=1)).argsort(stable=True), (0.0, BEST_SHARE)
+    first = min(round(begin * len(spans)), len(spans) - 1)
+    return [spans[index] for index in sorted(order[first : max(round(end * len(spans)), first + 1)].tolist())]
+
+
+def _ranks(measured: Float[Tensor, "N 3"]) -> Float[Tensor, "N 3"]:
+    """Replace each measure by its place among the spans, so that the three count alike."""
+    return measured.argsort(dim=0, stable=True).argsort(dim=0).float()

@@ -1,0 +1,32 @@
+"""The settings in which the networks of a new model depart from the specification. `docs/training/own-model.md` has the reasons."""
+
+from dataclasses import replace
+
+from pydantic import Field
+
+from aiprod_components.files.written_values import Strict
+from aiprod_components.models.configs import BackboneConfig, VideoVAEConfig
+
+
+class Design(Strict):
+    """The defaults are the specification's, for a run whose recipe names none. A new run begins with `RECOMMENDED`."""
+
+    skip: float = Field(default=0.9, gt=0, le=1)
+    cross_gate: bool = False
+    scaled_input: bool = False  # by the number of blocks
+    pixel_filter: bool = False
+
+    @staticmethod
+    def of(backbone: BackboneConfig, vae: VideoVAEConfig) -> "Design":
+        is_scaled = backbone.input_scale != 1
+        return Design(skip=backbone.skip, cross_gate=backbone.cross_gate, scaled_input=is_scaled, pixel_filter=vae.pixel_filter)
+
+    def backbone(self, config: BackboneConfig) -> BackboneConfig:
+        scale = config.attention_blocks + config.convolution_blocks if self.scaled_input else 1
+        return replace(config, skip=self.skip, cross_gate=self.cross_gate, input_scale=float(scale))
+
+    def vae(self, config: VideoVAEConfig) -> VideoVAEConfig:
+        return replace(config, pixel_filter=self.pixel_filter)
+
+
+RECOMMENDED = Design(skip=1.0, cross_gate=True, scaled_input=True, pixel_filter=True)

@@ -1,0 +1,202 @@
+"""spans -> their latents at two sizes and through controls, each encoded once and kept in a file"""
+
+import hashlib
+import os
+import re
+import shutil
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from functools import cached_property
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import torch
+from einops import rearrange
+from jaxtyping import Float
+from safetensors import safe_open
+from torch import Tensor
+
+from aiprod.training.data.entries import are_finite, is_cached, read_entry, save_whole
+from aiprod.training.data.prefetcher import prefetching
+from aiprod.training.engine.ranks import is_first
+from aiprod.training.pretrain.camera_moves import CameraMotion, camera_motion, with_move
+from aiprod.training.pretrain.curriculum import Measures, measure
+from aiprod.training.pretrain.footage import Span
+from aiprod.training.pretrain.parts import CAMERAS
+from aiprod.training.pretrain.pixels import FrameReader, Frames, halved, resized
+from aiprod.training.pretrain.recipe import ESTIMATORS
+from aiprod_components.architectures import make_family
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.families.base import FLOW, Family
+from aiprod_components.families.fingerprint import files_below
+from aiprod_components.families.model_file import FAMILY
+from aiprod_components.files.digests import digest_of_file
+from aiprod_components.hub.repositories import fetch_folder
+from aiprod_components.local import NoProgress
+from aiprod_components.media.controls import CONTROLS
+from aiprod_components.media.flow_images import draw_flow
+from aiprod_components.media.frames import to_unit
+from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfig
+from aiprod_components.models.checkpoint import load_model
+from aiprod_components.models.tiling import decode_stream, encode_stream, fit_tiling
+from aiprod_components.stages import make_stage
+from aiprod_components.stages.reference import PreparedFrames, apply_estimators
+from aiprod_components.values import VideoShape
+
+HALF = "half"
+FULL = "full"
+CAMERA_MOTION = "camera motion"  # a view with `measures` alone
+FLOW_STRIDE = 4  # frames between those from which that is measured
+KEYFRAMES = 4  # of each span, encoded as pictures
+MEASURED = 3  # latent frames that are decoded again, to measure the VAE's error
+
+
+class Encoded(NamedTuple):
+    """A span in one view. `stills` are the frames of `keyframe_numbers`."""
+
+    latents: Float[Tensor, "C T H W"]
+    stills: Float[Tensor, "K C 1 H W"] | None = None
+    measures: Float[Tensor, " 3"] | None = None
+
+
+def keyframe_numbers(num_frames: int) -> list[int]:
+    """Return the frames that are encoded as pictures: evenly spaced, up to the last."""
+    return sorted({round((num_frames - 1) * number / KEYFRAMES) for number in range(1, KEYFRAMES + 1)} - {0})
+
+
+def encode(vae: VideoVAE, frames: Frames, *, device: torch.device) -> Float[Tensor, "1 C T H W"]:
+    """Encode in chunks and tiles, as the stage that serves does."""
+    tiling = fit_tiling(frames.shape[1] // 16, frames.shape[2] // 16)
+
+    def load(chunk: Tensor) -> Tensor:
+        return to_unit(rearrange(chunk, "b c t h w -> b t h w c").to(device))
+
+    return torch.cat(list(encode_stream(vae, rearrange(frames, "t h w c -> 1 c t h w"), tiling=tiling, load=load)), dim=2)
+
+
+def decode(vae: VideoVAE, latents: Float[Tensor, "1 C T H W"]) -> Float[Tensor, "1 3 t h w"]:
+    """Decode in chunks and tiles, into main memory."""
+    tiling = fit_tiling(latents.shape[3], latents.shape[4])
+    return torch.cat([chunk.cpu() for chunk in decode_stream(vae, latents, tiling=tiling)], dim=2)
+
+
+def seen_as(view: str, frames: Frames) -> Frames:
+    """Return the frames of a view, as far as the host computes them. Optical flow needs the device, and sides of 128 pixels."""
+    if view == CAMERA_MOTION:
+        return seen_as("flow", frames[::FLOW_STRIDE])
+    if view in CAMERAS:
+        return with_move(frames, CAMERAS[view])
+    if view == FULL or (view == "flow" and min(frames.shape[1:3]) < 256):
+        return frames
+    return halved(frames) if view in (HALF, "flow", *ESTIMATORS) else CONTROLS[view](halved(frames)[None])[0]
+
+
+class LatentStore:
+    """The latents of the VAE in `weights`. A view is `HALF`, `FULL`, or the part of a control or a camera, which has half the sides.
+
+    They are kept by the file `encoder`, which has the same encoder as that VAE, and by the name of a view's model in `estimators`.
+    """
+
+    def __init__(
+        self,
+        folder: Path,
+        reader: FrameReader,
+        *,
+        weights: Path,
+        encoder: Path,
+        device: torch.device,
+        estimators: Mapping[str, str] | None = None,
+    ) -> None:
+        self._estimators = estimators or {}
+        self._keys = {view: _key_of(estimator) for view, estimator in self._estimators.items()}
+        self._folder = folder / digest_of_file(encoder)[:16]
+        self._reader = reader
+        self._weights = weights
+        self._device = device
+        for other in folder.glob("*") if is_first() else ():
+            if other.is_dir() and other != self._folder and re.fullmatch(r"[0-9a-f]{16}", other.name):  # of a VAE that was trained again
+                shutil.rmtree(other)
+
+    def read(self, view: str, span: Span) -> Encoded:
+        tensors = read_entry(self._file(view, span), name=span.file.name)
+        return Encoded(**{name: tensor.float() for name, tensor in tensors.items()})
+
+    def measures(self, span: Span) -> Measures:
+        with safe_open(self._file(HALF, span), "pt") as file:
+            return Measures(*file.get_tensor("measures").tolist())
+
+    def camera_motion(self, span: Span) -> CameraMotion:
+        return CameraMotion(*read_entry(self._file(CAMERA_MOTION, span), name=span.file.name)["measures"].tolist())
+
+    def missing(self, view: str, spans: Sequence[Span]) -> list[Span]:
+        return [span for span in spans if not is_cached(self._file(view, span))]
+
+    @torch.no_grad()
+    def add(self, view: str, spans: Sequence[Span], *, watch: Callable[[int], None]) -> None:
+        """Encode spans. Raises InvalidRequestError naming a clip whose latents are not finite."""
+        encoder = _Encoder(self._weights, self._device, self._estimators.get(view))
+        with prefetching(lambda span: seen_as(view, self._reader.frames(span)), spans, threads=self._reader.threads) as coming:
+            for done, (span, frames) in enumerate(coming, 1):
+                self._save(encoder.encode(view, frames.result(), video=span.video), view, span)
+                watch(done)
+
+    def _save(self, encoded: Encoded, view: str, span: Span) -> None:
+        tensors = {name: tensor.half().contiguous().cpu() for name, tensor in encoded._asdict().items() if tensor is not None}
+        if not are_finite(tensors):
+            way_out = "take that clip away, or add --part vae --anew and a lower vae.learning_rate"
+            raise InvalidRequestError(f"the latents of {span.file} are not finite; {way_out}", field="data")
+        save_whole(tensors, self._file(view, span))
+
+    def _file(self, view: str, span: Span) -> Path:
+        if view in self._estimators:
+            view = f"{view}-{self._keys[view]}"
+        return self._folder / view / span.digest[:2] / f"{span.name}.safetensors"
+
+
+def _key_of(estimator: str) -> str:
+    """Name an estimator's results by its name, and by the weights of one that is a folder."""
+    files = files_below("", Path(estimator) if Path(estimator).is_dir() else None, ".safetensors", ".bin", ".json")
+    return hashlib.sha256(os.fsencode("".join([estimator, *(digest_of_file(file) for _, file in sorted(files))]))).hexdigest()[:16]
+
+
+class _Encoder:
+    def __init__(self, weights: Path, device: torch.device, estimator: str | None) -> None:
+        self._weights = weights
+        self._estimator = estimator
+        self._device = device
+        self._vae = load_model(VideoVAE, VideoVAEConfig, weights / "vae").to(device)
+
+    def encode(self, view: str, frames: Frames, *, video: VideoShape) -> Encoded:
+        """Encode what `seen_as` has made of a span of this shape."""
+        if view == CAMERA_MOTION:
+            flow = self._flow_stage.flow_of(frames[None], both_ways=False, progress=NoProgress())
+            return Encoded(torch.empty(0), measures=torch.tensor(camera_motion(flow.forward[0])))
+        if view in ESTIMATORS:
+            frames = apply_estimators(PreparedFrames(frames[None], (view,)), NoProgress(), family=self._estimating, device=self._device)[0]
+        if view == "flow":
+            frames = CONTROLS[view](self._motion(frames, video)[None])[0]
+        latents = self._latents(frames)
+        if view in (*CONTROLS, *ESTIMATORS):
+            return Encoded(latents[0])
+        stills = [self._latents(frames[number : number + 1]) for number in keyframe_numbers(len(frames))]
+        measures = None if view != HALF else torch.tensor(measure(frames, decode(self._vae, latents[:, :, :MEASURED]).to(self._device)))
+        return Encoded(latents[0], torch.cat(stills) if stills else None, measures)
+
+    def _latents(self, frames: Frames) -> Tensor:
+        return encode(self._vae, frames, device=self._device)
+
+    def _motion(self, frames: Frames, video: VideoShape) -> Frames:
+        """Draw the optical flow as pipeline `ic_lora` does. The last frame repeats the one before."""
+        flow = self._flow_stage.flow_of(frames[None], both_ways=False, progress=NoProgress())
+        pictures = draw_flow(flow.forward.to(self._device), frame_rate=video.frame_rate)[0].cpu()
+        return resized(torch.cat([pictures, pictures[-1:]]), height=video.height // 2, width=video.width // 2)
+
+    @cached_property
+    def _estimating(self) -> Family:
+        """The family as it is served with this estimator."""
+        folder = fetch_folder(str(self._estimator))
+        return replace(make_family(FAMILY, weights=str(self._weights)), depth_estimator=folder, pose_estimator=folder)
+
+    @cached_property
+    def _flow_stage(self) -> Any:
+        return make_stage(FLOW, make_family(FAMILY, weights=str(self._weights)), device=self._device)

@@ -1,0 +1,67 @@
+"""Let a run begin with a finished model, instead of untrained networks."""
+
+import shutil
+from collections.abc import Collection
+from pathlib import Path
+from typing import Any
+
+from aiprod.training.pretrain.design import Design
+from aiprod.training.pretrain.parts import CAMERAS, OPTIONAL_CONTROLS, PARTS
+from aiprod.training.pretrain.recipe import ModelRecipe
+from aiprod.training.pretrain.sizes import SIZES
+from aiprod.training.pretrain.text import NAME as TEXT_ENCODER
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.families.model_file import TOKENIZER_FILES, ModelFile
+from aiprod_components.models.configs import BackboneConfig, VideoVAEConfig, read_config
+
+
+def fields_of_model(folder: Path) -> dict[str, Any]:
+    """Return the fields of a recipe that a trained model decides. Raises InvalidRequestError for any other folder."""
+    model = ModelFile.read(folder)
+    if model is None or not all((folder / f"{name}.safetensors").is_file() for name in ("vae", "denoiser", TEXT_ENCODER)):
+        message = f"--weights {folder} is no model that --new-model has trained; name the --output of such a run"
+        raise InvalidRequestError(message, field="weights")
+    return {
+        "size": model.video.model_dump(),
+        "design": _design_of(folder).model_dump(),
+        "refinement_sigmas": list(model.refinement_sigmas),
+        "patch": _backbone_of(folder).patch,
+        "text_encoder": str(folder.absolute()),
+    }
+
+
+def check_fits(recipe: ModelRecipe, folder: Path) -> None:
+    """Raise InvalidRequestError unless the model in a folder has the recipe's networks."""
+    if recipe.design != _design_of(folder):
+        raise InvalidRequestError(
+            f"a run with --weights keeps that model's design ({_design_of(folder)}); leave design out", field="design"
+        )
+    backbone = _backbone_of(folder)
+    if backbone == recipe.sized.backbone:
+        return
+    size = next((name for name, size in SIZES.items() if size.backbone.width == backbone.width), recipe.new_model)
+    raise InvalidRequestError(
+        f"--weights {folder} has other networks than --new-model {recipe.new_model} with patch {recipe.patch}; name --new-model {size}, "
+        "and leave patch out",
+        field="weights",
+    )
+
+
+def copy_model(folder: Path, weights: Path, *, with_sound: bool, parts: Collection[str] = ()) -> None:
+    """Copy the networks that a run trains, and the tokenizer. An optional LoRA that is not among its `parts` would go out of date."""
+    outdated = {*OPTIONAL_CONTROLS, *CAMERAS}.difference(parts)
+    copied = (part for name, part in PARTS.items() if name not in outdated and (with_sound or not part.is_sound))
+    networks = (TEXT_ENCODER, *(part.network for part in copied))
+    patterns = (*TOKENIZER_FILES, *(f"{network}.{ending}" for network in networks for ending in ("safetensors", "json")))
+    for file in {file for pattern in patterns for file in folder.glob(pattern)}:
+        target = weights / file.relative_to(folder)
+        target.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copyfile(file, target)
+
+
+def _design_of(folder: Path) -> Design:
+    return Design.of(_backbone_of(folder), read_config(VideoVAEConfig, folder / "vae.json"))
+
+
+def _backbone_of(folder: Path) -> BackboneConfig:
+    return read_config(BackboneConfig, folder / "denoiser.json")

@@ -1,0 +1,76 @@
+"""a finished run -> the model card, which has no caption and no path of the run"""
+
+import shlex
+from collections.abc import Sequence
+
+from aiprod.training.finetune.estimate import duration
+from aiprod.training.markdown import as_block, as_code, as_model_card, as_sample, as_table, as_text
+from aiprod.training.model_upload import PLACEHOLDER
+from aiprod.training.pretrain.parts import CAMERAS, OPTIONAL_CONTROLS
+from aiprod.training.pretrain.planner import ModelRun
+from aiprod.training.pretrain.quality import Quality
+from aiprod.training.pretrain.recipe import ESTIMATORS, ModelRecipe
+from aiprod.training.pretrain.tables import parts_table, quality_table
+from aiprod.training.pretrain.text import count_terms
+from aiprod_components.hub.repositories import is_named
+from aiprod_components.models.text.video_vocabulary import NUM_TERMS
+
+METADATA = {"license": "other", "pipeline_tag": "text-to-video", "tags": ["text-to-video", "image-to-video", "aiprod"]}  # for the hub
+
+
+def card_of(run: ModelRun, quality: Quality, videos: Sequence[str]) -> str:
+    """Return the card. `videos` are the files that show the recipe's prompts."""
+    recipe, size, name = run.recipe, run.recipe.sized, PLACEHOLDER.decode()
+    backbone, spans = size.backbone, run.footage.trained
+    terms = count_terms(caption for span in spans for caption in span.captions)
+    encoder = as_code(recipe.text_encoder.partition("@")[0]) if is_named(recipe.text_encoder) else "one from a folder"
+    beginning = "" if recipe.weights is None else ", beginning with an earlier model"
+    prompt = shlex.quote(recipe.prompts[0] if recipe.prompts else "a prompt")
+    samples = [as_sample(video, text) for video, text in zip(videos, recipe.prompts, strict=True)]
+    paragraphs = [
+        f"# {size.model.title}",
+        (
+            f"A video diffusion model {'with' if recipe.sound else 'without'} sound, trained with AIPROD on "
+            f"{len({span.digest for span in spans})} clips of {duration(run.footage.seconds)} in all{beginning}. "
+            f"It has learnt videos of {recipe.video.describe()} at {recipe.size.frame_rate:g} a second, and makes longer ones in chunks. "
+            f"It knows only what its clips show{'' if recipe.weights is None else ', and what that model knew'}."
+        ),
+        (
+            f"Its denoiser and its refiner have {backbone.attention_blocks} attention and {backbone.convolution_blocks} convolution blocks "
+            f"of width {backbone.width}, on latents of {backbone.latent_channels} channels. Its text encoder is {encoder}, frozen; "
+            f"the captions have taught it {terms} of AIPROD's {NUM_TERMS} terms of filming."
+        ),
+        _languages(run),
+        *samples,
+        "## Use",
+        as_block(f"aiprod generate {prompt} --model {name}\naiprod serve {name}"),
+        _abilities(recipe),
+        "## Quality",
+        as_table(quality_table(quality)),
+        "## Training",
+        as_table(parts_table(run)),
+        "## Licence",
+        "The model's owner has not named one yet. The text encoder keeps its own licence.",
+    ]
+    return as_model_card(METADATA, paragraphs)
+
+
+def _languages(run: ModelRun) -> str:
+    named = ", ".join(map(as_text, run.footage.languages)) or "not recognized"
+    return f"The languages of its captions: {named}. It has not been tested in others, even if its text encoder reads them."
+
+
+def _abilities(recipe: ModelRecipe) -> str:
+    controls = ", ".join(f"`{part}`" for part in ("canny", "flow", *OPTIONAL_CONTROLS) if part in recipe.parts)
+    sentences = [
+        (
+            "It offers the pipelines `ti2vid_two_stages`, `ti2vid_one_stage`, `distilled`, `keyframe_interpolation`, "
+            f"and `ic_lora` with the controls {controls}."
+        )
+    ]
+    for part, estimator in recipe.estimators.items():
+        arg = f"--arg {ESTIMATORS[part]}={estimator if is_named(estimator) else 'FOLDER'}"
+        sentences.append(f"To find the {part} in a reference video, serve it with {as_code(arg)}.")
+    if moves := [f"`{move}`" for part, move in CAMERAS.items() if part in recipe.parts]:
+        sentences.append(f"A request's `camera` can be {', '.join(moves)}.")
+    return " ".join(sentences)

@@ -1,0 +1,116 @@
+"""Gather the weights of the parts that have ended: in the folder that the next part reads, and in the one that is served."""
+
+import filecmp
+import glob
+import json
+import shutil
+from collections.abc import Iterable, Mapping
+from contextlib import ExitStack
+from pathlib import Path
+
+from aiprod.training.pretrain.progress import INSTALLED, SAMPLES, SET_ASIDE, WEIGHTS, Progress
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.families.model_file import MAGNITUDES_FILE, MODEL_FILE
+from aiprod_components.files.digests import digest_of_file
+from aiprod_components.files.user_files import PARTIAL, remove_partials, replacing, sync, write_file, write_new
+
+ROUNDS = ("*", "*/round-*", f"{SET_ASIDE}/*/*", f"{SET_ASIDE}/*/*/round-*")  # the folders in a run that have weights
+
+
+def files_in(folders: Iterable[Path]) -> dict[Path, Path]:
+    """Return the files below these folders by their relative names. Of two with one name, the later one counts."""
+    return {file.relative_to(folder): file for folder in folders for file in sorted(folder.rglob("*")) if file.is_file()}
+
+
+def link_all(folders: Iterable[Path], model: Path) -> None:
+    """Let `model` have exactly the networks of these folders, as hard links where the file system has them."""
+    files = files_in(folders)
+    for name, file in files_in([model]).items():
+        is_outdated = not filecmp.cmp(files[name], file) if name in files else name.suffix in (".safetensors", ".json")
+        if is_outdated or PARTIAL.fullmatch(name.name):
+            file.unlink()
+    for name, file in files.items():
+        if not (target := model / name).exists():
+            target.parent.mkdir(parents=True, exist_ok=True)
+            try:
+                target.hardlink_to(file)
+            except OSError:
+                with replacing(target) as partial:
+                    shutil.copy2(file, partial)
+
+
+class ModelFolder:
+    """The folder that is served. Only files that the run has written there, and that nobody has edited, are replaced or deleted."""
+
+    def __init__(self, output: Path, progress: Progress) -> None:
+        self._output = output
+        self._progress = progress
+        self._record = progress.folder / INSTALLED
+        self._digests: dict[str, str] = json.loads(self._record.read_bytes()) if self._record.is_file() else {}
+
+    def adopt(self) -> None:
+        """Begin the record, with what a release that kept none has last installed."""
+        if not self._record.is_file():
+            self._note({name.as_posix(): digest_of_file(file) for name, file in files_in([self._progress.model]).items()})
+
+    def is_foreign(self, name: str) -> bool:
+        """Return whether the folder has a file of this name that the run has not written so."""
+        if not (file := self._output / name).exists():
+            return False
+        of_rounds = (own for place in ROUNDS for own in self._progress.folder.glob(f"{place}/{WEIGHTS}/{glob.escape(name)}"))
+        own = (each for each in (self._progress.model / name, *of_rounds) if each.is_file())
+        return not (file.is_file() and (any(filecmp.cmp(file, each) for each in own) or digest_of_file(file) == self._digests.get(name)))
+
+    def check_replaceable(self, names: Iterable[str]) -> None:
+        """Raise InvalidRequestError if one of these files, which the run will write anew, is the user's."""
+        if name := next(filter(self.is_foreign, names), None):
+            message = f"{self._output / name} has been edited or was not written by this run, and would be replaced; move it away"
+            raise InvalidRequestError(message, field="output")
+
+    def install(self) -> None:
+        """Copy the run's latest files that the folder lacks, or has otherwise. An edited one stays while the run has no newer one.
+
+        A server may read the folder meanwhile, so all are copied before the first takes its place.
+        """
+        files = {name.as_posix(): file for name, file in files_in([self._progress.model]).items()}
+        differing = {name: file for name, file in files.items() if not self._has(name, file)}
+        edited = set(filter(self.is_foreign, differing))
+        outdated = {name for name in edited if digest_of_file(files[name]) != self._digests.get(name)}
+        self.check_replaceable(sorted(outdated - {MODEL_FILE, MAGNITUDES_FILE}))
+        for folder in {(self._output / name).parent for name in files}:
+            remove_partials(folder)
+        with ExitStack() as renamed_at_end:
+            for name in differing.keys() - edited:
+                (self._output / name).parent.mkdir(parents=True, exist_ok=True)
+                partial = renamed_at_end.enter_context(replacing(self._output / name))
+                shutil.copy2(files[name], partial)  # with its time, by which the next comparison needs no reading
+                partial.chmod(0o644)  # safetensors lets only the owner read, and a server may be another user
+                sync(partial)
+        if MODEL_FILE in outdated:  # the only field that a run can change
+            levels = {"refinement_sigmas": json.loads(files[MODEL_FILE].read_bytes())["refinement_sigmas"]}
+            write_file(self._output / MODEL_FILE, json.dumps(json.loads((self._output / MODEL_FILE).read_bytes()) | levels, indent=2))
+        self._note({name: digest_of_file(file) for name, file in files.items()})
+
+    def remove(self, names: Iterable[str]) -> None:
+        """Delete those of these files that are the run's own."""
+        for name in names:
+            if not self.is_foreign(name):
+                (self._output / name).unlink(missing_ok=True)
+
+    def replace_samples(self, videos: Iterable[bytes]) -> list[str]:
+        """Write the card's videos in place of the earlier ones, and return their names."""
+        self.remove([name for name in self._digests if name.startswith(f"{SAMPLES}/")])
+        names = list[str]()
+        for number, video in enumerate(videos):
+            (self._output / SAMPLES).mkdir(exist_ok=True)
+            file = write_new(self._output / SAMPLES / f"{number}.mp4", video)
+            names.append(f"{SAMPLES}/{file.name}")
+            self._note({names[-1]: digest_of_file(file)})
+        return names
+
+    def _has(self, name: str, file: Path) -> bool:
+        return (self._output / name).is_file() and filecmp.cmp(file, self._output / name)
+
+    def _note(self, digests: Mapping[str, str]) -> None:
+        self._digests |= digests
+        write_file(self._record, json.dumps(self._digests, indent=2))

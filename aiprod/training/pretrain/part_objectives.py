@@ -1,0 +1,245 @@
+"""the name of a part -> its objective, with a source for which everything is encoded"""
+
+import random
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, Protocol
+
+import torch
+
+from aiprod.training.engine.loop import Figures, Observer
+from aiprod.training.engine.ranks import count_ranks, from_all_ranks, own_rank, own_share, wait_for_all
+from aiprod.training.finetune.dataset import Watcher
+from aiprod.training.objectives.audio import AudioVAEObjective, VocoderObjective
+from aiprod.training.objectives.audio_stream import SoundStreamObjective
+from aiprod.training.objectives.base import Objective, Place
+from aiprod.training.objectives.distillation import DistillationObjective
+from aiprod.training.objectives.flow import FlowObjective
+from aiprod.training.objectives.preview import PreviewObjective
+from aiprod.training.objectives.tiny_decoder import TinyDecoderObjective
+from aiprod.training.objectives.upsampler import UpsamplerObjective
+from aiprod.training.objectives.vae import VAEObjective
+from aiprod.training.pretrain.audio import SoundSource, SoundStore
+from aiprod.training.pretrain.camera_moves import still_spans
+from aiprod.training.pretrain.curriculum import spans_of_phase
+from aiprod.training.pretrain.encoded import CAMERA_MOTION, FULL, HALF, LatentStore
+from aiprod.training.pretrain.footage import Footage, Span, spread
+from aiprod.training.pretrain.part_recipes import recipe_of_round
+from aiprod.training.pretrain.parts import CAMERAS, OPTIONAL_CONTROLS, PARTS, PHASES
+from aiprod.training.pretrain.pixels import FITTED_WINDOWS_A_SPAN, HELD_OUT_SPANS, CropSource, FrameReader
+from aiprod.training.pretrain.progress import TRAJECTORIES, Round
+from aiprod.training.pretrain.recipe import ModelRecipe
+from aiprod.training.pretrain.sizes import Crop
+from aiprod.training.pretrain.sources import PairSource, Pool, SpanSource, Stores
+from aiprod.training.pretrain.text import StateStore, StoredPrompts
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfig
+from aiprod_components.models.checkpoint import load_model
+
+CAPTION_DROPOUT = 0.1
+CONTROL_DROPOUT = 0.5  # of captions: where they tell the whole scene, a control would learn to ignore its reference
+FILLING_SHARE = 0.5  # of the upsampler's windows, which may be whole frames, as the drafts are that it gets in service
+FULL_TOKENS = 4  # times those at half the sides
+SOUND_LATENTS = 32  # of a piece for the audio VAE and the vocoder
+ENCODED_TOGETHER = 1000  # spans, after which ranks meet: a fast one would give up waiting for hours at the end
+PREFETCHED = 4  # batches, at most
+
+
+class Trainable(Protocol):
+    def train(self, folder: Path, *, watch: Callable[[int], None], observer: Observer) -> Figures: ...
+
+
+class PartObjectives:
+    """Makes the objectives of a run. What they need of the footage is encoded into the folder `cache` when it is first asked for.
+
+    Several ranks each encode a share. `encoder` is the file of the VAE that decides the latents.
+    """
+
+    def __init__(self, recipe: ModelRecipe, footage: Footage, *, cache: Path, encoder: Path, watcher: Watcher) -> None:
+        self.recipe = recipe
+        self.footage = footage
+        self.reader = FrameReader([*footage.trained, *footage.held_out], threads=torch.get_num_threads())
+        self._cache = cache
+        self._encoder = encoder
+        self._watcher = watcher
+        self._size = recipe.sized
+        self._device = torch.device(recipe.device)
+        self._unseen = spread(footage.held_out, HELD_OUT_SPANS)
+        # A trial encodes no more than its steps will see.
+        self._seen = spread(footage.trained, sum(recipe.parts[phase].steps * recipe.parts[phase].batch for phase in PHASES))
+        self._sounds = SoundStore(cache / "sounds", self._size.audio_vae.sample_rate)
+
+    def count_steps(self, left: Round) -> int:
+        """Return the steps of a round. The previews are always fitted whole."""
+        return self.recipe.parts[left.part].steps if left.part == "preview" else left.steps
+
+    def objective(self, left: Round, place: Place) -> Trainable:
+        """Return the objective of a round, which goes on with its network if `place.weights` has that."""
+        makers: Mapping[str, Callable[[str, Any, Place], Trainable]] = {
+            "vae": self._vae,
+            **dict.fromkeys(PHASES, self._phase),
+            "upsampler": self._upsampler,
+            "refiner": self._refiner,
+            "distilled": self._distilled,
+            "canny": self._control,
+            "flow": self._control,
+            "preview": self._preview,
+            "audio_vae": self._audio_vae,
+            "vocoder": self._vocoder,
+            "sound": self._sound,
+            "listening": self._sound,
+            "tiny_decoder": self._tiny_decoder,
+            **dict.fromkeys(OPTIONAL_CONTROLS, self._control),
+            **dict.fromkeys(CAMERAS, self._camera),
+        }
+        goes_on = (place.weights / f"{PARTS[left.part].network}.safetensors").is_file()
+        objective = makers[left.part](left.part, recipe_of_round(self.recipe, left, goes_on=goes_on), place)
+        if isinstance(objective, Objective):
+            objective.prefetch_threads = min(torch.get_num_threads(), PREFETCHED)
+        return objective
+
+    def _vae(self, part: str, made: Any, place: Place) -> Trainable:
+        crops = self._crops(part, self._size.vae_crop, seed=made.seed, half_share=0.3)
+        return VAEObjective(made, place, crops, varied=replace(crops, windows_a_span=FITTED_WINDOWS_A_SPAN))
+
+    def _phase(self, part: str, made: Any, place: Place) -> Trainable:
+        trained, rows = self._seen, self.recipe.parts[part].rows
+        full_share = self._size.full_share
+        stores = self._encoded(place, HALF, [*trained, *self._unseen])
+        full = self._subset(part=part, most=self._size.full_spans)
+        self._encoded(place, FULL, full)
+        own = spans_of_phase(part, trained, folders=self.footage.folders, measures=stores.latents.measures)
+        pools = [
+            (Pool(HALF, own, rows=rows), (1 - full_share) * self.recipe.phase_share),
+            (Pool(HALF, trained, rows=rows), (1 - full_share) * (1 - self.recipe.phase_share)),
+            (Pool(FULL, full, rows=max(rows // FULL_TOKENS, 1)), full_share),
+        ]
+        source = SpanSource(stores, pools, self._unseen, CAPTION_DROPOUT, made.accumulation)
+        return FlowObjective(made, place, source, self._prompts(place, [*trained, *full], learns=part != "refinement"))
+
+    def _upsampler(self, part: str, made: Any, place: Place) -> Trainable:
+        vae = load_model(VideoVAE, VideoVAEConfig, place.weights / "vae").to(self._device)
+        crops = replace(self._crops(part, self._size.upsampler_crop, seed=made.seed), filling_share=FILLING_SHARE)
+        source = PairSource(crops, vae, self._device)
+        return UpsamplerObjective(made, place, source)
+
+    def _refiner(self, part: str, made: Any, place: Place) -> Trainable:
+        spans = self._subset(part=part, most=self._size.full_spans)
+        self._encoded(place, HALF, [*spans, *self._unseen])
+        source = self._source(part, place, FULL, spans, self._unseen)
+        return FlowObjective(made, place, source, self._prompts(place, spans))
+
+    def _distilled(self, part: str, made: Any, place: Place) -> Trainable:
+        return DistillationObjective(
+            made,
+            place,
+            self._source(part, place, HALF, self._seen, self._unseen[: self.recipe.parts[part].steps], dropout=0.0),
+            self._prompts(place, self._seen),
+            sigmas=self._size.model.distilled_sigmas,
+            guidance_scale=self._size.model.guidance_scale,
+            kept=place.output.parent / TRAJECTORIES / f"{self.recipe.parts[part].rows}",
+        )
+
+    def _control(self, part: str, made: Any, place: Place) -> Trainable:
+        spans = self._subset(part=part, most=self._size.spans_of(part), moving=True)
+        unseen = spread(_moving(self._unseen), max(len(spans) // 8, 1))
+        self._encoded(place, part, [*spans, *unseen])
+        source = self._source(part, place, HALF, spans, unseen, dropout=CONTROL_DROPOUT)
+        return FlowObjective(made, place, source, self._prompts(place, spans))
+
+    def _camera(self, part: str, made: Any, place: Place) -> Trainable:
+        spans = self._subset(part=part, most=self._size.spans_of(part), moving=True)
+        unseen = spread(_moving(self._unseen), max(len(spans) // 8, 1))
+        motion_of = self._encoded(place, CAMERA_MOTION, [*spans, *unseen]).latents.camera_motion
+        still = still_spans(spans, motion_of)
+        return FlowObjective(
+            made, place, self._source(part, place, part, still, still_spans(unseen, motion_of)), self._prompts(place, still)
+        )
+
+    def _preview(self, part: str, made: Any, place: Place) -> Trainable:
+        crops = self._crops(part, self._size.vae_crop, seed=0, half_share=0.5)
+        source = replace(crops, rows=self.recipe.parts[part].batch, windows_a_span=FITTED_WINDOWS_A_SPAN)
+        return PreviewObjective(made, place, source, batches=self.recipe.parts[part].steps)
+
+    def _tiny_decoder(self, part: str, made: Any, place: Place) -> Trainable:
+        return TinyDecoderObjective(made, place, self._crops(part, self._size.vae_crop, seed=made.seed, half_share=0.3))
+
+    def _audio_vae(self, part: str, made: Any, place: Place) -> Trainable:
+        return AudioVAEObjective(made, place, self._pieces(part))
+
+    def _vocoder(self, part: str, made: Any, place: Place) -> Trainable:
+        return VocoderObjective(made, place, self._pieces(part))
+
+    def _sound(self, part: str, made: Any, place: Place) -> Trainable:
+        trained, unseen = self._heard(part)
+        source = self._source(part, place, HALF, trained, unseen)
+        return SoundStreamObjective(made, place, source, self._prompts(place, [*trained, *unseen]))
+
+    def _subset(self, *, part: str, most: int, moving: bool = False) -> list[Span]:
+        """Return the spans that are encoded for a part: no more than it will see."""
+        settings = self.recipe.parts[part]
+        return spread(_moving(self.footage.trained) if moving else self.footage.trained, min(most, settings.steps * settings.batch))
+
+    def _crops(self, part: str, crop: Crop, *, seed: int, half_share: float = 0.0) -> CropSource:
+        trained, rows = self.footage.trained, self.recipe.parts[part].rows
+        first = random.Random(seed).randrange(len(trained))
+        return CropSource(self.reader, trained, self.footage.held_out, crop, rows, half_share, first_span=first)
+
+    def _source(
+        self, part: str, place: Place, view: str, spans: Sequence[Span], unseen: Sequence[Span], *, dropout: float = CAPTION_DROPOUT
+    ) -> SpanSource:
+        stores = self._encoded(place, view, [*spans, *unseen])
+        return SpanSource(stores, [(Pool(view, spans, rows=self.recipe.parts[part].rows), 1.0)], unseen, dropout)
+
+    def _pieces(self, part: str) -> SoundSource:
+        return SoundSource(self._sounds, *self._heard(part), SOUND_LATENTS / self._size.audio_vae.latent_rate, self.recipe.parts[part].rows)
+
+    def _heard(self, part: str) -> tuple[list[Span], list[Span]]:
+        """Return the trained and the held-out spans that have sound."""
+        trained, unseen = ([span for span in spans if span.has_sound] for spans in (self.footage.trained, self.footage.held_out))
+        trained = spread(trained, self.recipe.parts[part].steps * self.recipe.parts[part].batch)
+        unseen = spread(unseen, HELD_OUT_SPANS)
+        if missing := self._sounds.missing(_own_clips([*trained, *unseen])):
+            with self._watcher.counted("reading sounds", len(missing)) as watch:
+                self._sounds.add(missing, watch=watch, warn=self._watcher.say, threads=torch.get_num_threads())
+        wait_for_all()
+        trained, unseen = ([span for span in spans if not self._sounds.is_damaged(span)] for spans in (trained, unseen))
+        if not trained:
+            raise InvalidRequestError("the sound of no trained clip can be decoded; add a clip with sound", field="data")
+        return trained, unseen
+
+    def _encoded(self, place: Place, view: str, spans: Sequence[Span]) -> Stores:
+        store = LatentStore(
+            self._cache / "latents",
+            self.reader,
+            weights=place.weights,
+            encoder=self._encoder,
+            device=self._device,
+            estimators=self.recipe.estimators,
+        )
+        missing = store.missing(view, _own_clips(spans))
+        if most := max(from_all_ranks([len(missing)])):
+            with self._watcher.counted(f"encoding clips ({view})", len(missing)) as watch:
+                for first in range(0, most, ENCODED_TOGETHER):
+                    store.add(view, missing[first : first + ENCODED_TOGETHER], watch=lambda done, first=first: watch(first + done))
+                    wait_for_all()
+        return Stores(store, self._sounds)
+
+    def _prompts(self, place: Place, spans: Sequence[Span], *, learns: bool = False) -> StoredPrompts:
+        store = StateStore(self._cache / "captions")
+        captions = (caption for span in (*spans, *self._unseen) for caption in span.captions)
+        if missing := store.missing(own_share(list(dict.fromkeys(["", *captions])))):
+            with self._watcher.counted("encoding captions", len(missing)) as watch:
+                store.add(missing, weights=place.weights, device=self._device, watch=watch)
+        wait_for_all()
+        return StoredPrompts(store, place.weights, learns=learns, device=self._device)
+
+
+def _own_clips(spans: Sequence[Span]) -> list[Span]:
+    """Return this rank's share of some spans. Those of a clip stay together, since they are decoded together."""
+    return [span for span in spans if int(span.digest[-8:], 16) % count_ranks() == own_rank()]
+
+
+def _moving(spans: Sequence[Span]) -> list[Span]:
+    return [span for span in spans if span.video.num_frames > 1]

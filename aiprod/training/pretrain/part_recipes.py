@@ -1,0 +1,211 @@
+"""the recipe of a model, and the name of a part -> the recipe of its objective"""
+
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from typing import Any, cast
+
+from aiprod.training.objectives.audio import AudioVAERecipe, VocoderRecipe
+from aiprod.training.objectives.audio_stream import SoundStreamRecipe
+from aiprod.training.objectives.backbones import GRID, Factors, NoiseLevels
+from aiprod.training.objectives.base import BaseRecipe, RecipeSchedule
+from aiprod.training.objectives.distillation import DistillationRecipe
+from aiprod.training.objectives.flow import Camera, Control, FlowRecipe, Given
+from aiprod.training.objectives.preview import PreviewRecipe
+from aiprod.training.objectives.tiny_decoder import TinyDecoderRecipe
+from aiprod.training.objectives.upsampler import UpsamplerRecipe
+from aiprod.training.objectives.vae import VAERecipe
+from aiprod.training.pretrain.parts import CAMERAS, OPTIONAL_CONTROLS, PHASES, REQUIRED
+from aiprod.training.pretrain.progress import Round
+from aiprod.training.pretrain.recipe import ModelRecipe
+from aiprod_components.models.configs import PreviewConfig
+from aiprod_components.models.tiny_decoder_file import TinyDecoderConfig
+
+GIVEN = Given(first=0.15, beginning=0.15, stills=0.2)
+ALL_LAYERS = "attention|feed_forward|convolution|leave"
+FITTED_WINDOWS = 4096  # from which a linear code is computed, unless the part's steps see fewer
+STATISTICS_WINDOWS = 256
+TEACHER_PACE = 3
+ROUND_SEEDS = 1_000_000  # from one round of a part to the next, which draws other clips and noise
+# The specification's 0.1 would pull a linear code towards zero, and the encoder would learn to cancel it.
+KL_WEIGHT = 1e-6
+
+
+def vae_recipe(recipe: ModelRecipe, part: str) -> VAERecipe:
+    return VAERecipe(
+        component="vae",
+        model=recipe.sized.vae,
+        start_from=None,
+        l1_weight=0.05,
+        kl_weight=KL_WEIGHT,
+        statistics_clips=min(STATISTICS_WINDOWS, _clips_seen(recipe, part)),
+        fitted_batches=_fitted_batches(recipe, part),
+        **_common(recipe, part),
+    )
+
+
+def phase_recipe(recipe: ModelRecipe, part: str) -> FlowRecipe:
+    """A phase begins with the `denoiser` of the one before. The last trains a LoRA, which is added to it."""
+    size, is_last = recipe.sized, part == "refinement"
+    return FlowRecipe(
+        component="denoiser",
+        model=size.backbone,
+        start_from=None if part == "simple" else "denoiser",
+        sigmas=size.sigmas,
+        given=GIVEN,
+        stress=PHASES[part],
+        merged=Factors(rank=size.rank, modules=ALL_LAYERS) if is_last else None,
+        stored_as="float16" if is_last else "float32",
+        **_common(recipe, part),
+    )
+
+
+def upsampler_recipe(recipe: ModelRecipe, part: str) -> UpsamplerRecipe:
+    return UpsamplerRecipe(component=part, model=recipe.sized.upsampler, blur=0.03, **_common(recipe, part))
+
+
+def refiner_recipe(recipe: ModelRecipe, part: str) -> FlowRecipe:
+    return FlowRecipe(
+        component="refiner",
+        model=recipe.sized.backbone,
+        start_from="denoiser",
+        sigmas=NoiseLevels(mean=1.0, std=1.2, highest=0.2),
+        given=GIVEN,
+        drafts=recipe.sized.drafts,
+        **_common(recipe, part),
+    )
+
+
+def distillation_recipe(recipe: ModelRecipe, part: str) -> DistillationRecipe:
+    return DistillationRecipe(
+        component="distilled",
+        teacher="denoiser",
+        rank=recipe.sized.rank,
+        modules=ALL_LAYERS,
+        count=min(recipe.sized.trajectories, _clips_seen(recipe, part)),
+        batch=recipe.parts[part].rows,
+        pace=TEACHER_PACE,
+        pinned_share=0.2,
+        **_common(recipe, part),
+    )
+
+
+def control_recipe(recipe: ModelRecipe, part: str) -> FlowRecipe:
+    return FlowRecipe(
+        component=cast(Any, part),
+        model=recipe.sized.backbone,
+        start_from="denoiser",
+        sigmas=recipe.sized.sigmas,
+        given=GIVEN,
+        control=Control(name=part, rank=recipe.sized.rank, modules="attention_blocks", noisy=0.1),
+        **_common(recipe, part),
+    )
+
+
+def camera_recipe(recipe: ModelRecipe, part: str) -> FlowRecipe:
+    return FlowRecipe(
+        component="camera",
+        model=recipe.sized.backbone,
+        start_from="denoiser",
+        sigmas=recipe.sized.sigmas,
+        given=GIVEN,
+        camera=Camera(move=CAMERAS[part], rank=recipe.sized.rank, modules=ALL_LAYERS),
+        **_common(recipe, part),
+    )
+
+
+def preview_recipe(recipe: ModelRecipe, part: str) -> PreviewRecipe:
+    model = PreviewConfig(recipe.sized.vae.latent_channels, patch=8)
+    return PreviewRecipe(component="preview", model=model, ridge=1e-3, threads=recipe.threads, device=recipe.device)
+
+
+def tiny_decoder_config(recipe: ModelRecipe) -> TinyDecoderConfig:
+    """Choose the form `super`. The others squash latents, and the first channels of a linear code are far larger than 1."""
+    channels = recipe.sized.vae.latent_channels
+    return TinyDecoderConfig("super", replace(GRID, channels=channels), (channels, channels // 2, channels // 4, channels // 4))
+
+
+def tiny_decoder_recipe(recipe: ModelRecipe, part: str) -> TinyDecoderRecipe:
+    return TinyDecoderRecipe(
+        component="tiny_decoder", model=tiny_decoder_config(recipe), l1_weight=0.05, noise=0.1, **_common(recipe, part)
+    )
+
+
+def audio_vae_recipe(recipe: ModelRecipe, part: str) -> AudioVAERecipe:
+    return AudioVAERecipe(component="audio_vae", model=recipe.sized.audio_vae, kl_weight=1e-4, **_common(recipe, part))
+
+
+def vocoder_recipe(recipe: ModelRecipe, part: str) -> VocoderRecipe:
+    return VocoderRecipe(component="vocoder", model=recipe.sized.vocoder, blur=0.05, **_common(recipe, part))
+
+
+def sound_recipe(recipe: ModelRecipe, part: str) -> SoundStreamRecipe:
+    listening = part == "listening"
+    return SoundStreamRecipe(
+        component="sound_stream",
+        model=recipe.sized.sound_stream,
+        start_from="sound_stream" if listening else None,
+        listening=listening,
+        sigmas=NoiseLevels(mean=0.3, std=1.3),
+        given=0.35,
+        apart=0.15,
+        **_common(recipe, part),
+    )
+
+
+RECIPES: Mapping[str, Callable[[ModelRecipe, str], Any]] = {
+    "vae": vae_recipe,
+    **dict.fromkeys(PHASES, phase_recipe),
+    "upsampler": upsampler_recipe,
+    "refiner": refiner_recipe,
+    "distilled": distillation_recipe,
+    "canny": control_recipe,
+    "flow": control_recipe,
+    "preview": preview_recipe,
+    "audio_vae": audio_vae_recipe,
+    "vocoder": vocoder_recipe,
+    "sound": sound_recipe,
+    "listening": sound_recipe,
+    "tiny_decoder": tiny_decoder_recipe,
+    **dict.fromkeys(OPTIONAL_CONTROLS, control_recipe),
+    **dict.fromkeys(CAMERAS, camera_recipe),
+}
+
+
+def recipe_of_round(recipe: ModelRecipe, left: Round, *, goes_on: bool) -> Any:
+    """Return the recipe of a round's objective. If it `goes_on`, it begins with the weights that its network has now."""
+    made = RECIPES[left.part](recipe, left.part)
+    if isinstance(made, PreviewRecipe):  # which is fitted whole
+        return made
+    changes = {"schedule": made.schedule.model_copy(update={"steps": left.steps}), "seed": made.seed + ROUND_SEEDS * (left.number - 1)}
+    return made.model_copy(update=changes | (_going_on(made, left.part) if goes_on else {}))
+
+
+def _going_on(made: BaseRecipe, part: str) -> dict[str, Any]:
+    for field in ("control", "camera"):
+        if (lora := getattr(made, field, None)) is not None:
+            return {field: lora.model_copy(update={"start_from": part})}
+    # The other networks were trained on the two VAEs' latents, so these stay as they are.
+    steady = {"vae": {"frozen_encoder": True}, "audio_vae": {"kept": 1.0}}
+    return {"start_from": made.component, **steady.get(part, {})}
+
+
+def _common(recipe: ModelRecipe, part: str) -> dict[str, Any]:
+    settings = recipe.parts[part]
+    schedule = RecipeSchedule(
+        steps=settings.steps, learning_rate=settings.learning_rate, warmup=0.03, checkpoint_every_seconds=recipe.save_every_seconds
+    )
+    return {
+        "schedule": schedule,
+        "seed": recipe.seed * 2 * len(REQUIRED) + 2 * list(RECIPES).index(part),  # a teacher takes the next one
+        "optimizer": recipe.sized.optimizer,
+        "accumulation": settings.batch // settings.rows,
+        **recipe.model_dump(include={"threads", "device", "precision", "checkpointing", "offloaded"}),
+    }
+
+
+def _clips_seen(recipe: ModelRecipe, part: str) -> int:
+    return recipe.parts[part].steps * recipe.parts[part].batch
+
+
+def _fitted_batches(recipe: ModelRecipe, part: str) -> int:
+    return max(min(FITTED_WINDOWS, _clips_seen(recipe, part)) // recipe.parts[part].rows, 1)

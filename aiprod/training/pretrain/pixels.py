@@ -1,0 +1,211 @@
+"""Read the frames of spans, and cut random windows from them for the VAE, the upsampler and the previews."""
+
+import random
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from functools import cached_property
+from threading import Condition
+
+import numpy as np
+import torch
+import torch.nn.functional as F
+from einops import rearrange
+from jaxtyping import UInt8
+from torch import Tensor
+
+from aiprod.training.data.cache import default_facts
+from aiprod.training.data.inspection import checked_again_on_failure
+from aiprod.training.objectives.sources import Pixels
+from aiprod.training.pretrain.footage import Span, names_of, spread
+from aiprod.training.pretrain.sizes import Crop
+from aiprod_components.byte_cache import ByteCache
+from aiprod_components.media.films import read_film
+
+KEPT_BYTES = 4 * 2**30  # of decoded frames
+# Where not all spans fit, each gives so many windows before it leaves: decoding it takes as long as 50 steps of the VAE on an H100.
+WINDOWS_A_SPAN = 128
+FITTED_WINDOWS_A_SPAN = 16  # for least squares, which see few windows
+HELD_OUT_SPANS = 16
+READ_TOGETHER = 16  # spans of a clip, at most
+MARGIN = 32  # pixels that a latent covers at half the sides
+
+Frames = UInt8[Tensor, "T H W 3"]
+
+
+def spans_at_once(pixels: int) -> int:
+    """Return how many spans of this size are in use at a time. The rest of the kept frames are those that come next."""
+    return max(KEPT_BYTES // 2 // (3 * pixels), 1)
+
+
+class FrameReader:
+    """Decodes neighbouring spans together, up to `threads` groups at a time, and keeps those that were used last. Threads may share it."""
+
+    def __init__(self, spans: Sequence[Span], *, threads: int = 1) -> None:
+        self._kept = ByteCache[str, Frames](KEPT_BYTES)
+        self._groups = _group_spans(spans)
+        self.threads = min(threads, spans_at_once(max(span.video.pixels for span in spans)))
+        self._decoders = ThreadPoolExecutor(self.threads, thread_name_prefix="decoder")
+        self._decoding: dict[str, Future[dict[str, Frames]]] = {}  # one that has failed stays, and is not tried for each batch
+        self._needed = set[str]()
+        self._bytes_in_work = 0
+        self._lock = Condition()
+
+    def frames(self, span: Span) -> Frames:
+        found = self._find(span)
+        return found.result()[span.name] if isinstance(found, Future) else found
+
+    def decode_ahead(self, spans: Iterable[Span]) -> None:
+        for span in spans:
+            self._find(span)
+
+    def keep(self, spans: Iterable[Span]) -> None:
+        """Let no other frames push these spans out, until the next call."""
+        self._needed = {span.name for span in spans}
+
+    def close(self) -> None:
+        self._decoders.shutdown(cancel_futures=True)
+
+    def _find(self, span: Span) -> Frames | Future[dict[str, Frames]]:
+        with self._lock:
+            if (known := self._kept.get(span.name)) is not None:
+                return known
+            first = self._groups[span.name][0].name
+            if first not in self._decoding:
+                self._decoding[first] = self._decoders.submit(self._decode, span)
+            return self._decoding[first]
+
+    def _decode(self, span: Span) -> dict[str, Frames]:
+        group = self._groups[span.name]
+        start = group[0].start
+        video = replace(span.video, num_frames=group[-1].start - start + span.video.num_frames)
+        with self._room_for(3 * video.pixels), checked_again_on_failure(span.digest, default_facts()):
+            decoded = _cut_spans(read_film(span.file, video, start=start), group)
+            for name, frames in decoded.items():
+                self._kept.put(name, frames, nbytes=frames.nbytes, needed=self._needed)
+        with self._lock:
+            del self._decoding[group[0].name]
+        return decoded
+
+    @contextmanager
+    def _room_for(self, nbytes: int) -> Iterator[None]:
+        """Let fewer threads decode long clips: a minute takes 1.8 GB at the specified size."""
+        with self._lock:
+            self._lock.wait_for(lambda: not self._bytes_in_work or self._bytes_in_work + nbytes <= KEPT_BYTES // 2)
+            self._bytes_in_work += nbytes
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._bytes_in_work -= nbytes
+                self._lock.notify_all()
+
+
+def _group_spans(spans: Sequence[Span]) -> dict[str, Sequence[Span]]:
+    """Return, by the name of each span, those that are decoded with it, in their order."""
+    clips = defaultdict[str, dict[int, Span]](dict)
+    for span in sorted(spans, key=lambda span: span.start):
+        clips[span.digest][span.start] = span
+    ordered = (list(clip.values()) for clip in clips.values())
+    groups = (own[first : first + READ_TOGETHER] for own in ordered for first in range(0, len(own), READ_TOGETHER))
+    return {span.name: group for group in groups for span in group}
+
+
+def _cut_spans(whole: UInt8[np.ndarray, "T H W 3"], spans: Sequence[Span]) -> dict[str, Frames]:
+    """Copy the spans of a longer clip, so that each can be freed alone."""
+    views = {span.name: whole[span.start - spans[0].start :][: span.video.num_frames] for span in spans}
+    return {name: torch.from_numpy(view if len(view) == len(whole) else view.copy()) for name, view in views.items()}
+
+
+def resized(frames: Frames, *, height: int, width: int) -> Frames:
+    scaled = F.interpolate(rearrange(frames, "t h w c -> t c h w"), size=(height, width), mode="bicubic", antialias=True)
+    return rearrange(scaled, "t c h w -> t h w c").contiguous()
+
+
+def halved(frames: Frames) -> Frames:
+    """Return frames as stage 1 sees them."""
+    return resized(frames, height=frames.shape[1] // 2, width=frames.shape[2] // 2)
+
+
+@dataclass(frozen=True)
+class CropSource:
+    """Draws `rows` windows, mirrored at random. `half_share` of the batches are cut from clips at half their sides.
+
+    A window that fills the frame has only one position, and a network would learn the blocks of a still scene by heart. So windows leave a
+    margin to move in, except in `filling_share` of the batches.
+    """
+
+    reader: FrameReader
+    trained: Sequence[Span]
+    unseen: Sequence[Span]
+    crop: Crop
+    rows: int
+    half_share: float = 0.0
+    filling_share: float = 0.0
+    windows_a_span: int = WINDOWS_A_SPAN
+    first_span: int = 0  # of the first pool, so that each round sees other clips of a large archive
+
+    def draw(self, number: int, rng: random.Random) -> Pixels:
+        is_half, margin, spans = self._choose(number, rng)
+        following = self._following(number)
+        if following:  # with the rest of the last one's clip
+            self.reader.keep(self._in_turn(number, range(self._pool_size + len(following) + READ_TOGETHER - 1)))
+        self.reader.decode_ahead([*spans, *following])
+        return torch.stack([self._window(span, rng, is_half=is_half, margin=margin) for span in spans])
+
+    def name_clips(self, number: int, rng: random.Random) -> tuple[str, ...]:
+        return names_of(self._choose(number, rng)[2])
+
+    def _choose(self, number: int, rng: random.Random) -> tuple[bool, int, list[Span]]:
+        is_half = rng.random() < self.half_share
+        margin = 0 if rng.random() < self.filling_share else MARGIN
+        return is_half, margin, rng.choices(self._pool(number), k=self.rows)
+
+    def held_out(self) -> list[Pixels]:
+        return self._held_out
+
+    @cached_property
+    def _held_out(self) -> list[Pixels]:
+        """Copies, so that no checkpoint decodes their clips again."""
+        spans = spread([span for span in self.unseen if span.video.num_frames >= self._length], HELD_OUT_SPANS)
+        self.reader.decode_ahead(spans)
+        return [self._window(span, random.Random(number), is_half=False, margin=0)[None].clone() for number, span in enumerate(spans)]
+
+    @cached_property
+    def _length(self) -> int:
+        return min(self.crop.num_frames, max(span.video.num_frames for span in self.trained))
+
+    @cached_property
+    def _shuffled(self) -> list[Span]:
+        """The spans that are long enough. Those of a clip stay together, since they are decoded together."""
+        spans = [span for span in self.trained if span.video.num_frames >= self._length]
+        return sorted(spans, key=lambda span: span.digest[::-1])
+
+    def _pool(self, number: int) -> list[Span]:
+        """Return the spans from which a batch is cut: all, or as many as stay decoded, which move on with each batch."""
+        return self._shuffled if len(self._shuffled) <= self._pool_size else self._in_turn(number, range(self._pool_size))
+
+    def _following(self, number: int) -> list[Span]:
+        """Return the spans that enter the pool next."""
+        ahead = min(self.reader.threads, self._pool_size // 2, len(self._shuffled) - self._pool_size)
+        return self._in_turn(number, range(self._pool_size, self._pool_size + ahead))
+
+    def _in_turn(self, number: int, places: range) -> list[Span]:
+        first = self.first_span + number * self.rows // self.windows_a_span
+        return [self._shuffled[(first + place) % len(self._shuffled)] for place in places]
+
+    @cached_property
+    def _pool_size(self) -> int:
+        return spans_at_once(max(span.video.pixels for span in self._shuffled))
+
+    def _window(self, span: Span, rng: random.Random, *, is_half: bool, margin: int) -> Frames:
+        scale = 2 if is_half else 1
+        height, width = (min(scale * self.crop.side, side - margin) for side in (span.video.height, span.video.width))
+        first = rng.randint(0, span.video.num_frames - self._length)
+        top = rng.randint(0, span.video.height - height)
+        left = rng.randint(0, span.video.width - width)
+        window = self.reader.frames(span)[first : first + self._length, top : top + height, left : left + width]
+        window = window.flip(2) if rng.random() < 0.5 else window
+        return halved(window) if is_half else window

@@ -1,0 +1,390 @@
+"""clips and wishes -> the recipe of a new model, its checked footage, and the parts that are left to train"""
+
+import os
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from aiprod.training.data.files import readable
+from aiprod.training.engine.checkpoints import list_checkpoints
+from aiprod.training.engine.devices import check_device
+from aiprod.training.engine.starts import (
+    RECIPE,
+    Row,
+    check_own_folder,
+    check_same_dataset,
+    describe_unseen,
+    is_run,
+    note_start,
+    read_noted_clips,
+    unseen_clips,
+)
+from aiprod.training.finetune.dataset import Watcher, check_new_encoding
+from aiprod.training.labels import lack_of_labels
+from aiprod.training.model_upload import CARD
+from aiprod.training.pretrain.checks import check_estimators, check_output, check_report
+from aiprod.training.pretrain.first_weights import check_fits, fields_of_model
+from aiprod.training.pretrain.footage import Footage, check_footage, warnings_of
+from aiprod.training.pretrain.model_folder import ModelFolder
+from aiprod.training.pretrain.parts import GROUPS, PARTS, PHASES, built_on
+from aiprod.training.pretrain.progress import PLACE, Progress, Round
+from aiprod.training.pretrain.recipe import ESTIMATORS, SHORTEST_SIDE, ModelRecipe, PartSettings, default_fields, with_wishes
+from aiprod.training.pretrain.text import NAME as TEXT_ENCODER
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.files.config_files import read_yaml
+from aiprod_components.files.user_files import write_file
+from aiprod_components.files.written_values import meant_or_all, read_model
+from aiprod_components.hub.catalogue import or_default
+from aiprod_components.hub.repositories import pinned
+from aiprod_components.models.aiprod_v2.text_encoder import frozen_config
+
+# The fields that all parts depend on. The others are about the machine, the report, or one part.
+FIXED = ("new_model", "weights", "text_encoder", "size", "patch", "design", "seed", "sound", "time")
+# The parts that learn videos together with their captions.
+CAPTIONED = {name for name, part in PARTS.items() if part.network in ("denoiser", "refiner") or part.network.startswith("loras/")}
+GONE = "is gone"
+ANEW = "begin another model with another --output"
+
+Fit = Callable[[ModelRecipe, Footage, Mapping[str, Any]], ModelRecipe]  # suits a recipe to a card; it also gets the wishes
+
+
+@dataclass(frozen=True)
+class ModelRun:
+    """A planned run. `left` are the parts that it trains now. `outdated` begin anew, for the sake of those that are `named`."""
+
+    recipe: ModelRecipe
+    footage: Footage
+    folder: Path
+    left: Sequence[str]
+    outdated: Sequence[str]
+    named: Sequence[str] = ()
+
+    @property
+    def output(self) -> Path:
+        return Path(self.recipe.output)
+
+    @property
+    def progress(self) -> Progress:
+        return Progress(self.folder)
+
+    @property
+    def rounds(self) -> dict[str, Round]:
+        """The rounds that the model lacks before the run has begun, also of parts that it does not train now."""
+        return self.progress.rounds_left(self.recipe, anew=self.outdated)
+
+
+def is_model_run(folder: Path) -> bool:
+    """Return whether a folder is the run of a new model, and not that of a LoRA."""
+    return is_run(folder) and isinstance(content := read_yaml(folder / RECIPE).content, dict) and "new_model" in content
+
+
+def plan_model(
+    source: Path,
+    wishes: Mapping[str, Any],
+    *,
+    parts: Sequence[str],
+    folder: Path | None,
+    watcher: Watcher,
+    fit: Fit = lambda recipe, footage, wishes: recipe,
+    anew: bool = False,
+    workers: int = 1,
+) -> ModelRun:
+    """Plan a run on clips, or the one that goes on in the folder `source`. `parts` are trained alone; empty means all.
+
+    With `anew` they begin again. What is not wished stays as it was at the last start.
+    Raises InvalidRequestError when it cannot begin, or was begun with another size.
+    """
+    named = named_parts(parts)
+    if anew and not named:
+        raise InvalidRequestError("--anew needs the parts that begin again; add --part, such as --part refiner", field="anew")
+    if is_model_run(source):
+        check_own_folder(source, folder)
+        folder = source
+    else:
+        wishes = {"data": str(source), **wishes}
+        folder = folder or Path("runs") / _output_of(wishes).name
+    progress, noted = Progress(folder), _noted_in(folder)
+    has_begun = any(map(progress.has_begun, PARTS))
+    begun = noted if has_begun or folder == source else None  # a start that has saved nothing binds no later command
+    fields = _first_fields(wishes) if begun is None else begun.model_dump(mode="json")
+    recipe = with_wishes(fields, wishes, chosen=named)
+    check_device(recipe.device, gpu_is_elsewhere=True)
+    original = None if noted is None else _original_of(folder, noted)
+    check_output(Path(recipe.output), progress, former=None if noted is None else Path(noted.output), is_copy=original is not None)
+    if original is not None and "output" not in wishes and Path(recipe.output, CARD).is_file():
+        raise InvalidRequestError(
+            f"{folder} is a copy of {original}, and would change that run's model {recipe.output}; add --output with a new folder, "
+            "a copy of the model, or that very one",
+            field="output",
+        )
+    check_report(recipe)
+    if recipe.weights is None:
+        recipe = _with_text_encoder(recipe, begun, is_wished="text_encoder" in wishes)
+    elif begun is None:
+        check_fits(recipe, Path(recipe.weights))
+    if begun is not None:
+        _check_clips_are_there(recipe, folder)
+    if has_begun:  # size and steps stay as they began
+        wishes = {name: wish for name, wish in wishes.items() if name != "time"}
+    rows = read_noted_clips(folder) if has_begun else []
+    if begun is not None and "max_spans" not in wishes and not progress.rounds_left(begun) and progress.rounds_left(recipe):
+        recipe = recipe.model_copy(update={"max_spans": None})  # the limit is only for resuming
+    recipe, footage = _with_footage(recipe, wishes, named=named, noted=rows, watcher=watcher, fit=fit)
+    if has_begun:
+        check_new_encoding(footage.clips, recipe.encoding, folder=folder)
+    recipe = with_workers(recipe, workers)
+    if anew and progress.is_beginning_anew(named):
+        watcher.say(f"{', '.join(named)} began anew before, and will resume; to begin once more, delete the checkpoints")
+        anew = False
+    outdated = [] if begun is None else _outdated(recipe, begun, progress, named=named, anew=anew)
+    left = [part for part in progress.rounds_left(recipe, anew=outdated) if part in (named or PARTS)]
+    _check_needs(left, outdated, progress)
+    _check_begun(left, outdated, progress)
+    run = ModelRun(recipe, footage, folder, left, outdated, named)
+    if begun is not None and has_begun:
+        if folder != source:
+            _check_repeated(run, begun, wishes)
+        _check_seen(run, begun)
+        if recipe.held_out != begun.held_out:
+            _check_never_trained(footage, rows)
+        networks = {PARTS[part].network for part in left} | ({TEXT_ENCODER} if set(left) & set(PHASES) else set[str]())
+        ModelFolder(run.output, progress).check_replaceable(
+            f"{name}.{kind}" for name in sorted(networks) for kind in ("safetensors", "json")
+        )
+    check_estimators(recipe, left)
+    return run
+
+
+def _check_repeated(run: ModelRun, begun: ModelRecipe, wishes: Mapping[str, Any]) -> None:
+    """Raise InvalidRequestError where a command names clips, and the run that it has found in its folder is not the one for them."""
+    recipe, folder = run.recipe, run.folder
+    rows = [row for row in _rows_of(run.footage) if row["reason"] is None]
+    check_same_dataset(rows, folder, data=recipe.data, begun_on=begun.data)
+    if begun.weights is not None and "weights" not in wishes:
+        message = f"{folder} was begun with --weights {begun.weights}; add that, or {ANEW}"
+        raise InvalidRequestError(message, field="weights")
+    sets_steps = "steps" in wishes or any(isinstance(wish, Mapping) and "steps" in wish for wish in wishes.values())
+    is_trial = all(recipe.parts[part].steps < recipe.sized.steps[part] for part in recipe.trained_parts)
+    if is_trial and recipe.time is None and not sets_steps and not run.rounds:
+        raise InvalidRequestError(f"{run.output} is a trial, which has ended after fewer steps than usual; {ANEW}", field="output")
+
+
+def _check_seen(run: ModelRun, begun: ModelRecipe) -> None:
+    """Raise InvalidRequestError for clips, captions and settings that no step which is left would learn from."""
+    recipe, rounds, rows = run.recipe, run.rounds, _rows_of(run.footage)
+    trained = {row["video"] for row in rows if row["reason"] is None and not row["is_held_out"]}
+    unseen = unseen_clips(rows, run.folder, steps=_steps_taken(run.progress))
+    readers = {"new": {*CAPTIONED, "vae", "upsampler", "tiny_decoder", *run.named}, "changed": CAPTIONED}
+    unlearnt = {kind: sorted(trained.intersection(unseen.get(kind, ()))) for kind, parts in readers.items() if parts.isdisjoint(rounds)}
+    changes = [describe_unseen({kind: names}) for kind, names in unlearnt.items() if names]
+    for name, parts in (("phase_share", set(PHASES)), ("max_spans", set(PARTS))):
+        if getattr(recipe, name) != getattr(begun, name) and parts.isdisjoint(rounds):
+            changes.append(f"{name} has changed")
+    if changes:
+        more = f"complex.steps={2 * recipe.parts['complex'].steps}"
+        raise InvalidRequestError(
+            f"the denoiser of {run.folder} has ended, and since then {changes[0]}; give it more steps, as by adding {more}, or {ANEW}",
+            field="steps",
+        )
+
+
+def _check_never_trained(footage: Footage, noted: Sequence[Row]) -> None:
+    trained = (row for row in noted if row["reason"] is None and not row["is_held_out"])
+    if name := next((row["video"] for row in trained if row["digest"] in footage.unseen), None):
+        message = f"held_out has {name}, which the run has trained on, so its figures would be too good; take it out of that folder"
+        raise InvalidRequestError(message, field="held_out")
+
+
+def _steps_taken(progress: Progress) -> dict[str, int]:
+    return {part: progress.steps_taken(part) for part in PARTS if progress.has_begun(part)}
+
+
+def note_run(run: ModelRun) -> list[str]:
+    """Write the recipe and the clips into the run's folder, and return sentences about what has changed."""
+    steps = _steps_taken(run.progress)
+    rows = _rows_of(run.footage)
+    if steps or run.outdated:  # a held-out clip stays so when it comes back
+        present = {row["digest"] for row in rows}
+        rows += [row | {"reason": GONE} for row in read_noted_clips(run.folder) if row["is_held_out"] and row["digest"] not in present]
+    changes = note_start(run.recipe.model_dump(mode="json"), rows, run.folder, steps=steps)
+    write_file(run.folder / PLACE, os.fsencode(run.folder.resolve()))
+    return changes
+
+
+def named_parts(parts: Sequence[str]) -> list[str]:
+    """Return the parts that `--part` names. Raises InvalidRequestError for one that is unknown, or needs labels."""
+    named = list[str]()
+    for part in (part.lower().replace("-", "_") for part in parts):
+        if fault := lack_of_labels(part):
+            raise InvalidRequestError(fault, field="part")
+        if part not in (known := (*PARTS, *GROUPS)):
+            raise InvalidRequestError(f"--part {part} is unknown; {meant_or_all(part, known, others='there are')}", field="part")
+        named += GROUPS.get(part, (part,))
+    return named
+
+
+def _first_fields(wishes: Mapping[str, Any]) -> dict[str, Any]:
+    fields = default_fields(wishes.get("new_model"), wishes)
+    if wishes.get("weights") is None:
+        return fields
+    if "text_encoder" in wishes:
+        raise InvalidRequestError("a run with --weights keeps that model's text encoder; leave text_encoder out", field="text_encoder")
+    return fields | fields_of_model(Path(str(wishes["weights"])))
+
+
+def with_workers(recipe: ModelRecipe, workers: int) -> ModelRecipe:
+    """Compute so few clips at once that each worker has some of every step."""
+    parts: dict[str, PartSettings] = {}
+    for part, settings in recipe.parts.items():
+        most = max(settings.batch // workers, 1)
+        parts[part] = settings.model_copy(update={"at_once": most}) if settings.rows > most else settings
+    return recipe.model_copy(update={"parts": parts})
+
+
+def _output_of(wishes: Mapping[str, Any]) -> Path:
+    if "output" not in wishes:
+        raise InvalidRequestError("a new model needs a folder of its own; add --output FOLDER", field="output")
+    return Path(str(wishes["output"])).resolve()
+
+
+def _noted_in(folder: Path) -> ModelRecipe | None:
+    if not is_run(folder):
+        return None
+    if not is_model_run(folder):
+        raise InvalidRequestError(f"{folder} is the run of a LoRA or a denoiser; name another --folder", field="folder")
+    return read_model(folder / RECIPE, ModelRecipe)
+
+
+def _original_of(folder: Path, noted: ModelRecipe) -> Path | None:
+    """Return the run that a folder is a copy of, while that is still there and writes the same model."""
+    if not (folder / PLACE).is_file():
+        return None
+    place = Path(os.fsdecode((folder / PLACE).read_bytes()))
+    with suppress(OSError, InvalidRequestError):  # it is gone, or another user's
+        if not place.samefile(folder) and read_model(place / RECIPE, ModelRecipe).output == noted.output:
+            return place
+    return None
+
+
+def _with_text_encoder(recipe: ModelRecipe, begun: ModelRecipe | None, *, is_wished: bool) -> ModelRecipe:
+    """Name the text encoder by its commit, and check that it is one. A run that goes on has its own copy, and asks no hub."""
+    if begun is not None and (not is_wished or recipe.text_encoder == begun.text_encoder.partition("@")[0]):
+        return recipe.model_copy(update={"text_encoder": begun.text_encoder})
+    name = pinned(or_default(recipe.text_encoder, part="pretrained"))
+    return recipe.model_copy(update={"text_encoder": frozen_config(name).tokenizer})
+
+
+def _check_clips_are_there(recipe: ModelRecipe, folder: Path) -> None:
+    for name, place in (("data", recipe.data), ("held_out", recipe.held_out)):
+        if place is not None and not Path(place).exists():
+            raise InvalidRequestError(
+                f"{place} does not exist; say where the clips are now: aiprod train {folder} {name}=CLIPS", field=name
+            )
+
+
+def _with_footage(
+    recipe: ModelRecipe, wishes: Mapping[str, Any], *, named: Sequence[str], noted: Sequence[Row], watcher: Watcher, fit: Fit
+) -> tuple[ModelRecipe, Footage]:
+    """Check the clips, and suit the recipe to them and to the card."""
+    is_asked = wishes.get("sound") is True or any(PARTS[part].is_sound for part in named)
+    size = recipe.size
+    if "time" in wishes and "size" not in wishes:  # the time chooses the size, and smaller clips may do for that
+        size = size.model_copy(update={"width": SHORTEST_SIDE, "height": SHORTEST_SIDE})
+    footage = check_footage(recipe.model_copy(update={"size": size}), watcher, noted=noted)
+    fitted = fit(_with_sound(recipe, footage, is_asked=is_asked), footage, wishes)
+    if fitted.size != size:
+        footage = check_footage(recipe.model_copy(update={"size": fitted.size}), watcher, noted=noted)
+    for warning in warnings_of(footage):
+        watcher.say(f"warning: {warning}")
+    return _with_sound(fitted, footage, is_asked=is_asked), footage
+
+
+def _with_sound(recipe: ModelRecipe, footage: Footage, *, is_asked: bool) -> ModelRecipe:
+    if is_asked and not footage.has_sound:
+        cause = "no trained clip has sound" if recipe.sound else "the run has sound=false"
+        raise InvalidRequestError(f"sound cannot be trained: {cause}; leave sound and its parts out", field="sound")
+    return recipe.model_copy(update={"sound": footage.has_sound})
+
+
+def _outdated(recipe: ModelRecipe, begun: ModelRecipe, progress: Progress, *, named: Sequence[str], anew: bool) -> list[str]:
+    """Return the begun parts that must begin anew. Raises InvalidRequestError unless the command asks for that."""
+    started, folder = [part for part in PARTS if progress.has_begun(part)], progress.folder
+    if not started:
+        return []
+    for name in FIXED:
+        if (now := getattr(recipe, name)) != (then := getattr(begun, name)):
+            raise InvalidRequestError(f"{folder} was begun with {name} {then}, and not {now}; leave it out, or {ANEW}", field=name)
+    changed = [part for part in started if anew and part in named]
+    kept = set(started).difference(changed, built_on(changed))
+    if "refiner" in kept:
+        _check_first_sigma(recipe, begun)
+    for part in sorted(kept & recipe.estimators.keys() & begun.estimators.keys()):
+        _check_estimator(part, then=begun.estimators[part], now=recipe.estimators[part])
+    for part in filter(progress.has_ended, started):
+        if part not in changed and (field := _contradicted(recipe, begun, part, progress)):
+            if list(named) != [part]:  # of several, as by `--part denoiser --steps N`, it may have been meant for the others
+                then, now = (getattr(each.parts[part], field) for each in (begun, recipe))
+                raise InvalidRequestError(
+                    f"{part} has ended with {part}.{field} {then}, and not {now}; leave it out, give it more {part}.steps to go on, or "
+                    f"add --part {part} --anew, which sets it aside with the parts that are built on it",
+                    field=f"{part}.{field}",
+                )
+            changed.append(part)
+    return [part for part in started if part in (*changed, *built_on(changed))]
+
+
+def _check_first_sigma(recipe: ModelRecipe, begun: ModelRecipe) -> None:
+    then, now = (each.sized.model.refinement_sigmas[0] for each in (begun, recipe))
+    if now != then:
+        way_out = "keep that first level, or add --part refiner --anew"
+        raise InvalidRequestError(f"the refiner learns refinement_sigmas from {then}, and not {now}; {way_out}", field="refinement_sigmas")
+
+
+def _check_estimator(part: str, *, then: str, now: str) -> None:
+    if now != then:
+        field, way_out = ESTIMATORS[part], f"leave it out, or add --part {part} --anew"
+        raise InvalidRequestError(f"{part} learns from {field} {then}, and not {now}; {way_out}", field=field)
+
+
+def _contradicted(recipe: ModelRecipe, begun: ModelRecipe, part: str, progress: Progress) -> str | None:
+    """Return a setting of a part that has ended which no further step could follow."""
+    now, then = recipe.parts[part], begun.parts[part]
+    if now.steps < progress.result_of(part).steps:
+        return "steps"
+    if part in progress.rounds_left(recipe):
+        return None
+    return next((field for field in ("batch", "learning_rate") if getattr(now, field) != getattr(then, field)), None)
+
+
+def _rows_of(footage: Footage) -> list[dict[str, Any]]:
+    return [
+        {
+            "video": readable(clip.row.name),
+            "digest": clip.digest,
+            "captions": list(clip.row.captions),
+            "is_held_out": clip.digest in footage.unseen,
+            "reason": clip.reason or None,
+        }
+        for clip in footage.clips
+    ]
+
+
+def _check_needs(left: Sequence[str], outdated: Sequence[str], progress: Progress) -> None:
+    for part in left:
+        for need in PARTS[part].needs:
+            if need not in left and (need in outdated or not progress.has_ended(need)):
+                raise InvalidRequestError(
+                    f"{part} is trained on {need}, which has not ended; add --part {need}, or leave --part out", field="part"
+                )
+
+
+def _check_begun(left: Sequence[str], outdated: Sequence[str], progress: Progress) -> None:
+    """Refuse more steps of a part while another has stopped halfway: that one's checkpoint would not see them."""
+    halfway = [part for part in PARTS if part not in (*left, *outdated) and list_checkpoints(progress.folders_of(part)[-1])]
+    for part in (part for part in left if progress.has_ended(part) and part not in outdated):
+        for other in halfway:
+            if part in PARTS[other].runs_with or PARTS[other].network == PARTS[part].network:
+                message = f"{other} has stopped halfway, and must end before {part} goes on; add --part {other}, or leave --part out"
+                raise InvalidRequestError(message, field="part")

@@ -1,0 +1,150 @@
+"""The folder of a run: which parts have ended, how many steps each has left, and the weights that they make together.
+
+runs/NAME/PART/            checkpoints while it trains, log.jsonl, samples/, then weights/ and result.json
+runs/NAME/PART/round-2/    the same, for the steps that it takes after it has ended once
+runs/NAME/model/           links to the latest weights, from which the next part reads
+runs/NAME/set-aside/1/     parts that were begun anew, with the recipe that they had
+"""
+
+import shutil
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from itertools import count, takewhile
+from math import ceil
+from pathlib import Path
+
+from aiprod.training.engine.checkpoints import list_checkpoints, remove_checkpoints, saved_step
+from aiprod.training.engine.starts import RECIPE
+from aiprod.training.pretrain.parts import PARTS
+from aiprod.training.pretrain.recipe import ModelRecipe
+from aiprod_components.files.user_files import sync, write_file
+from aiprod_components.files.written_values import Strict
+
+RESULT = "result.json"
+WEIGHTS = "weights"
+SAMPLES = "samples"
+MODEL = "model"
+SET_ASIDE = "set-aside"
+CACHE = "cache"
+CACHED = ("latents", "captions", "sounds")  # its folders
+TRAJECTORIES = "trajectories"  # the folder beside a part's weights
+NEW_CARD = "card"  # the folder for the model card while the model's own has been edited
+INSTALLED = "installed.json"  # the digest of each file that the run has written into the model's folder
+PLACE = ".place"  # has the path of the run's folder at its last start, by which a copy is recognized
+ANEW = "anew.txt"  # names the parts for which others were last set aside
+UNTRAINED = "text"  # the folder with the weights that the run begins with: the text encoder, or a whole model
+NAMES = (*PARTS, UNTRAINED, MODEL, CACHE, SET_ASIDE, ANEW, NEW_CARD, INSTALLED, PLACE)  # of all that is written here
+ADAPTING_SHARE = 0.1  # of its steps, which a part takes when a network that it runs with has changed
+
+
+class Result(Strict):
+    """What a round of a part has reached.
+
+    `steps` are those of the recipe, for all rounds so far. `held_out` has the losses on held-out clips, and `psnr` and `ssim` are a
+    VAE's. `serial` counts the rounds of all parts in the order in which they ended; where it is equal, the order of the parts decides.
+    """
+
+    steps: int
+    held_out: dict[str, float]
+    psnr: float | None = None
+    ssim: float | None = None
+    serial: int = 0
+
+
+@dataclass(frozen=True)
+class Round:
+    """The steps that a part takes next. `number` is 1 for its first."""
+
+    part: str
+    number: int
+    steps: int
+    folder: Path
+
+
+@dataclass(frozen=True)
+class Progress:
+    folder: Path
+
+    @property
+    def model(self) -> Path:
+        return self.folder / MODEL
+
+    def weights_of(self, part: str) -> Path:
+        """Return the weights of a part's first round."""
+        return self.folder / part / WEIGHTS
+
+    def has_begun(self, part: str) -> bool:
+        return self.has_ended(part) or bool(list_checkpoints(self.folder / part))
+
+    def has_ended(self, part: str) -> bool:
+        """Return whether a part has ended at least once."""
+        return (self.folder / part / RESULT).is_file()
+
+    def result_of(self, part: str) -> Result:
+        """Return the result of a part's last round that has ended."""
+        return _read_result(self._ended(part)[-1])
+
+    def folders_of(self, part: str) -> list[Path]:
+        """Return the folders of a part's rounds, with the one that has not ended."""
+        ended = self._ended(part)
+        return [*ended, self._folder_of(part, len(ended) + 1)]
+
+    def steps_taken(self, part: str) -> int:
+        ended = self.result_of(part).steps if self.has_ended(part) else 0
+        return ended + saved_step(self.folders_of(part)[-1])
+
+    def rounds_left(self, recipe: ModelRecipe, *, anew: Collection[str] = ()) -> dict[str, Round]:
+        """Return the next round of each part that needs one, if the parts `anew` begin again."""
+        results = {part: self.result_of(part) for part in recipe.trained_parts if self.has_ended(part) and part not in anew}
+        left: dict[str, Round] = {}
+        for part in recipe.trained_parts:
+            steps = recipe.parts[part].steps
+            if part not in results:
+                left[part] = Round(part, 1, steps, self._folder_of(part, 1))
+                continue
+            others = [other for other in PARTS[part].runs_with if other in recipe.trained_parts]
+            is_stale = any(other in left or results[other].serial > results[part].serial for other in others)
+            if (more := max(steps - results[part].steps, ceil(ADAPTING_SHARE * steps) if is_stale else 0)) > 0:
+                number = len(self._ended(part)) + 1
+                left[part] = Round(part, number, more, self._folder_of(part, number))
+        return left
+
+    def latest_weights(self) -> list[Path]:
+        """Return the folders of weights of all rounds that have ended, the latest last."""
+        folders = [folder for part in (UNTRAINED, *PARTS) for folder in self._ended(part)]
+        return [folder / WEIGHTS for folder in sorted(folders, key=lambda folder: _read_result(folder).serial)]
+
+    def end(self, folder: Path, result: Result) -> None:
+        """Note that the round in a folder has ended, and free the disk of all that only resuming it needs."""
+        sync(*(folder / WEIGHTS).rglob("*"), folder / WEIGHTS)
+        serial = max((_read_result(weights.parent).serial + 1 for weights in self.latest_weights()), default=0)
+        write_file(folder / RESULT, result.model_copy(update={"serial": serial}).model_dump_json(indent=2, exclude_none=True))
+        remove_checkpoints(folder)
+        shutil.rmtree(folder / TRAJECTORIES, ignore_errors=True)
+
+    def is_beginning_anew(self, named: Sequence[str]) -> bool:
+        """Return whether these parts were the last to begin anew, and have not all ended since: the command is repeated after a crash."""
+        file = self.folder / ANEW
+        return file.is_file() and set(file.read_text().split()) == set(named) and not all(map(self.has_ended, named))
+
+    def set_aside(self, parts: Sequence[str], *, named: Sequence[str]) -> Path:
+        """Move these parts out of the way, so that the `named` ones begin anew. Return where they are."""
+        place = next(place for number in count(1) if not (place := self.folder / SET_ASIDE / str(number)).exists())
+        place.mkdir(parents=True)
+        shutil.copyfile(self.folder / RECIPE, place / RECIPE)
+        for part in reversed(parts):  # after a crash in between, no part is left without what it was built on
+            (self.folder / part).rename(place / part)
+        sync(place)
+        write_file(self.folder / ANEW, "\n".join(named))
+        return place
+
+    def _folder_of(self, part: str, number: int) -> Path:
+        return self.folder / part if number == 1 else self.folder / part / f"round-{number}"
+
+    def _ended(self, part: str) -> list[Path]:
+        folders = (self._folder_of(part, number) for number in count(1))
+        return list(takewhile(lambda folder: (folder / RESULT).is_file(), folders))
+
+
+def _read_result(folder: Path) -> Result:
+    return Result.model_validate_json((folder / RESULT).read_bytes())

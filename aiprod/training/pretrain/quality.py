@@ -1,0 +1,176 @@
+"""Measure a finished model on held-out clips, with the stages that serve it, and make sample videos."""
+
+import gc
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from statistics import fmean
+from typing import Any, NamedTuple, cast
+
+import torch
+from einops import rearrange
+from torch import Tensor
+
+from aiprod.training.finetune.dataset import Watcher
+from aiprod.training.pretrain.encoded import decode
+from aiprod.training.pretrain.footage import Span, spread
+from aiprod.training.pretrain.pixels import HELD_OUT_SPANS, FrameReader, Frames, halved, resized
+from aiprod.training.pretrain.planner import ModelRun
+from aiprod.training.pretrain.progress import SAMPLES
+from aiprod_components.architectures import make_family
+from aiprod_components.calls import EncodeFrames, EncodePrompt, Guidance, Refine, Sampling, Upsample
+from aiprod_components.evaluation import compare_videos
+from aiprod_components.families.base import Family
+from aiprod_components.families.model_file import FAMILY
+from aiprod_components.files.user_files import write_file
+from aiprod_components.local import LocalStages, NoProgress, run_plan
+from aiprod_components.media.frames import to_bytes
+from aiprod_components.media.output.encode import encode_chunks
+from aiprod_components.models.aiprod_v2.video_vae import VideoVAE
+from aiprod_components.pipelines import parse_request
+from aiprod_components.stages.base import Stage
+from aiprod_components.tensors import Frames as Pixels
+from aiprod_components.tensors import Latents
+from aiprod_components.values import VideoShape
+
+SHOWN = 4  # captions of held-out clips for which videos are made; FVD takes all
+PAIRED = 64  # held-out spans at most, where FVD or LPIPS is computed
+
+
+class Likeness(NamedTuple):
+    """How near frames are to the true ones."""
+
+    psnr: float
+    ssim: float
+
+    def describe(self) -> str:
+        return f"PSNR {self.psnr:.2f} dB, SSIM {self.ssim:.3f}"
+
+
+@dataclass(frozen=True)
+class Quality:
+    """Means over `spans` held-out spans.
+
+    The last three begin with a span's latents at half its sides: decoded and `enlarged` bicubically, `upsampled`, and then `refined`.
+    LPIPS is of the VAE's frames, and FVD of videos for the spans' captions; each is None without its weights.
+    """
+
+    spans: int
+    vae: Likeness
+    enlarged: Likeness
+    upsampled: Likeness
+    refined: Likeness
+    lpips: float | None
+    fvd: float | None
+
+
+def likeness(ours: Frames, true: Frames) -> Likeness:
+    """Compare frame by frame: a whole clip in float32 would take gigabytes."""
+    from torchmetrics.functional.image import structural_similarity_index_measure
+
+    errors, similarities = list[float](), list[float]()
+    for pair in zip(ours, true, strict=True):
+        one, other = (rearrange(frame, "h w c -> 1 c h w") / 255 for frame in pair)
+        errors.append((one - other).square().mean().item())
+        similarities.append(cast(Tensor, structural_similarity_index_measure(one, other, data_range=1.0)).item())
+    return Likeness(-10 * torch.tensor(fmean(errors)).clamp(min=1e-10).log10().item(), fmean(similarities))
+
+
+class OneStage:
+    """Keeps only the stage that was used last: at the specified size, all of them together fill a card of 8 GB."""
+
+    def __init__(self, family: Family, *, device: torch.device) -> None:
+        self._make = partial(LocalStages, family, device=device)
+        self._name = ""
+        self._stages = self._make()
+
+    def __getitem__(self, name: str) -> Stage[Any, Any]:
+        if name != self._name:
+            self._name = name
+            self._stages = self._make()
+            gc.collect()  # hooks hold their networks in cycles
+        return self._stages[name]
+
+
+class Examiner:
+    """The stages of a finished model, in this process. On a card that `is_small`, they take turns."""
+
+    def __init__(self, model: Path, *, device: torch.device, is_small: bool = False) -> None:
+        self._family = make_family(FAMILY, weights=str(model))
+        self._stages = (OneStage if is_small else LocalStages)(self._family, device=device)
+        self._vae = cast(VideoVAE, self._family.load("vae")).to(device)
+        self._device = device
+
+    def reconstruct(self, frames: Frames, *, frame_rate: float) -> Frames:
+        return self._decode(self._encode(frames, frame_rate))
+
+    def enlarge(self, frames: Frames, caption: str, *, frame_rate: float) -> tuple[Frames, Frames, Frames]:
+        """Return what interpolation, the upsampler, and stage 2 after it make of the frames' latents at half their sides."""
+        video = VideoShape(len(frames), frames.shape[1], frames.shape[2], frame_rate)
+        draft = self._encode(halved(frames), frame_rate)
+        doubled = self._run(Upsample(draft, video))
+        sampling = Sampling(self._family.sampling.refinement_sigmas, Guidance(), 0)
+        refined = self._run(Refine(self._run(EncodePrompt(caption, None)), doubled, video, sampling))
+        return resized(self._decode(draft), height=video.height, width=video.width), self._decode(doubled), self._decode(refined)
+
+    def generate(self, prompt: str, *, seed: int) -> bytes:
+        """Return the mp4 of the default pipeline."""
+        plan = parse_request({"prompt": prompt, "seed": seed}, family=self._family).plan(self._family)
+        return run_plan(plan, stages=self._stages).data
+
+    def _encode(self, frames: Frames, frame_rate: float) -> Latents:
+        return self._run(
+            EncodeFrames(Pixels(frames[None], frame_rate), VideoShape(len(frames), frames.shape[1], frames.shape[2], frame_rate))
+        )
+
+    @torch.inference_mode()
+    def _decode(self, latents: Latents) -> Frames:
+        return to_bytes(decode(self._vae, latents.video.to(self._device)))[0]
+
+    def _run(self, call: Any) -> Any:
+        return self._stages[call.stage].run(call, NoProgress())
+
+
+def measure_quality(run: ModelRun, reader: FrameReader, watcher: Watcher) -> Quality:
+    """Measure the model, and write videos of held-out captions into the run's folder."""
+    recipe, folder = run.recipe, run.folder / SAMPLES
+    examiner = Examiner(run.output, device=torch.device(recipe.device), is_small=recipe.offloaded)
+    spans = spread(run.footage.held_out, PAIRED if recipe.i3d or recipe.alexnet else HELD_OUT_SPANS)
+    for file in (file for kind in ("true", "decoded", "made") for file in (folder / kind).glob("*")):
+        if file.stem.isdigit():
+            file.unlink()
+    found = list[list[Likeness]]()
+    with watcher.counted("measuring", len(spans)) as watch:
+        for number, span in enumerate(spans):
+            true, rate = reader.frames(span), span.video.frame_rate
+            made = [examiner.reconstruct(true, frame_rate=rate), *examiner.enlarge(true, span.captions[0], frame_rate=rate)]
+            found.append([likeness(frames, true) for frames in made])
+            for name, frames in (("true", true), ("decoded", made[0])):
+                _write(folder / name / f"{number}.mp4", encode_chunks([frames[None]], frame_rate=rate))
+            if recipe.i3d or span in spread(spans, SHOWN):
+                _write(folder / "made" / f"{number}.mp4", examiner.generate(span.captions[0], seed=number))
+                _write(folder / "made" / f"{number}.txt", span.captions[0].encode(errors="replace"))
+            watch(number + 1)
+    vae, enlarged, upsampled, refined = (Likeness(*map(fmean, zip(*each, strict=True))) for each in zip(*found, strict=True))
+    lpips = recipe.alexnet and compare_videos(_pairs(folder, "decoded", spans), alexnet=Path(recipe.alexnet)).lpips
+    fvd = recipe.i3d and compare_videos(_pairs(folder, "made", spans), i3d=Path(recipe.i3d)).fvd
+    return Quality(len(spans), vae, enlarged, upsampled, refined, lpips or None, fvd or None)
+
+
+def make_samples(run: ModelRun) -> list[bytes]:
+    """Return a video for each of the recipe's `prompts`."""
+    if not run.recipe.prompts:
+        return []
+    gc.collect()  # the stages that have measured
+    examiner = Examiner(run.output, device=torch.device(run.recipe.device), is_small=run.recipe.offloaded)
+    return [examiner.generate(prompt, seed=number) for number, prompt in enumerate(run.recipe.prompts)]
+
+
+def _pairs(folder: Path, kind: str, spans: Sequence[Span]) -> list[tuple[Path, Path]]:
+    return [(folder / kind / f"{number}.mp4", folder / "true" / f"{number}.mp4") for number in range(len(spans))]
+
+
+def _write(file: Path, content: bytes) -> None:
+    file.parent.mkdir(parents=True, exist_ok=True)
+    write_file(file, content)

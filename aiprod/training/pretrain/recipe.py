@@ -1,0 +1,213 @@
+"""The settings of a new model: written into the folder of its run, and what counts from then on."""
+
+from collections.abc import Collection, Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, Literal, Self
+
+from pydantic import Field, PositiveFloat, PositiveInt, model_validator
+
+from aiprod.training.engine.devices import machine_defaults
+from aiprod.training.engine.trackers import TrackerName
+from aiprod.training.pretrain.design import RECOMMENDED, Design
+from aiprod.training.pretrain.parts import CAMERAS, PARTS, REQUIRED
+from aiprod.training.pretrain.sizes import SIZES, Size, SizeName
+from aiprod.training.pretrain.times import seconds_in
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.families.model_file import Sigmas, VideoSize
+from aiprod_components.files.written_values import EncodingName, Strict, correct, describe
+from aiprod_components.hub.catalogue import DEFAULT_PARTS, or_default
+from aiprod_components.values import VideoShape
+
+SIDE = 32  # of which sides are multiples: stage 1 has half of them, in latents of 16 pixels
+SHORTEST_SIDE = 64
+FEWEST_FRAMES = 17  # a chunk of a long video begins with nine frames of the one before
+OPTIONAL = tuple(name for name in PARTS if name not in REQUIRED)
+FIRST_SIGMAS = (0.75, 1.25)  # times the first of `refinement_sigmas`, between which the refiner learns to begin
+ESTIMATORS = {"depth": "depth_estimator", "pose": "pose_estimator"}  # part -> the field, and the arg of a family, that names its model
+PATHS = ("data", "output", "weights", "held_out", "i3d", "alexnet")
+
+
+class PartSettings(Strict):
+    """How a part is trained. A step has `batch` clips, of which `at_once` are computed together (None: all)."""
+
+    steps: PositiveInt
+    batch: PositiveInt
+    learning_rate: PositiveFloat
+    at_once: PositiveInt | None = None
+
+    @property
+    def rows(self) -> int:
+        """The clips that are computed together: the most up to `at_once` by which the batch can be divided."""
+        return max(rows for rows in range(1, min(self.at_once or self.batch, self.batch) + 1) if self.batch % rows == 0)
+
+
+class ModelRecipe(Strict):
+    """A run that trains a new model.
+
+    `phase_share` of a phase's clips are its own, and the rest are any: a phase on its own clips alone forgets the others.
+    """
+
+    new_model: SizeName
+    data: str
+    output: str
+    weights: str | None = None  # a finished model that all parts begin with (None: untrained networks)
+    held_out: str | None = None  # clips that are only measured (None: some of `data`)
+    caption: str | None = None  # of clips that have none
+    encoding: EncodingName | None = None  # of captions and tables that are not UTF-8
+    text_encoder: str = DEFAULT_PARTS["pretrained"]
+    depth_estimator: str = DEFAULT_PARTS["depth_estimator"]
+    pose_estimator: str = DEFAULT_PARTS["pose_estimator"]
+    size: VideoSize
+    patch: Literal[1, 2] = 2
+    design: Design = Design()
+    refinement_sigmas: Sigmas | None = None  # the noise levels of stage 2 (None: those of the size's `model`)
+    sound: bool = True
+    phase_share: float = Field(default=0.5, ge=0, le=1)
+    max_spans: PositiveInt | None = 16  # of a clip (None: all). Only runs that were begun without this field keep the limit
+    seed: int = 0
+    parts: dict[str, PartSettings]
+    device: str
+    threads: PositiveInt
+    precision: Literal["float32", "bfloat16"]
+    checkpointing: bool = False
+    offloaded: bool = False
+    memory: PositiveFloat | None = None  # GB of the GPU that the run may use (None: what is free)
+    card: str | None = Field(default=None, coerce_numbers_to_str=True)  # that the run is planned for (None: the device)
+    time: str | None = Field(default=None, coerce_numbers_to_str=True)  # such as "6 weeks", by which size and steps are chosen
+    hours: float | None = Field(default=None, gt=0, allow_inf_nan=False)  # of footage that the run is planned for (None: of the clips)
+    save_every_seconds: PositiveFloat = 180
+    report_to: tuple[TrackerName, ...] = ()
+    prompts: tuple[str, ...] = ()  # of the samples that the model card shows
+    i3d: str | None = None  # the file with which FVD is computed
+    alexnet: str | None = None  # and LPIPS
+
+    @model_validator(mode="after")
+    def _fits_the_latents(self) -> Self:
+        for name, side in (("width", self.size.width), ("height", self.size.height)):
+            if side % SIDE or side < SHORTEST_SIDE:
+                nearest = max(round(side / SIDE) * SIDE, SHORTEST_SIDE)
+                raise ValueError(f"size.{name} must be a multiple of {SIDE} from {SHORTEST_SIDE} on, got {side}; nearest is {nearest}")
+        frames = self.size.num_frames
+        if (frames - 1) % 4 or frames < FEWEST_FRAMES:
+            nearest = max(round((frames - 1) / 4) * 4 + 1, FEWEST_FRAMES)
+            raise ValueError(f"size.num_frames must be 1 + a multiple of 4 from {FEWEST_FRAMES} on, got {frames}; nearest is {nearest}")
+        if self.parts.keys() - OPTIONAL != set(REQUIRED):
+            raise ValueError(f"parts must have {', '.join(REQUIRED)}, and may have {', '.join(OPTIONAL)}")
+        return self
+
+    @model_validator(mode="after")
+    def _has_a_unit(self) -> Self:
+        if self.time is not None:
+            seconds_in(self.time)
+        return self
+
+    @property
+    def sized(self) -> Size:
+        """The size, with this run's video, networks and stage 2."""
+        return _sized(self.new_model, self.size, self.patch, self.design, self.refinement_sigmas)
+
+    @property
+    def estimators(self) -> dict[str, str]:
+        """The model that makes the references of a part, for those of this run that need one."""
+        return {part: or_default(getattr(self, field), part=field) for part, field in ESTIMATORS.items() if part in self.parts}
+
+    @property
+    def video(self) -> VideoShape:
+        return VideoShape(**self.size.model_dump())
+
+    @property
+    def trained_parts(self) -> list[str]:
+        return [name for name, part in PARTS.items() if name in self.parts and (self.sound or not part.is_sound)]
+
+
+def _sized(name: SizeName, video: VideoSize, patch: int, design: Design, sigmas: tuple[float, ...] | None) -> Size:
+    size = SIZES[name]
+    if sigmas is not None:
+        lowest, highest = (min(factor * sigmas[0], 1.0) for factor in FIRST_SIGMAS)
+        size = replace(size, drafts=size.drafts.model_copy(update={"lowest": lowest, "highest": highest}))
+    return replace(
+        size,
+        model=size.model.model_copy(update={"video": video, "refinement_sigmas": sigmas or size.model.refinement_sigmas}),
+        vae=design.vae(size.vae),
+        backbone=design.backbone(replace(size.backbone, patch=patch)),
+        sound_stream=replace(size.sound_stream, sound=design.backbone(size.sound_stream.sound)),
+    )
+
+
+def default_fields(name: object, wishes: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields that a size and this machine suggest. Raises InvalidRequestError for an unknown size or device."""
+    size = next((size for known, size in SIZES.items() if known == name), None)
+    if size is None:
+        raise InvalidRequestError(f"--new-model must be one of {', '.join(SIZES)}, got {name!r}", field="new_model")
+    parts = {name: _default_settings(name, size) for name in REQUIRED}
+    return {
+        "size": size.model.video.model_dump(),
+        "design": RECOMMENDED.model_dump(),
+        "refinement_sigmas": list(size.refinement_sigmas),
+        "max_spans": None,
+        "parts": parts,
+        **machine_defaults(wishes),
+    }
+
+
+def _default_settings(name: str, size: Size) -> dict[str, Any]:
+    part = PARTS[name]
+    return {"steps": size.steps[name], "batch": part.batch, "learning_rate": float(f"{part.learning_rate * size.rate_factor:.3g}")}
+
+
+def with_wishes(fields: Mapping[str, Any], wishes: Mapping[str, Any], *, chosen: Collection[str]) -> ModelRecipe:
+    """Return the recipe of these fields, changed by a command's wishes. Raises InvalidRequestError naming field, value and way out.
+
+    A wish may name a part, as in `vae.steps`. The wish `steps` is for each `chosen` part; none stands for all that the run has.
+    An optional part joins the run when it is chosen or wished.
+    """
+    wishes = spread_cameras(wishes)
+    changes = {name: wish for name, wish in wishes.items() if name != "steps" and not _is_part(name, wish)}
+    changes |= {name: str(Path(changes[name]).absolute()) for name in PATHS if isinstance(changes.get(name), str)}
+    folders = (name for name in ESTIMATORS.values() if isinstance(changes.get(name), str) and Path(changes[name]).is_dir())
+    content = _merged(fields, changes | {name: str(Path(changes[name]).absolute()) for name in folders})
+    content = _with_optional(content, {*chosen, *wishes})
+    if "steps" in wishes:
+        content = _merged(content, {"parts": {name: {"steps": wishes["steps"]} for name in chosen or _parts_in(content)}})
+    content = _merged(content, {"parts": {name: wish for name, wish in wishes.items() if _is_part(name, wish)}})
+    if faults := correct(content, ModelRecipe):
+        field, message = describe(content, faults[0], ModelRecipe)
+        if not faults[0]["loc"] and (refusal := faults[0].get("ctx", {}).get("error")):  # of the whole recipe, which is no file
+            raise InvalidRequestError(str(refusal), field=field)
+        option = field.removeprefix("parts.")  # users name a part without this
+        raise InvalidRequestError(message.replace(field, option, 1), field=option)
+    return ModelRecipe.model_validate(content)
+
+
+def spread_cameras(wishes: Mapping[str, Any]) -> dict[str, Any]:
+    """Turn a wish such as `cameras.steps` into one for each camera's part. Their own wishes win."""
+    others = {name: wish for name, wish in wishes.items() if name != "cameras"}
+    return _merged(dict.fromkeys(CAMERAS, wishes["cameras"]), others) if "cameras" in wishes else others
+
+
+def _with_optional(content: dict[str, Any], named: Collection[str]) -> dict[str, Any]:
+    """Give the optional parts that are named, or partly set, the defaults for what they lack."""
+    own = _parts_in(content)
+    size = next((size for known, size in SIZES.items() if known == content.get("new_model")), None)
+    if size is None or not own:  # validation says what is wrong
+        return content
+    defaults = {name: _default_settings(name, size) for name in OPTIONAL if name in named or name in own}
+    return content | {"parts": _merged(own, _merged(defaults, own))}
+
+
+def _parts_in(content: Mapping[str, Any]) -> Mapping[str, Any]:
+    return parts if isinstance(parts := content.get("parts"), Mapping) else {}
+
+
+def _is_part(name: str, wish: object) -> bool:
+    """Return whether a wish is about a part. `sound=false` is the recipe's field, and `sound.steps` the part's."""
+    return name in PARTS and (name != "sound" or isinstance(wish, Mapping))
+
+
+def _merged(fields: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any]:
+    merged = dict(fields)
+    for name, change in changes.items():
+        own = merged.get(name)
+        merged[name] = _merged(own, change) if isinstance(own, Mapping) and isinstance(change, Mapping) else change
+    return merged

@@ -1,0 +1,74 @@
+"""a run as it stands -> report.html in its folder: figures, the curves and samples of each part, and videos beside the held-out clips"""
+
+from html import escape
+from pathlib import Path
+
+from aiprod.training.data.files import readable
+from aiprod.training.engine.loop import LOG, read_log
+from aiprod.training.finetune.report import PAGE, curve, save_report, video
+from aiprod.training.pretrain.parts import PARTS
+from aiprod.training.pretrain.planner import ModelRun
+from aiprod.training.pretrain.progress import SAMPLES
+from aiprod.training.pretrain.quality import Quality
+from aiprod.training.pretrain.tables import Table, parts_table, quality_table, vae_table
+
+VIDEOS = {"true": "the held-out clip", "decoded": "through the VAE", "made": "made for its caption"}
+MOST_SHOWN = 8
+
+
+def write_report(run: ModelRun, quality: Quality | None = None) -> None:
+    """Write the report. `quality` is None until all parts have ended."""
+    recipe, progress = run.recipe, run.progress
+    of_vae = vae_table(progress.result_of("vae")) if progress.has_ended("vae") else []
+    tables = [of_vae if quality is None else quality_table(quality), parts_table(run)]
+    rounds = {
+        folder: PARTS[part].title if number == 1 else f"{PARTS[part].title}, round {number}"
+        for part in recipe.trained_parts
+        for number, folder in enumerate(progress.folders_of(part), 1)
+    }
+    samples = [_round_samples(folder, title, below=run.folder) for folder, title in rounds.items()]
+    page = PAGE.format(
+        title=escape(readable(run.output.name)),
+        facts=escape(f"{recipe.sized.model.title}, {recipe.video.describe()}, from {readable(recipe.data)}"),
+        curves="\n".join([*map(_html, filter(None, tables)), *(_curves(folder, title) for folder, title in rounds.items())]),
+        samples="\n".join(["" if quality is None else _final_samples(run), *samples]),
+    )
+    save_report(page, run.folder)
+
+
+def _html(table: Table) -> str:
+    head, *rows = table
+    lines = ["".join(f"<th>{escape(cell)}" for cell in head), *("".join(f"<td>{escape(cell)}" for cell in row) for row in rows)]
+    return "<table>" + "".join(f"<tr>{line}" for line in lines) + "</table>"
+
+
+def _curves(folder: Path, title: str) -> str:
+    records = read_log(folder / LOG)
+    names = dict.fromkeys(name for record in records for name in record if name == "loss" or name.startswith("held_out"))
+    points = {name: {record["step"]: record[name] for record in records if name in record} for name in names}
+    return "".join(curve(f"{title}, {name.replace('_', ' ')}", list(points[name].items())) for name in names)
+
+
+def _round_samples(folder: Path, title: str, *, below: Path) -> str:
+    """Show the videos of a round: a row for each held-out clip, with the VAE's reconstruction or a phase's steps."""
+    rows: dict[str, list[Path]] = {}
+    for file in sorted((folder / SAMPLES).glob("*/*.mp4"), key=lambda file: (file.stem, file.parent.name != "true", file.parent.name)):
+        rows.setdefault(file.stem, []).append(file)
+    shown = [f"<h2>{escape(title)}</h2>"] if rows else []
+    for files in rows.values():
+        caption = files[-1].with_suffix(".txt")
+        shown.append(f"<p>{escape(caption.read_text(encoding='utf-8')) if caption.is_file() else ''}</p>")
+        shown += (video(file.relative_to(below), _name_of(file.parent.name)) for file in files)
+    return "\n".join(shown)
+
+
+def _name_of(samples: str) -> str:
+    return VIDEOS.get(samples) or f"step {samples.lstrip('0')}"
+
+
+def _final_samples(run: ModelRun) -> str:
+    rows = list[str]()
+    for caption in sorted((run.folder / SAMPLES / "made").glob("*.txt"))[:MOST_SHOWN]:
+        videos = "".join(video(Path(SAMPLES, kind, f"{caption.stem}.mp4"), title) for kind, title in VIDEOS.items())
+        rows.append(f"<h2>{escape(caption.read_text(encoding='utf-8'))}</h2>\n{videos}")
+    return "\n".join(rows)

@@ -1,0 +1,180 @@
+"""a planned run -> its parts, one after the other -> the model's folder, with a report and a model card
+
+A model's folder that is finished stays as it is until all parts of its successor have ended.
+"""
+
+import shutil
+import time
+from collections.abc import Generator
+from contextlib import closing
+from functools import partial
+from math import isfinite
+from pathlib import Path
+
+import torch
+
+from aiprod.training.engine.checkpoints import list_checkpoints
+from aiprod.training.engine.loop import Observer
+from aiprod.training.engine.ranks import is_first, wait_for_all
+from aiprod.training.finetune.dataset import Watcher
+from aiprod.training.finetune.estimate import duration
+from aiprod.training.model_upload import CARD
+from aiprod.training.objectives.base import Place
+from aiprod.training.objectives.flow import FlowObjective
+from aiprod.training.pretrain.first_weights import copy_model
+from aiprod.training.pretrain.magnitudes import write_magnitudes
+from aiprod.training.pretrain.model_card import card_of
+from aiprod.training.pretrain.model_folder import ModelFolder, files_in, link_all
+from aiprod.training.pretrain.part_objectives import PartObjectives
+from aiprod.training.pretrain.parts import PARTS, PHASES
+from aiprod.training.pretrain.planner import ModelRun, note_run
+from aiprod.training.pretrain.progress import CACHE, CACHED, NEW_CARD, RESULT, SAMPLES, UNTRAINED, WEIGHTS, Result, Round
+from aiprod.training.pretrain.quality import Quality, make_samples, measure_quality
+from aiprod.training.pretrain.report import write_report
+from aiprod.training.pretrain.samples import PhaseSampler, measure_vae
+from aiprod.training.pretrain.text import write_untrained
+from aiprod.training.runs import PartToTrain, ProgressBar, Training
+from aiprod_components.errors import NumericalError
+from aiprod_components.families.model_file import FAMILY, MODEL_FILE
+from aiprod_components.files.user_files import is_foreign, write_editable, write_file
+
+
+def train_model(run: ModelRun, *, watcher: Watcher) -> bool:
+    """Train the parts that are left, each from where it was. Return whether the model is whole."""
+    training_of(run).train_alone(watcher)
+    return not run.progress.rounds_left(run.recipe)
+
+
+def training_of(run: ModelRun) -> Training:
+    return Training(run.output.name, run.folder, run.recipe, partial(_note, run), partial(_parts, run), is_elastic=True)
+
+
+def _note(run: ModelRun, watcher: Watcher) -> None:
+    """Set outdated parts aside, and note the settings."""
+    progress = run.progress
+    if not any(map(progress.has_begun, PARTS)):  # its settings may have changed
+        (run.folder / UNTRAINED / RESULT).unlink(missing_ok=True)
+        for folder in (*(run.folder / CACHE / name for name in CACHED), progress.weights_of(UNTRAINED)):
+            shutil.rmtree(folder, ignore_errors=True)
+    known = files_in(progress.latest_weights())
+    if run.outdated:
+        place = progress.set_aside(run.outdated, named=run.named)
+        watcher.say(f"set aside in {place}, to begin anew: {', '.join(run.outdated)}")
+    for change in note_run(run):
+        watcher.say(change)
+    _write_first_weights(run)
+    output = ModelFolder(run.output, progress)
+    output.adopt()
+    if not _is_finished(run.output):
+        output.remove(name.as_posix() for name in known.keys() - files_in(progress.latest_weights()).keys())
+
+
+def _parts(run: ModelRun, watcher: Watcher) -> Generator[PartToTrain]:
+    recipe, progress = run.recipe, run.progress
+    if is_first():
+        _gather_weights(run)
+    wait_for_all()
+    objectives = PartObjectives(recipe, run.footage, cache=run.folder / CACHE, encoder=_first_vae(run), watcher=watcher)
+    with closing(objectives.reader):
+        # A round with a checkpoint comes first: it would not see what an earlier part learns now.
+        for only_begun in (True, False):
+            rounds = [left for part, left in progress.rounds_left(recipe).items() if part in run.left]
+            rounds = [left for left in rounds if list_checkpoints(left.folder) or not only_begun]
+            wait_for_all()
+            for left in rounds:
+                earlier = sum(progress.result_of(each).steps for each in filter(progress.has_ended, recipe.trained_parts))
+                train = partial(_train_round, run, left, objectives, watcher)
+                yield PartToTrain(left.part, PARTS[left.part].title, left.folder, objectives.count_steps(left), earlier, train)
+        if is_first() and not progress.rounds_left(recipe):
+            write_magnitudes(run, watcher)
+            ModelFolder(run.output, progress).install()
+            quality = measure_quality(run, objectives.reader, watcher)
+            write_report(run, quality)
+            _write_card(run, quality, watcher)
+
+
+def _write_card(run: ModelRun, quality: Quality, watcher: Watcher) -> None:
+    """Write the model card and its samples. If the model's card has been edited, they go into the run's folder instead."""
+    videos = make_samples(run)
+    if not is_foreign(run.output / CARD):
+        samples = ModelFolder(run.output, run.progress).replace_samples(videos)
+        write_editable(run.output / CARD, card_of(run, quality, samples))
+        return
+    folder = run.folder / NEW_CARD
+    (folder / SAMPLES).mkdir(parents=True, exist_ok=True)
+    samples = [f"{SAMPLES}/{number}.mp4" for number in range(len(run.recipe.prompts))]
+    for name, video in zip(samples, videos, strict=True):
+        write_file(folder / name, video)
+    write_file(folder / CARD, card_of(run, quality, samples))
+    watcher.say(f"{run.output / CARD} and its samples stay as they are; those for the model as it is now are in {folder}")
+
+
+def _is_finished(output: Path) -> bool:
+    return (output / CARD).is_file()
+
+
+def _first_vae(run: ModelRun) -> Path:
+    """Return the weights that decide the run's latents: a VAE that goes on keeps its encoder."""
+    return run.progress.weights_of("vae" if run.recipe.weights is None else UNTRAINED) / "vae.safetensors"
+
+
+def _write_first_weights(run: ModelRun) -> None:
+    """Fetch the text encoder or copy the given model before the first part, so that a run fails for it now or not at all."""
+    recipe, progress = run.recipe, run.progress
+    if progress.has_ended(UNTRAINED):
+        return
+    if recipe.weights is None:
+        write_untrained(recipe.text_encoder, progress.weights_of(UNTRAINED), seed=recipe.seed)
+    else:
+        copy_model(Path(recipe.weights), progress.weights_of(UNTRAINED), with_sound=recipe.sound, parts=recipe.parts)
+    progress.end(run.folder / UNTRAINED, Result(steps=0, held_out={}))
+
+
+def _gather_weights(run: ModelRun) -> None:
+    """Let the next part find the latest weights, and the model's folder too while it is unfinished."""
+    link_all(run.progress.latest_weights(), run.progress.model)
+    run.recipe.sized.model.write(run.progress.model)
+    if not _is_finished(run.output):
+        if not (run.output / MODEL_FILE).exists():  # first, since a later start knows the folder as its own by it
+            run.output.mkdir(parents=True, exist_ok=True)
+            write_file(run.output / MODEL_FILE, (run.progress.model / MODEL_FILE).read_bytes())
+        ModelFolder(run.output, run.progress).install()
+
+
+def _train_round(run: ModelRun, left: Round, objectives: PartObjectives, watcher: Watcher, observer: Observer, bar: ProgressBar) -> None:
+    recipe, part, folder = run.recipe, left.part, left.folder
+    title = PARTS[part].title
+    began = reported = time.monotonic()
+    objective = objectives.objective(left, Place(FAMILY, weights=run.progress.model, output=folder / WEIGHTS))
+    if part in PHASES and isinstance(objective, FlowObjective):
+        objective.on_checkpoint = PhaseSampler(recipe, objective, folder=folder / SAMPLES).sample_if_due
+
+    def watch(step: int) -> None:
+        nonlocal reported
+        show(step)
+        if is_first() and time.monotonic() - reported > recipe.save_every_seconds:
+            write_report(run)
+            reported = time.monotonic()
+
+    with bar as show:
+        try:
+            held_out = objective.train(folder, watch=watch, observer=observer)
+        except NumericalError as error:
+            rate = f"{part}.learning_rate is {recipe.parts[part].learning_rate:g}"
+            raise NumericalError(f"{title}: {error.message}. {rate}", field=error.field) from error
+    del objective
+    objectives.reader.keep(())
+    if not is_first():
+        return
+    finite = {name: loss for name, loss in held_out.items() if isfinite(loss)}  # JSON has no others
+    result = Result(steps=recipe.parts[part].steps, held_out=finite)
+    losses = ", ".join(f"{loss:.4g}" for loss in held_out.values()) or "none, since no held-out clip suits it"
+    if part == "vae":
+        device = torch.device(recipe.device)
+        found = measure_vae(folder / WEIGHTS, run.footage.held_out, objectives.reader, folder=folder / SAMPLES, device=device)
+        result = result.model_copy(update=found._asdict())
+        losses += f"; {found.describe()}"
+    run.progress.end(folder, result)
+    _gather_weights(run)
+    write_report(run)
+    watcher.say(f"{title}: ended after {duration(time.monotonic() - began)}; held-out loss {losses}")

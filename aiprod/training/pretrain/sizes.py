@@ -1,0 +1,205 @@
+"""The three sizes of a new model: its networks, its videos, and how long each part is trained."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from typing import Literal
+
+from aiprod.training.objectives.backbones import NoiseLevels
+from aiprod.training.objectives.flow import Drafts
+from aiprod.training.pretrain.parts import CAMERAS, OPTIONAL_CONTROLS
+from aiprod_components.diffusion.schedulers import shifted_flow
+from aiprod_components.families.model_file import ModelFile, VideoSize
+from aiprod_components.models.aiprod_v2 import specified
+from aiprod_components.models.configs import (
+    AudioVAEConfig,
+    BackboneConfig,
+    SoundStreamConfig,
+    UpsamplerConfig,
+    VideoVAEConfig,
+    VocoderConfig,
+)
+
+SizeName = Literal["tiny", "small", "specified"]
+
+
+@dataclass(frozen=True)
+class Crop:
+    """The largest window that is cut from clips, in frames and in pixels of a side."""
+
+    num_frames: int
+    side: int
+
+
+@dataclass(frozen=True)
+class Size:
+    """A size of model.
+
+    `rate_factor` multiplies the learning rates of the parts, which are those of the specified size. The refiner learns from at most
+    `full_spans` spans of the clips and each control from `control_spans`, since their latents are costly to keep or to make.
+    A camera's LoRA takes `camera_spans`: from a few it learns their content, and not the move.
+    `full_share` of a phase's batches have the full size, at which pipeline `ti2vid_one_stage` asks the denoiser.
+    A recipe's `design` changes the networks. `refinement_sigmas` are those of a new run, and replace the `model`'s and its `drafts`'.
+    """
+
+    model: ModelFile
+    vae: VideoVAEConfig
+    backbone: BackboneConfig
+    upsampler: UpsamplerConfig
+    audio_vae: AudioVAEConfig
+    vocoder: VocoderConfig
+    sound_stream: SoundStreamConfig
+    optimizer: Literal["muon", "adamw"]
+    rate_factor: float
+    steps: Mapping[str, int]
+    vae_crop: Crop
+    upsampler_crop: Crop
+    sigmas: NoiseLevels
+    drafts: Drafts
+    rank: int
+    trajectories: int
+    full_share: float
+    full_spans: int
+    control_spans: int
+    camera_spans: int
+    refinement_sigmas: tuple[float, ...] = (0.4, 0.3, 0.21, 0.13, 0.06, 0.0)
+
+    def spans_of(self, part: str) -> int:
+        """Return the most spans that the LoRA of a control or a camera learns from."""
+        return self.camera_spans if part in CAMERAS else self.control_spans
+
+
+TINY = Size(
+    model=ModelFile(
+        title="AIPROD v2 tiny",
+        video=VideoSize(width=128, height=96, num_frames=33, frame_rate=16.0),
+        num_inference_steps=24,
+        guidance_scale=2.0,
+        shift=1.0,
+        refinement_sigmas=(0.1, 0.05, 0.0),
+        distilled_sigmas=shifted_flow(8, shift=1.0),
+    ),
+    vae=VideoVAEConfig((8, 16, 32, 64), 64, attention_heads=4, attention_window=4, residual_blocks=(0, 1, 1, 1), linear_code=True),
+    backbone=replace(specified.BACKBONE, latent_channels=64, width=192, heads=4, attention_blocks=4, convolution_blocks=1),
+    upsampler=UpsamplerConfig(latent_channels=64, width=96, blocks=1, linear_map=True),
+    audio_vae=AudioVAEConfig(sample_rate=16_000, window=512, hop=125, bands=64, latent_channels=32, width=128, halvings=3),
+    vocoder=VocoderConfig(sample_rate=16_000, window=512, hop=125, bands=64, width=160, blocks=2),
+    sound_stream=SoundStreamConfig(
+        sound=BackboneConfig(latent_channels=32, width=96, heads=2, attention_blocks=2, convolution_blocks=0, periods=(0.125, 20.0)),
+        video_width=192,
+        bridge_width=64,
+        lag=4.0,
+    ),
+    optimizer="muon",
+    rate_factor=20.0,
+    steps={
+        "vae": 400,
+        "simple": 600,
+        "compound": 500,
+        "complex": 1400,
+        "edge_cases": 300,
+        "refinement": 50,
+        "upsampler": 1500,
+        "refiner": 300,
+        "distilled": 150,
+        "canny": 300,
+        "flow": 150,
+        "preview": 40,
+        "audio_vae": 250,
+        "vocoder": 200,
+        "sound": 200,
+        "listening": 30,
+        "tiny_decoder": 1000,
+        **dict.fromkeys(OPTIONAL_CONTROLS, 300),
+        **dict.fromkeys(CAMERAS, 1500),
+    },
+    vae_crop=Crop(num_frames=9, side=64),
+    upsampler_crop=Crop(num_frames=5, side=128),
+    sigmas=NoiseLevels(mean=0.8, std=1.5, highest=0.08),
+    drafts=Drafts(blur=0.05, lowest=0.08, highest=0.15),
+    rank=32,
+    trajectories=96,
+    full_share=0.4,
+    full_spans=2000,
+    control_spans=32,
+    camera_spans=1000,
+    refinement_sigmas=(0.1, 0.05, 0.0),  # from a higher level, so weak a refiner covers the video with a still texture
+)
+
+SPECIFIED = Size(
+    model=ModelFile(
+        title="AIPROD v2",
+        video=VideoSize(width=768, height=512, num_frames=97, frame_rate=24.0),
+        num_inference_steps=40,
+        guidance_scale=4.0,
+        shift=2.05,
+        refinement_sigmas=(0.909375, 0.725, 0.421875, 0.0),
+        distilled_sigmas=(1.0, 0.99375, 0.9875, 0.98125, 0.975, 0.909375, 0.725, 0.421875, 0.0),
+    ),
+    vae=specified.VAE,
+    backbone=specified.BACKBONE,
+    upsampler=specified.UPSAMPLER,
+    audio_vae=specified.AUDIO_VAE,
+    vocoder=specified.VOCODER,
+    sound_stream=specified.SOUND_STREAM,
+    optimizer="adamw",  # which the specification's rates are for
+    rate_factor=1.0,
+    steps={
+        "vae": 20_000,
+        "simple": 15_000,
+        "compound": 20_000,
+        "complex": 40_000,
+        "edge_cases": 30_000,
+        "refinement": 5_000,
+        "upsampler": 10_000,
+        "refiner": 15_000,
+        "distilled": 4_000,
+        "canny": 3_000,
+        "flow": 3_000,
+        "preview": 200,
+        "audio_vae": 20_000,
+        "vocoder": 20_000,
+        "sound": 15_000,
+        "listening": 2_000,
+        "tiny_decoder": 20_000,
+        **dict.fromkeys(OPTIONAL_CONTROLS, 3_000),
+        **dict.fromkeys(CAMERAS, 3_000),
+    },
+    vae_crop=Crop(num_frames=17, side=128),
+    upsampler_crop=Crop(num_frames=9, side=256),
+    sigmas=NoiseLevels(mean=2.05, std=1.5, highest=0.05),
+    drafts=Drafts(blur=0.1, lowest=0.7, highest=0.95),
+    rank=64,
+    trajectories=2000,
+    full_share=0.15,
+    full_spans=8000,
+    control_spans=4000,
+    camera_spans=4000,
+)
+
+SMALL = replace(
+    SPECIFIED,
+    model=TINY.model.model_copy(
+        update={
+            "title": "AIPROD v2 small",
+            "video": VideoSize(width=384, height=256, num_frames=49, frame_rate=16.0),
+            "num_inference_steps": 30,
+            "guidance_scale": 3.0,
+            "shift": 1.5,
+            "refinement_sigmas": (0.6, 0.4, 0.2, 0.0),
+            "distilled_sigmas": shifted_flow(8, shift=1.5),
+        }
+    ),
+    vae=VideoVAEConfig((32, 64, 128, 256), 128, attention_heads=8, attention_window=8, residual_blocks=(1, 1, 2, 2), linear_code=True),
+    backbone=replace(specified.BACKBONE, latent_channels=128, width=384, heads=6, attention_blocks=10, convolution_blocks=6),
+    upsampler=UpsamplerConfig(latent_channels=128, width=256, blocks=2, linear_map=True),
+    sound_stream=replace(
+        specified.SOUND_STREAM, sound=replace(specified.SOUND_STREAM.sound, width=192, heads=3, attention_blocks=8), video_width=384
+    ),
+    optimizer="muon",
+    rate_factor=8.0,
+    steps={part: steps // 2 for part, steps in SPECIFIED.steps.items()},
+    sigmas=NoiseLevels(mean=1.5, std=1.5, highest=0.05),
+    drafts=Drafts(blur=0.1, lowest=0.4, highest=0.75),
+)
+
+SIZES: Mapping[SizeName, Size] = {"tiny": TINY, "small": SMALL, "specified": SPECIFIED}

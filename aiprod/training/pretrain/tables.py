@@ -1,0 +1,44 @@
+"""The tables that a run's report and its model card share, as rows of text. The first row names the columns."""
+
+from aiprod.training.pretrain.parts import PARTS
+from aiprod.training.pretrain.planner import ModelRun
+from aiprod.training.pretrain.progress import Result
+from aiprod.training.pretrain.quality import Likeness, Quality
+
+Table = list[tuple[str, ...]]
+
+# The goals of AIPROD v2's specification.
+SSIM_GOAL = 0.98
+LPIPS_GOAL = 0.08
+FVD_GOAL = 30
+
+
+def quality_table(quality: Quality) -> Table:
+    lpips = "not measured: alexnet=FILE names its weights" if quality.lpips is None else f"{quality.lpips:.3f}"
+    fvd = "not measured: i3d=FILE names its weights" if quality.fvd is None else f"{quality.fvd:.1f}"
+    return [
+        (f"on {quality.spans} held-out spans", "measured", "goal"),
+        ("the VAE", quality.vae.describe(), f"SSIM {SSIM_GOAL} or more"),
+        ("the VAE's LPIPS", lpips, f"{LPIPS_GOAL} or less"),
+        ("a draft, enlarged bicubically", quality.enlarged.describe(), ""),
+        ("a draft after the upsampler", quality.upsampled.describe(), "above enlarging"),
+        ("a draft after the upsampler and stage 2", quality.refined.describe(), "above enlarging"),
+        ("FVD of videos for their captions", fvd, f"{FVD_GOAL} or less"),
+    ]
+
+
+def vae_table(result: Result) -> Table:
+    """Return what the VAE has reached when its part ended; nothing if that was not measured."""
+    if result.psnr is None or result.ssim is None:
+        return []
+    measured = Likeness(result.psnr, result.ssim).describe()
+    return [("on held-out spans", "measured", "goal"), ("the VAE", measured, f"SSIM {SSIM_GOAL} or more")]
+
+
+def parts_table(run: ModelRun) -> Table:
+    rows: Table = [("part", "steps", "batch", "learning rate", "held-out loss")]
+    for part in filter(run.progress.has_ended, run.recipe.trained_parts):
+        settings, result = run.recipe.parts[part], run.progress.result_of(part)
+        losses = " and ".join(f"{loss:.4g}" for loss in result.held_out.values()) or "no clip to measure"
+        rows.append((PARTS[part].title, str(result.steps), str(settings.batch), f"{settings.learning_rate:g}", losses))
+    return rows

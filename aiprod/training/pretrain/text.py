@@ -1,0 +1,125 @@
+"""The text encoder of a new model: a frozen transformer, whose states are kept for each caption, and the learnt layers after it."""
+
+import hashlib
+import shutil
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import torch
+from safetensors.torch import save_file
+from torch import nn
+from torch.nn.utils.rnn import pad_sequence
+
+from aiprod.training.data.entries import is_cached, read_entry, save_whole
+from aiprod.training.objectives.prompts import context_of
+from aiprod_components.errors import CheckpointError
+from aiprod_components.hub.repositories import fetch_folder
+from aiprod_components.models.aiprod_v2.backbone import Context
+from aiprod_components.models.aiprod_v2.published_encoder import ALIGNED
+from aiprod_components.models.aiprod_v2.text_encoder import TextEncoder, frozen_config, make_tokenizer, project_states
+from aiprod_components.models.checkpoint import load_model, save_model
+from aiprod_components.models.configs import TextEncoderConfig, read_config
+from aiprod_components.models.pretrained import FAULTS, first_sentence
+from aiprod_components.models.tensor_file import TensorFile
+from aiprod_components.models.text.tokenizer_files import read_tokenizer
+from aiprod_components.models.text.video_vocabulary import NUM_TERMS, match_terms
+from aiprod_components.values import VideoShape
+
+NAME = "text_encoder"
+TOKENIZER = "tokenizer"  # the folder beside the weights
+
+
+def write_untrained(name: str, folder: Path, *, seed: int) -> None:
+    """Write the encoder with a random projection, and its tokenizer. Terms begin at zero, so those that no caption has add nothing."""
+    from transformers import logging
+
+    logging.set_verbosity_error()  # it would report the T5's decoder, which is not needed, as unexpected
+    logging.disable_progress_bar()
+    torch.manual_seed(seed)
+    encoder = TextEncoder(replace(frozen_config(name), tokenizer=f"./{TOKENIZER}"))
+    encoder.load_published(published := fetch_folder(name))
+    nn.init.zeros_(encoder.terms.weight)
+    _read_tokenizer(published, name=name).save_pretrained(folder / TOKENIZER)
+    save_model(encoder, folder / NAME, dtype=torch.float16)
+
+
+def _read_tokenizer(published: Path, *, name: str) -> Any:
+    way_out = f"name a model with a tokenizer.json, such as {ALIGNED}"
+    try:
+        tokenizer: Any = read_tokenizer(published, use_fast=True)
+    except FAULTS as error:
+        raise CheckpointError(f"text_encoder {name} has no readable tokenizer ({first_sentence(error)}); {way_out}") from error
+    if not tokenizer.is_fast:
+        raise CheckpointError(f"text_encoder {name} has no fast tokenizer; {way_out}")
+    if len(tokenizer) <= len(tokenizer.all_special_ids):  # what the library makes up for a folder without a vocabulary
+        raise CheckpointError(f"text_encoder {name} has no vocabulary; {way_out}")
+    return tokenizer
+
+
+def count_terms(captions: Iterable[str]) -> int:
+    """Count the terms of filming that these captions teach."""
+    return len({match.term for caption in set(captions) for match in match_terms(caption)})
+
+
+class StateStore:
+    """What the frozen transformer makes of each caption."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+
+    def read(self, text: str) -> dict[str, torch.Tensor]:
+        return read_entry(self._file(text), name="a caption")
+
+    def missing(self, texts: Iterable[str]) -> list[str]:
+        return [text for text in dict.fromkeys(texts) if not is_cached(self._file(text))]
+
+    @torch.no_grad()
+    def add(self, texts: Iterable[str], *, weights: Path, device: torch.device, watch: Callable[[int], None]) -> None:
+        encoder = load_model(TextEncoder, TextEncoderConfig, weights / NAME).to(device)
+        tokenize = make_tokenizer(encoder.config, beside=weights)
+        for done, text in enumerate(texts, 1):
+            tokens = tokenize([text])
+            save_whole({"states": encoder.states(tokens.to(device))[0].cpu().contiguous(), "terms": tokens.terms[0]}, self._file(text))
+            watch(done)
+
+    def _file(self, text: str) -> Path:
+        digest = hashlib.sha256(text.encode(errors="replace")).hexdigest()
+        return self._folder / digest[:2] / f"{digest[:32]}.safetensors"
+
+
+class Projection(nn.Module):
+    """The layers of a text encoder that follow its transformer, by the same names."""
+
+    def __init__(self, config: TextEncoderConfig) -> None:
+        super().__init__()
+        self.terms = nn.Embedding(NUM_TERMS + 1, config.hidden, padding_idx=0)
+        self.project = nn.Linear(config.hidden, config.output_width)
+
+
+class StoredPrompts:
+    """Projects the stored states of captions with the text encoder in `weights`. Its transformer is never on the GPU."""
+
+    def __init__(self, states: StateStore, weights: Path, *, learns: bool, device: torch.device) -> None:
+        self._states = states
+        self._weights = weights
+        self._device = device
+        self._layers = Projection(read_config(TextEncoderConfig, weights / f"{NAME}.json"))
+        file = TensorFile(weights / f"{NAME}.safetensors")
+        self._layers.load_state_dict({name: file.read(name) for name in self._layers.state_dict()})
+        self._layers.requires_grad_(learns).to(device)
+        self.learnt: nn.Module | None = self._layers if learns else None
+
+    def encode(self, texts: list[str], *, video: VideoShape) -> Context:
+        rows = [self._states.read(text) for text in texts]
+        states, terms = (pad_sequence([row[name] for row in rows], batch_first=True).to(self._device) for name in ("states", "terms"))
+        mask = pad_sequence([torch.ones(len(row["terms"]), dtype=torch.bool) for row in rows], batch_first=True)
+        embeds = project_states(states, terms, project=self._layers.project, late=self._layers.terms)
+        return context_of(embeds, mask.to(self._device), video=video)
+
+    def write(self, folder: Path) -> None:
+        learnt = {name: weight.detach().cpu().contiguous() for name, weight in self._layers.state_dict().items()}
+        folder.mkdir(parents=True, exist_ok=True)
+        save_file(TensorFile(self._weights / f"{NAME}.safetensors").read_all() | learnt, folder / f"{NAME}.safetensors")
+        shutil.copyfile(self._weights / f"{NAME}.json", folder / f"{NAME}.json")

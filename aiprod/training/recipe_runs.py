@@ -1,0 +1,50 @@
+"""Prepare the folders of a recipe of the miniature, so that it loses no weights and resumes no run of another recipe."""
+
+import json
+import os
+import shutil
+from pathlib import Path
+from typing import Any
+
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.files.user_files import check_folder, replacing, write_file
+from aiprod_components.miniature import SHIPPED_WEIGHTS
+
+DEFAULT_OUTPUT = Path("runs/miniature-weights")
+SETTINGS = "settings.json"
+WAY = "output_from_here"  # in the settings: the path from the run's folder
+BEFORE = "before"  # the folder with the weights that a run replaces
+MACHINE = ("device", "threads", "precision", "checkpointing", "offloaded", "cache")
+
+
+def default_output() -> Path:
+    """Return a copy of the installed weights, which the first recipe makes and the next ones go on with."""
+    if not DEFAULT_OUTPUT.exists():
+        DEFAULT_OUTPUT.parent.mkdir(exist_ok=True)
+        with replacing(DEFAULT_OUTPUT) as partial:
+            shutil.copytree(SHIPPED_WEIGHTS, partial, copy_function=shutil.copyfile)
+    return DEFAULT_OUTPUT
+
+
+def begin_run(settings: dict[str, Any], *, folder: Path, output: Path, step: int) -> None:
+    """Note a run that has saved this `step`. Raises InvalidRequestError where the folder is not that of this recipe and output."""
+    if (folder / "recipe.yaml").is_file():
+        raise InvalidRequestError(f"{folder} is the run of a LoRA or a new model; name another --folder", field="folder")
+    check_folder(folder, names=("log.jsonl", BEFORE), marks=(SETTINGS, "checkpoint.pt"), field="folder")
+    now = {name: value for name, value in settings.items() if name not in MACHINE} | {"output": str(output.resolve())}
+    way = os.path.relpath(output.resolve(), folder.resolve())
+    if step and (folder / SETTINGS).is_file():
+        then = json.loads((folder / SETTINGS).read_bytes())
+        if then.get(WAY) == way or not Path(then["output"]).exists():  # the project was copied, or the weights were moved
+            then["output"] = now["output"]
+        changeable = ("schedule",) if step < settings["schedule"]["steps"] else ()
+        if name := next((name for name in now if name not in changeable and then.get(name, now[name]) != now[name]), None):
+            message = f"{folder} has taken {step} steps with {name} {then[name]}, and not {now[name]}; name another --folder"
+            raise InvalidRequestError(message, field="folder")
+    folder.mkdir(parents=True, exist_ok=True)
+    write_file(folder / SETTINGS, json.dumps(now | {WAY: way}, indent=2))
+    if not (folder / BEFORE).exists():
+        with replacing(folder / BEFORE) as partial:
+            (partial / "loras").mkdir(parents=True)
+            for file in (*output.glob(f"{settings['component']}.*"), *output.glob("loras/*.safetensors")):
+                shutil.copyfile(file, partial / file.relative_to(output))

@@ -1,0 +1,76 @@
+"""Train a run of any kind. It is a list of parts: a new model has sixteen, and a LoRA one for each denoiser."""
+
+import gc
+from collections.abc import Callable, Generator
+from contextlib import AbstractContextManager, closing
+from dataclasses import dataclass
+from pathlib import Path
+
+from aiprod.training.engine.checkpoints import saved_step
+from aiprod.training.engine.devices import check_device
+from aiprod.training.engine.disk import full_disk_errors
+from aiprod.training.engine.loop import Observer
+from aiprod.training.engine.ranks import set_threads, wait_for_all
+from aiprod.training.engine.trackers import Trackers, load_tracker
+from aiprod.training.finetune.dataset import Watcher
+from aiprod.training.finetune.recipe import TuningRecipe
+from aiprod.training.pretrain.recipe import ModelRecipe
+
+ProgressBar = AbstractContextManager[Callable[[int], None]]
+
+
+@dataclass(frozen=True)
+class PartToTrain:
+    """A network that has steps left. `train` loads it, takes them inside the progress bar, and writes the result.
+
+    Trackers show it by its `name`, after the `earlier_steps` of other parts.
+    """
+
+    name: str
+    title: str
+    folder: Path
+    steps: int
+    earlier_steps: int
+    train: Callable[[Observer, ProgressBar], None]
+
+
+@dataclass(frozen=True)
+class Training:
+    """A planned run, which can be sent to workers. One that `is_elastic` fits the GPUs of any number of them.
+
+    One process calls `note` to record the start. Every rank then goes through `parts`, which finishes the run after the last one.
+    """
+
+    name: str
+    folder: Path
+    recipe: TuningRecipe | ModelRecipe
+    note: Callable[[Watcher], None]
+    parts: Callable[[Watcher], Generator[PartToTrain]]
+    is_elastic: bool = False
+
+    def train_alone(self, watcher: Watcher) -> None:
+        check_device(self.recipe.device)  # the plan may be one for another machine
+        self.begin(watcher)
+        self.train_parts(watcher)
+
+    def begin(self, watcher: Watcher) -> None:
+        for kind in self.recipe.report_to:  # once it is noted, one that is missing would fail every later start
+            load_tracker(kind)
+        with full_disk_errors(self.folder):
+            self.note(watcher)
+
+    def train_parts(self, watcher: Watcher) -> None:
+        """Train each part from where it was. Several ranks all call this, and the first writes the files."""
+        recipe = self.recipe
+        check_device(recipe.device)
+        set_threads(recipe.threads)
+        settings = recipe.model_dump(mode="json")
+        with full_disk_errors(self.folder), closing(self.parts(watcher)) as parts:
+            trackers = Trackers(recipe.report_to, name=self.name, settings=settings, folder=self.folder, say=watcher.say)
+            for part in parts:
+                part.folder.mkdir(parents=True, exist_ok=True)
+                if done := saved_step(part.folder):
+                    watcher.say(f"{part.title} resumes from step {done} of {part.steps}")
+                part.train(trackers.observer(part.name, earlier_steps=part.earlier_steps), watcher.counted(part.title, part.steps))
+                gc.collect()  # hooks hold their networks in cycles
+                wait_for_all()

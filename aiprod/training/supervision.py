@@ -1,0 +1,96 @@
+"""Keep a run of weeks going when a clip or a cache entry is damaged, and say when it makes no progress."""
+
+import gc
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import TypeVar
+
+import torch
+
+from aiprod.training.finetune.dataset import Watcher
+from aiprod.training.finetune.estimate import duration
+from aiprod_components.errors import DamagedCacheError, DecoderKilledError, InvalidMediaError
+
+T = TypeVar("T")
+
+SILENT_SECONDS = 900.0  # at least, before a hang is reported
+SILENT_FACTOR = 5  # times the longest pause so far, such as that for samples
+
+
+def outlast_damage(plan_and_train: Callable[[], T], watcher: Watcher) -> T:
+    """Start a run again when one of its inputs fails: planning leaves a damaged clip out, and what the cache lacks is encoded.
+
+    Raises the error if it comes a second time.
+    """
+    seen = set[str]()
+    while True:
+        try:
+            return plan_and_train()
+        except (DamagedCacheError, DecoderKilledError, InvalidMediaError) as error:
+            if error.message in seen:
+                raise
+            seen.add(error.message)
+            watcher.say(f"warning: {error.message}. The run checks its clips again, and resumes from its last checkpoint")
+        # Or the next plan would take the memory of this attempt for another program's.
+        gc.collect()
+        torch.cuda.empty_cache()
+
+
+class HangReporter:
+    """A `Watcher` that passes everything on, and warns when a count stands still."""
+
+    def __init__(self, watcher: Watcher, *, silent_seconds: float = SILENT_SECONDS) -> None:
+        self._watcher = watcher
+        self._silent_seconds = silent_seconds
+
+    def say(self, text: str) -> None:
+        self._watcher.say(text)
+
+    @contextmanager
+    def counted(self, what: str, total: int) -> Iterator[Callable[[int], None]]:
+        count = _Count(self._silent_seconds)
+        ended = threading.Event()
+
+        def report() -> None:
+            while not ended.wait(self._silent_seconds / 10):
+                if (seconds := count.take_silence()) is not None:
+                    self.say(
+                        f"warning: {what} has stood at {count.done} of {total} for {duration(seconds)}. If it hangs, end the command "
+                        "with Ctrl-C or SIGTERM and repeat it: it resumes from the last checkpoint"
+                    )
+
+        def watch(done: int) -> None:
+            count.advance(done)
+            show(done)
+
+        threading.Thread(target=report, name="hang reporter", daemon=True).start()
+        try:
+            with self._watcher.counted(what, total) as show:
+                yield watch
+        finally:
+            ended.set()
+
+
+class _Count:
+    def __init__(self, silent_seconds: float) -> None:
+        self.done = 0
+        self._usual = silent_seconds
+        self._due = silent_seconds
+        self._advanced_at = time.monotonic()
+
+    def advance(self, done: int) -> None:
+        now = time.monotonic()
+        self._usual = max(self._usual, SILENT_FACTOR * (now - self._advanced_at))
+        self._due = self._usual
+        self._advanced_at = now
+        self.done = done
+
+    def take_silence(self) -> float | None:
+        """Return the seconds without progress if a warning is due. The next is due after twice as long."""
+        seconds = time.monotonic() - self._advanced_at
+        if seconds < self._due:
+            return None
+        self._due = 2 * seconds
+        return seconds

@@ -1,5 +1,0 @@
-"""The `aiprod` command, with a package for each subject."""
-
-from aiprod_components.cores import limit_default_threads
-
-limit_default_threads()

@@ -1,0 +1,176 @@
+"""stored tensor -> dtype of computation -> fused LoRA -> float8 with scales -> start cache -> weight
+
+Tensors take this way one at a time, so loading needs hardly more memory than the loaded network.
+The blocks of a file in int8 or NVFP4 keep its codes and scales.
+"""
+
+import math
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+
+import torch
+from torch import Tensor, nn
+
+from aiprod_components.architectures.hf.fusion import Fusion
+from aiprod_components.architectures.hf.placement import layers_to_narrow, narrow_layers
+from aiprod_components.architectures.hf.weights.quantized_weights import QuantizedWeight
+from aiprod_components.architectures.hf.weights.weight_sources import Unread
+from aiprod_components.devices.vae_memory import total_bytes
+from aiprod_components.families.fingerprint import fingerprint_of
+from aiprod_components.kernels.float8 import NARROW, narrow_weight
+from aiprod_components.kernels.freed_memory import return_freed_memory
+from aiprod_components.models.lazy_tensors import LazyTensor
+from aiprod_components.start_cache import start_cache
+
+ALIGNMENT = 64  # that of PyTorch's own tensors; some CPUs round products by it
+LEAST_CACHED = 1 << 26  # bytes; fewer are converted as fast as they are looked up
+# Of main memory. A larger network goes through the start cache whole, whose pages replicas share and the system can drop.
+MOST_READ = 0.25
+
+
+@dataclass(frozen=True)
+class Conversion:
+    """What a transformer or a text encoder undergoes while it is read. `precision` is the family's option."""
+
+    precision: str | None = None
+    fusion: Fusion | None = None
+
+
+@dataclass(frozen=True)
+class _Recipe:
+    """How one weight is made. One that `is_narrowed` becomes float8, and a scale for each row."""
+
+    name: str
+    source: LazyTensor
+    dtype: torch.dtype
+    fusion: Fusion | None
+    is_narrowed: bool
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether the stored tensor is as good as a cached one: no larger, and at most a cast away."""
+        return not (self.fusion or self.is_narrowed) and self.source.is_stored and self.source.itemsize <= self.dtype.itemsize
+
+    def outlines(self) -> dict[str, Tensor]:
+        """Return the results of `make` by name, on the meta device."""
+        shape = self.source.shape
+        made = {self.name: torch.empty(shape, dtype=NARROW if self.is_narrowed else self.dtype, device="meta")}
+        if self.is_narrowed:
+            made[f"{_layer_of(self.name)}.scale"] = torch.empty(shape[0], 1, dtype=torch.float32, device="meta")
+        return made
+
+    def make(self) -> tuple[Tensor, ...]:
+        weight = self.source.read().to(self.dtype)
+        if self.fusion is None:
+            return narrow_weight(weight) if self.is_narrowed else (weight,)
+        layer = _layer_of(self.name)
+        return self.fusion.fuse_in_float8(layer, weight) if self.is_narrowed else (self.fusion.fuse(layer, weight),)
+
+
+def read_weights(unread: Unread, conversion: Conversion | None, *, origin: Callable[[], str]) -> nn.Module:
+    """Give a network its weights, in main memory. `origin` hashes what they are read from."""
+    if conversion is not None:
+        unread = _keep_quantized(unread, conversion.fusion)
+    conversion = conversion or Conversion()
+    recipes = _plan(unread, conversion)
+    size = sum(each.source.numel() * each.dtype.itemsize for each in recipes if each.is_plain)
+    is_read = size <= MOST_READ * total_bytes() or size > start_cache().limit
+    weights = {each.name: each.source.load(each.dtype) for each in recipes if each.is_plain and is_read}
+    others = [each for each in recipes if each.name not in weights]
+
+    def key() -> str:
+        fused = conversion.fusion and conversion.fusion.origin
+        narrowed = {each.name: each.is_narrowed for each in others}
+        return fingerprint_of({"weights": origin(), "narrowed": narrowed, "fused": fused}, ())
+
+    weights |= _convert(others, key)
+    _assign(unread.network, weights)
+    return unread.network
+
+
+def _keep_quantized(unread: Unread, fusion: Fusion | None) -> Unread:
+    """Give a network quantized layers for the weights that are stored so, unless a LoRA is fused into them."""
+    tensors = dict(unread.tensors)
+    for name, weight in unread.tensors.items():
+        path = _layer_of(name)
+        layer = unread.network.get_submodule(path)
+        is_fused = fusion is not None and path in fusion.layers
+        if isinstance(weight, QuantizedWeight) and type(layer) is nn.Linear and not is_fused:
+            unread.network.set_submodule(path, weight.format.make_layer(layer, weight.parts))
+            tensors |= {f"{path}.{own}": part for own, part in weight.parts.items()}
+    return Unread(unread.network, tensors)
+
+
+def _plan(unread: Unread, conversion: Conversion) -> list[_Recipe]:
+    """Return a recipe for each weight. The largest come first, while memory is still empty."""
+    dtypes = {name: weight.dtype for name, weight in unread.network.state_dict().items()}
+    narrowed = _narrow_unread(unread, conversion.precision)
+    fusion = conversion.fusion
+    fused = {} if fusion is None else {f"{layer}.weight": fusion for layer in fusion.layers}
+    recipes = [_Recipe(name, source, dtypes[name], fused.get(name), name in narrowed) for name, source in unread.tensors.items()]
+    return sorted(recipes, key=lambda each: (-each.source.numel(), each.name))
+
+
+def _narrow_unread(unread: Unread, precision: str | None) -> set[str]:
+    """Give a network the layers of a precision, and return the names of the unread weights in float8."""
+    names = {f"{path}.weight" for path in layers_to_narrow(unread.network, precision)} & unread.tensors.keys()
+    for name in names:  # their placeholders would be narrowed for nothing
+        layer = unread.network.get_submodule(_layer_of(name))
+        layer.weight = nn.Parameter(layer.get_parameter("weight").to("meta"), requires_grad=False)
+    narrow_layers(unread.network, precision)
+    return names
+
+
+def _convert(recipes: list[_Recipe], key: Callable[[], str]) -> dict[str, Tensor]:
+    """Return the recipes' results, from the start cache where it can keep them."""
+    outlines = {name: outline for each in recipes for name, outline in each.outlines().items()}
+    size = sum(map(_padded_bytes, outlines.values()))
+
+    def make() -> Iterator[Tensor]:
+        for each in recipes:
+            yield from each.make()
+
+    def pieces() -> Iterator[bytes | memoryview]:
+        for tensor in make():
+            yield tensor.contiguous().view(-1).view(torch.uint8).numpy().data
+            yield bytes(_padded_bytes(tensor) - tensor.nbytes)
+        return_freed_memory()
+
+    cache = start_cache(threads=torch.get_num_threads())
+    if LEAST_CACHED <= size <= cache.limit and (entry := cache.fetch(key(), pieces, size=size)):
+        return _tensors_in(entry, outlines)
+    # Allocated first: between temporary tensors, they would keep the heap from shrinking.
+    weights = {name: torch.empty(each.shape, dtype=each.dtype) for name, each in outlines.items()}
+    for weight, made in zip(weights.values(), make(), strict=True):
+        weight.copy_(made)
+    return weights
+
+
+def _tensors_in(entry: memoryview, outlines: Mapping[str, Tensor]) -> dict[str, Tensor]:
+    found: dict[str, Tensor] = {}
+    start = 0
+    for name, outline in outlines.items():
+        found[name] = torch.frombuffer(entry, dtype=outline.dtype, count=outline.numel(), offset=start).view(outline.shape)
+        start += _padded_bytes(outline)
+    return found
+
+
+def _assign(network: nn.Module, weights: Mapping[str, Tensor]) -> None:
+    """Replace parameters and buffers by name. Those that are tied stay so."""
+    old = network.state_dict(keep_vars=True)
+    new = {
+        id(old[name]): nn.Parameter(weight, requires_grad=False) if isinstance(old[name], nn.Parameter) else weight
+        for name, weight in weights.items()
+    }
+    for name, tensor in old.items():
+        if id(tensor) in new:
+            layer, _, own = name.rpartition(".")
+            setattr(network.get_submodule(layer), own, new[id(tensor)])
+
+
+def _padded_bytes(tensor: Tensor) -> int:
+    return math.ceil(tensor.nbytes / ALIGNMENT) * ALIGNMENT
+
+
+def _layer_of(name: str) -> str:
+    return name.rpartition(".")[0]

@@ -1,0 +1,65 @@
+"""Read the tensors of a GGUF file into memory of our own, one at a time.
+
+The library maps the file that it reads (`models/tensor_file.py` says why that harms). So it gets a copy of the header.
+"""
+
+from pathlib import Path
+from tempfile import NamedTemporaryFile
+from typing import Any
+
+import torch
+from torch import Tensor
+
+from aiprod_components.errors import CheckpointError, repair_hint
+from aiprod_components.files.file_changes import SeenFiles, cut_off_error
+from aiprod_components.files.unfinished_downloads import check_download
+from aiprod_components.models.tensor_file import read_tensor
+
+MAGIC = b"GGUF"
+HEAD = 1 << 24  # bytes that hold any transformer's header, which has no tokenizer
+
+
+def read_gguf(file: Path) -> dict[str, Tensor]:
+    """Return a file's tensors as diffusers takes them. Raises CheckpointError."""
+    check_download(file)
+    with SeenFiles([file]).reading():
+        try:
+            return {entry.name: _read_entry(file, entry) for entry in _list_entries(file)}
+        except (ValueError, LookupError, OSError) as error:
+            raise CheckpointError(_describe_fault(file, error), hint=_hint_for(file)) from error
+
+
+def _list_entries(file: Path) -> list[Any]:
+    from gguf import GGUFReader
+
+    with file.open("rb") as content, NamedTemporaryFile() as copy:
+        head = content.read(HEAD)
+        copy.write(head)
+        copy.truncate(file.stat().st_size)  # the rest is a hole
+        copy.flush()
+        try:
+            return GGUFReader(copy.name).tensors
+        except (ValueError, LookupError) as error:
+            if MAGIC.startswith(head[: len(MAGIC)]):
+                raise cut_off_error(file, _describe_fault(file, error), way_out=_hint_for(file)) from error
+            raise
+
+
+def _read_entry(file: Path, entry: Any) -> Tensor:
+    from diffusers.quantizers.gguf.utils import SUPPORTED_GGUF_QUANT_TYPES, GGUFParameter
+
+    kind = entry.tensor_type
+    is_quantized = kind.name not in ("F32", "F16")
+    if is_quantized and kind not in SUPPORTED_GGUF_QUANT_TYPES:
+        known = ", ".join(sorted(each.name for each in SUPPORTED_GGUF_QUANT_TYPES))
+        raise ValueError(f"{entry.name} is {kind.name}, and diffusers reads {known}")
+    tensor = read_tensor(file, entry.data_offset, entry.data.shape, getattr(torch, entry.data.dtype.name))
+    return GGUFParameter(tensor, quant_type=kind) if is_quantized else tensor  # pyright: ignore[reportCallIssue]  # its __new__ takes it
+
+
+def _hint_for(file: Path) -> str:
+    return f"{repair_hint(file)}, or name another file"
+
+
+def _describe_fault(file: Path, error: Exception) -> str:
+    return f"{file} cannot be read as GGUF ({' '.join(str(error).split())[:200]})"

@@ -1,0 +1,135 @@
+"""a layer in one of ComfyUI's formats, int8 or NVFP4 -> a checked lazy weight
+
+A layer has its codes as `weight`, its scales beside it, and a mark in JSON that names the format and
+the rotation. The mark is the tensor `comfy_quant`, or an entry of `_quantization_metadata` in the header.
+"""
+
+import math
+from collections.abc import Callable, MutableMapping
+from functools import cached_property
+from typing import Any
+
+import torch
+from einops import rearrange
+from pydantic import BaseModel, ValidationError, model_validator
+from torch import Tensor
+
+from aiprod_components.architectures.hf.weights.quantized_weights import Int8, Nvfp4, QuantizedWeight
+from aiprod_components.architectures.hf.weights.single_header import WHOLE
+from aiprod_components.errors import CheckpointError, repair_hint
+from aiprod_components.kernels.nvfp4 import BLOCK
+from aiprod_components.models.lazy_tensors import LazyTensor
+from aiprod_components.models.tensor_file import TensorFile
+
+INT8 = "int8_tensorwise"  # also with a scale for each row
+NVFP4 = "nvfp4"
+GROUPS = (4, 16, 64, 256, 1024, 4096)
+TILE_ROWS, TILE_BLOCKS = 128, 4  # cuBLAS keeps the scales of blocks in such tiles, and so do the files
+WAY_OUT = f"name a file in bfloat16, float8, scaled float8, GGUF, or ComfyUI's {INT8} or {NVFP4}"
+
+Take = Callable[[str], LazyTensor | None]  # removes one of a layer's tensors from those of the file, by its own name
+
+
+class _Mark(BaseModel, extra="ignore"):
+    """What a file says of a layer. Converters add fields of their own, which ComfyUI ignores too."""
+
+    format: str | None = None
+    convrot: bool = False
+    convrot_groupsize: int = 256
+
+    @model_validator(mode="before")
+    @classmethod
+    def _lift_params(cls, fields: Any) -> Any:
+        is_nested = isinstance(fields, dict) and isinstance(fields.get("params"), dict)
+        return fields["params"] | fields if is_nested else fields
+
+
+class _Marks(BaseModel, extra="ignore"):
+    layers: dict[str, _Mark] = {}
+
+
+class QuantizedReader:
+    """Opens the weights that a file holds as integers."""
+
+    def __init__(self, file: TensorFile, *, dtype: torch.dtype) -> None:
+        self._file = file
+        self._dtype = dtype
+
+    def open(self, key: str, stored: MutableMapping[str, LazyTensor]) -> QuantizedWeight:
+        """Return the weight with this key, and take its scales out of `stored`.
+
+        Raises CheckpointError for any other format, or a damaged one.
+        """
+        layer = key.removesuffix(".weight")
+        mark = self._read_mark(layer)
+        if mark.format is None:  # the numbers do not tell whether they are rotated, or how they are packed
+            raise self._error(f"integers or four bits ({key}), and no comfy_quant that names their format")
+        formats = {INT8: self._open_int8, NVFP4: self._open_nvfp4}
+        if mark.format not in formats:
+            raise self._error(f"{key} in the format {mark.format[:80]}, which is not read")
+        return formats[mark.format](key, stored[key], mark, lambda name: stored.pop(f"{layer}.{name}", None))
+
+    def _open_int8(self, key: str, codes: LazyTensor, mark: _Mark, take: Take) -> QuantizedWeight:
+        if codes.dtype != torch.int8 or codes.ndim != 2:
+            raise self._error(f"{key} as {codes.dtype} of shape {tuple(codes.shape)}, which is no matrix of int8")
+        columns = codes.shape[1]
+        scale = self._take_row_scales(key, take, "weight_scale", rows=len(codes))
+        group = mark.convrot_groupsize if mark.convrot else None
+        if group is not None and (group not in GROUPS or columns % group):
+            expected = f"a power of 4 up to {GROUPS[-1]} that divides its {columns} columns"
+            raise self._error(f"{key} with convrot_groupsize {group}, and not {expected}")
+        return QuantizedWeight.of(Int8(group), {"weight": codes, "scale": scale}, {}, dtype=self._dtype)
+
+    def _open_nvfp4(self, key: str, codes: LazyTensor, mark: _Mark, take: Take) -> QuantizedWeight:
+        if codes.dtype != torch.uint8 or codes.ndim != 2 or 2 * codes.shape[1] % BLOCK:
+            raise self._error(f"{key} as {codes.dtype} of shape {tuple(codes.shape)}, which is no matrix of NVFP4's blocks")
+        if mark.convrot:
+            raise self._error(f"{key} in NVFP4 with convrot, which is not read")
+        rows, columns = len(codes), 2 * codes.shape[1]
+        by_rows = {
+            "weight": codes,
+            "scale": self._take_row_scales(key, take, "weight_scale_2", rows=rows),
+            "block_scale": self._take_block_scales(key, take, rows=rows, blocks=columns // BLOCK),
+        }
+        of_inputs = take("pre_quant_scale")  # AWQ's; scaling the inputs is scaling the columns
+        if of_inputs is not None and of_inputs.shape != (columns,):
+            raise self._error(f"{key} with a pre_quant_scale of shape {tuple(of_inputs.shape)}, and not one for each of {columns} columns")
+        shared = {} if of_inputs is None else {"column_scale": of_inputs.float()}
+        return QuantizedWeight.of(Nvfp4(), by_rows, shared, dtype=self._dtype)
+
+    def _take_row_scales(self, key: str, take: Take, name: str, *, rows: int) -> Tensor:
+        if (scale := take(name)) is None:
+            raise self._error(f"{key} without its {name}")
+        if scale.numel() != 1 and scale.shape not in ((rows,), (rows, 1)):
+            raise self._error(f"{key} with a {name} of shape {tuple(scale.shape)}, and not one for the weight or each row")
+        return scale.float().reshape(-1, 1).expand(rows, 1)
+
+    def _take_block_scales(self, key: str, take: Take, *, rows: int, blocks: int) -> Tensor:
+        """Return the bits of each block's scale, by rows."""
+        if (tiled := take("weight_scale")) is None:
+            raise self._error(f"{key} without its weight_scale")
+        down, across = math.ceil(rows / TILE_ROWS), math.ceil(blocks / TILE_BLOCKS)
+        padded = (down * TILE_ROWS, across * TILE_BLOCKS)
+        if tiled.dtype not in (torch.float8_e4m3fn, torch.uint8) or tiled.shape != padded:
+            raise self._error(f"{key} with a weight_scale of {tiled.dtype} and shape {tuple(tiled.shape)}, and not of float8 and {padded}")
+        tiles = tiled.view(torch.uint8).reshape(down, across, TILE_ROWS // 4, 4, TILE_BLOCKS)
+        return rearrange(tiles, "down across row quarter block -> (down quarter row) (across block)")[:rows, :blocks]
+
+    def _read_mark(self, layer: str) -> _Mark:
+        try:
+            if mark := self._header_marks.get(layer) or self._header_marks.get(layer.removeprefix(WHOLE)):
+                return mark
+            if (key := f"{layer}.comfy_quant") not in self._file.entries:
+                return _Mark()
+            text = self._file.read(key).flatten().view(torch.uint8).numpy().tobytes()
+            return _Mark.model_validate_json(text)
+        except ValidationError as error:
+            fault = f"a damaged comfy_quant or _quantization_metadata for {layer} ({error.errors()[0]['msg']})"
+            raise CheckpointError(f"{self._file.path} has {fault}", hint=repair_hint(self._file.path)) from error
+
+    @cached_property
+    def _header_marks(self) -> dict[str, _Mark]:
+        return _Marks.model_validate_json(self._file.metadata.get("_quantization_metadata", "{}")).layers
+
+    def _error(self, held: str) -> CheckpointError:
+        return CheckpointError(f"{self._file.path} holds {held}; {WAY_OUT}")

@@ -1,0 +1,182 @@
+"""a single file of weights, and the config of a part -> that part's network
+
+The file may be in the original names or in diffusers', and in scaled float8, int8, NVFP4 or GGUF. It must hold the network's
+weights and no others: diffusers' own loader passes over what it does not know, such as scales, and then computes nonsense.
+"""
+
+import re
+from collections.abc import Collection, Mapping
+from importlib import import_module
+from pathlib import Path
+from typing import Any, TypeVar
+
+import torch
+from torch import Tensor, nn
+
+from aiprod_components.architectures.hf.folder import GGUF, open_weights, read_json
+from aiprod_components.architectures.hf.networks import UNUSED, network_class
+from aiprod_components.architectures.hf.weights.gguf_file import read_gguf
+from aiprod_components.architectures.hf.weights.quantized_formats import QuantizedReader
+from aiprod_components.architectures.hf.weights.single_header import WHOLE, FileForm, find_kept, select_keys
+from aiprod_components.architectures.hf.weights.weight_sources import Extension, Unread, build_empty, open_encoder
+from aiprod_components.errors import CheckpointError
+from aiprod_components.models.lazy_tensors import LazyTensor, open_lazily
+
+SCALES = ("scale_weight", "weight_scale")
+LANGUAGE_MODEL = ("model.embed_tokens.", "model.layers.", "model.norm.")  # in ComfyUI's names
+NAMED_LIKE = {"AutoencoderKLQwenImage": "AutoencoderKLWan"}  # classes without a table of names in diffusers
+# What diffusers' tables lack: the blocks of Wan 2.2's VAE, which are renamed before a table is applied,
+NESTED = {
+    r"(down|up)samples\.(\d+)\.\1samples\.\d+\.(resample|time_conv)": r"\1_blocks.\2.\1sampler.\3",
+    r"(down|up)samples\.(\d+)\.\1samples": r"\1_blocks.\2.resnets",
+    **{rf"(resnets\.\d+)\.residual\.{at}": rf"\1.{name}" for at, name in ((0, "norm1"), (2, "conv1"), (3, "norm2"), (6, "conv2"))},
+    r"(resnets\.\d+)\.shortcut": r"\1.conv_shortcut",
+}
+# and what LTX-2 has since 2.3, which is renamed after it.
+ADDED = {r"prompt_adaln_single\.": "prompt_adaln.", r"up_blocks\.7\.": "up_blocks.3.upsamplers.0.", r"up_blocks\.8\.": "up_blocks.3."}
+# Tensors that tell a kind of file which is not read -> what that is, and the way out.
+UNREAD = {
+    r"^decoder\.conv_in_x_t\.": "has LTX-2.5's diffusion decoder, which is not served; "
+    "name ltx-2.5-video-vae-conv-bf16.safetensors, or leave vae out",
+}
+
+T = TypeVar("T", bound=Tensor)
+
+
+def open_single_file(
+    file: Path,
+    part: Path,
+    kind: tuple[str, str],
+    *,
+    dtype: torch.dtype,
+    used: str | None = None,
+    extension: Extension | None = None,
+    form: FileForm | None = None,
+) -> Unread:
+    """Open a safetensors file, as `open_network` does a folder. Raises CheckpointError unless it fits the config in `part`."""
+    tensors: dict[str, Any] = _open_scaled(file, part.name, form, dtype=dtype)
+    for pattern, fault in UNREAD.items():
+        if any(re.search(pattern, key) for key in tensors):
+            raise CheckpointError(f"{file} {fault}")
+    if kind[0] == "transformers" and form is None:
+        return open_encoder(_nest_language_model(tensors, used), part, kind, path=file, dtype=dtype, used=used)
+    network = build_empty(part, kind, dtype=dtype)
+    if form is not None:
+        form.reshape(network, {key: tuple(tensor.shape) for key, tensor in tensors.items()})
+        tensors = form.rename(network, tensors, file)
+    return Unread(network, _fitted(tensors, network, file, part, extension))
+
+
+def _nest_language_model(tensors: dict[str, T], used: str | None) -> dict[str, T]:
+    """Return a language model in ComfyUI's names as the module `used` of a multimodal one, and other tensors as they are."""
+    own = [key for key in tensors if key.startswith(LANGUAGE_MODEL)]
+    if used is None or not own:
+        return tensors
+    return {f"model.{used}.{key.removeprefix('model.')}": tensors[key] for key in own}
+
+
+def load_gguf(file: Path, part: Path, kind: tuple[str, str], *, dtype: torch.dtype, extension: Extension | None = None) -> nn.Module:
+    """Load a transformer for inference, which stays quantized. Raises CheckpointError unless the file fits the config in `part`."""
+    from diffusers.quantizers.quantization_config import GGUFQuantizationConfig
+
+    stored = {key.removeprefix(WHOLE): tensor for key, tensor in read_gguf(file).items()}
+    empty = build_empty(part, kind, dtype=dtype)
+    known = set(empty.state_dict())
+    tensors = _fitted(stored, empty, file, part, extension)
+    added = {key: tensors.pop(key) for key in tensors.keys() - known}
+    options = {"quantization_config": GGUFQuantizationConfig(compute_dtype=dtype), "dtype": dtype, "local_files_only": True}
+    network = network_class(*kind).from_single_file(tensors, config=str(part), **options)
+    for path in sorted({key.rpartition(".")[0] for key in added}):
+        network.set_submodule(path, _linear_of_gguf(added[f"{path}.weight"], added[f"{path}.bias"], dtype=dtype))
+    return network.eval().requires_grad_(False)
+
+
+def _linear_of_gguf(weight: Any, bias: Tensor, *, dtype: torch.dtype) -> nn.Linear:
+    from diffusers.quantizers.gguf.utils import GGUFLinear, dequantize_gguf_tensor
+
+    if hasattr(weight, "quant_shape"):
+        layer = GGUFLinear(*reversed(weight.quant_shape), compute_dtype=dtype, device="meta")
+        layer.weight = weight
+    else:
+        layer = nn.Linear(weight.shape[1], weight.shape[0], device="meta")
+        layer.weight = nn.Parameter(weight.to(dtype))
+    layer.bias = nn.Parameter(dequantize_gguf_tensor(bias).to(dtype))
+    return layer
+
+
+def _fitted(tensors: dict[str, T], network: nn.Module, file: Path, part: Path, extension: Extension | None) -> dict[str, T]:
+    """Return a file's tensors under the network's names. Raises CheckpointError unless they are its weights."""
+    named = _translate(tensors, file, part, type(network).__name__, known=network.state_dict())
+    if extension is not None:
+        named = extension.fit(network, named)
+    expected = network.state_dict()
+    tensors = {key: tensor for key, tensor in named.items() if key in expected or not UNUSED.search(key)}
+    if fault := _misfit({key: tuple(getattr(each, "quant_shape", each.shape)) for key, each in tensors.items()}, expected):
+        raise CheckpointError(
+            f"{file} {fault}; name a file of this model's {part.name}, in bfloat16, float16, float8, scaled float8, int8, NVFP4 or GGUF"
+        )
+    return tensors
+
+
+def read_directly(file: Path, keys: Collection[str]) -> dict[str, Tensor] | None:
+    """Read some tensors without loading the network. None: the file does not have them all under these names."""
+    if file.suffix == GGUF:
+        return None
+    stored = open_weights(file)
+    return {key: stored.read(key) for key in keys} if stored.entries.keys() >= set(keys) else None
+
+
+def _open_scaled(file: Path, part: str, form: FileForm | None, *, dtype: torch.dtype) -> dict[str, LazyTensor]:
+    """Open the weights, each multiplied by its scale if it has one. A scale that is not used so stays, and is refused as unknown."""
+    opened = open_weights(file)
+    stored = open_lazily(opened)
+    keys = select_keys(opened.entries, part, form)
+    kept = find_kept(opened.entries, part, form)
+    reader = QuantizedReader(opened, dtype=dtype)
+    for key in keys.values():
+        if key.endswith(".weight") and not stored[key].is_floating_point():
+            quantized: Any = reader.open(key, stored)
+            stored[key] = quantized if key in kept else quantized.to(dtype)  # which drops the codes
+    tensors: dict[str, Any] = {name: stored[key] for name, key in keys.items() if key in stored}
+    for key in [key for key in tensors if key.endswith(".weight")]:
+        weight = tensors[key]
+        for name in (key.removesuffix("weight") + ending for ending in SCALES):
+            if name in tensors and tensors[name].numel() in (1, len(weight)):
+                weight = (weight.float() * tensors.pop(name).float().reshape(-1, *[1] * (weight.ndim - 1))).to(dtype)
+        tensors[key] = weight
+    if unused := next((key for key in tensors if key.rpartition(".")[2].startswith(SCALES)), None):
+        raise CheckpointError(
+            f"{file} holds {unused}, a scale for blocks of a weight; name a file with one for each weight or row, or GGUF"
+        )
+    return {key: tensor.to(dtype) if tensor.itemsize == 1 and tensor.is_floating_point() else tensor for key, tensor in tensors.items()}
+
+
+def _translate(tensors: dict[str, T], file: Path, part: Path, kind: str, *, known: Mapping[str, Tensor]) -> dict[str, T]:
+    tables = import_module("diffusers.loaders.single_file_model").SINGLE_FILE_LOADABLE_CLASSES
+    if known.keys() <= tensors.keys() or (table := tables.get(NAMED_LIKE.get(kind, kind))) is None:
+        return tensors
+    if kind == "AutoencoderKLWan":
+        tensors = _renamed(tensors, NESTED)
+    originals = set(tensors)
+    try:
+        named = table["checkpoint_mapping_fn"](checkpoint=tensors, config=read_json(part / "config.json"))
+    except Exception as error:  # it raises anything for names that it does not expect
+        raise CheckpointError(f"{file} is no {kind} ({type(error).__name__}: {str(error)[:200]}); name a file of this model") from error
+    named = _renamed(named, ADDED)
+    # The tables take out what they translate, all but those that only rename.
+    return named if tensors.keys() & originals == originals else {**tensors, **named}
+
+
+def _renamed(tensors: dict[str, T], names: Mapping[str, str]) -> dict[str, T]:
+    for theirs, ours in names.items():
+        tensors = {re.sub(theirs, ours, key): tensor for key, tensor in tensors.items()}
+    return tensors
+
+
+def _misfit(shapes: Mapping[str, tuple[int, ...]], expected: Mapping[str, Tensor]) -> str | None:
+    if unknown := sorted(shapes.keys() - expected.keys()):
+        return f"holds {unknown[0]} ({len(unknown)} in all), for which the network has no place"
+    if missing := sorted(expected.keys() - shapes.keys()):
+        return f"lacks {missing[0]} ({len(missing)} in all)"
+    key = next((key for key, shape in shapes.items() if shape != expected[key].shape), None)
+    return key and f"holds {key} as {'x'.join(map(str, shapes[key]))}, and the network as {'x'.join(map(str, expected[key].shape))}"

@@ -1,0 +1,48 @@
+"""Load LTX-2's transformer in its family's precision, with a LoRA fused into it."""
+
+from dataclasses import replace
+
+import torch
+from torch import nn
+
+from aiprod_components.architectures.hf.fusion import Fusion
+from aiprod_components.architectures.hf.placement import check_device
+from aiprod_components.architectures.hf.weights.conversion import Conversion
+from aiprod_components.architectures.ltx2.family import LTX2Family
+from aiprod_components.files.digests import digest_of_file
+from aiprod_components.lora.description import lora_errors
+from aiprod_components.lora.files import lora_of
+from aiprod_components.lora.headers import read_alphas
+from aiprod_components.lora.weight_changes import LowRank
+from aiprod_components.models.tensor_file import TensorFile
+
+
+def load_transformer(family: LTX2Family, name: str, *, lora: str | None, device: torch.device) -> tuple[nn.Module, bool]:
+    """Return a transformer in main memory, and whether `lora` is fused into it, which `device` computes.
+
+    It is not where the LoRA or the weights are of a form that cannot be added.
+    """
+    check_device(family.options, device)
+    fusion = None if lora is None or family.is_quantized(name) else _open_fusion(family, lora, device)
+    return family.load(name, conversion=Conversion(family.options.precision, fusion)), fusion is not None
+
+
+def _open_fusion(family: LTX2Family, name: str, device: torch.device) -> Fusion | None:
+    """Open a LoRA to be read layer by layer: the distilled one has 8 GB."""
+    file = family.lora(name)
+    path = file.fetch()
+    with lora_errors(file):
+        tensors = TensorFile(path)
+        layout = family.read_lora(path)
+        alphas = read_alphas(tensors)
+    if any(set(layer.keys) != {"down", "up"} for layer in layout.layers.values()):
+        return None
+
+    def read(layer: str) -> LowRank:
+        alone = replace(layout, layers={layer: layout.layers[layer]})
+        with lora_errors(file):
+            return lora_of(alone, tensors.read, alphas, path).factors[layer]
+
+    content = family.named.get(file.path) or digest_of_file(path)
+    configured = replace(alphas, own={})  # which may stand in a file beside the LoRA
+    return Fusion(layout.layers.keys(), read, device, lora=f"{content} {configured}")

@@ -1,0 +1,1 @@
+"""Find out what this machine computes with: its GPU, cores and memory."""

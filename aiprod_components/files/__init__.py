@@ -1,0 +1,1 @@
+"""Read, hash and write users' files safely."""

@@ -1,0 +1,156 @@
+"""Read the YAML and JSON files that people write: configs, recipes and traffic files.
+
+An error is one line that names the file, the line, what is wrong and the way out. It has the type that the caller names as `refuse`.
+"""
+
+import json
+import re
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from aiprod_components.errors import InvalidRequestError, shown
+from aiprod_components.files.text_files import Refusal, read_text, same_name
+
+# Word processors and web pages have these where a YAML file needs plain spaces: in front of a key, and after its colon.
+WIDE_SPACES = re.compile(r"(?m)^[ -]*[\u00a0\u202f][\u00a0\u202f -]*|(?<=:)[\u00a0\u202f]+")
+# Ten times as fast as yaml.SafeLoader; a PyYAML that was built without libyaml lacks it.
+FAST_LOADER: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+MERGE = "tag:yaml.org,2002:merge"  # of the key <<, each of which adds to a mapping
+# What to do, by a part of the parser's message.
+YAML_ADVICE = {
+    "mapping values are not allowed": "give each key a line of its own, and put a value that contains ': ' in quotes",
+    "could not find expected ':'": "write KEY: VALUE, with a space after the colon",
+    "did not find expected": "check the brackets and quotes above this line",
+    "but found '<stream end>'": "close the brackets",
+    "unexpected end of stream": "close the quotes",
+    "expected <block end>": "indent the keys of one block alike",
+    "expected a single document": "keep one document, without a line ---",
+    "could not determine a constructor": "remove the tag that begins with !",
+    "cannot start any token": "put the value in quotes",
+}
+
+
+def read_json(path: str | Path, *, refuse: Refusal = InvalidRequestError) -> Any:
+    """Return the content of a JSON file."""
+    text = _filled(path, refuse)
+    try:
+        return json.loads(text)
+    except json.JSONDecodeError as error:
+        advice = _advice(text, error.lineno, "correct it there")
+        raise refuse(f"{path}: line {error.lineno} is not JSON: {error.msg}; {advice}", field=str(path)) from error
+
+
+class RepeatedKeyError(yaml.YAMLError):
+    """A mapping has a key twice. PyYAML would drop the first value."""
+
+
+class YamlLoader(FAST_LOADER):
+    """The loader of every YAML file that people write. It refuses a repeated key."""
+
+    def construct_document(self, node: yaml.Node) -> Any:
+        _check_keys(node, seen=set())  # before merges are resolved, whose keys may be overridden
+        return super().construct_document(node)
+
+
+def _check_keys(node: yaml.Node, *, seen: set[yaml.Node]) -> None:
+    if node in seen:  # an alias
+        return
+    seen.add(node)
+    if isinstance(node, yaml.SequenceNode):
+        for element in node.value:
+            _check_keys(element, seen=seen)
+    elif isinstance(node, yaml.MappingNode):
+        lines: dict[str, int] = {}
+        for key, value in node.value:
+            if isinstance(key, yaml.ScalarNode) and key.tag != MERGE:
+                line = key.start_mark.line + 1
+                if (first := lines.get(key.value)) is not None:
+                    place = f"line {line}" if first == line else f"lines {first} and {line}"
+                    raise RepeatedKeyError(f"{place}: the key {shown(key.value)} is repeated; merge the two, or remove one")
+                lines[key.value] = line
+            _check_keys(value, seen=seen)
+
+
+@dataclass(frozen=True)
+class YamlFile:
+    """The content of a YAML file, and the lines where it stands."""
+
+    path: str
+    content: Any
+    node: yaml.Node
+
+    def line_of(self, place: Iterable[int | str]) -> int:
+        """Return the line of a value. An element of a list is found by its index or its `name`, and unknown parts are skipped."""
+        node, line = self.node, self.node.start_mark.line
+        for part in place:
+            line, node = next(_children(node, str(part)), (line, node))
+        return line + 1
+
+
+def _children(node: yaml.Node, part: str) -> Iterator[tuple[int, yaml.Node]]:
+    if isinstance(node, yaml.SequenceNode):
+        for index, element in enumerate(node.value):
+            if part == str(index) or any(part == child.value for _, child in _children(element, "name")):
+                yield element.start_mark.line, element
+    elif isinstance(node, yaml.MappingNode):
+        for key, value in node.value:
+            if same_name(part, str(key.value)):
+                yield key.start_mark.line, value
+        for _, value in node.value:
+            if isinstance(value, yaml.SequenceNode) and part != "name":
+                yield from _children(value, part)
+
+
+def read_yaml(path: str | Path, *, refuse: Refusal = InvalidRequestError) -> YamlFile:
+    """Return the content of a YAML file, which has one document."""
+    text = WIDE_SPACES.sub(lambda found: " " * len(found[0]), _filled(path, refuse))
+    try:
+        try:
+            content, node = _parse(text, YamlLoader)
+        except RepeatedKeyError as error:
+            raise refuse(f"{path}: {error}", field=str(path)) from error
+        except (yaml.YAMLError, ValueError):
+            content, node = _parse(text, yaml.SafeLoader)  # says better what is wrong
+        if node is None:
+            raise refuse(f"{path} is empty but for comments; write its keys", field=str(path))
+        return YamlFile(str(path), content, node)
+    except yaml.reader.ReaderError as error:
+        line = text[: error.position].count("\n") + 1
+        raise refuse(f"{path}: line {line} has the character {chr(int(error.character))!r}; remove it", field=str(path)) from error
+    except yaml.MarkedYAMLError as error:
+        mark = error.problem_mark or error.context_mark
+        line, problem = (mark.line + 1 if mark else 1), " ".join(str(error.problem or error.context).split())
+        advice = next((advice for words, advice in YAML_ADVICE.items() if words in str(error)), "correct it there")
+        raise refuse(f"{path}: line {line} is not YAML: {problem}; {_advice(text, line, advice)}", field=str(path)) from error
+    except ValueError as error:  # a date such as 2026-02-30
+        raise refuse(f"{path} is not YAML: {error}; put such values in quotes", field=str(path)) from error
+
+
+def _parse(text: str, loader_type: Any) -> tuple[Any, yaml.Node | None]:
+    loader = loader_type(text)
+    try:
+        node = loader.get_single_node()
+        return (None if node is None else loader.construct_document(node)), node
+    finally:
+        loader.dispose()
+
+
+def _filled(path: str | Path, refuse: Refusal) -> str:
+    text = read_text(path, refuse=refuse)
+    if not text.strip():
+        raise refuse(f"{path} is empty; write its keys, or copy an example", field=str(path))
+    return text
+
+
+def _advice(text: str, line: int, otherwise: str) -> str:
+    """Say what to do about a text that cannot be parsed: causes that people do not see come first."""
+    lines = text.split("\n")
+    if fence := next((number for number, each in enumerate(lines, 1) if each.lstrip().startswith("```")), None):
+        return f"line {fence} is a Markdown fence: remove it and its counterpart"
+    if tabbed := next((number for number in (line, line - 1) if 0 < number <= len(lines) and re.match(r" *\t", lines[number - 1])), None):
+        return f"line {tabbed} is indented with a tab: use spaces"
+    return otherwise

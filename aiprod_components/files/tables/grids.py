@@ -1,0 +1,179 @@
+"""Read the rows of a CSV file or of a workbook's sheet, below the header and any title above it."""
+
+import csv
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+from aiprod_components.errors import InvalidRequestError, MissingColumnError, shown
+from aiprod_components.files.tables.records import Columns, Names, Record, Table, find_column
+from aiprod_components.files.text_files import same_name
+
+Sheet = list[tuple[int, dict[int, str]]]  # the filled rows by their numbers, each with its filled cells by column, from 1
+
+# Lines of a table that have no record: comments, a Markdown fence or rule, and Excel's note of the separator.
+REMARK = re.compile(r"""\s*((#+|//)(\s|$)|```|"?sep=."?\W*$|\|[-:| ]+$)""", re.IGNORECASE)
+ROW_NAME = re.compile(r'"\d+"')  # R numbers its rows, and has no cell for that among the names
+QUOTED_CELL = re.compile(r'\s*"([^"]|"")*+"\s*(,|$)')
+SEPARATORS = ",;\t|"
+HEAD = 100  # lines among which the names of the columns are looked for
+NUMBER = re.compile(r"-?\d+([.,]\d+)?")
+FILE_ENDING = re.compile(r"\.[A-Za-z]\w{1,3}$")
+
+
+def read_csv(lines: Sequence[str], path: str | Path, columns: Columns) -> Table:
+    """Read a table with any of the `SEPARATORS`. Raises InvalidRequestError where it has no header, or rows above it."""
+    at, separator, names = _find_csv_header(lines, path, columns)
+    records = list(_csv_records(lines, at, separator, names))
+    titles = {number: line for number, line in enumerate(lines[:at], 1) if line.strip(f"{SEPARATORS} ") and not REMARK.match(line)}
+    if columns:
+        above = {number: _split_title(line, separator, columns[0]) for number, line in titles.items()}
+        _check_titles(above, at + 1, names, records, needed=columns[0], path=path)
+    return Table(records, header_line=at + 1, titles=list(titles.values()))
+
+
+def read_sheet(rows: Sheet, path: str | Path, columns: Columns) -> Table:
+    """Read a sheet as its CSV would be read. Without a header it has no records. Raises InvalidRequestError for rows above the header."""
+    head = [[cells.get(column, "") for column in range(1, max(cells) + 1)] for _, cells in rows[:HEAD]]
+    at = _find_header([list(filter(None, cells)) for cells in head], columns)
+    if at is None:
+        return Table([])
+    line, names = rows[at]
+    records = [
+        Record(number, fields)
+        for number, cells in rows[at + 1 :]
+        if cells != names and not _is_remark(cells.values())
+        if (fields := _name_cells((names.get(column, ""), cell) for column, cell in cells.items()))
+    ]
+    titles = {number: cells for (number, _), cells in zip(rows[:at], head, strict=False) if not _is_remark(cells)}
+    _check_titles(titles, line, head[at], records, needed=columns[0], path=path)
+    return Table(records, header_line=line, titles=[" ".join(filter(None, cells)) for cells in titles.values()])
+
+
+def _is_remark(cells: Iterable[str]) -> bool:
+    return bool(REMARK.match(next(filter(None, cells))))
+
+
+def _split_title(line: str, separator: str, needed: Names) -> list[str]:
+    """Return the cells of a line above the header. The header of a file that was joined to this one may have another separator."""
+    splits = [split_line(line, each) for each in (separator, *SEPARATORS)]
+    return next((cells for cells in splits if find_column(cells, needed)), splits[0])
+
+
+def _check_titles(
+    titles: Mapping[int, Sequence[str]], line: int, names: Sequence[str], records: Sequence[Record], *, needed: Names, path: str | Path
+) -> None:
+    """Raise InvalidRequestError if what stands above the header at this line may be rows, as in joined or sorted files."""
+    rivals = needed[:1] if find_column(names, needed[:1]) else needed
+    for number in list(titles)[:-1]:
+        if find_column(titles[number], rivals):
+            message = f"{path}: lines {number} and {line} both name columns, so the rows between them would be lost; keep one such line"
+            raise InvalidRequestError(message, field=str(path))
+    for number, cells in titles.items():
+        if records and _resembles(_name_cells(zip(names, cells, strict=False)), records[0].fields):
+            way_out = "move the header above it, or if it is a title, remove it"
+            raise InvalidRequestError(f"{path}: line {number} looks like a row, but the header is line {line}; {way_out}", field=str(path))
+
+
+def _resembles(title: Mapping[str, Any], row: Mapping[str, Any]) -> bool:
+    """Return whether a title has a file of the same type where a row has one, or fills the same columns and has a number where it has."""
+    pairs = [(str(title[name]), str(row[name])) for name in title.keys() & row.keys()]
+    has_file = any((ending := FILE_ENDING.search(theirs)) and own.endswith(ending[0]) for own, theirs in pairs)
+    has_number = any(NUMBER.fullmatch(own) and NUMBER.fullmatch(theirs) for own, theirs in pairs)
+    return has_file or (has_number and title.keys() == row.keys())
+
+
+def _find_header(rows: Sequence[Sequence[str]], columns: Columns) -> int | None:
+    """Return the index of the row that names the most known columns, and else the most columns. None: no row names the needed one."""
+    best: int | None = None
+    best_rank = (0, 0)
+    best_is_usual = False
+    for at, cells in enumerate(rows):
+        if find_column(cells, columns[0]) is None:
+            continue
+        known = sum(find_column(cells, names) is not None for names in columns)
+        is_usual = find_column(cells, columns[0][:1]) is not None
+        # Below `prompt`, the row "a sign, text, neon" is no better for being longer.
+        filled = 0 if best_is_usual and not is_usual else sum(bool(cell) and not cell.isdecimal() for cell in cells)
+        is_below_title = is_usual and best is not None and _is_title(rows[best], columns[0])
+        if (known, filled) > best_rank or ((known, filled) == best_rank and is_below_title):
+            best, best_rank, best_is_usual = at, (known, filled), is_usual
+    return best
+
+
+def _is_title(cells: Sequence[str], known: Names) -> bool:
+    """Return whether a row begins with the plural of a column's usual name, as "Prompts, May" does."""
+    return same_name(cells[0], f"{known[0]}s")
+
+
+def _name_cells(pairs: Iterable[tuple[str, str]]) -> dict[str, Any]:
+    """Return a row's filled cells by the names of their columns. Columns with one name give a list."""
+    named: dict[str, list[str]] = {}
+    for name, cell in pairs:
+        if name and cell:
+            named.setdefault(name, []).append(cell)
+    return {name: cells if len(cells) > 1 else cells[0] for name, cells in named.items()}
+
+
+def _csv_records(lines: Sequence[str], at: int, separator: str, names: Sequence[str]) -> Iterator[Record]:
+    """Yield the records below the header, whose index is `at`."""
+    named = len(names) - next(number for number, name in enumerate(reversed(names)) if name)
+    swallowed = 0  # an open quote has reached this line, as would any other that is open above it
+    while (at := at + 1) < len(lines):
+        if REMARK.match(lines[at]):
+            continue
+        line = at + 1
+        cells, taken = _cells(lines, range(at, line if line < swallowed else len(lines)), separator)
+        if cells is None:
+            swallowed = max(swallowed, at + taken)
+            cells, taken = _loose_cells(lines[at], separator), 1
+        if cells and cells[-1] and len(cells) == len(names) + 1 and ROW_NAME.match(lines[at]):
+            del cells[0]
+        elif cells and len(names) == taken == 1 and not QUOTED_CELL.match(lines[at]):
+            cells = [lines[at].strip()] if any(cells) else []  # with one column, commas are text
+        at += taken - 1
+        if cells is None:
+            yield Record(line, {}, "has a quotation mark that is not closed; close it, and write one inside of a text twice")
+        elif any(cells) and cells != names:  # files that were joined repeat their names
+            fault = f"has {len(cells)} fields, and {named} are named; put texts in quotes" if any(cells[named:]) else ""
+            yield Record(line, _name_cells(zip(names, cells, strict=False)), fault)
+
+
+def _cells(lines: Sequence[str], numbers: range, separator: str) -> tuple[list[str] | None, int]:
+    """Return the cells of the row that begins at the first of these lines, and how many lines were read. None: its quotes are wrong."""
+    strict = csv.reader((f"{lines[number]}\n" for number in numbers), delimiter=separator, skipinitialspace=True, strict=True)
+    try:
+        return [cell.strip() for cell in next(strict)], strict.line_num
+    except csv.Error:
+        return None, strict.line_num
+
+
+def _loose_cells(line: str, separator: str) -> list[str] | None:
+    """Return the cells of a line with quotes in odd places. None: a quote would swallow the rows below."""
+    if line.count('"') % 2 or len(line) > csv.field_size_limit():
+        return None
+    return [cell.strip() for cell in next(csv.reader([line], delimiter=separator, skipinitialspace=True))]
+
+
+def split_line(line: str, separator: str) -> list[str]:
+    """Return the cells of one line of CSV, or none where it cannot be read."""
+    return _cells([line], range(1), separator)[0] or _loose_cells(line, separator) or []
+
+
+def _find_csv_header(lines: Sequence[str], path: str | Path, columns: Columns) -> tuple[int, str, list[str]]:
+    """Return the index, the separator and the cells of the line that names the most known columns; without `columns`, of the first."""
+    head = [(at, line) for at, line in enumerate(islice(lines, HEAD)) if not REMARK.match(line)]
+    splits = [(at, separator, split_line(line, separator)) for at, line in head for separator in SEPARATORS]
+    if not columns and (filled := [split for split in splits if any(split[2])]):
+        return max(filled, key=lambda split: (-split[0], sum(map(bool, split[2]))))
+    if columns and (best := _find_header([cells for _, _, cells in splits], columns)) is not None:
+        return splits[best]
+    first = next((line for line in lines if line.strip() and not REMARK.match(line)), "")
+    names = ",".join(str(each[0]) for each in columns[:2]) or "their names"
+    wanted = f"a column `{columns[0][0]}`" if columns else "its columns"
+    has_header = any(find_column(split_line(first, separator), known) for separator in SEPARATORS for known in columns[1:])
+    way_out = "rename the column that is meant" if has_header else f"put {names} above its rows"
+    message = f"{path} has no line that names {wanted}, and begins with {shown(first)}; {way_out}"
+    raise MissingColumnError(message, field=str(path))

@@ -1,0 +1,54 @@
+"""Hold the rows of a table, and find a column by the names that it may have."""
+
+import re
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from aiprod_components.errors import shown
+from aiprod_components.files.text_files import bare_name
+
+Names = Sequence[str | re.Pattern[str]]  # that a column may have; the first is the usual one
+Columns = Sequence[Names]
+MAX_SHOWN_KEYS = 12
+
+
+@dataclass(frozen=True)
+class Record:
+    """A row of a table, and the line where it begins. `fault` says why it cannot be read. `key` is its name in a JSON object of rows."""
+
+    line: int
+    fields: dict[str, Any]
+    fault: str = ""
+    key: str = ""
+
+
+@dataclass(frozen=True)
+class Table:
+    """The rows of a file, and what else it has: the titles above its header, or the keys beside its rows in a JSON object."""
+
+    records: list[Record]
+    header_line: int = 0  # 0: it has no header
+    titles: Sequence[str] = ()
+    unread_keys: Sequence[str] = ()
+
+    @property
+    def note(self) -> str:
+        """Say what is not read, as the rest of a sentence that begins with the file's name."""
+        if self.unread_keys:
+            return f"has keys beside its rows, which are not read: {', '.join(map(shown, self.unread_keys[:MAX_SHOWN_KEYS]))}"
+        if self.titles:
+            more = f" and {len(self.titles) - 1} more" if self.titles[1:] else ""
+            return f"has lines above its header, which are skipped as a title: {shown(self.titles[0])}{more}"
+        return ""
+
+
+def find_column(names: Iterable[str], known: Names) -> str | None:
+    """Return the first of the known names of a column that is among these, as it is spelled there."""
+    names = list(names)
+    spelled = {bare_name(name): name for name in names}
+    for each in known:
+        found = spelled.get(bare_name(each)) if isinstance(each, str) else next(filter(each.fullmatch, names), None)
+        if found is not None:
+            return found
+    return None

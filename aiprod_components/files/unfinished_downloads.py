@@ -1,0 +1,28 @@
+"""Recognize a file that a downloader has not finished, or has put in the place of the real one."""
+
+import os
+from contextlib import suppress
+from pathlib import Path
+
+from aiprod_components.errors import CheckpointError
+from aiprod_components.files.file_changes import cut_off_error
+
+# Programs that write under the final name, out of order -> the ending of the file that they keep beside it until all has come.
+CONTROL_FILES = {"aria2c": ".aria2", "axel": ".st", "lftp": ".lftp-pget-status"}
+LFS_POINTER = b"version https://git-lfs."
+WEB_PAGE = b"<!doctype html"
+
+
+def check_download(file: Path) -> None:
+    """Raise CheckpointError for an unfinished download, a pointer of git-lfs or a web page. A missing file is its reader's to report."""
+    for program, ending in CONTROL_FILES.items():
+        for control in dict.fromkeys((f"{file}{ending}", f"{os.path.realpath(file)}{ending}")):
+            if os.path.lexists(control):
+                way_out = f"run {program} again to finish it, or delete {Path(control).name} if you have fetched the file in another way"
+                raise cut_off_error(file, f"{file} is an unfinished download of {program}", way_out=way_out)
+    with suppress(OSError), file.open("rb", buffering=0) as content:
+        begin = content.read(32)
+        if begin.startswith(LFS_POINTER):
+            raise CheckpointError(f"{file} is only a pointer of git-lfs", hint="install git-lfs, and run `git lfs pull` in its folder")
+        if begin.lower().startswith(WEB_PAGE):
+            raise CheckpointError(f"{file} is a web page", hint="fetch the file itself, with `hf download` or from its download link")

@@ -1,0 +1,192 @@
+"""Fit what people write in files into pydantic models.
+
+What can mean one thing only is corrected: letter case, spaces and hyphens of keys and choices, numbers in quotes or with a decimal comma.
+"""
+
+import re
+from collections.abc import Collection, Iterable, Mapping
+from difflib import get_close_matches
+from pathlib import Path
+from typing import Annotated, Any, TypeVar, get_args
+
+from pydantic import AfterValidator, BaseModel, ConfigDict, ValidationError
+from pydantic_core import ErrorDetails
+
+from aiprod_components.errors import InvalidRequestError, shown
+from aiprod_components.files.config_files import YamlFile, read_yaml
+from aiprod_components.files.text_files import Refusal, check_encoding, same_name
+
+M = TypeVar("M", bound=BaseModel)
+AROUND = " \t\n\u00a0\u202f'\"“”„‘’«»"  # what may stand around a value without meaning anything
+NUMBER = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d+)?", re.IGNORECASE)
+DECIMAL_COMMA = re.compile(r"[+-]?(0|\d+),(\d+)")
+SWITCHES = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
+
+EncodingName = Annotated[str, AfterValidator(check_encoding)]
+
+
+class Strict(BaseModel):
+    """What a file holds: it does not change, and unknown fields are errors."""
+
+    model_config = ConfigDict(extra="forbid", frozen=True)
+
+
+def read_model(path: str | Path, model: type[M]) -> M:
+    """Read a YAML file into a model. Errors name file, line, field, value and way out."""
+    return fit(read_yaml(path), model)
+
+
+def fit(file: YamlFile, model: type[M], *, refuse: Refusal = InvalidRequestError) -> M:
+    """Make the model of a file's content."""
+    if not isinstance(file.content, Mapping):
+        raise refuse(f"{file.path} must have the fields {', '.join(model.model_fields)}, got {shown(file.content)}", field=file.path)
+    if faults := correct(file.content, model):
+        field, message = describe(file.content, faults[0], model)
+        raise refuse(f"{file.path}: line {file.line_of(faults[0]['loc'])}: {message}", field=field)
+    return model.model_validate(file.content)
+
+
+def correct(content: Any, model: type[BaseModel], *, strict: bool = False) -> list[ErrorDetails]:
+    """Correct in place what can mean one thing only, and return the faults that are left."""
+    while True:
+        try:
+            model.model_validate(content, strict=strict)
+        except ValidationError as error:
+            faults = error.errors(include_url=False)
+        else:
+            return []
+        corrected = [_correct(content, fault, model) for fault in faults]
+        if not any(corrected):
+            return faults
+
+
+def matching(pattern: str, *, words: str) -> AfterValidator:
+    """Return a check for texts, whose error says in `words` what they must be. pydantic's own would show the regular expression."""
+
+    def check(text: str) -> str:
+        if re.fullmatch(pattern, text) is None:
+            raise ValueError(f"must be {words}")
+        return text
+
+    return AfterValidator(check)
+
+
+def describe(content: Any, fault: ErrorDetails, model: type[BaseModel], *, at: str = "") -> tuple[str, str]:
+    """Return the field at fault, and one line that says what is wrong with it and what to do. `at` is the place of the content itself."""
+    place, value = _walk(content, fault["loc"])
+    parts = [at] if at else []
+    if fault["type"] == "missing":
+        field = _dotted((*parts, *place, missing := str(fault["loc"][-1])))
+        unknown = value.keys() - known_at(model, fault["loc"][:-1]) if isinstance(value, Mapping) else ()
+        misspelt = near(missing, sorted(map(str, unknown)))
+        return field, f"{field} is missing; {f'correct {misspelt}' if misspelt else 'add it'}"
+    field = _dotted((*parts, *place)) or "the file"
+    if fault["type"] == "extra_forbidden":
+        known = known_at(model, fault["loc"][:-1])
+        return field, f"{field} is unknown; {meant_or_all(place[-1], known, others='known are')}"
+    if value is None:
+        return field, f"{field} has no value; give it one, or remove the line"
+    message = " ".join(fault["msg"].removeprefix("Value error, ").split())
+    advice = "; put it in quotes" if fault["type"] == "string_type" else ""
+    if isinstance(value, str) and fault["type"].startswith(("float", "int")) and "," in value:
+        advice = "; write it without a comma"
+    if isinstance(value, Mapping) and fault["type"] == "value_error":  # about a field in it, which the message names
+        return field, f"{field}: {message}"
+    return field, f"{field}: {message}, got {shown(value)}{advice}"
+
+
+def named(key: object, known: Iterable[str]) -> str | None:
+    """Return the known name that a key means."""
+    return next((name for name in known if same_name(str(key), name)), None)
+
+
+def near(key: object, known: Collection[str]) -> str | None:
+    """Return the known name that is written most like a key, if one is alike."""
+    return next(iter(get_close_matches(str(key), known, n=1, cutoff=0.75)), None)
+
+
+def meant_or_all(key: object, known: Collection[str], *, others: str) -> str:
+    """Ask whether a near name was meant, or else list the known ones after `others`."""
+    return f"did you mean {meant}?" if (meant := near(key, known)) else f"{others} {', '.join(known)}"
+
+
+def known_at(model: Any, place: tuple[int | str, ...]) -> list[str]:
+    """Return the valid fields at a location in a model. Union tags and list indices in the location are skipped."""
+    if isinstance(model, type) and issubclass(model, BaseModel):
+        if not place:
+            return list(model.model_fields)
+        if place[0] in model.model_fields:
+            return known_at(model.model_fields[str(place[0])].annotation, place[1:])
+        return []
+    found = [name for part in get_args(model) for name in known_at(part, place) or (known_at(part, place[1:]) if place else [])]
+    return list(dict.fromkeys(found))
+
+
+def _dotted(place: Iterable[int | str]) -> str:
+    return ".".join(map(str, place))
+
+
+def _walk(content: Any, place: Iterable[int | str]) -> tuple[tuple[int | str, ...], Any]:
+    """Return the value at a location that pydantic names, and the location without what is not in the content, such as tags of unions."""
+    found: list[int | str] = []
+    for part in place:
+        key: Any = part
+        if (isinstance(content, Mapping) and key in content) or (isinstance(content, list) and key in range(len(content))):
+            content = content[key]
+            found.append(part)
+    return tuple(found), content
+
+
+def _correct(content: Any, fault: ErrorDetails, model: type[BaseModel]) -> bool:
+    """Correct what a fault is about, and tell whether that was possible."""
+    place, value = _walk(content, fault["loc"])
+    parent: Any = _walk(content, place[:-1])[1]
+    key: Any = place[-1] if place else None
+    context, kind = fault.get("ctx", {}), fault["type"]
+    if kind == "missing":
+        return _rename(value, to=str(fault["loc"][-1]))
+    if kind == "union_tag_not_found":
+        return _rename(value, to=context["discriminator"].strip("'"))
+    if kind == "extra_forbidden" and place:
+        meant = named(place[-1], known_at(model, fault["loc"][:-1]))
+        return meant is not None and _rename(parent, to=meant)
+    if kind == "union_tag_invalid":
+        parent, key, choices = value, context["discriminator"].strip("'"), context["expected_tags"]
+    else:
+        choices = context.get("expected", "")
+    if key is None or not isinstance(parent[key], str):
+        return False
+    meant = _meant(parent[key], kind, choices=re.findall(r"'([^']*)'", str(choices)))
+    if meant is None or meant == parent[key]:
+        return False
+    parent[key] = meant
+    return True
+
+
+def _rename(record: Any, *, to: str) -> bool:
+    found = [key for key in record if same_name(str(key), to)] if isinstance(record, dict) else []
+    if len(found) != 1 or found[0] == to:
+        return False
+    record[to] = record.pop(found[0])
+    return True
+
+
+def _meant(text: str, kind: str, *, choices: list[str]) -> Any:
+    """Return the choice, number or switch that a text means, None if it is unclear."""
+    text = text.strip(AROUND)
+    if kind.startswith("bool"):
+        return SWITCHES.get(text.casefold())
+    if kind.startswith(("float", "int")):
+        return _number(text, whole=kind.startswith("int"))
+    return named(text, choices)
+
+
+def _number(text: str, *, whole: bool) -> int | float | None:
+    if (comma := DECIMAL_COMMA.fullmatch(text)) and (comma[1] == "0" or len(comma[2]) != 3):  # 1,000 may be 1 or 1000
+        text = text.replace(",", ".")
+    if not NUMBER.fullmatch(text):
+        return None
+    number = float(text)
+    if not whole:
+        return number
+    return int(number) if number.is_integer() else None

@@ -1,0 +1,119 @@
+"""The published models that have a short name, and the pretrained parts that are defaults."""
+
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from aiprod_components.hub.licences import (
+    APACHE,
+    COGVIDEOX,
+    FLUX_1,
+    FLUX_2,
+    JOYAI_ECHO,
+    LTX_20,
+    LTX_23,
+    LTX_25,
+    LTX_VIDEO,
+    MINIMAX_H3,
+    MIT,
+    SKYWORK,
+    TENCENT,
+    Licence,
+)
+
+# What LTX-2 refines with, where its folders lack it.
+UPSAMPLER_23 = "dg845/LTX-2.3-Spatial-Upsampler-Diffusers"
+DISTILLED_20 = "Lightricks/LTX-2/ltx-2-19b-distilled-lora-384.safetensors"
+DISTILLED_23 = "Lightricks/LTX-2.3/ltx-2.3-22b-distilled-lora-384-1.1.safetensors"
+
+
+@dataclass(frozen=True)
+class Published:
+    """A model's name on the Hugging Face Hub, and the gigabytes of its networks as they are served, computed from their widths."""
+
+    repository: str
+    gigabytes: int
+    licence: Licence
+    architecture: str | None = None  # that serves it, where that is not told by its args
+    args: Mapping[str, str] = field(default_factory=dict[str, str])  # defaults of its family's, for parts that are published elsewhere
+
+
+CATALOGUE = {
+    "wan2.2-5b": Published("Wan-AI/Wan2.2-TI2V-5B-Diffusers", 24, APACHE),
+    "wan2.2-t2v": Published("Wan-AI/Wan2.2-T2V-A14B-Diffusers", 69, APACHE),
+    "wan2.2-i2v": Published("Wan-AI/Wan2.2-I2V-A14B-Diffusers", 69, APACHE),
+    "wan2.1-1.3b": Published("Wan-AI/Wan2.1-T2V-1.3B-Diffusers", 15, APACHE),
+    "wan2.1-14b": Published("Wan-AI/Wan2.1-T2V-14B-Diffusers", 41, APACHE),
+    "wan2.1-i2v-480p": Published("Wan-AI/Wan2.1-I2V-14B-480P-Diffusers", 46, APACHE),
+    "wan2.1-i2v-720p": Published("Wan-AI/Wan2.1-I2V-14B-720P-Diffusers", 46, APACHE),
+    "wan2.1-flf2v": Published("Wan-AI/Wan2.1-FLF2V-14B-720P-diffusers", 46, APACHE),
+    "wan2.1-vace-1.3b": Published("Wan-AI/Wan2.1-VACE-1.3B-diffusers", 16, APACHE),
+    "wan2.1-vace-14b": Published("Wan-AI/Wan2.1-VACE-14B-diffusers", 47, APACHE),
+    "fastwan2.2-5b": Published("FastVideo/FastWan2.2-TI2V-5B-FullAttn-Diffusers", 24, APACHE),
+    # Named as `aiprod serve ORG/NAME` names them. TurboWan's authors publish only pickles; these are the conversions that SGLang serves.
+    "fastwan2.1-t2v-1.3b": Published("FastVideo/FastWan2.1-T2V-1.3B-Diffusers", 15, APACHE),
+    "fastwan2.1-t2v-14b": Published("FastVideo/FastWan2.1-T2V-14B-Diffusers", 43, APACHE),
+    "turbowan2.1-t2v-1.3b": Published("IPostYellow/TurboWan2.1-T2V-1.3B-Diffusers", 15, APACHE),
+    "turbowan2.1-t2v-14b": Published("IPostYellow/TurboWan2.1-T2V-14B-Diffusers", 41, APACHE),
+    "turbowan2.2-i2v-a14b": Published("IPostYellow/TurboWan2.2-I2V-A14B-Diffusers", 69, APACHE),
+    "ltx2.0": Published("Lightricks/LTX-2", 68, LTX_20, "ltx2", {"distilled_lora": DISTILLED_20}),
+    "ltx2.3": Published("diffusers/LTX-2.3-Diffusers", 71, LTX_23, "ltx2", {"upsampler": UPSAMPLER_23, "distilled_lora": DISTILLED_23}),
+    "ltx2.3-distilled": Published("diffusers/LTX-2.3-Distilled-Diffusers", 71, LTX_23, "ltx2", {"upsampler": UPSAMPLER_23}),
+    "ltx2.5": Published("Lightricks/LTX-2.5-Diffusers", 71, LTX_25, "ltx2"),
+    "minimax-h3": Published("MiniMaxAI/MiniMax-H3", 125, MINIMAX_H3, "modular"),
+    "joyai-echo": Published("jdopensource/JoyAI-Echo", 70, JOYAI_ECHO, "modular", {"text_model": "google/gemma-3-12b-it"}),
+    "hunyuan1.5-480p": Published("hunyuanvideo-community/HunyuanVideo-1.5-Diffusers-480p_t2v", 34, TENCENT),
+    "hunyuan1.5-720p": Published("hunyuanvideo-community/HunyuanVideo-1.5-Diffusers-720p_t2v", 34, TENCENT),
+    "ltx-video": Published("Lightricks/LTX-Video", 14, LTX_VIDEO),
+    "skyreels-v2": Published("Skywork/SkyReels-V2-T2V-14B-540P-Diffusers", 41, SKYWORK),
+    "cogvideox-5b": Published("zai-org/CogVideoX-5b", 21, COGVIDEOX),
+    "mochi": Published("genmo/mochi-1-preview", 31, APACHE),
+    "kandinsky5-lite": Published("kandinskylab/Kandinsky-5.0-T2V-Lite-sft-5s-Diffusers", 21, MIT),
+    "qwen-image": Published("Qwen/Qwen-Image", 58, APACHE),
+    "z-image-turbo": Published("Tongyi-MAI/Z-Image-Turbo", 21, APACHE),
+    "flux.1-schnell": Published("black-forest-labs/FLUX.1-schnell", 34, APACHE),
+    "flux.1-dev": Published("black-forest-labs/FLUX.1-dev", 34, FLUX_1),
+    "flux.2-klein-4b": Published("black-forest-labs/FLUX.2-klein-4B", 16, APACHE),
+    "flux.2-dev": Published("black-forest-labs/FLUX.2-dev", 113, FLUX_2),
+}
+
+# Gigabytes of the files that are fetched, added up from their published lists of tensors. Many are stored in float32.
+LISTED_DOWNLOADS = {"wan2.2-t2v": 126, "z-image-turbo": 33}
+# For models that are taken to be stored like Wan 2.2 T2V, or like LTX-2.3 distilled, whose list has 95 GB without the upsampler.
+ESTIMATED_DOWNLOADS = {"wan2.2-i2v": 126, "wan2.2-5b": 34, "ltx2.3-distilled": 96, "ltx2.3": 104}
+
+# What the name `default` stands for, by the arg, recipe's key or option that takes it. All are Apache-2.0.
+DEFAULT_PARTS = {
+    "prompt_enhancer": "Qwen/Qwen3-1.7B",  # 4 GB; writes over a hundred languages, and has room beside a video model
+    "pretrained": "google/mt5-base",  # 2.3 GB; as large as the text encoder of AIPROD v2, and reads 101 languages
+    "depth_estimator": "depth-anything/Depth-Anything-V2-Small-hf",  # 0.1 GB; its larger sizes are not for commercial use
+    "pose_estimator": "usyd-community/vitpose-base-simple",  # 0.3 GB
+    "dinov2": "facebook/dinov2-large",  # 1.2 GB; papers compute their Fréchet distances with ViT-L/14
+}
+
+
+@dataclass(frozen=True)
+class Download:
+    """The gigabytes that fetching a model takes."""
+
+    least_gb: int
+    most_gb: int
+    estimated: bool
+
+
+def download_of(name: str) -> Download:
+    """Return the size of a download. Where the files' dtypes are not known, it lies between bfloat16 and float32."""
+    if size := LISTED_DOWNLOADS.get(name) or ESTIMATED_DOWNLOADS.get(name):
+        return Download(size, size, estimated=name not in LISTED_DOWNLOADS)
+    served = CATALOGUE[name].gigabytes
+    return Download(served, 2 * served, estimated=True)
+
+
+def or_default(text: str, *, part: str) -> str:
+    """Return the name on the hub that `default` stands for; any other text, and a folder that is called so, as it is."""
+    return DEFAULT_PARTS.get(part, text) if text == "default" and not os.path.lexists(text) else text
+
+
+def short_name(weights: str) -> str | None:
+    """Return the short name of ORG/NAME[@REVISION], or None."""
+    return next((name for name, each in CATALOGUE.items() if each.repository == weights.partition("@")[0]), None)

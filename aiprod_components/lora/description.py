@@ -1,0 +1,262 @@
+"""Describe a LoRA file: what it changes, what it is for, and whether it fits its family. Only headers are read."""
+
+import hashlib
+import os
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Annotated, Any
+
+from pydantic import BaseModel, Field, ValidationError
+
+from aiprod_components.calls.sampling import EVALUATIONS, OWN_SAMPLERS, LoraUse
+from aiprod_components.diffusion.schedulers import check_sigmas
+from aiprod_components.errors import CheckpointError, FileChangingError, InvalidRequestError, LoraChangingError
+from aiprod_components.families.cameras import MOVES, move_in_name, searchable, usual_phrases
+from aiprod_components.families.ranges import FlowShift, NoiseLevel, Scale
+from aiprod_components.files.digests import digest_of_file
+from aiprod_components.files.written_values import matching
+from aiprod_components.hub.repositories import HubName
+from aiprod_components.lora.headers import Layout, Shapes, misfit, names_beside, read_beside, read_metadata
+from aiprod_components.lora.layers import SECOND
+from aiprod_components.lora.names import find_halves, stage_1_kind, steps_in_name
+from aiprod_components.media.controls import KNOWN
+
+DISTILLED = "distilled"  # the LoRA for sampling in few steps
+REFERENCE_FACTOR = "reference_downscale_factor"  # LTX-2's name for `downscale`
+COMPONENTS = ("denoiser", "refiner")  # the stages whose networks take LoRAs
+
+BESIDE = ("component", "refines", "control", "downscale", "camera", "transformer")  # the fields of a header that NAME.json overrides
+BOTH = "both"
+NOISES = ("high", "low", BOTH)
+ANSWERS = {"yes": True, "true": True, "no": False, "false": False}  # of `refines`
+DIGITS = 12  # of a digest
+
+SAMPLERS = tuple(dict.fromkeys((*OWN_SAMPLERS, *EVALUATIONS)))
+MOTION_TRACK = "motion-track"
+SEVERAL = "+"  # between the controls of a LoRA for several, and between those that it needs
+
+
+class Settings(BaseModel, allow_inf_nan=False):
+    """The fields of requests whose defaults NAME.json can set."""
+
+    num_inference_steps: int | None = Field(default=None, ge=1, le=100)
+    sigmas: tuple[float, ...] | None = None
+    guidance_scale: Scale | None = None
+    guidance_scale_2: Scale | None = None
+    flow_shift: FlowShift | None = None
+    sampler: Annotated[str, matching("|".join(SAMPLERS), words=f"one of {', '.join(SAMPLERS)}")] | None = None
+    boundary_ratio: NoiseLevel | None = None
+
+
+@dataclass(frozen=True)
+class LoraFile:
+    """A LoRA of a family. `fault` says why it cannot be used (None: it can).
+
+    With a `control` it makes the denoiser follow a reference video, which is seen through that control and is `downscale` times smaller
+    than the draft.
+    """
+
+    name: str
+    path: Path
+    stages: tuple[str, ...]  # in which it acts
+    control: str | None
+    downscale: int
+    fault: str | None
+    taken_for: str | None = None  # what its name says that it is, where only that keeps it out of stage 2
+    camera: str | None = None  # the move that it makes
+    phrases: tuple[str, ...] = ()  # by which a prompt asks for that move
+    needs: tuple[str, ...] = ()  # names of the LoRAs that it was trained beside
+    noise: str = BOTH  # which of two transformers it changes: that for high noise, that for low noise, or both
+    states_noise: bool = False  # whether its file or NAME.json says so
+    partner: str | None = None  # the name of its other half, where only the two names together say so
+    skipped: tuple[str, ...] = ()  # its layers that are not applied
+    few_steps: int | None = None  # that its name says it samples in, without guidance
+    settings: Mapping[str, Any] = field(default_factory=dict[str, Any], compare=False)  # defaults of requests that name it
+    origin: HubName | None = None  # its name on the hub; then `path` may hold only its header
+    changing: str | None = None  # why its file seems to be still being copied
+
+    @property
+    def component(self) -> str:
+        """The first network that it changes."""
+        return self.stages[0]
+
+    def check_settled(self) -> None:
+        """Raise LoraChangingError while its file is being copied."""
+        if self.changing is not None:
+            raise LoraChangingError(f"lora {self.name!r} cannot be used yet: {self.changing}", field="loras")
+
+    def fetch(self) -> Path:
+        """Return the file with the tensors. Raises CheckpointError."""
+        return self.path if self.origin is None else self.origin.fetch([""])
+
+    def use(self, scale: float = 1.0, *, of_two: bool = False) -> LoraUse:
+        """Return the LoRA as a call names it. `of_two`: the model has two transformers."""
+        self.check_settled()
+        return LoraUse(self.name, scale, self.digest, self.noise if of_two else None)
+
+    @property
+    def digest(self) -> str:
+        """A hash of its transformer, the file and those beside it as they are now; of one on the hub, of its name with the commit."""
+        if self.origin is not None:
+            return hashlib.sha256(str(self.origin).encode()).hexdigest()[:DIGITS]
+        files = (self.path, *map(self.path.with_name, names_beside(self.path.stem)))
+        digests = (digest_of_file(file) for file in files if file.is_file())
+        return hashlib.sha256("".join((self.noise, *digests)).encode()).hexdigest()[:DIGITS]
+
+
+def describe_lora(file: Path, *, family: str, weights: Mapping[str, Shapes], read_layout: Callable[[Path], Layout]) -> LoraFile:
+    """Describe a file. `weights` are the shapes that each component has, `read_layout` reads what the file changes.
+
+    NAME.json beside NAME.safetensors overrides the header. What the name says of two transformers is left to `with_noise`.
+    """
+    changing = None
+    try:
+        beside = read_beside(file)
+        settings = _read_settings(beside)
+        metadata = _with_control(_read_fields(file, beside), file)
+        fault = _fault(metadata, family=family, components=weights)
+        layout = Layout({}) if fault else read_layout(file)
+    except CheckpointError as error:
+        settings, metadata, layout, fault = {}, {}, Layout({}), _redact_path(error, file)
+        changing = fault if isinstance(error, FileChangingError) else None
+    is_placed = not metadata.keys().isdisjoint(("component", "refines", "control"))
+    taken_for = None if is_placed else stage_1_kind(file)
+    wished = _wished_stages(metadata) if taken_for is None else COMPONENTS[:1]
+    misfits = {stage: misfit(layout.shapes, weights[stage]) for stage in wished if stage in weights}
+    stages = tuple(stage for stage, reason in misfits.items() if reason is None)
+    fault = fault or (None if stages else next(iter(misfits.values())))
+    downscale = int(_downscale(metadata)) if fault is None else 1
+    lora = LoraFile(file.stem, file, stages or wished, metadata.get("control"), downscale, fault, taken_for)
+    noise = _stated_noise(metadata, layout)
+    camera = metadata.get("camera", move_in_name(file.stem))
+    if camera in MOVES and lora.control is None:
+        lora = replace(lora, camera=camera, phrases=searchable(metadata.get("phrases", "").splitlines() or usual_phrases(camera)))
+    return replace(
+        lora,
+        needs=tuple(filter(None, metadata.get("needs", "").split(SEVERAL))),
+        noise=noise or BOTH,
+        states_noise=noise is not None,
+        skipped=layout.skipped,
+        few_steps=steps_in_name(file),
+        settings=settings,
+        changing=changing,
+    )
+
+
+def with_noise(lora: LoraFile, *, among: frozenset[str]) -> LoraFile:
+    """Give a LoRA the transformer that its name stands for, unless it states one. `among` are the stems of all files, its own too."""
+    half = find_halves(among)[lora.path.stem]
+    return lora if lora.states_noise or half.noise == BOTH else replace(lora, noise=half.noise, partner=half.partner)
+
+
+def _read_fields(file: Path, beside: Mapping[str, Any]) -> dict[str, str]:
+    """Return the fields of the header, and over them those of NAME.json."""
+    if (noise := beside.get("transformer", BOTH)) not in NOISES:
+        raise CheckpointError(f"its transformer is {str(noise)[:40]}; write one of {', '.join(NOISES)}")
+    header = {key: value for key, value in read_metadata(file).items() if key != "refines" or "component" not in beside}
+    return header | {key: str(beside[key]) for key in BESIDE if key in beside}
+
+
+def _wished_stages(metadata: Mapping[str, str]) -> tuple[str, ...]:
+    """Return the stages that a LoRA is for, if it fits them. One that says nothing is for all: stage 2 draws the final picture."""
+    component = metadata.get("component", BOTH)
+    if component not in (BOTH, COMPONENTS[0]):
+        return (component,)
+    refines = ANSWERS.get(metadata.get("refines", "").lower(), component == BOTH)
+    return COMPONENTS if refines and "control" not in metadata else COMPONENTS[:1]
+
+
+def _stated_noise(metadata: Mapping[str, str], layout: Layout) -> str | None:
+    if metadata.get("transformer") in NOISES:
+        return metadata["transformer"]
+    return "low" if any(SECOND.search(layer.name) for layer in layout.layers.values()) else None
+
+
+def _read_settings(beside: Mapping[str, Any]) -> dict[str, Any]:
+    try:
+        settings = Settings.model_validate(beside)
+        check_sigmas(settings.sigmas or (1.0, 0.0))
+    except ValidationError as error:
+        first = error.errors()[0]
+        raise CheckpointError(
+            f"its JSON file has {first['loc'][0]} {str(first['input'])[:40]}: {first['msg'].removeprefix('Value error, ')}"
+        ) from error
+    except InvalidRequestError as error:
+        raise CheckpointError(f"in its JSON file, {error.message}") from error
+    return settings.model_dump(exclude_none=True)
+
+
+def stamp_of(file: Path) -> object:
+    """Return what changes when a LoRA's file does, or one beside it. Every request asks, so nothing is read."""
+    folder, name = os.path.split(file)
+    stamps: list[tuple[int, int]] = []
+    for each in (name, *names_beside(file.stem)):
+        with suppress(OSError):
+            status = os.stat(f"{folder or os.curdir}/{each}")  # noqa: PTH116 - a Path takes longer to make than this call
+            stamps.append((status.st_size, status.st_mtime_ns))
+    return stamps
+
+
+@contextmanager
+def lora_errors(lora: LoraFile) -> Iterator[None]:
+    """Raise InvalidRequestError, naming the LoRA, for a fault that shows only when its factors are read."""
+    try:
+        yield
+    except CheckpointError as error:
+        fault = _redact_path(error, lora.path if lora.origin is None else lora.origin.place)
+        kind = LoraChangingError if isinstance(error, FileChangingError) else InvalidRequestError
+        raise kind(f"lora {lora.name!r} cannot be used: {fault}, or send the request without it", field="loras") from error
+
+
+def _redact_path(error: CheckpointError, file: Path) -> str:
+    """Return the message for clients, who must not see the server's folders."""
+    return error.message.replace(str(file), "its file")
+
+
+def layers_in(weights: Shapes) -> Shapes:
+    """Return the shapes of the weights that a LoRA can change, by module: those of linear layers and convolutions."""
+    return {key.removesuffix(".weight"): shape for key, shape in weights.items() if key.endswith(".weight") and len(shape) > 1}
+
+
+def by_control(name: str, lora: LoraFile) -> dict[str, LoraFile]:
+    """Return a LoRA by its name, or one for several controls by the name of each. A trained one keeps the name of its version."""
+    if lora.fault is not None or lora.control is None or SEVERAL not in lora.control:
+        return {name: lora}
+    return {
+        control: replace(lora, name=control if lora.name == name else lora.name, control=control) for control in lora.control.split(SEVERAL)
+    }
+
+
+def _fault(metadata: Mapping[str, str], *, family: str, components: Mapping[str, Shapes]) -> str | None:
+    """Return why the metadata makes the file unusable, or None."""
+    component, control = _wished_stages(metadata)[0], metadata.get("control")
+    if component not in components:
+        return f"it changes {component}, which takes no LoRAs; write {' or '.join(components)} as its component, or none"
+    if metadata.get("refines", "no").lower() not in ANSWERS:
+        return f"its refines is {metadata['refines'][:40]}; write true or false"
+    if (made_for := metadata.get("family", family)) != family:
+        return f"it was made for family {made_for}"
+    if control is not None and (unknown := [name for name in control.split(SEVERAL) if name not in KNOWN]):
+        return f"its control is {unknown[0]}; the controls are {', '.join(KNOWN)}"
+    if control is not None and component != "denoiser":
+        return f"it takes a reference video, and changes {component}; only stage 1 looks at one"
+    if metadata.get("camera", "static") not in MOVES:
+        return f"its camera is {metadata['camera']}; the moves are {', '.join(MOVES)}"
+    if _downscale(metadata) not in ("1", "2", "4"):
+        return f"its downscale is {_downscale(metadata)}; it must be 1, 2 or 4"
+    return None
+
+
+def _with_control(metadata: dict[str, str], file: Path) -> dict[str, str]:
+    """Add the control of LTX-2's own in-context LoRAs, whose header has only the factor: their references already show what to follow.
+
+    One of them is for tracks, and says so in its name.
+    """
+    control = "tracks" if MOTION_TRACK in file.stem.lower() else "video"
+    return {"control": control, **metadata} if REFERENCE_FACTOR in metadata else metadata
+
+
+def _downscale(metadata: Mapping[str, str]) -> str:
+    return metadata.get("downscale", metadata.get(REFERENCE_FACTOR, "1")).removesuffix(".0")

@@ -1,0 +1,131 @@
+"""Read and write LoRAs. `lora_headers` knows the formats of files, `weight_changes` their mathematics, and `lora_fuser` applies them."""
+
+import json
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from functools import cached_property, partial
+from pathlib import Path
+
+import torch
+from safetensors.torch import save
+from torch import Tensor, nn
+
+from aiprod_components.errors import CheckpointError
+from aiprod_components.lora.headers import Alphas, Layout, Rows, layout_of, read_alphas
+from aiprod_components.lora.layers import LayerNames
+from aiprod_components.lora.weight_changes import Bias, Change, Decomposed, Difference, Kronecker, KroneckerRows, LowRank
+from aiprod_components.models.tensor_file import TensorFile
+
+BY_OUTPUT = ("up", "diff", "bias", "magnitude")  # the roles whose tensors have a row for each output of their layer
+
+
+@dataclass(frozen=True, eq=False)
+class Lora:
+    """Low-rank factors by the name of the module that they change, and the changes of other forms, each with its module."""
+
+    name: str
+    factors: Mapping[str, LowRank]
+    others: tuple[tuple[str, Change], ...] = ()
+
+    @property
+    def changes(self) -> list[tuple[str, Change]]:
+        return [*self.factors.items(), *self.others]
+
+    @cached_property
+    def nbytes(self) -> int:
+        return sum(count_bytes(change) for _, change in self.changes)
+
+
+def count_bytes(change: Change) -> int:
+    """Add up the tensors of a change."""
+    parts = [part for part in vars(change).values() if isinstance(part, Tensor | Change)]
+    return sum(part.nbytes if isinstance(part, Tensor) else count_bytes(part) for part in parts)
+
+
+def read_lora(path: Path, naming: LayerNames | None = None) -> Lora:
+    """Read a LoRA. Raises CheckpointError naming the file and the fault."""
+    file = TensorFile(path)
+    return lora_of(layout_of(file.shapes, path, naming), file.read, read_alphas(file), path)
+
+
+def lora_of(layout: Layout, tensor: Callable[[str], Tensor], alphas: Alphas, path: Path) -> Lora:
+    """Make the LoRA of a file, whose tensors `tensor` gives by their keys. Raises CheckpointError for numbers that are not finite."""
+    return _assemble(layout, lambda key: _checked(tensor(key), key, path), alphas, path)
+
+
+def outline_tensors(path: Path) -> dict[str, Tensor]:
+    """Return tensors with the shapes in a file's header, which take no memory."""
+    return {key: torch.ones((), dtype=torch.bfloat16).expand(shape) for key, shape in TensorFile(path).shapes.items()}
+
+
+def outline_lora(layout: Layout, tensors: Mapping[str, Tensor], path: Path) -> Lora:
+    """Make a LoRA of `outline_tensors`, which takes as much work as the file's."""
+    return _assemble(layout, tensors.__getitem__, Alphas({}, {}, None, rank_stabilized=False), path)
+
+
+def _assemble(layout: Layout, tensor: Callable[[str], Tensor], alphas: Alphas, path: Path) -> Lora:
+    changes: list[tuple[str, Change]] = []
+    for name, layer in layout.layers.items():
+        parts = {role: tensor(key) for role, key in layer.keys.items()}
+        changes += [(name, change) for change in _changes(parts, partial(alphas.strength, layer.name, name), layer.rows)]
+    factors = {name: change for name, change in changes if isinstance(change, LowRank)}
+    return Lora(path.stem, factors, tuple((name, change) for name, change in changes if not isinstance(change, LowRank)))
+
+
+def _checked(tensor: Tensor, key: str, path: Path) -> Tensor:
+    """Return a tensor whose numbers are finite; float8 as bfloat16, which holds the same numbers."""
+    own = tensor.bfloat16() if tensor.is_floating_point() and tensor.itemsize == 1 else tensor
+    if not own.isfinite().all():
+        raise CheckpointError(f"{path} has infinite or undefined numbers in {key}; train it again")
+    return own
+
+
+def _changes(parts: Mapping[str, Tensor], strength: Callable[..., float], rows: Rows | None) -> Iterator[Change]:
+    if rows is not None:
+        parts = {role: tensor[rows] if role in BY_OUTPUT else tensor for role, tensor in parts.items()}
+    if set(parts) != {"bias"}:
+        change, lengths = _weight_change(parts, strength), parts.get("magnitude")
+        if rows is not None and isinstance(change, Kronecker):
+            change = KroneckerRows(change, rows)
+        yield change if lengths is None else Decomposed(change, lengths.float().reshape(len(lengths), -1))
+    if "bias" in parts:
+        yield Bias(parts["bias"])
+
+
+def _weight_change(parts: Mapping[str, Tensor], strength: Callable[..., float]) -> LowRank | Kronecker | Difference:
+    if "down" in parts:
+        return LowRank(parts["down"], parts["up"], strength(rank=len(parts["down"])))
+    if "diff" in parts:
+        return Difference(parts["diff"])
+    first, second = (parts[name] if name in parts else parts[f"{name}_a"].float() @ parts[f"{name}_b"].float() for name in ("w1", "w2"))
+    # LoKr's alpha counts only where one of its matrices is itself of low rank.
+    narrow = parts.get("w2_b", parts.get("w1_b"))
+    return Kronecker(first if narrow is None else first.float() * strength(rank=len(narrow)), second)
+
+
+def save_lora(lora: Lora, path: Path, *, metadata: Mapping[str, str], prefix: str = "") -> None:
+    """Write a LoRA in PEFT's format and float16, with `alpha / rank` folded into `up`. `prefix` stands before the names of modules."""
+    tensors: dict[str, Tensor] = {}
+    for module, pair in lora.factors.items():
+        tensors[f"{prefix}{module}.lora_A.weight"] = pair.down.detach().cpu().half().contiguous()
+        tensors[f"{prefix}{module}.lora_B.weight"] = (pair.up.detach().cpu() * pair.strength).half().contiguous()
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_bytes(_sort_metadata(save(tensors, dict(metadata))))
+
+
+def _sort_metadata(data: bytes) -> bytes:
+    """Sort the metadata in a file's header, which safetensors writes in a random order, so that equal LoRAs are equal files."""
+    size = int.from_bytes(data[:8], "little")
+    header = json.loads(data[8 : 8 + size])
+    header["__metadata__"] = dict(sorted(header["__metadata__"].items()))
+    return data[:8] + json.dumps(header, separators=(",", ":"), ensure_ascii=False).encode().ljust(size) + data[8 + size :]
+
+
+def lora_targets(model: nn.Module) -> dict[str, nn.Linear | nn.Conv3d]:
+    """Return all modules for which a LoRA can be trained."""
+    return {name: module for name, module in model.named_modules() if isinstance(module, nn.Linear | nn.Conv3d)}
+
+
+def weight_shapes(model: nn.Module) -> dict[str, tuple[int, ...]]:
+    """Return the weight shapes of these modules."""
+    return {name: tuple(module.weight.shape) for name, module in lora_targets(model).items()}

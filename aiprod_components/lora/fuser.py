@@ -1,0 +1,146 @@
+"""Apply LoRAs to a network of any architecture: added to its weights, or computed beside them with a scale for each row of a batch."""
+
+import math
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+
+from aiprod_components.errors import CheckpointError
+from aiprod_components.kernels.graphs import eagerly
+from aiprod_components.lora.files import Lora, weight_shapes
+from aiprod_components.lora.headers import misfit
+from aiprod_components.lora.hooks import LayerHooks
+from aiprod_components.lora.placement import Placed, PlacedLoras
+from aiprod_components.lora.weight_changes import Bias, Change, Difference
+
+LAYERS = (nn.Linear, nn.Conv2d, nn.Conv3d)  # whose changes are computed beside them; other parameters are small, and are replaced
+
+
+class LoraFuser:
+    """Applies LoRAs, and restores the network exactly. `device` and `dtype` are where it computes; by default where its weights are.
+
+    `lean` is explained at `LayerHooks`, and `max_bytes` at `PlacedLoras`. Stages that share a network share its fuser.
+    """
+
+    def __init__(
+        self,
+        model: nn.Module,
+        *,
+        device: torch.device | None = None,
+        dtype: torch.dtype = torch.float32,
+        lean: bool = False,
+        max_bytes: float = math.inf,
+    ) -> None:
+        self.model: Any = model
+        self.placed = PlacedLoras(max_bytes)
+        self._device = device
+        self._dtype = dtype
+        self._lean = lean
+        self._originals: dict[str, Tensor] = {}  # copies: subtracting a LoRA again would accumulate rounding errors
+        self._fused: list[tuple[Lora, float]] | None = []
+        self._has_written = False
+        self._hooks: dict[str, LayerHooks] = {}
+        self._owners: dict[str, tuple[nn.Module, str]] = {}  # each pass asks for a thousand, while the device waits
+        self._is_compiled = False
+
+    @torch.no_grad()
+    def fuse(self, loras: Sequence[tuple[Lora, float]]) -> None:
+        """Set the network to its original weights plus the factors of these LoRAs, each with its scale, whatever was fused before.
+
+        Raises CheckpointError when a LoRA does not fit the network.
+        """
+        if list(loras) == self._fused:
+            return
+        for lora, _ in loras:
+            if fault := misfit({name: pair.shape for name, pair in lora.factors.items()}, weight_shapes(self.model)):
+                raise CheckpointError(f"lora {lora.name} does not fit this network: {fault}")
+        self._fused = None  # until all weights are written: after an error, the next call starts from the original ones
+        self._has_written = True
+        for name, original in self._originals.items():
+            self._weight(name).copy_(original)
+        for lora, scale in loras:
+            for name, pair in lora.factors.items():
+                weight = self._weight(name)
+                if name not in self._originals:
+                    self._originals[name] = weight.clone()
+                weight.add_(pair.placed(self.model, partial(Tensor.to, device=weight.device)).delta(), alpha=scale)
+        self._fused = list(loras)
+
+    def take_written(self) -> list[Tensor]:
+        """Return the weights that have changed since the last call, whose copies are outdated."""
+        written = list(map(self._weight, self._originals)) if self._has_written else []
+        self._has_written = False
+        return written
+
+    def watch_all(self) -> None:
+        """Give every layer its hook now: compiled code does not notice a hook that comes later."""
+        self._is_compiled = True
+        for name, layer in self.model.named_modules():
+            if isinstance(layer, LAYERS):
+                self._hooks_of(name)
+
+    @contextmanager
+    def beside(self, loras: Sequence[tuple[Lora, Sequence[float]]]) -> Iterator[None]:
+        """Apply LoRAs without changing the weights, each with a scale for every row of the batch. Rows with 0 do not compute it."""
+        self.placed.begin_pass(lora for lora, _ in loras)
+        with ExitStack() as undo:
+            for lora, by_row in loras:
+                if not any(by_row):
+                    continue
+                undo.enter_context(eagerly(self.model))  # a graph would not notice the hooks
+                scales = tuple(by_row[:1] if len(set(by_row)) == 1 else by_row)
+                for name, change in self.placed.get(lora, self._place):
+                    if isinstance(layer := self._owner(name)[0], LAYERS):
+                        hooks = self._hooks_of(name)
+                        hooks.active.append((change, scales))
+                        undo.callback(hooks.active.pop)
+                        undo.callback(hooks.unmerge, layer)
+                    else:
+                        assert len(scales) == 1 and isinstance(change, Bias | Difference), "only whole batches have these"
+                        self._shift(name, change, scales[0], undo)
+            yield
+
+    def _place(self, lora: Lora) -> Placed:
+        return [(name, self._placed_at(name, change)) for name, change in lora.changes]
+
+    def _placed_at(self, name: str, change: Change) -> Change:
+        weight = self._weight(name)
+        dtype = weight.dtype if weight.itemsize > 1 else self._dtype
+        return change.placed(self._owner(name)[0], lambda tensor: tensor.to(self._device or weight.device, dtype))
+
+    def _hooks_of(self, name: str) -> LayerHooks:
+        if name not in self._hooks:
+            self._hooks[name] = LayerHooks(self.model.get_submodule(name), lean=self._lean)
+        return self._hooks[name]
+
+    def _shift(self, name: str, change: Bias | Difference, scale: float, undo: ExitStack) -> None:
+        """Hide a parameter behind an attribute of its name. The parameter itself stays, since offloading knows it by its identity.
+
+        Compiled code would not see that attribute. It is never offloaded, so there the parameter is exchanged.
+        """
+        module, own = self._owner(name)
+        own, added = ("bias", change.bias) if isinstance(change, Bias) else (own, change.weight)
+        shifted = getattr(module, own).to(added) + scale * added
+        if self._is_compiled:
+            undo.callback(setattr, module, own, getattr(module, own))
+            setattr(module, own, nn.Parameter(shifted, requires_grad=False))
+            return
+        if own not in vars(module):
+            undo.callback(vars(module).pop, own)
+        vars(module)[own] = shifted
+
+    def _owner(self, name: str) -> tuple[nn.Module, str]:
+        """Return the module that a LoRA's name stands for, with its weight's name; or that of a bare parameter, with the parameter's."""
+        if name not in self._owners:
+            parent, _, own = name.rpartition(".")
+            module = self.model.get_submodule(parent)
+            found = getattr(module, own)
+            self._owners[name] = (found, "weight") if isinstance(found, nn.Module) else (module, own)
+        return self._owners[name]
+
+    def _weight(self, name: str) -> Tensor:
+        return getattr(*self._owner(name))

@@ -1,0 +1,80 @@
+"""Apply the active LoRAs to one layer while it computes, and leave its weight as it is."""
+
+from collections.abc import Iterator
+from itertools import groupby
+from typing import Any
+
+import torch
+import torch.nn.functional as F
+from torch import Tensor, nn
+
+from aiprod_components.lora.weight_changes import Bias, Change, LowRank
+
+Scales = tuple[float, ...]  # for each row of a batch, or one for all
+
+
+class LayerHooks:
+    """Adds the `active` changes to a layer's result, as PEFT does.
+
+    With `lean`, low-rank changes of a linear layer move less memory, and round in other places. Where the tokens outweigh the weight,
+    they go into a copy of the weight that lasts for one call. Otherwise their second product adds itself to the result.
+    """
+
+    def __init__(self, layer: nn.Module, *, lean: bool) -> None:
+        self.active: list[tuple[Change, Scales]] = []
+        self._lean = lean and isinstance(layer, nn.Linear)
+        self._is_merged = False
+        if self._lean:
+            layer.register_forward_pre_hook(self._merge)
+        layer.register_forward_hook(self._add, prepend=True)
+
+    def _merge(self, layer: Any, given: tuple[Tensor, ...]) -> None:
+        """Hide the parameter behind an attribute of its name, since offloading knows the parameter by its identity."""
+        if not self.active or torch.compiler.is_compiling():  # compiled code would not see that attribute
+            return
+        weight: Tensor = layer.weight
+        is_dense = type(layer) is nn.Linear and weight.itemsize > 1 and weight.is_contiguous()
+        are_sums = all(isinstance(change, LowRank | Bias) and len(scales) == 1 for change, scales in self.active)
+        tokens = given[0].numel() // layer.in_features
+        if not (is_dense and are_sums) or tokens < min(weight.shape):
+            return
+        merged = {"weight": weight, "bias": layer.bias}
+        for change, (scale,) in self.active:
+            if isinstance(change, LowRank):
+                merged["weight"] = torch.addmm(merged["weight"], change.up, change.down, alpha=scale)
+            elif isinstance(change, Bias):
+                merged["bias"] = scale * change.bias + (0 if merged["bias"] is None else merged["bias"])
+        vars(layer).update(merged)
+        self._is_merged = True
+
+    def unmerge(self, layer: nn.Module) -> None:
+        """Give the layer its own weight again. Call it after an error too: a hook with `always_call` would compile each block apart."""
+        if self._is_merged:
+            del vars(layer)["weight"], vars(layer)["bias"]
+            self._is_merged = False
+
+    def _add(self, layer: nn.Module, given: tuple[Tensor, ...], made: Tensor) -> None:
+        if self._is_merged:
+            self.unmerge(layer)
+            return
+        for change, scales in self.active:
+            for x, result, scale in _by_scale(given[0], made, scales):
+                if self._lean and isinstance(change, LowRank) and result.is_contiguous():
+                    narrow = F.linear(x, change.down) * scale
+                    result.view(-1, result.shape[-1]).addmm_(narrow.reshape(-1, narrow.shape[-1]), change.up.T)
+                else:
+                    result.add_(change.apply(layer, x, result) * scale)
+
+
+def _by_scale(x: Tensor, made: Tensor, scales: Scales) -> Iterator[tuple[Tensor, Tensor, float]]:
+    """Yield a layer's input and result for each run of rows with one scale other than 0."""
+    if len(scales) == 1:
+        yield x, made, scales[0]
+        return
+    length = len(made) // len(scales)  # layers of noise levels have rows and tokens in one dimension
+    start = 0
+    for scale, rows in groupby(scales):
+        end = start + length * len(list(rows))
+        if scale:
+            yield x[start:end], made[start:end], scale
+        start = end

@@ -1,0 +1,59 @@
+"""Keep LoRAs on the device up to a budget, and drop them when their room is needed.
+
+Dropping copies nothing: a LoRA is placed again from main memory at its next use.
+"""
+
+from collections.abc import Callable, Iterable
+from threading import Lock
+from weakref import WeakSet, ref
+
+from aiprod_components.byte_cache import ByteCache
+from aiprod_components.lora.files import Lora, count_bytes
+from aiprod_components.lora.weight_changes import Change
+
+Placed = list[tuple[str, Change]]
+
+_all = WeakSet["PlacedLoras"]()
+_lock = Lock()
+
+
+class PlacedLoras:
+    """The LoRAs of one network on its device. Those of the latest pass may exceed `max_bytes`."""
+
+    def __init__(self, max_bytes: float) -> None:
+        self._kept = ByteCache[ref[Lora], Placed](max_bytes)
+        self._needed: set[ref[Lora]] = set()
+        with _lock:
+            _all.add(self)
+
+    def begin_pass(self, loras: Iterable[Lora]) -> None:
+        """Note which LoRAs the next pass needs. All others are spare."""
+        self._needed = set(map(ref, loras))
+
+    def get(self, lora: Lora, place: Callable[[Lora], Placed]) -> Placed:
+        """Return a LoRA on the device. Spare ones leave before it arrives."""
+        if (placed := self._kept.get(ref(lora))) is None:
+            self._kept.shrink(self._kept.max_bytes - lora.nbytes, needed=self._needed)
+            placed = place(lora)
+            nbytes = sum(count_bytes(change) for _, change in placed)
+            self._kept.put(ref(lora), placed, nbytes=nbytes, needed=self._needed)
+        return placed
+
+    def count_spare(self) -> int:
+        return self._kept.count_spare(needed=self._needed)
+
+    def drop(self, *, only_spare: bool = False) -> int:
+        """Take LoRAs off the device, and return their bytes."""
+        return self._kept.shrink(0, needed=self._needed if only_spare else ())
+
+
+def drop_loras(*, only_spare: bool = False) -> int:
+    """Take the LoRAs of all networks of this process off the device, and return their bytes."""
+    with _lock:
+        return sum(each.drop(only_spare=only_spare) for each in _all)
+
+
+def spare_lora_bytes() -> int:
+    """Return the bytes of the LoRAs on the device that no network needed in its latest pass."""
+    with _lock:
+        return sum(each.count_spare() for each in _all)

@@ -1,0 +1,208 @@
+"""Check uploaded sounds, and read them as stereo samples of a given rate and length.
+
+The sandbox decodes the bytes (`sound_probe`); this process sees only numbers and samples.
+"""
+
+from collections.abc import Callable, Iterator, Mapping
+from fractions import Fraction
+from math import inf, isfinite
+from typing import Any, NamedTuple, cast
+
+import av
+import numpy as np
+from jaxtyping import Float
+
+from aiprod_components.errors import InvalidMediaError
+from aiprod_components.media.footage import FIELD as FOOTAGE_FIELD
+from aiprod_components.media.footage import probe_footage
+from aiprod_components.media.readers.audio_probe import MAX_CHANNELS, MAX_SAMPLE_RATE, MAX_SAMPLES
+from aiprod_components.media.sandbox.client import CHECKING, READING, Answers, Task, read_in_sandbox, unreadable
+from aiprod_components.values import Footage, Sound
+
+FIELD = "sound"  # named in errors about a sound that was already checked
+REMEDY = "make it shorter, or save it again as wav"
+STEREO = 2
+PLAYED_RATE = 48_000  # of uploaded sound in a finished video
+PAUSE = 0.05  # seconds between two blocks that count as silence; smaller gaps come from coarse timestamps
+MARGIN = 1.0  # seconds that are read beyond those asked for, since resampling looks ahead
+# Sample format -> NumPy type, the value of silence, and the distance from silence to full scale.
+SAMPLE_FORMATS: dict[str, tuple[type, float, float]] = {
+    "u8": (np.uint8, 128.0, 128.0),
+    "s16": (np.int16, 0.0, 2.0**15),
+    "s32": (np.int32, 0.0, 2.0**31),
+    "flt": (np.float32, 0.0, 1.0),
+    "dbl": (np.float64, 0.0, 1.0),
+}
+Samples = Float[np.ndarray, "_ _"]
+
+
+class Block(NamedTuple):
+    """Consecutive decoded samples (channels x samples), with the time at which they start in seconds."""
+
+    samples: Samples
+    layout: str
+    rate: int
+    start: float
+
+    @property
+    def seconds(self) -> float:
+        return self.samples.shape[1] / self.rate
+
+
+def check_sound(data: bytes, *, field: str) -> Sound:
+    """Check an uploaded sound and decode its beginning. Raises InvalidMediaError naming the field and the way out."""
+    task = sound_task(data, field=field)
+    with read_in_sandbox([task], limits=CHECKING) as answers:
+        return sound_from_answer(task, answers)
+
+
+def sound_task(data: bytes, *, field: str) -> Task:
+    return Task("check_sound", field, data, REMEDY, {})
+
+
+def sound_from_answer(task: Task, answers: Answers) -> Sound:
+    """Return the checked sound from the sandbox's answer. Raises InvalidMediaError."""
+    match answers.header(task):
+        case {"seconds": float(seconds), "tracks": int(tracks)} if isfinite(seconds) and seconds > 0:
+            return Sound(task.data, seconds, tracks)
+        case _:
+            raise unreadable(task, "it reported an impossible length")
+
+
+def probe_sound(sound: Sound | Footage) -> float:
+    """Return the seconds of sound, 0 for none. A sound that was not checked yet is checked here."""
+    if isinstance(sound, Footage):
+        return probe_footage(sound).sound_seconds
+    return cast(float, check_sound(sound.data, field=FIELD).seconds) if sound.seconds is None else sound.seconds
+
+
+def read_sound(
+    sound: Sound | Footage, *, sample_rate: int, start: float, seconds: float, watch: Callable[[], None] = lambda: None, field: str = ""
+) -> Float[np.ndarray, "2 N"]:
+    """Return `seconds` of stereo sound from second `start` on, with silence where the file has none.
+
+    Raises InvalidMediaError when the file is damaged. `watch` is called at every block; what it raises stops the work.
+    """
+    field = field or (FOOTAGE_FIELD if isinstance(sound, Footage) else FIELD)
+    task = Task("read_sound", field, sound.data, REMEDY, {})
+    with read_in_sandbox([task], limits=READING) as answers:
+        blocks = list(_take_until(receive_blocks(task, answers, watch=watch), start + seconds + MARGIN))
+    samples = cut_sound(blocks, sample_rate=sample_rate, start=start, seconds=seconds, task=task)
+    is_surround = any(len(block.samples) > STEREO for block in blocks)
+    return samples / np.abs(samples).max(initial=1.0) if is_surround else samples  # its channels can add up to more than full scale
+
+
+def _take_until(blocks: Iterator[Block], seconds: float) -> Iterator[Block]:
+    """Yield blocks until one ends after so many seconds. Blocks that overlap are played in turn."""
+    end = -inf
+    for block in blocks:
+        yield block
+        end = _place(block, after=end) + block.seconds
+        if end > seconds:
+            return
+
+
+def _place(block: Block, *, after: float) -> float:
+    """Return when a block is played, if the one before it ends at second `after`."""
+    return block.start if block.start > after + PAUSE else after
+
+
+def cut_sound(blocks: list[Block], *, sample_rate: int, start: float, seconds: float, task: Task) -> Float[np.ndarray, "2 N"]:
+    """Do what `read_sound` does with decoded blocks."""
+    _check_uniform(blocks, task=task)
+    cut = np.zeros((STEREO, round(seconds * sample_rate)), np.float32)
+    for run in _group_continuous(blocks):
+        _copy_into(cut, _resample(run, sample_rate=sample_rate, task=task), first=round((run[0].start - start) * sample_rate))
+    return cut
+
+
+def _copy_into(cut: Samples, sound: Samples, *, first: int) -> None:
+    """Copy the part of `sound` that overlaps `cut`; `sound` starts at sample `first` of it, which may be negative or past its end."""
+    begin, end = max(first, 0), min(first + sound.shape[1], cut.shape[1])
+    if begin < end:
+        cut[:, begin:end] = sound[:, begin - first : end - first]
+
+
+def receive_blocks(task: Task, answers: Answers, *, watch: Callable[[], None] = lambda: None, any_length: bool = False) -> Iterator[Block]:
+    """Yield the blocks that the sandbox decodes. With `any_length` the limit of samples holds for each block, not for their sum."""
+    left = MAX_SAMPLES
+    while (header := answers.header(task)).get("samples") != 0:
+        block = receive_block(task, answers, header, most=left)
+        left -= 0 if any_length else block.samples.size
+        yield block
+        watch()
+
+
+def receive_block(task: Task, answers: Answers, header: Mapping[str, Any], *, most: int = MAX_SAMPLES) -> Block:
+    """Read the block that a header announces, of at `most` so many samples."""
+    match header:
+        case {
+            "samples": int(count),
+            "channels": int(channels),
+            "kind": str(kind),
+            "planar": bool(planar),
+            "layout": str(layout),
+            "rate": int(rate),
+            "at": float(at),
+        } if kind in SAMPLE_FORMATS and 0 < channels <= MAX_CHANNELS and 0 < rate <= MAX_SAMPLE_RATE and 0 < count * channels <= most:
+            values = _receive_samples(task, answers, kind=kind, shape=(channels, count) if planar else (count, channels))
+            return Block(values if planar else values.T, layout, rate, at)
+        case _:
+            raise unreadable(task, "it sent impossible samples")
+
+
+def _receive_samples(task: Task, answers: Answers, *, kind: str, shape: tuple[int, int]) -> Samples:
+    """Read raw samples and scale them to -1...1."""
+    dtype, silence, loudest = SAMPLE_FORMATS[kind]
+    raw = np.empty(shape, dtype)
+    answers.fill(task, raw.reshape(-1).view(np.uint8).data)
+    return np.nan_to_num((raw.astype(np.float64) - silence) / loudest).clip(-1, 1).astype(np.float32)
+
+
+def _check_uniform(blocks: list[Block], *, task: Task) -> None:
+    kinds = {(block.layout, block.rate, len(block.samples)) for block in blocks}
+    if len(kinds) > 1:
+        raise InvalidMediaError.about(task.field, "changes its channels or its sample rate midway", hint=REMEDY)
+
+
+def _group_continuous(blocks: list[Block]) -> list[list[Block]]:
+    """Group blocks that follow each other without a pause."""
+    runs: list[list[Block]] = []
+    end = -inf
+    for block in blocks:
+        start = _place(block, after=end)
+        if not runs or start > end:
+            runs.append([])
+        runs[-1].append(block)
+        end = start + block.seconds
+    return runs
+
+
+def to_played(samples: Samples, *, rate: int, count: int) -> Float[np.ndarray, "2 N"]:
+    """Return mono or stereo samples as `count` stereo samples at `PLAYED_RATE`, with silence after their end."""
+    stereo = np.ascontiguousarray(np.broadcast_to(samples, (STEREO, samples.shape[1])))
+    played = np.zeros((STEREO, count), np.float32)
+    frame = av.AudioFrame.from_ndarray(stereo, format="fltp", layout="stereo")
+    _copy_into(played, _as_stereo(frame, rate=rate, sample_rate=PLAYED_RATE), first=0)
+    return played
+
+
+def _resample(run: list[Block], *, sample_rate: int, task: Task) -> Samples:
+    """Join the blocks and convert them to stereo at `sample_rate`."""
+    layout, rate = run[0].layout, run[0].rate
+    whole = np.concatenate([block.samples for block in run], axis=1)
+    if len(whole) == 1:
+        whole, layout = np.repeat(whole, STEREO, axis=0), "stereo"
+    try:
+        # Interleaved, since PyAV accepts at most seven planar channels.
+        frame = av.AudioFrame.from_ndarray(np.ascontiguousarray(whole.T).reshape(1, -1), format="flt", layout=layout)
+    except ValueError as error:
+        raise unreadable(task, "it reported an impossible channel layout") from error
+    return _as_stereo(frame, rate=rate, sample_rate=sample_rate)
+
+
+def _as_stereo(frame: av.AudioFrame, *, rate: int, sample_rate: int) -> Samples:
+    frame.sample_rate, frame.pts, frame.time_base = rate, 0, Fraction(1, rate)
+    resampler = av.AudioResampler(format="fltp", layout="stereo", rate=sample_rate)
+    resampled = [part.to_ndarray() for part in (*resampler.resample(frame), *resampler.resample(None))]
+    return np.concatenate([np.zeros((STEREO, 0), np.float32), *resampled], axis=1)

@@ -1,0 +1,72 @@
+"""Check uploaded pictures, and read them as frames of a given size.
+
+The sandbox decodes the bytes (`picture_decoder`); this process sees only pixels.
+"""
+
+from typing import cast
+
+import numpy as np
+from jaxtyping import UInt8
+
+from aiprod_components.media.readers.image_decoder import MAX_PIXELS, MAX_SIDE
+from aiprod_components.media.sandbox.client import CHECKING, Answers, Task, read_in_sandbox, unreadable
+from aiprod_components.plan import Input
+from aiprod_components.values import Picture, Video
+
+FIELD = "image"  # named in errors about a picture that was already checked
+REMEDY = "make it smaller, or save it again as PNG or JPEG"
+PIXELS_PER_BYTE = 4  # in a photo's file, roughly
+
+
+def as_picture(given: Picture | Input[Video]) -> Picture:
+    """Return the picture of a call, which another model may have made."""
+    picture = cast(Picture | Video, given)
+    return picture if isinstance(picture, Picture) else Picture(picture.data)
+
+
+def guess_pixels(given: Picture | Input[Video]) -> int:
+    """Guess how many pixels a picture has, by the size of its file."""
+    return min(PIXELS_PER_BYTE * len(as_picture(given).data), MAX_PIXELS)
+
+
+def check_picture(data: bytes, *, field: str) -> Picture:
+    """Check an uploaded picture by decoding it. Raises InvalidMediaError naming the field and the way out."""
+    task = picture_task(data, field=field)
+    with read_in_sandbox([task], limits=CHECKING) as answers:
+        return picture_from_answer(task, answers)
+
+
+def picture_task(data: bytes, *, field: str) -> Task:
+    return Task("check_picture", field, data, REMEDY, {})
+
+
+def picture_from_answer(task: Task, answers: Answers) -> Picture:
+    """Return the checked picture from the sandbox's answer. Raises InvalidMediaError, also when all pictures together are too large."""
+    match answers.header(task):
+        case {"width": int(width), "height": int(height)} as facts if 0 < width <= MAX_SIDE and 0 < height <= MAX_SIDE:
+            return Picture(task.data, width / height, facts.get("is_animated") is True)
+        case _:
+            raise unreadable(task, "it reported an impossible size")
+
+
+def read_picture(picture: Picture, *, height: int, width: int, field: str = FIELD) -> UInt8[np.ndarray, "1 1 H W 3"]:
+    """Return the picture upright, cropped to its middle and resized, with transparency on white."""
+    task = Task("read_picture", field, picture.data, REMEDY, {"height": height, "width": width})
+    pixels = np.empty((height, width, 3), np.uint8)
+    with read_in_sandbox([task], limits=CHECKING) as answers:
+        answers.header(task)
+        answers.fill(task, pixels.reshape(-1).data)
+    return pixels[None, None]
+
+
+def read_whole_picture(picture: Picture, *, field: str = FIELD) -> UInt8[np.ndarray, "h w 3"]:
+    """Return the picture upright in its own size, or half of one beyond 8K, with transparency on white."""
+    task = Task("read_whole_picture", field, picture.data, REMEDY, {})
+    with read_in_sandbox([task], limits=CHECKING) as answers:
+        header = answers.header(task)
+        height, width = int(header["height"]), int(header["width"])
+        if not 0 < height * width <= MAX_PIXELS:
+            raise unreadable(task, "it reported an impossible size")
+        pixels = np.empty((height, width, 3), np.uint8)
+        answers.fill(task, pixels.reshape(-1).data)
+    return pixels

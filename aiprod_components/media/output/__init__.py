@@ -1,0 +1,1 @@
+"""Encode and check finished videos, with their thumbnails and previews."""

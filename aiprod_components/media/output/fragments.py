@@ -1,0 +1,83 @@
+"""Encode a span of a video as one fragment of an mp4. Spans can be encoded anywhere and in any order, and still join without a gap."""
+
+import io
+from collections.abc import Iterable, Iterator
+from fractions import Fraction
+from math import ceil, floor
+from typing import Any
+
+import av
+import numpy as np
+from av.audio.stream import AudioStream
+from jaxtyping import UInt8
+from torch import Tensor
+
+from aiprod_components.media.output.encode import AUDIO_BITS_PER_SECOND, LAYOUTS, peek_size
+from aiprod_components.media.output.encoders import Encoder, Target, as_yuv
+from aiprod_components.media.output.frame_threads import threads_for
+from aiprod_components.tensors import Waveform
+from aiprod_components.values import exact_rate
+
+# A header without samples, then one fragment that keeps the times that its packets have.
+MUXING = {"movflags": "empty_moov+frag_custom+frag_discont+default_base_moof+skip_trailer", "avoid_negative_ts": "disabled"}
+BLOCK, OVERLAP = 1024, 2  # samples in a packet of AAC; packets before and after it that it depends on
+# The end of a span's sound goes with the next span, which knows how it continues.
+HELD_SECONDS = 0.25
+
+
+def encode_fragment(
+    chunks: Iterable[UInt8[Tensor, "B t H W 3"]],
+    *,
+    frame_rate: float,
+    number: int,
+    start: int,
+    is_last: bool,
+    sound: Waveform | None,
+    sound_start: float,
+    encoder: Encoder,
+) -> bytes:
+    """Return a header and the fragment `number`, whose frames are the video's from `start` on. `sound` begins at second `sound_start`."""
+    file, rate, end = io.BytesIO(), exact_rate(frame_rate), start
+    chunks, height, width = peek_size(chunks)
+    threads = threads_for(height=height, width=width)
+    muxing = {**MUXING, "fragment_index": str(number + 1)}
+    with encoder.open(Target(file, muxing, width, height, rate, is_fragment=True)) as (container, stream):
+        track = None if sound is None else container.add_stream("aac", rate=sound.sample_rate, options={"b": AUDIO_BITS_PER_SECOND})
+        packets: list[Any] = []
+        for chunk in chunks:
+            for frame in threads.map(as_yuv, chunk[0].numpy()):
+                frame.pts, frame.time_base = end, 1 / rate
+                packets += encoder.encode(stream, frame)
+                end += 1
+        packets += encoder.encode(stream, None)
+        for packet in packets:
+            packet.duration = 1
+        if track is not None and sound is not None:
+            per_second = sound.sample_rate / BLOCK
+            first, held = (max(floor((frame / rate - HELD_SECONDS) * per_second), 0) for frame in (start, end))
+            packets += _sound_packets(track, sound, range(first, ceil(end / rate * per_second) if is_last else held), begin=sound_start)
+        container.mux(packets)
+    return file.getvalue()
+
+
+def _sound_packets(track: AudioStream, sound: Waveform, blocks: range, *, begin: float) -> Iterator[Any]:
+    """Yield these packets of the whole video's sound. Their neighbours are encoded too, so that no packet is the encoder's first."""
+    samples = sound.samples[0].clamp(-1, 1).numpy()
+    origin, count = (blocks.start - OVERLAP) * BLOCK, (len(blocks) + 2 * OVERLAP) * BLOCK
+    places = np.arange(count) + origin - round(begin * sound.sample_rate)
+    span = np.where((places >= 0) & (places < samples.shape[1]), samples.take(places, axis=1, mode="clip"), 0).astype(np.float32)
+    track.layout = LAYOUTS[len(samples)]
+    frame = av.AudioFrame.from_ndarray(np.ascontiguousarray(span), format="fltp", layout=LAYOUTS[len(samples)])
+    frame.sample_rate, frame.pts, frame.time_base = sound.sample_rate, 0, Fraction(1, sound.sample_rate)
+    for packet in (*track.encode(frame), *track.encode(None)):
+        packet.pts = packet.dts = at = origin + (packet.pts or 0)
+        if at // BLOCK in blocks:
+            yield packet
+
+
+def header_bytes(data: bytes) -> int:
+    """Return how many bytes come before the first fragment."""
+    at = 0
+    while at < len(data) and data[at + 4 : at + 8] != b"moof":
+        at += int.from_bytes(data[at : at + 4], "big")
+    return at

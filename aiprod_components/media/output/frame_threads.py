@@ -1,0 +1,31 @@
+"""The threads that watermark, hash, check and convert large frames beside the one that feeds the encoder."""
+
+from collections.abc import Callable
+from concurrent.futures import Executor, Future, ThreadPoolExecutor
+from functools import cache
+from typing import ParamSpec, TypeVar
+
+from aiprod_components.devices.cores import usable_cores
+from aiprod_components.devices.plain_threads import take_one_core
+from aiprod_components.media.output.encoders import MOST_THREADS, SMALL_PIXELS
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class ThisThread(Executor):
+    def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+        done = Future[T]()
+        done.set_result(fn(*args, **kwargs))
+        return done
+
+
+def threads_for(*, height: int, width: int) -> Executor:
+    """Return the executor for frames of this size. Handing over a small frame would take longer than the work on it."""
+    return _shared_threads() if height * width > SMALL_PIXELS and usable_cores() > 1 else ThisThread()
+
+
+@cache
+def _shared_threads() -> Executor:
+    """All videos of a process share them, so no task may wait for another."""
+    return ThreadPoolExecutor(min(usable_cores(), MOST_THREADS), "frames", initializer=take_one_core)

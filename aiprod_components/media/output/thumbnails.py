@@ -1,0 +1,97 @@
+"""Make thumbnails and sprite sheets of finished videos and stills.
+
+Never use it for uploads: these are decoded in the sandbox (`footage.py`).
+"""
+
+import io
+from collections.abc import Iterator
+from math import ceil, sqrt
+
+import av
+import numpy as np
+from jaxtyping import UInt8
+from PIL import Image
+
+from aiprod_components.media.readers.colours import as_rgb
+
+THUMBNAIL_WIDTH = 640
+FRAMES_ACROSS = 5  # and down
+FRAME_WIDTH, SHEET_SIDE = 160, 2048
+QUALITY = 80
+
+
+class Thumbnails:
+    """Takes the pictures of a video of `count` frames as these pass, and keeps no frame."""
+
+    def __init__(self, count: int) -> None:
+        self.wanted = _evenly_spaced(count)
+        self._seen = 0
+        self._thumbnail = b""
+        self._sheet: Image.Image | None = None
+
+    def see(self, frames: UInt8[np.ndarray, "t H W 3"]) -> None:
+        """Look at the next frames."""
+        for number, frame in enumerate(frames, start=self._seen):
+            if number in self.wanted:
+                self.add(self.wanted.index(number), Image.fromarray(frame))
+        self._seen += len(frames)
+
+    def add(self, place: int, frame: Image.Image) -> None:
+        """Put the frame `wanted[place]` on the sheet."""
+        across = ceil(sqrt(len(self.wanted)))
+        down = ceil(len(self.wanted) / across)
+        small = _shrink(frame, width=FRAME_WIDTH, height=SHEET_SIDE // FRAMES_ACROSS)
+        if self._sheet is None:
+            self._thumbnail = _encode(_shrink(frame, width=THUMBNAIL_WIDTH, height=None), "WEBP")
+            self._sheet = Image.new("RGB", (across * small.width, down * small.height))
+        self._sheet.paste(small, (place % across * small.width, place // across * small.height))
+
+    def files(self) -> tuple[bytes, bytes]:
+        """Return the first frame as WebP, at most 640 pixels wide, and up to 25 evenly spaced frames, row by row, as one JPEG."""
+        if self._sheet is None:
+            raise ValueError("the video has no frames")
+        return self._thumbnail, _encode(self._sheet, "JPEG")
+
+
+def thumbnail_and_sheet(data: bytes, media_type: str) -> tuple[bytes, bytes]:
+    """Return `Thumbnails.files` for a video whose raw frames are not at hand. It is decoded one frame at a time."""
+    thumbnails = Thumbnails(_count(data, media_type))
+    for place, frame in enumerate(_frames(data, media_type, set(thumbnails.wanted))):
+        thumbnails.add(place, frame)
+    return thumbnails.files()
+
+
+def _evenly_spaced(count: int) -> list[int]:
+    shown = min(count, FRAMES_ACROSS**2)
+    return [round(place * (count - 1) / max(shown - 1, 1)) for place in range(shown)]
+
+
+def _count(data: bytes, media_type: str) -> int:
+    """Return the number of frames. Our mp4 files have it in their index, those of other servers need not."""
+    if media_type != "video/mp4":
+        return 1
+    with av.open(io.BytesIO(data), "r") as container:
+        return container.streams.video[0].frames or sum(packet.size > 0 for packet in container.demux(video=0))
+
+
+def _frames(data: bytes, media_type: str, wanted: set[int]) -> Iterator[Image.Image]:
+    if media_type != "video/mp4":
+        yield Image.open(io.BytesIO(data)).convert("RGB")
+        return
+    with av.open(io.BytesIO(data), "r") as container:
+        for number, frame in enumerate(container.decode(video=0)):
+            if number in wanted:
+                yield Image.fromarray(as_rgb(frame).to_ndarray())
+
+
+def _shrink(image: Image.Image, *, width: int, height: int | None) -> Image.Image:
+    """Shrink a picture to fit, keeping its aspect ratio."""
+    scale = min(1.0, width / image.width, (height or image.height) / image.height)
+    size = max(round(image.width * scale), 1), max(round(image.height * scale), 1)
+    return image.resize(size, Image.Resampling.LANCZOS, reducing_gap=2.0)
+
+
+def _encode(image: Image.Image, format: str) -> bytes:
+    file = io.BytesIO()
+    image.save(file, format, quality=QUALITY)
+    return file.getvalue()

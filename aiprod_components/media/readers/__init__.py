@@ -1,0 +1,1 @@
+"""Parse and decode images, videos and audio. This code runs inside the sandbox, without torch."""

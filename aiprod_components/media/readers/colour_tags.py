@@ -1,0 +1,66 @@
+"""colour tags of a video or a picture (ITU-T H.273) -> the colour profile that makes it sRGB
+
+Without FFmpeg, whose library takes longer to load than a picture to read.
+"""
+
+from collections.abc import Callable
+from functools import cache
+from math import exp
+
+from aiprod_components.media.readers.colour_profiles import Primaries, make_profile
+
+UNSPECIFIED = 2  # of matrices, primaries and transfer curves
+BT709, PAL, NTSC, SMPTE_240, BT2020, DCI_P3, DISPLAY_P3 = 1, 5, 6, 7, 9, 11, 12  # primaries
+WIDE = (BT2020, DCI_P3, DISPLAY_P3)  # the others are close to sRGB
+LINEAR, PQ, HLG = 8, 16, 18  # transfer curves
+
+# The white of a page in HDR, which becomes the white of SDR (ITU-R BT.2408).
+PQ_WHITE_NITS = 203.0
+HLG_WHITE = 0.265  # of the scene's brightest light; a signal of 75 %
+KNEE = 0.8  # of that white: light above it is compressed, so that skies and lamps keep their shape
+
+# Red, green and blue as ICC profiles have them: XYZ adapted to D50.
+PRIMARIES: dict[int, Primaries] = {
+    BT709: ((0.43607, 0.22249, 0.01392), (0.38515, 0.71687, 0.09708), (0.14307, 0.06061, 0.71410)),
+    PAL: ((0.45525, 0.23228, 0.01453), (0.3676, 0.70782, 0.10487), (0.14136, 0.0599, 0.70549)),
+    **dict.fromkeys((NTSC, SMPTE_240), ((0.41629, 0.22168, 0.01365), (0.3932, 0.70328, 0.09133), (0.15471, 0.07504, 0.71993))),
+    DCI_P3: ((0.48616, 0.22668, -0.0008), (0.32385, 0.71033, 0.04324), (0.15419, 0.06298, 0.78247)),
+    BT2020: ((0.67348, 0.27905, -0.00194), (0.16566, 0.67534, 0.02998), (0.12505, 0.04561, 0.79686)),
+    DISPLAY_P3: ((0.51512, 0.24120, -0.00105), (0.29198, 0.69225, 0.04189), (0.15710, 0.06657, 0.78407)),
+}
+
+
+@cache
+def profile_of(primaries: int, transfer: int) -> bytes | None:
+    """Return the colour profile of a video's or a picture's tags (ITU-T H.273), or None where sRGB is close enough."""
+    if transfer in HDR_LIGHT:
+        return make_profile(PRIMARIES.get(primaries, PRIMARIES[BT2020]), HDR_LIGHT[transfer])
+    if transfer == LINEAR:
+        return make_profile(PRIMARIES.get(primaries, PRIMARIES[BT709]), lambda signal: signal)
+    return make_profile(PRIMARIES[primaries], _sdr_light) if primaries in WIDE else None
+
+
+def _compress(light: float) -> float:
+    """Keep light up to the knee, and approach 1 above it."""
+    above = max(light - KNEE, 0.0)
+    return min(light, KNEE) + above / (1 + above / (1 - KNEE))
+
+
+def _hlg_light(signal: float) -> float:
+    """Hybrid log-gamma (ITU-R BT.2100) as an ordinary display shows it, of 334 nits: its system gamma is 1."""
+    a, b, c = 0.17883277, 0.28466892, 0.55991073
+    return _compress((signal**2 / 3 if signal <= 0.5 else (exp((signal - c) / a) + b) / 12) / HLG_WHITE)
+
+
+def _pq_light(signal: float) -> float:
+    """Perceptual quantizer (SMPTE ST 2084)."""
+    root = signal ** (1 / 78.84375)
+    nits = 10_000 * (max(root - 0.8359375, 0.0) / (18.8515625 - 18.6875 * root)) ** (1 / 0.1593017578125)
+    return _compress(nits / PQ_WHITE_NITS)
+
+
+def _sdr_light(signal: float) -> float:
+    return signal / 12.92 if signal <= 0.04045 else ((signal + 0.055) / 1.055) ** 2.4
+
+
+HDR_LIGHT: dict[int, Callable[[float], float]] = {HLG: _hlg_light, PQ: _pq_light}

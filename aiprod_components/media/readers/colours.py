@@ -1,0 +1,34 @@
+"""Convert decoded video frames to the sRGB pixels that a viewer sees. Without torch and NumPy, since the sandbox runs it too.
+
+swscale converts the matrix and the range; a colour profile does the rest for HDR and for wide primaries, also of pictures.
+"""
+
+from av.video.frame import VideoFrame
+from av.video.reformatter import Colorspace, Interpolation
+from PIL import Image
+
+from aiprod_components.media.readers.colour_profiles import to_srgb
+from aiprod_components.media.readers.colour_tags import UNSPECIFIED, profile_of
+
+# Players take a video without tags for BT.709 from this many lines up, and for BT.601 below.
+HD_LINES = 720
+# Without these flags swscale darkens the picture by one level on average.
+EXACT = Interpolation.BILINEAR | Interpolation.ACCURATE_RND | Interpolation.FULL_CHR_H_INT
+
+
+def matrix_of(frame: VideoFrame) -> Colorspace | None:
+    """Return the matrix that players assume for a frame without tags. None: its own."""
+    return Colorspace.ITU709 if frame.colorspace == UNSPECIFIED and frame.height >= HD_LINES else None
+
+
+def as_rgb(frame: VideoFrame, *, size: tuple[int | None, int | None] = (None, None), format: str = "rgb24") -> VideoFrame:
+    """Convert a frame to 8-bit RGB by its tagged matrix and range, or by what players assume without tags. `size` is width and height."""
+    width, height = size
+    # PyAV keeps a converter for each thread. One with threads of its own hangs a forked child, which frees it; the sandbox allows none.
+    return frame.reformat(width, height, format=format, src_colorspace=matrix_of(frame), interpolation=EXACT, threads=1)
+
+
+def as_shown(picture: Image.Image, frame: VideoFrame) -> Image.Image:
+    """Convert a picture made from the RGB of `frame` to sRGB. Most videos are close enough to it and stay as they are."""
+    profile = profile_of(int(frame.color_primaries), int(frame.color_trc))
+    return picture if profile is None else to_srgb(picture, profile)

@@ -1,0 +1,39 @@
+"""What is read of a user's own films, beyond what is accepted of uploads: the formats of cameras, broadcasters and editors."""
+
+from aiprod_components.media.readers.audio_probe import PCM_CODECS, SOUND_CODECS
+from aiprod_components.media.readers.video_probe import CODECS, DECODERS, READERS
+
+FILM_ENDINGS = (
+    *(".mp4", ".mov", ".m4v", ".webm", ".mkv", ".3gp", ".avi", ".mts", ".m2ts", ".m2t", ".ts", ".mxf"),
+    *(".mpg", ".mpeg", ".vob", ".mod", ".dv", ".wmv", ".flv", ".ogv", ".y4m"),
+)
+# FFmpeg's demuxers. None of them opens another file.
+FILM_READERS = (*READERS, "avi", "mpegts", "mxf", "mpeg", "dv", "asf", "flv", "ogg", "yuv4mpegpipe")
+FILM_CODECS = {
+    **CODECS,
+    "mpeg1video": "MPEG-1",
+    "mpeg2video": "MPEG-2",
+    "mpeg4": "MPEG-4",
+    "msmpeg4v3": "DivX 3",
+    "h263": "H.263",
+    "flv1": "Sorenson",
+    "prores": "ProRes",
+    "dnxhd": "DNxHD",
+    "cfhd": "CineForm",
+    "dvvideo": "DV",
+    "mjpeg": "Motion JPEG",
+    "jpeg2000": "JPEG 2000",
+    "ffv1": "FFV1",
+    "huffyuv": "HuffYUV",
+    "utvideo": "Ut Video",
+    "qtrle": "Animation",
+    "png": "PNG",
+    "v210": "v210",
+    "rawvideo": "raw",
+    "vc1": "VC-1",
+    "wmv2": "WMV 8",
+    "wmv3": "WMV 9",
+    "theora": "Theora",
+}
+FILM_DECODERS = (*FILM_CODECS, *DECODERS, "msmpeg4", "flv")  # the last two have other names than their codecs
+FILM_SOUND_CODECS = (*SOUND_CODECS, *PCM_CODECS, "pcm_bluray", "pcm_dvd", "s302m", "adpcm_ima_wav", "adpcm_ms", "wmav2")

@@ -1,0 +1,175 @@
+"""Read films from an open file, frame by frame. Runs in the sandbox, like `video_probe`.
+
+Films are files that the user of a command named. They may be longer and larger than uploads, since memory does not grow with their length.
+"""
+
+import io
+import struct
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from fractions import Fraction
+from typing import Any
+
+import av
+from av.audio.frame import AudioFrame
+from av.container import InputContainer
+from av.video.frame import VideoFrame
+from av.video.stream import VideoStream
+from PIL import Image
+
+from aiprod_components.errors import InvalidMediaError, UndecodableError
+from aiprod_components.media.readers.audio_probe import CODEC_NAMES, find_sound, timed_frames
+from aiprod_components.media.readers.boxes import find_boxes
+from aiprod_components.media.readers.colour_tags import HDR_LIGHT
+from aiprod_components.media.readers.colours import as_shown
+from aiprod_components.media.readers.film_formats import FILM_CODECS, FILM_DECODERS, FILM_READERS, FILM_SOUND_CODECS
+from aiprod_components.media.readers.frame_picker import Fit, as_picture, fit_frame, pick_nearest, turn_upright
+from aiprod_components.media.readers.video_probe import (
+    END_SLACK,
+    MATROSKA_START,
+    MP4_START,
+    check_whole,
+    damaged,
+    decoder_of,
+    find_video,
+    is_turned,
+    open_container,
+    reader_of,
+    shown_size,
+)
+from aiprod_components.media.sandbox.image_tasks import Answer
+
+BUFFER = 1 << 20
+SEEK_MARGIN = 2  # seconds; frames that are shown right after a keyframe may need those before it
+# Version of an mp4's movie header -> where it has its ticks a second and its length in ticks, and the length that means "unknown".
+MOVIE_HEADERS = {b"\0": (struct.Struct(">12xII"), 2**32 - 1), b"\1": (struct.Struct(">20xIQ"), 2**64 - 1)}
+
+
+def watch_film(descriptor: int, *, field: str, side: int) -> Iterator[Answer]:
+    """Decode every frame once: first facts about the file, then for each frame its time and a small picture, then the end.
+
+    The end comes with the length that the header states, if that is wrong. The longer side of the pictures is `side`.
+    Raises InvalidMediaError for a damaged or truncated file.
+    """
+    with open_film(descriptor, field=field) as (container, stream):
+        size, whole, end, last, decoder = (0, 0), 0, Fraction(0), Fraction(0), decoder_of(stream)
+        played = Fraction(0)  # the end of all tracks, without what an edit list cuts off
+        for packet in container.demux():
+            if packet.pts is not None:
+                until = (packet.pts + (packet.duration or 0)) * packet.time_base
+                end, played = max(end, until), played if packet.is_discard else max(played, until)
+            if packet.stream.index != stream.index:
+                continue
+            whole += packet.size > 0 and not packet.is_corrupt
+            for frame in decoder.decode(packet):
+                if frame.pts is None or frame.time_base is None:
+                    continue
+                if size == (0, 0):
+                    facts = _facts_of(container, stream, frame, side=side)
+                    size = facts["small"]
+                    yield facts, b""
+                last = (frame.pts + (frame.duration or 0)) * frame.time_base
+                yield {"at": float(frame.pts * frame.time_base)}, _small(frame, size).tobytes()
+        check_whole(container, stream, whole=whole, end=float(end), field=field)
+        if size == (0, 0):
+            raise damaged(field, "no frame of it can be decoded")
+        stated = _stated_seconds(container, descriptor)
+        yield {"end": float(last), "misstated": stated if stated and abs(stated - played) > END_SLACK else None}, b""
+
+
+def pick_film_frames(
+    descriptor: int, *, field: str, num_frames: int, period: Fraction, size: tuple[int, int], start: int = 0, fit: Fit = fit_frame
+) -> Iterator[tuple[Image.Image, int]]:
+    """Do what `pick_frames` does with an upload."""
+    with open_film(descriptor, field=field) as (container, stream):
+        frames = _frames_from(container, stream, seconds=start * period)
+        yield from pick_nearest(frames, stream, field=field, num_frames=num_frames, period=period, size=size, start=start, fit=fit)
+
+
+def _frames_from(container: InputContainer, stream: VideoStream, *, seconds: Fraction) -> Iterator[VideoFrame]:
+    """Yield the first frame, from which times count, and all from so many seconds on. Those between are skipped where an index allows."""
+    decoder = decoder_of(stream)
+
+    def decode() -> Iterator[VideoFrame]:
+        return (frame for packet in container.demux(stream) for frame in decoder.decode(packet) if frame.pts is not None)
+
+    frames = decode()
+    if (first := next(frames, None)) is None:
+        return
+    yield first
+    if seconds > 2 * SEEK_MARGIN and container.format.name.startswith(("mov", "matroska")):
+        assert first.pts is not None and stream.time_base is not None
+        container.seek(first.pts + int((seconds - SEEK_MARGIN) / stream.time_base), stream=stream)
+        decoder.flush_buffers()
+        frames = (frame for frame in decode() if (frame.pts or 0) > (first.pts or 0))
+    yield from frames
+
+
+def decode_film_sound(descriptor: int, *, field: str) -> Iterator[tuple[AudioFrame, float]]:
+    """Do what `decode_sound` does with an upload."""
+    with open_film(descriptor, field=field, with_sound=True) as (container, _):
+        if (stream := find_sound(container, codecs=FILM_SOUND_CODECS)) is None:
+            raise InvalidMediaError.about(field, f"has no sound in {CODEC_NAMES}", hint="save it with AAC")
+        yield from timed_frames(container, stream, field=field)
+
+
+@contextmanager
+def open_film(descriptor: int, *, field: str, with_sound: bool = False) -> Iterator[tuple[InputContainer, VideoStream]]:
+    """Open a film by its content, with its first video stream. Whatever FFmpeg fails on is refused."""
+    file = io.BufferedReader(io.FileIO(descriptor, closefd=False), BUFFER)
+    if not (beginning := file.peek(16)[:16]):
+        raise InvalidMediaError.about(field, "is empty")
+    is_usual = MP4_START.match(beginning) or beginning.startswith(MATROSKA_START)
+    reader = reader_of(beginning, field=field) if is_usual else None
+    codecs = (*FILM_DECODERS, *(FILM_SOUND_CODECS if with_sound else ()))
+    with ExitStack() as opened:
+        try:
+            container = opened.enter_context(open_container(file, field=field, reader=reader, readers=FILM_READERS, codecs=codecs))
+        except InvalidMediaError as error:
+            if is_usual:
+                raise
+            way_out = "if it is one, convert it, as by `ffmpeg -i FILE -crf 14 film.mp4`"
+            raise UndecodableError.about(field, "is not a video in a format that is read", hint=way_out) from error
+        yield container, find_video(container, field=field, codecs=FILM_CODECS)
+
+
+def _stated_seconds(container: InputContainer, descriptor: int) -> float:
+    """Return the length that the header states for all tracks together, or 0 where it states none. Moves the position in the file."""
+    if container.format.name.startswith("matroska"):
+        return (container.duration or 0) / av.time_base
+    if not container.format.name.startswith("mov"):  # FFmpeg guesses it
+        return 0.0
+    # FFmpeg reports the length of an mp4's index, whatever the header says.
+    file = io.FileIO(descriptor, closefd=False)
+    movie = find_boxes(file, 0, file.seek(0, io.SEEK_END)).get(b"moov")
+    parts = {} if movie is None else find_boxes(file, *movie)
+    if b"mvhd" not in parts or b"mvex" in parts:  # the header of a fragmented file counts its first fragment at most
+        return 0.0
+    file.seek(parts[b"mvhd"][0])
+    header = file.read(32)
+    if len(header) < 32 or header[:1] not in MOVIE_HEADERS:
+        return 0.0
+    layout, unknown = MOVIE_HEADERS[header[:1]]
+    rate, ticks = layout.unpack_from(header)
+    return ticks / rate if rate and ticks != unknown else 0.0
+
+
+def _facts_of(container: InputContainer, stream: VideoStream, frame: VideoFrame, *, side: int) -> dict[str, Any]:
+    """Return the size as it is shown, that of the small pictures, and what else is of interest."""
+    width, height = shown_size(frame, stream)
+    scale = side / max(width, height)
+    return {
+        "width": width,
+        "height": height,
+        "small": (max(round(width * scale), 1), max(round(height * scale), 1)),
+        "is_turned": is_turned(frame),
+        "is_hdr": int(frame.color_trc) in HDR_LIGHT,
+        "is_interlaced": bool(frame.interlaced_frame),
+        "has_sound": bool(container.streams.audio),
+    }
+
+
+def _small(frame: VideoFrame, size: tuple[int, int]) -> Image.Image:
+    """Return the frame upright, in sRGB and in this size."""
+    width, height = reversed(size) if is_turned(frame) else size
+    return turn_upright(as_shown(as_picture(frame, size=(width, height)), frame), frame)

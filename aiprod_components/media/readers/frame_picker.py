@@ -1,0 +1,127 @@
+"""Pick the frames of an uploaded video that are nearest to given times, and bring them to a given size.
+
+Runs in the sandbox, like `video_probe`.
+"""
+
+from collections.abc import Callable, Iterator
+from fractions import Fraction
+from math import floor
+
+from av.container import InputContainer
+from av.video.frame import VideoFrame
+from av.video.stream import VideoStream
+from PIL import Image
+
+from aiprod_components.media.readers.colours import as_rgb, as_shown
+from aiprod_components.media.readers.image_decoder import fit_mask, fit_picture, on_white
+from aiprod_components.media.readers.video_probe import MAX_DECODED, damaged, decoder_of, display_matrix, is_turned, open_video, too_large
+
+Picked = Iterator[tuple[Image.Image, int]]
+Fit = Callable[[VideoFrame, tuple[int, int], float], Image.Image]  # a frame, width and height, and the stretch of its pixels
+SKIPPED = Image.new("RGB", (0, 0))
+
+
+def fit_frame(frame: VideoFrame, size: tuple[int, int], stretch: float) -> Image.Image:
+    """Convert a frame to sRGB of `size`, rotated and mirrored as its display matrix says. `stretch` is that of its pixels.
+
+    It is resized before all else, since few pixels are quicker to convert and to turn.
+    """
+    width, height = reversed(size) if is_turned(frame) else size
+    picture = fit_picture(as_picture(frame), height=height, width=width, stretch=stretch)
+    return turn_upright(as_shown(picture, frame), frame)
+
+
+def fit_mask_frame(frame: VideoFrame, size: tuple[int, int], stretch: float) -> Image.Image:
+    """Do the same for the frame of a mask, with `fit_mask`."""
+    width, height = reversed(size) if is_turned(frame) else size
+    return turn_upright(fit_mask(_with_alpha(frame), height=height, width=width, stretch=stretch), frame)
+
+
+def pick_frames(
+    data: bytes, *, field: str, num_frames: int, period: Fraction, size: tuple[int, int], start: int = 0, fit: Fit = fit_frame
+) -> Picked:
+    """Yield pictures of `size` (width, height), each with the number of consecutive output frames that show it.
+
+    The numbers add up to `num_frames`. A picture that only frames before `start` show is empty.
+    Raises InvalidMediaError when the video is damaged, MemoryError at the sandbox's limit.
+    """
+    with open_video(data, field=field) as (container, stream):
+        frames = decode_frames(container, stream, field=field)
+        yield from pick_nearest(frames, stream, field=field, num_frames=num_frames, period=period, size=size, start=start, fit=fit)
+
+
+def pick_nearest(
+    frames: Iterator[VideoFrame],
+    stream: VideoStream,
+    *,
+    field: str,
+    num_frames: int,
+    period: Fraction,
+    size: tuple[int, int],
+    start: int = 0,
+    fit: Fit = fit_frame,
+) -> Picked:
+    """Do what `pick_frames` does with decoded frames."""
+    stretch = float(stream.sample_aspect_ratio or 1)
+    done = 0
+    for frame, times in _nearest_frames(frames, field=field, num_frames=num_frames, period=period):
+        done += times
+        yield (fit(frame, size, stretch) if done > start else SKIPPED), times
+
+
+def _nearest_frames(frames: Iterator[VideoFrame], *, field: str, num_frames: int, period: Fraction) -> Iterator[tuple[VideoFrame, int]]:
+    """Yield frames with the number of output times they are nearest to. A tie goes to the earlier frame."""
+    current = next(frames, None)
+    if current is None:
+        raise damaged(field, "no frame of it can be decoded")
+    start, done = _time(current), 0
+    for coming in frames:
+        halfway = (_time(current) + _time(coming)) / 2 - start
+        until = min(floor(halfway / period) + 1, num_frames)
+        if until > done:
+            yield current, until - done
+            done = until
+        if done == num_frames:
+            return
+        current = coming
+    yield current, num_frames - done
+
+
+def _time(frame: VideoFrame) -> Fraction:
+    return (frame.pts or 0) * (frame.time_base or Fraction(1))
+
+
+def decode_frames(container: InputContainer, stream: VideoStream, *, field: str) -> Iterator[VideoFrame]:
+    """Yield frames in display order. Pixels are counted here again, since a stream may change its size midway."""
+    left, decoder = MAX_DECODED, decoder_of(stream)
+    for packet in container.demux(stream):
+        for frame in decoder.decode(packet):
+            left -= frame.width * frame.height
+            if left < 0:
+                raise too_large(field, f"more than {MAX_DECODED} pixels in all frames")
+            if frame.pts is not None:
+                yield frame
+
+
+def as_picture(frame: VideoFrame, *, size: tuple[int | None, int | None] = (None, None)) -> Image.Image:
+    """Convert a frame to RGB, with transparency on white. `size` is width and height."""
+    if not any(component.is_alpha for component in frame.format.components):
+        (plane,) = as_rgb(frame, size=size).planes  # `to_image` would copy it three times
+        return Image.frombytes("RGB", (plane.width, plane.height), memoryview(plane), "raw", "RGB", plane.line_size, 1)
+    return on_white(_with_alpha(frame, size=size))
+
+
+def _with_alpha(frame: VideoFrame, *, size: tuple[int | None, int | None] = (None, None)) -> Image.Image:
+    (plane,) = as_rgb(frame, size=size, format="rgba").planes
+    return Image.frombuffer("RGBA", (plane.width, plane.height), bytes(plane), "raw", "RGBA", plane.line_size, 1)
+
+
+def turn_upright(picture: Image.Image, frame: VideoFrame) -> Image.Image:
+    """Rotate and mirror a picture as the frame's display matrix says."""
+    (a, b), (c, d) = display_matrix(frame)
+    across, down = a, d
+    if is_turned(frame):
+        picture, across, down = picture.transpose(Image.Transpose.TRANSPOSE), c, b
+    if across < 0:
+        picture = picture.transpose(Image.Transpose.FLIP_LEFT_RIGHT)
+    return picture.transpose(Image.Transpose.FLIP_TOP_BOTTOM) if down < 0 else picture

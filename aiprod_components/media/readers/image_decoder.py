@@ -1,0 +1,205 @@
+"""Decode uploaded pictures to upright sRGB, with limits.
+
+Runs in the sandbox: without torch and NumPy. All of Pillow's plugins that it needs are imported here, at the start.
+"""
+
+import copy
+import io
+import re
+import warnings
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
+from PIL import (
+    AvifImagePlugin,
+    Image,
+    ImageChops,
+    ImageColor,
+    ImagePalette,
+    TiffImagePlugin,
+    UnidentifiedImageError,
+    WebPImagePlugin,
+)
+
+from aiprod_components.errors import InvalidMediaError, UndecodableError
+from aiprod_components.media.readers.colour_profiles import to_srgb
+from aiprod_components.media.readers.image_metadata import Metadata, orientation_of, split_metadata
+from aiprod_components.media.readers.jpeg_segments import JPEG_START, count_scans, with_endings
+
+FORMATS = ("PNG", "JPEG", "WEBP", "AVIF", "HEIF", "GIF")
+# A phone's photo of 64 megapixels, or its panorama. Beyond the next two limits it is read at half size.
+PHOTO_SIDE = 16384
+PHOTO_PIXELS = 8192 * 8192
+MAX_SIDE = 8192
+MAX_PIXELS = 7680 * 4320  # an 8K frame
+MAX_PIXELS_TOGETHER = 2 * MAX_PIXELS  # of all pictures of a body
+MAX_BYTES = 32_000_000
+MAX_SCANS = 100  # in a JPEG: each scan decodes all pixels again; progressive files have about ten
+
+# EXIF's orientation -> what makes the picture upright.
+TURNS = {
+    2: Image.Transpose.FLIP_LEFT_RIGHT,
+    3: Image.Transpose.ROTATE_180,
+    4: Image.Transpose.FLIP_TOP_BOTTOM,
+    5: Image.Transpose.TRANSPOSE,
+    6: Image.Transpose.ROTATE_270,
+    7: Image.Transpose.TRANSVERSE,
+    8: Image.Transpose.ROTATE_90,
+}
+
+# Pillow imports its plugins when it first meets their format, and `copy` with an animated GIF. In the sandbox that is too late, since
+# no file can be opened there.
+Image.preinit()  # PNG, JPEG and GIF
+AvifImagePlugin.DEFAULT_MAX_THREADS = 1  # the sandbox allows no other threads
+PARTS = (copy, ImageColor, ImagePalette, TiffImagePlugin, WebPImagePlugin)
+
+
+def load_heic() -> None:
+    """Teach Pillow HEIC. Only processes that get such a file load its libraries."""
+    from pillow_heif import register_heif_opener
+
+    register_heif_opener(decode_threads=0, thumbnails=False, depth_images=False, aux_images=False)
+
+
+def decode_picture(data: bytes, *, field: str, most: int = MAX_PIXELS) -> Image.Image:
+    """Decode a picture of at most `most` pixels; a larger one is refused unread. Raises InvalidMediaError, or MemoryError at the limit."""
+    with _refusing_damage(field):
+        image, metadata = _decode_upright(data, field=field, most=most)
+        if image.mode in ("RGB", "RGBA") and "transparency" not in image.info:
+            image = _reduced(image)  # before its colours are converted, which takes longer
+        return _reduced(_as_rgb(image, profile=metadata.profile or image.info.get("icc_profile")))
+
+
+def decode_mask(data: bytes, *, field: str, height: int, width: int) -> tuple[Image.Image, bool]:
+    """Return a picture as `fit_mask` does, and whether further frames follow it. Raises what `decode_picture` raises."""
+    with _refusing_damage(field):
+        image, metadata = _decode_upright(data, field=field, most=MAX_PIXELS)
+        mask = fit_mask(image, height=height, width=width)
+        with suppress(Exception):  # Pillow reads on to find out
+            return mask, metadata.is_animated or getattr(image, "is_animated", False)
+        return mask, True
+
+
+def is_animated(data: bytes) -> bool:
+    """Return whether further frames follow the first of a PNG, WebP, AVIF or GIF that `decode_picture` has read."""
+    bare, metadata = split_metadata(data)
+    with suppress(Exception):  # the second picture of a JPEG or a HEIC is a preview or a depth map
+        formats = ("PNG", "WEBP", "AVIF", "GIF")
+        return metadata.is_animated or getattr(Image.open(io.BytesIO(bare), formats=formats), "is_animated", False)
+    return False
+
+
+def _decode_upright(data: bytes, *, field: str, most: int) -> tuple[Image.Image, Metadata]:
+    """Return the pixels in the file's own mode and colours."""
+    if not data:
+        raise InvalidMediaError.about(field, "is empty", hint=f"use one of {', '.join(FORMATS)}")
+    if len(data) > MAX_BYTES:
+        raise InvalidMediaError.about(field, f"must be at most {MAX_BYTES} bytes, got {len(data)}")
+    bare, metadata = split_metadata(data)
+    is_jpeg = bare.startswith(JPEG_START)
+    if is_jpeg and (count := count_scans(bare)) > MAX_SCANS:
+        raise InvalidMediaError.about(field, f"must have at most {MAX_SCANS} scans, got {count}", hint="save it again as PNG or JPEG")
+    image, *others = (_load(file, field=field, most=most) for file in (with_endings(bare) if is_jpeg else [bare]))
+    if any(other.tobytes() != image.tobytes() for other in others):
+        raise ValueError("it ends before its last pixels")
+    exif = metadata.exif or image.info.get("exif", b"")  # Pillow states the orientation of an AVIF so
+    turn = TURNS.get(orientation_of(exif=exif, xmp=metadata.xmp))
+    return image if turn is None else image.transpose(turn), metadata
+
+
+def _load(data: bytes, *, field: str, most: int) -> Image.Image:
+    image = Image.open(io.BytesIO(data), formats=[name for name in FORMATS if name in Image.OPEN])
+    if max(image.size) > PHOTO_SIDE or image.width * image.height > PHOTO_PIXELS:
+        raise _too_large(field, f"{image.width}x{image.height}")
+    if image.width * image.height / _reduction(image) ** 2 > most:
+        raise InvalidMediaError(
+            f"{field}: a request's pictures must have at most {MAX_PIXELS_TOGETHER} pixels together", field=field, hint="make them smaller"
+        )
+    if _reduction(image) > 1:
+        image.draft(None, (max(image.width // 2, 1), max(image.height // 2, 1)))  # JPEG alone can
+    image.load()
+    return image
+
+
+@contextmanager
+def _refusing_damage(field: str) -> Iterator[None]:
+    """Turn what Pillow raises into InvalidMediaError."""
+    try:
+        # Pillow warns of faults in EXIF, and of sizes below our limits, which are checked before any pixel is decoded.
+        with warnings.catch_warnings(action="ignore"):
+            yield
+    except (InvalidMediaError, MemoryError):
+        raise
+    except (AttributeError, ImportError, NameError, TypeError):  # errors of programs, not of files
+        raise
+    except UnidentifiedImageError as error:
+        raise UndecodableError.about(field, "is not a picture", hint=f"use one of {', '.join(FORMATS)}") from error
+    except Image.DecompressionBombError as error:
+        pixels = re.search(r"\d+ pixels", str(error))  # the exception has no width and height
+        raise _too_large(field, pixels[0] if pixels else "many more") from error
+    except Exception as error:  # Pillow's decoders raise all kinds of exceptions on damaged files
+        raise UndecodableError.about(field, f"is a damaged picture ({error})", hint="save it again as PNG or JPEG") from error
+
+
+def fit_picture(image: Image.Image, *, height: int, width: int, stretch: float = 1.0) -> Image.Image:
+    """Crop a picture or a frame of a video to its middle and resize it. `stretch`: how much wider than high its pixels are.
+
+    All uploads are resized alike: bilinear, antialiased when they shrink, which is how LTX-2's own pipelines prepare them.
+    """
+    box = _middle(image, ratio=width / height / stretch)
+    return image.resize((width, height), Image.Resampling.BILINEAR, box=box)
+
+
+def fit_mask(image: Image.Image, *, height: int, width: int, stretch: float = 1.0) -> Image.Image:
+    """Crop and resize like `fit_picture`, but mix no pixels. Returns mode LA: the brightest channel as it is stored, and alpha."""
+    small = image.resize((width, height), Image.Resampling.NEAREST, box=_middle(image, ratio=width / height / stretch))
+    if small.mode.startswith("I"):  # 16 bits, rounded up: 1 must not become 0
+        return small.convert("I").point(lambda level: level * (1 / 257) + 0.998).convert("L").convert("LA")
+    red, green, blue, alpha = small.convert("RGBA").split()
+    return Image.merge("LA", (ImageChops.lighter(ImageChops.lighter(red, green), blue), alpha))
+
+
+def _middle(image: Image.Image, *, ratio: float) -> tuple[float, float, float, float]:
+    """Return the largest box in the middle that has this width over height."""
+    across, down = min(image.width, image.height * ratio), min(image.height, image.width / ratio)
+    left, top = (image.width - across) / 2, (image.height - down) / 2
+    return left, top, left + across, top + down
+
+
+def _reduction(image: Image.Image) -> int:
+    return 2 if max(image.size) > MAX_SIDE or image.width * image.height > MAX_PIXELS else 1
+
+
+def _reduced(image: Image.Image) -> Image.Image:
+    factor = _reduction(image)
+    return image.reduce(factor) if factor > 1 else image
+
+
+def _too_large(field: str, size: str) -> InvalidMediaError:
+    limits = f"at most {PHOTO_SIDE} pixels a side and {PHOTO_PIXELS} in all"
+    return InvalidMediaError.about(field, f"must be {limits}, got {size}", hint="make it smaller")
+
+
+def _as_rgb(image: Image.Image, *, profile: bytes | None) -> Image.Image:
+    """Convert to sRGB, with transparency on white."""
+    alpha = None
+    if image.mode.startswith("I"):  # 16-bit gray, which Pillow's own conversion would clip at 255
+        # 1 / 257 is inexact in floats: adding a thousandth keeps exact multiples from being rounded down.
+        image = image.convert("I").point(lambda level: level * (1 / 257) + 0.001).convert("L")
+    elif image.has_transparency_data:
+        is_gray, image = image.mode == "LA", image.convert("RGBA")
+        alpha, image = image.getchannel("A"), image.convert("L" if is_gray else "RGB")
+    elif image.mode not in ("L", "CMYK"):
+        image = image.convert("RGB")
+    if profile:
+        image = to_srgb(image, profile)
+    image = image.convert("RGB")
+    if alpha is None:
+        return image
+    image.putalpha(alpha)
+    return on_white(image)
+
+
+def on_white(image: Image.Image) -> Image.Image:
+    """Return a picture in RGBA as it looks on white."""
+    return Image.alpha_composite(Image.new("RGBA", image.size, "white"), image).convert("RGB")

@@ -1,0 +1,68 @@
+"""The sandbox's child process: read tasks from stdin, write answers to stdout, in order.
+
+It imports everything first, then gives up its rights, reports that it is ready, and only then sees an uploaded byte.
+"""
+
+import os
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from aiprod_components.errors import InvalidMediaError, UndecodableError
+from aiprod_components.media.readers.image_decoder import load_heic
+from aiprod_components.media.sandbox.confinement import confine
+from aiprod_components.media.sandbox.image_tasks import Answer, PictureReaders, Upload
+from aiprod_components.media.sandbox.messages import MAX_ERROR, receive, send
+
+
+def serve(*, cpu_seconds: int, memory_bytes: int, only_pictures: bool = False, has_heic: bool = False) -> None:
+    """Run all tasks, then exit the process at once: a confined interpreter cannot shut down normally."""
+    readers = PictureReaders() if only_pictures else _all_readers()
+    if has_heic:
+        load_heic()
+    source, sink = os.fdopen(0, "rb"), os.fdopen(1, "wb")
+    confine(cpu_seconds=cpu_seconds, memory_bytes=memory_bytes, threads=has_heic)
+    send(sink, {"ready": True})
+    sink.flush()
+    os.close(2)  # nobody reads stderr from here on: a file with many warnings would fill the pipe and block
+    tasks = []
+    while (header := receive(source)) is not None:
+        tasks.append((header, source.read(header["bytes"])))
+    for header, data in tasks:
+        answers = _answers(getattr(readers, header["kind"]), Upload(data, header["field"]), header["arguments"])
+        for answer, payload in [_outcome(answers)] if header["is_trial"] else answers:
+            send(sink, answer, payload)
+        sink.flush()
+    os._exit(0)
+
+
+def _all_readers() -> PictureReaders:
+    from aiprod_components.media.sandbox.video_tasks import Readers  # loads FFmpeg, which takes most of the child's start
+
+    return Readers()
+
+
+def _answers(read: Callable[..., Iterator[Answer]], upload: Upload, arguments: dict[str, Any]) -> Iterator[Answer]:
+    try:
+        yield from read(upload, **arguments)
+    except InvalidMediaError as error:
+        texts = {"error": error.problem[:MAX_ERROR], "predicate": error.predicate[:MAX_ERROR], "hint": error.hint}
+        yield {**texts, "is_undecodable": isinstance(error, UndecodableError)}, b""
+    except MemoryError:
+        yield {"out_of_memory": True}, b""
+    except Exception as error:  # noqa: BLE001 - the edge of the process, which has no stderr to tell of it
+        yield {"crash": _describe(error)[:MAX_ERROR]}, b""
+
+
+def _outcome(answers: Iterator[Answer]) -> Answer:
+    """Return the last answer, without its payload."""
+    *_, last = (header for header, _ in answers)
+    return last, b""
+
+
+def _describe(error: Exception) -> str:
+    """Return an error's type, place and message, without reading a source file."""
+    place, entry = "", error.__traceback__
+    while entry is not None:  # the module `traceback` would lengthen every child's start
+        place = f"{entry.tb_frame.f_code.co_filename.rpartition('/')[2]}, line {entry.tb_lineno}"
+        entry = entry.tb_next
+    return f"{type(error).__name__} in {place}: {error}"

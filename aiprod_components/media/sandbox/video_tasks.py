@@ -1,0 +1,88 @@
+"""What the sandbox's child does for videos and sound, beside pictures."""
+
+from collections.abc import Iterator
+from dataclasses import asdict, replace
+from fractions import Fraction
+from functools import partial
+from itertools import takewhile
+
+from av.audio.frame import AudioFrame
+
+from aiprod_components.media.readers.archive_reader import Heard, read_archive
+from aiprod_components.media.readers.audio_probe import SAMPLE_BYTES, decode_sound, measure_sound, measure_sound_of_video
+from aiprod_components.media.readers.film_reader import decode_film_sound, pick_film_frames, watch_film
+from aiprod_components.media.readers.frame_picker import fit_mask_frame, pick_frames
+from aiprod_components.media.readers.video_probe import measure_video
+from aiprod_components.media.sandbox.image_tasks import Answer, PictureReaders, Upload
+
+
+class Readers(PictureReaders):
+    """One method for each kind of task."""
+
+    def check_footage(self, upload: Upload) -> Iterator[Answer]:
+        shape = measure_video(upload.data, field=upload.field)
+        heard, tracks, channels = measure_sound_of_video(upload.data, field=upload.field)
+        yield asdict(replace(shape, sound_seconds=heard, sound_tracks=tracks, sound_channels=channels)), b""
+
+    def read_footage(self, upload: Upload, *, num_frames: int, height: int, width: int, period: str, start: int = 0) -> Iterator[Answer]:
+        shown = pick_frames(
+            upload.data, field=upload.field, num_frames=num_frames, period=Fraction(period), size=(width, height), start=start
+        )
+        for picture, times in shown:
+            yield {"times": times}, picture.tobytes()
+
+    def read_mask_video(
+        self, upload: Upload, *, num_frames: int, height: int, width: int, period: str, descriptor: int | None = None
+    ) -> Iterator[Answer]:
+        """Read an upload, or the open file `descriptor`."""
+        pick = partial(pick_frames, upload.data) if descriptor is None else partial(pick_film_frames, descriptor)
+        shown = pick(field=upload.field, num_frames=num_frames, period=Fraction(period), size=(width, height), fit=fit_mask_frame)
+        for picture, times in shown:
+            yield {"times": times}, picture.tobytes()
+
+    def watch_film(self, upload: Upload, *, descriptor: int, side: int) -> Iterator[Answer]:
+        yield from watch_film(descriptor, field=upload.field, side=side)
+
+    def read_film(
+        self, upload: Upload, *, descriptor: int, num_frames: int, height: int, width: int, period: str, start: int
+    ) -> Iterator[Answer]:
+        end, size = start + num_frames, (width, height)
+        done = 0
+        for picture, times in pick_film_frames(
+            descriptor, field=upload.field, num_frames=end, period=Fraction(period), size=size, start=start
+        ):
+            done += times
+            if done > start:
+                yield {"times": min(times, done - start)}, picture.tobytes()
+
+    def read_archive(self, upload: Upload, *, descriptor: int, side: int) -> Iterator[Answer]:
+        for answer in read_archive(descriptor, field=upload.field, side=side):
+            yield _as_block(*answer) if isinstance(answer, Heard) else answer
+
+    def check_sound(self, upload: Upload) -> Iterator[Answer]:
+        seconds, tracks = measure_sound(upload.data, field=upload.field)
+        yield {"seconds": seconds, "tracks": tracks}, b""
+
+    def read_sound(self, upload: Upload) -> Iterator[Answer]:
+        yield from _as_blocks(decode_sound(upload.data, field=upload.field))
+
+    def read_film_sound(self, upload: Upload, *, descriptor: int, until: float | None = None) -> Iterator[Answer]:
+        frames = decode_film_sound(descriptor, field=upload.field)
+        yield from _as_blocks(takewhile(lambda timed: until is None or timed[1] < until, frames))
+
+
+def _as_blocks(frames: Iterator[tuple[AudioFrame, float]]) -> Iterator[Answer]:
+    """Yield blocks of samples. A block without samples marks the end."""
+    for frame, at in frames:
+        yield _as_block(frame, at)
+    yield {"samples": 0}, b""
+
+
+def _as_block(frame: AudioFrame, at: float) -> Answer:
+    """Return raw samples, planar or interleaved as decoded."""
+    kind, channels = frame.format.packed.name, frame.layout.nb_channels
+    interleaved = 1 if frame.format.is_planar else channels
+    size = frame.samples * interleaved * SAMPLE_BYTES[kind]
+    header = {"samples": frame.samples, "kind": kind, "planar": frame.format.is_planar, "rate": frame.sample_rate}
+    payload = b"".join(bytes(plane)[:size] for plane in frame.planes)
+    return header | {"channels": channels, "layout": frame.layout.name, "at": at}, payload

@@ -1,0 +1,1 @@
+"""The networks of AIPROD v2: text encoder, backbone, VAEs, upsampler and vocoder."""

@@ -1,0 +1,184 @@
+"""The sound beside the pictures: noisy tokens of both -> velocities of both.
+
+The sound has a small backbone of its own, without convolutions. After each of its blocks it looks at the pictures of its time, and they
+listen to the sound of theirs. The pictures' backbone knows nothing of this, so its weights, its LoRAs and silent videos stay what they are.
+
+    pictures ── … ── attention block ──●── attention block ──●── convolution blocks ── velocity
+                                       ↕                     ↕
+    sound ────────── attention block ──●── attention block ──●── velocity
+
+Attention between the streams would have to learn first which moments belong together, and took many times longer to hear a bounce.
+"""
+
+import math
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import torch
+import torch.nn.functional as F
+from einops import rearrange
+from jaxtyping import Float, Int
+from torch import Tensor, nn
+
+from aiprod_components.diffusion.positions import sound_positions
+from aiprod_components.kernels.blocks import plain_norm
+from aiprod_components.models.aiprod_v2.backbone import Context, HybridBackbone, Shared, Tokens, patch_grid
+from aiprod_components.models.configs import SoundStreamConfig
+
+RASTER = 4  # cells along a side, in which the sound sees a frame of any size
+WAVES = 4  # by which it knows how far its time is from that of a latent frame
+SPAN = 0.25  # seconds; the longest of these waves
+
+
+class Velocities(NamedTuple):
+    pictures: Float[Tensor, "B G C"]
+    sound: Float[Tensor, "B L A"]
+
+
+class Moments(NamedTuple):
+    """Which latent frame is nearest in time to each audio latent, how far it is in waves, and the reverse."""
+
+    frames: Int[Tensor, " L"]
+    distance: Float[Tensor, "L F"]
+    sounds: Int[Tensor, " T"]
+
+    @classmethod
+    def of(cls, tokens: Tokens, sound: Tokens) -> "Moments":
+        """All samples of a batch have the same times."""
+        t, h, w = tokens.grid
+        seen, heard = tokens.positions[0, : t * h * w : h * w, 0], sound.positions[0, :, 0]
+        apart = heard[:, None] - seen
+        frames = apart.abs().argmin(dim=1)
+        angles = math.pi / SPAN * apart.gather(1, frames[:, None]) * 2.0 ** torch.arange(WAVES, device=heard.device)
+        return cls(frames, torch.cat([angles.cos(), angles.sin()], dim=1), apart.abs().argmin(dim=0))
+
+
+class Look(nn.Module):
+    """What the sound takes from the latent frame of its time and both beside it. Nothing before training."""
+
+    def __init__(self, width: int, video_width: int, *, inner: int) -> None:
+        super().__init__()
+        self.cells = nn.Linear(video_width, inner // 4)
+        self.frames = nn.Conv1d(RASTER**2 * (inner // 4), inner, 3, padding=1)
+        self.moment = nn.Linear(inner + 2 * WAVES, 2 * inner)
+        self.out = nn.Linear(2 * inner, width)
+        nn.init.zeros_(self.out.weight)
+        nn.init.zeros_(self.out.bias)
+
+    def forward(self, x: Float[Tensor, "B N V"], grid: tuple[int, int, int], moments: Moments) -> Float[Tensor, "B L W"]:
+        t, h, w = grid
+        cells = rearrange(self.cells(plain_norm(x[:, : t * h * w])), "b (t h w) c -> (b t) c h w", t=t, h=h, w=w)
+        raster = rearrange(F.adaptive_avg_pool2d(cells, RASTER), "(b t) c h w -> b (c h w) t", t=t)
+        seen = F.gelu(self.frames(raster)).transpose(1, 2)[:, moments.frames]
+        return self.out(F.gelu(self.moment(torch.cat([seen, moments.distance.expand(len(x), -1, -1)], dim=-1))))
+
+
+class Listen(nn.Module):
+    """What the pictures take from the sounds around their time. Nothing before training."""
+
+    def __init__(self, width: int, sound_width: int, *, inner: int) -> None:
+        super().__init__()
+        self.sounds = nn.Conv1d(sound_width, inner, 7, padding=3)
+        self.out = nn.Linear(inner, width)
+        nn.init.zeros_(self.out.weight)
+        nn.init.zeros_(self.out.bias)
+
+    def forward(self, s: Float[Tensor, "B L W"], grid: tuple[int, int, int], moments: Moments, *, count: int) -> Float[Tensor, "B N V"]:
+        """Return it for `count` tokens; those after the grid's get none."""
+        t, h, w = grid
+        heard = self.out(F.gelu(self.sounds(plain_norm(s).transpose(1, 2))).transpose(1, 2))[:, moments.sounds]
+        return F.pad(heard.repeat_interleave(h * w, dim=1), (0, 0, 0, count - t * h * w))
+
+
+class SoundStream(nn.Module):
+    """`sound` alone makes a sound without pictures."""
+
+    def __init__(self, config: SoundStreamConfig) -> None:
+        super().__init__()
+        self.config = config
+        pictures, sound, inner = config.video_width, config.sound.width, config.bridge_width
+        blocks = range(config.sound.attention_blocks)
+        self.sound = HybridBackbone(config.sound)
+        self.look = nn.ModuleList([Look(sound, pictures, inner=inner) for _ in blocks])
+        self.listen = nn.ModuleList([Listen(pictures, sound, inner=inner) for _ in blocks])
+
+    def forward(
+        self,
+        backbone: HybridBackbone,
+        tokens: Tokens,
+        sound: Tokens,
+        context: Context,
+        kept_self_attention: Float[Tensor, "B K"] | None = None,
+        joined: Float[Tensor, " B"] | None = None,
+        hears: bool = True,
+    ) -> Velocities:
+        """Predict with `backbone` for the pictures.
+
+        `joined` weights what the streams take from each other, by sample (None: all of it). `hears` is whether the pictures listen.
+        """
+        x, shared = backbone.begin(tokens, context)
+        s, own = self.sound.begin(sound, context)
+        x, s = backbone.relate(0, x, shared, kept_self_attention), self.sound.relate(0, s, own, self.kept_of(kept_self_attention))
+        x, s = self.after_first(backbone, (x, s), (shared, own), Moments.of(tokens, sound), kept_self_attention, joined, hears)
+        return Velocities(backbone.end(x, shared), self.sound.end(s, own))
+
+    def kept_of(self, kept_self_attention: Float[Tensor, "B K"] | None) -> Float[Tensor, "B k"] | None:
+        """Return the weights of self-attention for the sound's blocks, which are beside the pictures' last ones."""
+        return None if kept_self_attention is None else kept_self_attention[:, -len(self.look) :]
+
+    def after_first(
+        self,
+        backbone: HybridBackbone,
+        streams: Sequence[Tensor],
+        shared_by_stream: Sequence[Shared],
+        moments: Moments,
+        kept_self_attention: Float[Tensor, "B K"] | None,
+        joined: Float[Tensor, " B"] | None,
+        hears: bool,
+    ) -> tuple[Tensor, Tensor]:
+        """Apply all that follows the first block of the pictures and that of the sound, to `streams` in this order."""
+        (x, s), (shared, own) = streams, shared_by_stream
+        weight, kept = 1.0 if joined is None else joined[:, None, None], self.kept_of(kept_self_attention)
+        alone = len(backbone.attention_blocks) - len(self.look)  # blocks of the pictures before the sound's first
+        for index in range(len(backbone.attention_blocks)):
+            x = backbone.relate(index, x, shared, kept_self_attention) if index else x
+            if (beside := index - alone) >= 0:
+                s = self.sound.relate(beside, s, own, kept) if beside else s
+                seen = self.look[beside](x, shared.grid, moments)
+                x = x + weight * self.listen[beside](s, shared.grid, moments, count=x.shape[1]) if hears else x
+                s = s + weight * seen
+        return backbone.convolve(x, shared), self.sound.convolve(s, own)
+
+    @torch.no_grad()
+    def watch(self, backbone: HybridBackbone, tokens: Tokens, context: Context) -> list[Float[Tensor, "B N V"]]:
+        """Return what the sound sees of pictures that do not hear it. This needs neither their velocity nor gradients."""
+        x, shared = backbone.begin(tokens, context)
+        seen: list[Tensor] = []
+        for index in range(len(backbone.attention_blocks)):
+            x = backbone.relate(index, x, shared)
+            seen.append(x)
+        return seen[-len(self.look) :]
+
+    def follow(
+        self,
+        seen: list[Float[Tensor, "B N V"]],
+        tokens: Tokens,
+        sound: Tokens,
+        context: Context,
+        joined: Float[Tensor, " B"] | None = None,
+        *,
+        patch: int = 1,
+    ) -> Float[Tensor, "B L A"]:
+        """Predict the sound for what `watch` returned of a backbone with this `patch`."""
+        s, own = self.sound.begin(sound, context)
+        moments, weight = Moments.of(tokens, sound), 1.0 if joined is None else joined[:, None, None]
+        for index, x in enumerate(seen):
+            s = self.sound.relate(index, s, own)
+            s = s + weight * self.look[index](x, patch_grid(tokens.grid, patch), moments)
+        return self.sound.end(self.sound.convolve(s, own), own)
+
+
+def sound_tokens_of(values: Float[Tensor, "B L A"], *, levels: Float[Tensor, "B L"], rate: float) -> Tokens:
+    """Turn audio latents, of which there are `rate` in a second, into tokens."""
+    positions = sound_positions(values.shape[1], rate=rate).to(values.device)
+    return Tokens(values, levels, positions.expand(len(values), -1, -1), (values.shape[1], 1, 1))

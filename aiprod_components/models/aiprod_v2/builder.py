@@ -1,0 +1,48 @@
+"""Build the network that a config describes: with trained weights, with random ones, or only its shapes."""
+
+from pathlib import Path
+from typing import Any
+
+import torch
+from torch import nn
+
+from aiprod_components.lora.files import weight_shapes
+from aiprod_components.models.aiprod_v2.audio_stream import SoundStream
+from aiprod_components.models.aiprod_v2.audio_vae import AudioVAE
+from aiprod_components.models.aiprod_v2.backbone import HybridBackbone
+from aiprod_components.models.aiprod_v2.text_encoder import TextEncoder
+from aiprod_components.models.aiprod_v2.upsampler import LatentUpsampler
+from aiprod_components.models.aiprod_v2.video_vae import VideoVAE
+from aiprod_components.models.aiprod_v2.vocoder import Vocoder
+from aiprod_components.models.checkpoint import Layers, load_model
+from aiprod_components.models.flow.raft import RAFT
+from aiprod_components.models.preview import LatentPreview
+from aiprod_components.models.reward import RewardHead
+
+# By the names that configs give as `network`.
+NETWORKS: dict[str, Any] = {
+    network.__name__: network
+    for network in (AudioVAE, HybridBackbone, LatentPreview, LatentUpsampler, RAFT, RewardHead, SoundStream, TextEncoder, VideoVAE, Vocoder)
+}
+
+
+def load_network(config_class: Any, path: Path, *, narrowed: Layers | None = None) -> nn.Module:
+    """Load `path`.safetensors for inference. Raises CheckpointError naming the file and the way out."""
+    return load_model(NETWORKS[config_class.network], config_class, path, narrowed=narrowed)
+
+
+def random_network(config: Any) -> nn.Module:
+    """Build a network whose weights are random, and the same every time."""
+    with torch.random.fork_rng(devices=[]):
+        torch.default_generator.manual_seed(0)  # `torch.manual_seed` would reseed the GPUs for good
+        network = NETWORKS[config.network](config).eval().requires_grad_(False)
+        if isinstance(network, VideoVAE) and network.linear is not None:  # a code that is not fitted makes every frame grey
+            for matrix in (network.linear.basis, network.linear.synthesis):
+                matrix.normal_(std=len(matrix) ** -0.5)
+        return network
+
+
+def changeable_shapes(config: Any) -> dict[str, tuple[int, ...]]:
+    """Return the shapes of the weights that a LoRA can change, by module."""
+    with torch.device("meta"):
+        return weight_shapes(NETWORKS[config.network](config))

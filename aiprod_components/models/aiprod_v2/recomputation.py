@@ -1,0 +1,26 @@
+"""Trade arithmetic for memory while a backbone is trained."""
+
+from collections.abc import Callable
+from contextlib import nullcontext
+from functools import partial
+from typing import Any
+
+import torch
+from torch import Tensor
+from torch.utils.checkpoint import checkpoint
+
+from aiprod_components.models.aiprod_v2.backbone import HybridBackbone
+
+
+def recompute_blocks(backbone: HybridBackbone, *, offloaded: bool = False) -> None:
+    """Let the backbone keep only the input of each block, and compute the rest again in the backward pass.
+
+    If `offloaded`, the inputs wait in main memory: at the specified size they are larger than the weights.
+    """
+    for block in (*backbone.attention_blocks, *backbone.convolution_blocks):
+        block.forward = partial(_recomputed, block.forward, offloaded)
+
+
+def _recomputed(forward: Callable[..., Tensor], offloaded: bool, *inputs: Any) -> Any:
+    with torch.autograd.graph.save_on_cpu() if offloaded else nullcontext():
+        return checkpoint(forward, *inputs, use_reentrant=False)

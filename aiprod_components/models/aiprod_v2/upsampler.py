@@ -1,0 +1,85 @@
+"""Resize latents in space by a fraction, or double their frame rate."""
+
+from math import comb
+from typing import cast
+
+import torch
+import torch.nn.functional as F
+from einops import rearrange, repeat
+from jaxtyping import Float
+from torch import Tensor, nn
+
+from aiprod_components.kernels.convolution import Conv3d
+from aiprod_components.models.aiprod_v2.linear_code import AROUND, with_neighbours
+from aiprod_components.models.configs import UpsamplerConfig
+
+
+class ResidualBlock(nn.Module):
+    def __init__(self, width: int) -> None:
+        super().__init__()
+        self.norm1, self.conv1 = nn.GroupNorm(1, width), Conv3d(width, width, 3, padding=1)
+        self.norm2, self.conv2 = nn.GroupNorm(1, width), Conv3d(width, width, 3, padding=1)
+        nn.init.zeros_(self.conv2.weight)
+
+    def forward(self, x: Tensor) -> Tensor:
+        return x + self.conv2(F.silu(self.norm2(self.conv1(F.silu(self.norm1(x))))))
+
+
+class LatentUpsampler(nn.Module):
+    """Residual blocks, pixel shuffle, residual blocks. The result is added to the latents, which are repeated or mapped linearly.
+
+    The channels of a linear code are patterns within a block, which repeating would not enlarge. The map is fitted before the first step.
+    """
+
+    linear_map: Tensor
+
+    def __init__(self, config: UpsamplerConfig) -> None:
+        super().__init__()
+        self.config = config
+        self.steps = (2 if config.temporal else 1, config.numerator, config.numerator)
+        copies = self.steps[0] * self.steps[1] * self.steps[2]
+        self.enter = Conv3d(config.latent_channels, config.width, 3, padding=1)
+        self.before = nn.Sequential(*(ResidualBlock(config.width) for _ in range(config.blocks)))
+        self.expand = Conv3d(config.width, copies * config.width, 1)
+        self.after = nn.Sequential(*(ResidualBlock(config.width) for _ in range(config.blocks)))
+        self.leave = Conv3d(config.width, config.latent_channels, 3, padding=1)
+        nn.init.zeros_(self.leave.weight)
+        if config.linear_map:
+            self.register_buffer("linear_map", torch.zeros(AROUND * config.latent_channels, copies * config.latent_channels))
+            nn.init.zeros_(cast(Tensor, self.leave.bias))
+
+    def forward(self, latents: Float[Tensor, "B C T H W"]) -> Float[Tensor, "B C T2 H2 W2"]:
+        """Resize latents. Raises InvalidRequestError when the result would have no whole size."""
+        self.config.size_of(latents.shape[2], latents.shape[3], latents.shape[4])
+        st, sh, sw = self.steps
+        x = self.expand(self.before(self.enter(latents)))
+        x = self._resize(rearrange(x, "b (c st sh sw) t h w -> b c (t st) (h sh) (w sw)", st=st, sh=sh, sw=sw))
+        return self._resize(self._enlarge(latents)) + self.leave(F.silu(self.after(x)))
+
+    def _enlarge(self, latents: Tensor) -> Tensor:
+        st, sh, sw = self.steps
+        if not self.config.linear_map:
+            return repeat(latents, "b c t h w -> b c (t st) (h sh) (w sw)", st=st, sh=sh, sw=sw)
+        mapped = with_neighbours(latents) @ self.linear_map
+        return rearrange(mapped, "b t h w (st sh sw c) -> b c (t st) (h sh) (w sw)", st=st, sh=sh, sw=sw)
+
+    def _resize(self, x: Tensor) -> Tensor:
+        """Reduce enlarged values to the requested size."""
+        return blur_down(x[:, :, self.steps[0] - 1 :], denominator=self.config.denominator)
+
+
+def blur_down(x: Float[Tensor, "B C T H W"], *, denominator: int) -> Float[Tensor, "B C T h w"]:
+    """Blur with a binomial filter (Burt & Adelson 1983) and keep one of `denominator` positions in height and width.
+
+    The filter has denominator^2 taps: a standard deviation of half the stride, and centred on the positions that become one. An odd number
+    of taps at an even stride would shift the picture.
+    """
+    if denominator == 1:
+        return x
+    taps = denominator**2
+    kernel = torch.tensor([comb(taps - 1, k) for k in range(taps)], dtype=x.dtype, device=x.device) / 2 ** (taps - 1)
+    border = (taps - denominator) // 2
+    x = F.pad(x, (border, border, border, border, 0, 0), mode="replicate")
+    # Summed instead of convolved, since autocast would round the convolution of latents.
+    x = (x.unfold(3, taps, denominator) * kernel).sum(dim=-1)
+    return (x.unfold(4, taps, denominator) * kernel).sum(dim=-1)

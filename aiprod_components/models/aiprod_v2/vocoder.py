@@ -1,0 +1,72 @@
+"""The vocoder: log-mel spectrogram -> samples.
+
+A small network sharpens the bands to frequencies. Phases follow from these: between two frames each peak turns by its own frequency, and a
+few rounds of Griffin and Lim (1984), with the momentum of Perraudin et al. (2013), make neighbouring frames agree.
+"""
+
+import math
+
+import torch
+import torch.nn.functional as F
+from einops import rearrange
+from jaxtyping import Float
+from torch import Tensor, nn
+
+from aiprod_components.models.aiprod_v2.audio_vae import CENTRE, SPREAD, ResidualBlock
+from aiprod_components.models.configs import VocoderConfig
+
+ROUNDS, MOMENTUM = 12, 0.9
+FAINTEST = -9.0  # logarithm of the lowest magnitude that the network tells apart
+
+
+class Vocoder(nn.Module):
+    def __init__(self, config: VocoderConfig) -> None:
+        super().__init__()
+        self.config = config
+        blocks = (ResidualBlock(config.width) for _ in range(config.blocks))
+        self.layers = nn.Sequential(
+            nn.Conv1d(config.bands, config.width, 5, padding=2), *blocks, nn.Conv1d(config.width, config.window // 2 + 1, 1)
+        )
+
+    def magnitudes(self, spectrogram: Float[Tensor, "B T bands"]) -> Float[Tensor, "B bins T"]:
+        """Return the logarithm of each frequency's magnitude."""
+        return self.layers((spectrogram.transpose(1, 2) - CENTRE) / SPREAD) + FAINTEST / 2
+
+    def forward(self, spectrogram: Float[Tensor, "B ears T bands"]) -> Float[Tensor, "B ears N"]:
+        """Return `hop` samples for each frame of the spectrogram."""
+        logarithms = self.magnitudes(rearrange(spectrogram, "b ears t bands -> (b ears) t bands").float())
+        logarithms = F.pad(logarithms, (0, 1), mode="replicate")  # the frame at the very end
+        sound = self._sound(torch.where(logarithms > FAINTEST, logarithms.exp(), 0.0))
+        return rearrange(sound, "(b ears) n -> b ears n", ears=spectrogram.shape[1]).clamp(-1, 1)
+
+    def _sound(self, magnitudes: Float[Tensor, "C bins T"]) -> Float[Tensor, "C N"]:
+        hop, window = self.config.hop, self.config.window
+        shape = torch.hann_window(window, device=magnitudes.device)
+        length = hop * (magnitudes.shape[2] - 1)
+        waves = torch.polar(magnitudes, phases(magnitudes, turn=2 * math.pi * hop / window))
+        before = torch.zeros_like(waves)
+        for _ in range(ROUNDS):
+            sound = torch.istft(waves, window, hop, window=shape, length=length)
+            again = torch.stft(sound, window, hop, window=shape, pad_mode="reflect", return_complex=True)
+            ahead = again + MOMENTUM * (again - before)
+            waves, before = magnitudes * ahead / ahead.abs().clamp(min=1e-8), again
+        return torch.istft(waves, window, hop, window=shape, length=length)
+
+
+def phases(magnitudes: Float[Tensor, "C bins T"], *, turn: float) -> Float[Tensor, "C bins T"]:
+    """Let every frequency turn with the nearest peak of its frame; `turn` is the angle of one bin between two frames.
+
+    Bins on both sides of a peak have opposite signs, since the window is centred.
+    """
+    height = magnitudes.clamp(min=1e-7).log()
+    below, above = (F.pad(height, (0, 0, 1, 1), mode="replicate")[:, start : start + height.shape[1]] for start in (0, 2))
+    is_peak = (height >= below) & (height > above)
+    bins = torch.arange(height.shape[1], device=height.device, dtype=height.dtype)[None, :, None].expand_as(height)
+    # A parabola through three bins has its top at the peak's true frequency.
+    exact = bins + (0.5 * (below - above) / (below - 2 * height + above).clamp(max=-1e-6)).clamp(-0.5, 0.5)
+    far = torch.full_like(bins, -1e9)
+    lower = torch.cummax(torch.where(is_peak, bins, far), dim=1).values
+    upper = -torch.cummax(torch.where(is_peak, -bins, far).flip(1), dim=1).values.flip(1)
+    nearest = torch.where(bins - lower <= upper - bins, lower, upper).clamp(0, height.shape[1] - 1).long()
+    turned = turn * exact.gather(1, nearest)
+    return torch.cumsum((turned + turned.roll(1, dims=2)) / 2, dim=2) + math.pi * bins

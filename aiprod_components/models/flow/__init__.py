@@ -1,0 +1,1 @@
+"""Estimate optical flow: RAFT, its published weights, and a refinement without weights."""

@@ -1,0 +1,48 @@
+"""Read torchvision's weights of RAFT, and convert them into the files that a family loads."""
+
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from torch import Tensor
+
+from aiprod_components.errors import CheckpointError, InvalidRequestError
+from aiprod_components.files.user_files import write_file
+from aiprod_components.models.checkpoint import read_state_dict, save_model
+from aiprod_components.models.flow.raft import RAFT
+from aiprod_components.models.flow.raft_published import SIZES
+
+
+def convert_raft(source: Path, folder: Path) -> str:
+    """Write raft.safetensors and raft.json into `folder`, which is made if it is missing. Return the size by torchvision's name.
+
+    Raises InvalidRequestError when they are there already, and CheckpointError for a file that is not of torchvision's RAFT.
+    """
+    if taken := next((file for name in ("raft.safetensors", "raft.json") if (file := folder / name).exists()), None):
+        raise InvalidRequestError(f"{taken} is there already and stays as it is; name another folder, or remove it", field="folder")
+    if not folder.absolute().parent.is_dir():
+        raise InvalidRequestError(f"folder {folder.parent} does not exist; make it first", field="folder")
+    size, network = read_raft(source)
+    folder.mkdir(exist_ok=True)
+    with TemporaryDirectory() as room:
+        save_model(network, Path(room) / "raft")
+        for file in sorted(Path(room).iterdir()):  # the config first: a family has the network as soon as its weights are there
+            write_file(folder / file.name, file.read_bytes())
+    return size
+
+
+def read_raft(source: Path) -> tuple[str, RAFT]:
+    """Load a file of torchvision for inference, and return its size too. Raises CheckpointError."""
+    weights = read_state_dict(source)
+    size, network = _network_of(weights, source)
+    network.load_state_dict(weights)
+    return size, network.eval().requires_grad_(False)
+
+
+def _network_of(weights: dict[str, Tensor], source: Path) -> tuple[str, RAFT]:
+    """Find the size whose names and shapes are those of the file."""
+    given = {name: tuple(tensor.shape) for name, tensor in weights.items()}
+    for size, config in SIZES.items():
+        network = RAFT(config)
+        if {name: tuple(tensor.shape) for name, tensor in network.state_dict().items()} == given:
+            return size, network
+    raise CheckpointError(f"{source} is of another network than torchvision's {' and '.join(SIZES)}; name one of their files")

@@ -1,0 +1,1 @@
+"""Work on prompts: detect their language, count their tokens, and rewrite them with a language model."""

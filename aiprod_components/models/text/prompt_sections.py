@@ -1,0 +1,64 @@
+"""a prompt -> an instruction that asks for labelled lines -> the prompt in the sections that a model was trained on"""
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from aiprod_components.models.text.prompt_style import repair_answer
+
+MARKUP = "*_#`- \t"
+
+
+@dataclass(frozen=True)
+class Section:
+    """`heading` is what the model reads. The language model writes the section after a `label`, as its `request` says."""
+
+    heading: str
+    label: str
+    request: str
+
+
+@dataclass(frozen=True)
+class PromptForm:
+    """The sections of a model's prompts. Only the first is needed."""
+
+    sections: tuple[Section, ...]
+
+    def is_met_by(self, prompt: str) -> bool:
+        return any(section.heading.partition(":")[0] + ":" in prompt for section in self.sections)
+
+    def make_instruction(self, prompt: str) -> str:
+        lines = "\n".join(f"{section.label}: {section.request}" for section in self.sections)
+        return (
+            "Expand the prompt of a short video with sound. Keep every thing, number, colour, place and movement that it names. "
+            "Write in English, but leave spoken words and visible text in their language.\n\n"
+            f"Prompt: {' '.join(prompt.split())}\n\nAnswer with these lines alone, each beginning with its label:\n{lines}"
+        )
+
+    def read_answer(self, answer: str, *, prompt: str) -> str:
+        """Return the answer in its sections, or an empty string. One without labels is taken for the first section."""
+        labels = "|".join(section.label for section in self.sections)
+        answer = answer.rpartition("</think>")[2]
+        _, *pieces = re.split(rf"^[{re.escape(MARKUP)}]*({labels})[*_ ]*:", answer, flags=re.IGNORECASE | re.MULTILINE)
+        written = {label.lower(): " ".join(text.split()).strip(MARKUP) for label, text in zip(pieces[::2], pieces[1::2], strict=True)}
+        texts = [written.get(section.label.lower(), "") for section in self.sections]
+        texts = ["" if text == section.request else text for text, section in zip(texts, self.sections, strict=True)]
+        texts[0] = texts[0] if pieces else repair_answer(answer, prompt=prompt)
+        if not texts[0]:
+            return ""
+        return "\n\n".join(f"{section.heading} {text}" for section, text in zip(self.sections, texts, strict=True) if text)
+
+
+FORMS: Mapping[str, PromptForm] = {
+    "h3": PromptForm(
+        (
+            Section(
+                "integrated_multimodal_description: [Shot 1]",
+                "Scene",
+                "the visual style, the framing, and then what is seen and said from beginning to end, in about eight sentences",
+            ),
+            Section("overall_soundscape:", "Sounds", "the sounds of the place and of the action, in two sentences"),
+            Section("non_diegetic_music:", "Music", "the instruments and tempo of the background music, or N/A"),
+        )
+    ),
+}

@@ -1,0 +1,128 @@
+"""Build the instruction that asks a language model to enhance a prompt, and check or repair its answer.
+
+Style guide and wording are in `prompt_style.toml`.
+"""
+
+import re
+import tomllib
+from collections.abc import Sequence
+from functools import cache
+from importlib.resources import files
+from itertools import pairwise, zip_longest
+from typing import Any
+
+from aiprod_components.models.text.languages import find_language, find_script
+
+_FILE = "prompt_style.toml"
+_MARKUP = "*_`\"'“”„«»「」『』 \t"  # what language models put around an answer
+BEGINNING = 3  # letters that the forms of a word have in common
+WORD = re.compile(rf"[^\W\d_]{{{BEGINNING},}}")
+SPACED = ("LATIN", "CYRILLIC", "GREEK")
+SENTENCE = re.compile(r".+?(?:[.!?।؟][\"”]?(?:\s+|$)|[。！？]\s*|$)")
+LABEL = re.compile(r"^(?:\d+[.)]\s|[-•#]+\s|(?:\w+ ){0,2}prompt\W*:)[\s*_\"“]*", re.IGNORECASE)  # of a list's item, or of the answer
+# What a model says to its reader, or copies from the instruction, in the instruction's language.
+ASIDE = re.compile(r"\b(?:I|[Aa]s an AI|Hope|[Pp]rompts?|[Ss]orry|Sure|[Ll]et me)\b|<\w+>|^Style\b|[:：]$")
+LEAST_KEPT = 0.5  # share of a prompt's words without which an answer is about something else
+SAFETY = 0.9  # share of the allowed bytes that is asked for, since a language model does not count its letters
+
+
+def make_instruction(prompt: str, *, before: Sequence[str], max_bytes: int) -> str:
+    """Ask a language model to rewrite `prompt` in the style of the guide, as a continuation of the prompts `before`."""
+    style, language = _style(), find_language(prompt)
+    line = _one_line(prompt)
+    characters = min(style["characters"], int(SAFETY * max_bytes * len(line) / max(len(line.encode()), 1)))
+    wanted = style["language_unknown"] if language is None else style["language_known"].format(language=language.name)
+    return (
+        style["continue" if before else "enhance"]
+        .strip()
+        .format(
+            rules="\n".join(f"- {rule.format(characters=characters)}" for rule in style["rules"]),
+            language=wanted,
+            before="\n".join(f"{number}. {_one_line(text)}" for number, text in enumerate(before, start=1)),
+            prompt=line,
+            task=style["task"].strip(),
+        )
+    )
+
+
+def as_plain_text(instruction: str) -> str:
+    """Word the instruction for a model without chat template, as a text whose continuation is the answer."""
+    return _style()["plain"].format(instruction=instruction)
+
+
+def read_answer(answer: str, *, prompt: str) -> str:
+    """Return the last line of an answer that has the guide's form, without markup; an empty string when there is none."""
+    lines = [line for text in answer.splitlines() if (line := text.strip(_MARKUP)) and "<rest>" not in line]  # which small models copy
+    # After the style, some begin a new line in place of the comma. Others tell the reader something there.
+    joined = [f"{line.rstrip('.')}, {after}" if _is_about(prompt, after) else "" for line, after in pairwise(lines)]
+    found = [
+        match for line, both in zip_longest(lines, joined, fillvalue="") if (match := _form().fullmatch(line) or _form().fullmatch(both))
+    ]
+    if not found:
+        return ""
+    label, style, rest = (part.strip(_MARKUP) for part in found[-1].groups())
+    return f"{label}: {style}, {rest}" if style and rest else ""
+
+
+def repair_answer(answer: str, *, prompt: str) -> str:
+    """Return the description in an answer without the guide's form, as small models give it; an empty string when there is none.
+
+    Where it leaves out a word of the prompt, the prompt stands before it.
+    """
+    lines = (LABEL.sub("", line.strip(_MARKUP)) for line in answer.rpartition("</think>")[2].splitlines())
+    sentences = (sentence.strip() for line in lines for sentence in SENTENCE.findall(line))
+    own = {*ASIDE.findall(prompt)}  # no remarks where the prompt has them: "World War I"
+    text = " ".join(dict.fromkeys(sentence for sentence in sentences if sentence and {*ASIDE.findall(sentence)} <= own))
+    is_spaced = find_script(prompt) in SPACED
+    wanted, written = (_beginnings(each) if is_spaced else set(filter(str.isalpha, each)) for each in (prompt, text))
+    if not wanted or written <= wanted or len(wanted & written) < LEAST_KEPT * len(wanted):
+        return ""
+    return text if wanted <= written else f"{_one_line(prompt).rstrip('.。')}. {text}"
+
+
+def shorter_forms(enhanced: str) -> list[str]:
+    """Return an enhanced prompt, then the same with ever fewer of its sentences."""
+    return [enhanced[: sentence.end()].strip() for sentence in SENTENCE.finditer(enhanced)][::-1]
+
+
+def _beginnings(text: str) -> set[str]:
+    return {word[:BEGINNING] for word in WORD.findall(text.casefold())}
+
+
+def _is_about(prompt: str, line: str) -> bool:
+    """Return whether a word of the line begins like one of the prompt. In other scripts than these it is taken for granted."""
+    if find_script(prompt) not in SPACED:
+        return True
+    wanted, written = _beginnings(prompt), _beginnings(line)
+    return not wanted or not wanted.isdisjoint(written)
+
+
+def fault_in(enhanced: str, *, prompt: str, max_bytes: int) -> str | None:
+    """Explain why an enhanced prompt cannot replace the original; None when it can."""
+    if not enhanced:
+        return f"it has no line of the form {_style()['form']}, nor anything else that adds to the prompt"
+    if (size := len(enhanced.encode())) > max_bytes:
+        return f"it has {size} bytes, and a prompt at most {max_bytes}"
+    description = enhanced.partition(": ")[2] if _form().fullmatch(enhanced) else enhanced
+    wanted, written = (find_language(text) for text in (prompt, description))
+    if wanted is not None and wanted != written:
+        return f"it is not in {wanted.name}, the prompt's language"
+    if (script := find_script(prompt)) is not None and find_script(description) != script:
+        return f"it is not in the prompt's script, {script}"
+    return None
+
+
+@cache
+def _style() -> dict[str, Any]:
+    return tomllib.loads((files("aiprod_components.models") / _FILE).read_text(encoding="utf-8"))
+
+
+@cache
+def _form() -> re.Pattern[str]:
+    """Match label, style and rest, with the colons and commas of all scripts."""
+    labels = "|".join(map(re.escape, _style()["labels"]))
+    return re.compile(rf"({labels})[*_ ]*[:：]([^,，、]+)[,，、](.+)", re.IGNORECASE)
+
+
+def _one_line(text: str) -> str:
+    return " ".join(text.split())

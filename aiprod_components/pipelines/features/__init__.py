@@ -1,0 +1,1 @@
+"""Features that extend the plan of any pipeline, such as drafts, chunks, streams and moderation."""

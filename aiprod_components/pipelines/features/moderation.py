@@ -1,0 +1,29 @@
+"""a plan -> the same with a check before all of its steps, and one after each step whose frames are shown
+
+The other steps keep their calls, and so their identities: the step cache serves them as before, and the checks run every time.
+"""
+
+from dataclasses import replace
+
+from aiprod_components.calls.checks import CheckFrames, CheckRequest
+from aiprod_components.pipelines.request.video_request import VideoRequest
+from aiprod_components.plan import Plan, Ref, Step, parts_of
+from aiprod_components.values import Footage, Picture
+
+REQUEST_CHECK, VIDEO_CHECK = "check_request", "check_video"
+
+
+def with_checks(plan: Plan, request: VideoRequest, *, of_text: bool, of_pictures: bool) -> Plan:
+    """Add the checks. A negative prompt is not checked, since it names what should not be shown."""
+    prompts = tuple(dict.fromkeys(request.prompts)) if of_text else ()
+    found = (part for step in plan.steps for part in parts_of(step.call) if isinstance(part, Picture | Footage))
+    uploads = tuple(dict.fromkeys(found)) if of_pictures else ()
+    steps: list[Step] = []
+    for step in plan.steps:
+        steps.append(step)
+        if of_pictures and request.has_pictures and (step.is_aside or step.name == plan.output):
+            steps.append(Step(f"check_{step.name}" if step.is_aside else VIDEO_CHECK, CheckFrames(Ref(step.name)), is_aside=True))
+    if prompts or uploads:
+        first = Step(REQUEST_CHECK, CheckRequest(prompts, uploads, request.video.seconds), is_aside=True)
+        steps = [first, *(replace(step, after=(REQUEST_CHECK,)) for step in steps)]
+    return replace(plan, steps=tuple(steps))

@@ -1,0 +1,1 @@
+"""The fields of requests, with their checks, warnings and stored form."""

@@ -1,0 +1,42 @@
+"""Make requests from the request of an earlier video: the same with another prompt, or a longer video.
+
+An extension is the request of the longer video. Its first chunks are those of the source, with the same identities, so the step cache has
+their results.
+"""
+
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.families.base import Family
+from aiprod_components.pipelines.request.field_errors import validated
+from aiprod_components.pipelines.request.mixins import Chunked
+from aiprod_components.pipelines.request.video_request import VideoRequest, check_text
+
+
+def remix_request(request: VideoRequest, *, prompt: str) -> VideoRequest:
+    """Return the request with another prompt for all chunks. Raises InvalidRequestError for an invalid prompt."""
+    kept = {name: value for name, value in request if name != "next_prompts"}
+    return validated(type(request), kept | {"prompt": prompt})
+
+
+def extend_request(request: VideoRequest, *, prompt: str, num_frames: int, family: Family) -> VideoRequest:
+    """Return the request for a longer video: the request's own chunks, then `num_frames` more with `prompt`.
+
+    `num_frames` is rounded down to the family's grid, and counts frames before `double_frame_rate`. Raises InvalidRequestError when that is
+    none, when the family makes no video of that length, or for an invalid prompt.
+    """
+    if not request.has_pictures:
+        raise InvalidRequestError("extends: a sound file cannot be extended; ask for a longer one with the same seed", field="extends")
+    if not isinstance(request, Chunked):
+        raise InvalidRequestError(f"extends: a video of {request.pipeline} cannot be extended; ask for a longer one", field="extends")
+    prompt = remix_request(request, prompt=prompt).prompt  # validated
+    check_text(prompt, family=family, field="prompt")
+    more, room = num_frames - num_frames % family.grid.time, family.limits.max_frames - request.num_frames
+    if not family.grid.time <= more <= room:
+        raise InvalidRequestError(_fault_of(num_frames, room=room, request=request, family=family), field="num_frames")
+    longer = {"num_frames": request.num_frames + more, "extends": (*request.extends, request.num_frames), "output_format": "mp4"}
+    return request.model_copy(update=longer | {"next_prompts": (*request.chunk_prompts(family)[1:], prompt)})
+
+
+def _fault_of(num_frames: int, *, room: int, request: VideoRequest, family: Family) -> str:
+    if room < family.grid.time:
+        return f"num_frames: a video of {request.num_frames} frames is as long as {family.name} makes one, so none can be added"
+    return f"num_frames must be {family.grid.time} to {room} more for a video of {request.num_frames} frames, got {num_frames}"

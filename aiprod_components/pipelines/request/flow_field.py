@@ -1,0 +1,34 @@
+"""The flow of a request: for each frame a grid of how far its parts move until the next one."""
+
+from typing import Annotated
+
+from pydantic import AfterValidator, Field
+
+from aiprod_components.calls import EncodeFlow, Guide
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.media.flow_files import LONGEST, read_flow
+from aiprod_components.pipelines.features.chunks import Chunk
+from aiprod_components.plan import PlanBuilder
+from aiprod_components.values import VideoShape
+
+
+def _check_file(text: str) -> str:
+    read_flow(text)
+    return text
+
+
+FlowField = Annotated[str, Field(max_length=LONGEST), AfterValidator(_check_file)]
+
+
+def check_flow(flow: str, video: VideoShape) -> None:
+    """Raises InvalidRequestError for the flow of a video of another length."""
+    if (frames := len(read_flow(flow))) != video.num_frames - 1:
+        message = f"flow must have a grid for each frame but the last: {video.num_frames - 1} for this video, got {frames}"
+        message += "; send a new request with a flow of that length"
+        raise InvalidRequestError(message, field="flow")
+
+
+def guide_by_flow(steps: PlanBuilder, flow: str, chunk: Chunk, size: VideoShape, *, control: str, strength: float) -> Guide:
+    """Guide a chunk by pictures of its flow, of this `size`."""
+    call = EncodeFlow(flow, chunk.start, size.height / chunk.video.height, size, control)
+    return Guide(steps.add(chunk.name("reference"), call), size, 0, strength)

@@ -1,0 +1,174 @@
+"""Requests of pipelines whose stage 1 has guidance, and a number of steps that the client chooses."""
+
+from collections.abc import Callable, Collection
+from dataclasses import replace
+from typing import Annotated, Any, Self
+
+from pydantic import Field
+
+from aiprod_components.calls import EVALUATIONS, Guidance, Projection, Sampling
+from aiprod_components.calls.sampling import DIRECTIONS
+from aiprod_components.diffusion.schedulers import SCHEDULERS, check_sigmas
+from aiprod_components.errors import InvalidRequestError, Subcode
+from aiprod_components.families.base import Family
+from aiprod_components.pipelines.request.field_types import AudioGuidance, OneOf, ProjectedGuidance, SkipGuidance
+from aiprod_components.pipelines.request.mixins import Chunked, Prompted
+from aiprod_components.pipelines.request.video_request import check_interval, check_steps, check_text, warn_of_untrained_levels
+from aiprod_components.values import VideoShape
+
+ROUNDS_TO_ONE = 1 - 2**-25  # the least noise level that is 1 in float32, in which samplers compute
+
+
+class GuidedRequest(Prompted, frozen=True):
+    """The fields of guidance, steps and samplers."""
+
+    negative_prompt: str = Field(default="", description="What to avoid. Needs guidance.")
+    num_inference_steps: int = Field(ge=1, description="Denoising steps of stage 1.")
+    guidance_scale: float = Field(ge=1, le=30, allow_inf_nan=False, description="How closely to follow the prompt; 1 turns guidance off.")
+    guidance_rescale: float = Field(
+        default=0.0, ge=0, le=1, allow_inf_nan=False, description="How far to reduce the contrast that guidance adds; 1 removes it."
+    )
+    guidance_interval: tuple[float, float] = Field(
+        default=(0.0, 1.0), description="Noise levels (lowest, highest) between which guidance applies."
+    )
+    skip_guidance: SkipGuidance | None = Field(default=None, description="Spatiotemporal skip guidance (STG); scale 0 turns it off.")
+    projected_guidance: ProjectedGuidance | None = Field(default=None, description="Adaptive projected guidance (APG).")
+    sampler: Annotated[str, OneOf(tuple(EVALUATIONS))] = Field(default="euler", description="Sampling method.")
+    scheduler: Annotated[str, OneOf(tuple(SCHEDULERS))] = Field(default="shifted_flow", description="Noise schedule.")
+    sigmas: tuple[float, ...] | None = Field(
+        default=None, description="Explicit noise levels, falling from 1 to 0. Replaces scheduler and num_inference_steps."
+    )
+
+    def drop_unused_defaults(self, given: Collection[str]) -> Self:
+        skip = self.skip_guidance if self.skip_guidance is not None and self.skip_guidance.scale else None
+        fields: dict[str, Any] = {"skip_guidance": skip}
+        if self.negative is None and "negative_prompt" not in given:
+            fields["negative_prompt"] = ""
+        if self.guidance.is_none and "guidance_rescale" not in given:
+            fields["guidance_rescale"] = 0.0
+        return self.model_copy(update=fields)
+
+    def check(self, family: Family) -> None:
+        super().check(family)
+        check_text(self.negative_prompt, family=family, field="negative_prompt")
+        if self.sigmas is None:
+            check_steps(self.num_inference_steps, family=family)
+        else:
+            check_steps(len(check_sigmas(self.sigmas)) - 1, family=family, field="sigmas")
+        check_interval(self.guidance_interval)
+        self._check_guidance_is_used()
+        if self.skip_guidance is None:
+            return
+        if not family.attention_blocks:
+            raise InvalidRequestError(
+                f"skip_guidance: no block of {family.name} can go without attention; leave it out", field="skip_guidance"
+            )
+        last, skipped = family.attention_blocks - 1, self.skip_guidance.blocks
+        if not skipped:
+            raise InvalidRequestError("skip_guidance.blocks is required", field="skip_guidance.blocks", subcode=Subcode.FIELD_MISSING)
+        if any(block > last for block in skipped):
+            raise InvalidRequestError(
+                f"skip_guidance.blocks must be 0 to {last} for {family.name}, got {max(skipped)}", field="skip_guidance"
+            )
+
+    def _check_guidance_is_used(self) -> None:
+        """Raises InvalidRequestError for fields that have no effect without guidance, rather than ignoring them."""
+        unguided = {
+            "negative_prompt": bool(self.negative_prompt) and self.negative is None,
+            "projected_guidance": self.projected_guidance is not None and self.guidance_scale == 1,
+            "guidance_rescale": self.guidance_rescale > 0 and self.guidance.is_none,
+            "guidance_interval": self.guidance_interval != (0.0, 1.0) and self.guidance.is_none and self._audio_guidance.is_none,
+        }
+        if field := next((field for field, is_idle in unguided.items() if is_idle), None):
+            raise InvalidRequestError(f"{field} needs guidance, and guidance_scale is 1; raise it or leave {field} out", field=field)
+
+    @property
+    def guidance(self) -> Guidance:
+        skip, projected = self.skip_guidance, self.projected_guidance
+        return Guidance(
+            scale=self.guidance_scale,
+            rescale=self.guidance_rescale,
+            stg_scale=0.0 if skip is None else skip.scale,
+            stg_blocks=() if skip is None else skip.blocks,
+            projection=None if projected is None else Projection(projected.parallel, projected.threshold, projected.momentum),
+            interval=self.guidance_interval,
+        )
+
+    @property
+    def _audio_guidance(self) -> Guidance:
+        return Guidance()
+
+    def sampling_of(self, family: Family, *, is_draft: bool) -> Callable[[VideoShape, int], Sampling]:
+        """Return how stage 1 samples latents of a given shape and seed: from pure noise, with the request's steps and guidance."""
+        audio = self._audio_guidance if family.makes_sound else Guidance()
+
+        def sampling(video: VideoShape, seed: int) -> Sampling:
+            fixed = family.sampling.draft_shift if is_draft else None
+            shift = family.sampling.shift.at(family.grid.tokens_of(video)) if fixed is None else fixed
+            sigmas = self.sigmas or SCHEDULERS[self.scheduler](self.num_inference_steps, shift=shift)
+            is_chosen = self.sigmas is None and self.scheduler != family.sampling.scheduler  # the default goes with every offered size
+            if is_chosen and len(sigmas) > 2 and sigmas[-2] >= ROUNDS_TO_ONE:
+                raise InvalidRequestError(
+                    f"scheduler {self.scheduler} leaves every step at pure noise in a video of {family.grid.tokens_of(video)} tokens; "
+                    "take stretched_flow, or a smaller or shorter video",
+                    field="scheduler",
+                )
+            return Sampling(sigmas, self.guidance, seed, self.sampler, audio)
+
+        return sampling
+
+    def warnings_for(self, family: Family) -> list[str]:
+        trained = family.sampling.distilled_sigmas if family.is_distilled else None
+        return [*super().warnings_for(family), *warn_of_untrained_levels(self.sigmas, trained=trained, family=family)]
+
+    @property
+    def negative(self) -> str | None:
+        return None if self.guidance_scale == self._audio_guidance.scale == 1.0 else self.negative_prompt
+
+
+class GuidedVideo(GuidedRequest, Chunked, frozen=True):
+    """Pictures with guidance, and their sound with its own."""
+
+    modality_guidance_scale: float = Field(
+        default=1.0, ge=1, le=30, allow_inf_nan=False, description="How closely the video follows the audio; 1 turns this off."
+    )
+    modality_direction: Annotated[str, OneOf(DIRECTIONS)] = Field(
+        default="both", description="The attention between audio and video that their guidance skips."
+    )
+    audio_guidance: AudioGuidance = Field(default=AudioGuidance(), description="Guidance of the audio, for models that make audio.")
+
+    def drop_unused_defaults(self, given: Collection[str]) -> Self:
+        request = super().drop_unused_defaults(given)
+        if request.skip_guidance is not None or "audio_guidance" in given:
+            return request
+        return request.model_copy(update={"audio_guidance": self.audio_guidance.model_copy(update={"skip_scale": 0.0})})
+
+    def check(self, family: Family) -> None:
+        super().check(family)
+        silent = {"modality_guidance_scale": self.modality_guidance_scale != 1, "audio_guidance": self.audio_guidance != AudioGuidance()}
+        if not family.makes_sound and (field := next((field for field, used in silent.items() if used), None)):
+            raise InvalidRequestError(f"{field} is for sound, and {family.name} makes none; leave it out", field=field)
+        if self.modality_direction != "both" and self.modality_guidance_scale == self.audio_guidance.modality_scale == 1:
+            message = "modality_direction needs modality_guidance_scale above 1; raise it or leave modality_direction out"
+            raise InvalidRequestError(message, field="modality_direction")
+        if self.audio_guidance.skip_scale and self.skip_guidance is None:
+            raise InvalidRequestError(
+                "audio_guidance: skip_scale needs the blocks that skip_guidance names; give it, or leave skip_scale out",
+                field="audio_guidance",
+            )
+
+    @property
+    def guidance(self) -> Guidance:
+        return replace(super().guidance, modality_scale=self.modality_guidance_scale, isolated=self.modality_direction)
+
+    @property
+    def _audio_guidance(self) -> Guidance:
+        asked, pictures = self.audio_guidance, self.guidance
+        return Guidance(
+            scale=asked.scale,
+            rescale=asked.rescale,
+            stg_scale=asked.skip_scale,
+            stg_blocks=pictures.stg_blocks if asked.skip_scale else (),
+            modality_scale=asked.modality_scale,
+            interval=pictures.interval,
+        )

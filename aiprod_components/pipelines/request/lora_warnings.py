@@ -1,0 +1,60 @@
+"""Say what is left out of the LoRAs that a request names, and what was guessed from their names."""
+
+from collections.abc import Iterator, Sequence
+from itertools import combinations
+
+from aiprod_components.families.base import Family
+from aiprod_components.lora.description import DISTILLED, LoraFile
+from aiprod_components.lora.names import look_like_a_pair
+from aiprod_components.values import Loss
+
+
+def warn_of_loras(names: Sequence[str], family: Family, *, refines: bool) -> Iterator[str]:
+    """Yield the warnings. `refines`: the pipeline has a second stage."""
+    loras = {name: family.lora(name) for name in names}
+    for name, lora in loras.items():
+        if other := family.other_lora(name):
+            yield f"lora {name!r} is the one that {family.name} was started with{other}"
+        if warning := family.warn_of_lora(lora):
+            yield warning
+        yield from skipped_layers(lora, field="loras")
+        if refines and lora.taken_for is not None and name != DISTILLED:
+            yield (
+                f"lora {name!r} is left out of the refiner, because its name says that it is {lora.taken_for}; "
+                f'to decide that yourself, write "refines": true or false into {lora.path.stem}.json'
+            )
+    if family.has_two_transformers:
+        yield from _warn_of_pairs([*loras.values()])
+
+
+def skipped_layers(lora: LoraFile, *, field: str) -> list[Loss]:
+    """Return the loss of a LoRA with layers that are not applied, if it has any."""
+    if not lora.skipped:
+        return []
+    loss = f"lora {lora.name!r} is applied without {len(lora.skipped)} of its layers, such as {lora.skipped[0]}"
+    return [Loss(f"{loss}; name one that fits the model whole", field=field)]
+
+
+def _warn_of_pairs(loras: Sequence[LoraFile]) -> Iterator[str]:
+    for lora in loras:
+        is_alone = all(other.noise in (lora.noise, "both") for other in loras)
+        is_guessed = lora.noise != "both" and not lora.states_noise and "noise" not in lora.path.stem.lower()
+        if is_alone and lora.partner is None and is_guessed:
+            yield (
+                f"lora {lora.name!r} changes only the transformer for {lora.noise} noise, because of its name; "
+                f'to decide that yourself, write "transformer": "high", "low" or "both" into {lora.path.stem}.json'
+            )
+        if is_alone and lora.partner is not None:
+            yield (
+                f"lora {lora.name!r} changes only the transformer for {lora.noise} noise, because it looks like the other half of "
+                f'{lora.partner!r}; add that one, or write "transformer": "both" into {lora.path.stem}.json'
+            )
+    for pair in combinations(loras, 2):
+        undecided = [lora for lora in pair if lora.noise == "both" and not lora.states_noise]
+        if undecided and look_like_a_pair(pair[0].path.stem, pair[1].path.stem):
+            files = " and ".join(f"{lora.path.stem}.json" for lora in undecided)
+            who = "each" if len(undecided) == 2 else repr(undecided[0].name)
+            yield (
+                f"loras {pair[0].name!r} and {pair[1].name!r} look like a pair, but {who} changes both transformers; "
+                f'write "transformer": "high", "low" or "both" into {files}'
+            )

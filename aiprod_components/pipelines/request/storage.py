@@ -1,0 +1,99 @@
+"""Store requests as JSON with their media apart, and load them again."""
+
+from collections.abc import Callable
+from functools import cache
+from typing import Any
+
+from pydantic import BaseModel, TypeAdapter
+
+from aiprod_components.errors import UnknownModelError, shown
+from aiprod_components.families.base import EXACT, Family
+from aiprod_components.pipelines import PIPELINES, with_defaults
+from aiprod_components.pipelines.request.video_request import VideoRequest
+from aiprod_components.values import Footage, Picture, Sound
+
+MEDIA: dict[str, type[Picture | Footage | Sound]] = {"picture": Picture, "footage": Footage, "sound": Sound}
+# Stored jobs may hold these fields although their pipeline does not have them; they then have no effect.
+IN_ANY_RECORD = (
+    *("height", "width", "image", "first_frame_model", "loras", "camera", "double_frame_rate", "next_prompts", "extends"),
+    *("enhance_prompt", "best_of", "quality_threshold", "output_format", "modality_guidance_scale", "audio_guidance"),
+    "acceleration",
+)
+# Left out at their defaults, so that a server without these fields can take the job during an upgrade.
+STORED_IF_USED = (
+    "draft",
+    "guidance_interval",
+    "guidance_reuse_after",
+    "show_masked",
+    "acceleration",
+    "reference_videos",
+    "reference_sounds",
+    "mute",
+    "keep_sound",
+)
+
+
+def dump_request(request: VideoRequest) -> tuple[dict[str, Any], dict[str, bytes]]:
+    """Return the request as JSON, and the bytes of its media by their SHA-256, which replaces them in the JSON."""
+    media: dict[str, bytes] = {}
+    record = _dump(request, media)
+    for name, field in type(request).model_fields.items():
+        if name in STORED_IF_USED and getattr(request, name) == field.default:
+            del record[name]
+    return record, media
+
+
+def load_request(record: dict[str, Any], *, media: Callable[[str], bytes], family: Family) -> VideoRequest:
+    """Load what `dump_request` returned. `media` returns bytes by their SHA-256. Newer fields than the record's get the family's defaults.
+
+    Raises UnknownModelError or InvalidRequestError when the pipeline or a field does not exist any more, and what `media` raises.
+    """
+    name = record.get("pipeline")
+    if name not in PIPELINES:
+        raise UnknownModelError(f"pipeline {shown(name)} is unknown; the pipelines are {', '.join(PIPELINES)}", field="pipeline")
+    # A job that is older than `camera` was made without such LoRAs, and so must its extensions be.
+    # One without `acceleration` is exact, whatever the model's default is.
+    own = PIPELINES[name].model_fields
+    unkept = {"keep_sound": False} if "keep_sound" in own else {}  # it is stored if it is true
+    fields = {"camera": "none", "acceleration": EXACT, **unkept, **_load(record, media)}
+    kept = {field: value for field, value in fields.items() if field in own or field not in IN_ANY_RECORD}
+    return with_defaults(name, kept, family=family)
+
+
+def _dump(value: Any, media: dict[str, bytes]) -> Any:
+    for kind, medium in MEDIA.items():
+        if isinstance(value, medium):
+            media[value.digest] = value.data
+            return {kind: value.digest, "known": _adapter(medium).dump_python(value, mode="json", exclude={"data"})}
+    if isinstance(value, BaseModel):
+        return {name: _dump(field, media) for name, field in value}
+    if isinstance(value, tuple):
+        return [_dump(item, media) for item in value]
+    return value
+
+
+def _load(value: Any, media: Callable[[str], bytes]) -> Any:
+    if isinstance(value, list):
+        return tuple(_load(item, media) for item in value)
+    if not isinstance(value, dict):
+        return value
+    for kind, medium in MEDIA.items():
+        if _is_reference(value, kind):
+            return _adapter(medium).validate_python({**value["known"], "data": media(value[kind])})
+    return {name: _load(field, media) for name, field in value.items()}
+
+
+def needs_media(record: Any) -> bool:
+    """Whether loading a stored request needs media."""
+    if isinstance(record, dict):
+        return any(_is_reference(record, kind) for kind in MEDIA) or any(map(needs_media, record.values()))
+    return isinstance(record, list) and any(map(needs_media, record))
+
+
+def _is_reference(value: dict[str, Any], kind: str) -> bool:
+    return value.keys() == {kind, "known"}
+
+
+@cache
+def _adapter(medium: type[Picture | Footage | Sound]) -> TypeAdapter[Any]:
+    return TypeAdapter(medium)

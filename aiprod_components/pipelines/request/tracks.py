@@ -1,0 +1,55 @@
+"""Tracks of a request: paths of things, as points of frame, x and y."""
+
+from collections import Counter
+from dataclasses import replace
+from typing import Annotated
+
+from pydantic import Field
+
+from aiprod_components.calls import EncodeMoved, EncodeTracks, Guide
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.pipelines.features.chunks import Chunk
+from aiprod_components.plan import PlanBuilder
+from aiprod_components.values import Picture, Track, VideoShape
+
+MOVED = 4  # pictures in a chunk that show where things have moved
+MOST_TRACKS, MOST_POINTS = 16, 1000
+
+Place = Annotated[float, Field(allow_inf_nan=False)]
+Points = Annotated[
+    tuple[tuple[Annotated[int, Field(ge=0)], Place, Place], ...], Field(min_length=1, max_length=MOST_POINTS, fail_fast=True)
+]
+
+
+def check_tracks(tracks: tuple[Track, ...], video: VideoShape) -> None:
+    """Raises InvalidRequestError for a point outside of the video, and for a thing that is in two places."""
+    bounds = {"frame": video.num_frames - 1, "x": video.width, "y": video.height}
+    for number, track in enumerate(tracks):
+        for point in track:
+            for (name, most), value in zip(bounds.items(), point, strict=True):
+                if not 0 <= value <= most:
+                    message = f"tracks.{number} leaves the video: {name} must be 0 to {most}, got {value:g}"
+                    raise InvalidRequestError(message, field="tracks")
+        if twice := [frame for frame, times in Counter(frame for frame, _, _ in track).items() if times > 1]:
+            raise InvalidRequestError(f"tracks.{number} is in two places at frame {twice[0]}; give it one", field="tracks")
+
+
+def guide_by_lines(steps: PlanBuilder, tracks: tuple[Track, ...], chunk: Chunk, size: VideoShape, *, strength: float) -> Guide:
+    """Guide a chunk by drawn tracks, for a LoRA that follows them. `size` is that of the drawing."""
+    return Guide(steps.add(chunk.name("reference"), EncodeTracks(_within(tracks, chunk, size), size)), size, 0, strength)
+
+
+def guide_by_pictures(
+    steps: PlanBuilder, tracks: tuple[Track, ...], chunk: Chunk, size: VideoShape, *, picture: Picture, strength: float
+) -> tuple[Guide, ...]:
+    """Guide a chunk by the first frame, in which things have moved along their tracks. Needs no LoRA."""
+    here, still, last = _within(tracks, chunk, size), replace(size, num_frames=1), size.num_frames - 1
+    frames = sorted({last * number // MOVED for number in range(1, MOVED + 1)} - {0})
+    calls = {frame: EncodeMoved(picture, here, frame, size.height, size.width) for frame in frames}
+    return tuple(Guide(steps.add(chunk.name(f"moved_to_{frame}"), call), still, frame, strength) for frame, call in calls.items())
+
+
+def _within(tracks: tuple[Track, ...], chunk: Chunk, size: VideoShape) -> tuple[Track, ...]:
+    """Return the tracks in frames of a chunk and pixels of another size."""
+    right, down = size.width / chunk.video.width, size.height / chunk.video.height
+    return tuple(tuple((frame - chunk.start, x * right, y * down) for frame, x, y in track) for track in tracks)

@@ -1,0 +1,264 @@
+"""The fields that every request has, and how a request becomes a plan. Pipelines take further fields from `mixins.py`."""
+
+import math
+import random
+from abc import abstractmethod
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any, ClassVar, Self
+
+from pydantic import BaseModel, ConfigDict, Field, TypeAdapter, ValidationError
+
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.families.base import REFINING, Family, listing_loras_once
+from aiprod_components.pipelines.request.field_types import FrameRate, Prompt
+from aiprod_components.pipelines.request.nearest_sizes import OPENAI_SIZES, Size, Sizes, nearest
+from aiprod_components.plan import Plan, PlanBuilder
+from aiprod_components.values import Footage, Picture, Sound, VideoShape
+
+MAX_SEED = 2**63 - 1
+
+MediaByField = dict[str, Picture | Footage]
+
+
+class VideoRequest(BaseModel, frozen=True):
+    """A request for a video. Each pipeline has a subclass, with its name, its mixins, its own fields and `record`.
+
+    Defaults are filled in when a request is made. So it is complete, its seed included, and can be planned again after a crash.
+    """
+
+    model_config = ConfigDict(extra="forbid", hide_input_in_errors=True)  # a logged error must not quote the prompt
+    needs_sound: ClassVar[bool] = False  # whether only families with sound have it
+    has_pictures: ClassVar[bool] = True  # False: the result is a sound file
+    refines: ClassVar[bool] = True  # whether a draft is upsampled and refined
+
+    pipeline: str
+    prompt: Prompt = Field(description="What the video shows, in any language.")
+    num_frames: int = Field(description="Number of frames: 1 + a multiple of the model's temporal compression. 1 makes a still.")
+    frame_rate: FrameRate = Field(description="Frames per second.")
+    seed: int = Field(
+        default_factory=lambda: random.getrandbits(32),
+        ge=0,
+        le=MAX_SEED,
+        description="Random seed. The same seed and settings give the same frames, but for rounding.",
+    )
+
+    @property
+    @abstractmethod
+    def video(self) -> VideoShape:
+        """The shape that the model makes."""
+
+    @property
+    def finished_video(self) -> VideoShape:
+        """The shape of the file that a client gets."""
+        return self.video
+
+    @property
+    def prompts(self) -> tuple[str, ...]:
+        """The prompt, and those of later chunks."""
+        return (self.prompt,)
+
+    @property
+    def space_multiple(self) -> int:
+        """Height and width must be multiples of this many latents."""
+        return 1
+
+    @abstractmethod
+    def record(self, steps: PlanBuilder, family: Family) -> None:
+        """Add the pipeline's calls to `steps`. The last one yields the video."""
+
+    @classmethod
+    def derived_defaults(cls, given: Mapping[str, Any], family: Family) -> dict[str, Any]:
+        """Defaults that follow from the given fields. They replace the family's."""
+        return {}
+
+    @classmethod
+    def absent_fields(cls, family: Family) -> Mapping[str, str]:
+        """Return the fields that a family refuses in this pipeline, each with the way out."""
+        return family.absent_fields
+
+    @classmethod
+    def required_fields(cls, family: Family) -> frozenset[str]:
+        """Return the optional fields of this pipeline that a family cannot do without."""
+        return family.required_fields.intersection(cls.model_fields)
+
+    def drop_unused_defaults(self, given: Collection[str]) -> Self:
+        """Reset defaults of the family that have no effect beside the `given` fields, which would be refused otherwise."""
+        return self
+
+    @classmethod
+    def family_fault(cls, family: Family) -> InvalidRequestError | None:
+        """Return the error that says why a family does not have this pipeline, or None."""
+        if cls.model_fields["pipeline"].default not in family.architecture.pipelines:
+            return cls._pipeline_error(f"is not for {family.name}", hint="leave pipeline out, or name another model")
+        if cls.needs_sound and not family.makes_sound:
+            return cls._pipeline_error(f"is for families with sound, and {family.name} has none", hint="name another model")
+        if cls.refines and (missing := family.missing_for(REFINING)):
+            return cls._pipeline_error(f"needs {missing}", hint="ti2vid_one_stage works without")
+        return None
+
+    @classmethod
+    def _pipeline_error(cls, reason: str, *, hint: str) -> InvalidRequestError:
+        return InvalidRequestError(f"pipeline {cls.model_fields['pipeline'].default} {reason}", field="pipeline", hint=hint)
+
+    @classmethod
+    def check_family(cls, family: Family) -> None:
+        """Raises InvalidRequestError for a family that does not have this pipeline."""
+        if (error := cls.family_fault(family)) is not None:
+            raise error
+
+    @listing_loras_once()
+    def plan(self, family: Family) -> Plan:
+        """Plan the request as calls to stages. Runs nothing. Raises InvalidRequestError when the family cannot make it."""
+        self.check_family(family)
+        self.check_shape(family)
+        self.check(family)
+        steps = PlanBuilder(family=family.name, pipeline=self.pipeline, grid=family.grid)
+        self.record(steps, family)
+        return steps.build()
+
+    def lengths(self, family: Family) -> range:
+        """The numbers of frames that a video of this frame rate can have."""
+        least, most = family.limits.min_frames, min(family.limits.max_frames, int(family.limits.max_seconds * self.frame_rate + 1e-6))
+        return range(least, max(most, least) + 1, family.grid.time)
+
+    def sides(self, family: Family) -> range:
+        """The heights and widths that this pipeline can make."""
+        multiple = self.space_multiple * family.grid.space
+        return range(-(-family.limits.min_side // multiple) * multiple, family.limits.max_side + 1, multiple)
+
+    def sizes(self, family: Family) -> Sizes:
+        """Return the sizes that this pipeline can make with a model."""
+        if family.has_one_size:
+            own = family.video
+            return Sizes([own.width], [own.height], own.width * own.height)
+        sides = self.sides(family)
+        largest = family.largest_size or (sides[-1], sides[-1])
+        widths, heights = ([side for side in sides if side <= most] for most in largest)
+        return Sizes(widths, heights, family.limits.max_pixels)
+
+    def framed_media(self) -> MediaByField:
+        """Return the media that are cropped to the video's frame. The first one gives it its shape."""
+        return {}
+
+    def size_for_media(self, family: Family) -> Size | None:
+        """Return a size with the shape of the media and the request's area. None: keep the size."""
+        medium = next(iter(self.framed_media().values()), None)
+        if medium is None or medium.aspect is None:
+            return None
+        usual = self.video
+        if math.isclose(medium.aspect, usual.width / usual.height, rel_tol=0.01):
+            return None
+        return self.sizes(family).shaped(medium.aspect, area=usual.width * usual.height)
+
+    def timed_media(self) -> dict[str, Footage | Sound]:
+        """Return the media that are read only as far as the video lasts."""
+        return {}
+
+    def given_frames(self, family: Family) -> tuple[int, float]:
+        """The fewest and the most frames that the video may have for its keyframes, reference or sound to fit."""
+        return 1, math.inf
+
+    def fitted(self, family: Family, *, frames: float | None = None) -> Self:
+        """Return the request with the nearest length and size that the family can make.
+
+        What is beyond its limits stays as it is, except for OpenAI's sizes.
+        `frames` is the exact length where `num_frames` is rounded.
+        """
+        lengths, (fewest, most) = self.lengths(family), self.given_frames(family)
+        fields: dict[str, int] = {}
+        if 0 < self.num_frames < lengths.stop and self.num_frames not in lengths:
+            fields["num_frames"] = nearest(
+                self.num_frames if frames is None else frames, [length for length in lengths if fewest <= length <= most] or lengths
+            )
+        if self.has_pictures:
+            fields["width"], fields["height"] = self._fitted_size(family)
+        return self.model_copy(update=fields)
+
+    def _fitted_size(self, family: Family) -> Size:
+        asked = (self.video.width, self.video.height)
+        if asked in OPENAI_SIZES and not self.sizes(family).covers(*asked):
+            return self.sizes(family).nearest(*asked)
+        sides = self.sides(family)
+        if not family.limits.takes_size(self.video) or all(side in sides for side in asked):
+            return asked
+        width, height = (nearest(side, sides) for side in asked)
+        if width * height > family.limits.max_pixels:
+            return self.sizes(family).nearest(*asked)
+        return width, height
+
+    def check_shape(self, family: Family) -> None:
+        """Raises InvalidRequestError, naming the nearest possible value, for a length or a size that the family cannot make."""
+        size, own = (f"{each.width}x{each.height}" for each in (self.video, family.video))
+        if family.has_one_size and size != own:
+            raise InvalidRequestError(f"{family.name} makes {own} only, got {size}; leave the size out", field="width")
+        if family.has_one_rate and self.frame_rate != family.video.frame_rate:
+            message = f"{family.name} makes {family.video.frame_rate:g} frames per second only, got {self.frame_rate:g}; leave the rate out"
+            raise InvalidRequestError(message, field="frame_rate")
+        width, height = family.largest_size or (self.video.width, self.video.height)
+        if self.video.width > width or self.video.height > height:
+            field = "width" if self.video.width > width else "height"
+            raise InvalidRequestError(f"{family.name} has positions up to {width}x{height}, got {size}; ask for a size within", field=field)
+        try:
+            family.limits.check(self.video)
+        except InvalidRequestError as error:
+            if error.field == "num_frames":
+                way_out = f"nearest is {nearest(self.num_frames, self.lengths(family))}"
+            else:
+                video = self.video
+                width, height = self.sizes(family).nearest(max(video.width, 1), max(video.height, 1))
+                way_out = f"nearest of this shape is {width}x{height}"
+            raise InvalidRequestError(f"{error.message}; {way_out}", field=error.field) from error
+        family.grid.check(self.video, space_multiple=self.space_multiple * family.grid.space)
+
+    def check(self, family: Family) -> None:
+        """Raises InvalidRequestError for fields that the family does not support as they are."""
+        check_text(self.prompt, family=family, field="prompt")
+
+    def idle_fields(self, family: Family) -> dict[str, str]:
+        """Return the fields that are set but change nothing, each with the reason. A new request with one is refused; a stored one runs."""
+        return {}
+
+    def warnings_for(self, family: Family) -> list[str]:
+        """Say in sentences what makes the result other than its client expects. Those on unused input are of the class `Loss`."""
+        return []
+
+
+def frame_rate_of(given: Mapping[str, Any], *, otherwise: float) -> float:
+    """The given frame rate. An invalid one counts as absent here: validation refuses it by name."""
+    try:
+        return TypeAdapter(FrameRate).validate_python(given["frame_rate"])
+    except (KeyError, ValidationError):
+        return otherwise
+
+
+def check_text(text: str, *, family: Family, field: str) -> None:
+    """Raises InvalidRequestError when a text is longer than the family reads."""
+    if (size := len(text.encode())) > family.limits.max_prompt_bytes:
+        raise InvalidRequestError(
+            f"{field} must be at most {family.limits.max_prompt_bytes} bytes of UTF-8, got {size}; shorten it", field=field
+        )
+
+
+def check_interval(interval: tuple[float, float]) -> None:
+    """Raise InvalidRequestError unless `guidance_interval` is a range of noise levels."""
+    low, high = interval
+    if not 0 <= low <= high <= 1:
+        raise InvalidRequestError(
+            f"guidance_interval must be two noise levels from 0 to 1, the lower one first, got {low:g} and {high:g}",
+            field="guidance_interval",
+        )
+
+
+def warn_of_untrained_levels(sigmas: Sequence[float] | None, *, trained: Sequence[float] | None, family: Family) -> list[str]:
+    """Warn where a few-step model samples at levels that follow from a schedule, instead of its `trained` ones."""
+    if sigmas is not None or not trained:
+        return []
+    way_out = "leave out the settings or LoRAs that change the schedule, such as num_inference_steps"
+    return [f"{family.name} is trained for {len(trained) - 1} steps at fixed noise levels, and this request samples at others; {way_out}"]
+
+
+def check_steps(steps: int, *, family: Family, field: str = "num_inference_steps") -> None:
+    """Raises InvalidRequestError for more steps than the family takes, or fewer."""
+    if not (least := family.limits.min_steps) <= steps <= family.limits.max_steps:
+        allowed = least if least == family.limits.max_steps else f"{least} to {family.limits.max_steps}"
+        raise InvalidRequestError(f"{field} must be {allowed} steps, got {steps}", field=field)

@@ -1,0 +1,77 @@
+"""a call's arguments on rank 0 -> an order and broadcast tensors -> the same arguments on every rank"""
+
+import io
+import pickle
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import torch
+import torch.distributed as dist
+from torch import Tensor
+
+from aiprod_components.stages.distributed.rank_votes import agree
+
+Arguments = tuple[tuple[Any, ...], dict[str, Any]]  # by place, and by name
+
+
+@dataclass(frozen=True)
+class Order:
+    """A call for all ranks. `arguments` are pickled without tensors, which rank 0 broadcasts separately because that is faster."""
+
+    method: str
+    arguments: bytes
+    tensors: tuple[tuple[torch.Size, torch.dtype], ...]
+    is_eager: bool = False
+    number: int = 0  # of the shared object
+
+
+def pack_order(method: str, arguments: Arguments, *, number: int, is_eager: bool, device: torch.device) -> tuple[Order, list[Tensor]]:
+    """Return the order to send, and the tensors to `broadcast`."""
+    packed = io.BytesIO()
+    pickler = _Pickler(packed)
+    pickler.dump(arguments)
+    # Copies: a single number that was expanded counts as contiguous, and still has no view as bytes.
+    tensors = [tensor.to(device, memory_format=torch.contiguous_format, copy=True) for tensor in pickler.tensors]
+    outlines = tuple((tensor.shape, tensor.dtype) for tensor in tensors)
+    return Order(method, packed.getvalue(), outlines, is_eager, number), tensors
+
+
+def receive_arguments(order: Order, device: torch.device) -> Arguments:
+    """Take part in rank 0's broadcast, and return the order's arguments with their tensors."""
+    tensors = [torch.empty(shape, dtype=dtype, device=device) for shape, dtype in order.tensors]
+    broadcast(tensors)
+    return _Unpickler(io.BytesIO(order.arguments), tensors).load()
+
+
+def broadcast(tensors: Sequence[Tensor]) -> None:
+    """Send tensors from rank 0 to all others, as bytes because not every backend supports every dtype."""
+    agree()
+    for tensor in tensors:
+        dist.broadcast(tensor.view(-1).view(torch.uint8), src=0)
+
+
+class _Pickler(pickle.Pickler):
+    """Pickles everything but tensors, which it collects in `tensors`."""
+
+    def __init__(self, file: io.BytesIO) -> None:
+        super().__init__(file, protocol=pickle.HIGHEST_PROTOCOL)
+        self.tensors: list[Tensor] = []
+        self._numbers: dict[int, int] = {}
+
+    def persistent_id(self, obj: Any) -> int | None:
+        if not isinstance(obj, Tensor):
+            return None
+        if id(obj) not in self._numbers:
+            self._numbers[id(obj)] = len(self.tensors)
+            self.tensors.append(obj)
+        return self._numbers[id(obj)]
+
+
+class _Unpickler(pickle.Unpickler):
+    def __init__(self, file: io.BytesIO, tensors: Sequence[Tensor]) -> None:
+        super().__init__(file)
+        self._tensors = tensors
+
+    def persistent_load(self, pid: int) -> Tensor:
+        return self._tensors[pid]

@@ -1,0 +1,127 @@
+"""Let ranks leave a call together when one of them cannot go on.
+
+A rank that runs out of device memory or refuses the call tells the others at their next vote (`agree`).
+They vote before each exchange, or once for all those of a pass that they know (`promised_exchanges.py`).
+"""
+
+from collections.abc import Callable
+from typing import TypeVar
+
+import torch
+import torch.distributed as dist
+from torch import Tensor
+
+from aiprod_components.devices.out_of_memory import has_allocator_refused
+from aiprod_components.errors import AiprodError, HalfRefusalError, RankRefusalError
+from aiprod_components.stages.distributed.promised_exchanges import Exchange
+from aiprod_components.stages.distributed.subgroups import Subgroup, computing_subgroup, computing_with
+
+T = TypeVar("T")
+
+WELL, REFUSES, FULL = range(3)  # votes, of which the highest counts
+
+
+class RankMemoryError(torch.OutOfMemoryError):
+    """A rank has run out of device memory, and all ranks of the call know it."""
+
+
+def agree(group: dist.ProcessGroup | None = None) -> None:
+    """Wait until every rank has all that it needs for the next exchange. Raises RankMemoryError or RankRefusalError when one has not.
+
+    Between this and the exchange no rank may take device memory. The vote goes from host to host, so it does not wait for the device.
+    """
+    _settle()
+    if (worst := _vote(group, WELL)) == FULL:
+        raise RankMemoryError("another rank ran out of device memory")
+    if worst == REFUSES:
+        raise RankRefusalError("another rank refused the call, as when a LoRA is replaced while the ranks read it; try again")
+
+
+def all_to_all(group: dist.ProcessGroup, parts: Tensor, *, sent: list[int], received: list[int]) -> Tensor:
+    """Send so many rows to each rank, and return those received. Raises as `agree` does.
+
+    They may be meaningless until the ranks have agreed again.
+    """
+    exchange = Exchange(tuple(sent), tuple(received), tuple(parts.shape[1:]), parts.dtype)
+    parts = parts.contiguous()
+    out = parts.new_empty(sum(received), *exchange.row)
+    subgroup = computing_subgroup()
+    if subgroup is None or subgroup.group is not group:
+        agree(group)
+    elif not subgroup.exchanges.take(exchange):
+        following = subgroup.exchanges.foresee(parts.device)
+        agree(group)
+        subgroup.exchanges.promise(following)
+    exchange.run(group, parts, out)
+    return out
+
+
+def together(subgroup: Subgroup, work: Callable[[], T]) -> T:
+    """Do this rank's part of a call. Its failure answers the others' next `agree`; the last one is at the call's end."""
+    try:
+        with computing_with(subgroup):
+            answer = _work_and_agree(subgroup, work)
+        subgroup.exchanges.learn()
+        return answer
+    finally:
+        subgroup.exchanges.end_call()
+
+
+def _work_and_agree(subgroup: Subgroup, work: Callable[[], T]) -> T:
+    group = subgroup.group
+    try:
+        _connect(subgroup)
+        answer = work()
+    except (RuntimeError, AiprodError) as error:
+        if type(error) in (RankMemoryError, RankRefusalError):  # all know it
+            raise
+        # Only the allocator's error is sure to come from outside an exchange. Loading a LoRA reports it as the cause of its own.
+        is_full = has_allocator_refused(error)
+        if not is_full and not isinstance(error, AiprodError):
+            raise
+        _settle()
+        if _vote(group, FULL if is_full else REFUSES) == FULL:
+            raise RankMemoryError(str(error.__cause__ or error)) from error
+        raise
+    agree(group)
+    return answer
+
+
+def in_half(work: Callable[[], T]) -> T:
+    """Do this rank's part of some work with its half of the computing ranks. The other half learns of a failure at its next `agree`."""
+    whole = computing_subgroup()
+    assert whole is not None, "only ranks divide work"
+    agree(whole.group)  # a rank that has failed before would never join its half
+    try:
+        return together(whole.of_size(whole.group.size() // 2), work)
+    except RankMemoryError as error:
+        raise torch.OutOfMemoryError(str(error)) from None
+    except RankRefusalError as error:
+        raise HalfRefusalError(error.message) from None
+
+
+def _settle() -> None:
+    """Make the exchanges that this rank has promised, for which the others may be waiting."""
+    if (subgroup := computing_subgroup()) is not None:
+        subgroup.exchanges.settle(subgroup.group)
+
+
+def _vote(group: dist.ProcessGroup | None, own: int) -> int:
+    """Return the highest vote of all ranks."""
+    votes = torch.tensor([own], device="cpu")
+    dist.all_reduce(votes, dist.ReduceOp.MAX, group=group)
+    return int(votes)
+
+
+def _connect(subgroup: Subgroup) -> None:
+    """Make a subgroup's first exchanges while there is room: NCCL takes its buffers then, and not from PyTorch's cache."""
+    if subgroup.is_connected:
+        return
+    group = subgroup.group
+    sent, received = torch.zeros(2, group.size(), device=subgroup.device)
+    if subgroup.device.type == "cuda":
+        torch.cuda.empty_cache()
+    agree(group)
+    dist.all_to_all_single(received, sent, group=group)
+    dist.broadcast(received, group=group, group_src=0)
+    subgroup.is_connected = True

@@ -1,0 +1,106 @@
+"""a state from rank 0 -> sampler steps on a subgroup, which holds the state between them -> what rank 0 needs of it
+
+Every rank of the subgroup runs the whole step, and they share its passes. So a step needs nothing from rank 0's device,
+which may be computing for another video. States travel through main memory. The cards wait meanwhile, so a state's values
+travel only when rank 0 reads them.
+"""
+
+import io
+import logging
+import pickle
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Protocol
+
+import numpy as np
+import torch
+from numpy.typing import NDArray
+
+from aiprod_components.errors import AiprodError
+from aiprod_components.stages.distributed.rank_votes import together
+from aiprod_components.stages.distributed.subgroups import Subgroup
+from aiprod_components.stages.offloaded_state import ParkedState
+
+log = logging.getLogger(__name__)
+
+Message = NDArray[np.uint8]  # a pickle; Ray hands an array to another process without the copy that it makes of bytes
+
+
+class Stepping(Protocol):
+    """The object that every rank of a sampling stage has."""
+
+    def step(self, states: Sequence[Any]) -> list[Any]:
+        """Take one step for each state, as one of the ranks that compute at the moment."""
+        ...
+
+    def lighten(self, state: Any) -> Any:
+        """Return a state without the large tensors that only its next step reads, or the same one if it has none."""
+        ...
+
+
+@dataclass(frozen=True)
+class Stepped:
+    """A state after a step. Unless it `is_whole`, no step can begin from it."""
+
+    state: ParkedState
+    is_whole: bool
+
+
+def dump_message(value: Any) -> Message:
+    """Pickle what may hold a parked state. The cards wait for this, and PyTorch's own way copies each tensor several times."""
+    packed = io.BytesIO()
+    _HostPickler(packed, pickle.HIGHEST_PROTOCOL).dump(value)
+    return np.frombuffer(packed.getbuffer(), np.uint8)
+
+
+def load_message(message: Message) -> Any:
+    return pickle.loads(message.data)
+
+
+class _HostPickler(pickle.Pickler):
+    def reducer_override(self, obj: Any) -> Any:
+        # A single number that was expanded counts as contiguous, and still has no view as bytes.
+        if type(obj) is not torch.Tensor or not (obj.is_cpu and obj.is_contiguous() and obj.numel() > 1):
+            return NotImplemented
+        return _from_bytes, (obj.view(-1).view(torch.uint8).numpy(), obj.dtype, obj.shape)
+
+
+def _from_bytes(data: Any, dtype: torch.dtype, shape: torch.Size) -> torch.Tensor:
+    return torch.from_numpy(data).view(dtype).view(shape)
+
+
+class SubgroupMember:
+    """One rank's part in the steps of its subgroups. Only a subgroup's first rank answers."""
+
+    def __init__(self, made: Stepping, whole: Subgroup) -> None:
+        self._made = made
+        self._whole = whole
+        self._state: Any = None
+
+    @torch.inference_mode()
+    def step(self, size: int, given: ParkedState | None, needs_values: bool) -> Stepped | None:
+        """Take a step from the given state, or else from the one that is held. After a failure that one is as before."""
+        subgroup = self._whole.of_size(size)
+        step = partial(self._step, given, answers=subgroup.group.rank() == 0, needs_values=needs_values)
+        self._state, answer = together(subgroup, step)
+        return answer
+
+    def _step(self, given: ParkedState | None, *, answers: bool, needs_values: bool) -> tuple[Any, Stepped | None]:
+        try:
+            (state,) = self._made.step([self._state if given is None else given.restore()])
+        except (RuntimeError, AiprodError):
+            raise
+        except Exception as error:  # a pipeline's, which comes from no exchange, and need not end the other videos
+            log.exception("a step failed on rank %d", self._whole.group.rank())
+            raise AiprodError(f"a sampler step failed with {type(error).__name__}; see the server's log") from error
+        if not answers:
+            return state, None
+        light = self._made.lighten(state)
+        return state, Stepped(ParkedState(light, has_values=needs_values), is_whole=needs_values and light is state)
+
+    @torch.inference_mode()
+    def release(self, is_wanted: bool) -> ParkedState | None:
+        """Drop the state that is held, and return all of it if it `is_wanted`."""
+        state, self._state = self._state, None
+        return ParkedState(state) if is_wanted else None

@@ -1,0 +1,20 @@
+"""Refuse to serve a stage on a card that cannot compute it."""
+
+import torch
+
+from aiprod_components.devices.detection import lacks_bfloat16
+from aiprod_components.errors import UnsupportedOptionError
+from aiprod_components.families.base import Family
+from aiprod_components.stage_table import SAMPLING
+
+
+def check_card(family: Family, stage: str, device: torch.device) -> None:
+    """Raise UnsupportedOptionError for a sampler in bfloat16 on a card without it.
+
+    Its warm-up would pass, and a video's attention would then ask for tens of gigabytes. The other
+    stages attend over few tokens, so a pool of such cards can serve them.
+    """
+    if stage not in SAMPLING or not lacks_bfloat16(device):
+        return
+    if fault := family.options.fault_without_bfloat16(torch.cuda.get_device_name(device)):
+        raise UnsupportedOptionError(f"{family.name}: {fault}")

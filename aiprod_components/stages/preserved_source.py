@@ -1,0 +1,60 @@
+"""Copy the frames and the audio that an edit keeps from its source into the decoded ones."""
+
+from collections.abc import Iterator
+from dataclasses import asdict, replace
+
+import numpy as np
+import torch
+from jaxtyping import UInt8
+from torch import Tensor
+
+from aiprod_components.calls.preserved import KeptAudio, KeptFrames
+from aiprod_components.media.audio import PLAYED_RATE, read_sound, to_played
+from aiprod_components.media.footage import read_footage
+from aiprod_components.media.mask_meaning import HALF
+from aiprod_components.media.masks import read_mask
+from aiprod_components.tensors import Waveform
+from aiprod_components.values import Picture, VideoShape
+
+Pixels = UInt8[Tensor, "1 t H W 3"]
+READ_BYTES = 500_000_000  # of the source's frames that are in memory at a time
+FADE = 0.01  # seconds of generated audio that blend with the source's, since a hard cut clicks
+
+
+def with_kept_frames(chunks: Iterator[Pixels], kept: KeptFrames | None, video: VideoShape, *, start: int = 0) -> Iterator[Pixels]:
+    """Yield the chunks of `video` with the source's pixels where they are kept. `start` is the number of its first frame."""
+    if kept is None:
+        yield from chunks
+        return
+    field = "mask" if isinstance(kept.mask, Picture) else "mask_video"
+    masks = None if kept.mask is None else read_mask(kept.mask, video, field=field).frames
+    sources = _read_kept(kept, video, start=start)
+    for chunk in chunks:
+        numbers = range(start, start + chunk.shape[1])
+        copied = [number for number in numbers if any(first <= number < end for first, end in kept.spans)]
+        shown = chunk.clone() if copied else chunk  # other steps may read the same decoded clip
+        for number in copied:
+            frame, source = shown[0, number - start], next(sources)
+            frame.copy_(source if masks is None else torch.where(torch.from_numpy(masks[number] >= HALF)[..., None], frame, source))
+        yield shown
+        start = numbers.stop
+
+
+def _read_kept(kept: KeptFrames, video: VideoShape, *, start: int) -> Iterator[UInt8[Tensor, "H W 3"]]:
+    """Yield the kept frames among those of `video` from `start` on. No reader stays open meanwhile: its time is limited."""
+    at_once = max(READ_BYTES // (3 * video.height * video.width), 1)
+    for first, end in kept.spans:
+        numbers = range(max(first, start), min(end, start + video.num_frames))
+        for begin in numbers[::at_once]:
+            piece = replace(video, num_frames=min(at_once, numbers.stop - begin))
+            yield from torch.from_numpy(read_footage(kept.footage, **asdict(piece), start=begin, holds_last=True)[0])
+
+
+def with_kept_audio(made: Waveform, kept: KeptAudio, *, start: float, end: float) -> Waveform:
+    """Return the audio from second `start`, at which `made` begins, to `end`: the source's where it is kept."""
+    source = read_sound(kept.source, sample_rate=PLAYED_RATE, start=start, seconds=end - start)
+    generated = to_played(made.samples[0].float().numpy(), rate=made.sample_rate, count=source.shape[1])
+    times = start + np.arange(source.shape[1]) / PLAYED_RATE
+    weights = [np.interp(times, (first - FADE, first, last, last + FADE), (0, 1, 1, 0)) for first, last in kept.spans]
+    weight = np.max(weights, axis=0).astype(np.float32)
+    return Waveform(torch.from_numpy(weight * source + (1 - weight) * generated)[None], PLAYED_RATE)

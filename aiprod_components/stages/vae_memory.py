@@ -1,0 +1,71 @@
+"""Find the room of a stage with a VAE, from its device and the stages that share it."""
+
+from collections.abc import Sequence
+
+import torch
+
+from aiprod_components.devices.vae_memory import Room, exchange_bytes, room_in_pool, room_in_shared_process, total_bytes
+from aiprod_components.families.base import Family
+from aiprod_components.families.weight_sizes import added_shares, resident_bytes
+from aiprod_components.stage_table import SAMPLING
+from aiprod_components.stages import stages_of, stages_on_ranks
+
+REHEARSED = 80e9  # bytes of the card that the meta device stands for, where none is named
+OF_MAIN_MEMORY = 0.25  # the rest is for weights, other processes, and the copies that a CPU's convolutions make
+
+
+def room_of(family: Family, device: torch.device) -> Room:
+    """Return the room that the family was given. Without one, all of its stages are on the device; a rehearsed one is alone there."""
+    if family.room is not None:
+        return family.room
+    if device.type == "cpu":
+        return Room(OF_MAIN_MEMORY * total_bytes(), total_bytes())
+    if device.type == "meta":
+        return room_alone(family, REHEARSED)
+    return room_among_pools(family, "vae_decoder", memory=total_memory(device), share=1.0, beside=stages_of(family))
+
+
+def total_memory(device: torch.device) -> float:
+    """Return the bytes of a GPU, or of main memory where it has none of its own."""
+    if device.type == "mps":
+        return float(torch.mps.recommended_max_memory())
+    module = torch.get_device_module(device)
+    return float(module.mem_get_info(device.index)[1]) if hasattr(module, "mem_get_info") else total_bytes()
+
+
+def room_alone(family: Family, memory: float) -> Room:
+    """Return the room of the family's VAE on a card of its own."""
+    return room_in_pool(memory, weights=resident_bytes(family, "vae_decoder"))
+
+
+def room_among_pools(family: Family, stage: str, *, memory: float, share: float, beside: Sequence[str]) -> Room:
+    """Return the room of a stage beside others of its family. Where their weights exceed the card, the largest must be elsewhere."""
+    sizes = sorted(size for other in beside if other != stage and (size := resident_bytes(family, other)))
+    own = resident_bytes(family, stage)
+    while sizes and own + sum(sizes) > memory:
+        sizes.pop()
+    return room_in_pool(memory, weights=own + sum(sizes), share=share, processes=1 + len(sizes) if share < 1 else 1)
+
+
+def room_in_group(process: Sequence[tuple[Family, str]], *, memory: float, ranks: int) -> Room:
+    """Return the room of a decoder that shares its ranks with the samplers, whose weights stay on all ranks but the first."""
+    on_ranks = [(family, stage) for family, stage in process if stages_on_ranks(family, [stage])]
+    return room_in_shared_process(memory - exchange_bytes(ranks), weights=_weights_of(process), own=_weights_of(on_ranks))
+
+
+def _weights_of(process: Sequence[tuple[Family, str]]) -> float:
+    return sum(added * resident_bytes(*each) for each, added in zip(process, added_shares(process), strict=True))
+
+
+def room_of_replica(
+    family: Family, stage: str, *, process: Sequence[tuple[Family, str]], memory: float, share: float = 1.0, cards: float = 1.0
+) -> Room:
+    """Return the room of one of the stages of a `process`, which has a `share` of one of its machine's `cards`.
+
+    Ray does not say who has the rest of a card. That is taken to be the family's other pools, of which those that sample
+    have cards of their own where there are several.
+    """
+    if len(process) > 1 or share >= 1:
+        return room_in_shared_process(min(share, 1) * memory, weights=_weights_of(process), own=resident_bytes(family, stage))
+    beside = [other for other in stages_of(family) if cards <= 1 or other not in SAMPLING]
+    return room_among_pools(family, stage, memory=memory, share=share, beside=beside)

@@ -1,0 +1,244 @@
+"""the next lines of a batch -> a job for each, or one of three answers to its error
+
+    a permanent error         the line is refused
+    its media's host is away  the line is deferred, and the others go on
+    another transient error   the whole batch waits, since its next line would fare no better
+
+Each dispatcher keeps the last kind of wait to itself: another may have the model that it lacks.
+"""
+
+import asyncio
+import time
+from collections.abc import Collection
+from contextlib import nullcontext, suppress
+from dataclasses import dataclass, replace
+from functools import cached_property
+from itertools import islice
+
+from aiprod_components.errors import (
+    DatabaseUnavailableError,
+    HostUnavailableError,
+    MissingArtifactError,
+    QuotaError,
+    QuotaTooSmallError,
+    StorageFullError,
+    UnavailableError,
+)
+from deployments.batches import pauses, results
+from deployments.batches.lines import Line, read_deferred, unread_lines
+from deployments.config.families import LoadedFamilies
+from deployments.config.settings import ApiArgs
+from deployments.failures import asked_pause, is_transient
+from deployments.jobs.batches import Batch, Deferral, LiveBatch, Obstacle, OpenLine
+from deployments.jobs.db.threads import in_database_thread
+from deployments.jobs.records import FAILED
+from deployments.outgoing import host_of
+from deployments.service.batch_input import IMAGES_ENDPOINT
+from deployments.service.intake import Intake, Origin, PreparedJob
+from deployments.service.parsing.body import Body
+from deployments.service.parsing.image_requests import picture_errors
+from deployments.service.parsing.media_downloads import web_urls
+from deployments.service.parsing.request_reader import PlannedRequest, RequestReader
+from deployments.service.problems import is_unexpected, problem_of
+from deployments.storage.stores import Storage
+from deployments.storage.threads import in_store_thread
+from deployments.telemetry.logs import logger
+
+log = logger(__name__)
+
+
+@dataclass
+class _Wait:
+    """What is known about the next line of a batch, as long as its row has this `version`."""
+
+    version: int
+    until: float = 0.0  # by the monotonic clock
+    failures: int = 0
+    cost: float | None = None  # once the line has been planned
+
+
+class LineTaker:
+    """Takes each line in a transaction of its own.
+
+    The methods that take one return the batch after it, or None if another process was first.
+    """
+
+    def __init__(self, args: ApiArgs, loaded: LoadedFamilies, storage: Storage) -> None:
+        self._args = args
+        self._loaded = loaded
+        self._storage = storage
+        self._batches = storage.batches
+        self._waits: dict[str, _Wait] = {}
+
+    @cached_property
+    def _reader(self) -> RequestReader:
+        loaded = self._loaded
+        return RequestReader(loaded.families, faults=loaded.faults, default=loaded.default, aliases=self._args.aliases)
+
+    @cached_property
+    def _intake(self) -> Intake:
+        return Intake(self._args, self._reader, self._storage)
+
+    def keep_only(self, batch_ids: Collection[str]) -> None:
+        """Forget the waits of all other batches."""
+        self._waits = {key: wait for key, wait in self._waits.items() if key in batch_ids}
+
+    def is_due(self, live: LiveBatch) -> bool:
+        """Return whether a batch has a line to take now."""
+        wait = self._waits.get(live.batch.id)
+        return live.has_due_lines and (wait is None or wait.until <= time.monotonic())
+
+    async def take(self, batch: Batch, count: int) -> None:
+        """Take up to `count` lines. After a transient error the batch is not due for a time."""
+        try:
+            await in_store_thread(self._check_room, batch.tenant, self._wait_of(batch).cost)
+        except (QuotaError, StorageFullError) as error:
+            await self._pause(batch, error, pauses.BATCH_PAUSE)
+            return
+        try:
+            for line in await in_store_thread(self._read_next, batch, count):
+                if (after := await self._take_line(batch, line)) is None:
+                    return
+                batch = after
+        except QuotaError as error:  # from now on `_check_room` knows the line's cost
+            await self._pause(batch, error, pauses.BATCH_PAUSE)
+        except Exception as error:
+            if not is_transient(error):
+                raise
+            wait = self._wait_of(batch)
+            wait.failures += 1
+            seconds = max(pauses.batch_pause(wait.failures), asked_pause(error))
+            await self._pause(batch, error, seconds)
+
+    def _check_room(self, tenant: str, cost: float | None) -> None:
+        """Raise the obstacles that show without reading, fetching or planning a line."""
+        self._storage.check_space()
+        if cost is not None:
+            with suppress(QuotaTooSmallError):  # taking the line refuses it
+                self._storage.jobs.check_quota(tenant, cost)
+
+    def _wait_of(self, batch: Batch) -> _Wait:
+        wait = self._waits.get(batch.id)
+        if wait is None or wait.version != batch.version:
+            wait = self._waits[batch.id] = _Wait(batch.version)
+        return wait
+
+    async def _pause(self, batch: Batch, error: Exception, seconds: float) -> None:
+        """Leave a batch alone for a time, and store the reason for its client."""
+        self._wait_of(batch).until = time.monotonic() + seconds
+        obstacle = _describe(error, line=None)
+        if obstacle == batch.obstacle:
+            return
+        if batch.obstacle is None or batch.obstacle["code"] != obstacle["code"]:
+            log.warning("batch %s waits: %s", batch.id, error)
+        with suppress(UnavailableError):  # the database may be the obstacle
+            await in_database_thread(self._batches.note_obstacle, batch, obstacle)
+
+    def _read_next(self, batch: Batch, count: int) -> list[Line]:
+        """Return the next lines. Deferred ones come last, so that their timeouts delay no other."""
+        artifacts = self._storage.artifacts
+        try:
+            if batch.taken < batch.total:
+                return list(islice(unread_lines(batch, artifacts), count))
+            due = self._batches.due_lines(batch.id, count)
+            return [read_deferred(batch, line, artifacts) for line in due]
+        except MissingArtifactError:
+            log.error("batch %s failed: its file %s is not in the artifact store", batch.id, batch.input_file)
+            self._batches.stop(batch.id, FAILED)
+            return []
+
+    async def _take_line(self, batch: Batch, line: Line) -> Batch | None:
+        """Give a line its job, or refuse or defer it. Raises the errors for which the batch waits."""
+        async with self._intake.threads.reserve(batch.tenant, media=False) as run:
+            row = OpenLine(line.number, await run(line.custom_id), None)
+            try:
+                body = await run(line.body, batch.endpoint)
+                failing = await run(self._failing_hosts, batch, body) if batch.hosts else []
+                if failing and (deferral := await self._find_pause(batch, line, failing)):
+                    return await in_database_thread(self._defer, batch, line, row, deferral)
+                return await self._submit(batch.without_hosts(failing), line, row, body)
+            except HostUnavailableError as error:
+                return await in_database_thread(self._defer_failed, batch, line, row, error)
+            except Exception as error:
+                if is_transient(error):
+                    raise
+                if is_unexpected(error):
+                    log.exception("batch %s: line %d failed", batch.id, line.number)
+                return await in_database_thread(self._refuse, batch, line, row, error)
+
+    def _failing_hosts(self, batch: Batch, body: Body) -> list[str]:
+        """Return those hosts of a body's media whose last answer to this batch was a failure."""
+        urls = web_urls(self._reader.as_json(body).fields)
+        hosts = {host_of(url, field=field) for field, url in urls}
+        return sorted(hosts & batch.failing_hosts.keys())
+
+    async def _find_pause(self, batch: Batch, line: Line, hosts: list[str]) -> Deferral | None:
+        """Return how to defer a line without a try, if one of these hosts must not be asked yet."""
+        now = await in_database_thread(self._batches.now)
+        for host in hosts:
+            failing = batch.failing_hosts[host]
+            if failing["paused_until"] > now:
+                return Deferral(host, failing["paused_until"], line.tries, failing["obstacle"])
+        return None
+
+    async def _submit(self, batch: Batch, line: Line, row: OpenLine, body: Body) -> Batch | None:
+        with self._intake.room.hold(batch.tenant) as count:
+            with picture_errors() if batch.endpoint == IMAGES_ENDPOINT else nullcontext():
+                planned = await self._intake.plan(body, tenant=batch.tenant, count=count)
+            # A batch that is stopped now must not leave uploads without a job.
+            return await asyncio.shield(self._store(batch, line, row, planned))
+
+    async def _store(self, batch: Batch, line: Line, row: OpenLine, planned: PlannedRequest) -> Batch | None:
+        origin = Origin(batch.tenant, key_id=batch.key_id, deadline=batch.deadline)
+        prepared = await self._intake.prepare(planned, origin)
+        self._wait_of(batch).cost = prepared.job.cost
+        try:
+            after = await in_database_thread(self._create_job, batch, line, row, prepared)
+        except DatabaseUnavailableError:
+            raise  # the row may exist; if not, a sweep removes the uploads
+        except Exception:
+            await self._intake.discard(prepared)
+            raise
+        if after is None:
+            await self._intake.discard(prepared)
+        return after
+
+    def _create_job(self, batch: Batch, line: Line, row: OpenLine, prepared: PreparedJob) -> Batch | None:
+        with self._storage.database.write(lasts=False):  # what a power cut undoes is taken again
+            row = replace(row, job=prepared.job.id)
+            if after := self._batches.take_line(batch, row, start=line.start, end=line.end):
+                self._batches.check_unused(batch.id, row)
+                self._intake.create(prepared)
+            return after
+
+    def _refuse(self, batch: Batch, line: Line, row: OpenLine, error: Exception) -> Batch | None:
+        with self._storage.database.write(lasts=False):
+            if after := self._batches.take_line(batch, row, start=line.start, end=line.end):
+                self._batches.end_lines(batch.id, [results.refused(batch, row, error)])
+            return after
+
+    def _defer(self, batch: Batch, line: Line, row: OpenLine, deferral: Deferral) -> Batch | None:
+        with self._storage.database.write(lasts=False):
+            if after := self._batches.take_line(batch, row, start=line.start, end=line.end):
+                self._batches.defer_line(batch.id, line.number, deferral)
+            return after
+
+    def _defer_failed(self, batch: Batch, line: Line, row: OpenLine, error: HostUnavailableError) -> Batch | None:
+        """Defer a line whose host has just failed. If that is paused now, its other lines wait too."""
+        now = self._batches.now()
+        tries = line.tries + 1
+        obstacle = _describe(error, line=line.number)
+        hosts = pauses.add_failure(batch.failing_hosts, error, obstacle, now=now)
+        paused_until = hosts[error.host]["paused_until"]
+        deferral = Deferral(error.host, now + pauses.media_pause(tries, error), tries, obstacle)
+        with self._storage.database.write(lasts=False):
+            after = self._defer(replace(batch, hosts=hosts), line, row, deferral)
+            if after is not None and paused_until > now:
+                self._batches.postpone_lines(batch.id, error.host, paused_until)
+            return after
+
+
+def _describe(error: Exception, *, line: int | None) -> Obstacle:
+    problem = problem_of(error, unexpected=results.UNEXPECTED)
+    code = "media_unavailable" if isinstance(error, HostUnavailableError) else problem.code
+    return Obstacle(code=code, message=problem.message, param=problem.param, line=line)

@@ -1,0 +1,27 @@
+"""a job's row -> its request, loaded -> its plan, ready to run with the weights that its family has now"""
+
+from collections.abc import Mapping
+
+from aiprod_components.families.base import Family
+from aiprod_components.pipelines.features.first_frame import plan_video
+from aiprod_components.pipelines.features.streams import with_parts
+from deployments.config.settings import ApiArgs
+from deployments.jobs.records import Job
+from deployments.messages.weights import Weights
+from deployments.results.job_results import JobResults
+from deployments.results.seen import source_chunks
+from deployments.service.job_plans import load_job_request, moderated
+from deployments.service.upload_budget import CountBytes
+from deployments.storage.stores import Storage
+
+
+def plan_job(
+    job: Job, weights: Weights, *, args: ApiArgs, families: Mapping[str, Family], storage: Storage, count: CountBytes | None = None
+) -> JobResults:
+    """Plan a claimed job, and name its results. Raises InvalidRequestError when its family cannot make it any more."""
+    family = families[job.family]
+    request = load_job_request(job, family=family, storage=storage, count=count)
+    plan = plan_video(request, family=family, families=families)
+    plan = moderated(with_parts(plan) if job.is_streamed else plan, request, args=args)
+    seen = source_chunks(plan, request, family) if job.extended_from else ()
+    return JobResults(job, plan, weights, args=args, storage=storage, source_chunks=seen)

@@ -1,0 +1,88 @@
+"""The log of what operators have done, with the key that each has used."""
+
+import secrets
+from collections.abc import Sequence
+from dataclasses import dataclass, fields
+from typing import Literal
+
+from sqlalchemy import delete, insert, select, update
+
+from deployments.jobs.db.clock import Clock
+from deployments.jobs.db.database import Database
+from deployments.jobs.pages import read_page
+from deployments.jobs.tables import api_keys, operator_acts
+
+Action = Literal["list", "show", "cancel", "retry", "pause", "resume", "drain", "undrain", "erase"]
+READS = ("list", "show")
+
+
+@dataclass(frozen=True)
+class NewAct:
+    """An act to log. `tenant` is that of the key, and `selection` has the request's filters."""
+
+    tenant: str
+    key_id: str | None
+    action: Action
+    selection: dict[str, str | list[str]]
+
+
+@dataclass(frozen=True)
+class Act(NewAct):
+    """A logged act, with the ids of the jobs and batches that it has `changed`."""
+
+    id: str
+    created_at: float
+    changed: list[str]
+    key_name: str | None
+
+
+_key_name = select(api_keys.c.name).where(api_keys.c.id == operator_acts.c.key_id)
+ACTS = select(
+    *(operator_acts.c[field.name] for field in fields(Act)[:-1]),
+    _key_name.scalar_subquery(),
+)
+
+
+class ActLog:
+    """Operators' acts. Write one before its change, or in the same transaction."""
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+
+    def add(self, act: NewAct) -> str:
+        """Log an act, and return its id."""
+        act_id = f"act_{secrets.token_hex(16)}"
+        added = insert(operator_acts).values(id=act_id, created_at=Clock(), changed=[], **vars(act))
+        with self._database.write() as connection:
+            connection.execute(added)
+        return act_id
+
+    def note_changed(self, act_id: str, ids: Sequence[str]) -> None:
+        """Add to what an act has changed. Only the request that has logged it does so."""
+        this = operator_acts.c.id == act_id
+        with self._database.write() as connection:
+            before = connection.scalars(select(operator_acts.c.changed).where(this)).one()
+            connection.execute(update(operator_acts).where(this).values(changed=[*before, *ids]))
+
+    def page(self, after: str | None, limit: int, action: Action | None, reads: bool = True) -> tuple[list[Act], bool]:
+        """Return a page of acts, the newest first, and whether there are more."""
+        wanted = ACTS if action is None else ACTS.where(operator_acts.c.action == action)
+        if not reads:
+            wanted = wanted.where(operator_acts.c.action.not_in(READS))
+        with self._database.read() as connection:
+            rows, has_more = read_page(
+                connection,
+                operator_acts,
+                wanted,
+                tenant=None,
+                after=after,
+                limit=limit,
+                order="desc",
+            )
+        return [Act(*row) for row in rows], has_more
+
+    def purge(self, kept_days: int) -> None:
+        """Delete the acts that are older than so many days."""
+        oldest = select(Clock() - kept_days * 86_400).scalar_subquery()  # once, for the index
+        with self._database.write(lasts=False) as connection:
+            connection.execute(delete(operator_acts).where(operator_acts.c.created_at < oldest))

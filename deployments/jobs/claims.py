@@ -1,0 +1,310 @@
+"""the front of the queue -> turns, by `scheduling/queue.py` -> a transaction for each turn
+
+Reading the queue takes no lock. A turn locks its tenant's account and jobs, and nothing that
+another tenant needs. So dispatchers that read at the same moment may give the same tenant a turn.
+Each then claims that tenant's next jobs and charges it, and the other tenants catch up afterwards.
+
+The virtual time has no row of its own: it is the latest that any account of the class has noted.
+"""
+
+import math
+from collections import defaultdict
+from collections.abc import Collection, Sequence
+from functools import cache, lru_cache
+from typing import Any, NamedTuple
+
+from sqlalchemy import (
+    CTE,
+    Column,
+    ColumnElement,
+    CompoundSelect,
+    Connection,
+    Double,
+    FromClause,
+    Integer,
+    ScalarSelect,
+    Select,
+    and_,
+    bindparam,
+    case,
+    func,
+    literal_column,
+    or_,
+    select,
+    true,
+    union_all,
+    update,
+)
+from sqlalchemy.sql.dml import ReturningUpdate
+
+from deployments.config.settings import QueueArgs
+from deployments.jobs.db.clock import Clock, later
+from deployments.jobs.db.database import Upsert
+from deployments.jobs.records import IN_PROGRESS, Job
+from deployments.jobs.tables import (
+    IS_OF_CLASS,
+    accounts,
+    batches,
+    is_claimed,
+    is_interactive,
+    is_paused,
+    is_queued,
+    is_unended,
+    jobs,
+    tenants,
+)
+from deployments.jobs.transitions import apply, change
+from deployments.jobs.work import mark_of
+from deployments.scheduling.job_priority import JobClass
+from deployments.scheduling.queue import Account, Candidate, ClassQueue, Slots, Turn
+
+AT_ONCE = 16  # jobs that a dispatcher claims after one look at the queue
+FRONT = 1000  # of a long queue, so many jobs are listed
+SAMPLED = 100  # and behind them, one in so many of each tenant
+
+ONE = literal_column("1", Integer)  # as a parameter, a limit makes PostgreSQL plan at each call
+WEIGHT = func.coalesce(tenants.c.weight, 1.0)
+FINISH_TAG = func.coalesce(accounts.c.finish_tag, 0.0)
+UNPAID = case((jobs.c.attempt == 0, jobs.c.cost), else_=0.0)  # no tenant pays for lost workers
+# The order of a tenant's jobs, as `Candidate` and the indexes of queued jobs have it.
+ORDER: dict[JobClass, tuple[Column[Any], ...]] = {
+    JobClass.INTERACTIVE: (jobs.c.rank, jobs.c.id),
+    JobClass.BATCH: (jobs.c.deadline, jobs.c.rank, jobs.c.id),
+}
+
+_of_class = accounts.c.job_class == bindparam("of_class")
+_start = bindparam("start", type_=Double[float]())
+_charge = bindparam("charge", type_=Double)
+CHARGE = Upsert(
+    accounts,
+    lambda new: {
+        "finish_tag": later(accounts.c.finish_tag, _start) + _charge,
+        "virtual_time": later(accounts.c.virtual_time, new.virtual_time),
+    },
+    finish_tag=_start + _charge,
+)
+_last = select(accounts.c.tenant).where(_of_class, accounts.c.finish_tag == bindparam("tag")).limit(ONE)
+END_BUSY_PERIOD = (
+    update(accounts)
+    .where(_of_class, accounts.c.tenant == _last.with_for_update(skip_locked=True).scalar_subquery())
+    .values(virtual_time=later(accounts.c.virtual_time, accounts.c.finish_tag))
+)
+
+
+class Waiting(NamedTuple):
+    """A queued job. The next one has position 1."""
+
+    id: str
+    tenant: str
+    rank: float
+    position: int
+
+
+class Queues(NamedTuple):
+    """The front of each class's queue. `has_batches`: a batch has not ended."""
+
+    by_class: dict[JobClass, ClassQueue]
+    has_batches: bool
+    is_paused: bool
+
+
+def read_queues(
+    connection: Connection,
+    slots: Slots,
+    *,
+    missing: frozenset[str],
+    without: Collection[str],
+    limits: QueueArgs,
+) -> Queues:
+    """Return the front of each class's queue.
+
+    Candidates need no `missing` FAMILY.STAGE, and are of no tenant in `without`. A paused queue has none.
+    """
+    queues: dict[JobClass, ClassQueue] = {}
+    rows = connection.execute(_overview()).all()
+    for row in rows:
+        job_class = JobClass(row.job_class)
+        candidates = defaultdict[Account, list[Candidate]](list)
+        if row.length and not row.is_paused and (free := slots.get(job_class)):
+            families = tuple(sorted(free))
+            front = _front(job_class, families, missing, limits.max_running, connection.dialect.name)
+            lengths = {f"slots_{index}": min(free[family], AT_ONCE) for index, family in enumerate(families)}
+            for tenant, weight, finish_tag, may_start, *job in connection.execute(front, lengths).all():
+                if tenant not in without:
+                    candidates[Account(tenant, weight, finish_tag, may_start)].append(Candidate(*job))
+        queues[job_class] = ClassQueue(row.length, row.virtual_time, row.last_finish_tag, candidates)
+    return Queues(queues, has_batches=bool(rows[0].has_batches), is_paused=bool(rows[0].is_paused))
+
+
+def claim_turn(
+    connection: Connection,
+    turn: Turn,
+    *,
+    owner: str,
+    lease_seconds: float,
+    missing: frozenset[str],
+    limits: QueueArgs,
+) -> list[Job]:
+    """Claim a tenant's next jobs, and charge them to its account."""
+    # First, since it locks the account: the count of running jobs then includes other dispatchers' claims.
+    _charge_account(connection, turn, turn.cost)
+    claim = _claim_first(turn.job_class, missing, limits.max_running)
+    claimed: list[Job] = []
+    for family in turn.families:
+        claimed += apply(connection, claim, of_tenant=turn.tenant, of_family=family, owner=owner, seconds=lease_seconds)
+    cost = sum(job.cost for job in claimed if job.attempt == 1)
+    if not math.isclose(cost, turn.cost):
+        _charge_account(connection, turn, cost - turn.cost)
+    return claimed
+
+
+def _charge_account(connection: Connection, turn: Turn, cost: float) -> None:
+    account = {"tenant": turn.tenant, "job_class": turn.job_class.value, "virtual_time": turn.virtual_time}
+    CHARGE(connection, {**account, "start": turn.start_tag, "charge": cost / turn.weight})
+
+
+def end_busy_period(connection: Connection, job_class: JobClass, last_finish_tag: float) -> None:
+    """Advance the virtual time of an empty queue, so that all tenants start equally."""
+    connection.execute(END_BUSY_PERIOD, {"of_class": job_class.value, "tag": last_finish_tag})
+
+
+def count_waiting_for(connection: Connection, places: Sequence[str]) -> dict[str, int]:
+    """Count the queued jobs that need each FAMILY.STAGE."""
+    counts = select(*(func.count().filter(needs_stage(place)) for place in places)).select_from(jobs).where(is_queued)
+    return dict(zip(places, connection.execute(counts).one(), strict=True))
+
+
+def needs_stage(place: str) -> ColumnElement[bool]:
+    """Return the condition that a job has a step at FAMILY.STAGE. No index serves it: a claim reads past the jobs that it excludes."""
+    family, _, stage = place.rpartition(".")
+    work = func.coalesce(jobs.c.work, "")  # rows of format 1 may have none
+    is_own = and_(jobs.c.family == family, work.contains(mark_of(stage), autoescape=True))
+    return or_(is_own, work.contains(mark_of(place), autoescape=True))
+
+
+def queue_order(connection: Connection) -> list[Waiting]:
+    """Return interactive jobs in the order of claims, if no other is created: the FRONT, and of each tenant samples and both ends."""
+    return [Waiting(*row) for row in connection.execute(_queue_order())]
+
+
+@cache
+def _queue_order() -> Select[str, str, float, int]:
+    job_class = JobClass.INTERACTIVE
+    own: dict[str, Any] = {"partition_by": jobs.c.tenant, "order_by": ORDER[job_class]}
+    before = func.coalesce(func.sum(UNPAID).over(**own, rows=(None, -1)), 0.0)
+    start = later(_latest(accounts.c.virtual_time, job_class), FINISH_TAG) + before / WEIGHT
+    is_sample = or_(func.row_number().over(**own) % SAMPLED == 1, func.lead(jobs.c.id).over(**own).is_(None))
+    tagged = select(jobs.c.id, jobs.c.tenant, jobs.c.rank, jobs.c.created_at, start.label("start"), is_sample.label("is_sample"))
+    job = tagged.select_from(_with_accounts(jobs, job_class)).where(is_queued, is_interactive).subquery().c
+    # A job that was charged before has the start tag of its tenant's next one, and must stay ahead of it.
+    since = func.max(job.created_at).over(partition_by=(job.tenant, job.start), order_by=(job.rank, job.id))
+    job = select(*job, since.label("since")).subquery().c
+    position = func.row_number().over(order_by=(job.start, job.since, job.tenant, job.rank, job.id))
+    job = select(job.id, job.tenant, job.rank, job.is_sample, position.label("position")).subquery().c
+    is_listed = or_(job.position <= FRONT, job.is_sample)
+    return select(job.id, job.tenant, job.rank, job.position).where(is_listed).order_by(job.position)
+
+
+@cache
+def _overview() -> CompoundSelect[*tuple[Any, ...]]:
+    """Select a row for each class. Its queue is counted only as far as to see that jobs will be left."""
+
+    def of(job_class: JobClass) -> Select[*tuple[Any, ...]]:
+        queued = select(ONE).select_from(jobs).where(is_queued, IS_OF_CLASS[job_class])
+        in_order = queued.order_by(jobs.c.tenant, jobs.c.family, *ORDER[job_class])  # of the class's index
+        front = in_order.limit(literal_column(str(AT_ONCE + 1))).subquery()
+        return select(
+            literal_column(str(job_class.value)).label("job_class"),
+            select(func.count()).select_from(front).label("length"),
+            _latest(accounts.c.virtual_time, job_class).label("virtual_time"),
+            _latest(accounts.c.finish_tag, job_class).label("last_finish_tag"),
+            select(batches.c.id).where(is_unended).exists().label("has_batches"),
+            is_paused.label("is_paused"),
+        )
+
+    return union_all(*map(of, JobClass))
+
+
+@lru_cache
+def _front(
+    job_class: JobClass,
+    families: Sequence[str],
+    missing: frozenset[str],
+    max_running: int,
+    dialect: str,
+) -> CompoundSelect[*tuple[Any, ...]]:
+    """Select the fields of Account and Candidate for each tenant's first `slots_N` jobs of family N."""
+    backlogged = _backlogged_tenants(job_class)
+    may_start = func.coalesce(tenants.c.max_running, max_running) - _running(backlogged.c.tenant, job_class)
+    account = (
+        select(backlogged.c.tenant, WEIGHT.label("weight"), FINISH_TAG.label("finish_tag"), may_start.label("may_start"))
+        .select_from(_with_accounts(backlogged, job_class))
+        .where(backlogged.c.tenant.is_not(None))
+        .cte("account")
+        .prefix_with("MATERIALIZED")  # else a tenant's running jobs are counted for each candidate
+    )
+    candidate = (func.coalesce(jobs.c.deadline, 0.0), jobs.c.rank, jobs.c.created_at, jobs.c.family, UNPAID)
+
+    def of(index: int, family: str) -> Select[*tuple[Any, ...]]:
+        first = _runnable(account.c.tenant, family, job_class, missing).limit(bindparam(f"slots_{index}")).correlate(account)
+        if dialect == "sqlite":  # it has no LATERAL, and PostgreSQL would test this condition for all jobs
+            return select(account, *candidate).join_from(account, jobs, jobs.c.id.in_(first))
+        found = first.with_only_columns(*candidate).lateral()
+        return select(account, found).join_from(account, found, true())
+
+    return union_all(*(of(index, family) for index, family in enumerate(families)))
+
+
+@lru_cache
+def _claim_first(job_class: JobClass, missing: frozenset[str], max_running: int) -> ReturningUpdate[Any]:
+    """Build the claim of the first job `of_tenant` and `of_family`, by an `owner` for some `seconds`."""
+    tenant = bindparam("of_tenant", type_=jobs.c.tenant.type)
+    # `skip_locked`: somebody may be cancelling the job right now.
+    first = _runnable(tenant, bindparam("of_family"), job_class, missing).limit(ONE).with_for_update(skip_locked=True)
+    own_limit = select(tenants.c.max_running).where(tenants.c.tenant == tenant).scalar_subquery()
+    may_start = _running(tenant, job_class) < func.coalesce(own_limit, max_running)
+    claimed = {
+        "status": IN_PROGRESS,
+        "attempt": jobs.c.attempt + 1,
+        "started_at": func.coalesce(jobs.c.started_at, Clock()),
+        "lease_until": Clock() + bindparam("seconds", type_=Double),
+    }
+    return change(and_(jobs.c.id == first.scalar_subquery(), may_start, ~is_paused), claimed)
+
+
+def _backlogged_tenants(job_class: JobClass) -> CTE:
+    """Select the tenants with queued jobs, with one index lookup for each; the last row is null."""
+    # All columns of the partial index of queued jobs, so that the planner takes none that also has the ended jobs.
+    order = (jobs.c.tenant, jobs.c.family, *ORDER[job_class])
+    in_order = select(jobs.c.tenant).where(is_queued, IS_OF_CLASS[job_class]).order_by(*order).limit(ONE)
+    backlogged = select(in_order.scalar_subquery().label("tenant")).cte("backlogged", recursive=True)
+    following = in_order.where(jobs.c.tenant > backlogged.c.tenant).correlate(backlogged).scalar_subquery()
+    return backlogged.union_all(select(following).where(backlogged.c.tenant.is_not(None)))
+
+
+def _runnable(tenant: Any, family: Any, job_class: JobClass, missing: frozenset[str]) -> Select[str]:
+    """Select the ids of a tenant's jobs that could run now, the next one first."""
+    return (
+        select(jobs.c.id)
+        .where(is_queued, IS_OF_CLASS[job_class], jobs.c.tenant == tenant, jobs.c.family == family)
+        .where(jobs.c.not_before <= Clock(), *(~needs_stage(place) for place in sorted(missing)))
+        .order_by(*ORDER[job_class])
+    )
+
+
+def _running(tenant: ColumnElement[str], job_class: JobClass) -> ScalarSelect[int]:
+    """Count a tenant's claimed jobs that hold back a class: its own, and those of the classes before it."""
+    holds_back = or_(*(IS_OF_CLASS[each] for each in JobClass if each <= job_class))
+    counted = select(func.count()).select_from(jobs).where(is_claimed, jobs.c.tenant == tenant, holds_back)
+    return counted.correlate_except(jobs).scalar_subquery()
+
+
+def _with_accounts(rows: FromClause, job_class: JobClass) -> FromClause:
+    """Join rows with the settings and the account of their tenant, which may have neither."""
+    is_theirs = and_(accounts.c.tenant == rows.c.tenant, accounts.c.job_class == job_class.value)
+    return rows.outerjoin(tenants, tenants.c.tenant == rows.c.tenant).outerjoin(accounts, is_theirs)
+
+
+def _latest(tag: Column[float], job_class: JobClass) -> ColumnElement[float]:
+    latest = select(tag).where(accounts.c.job_class == job_class.value).order_by(tag.desc()).limit(ONE)
+    return func.coalesce(latest.correlate(None).scalar_subquery(), 0.0)

@@ -1,0 +1,110 @@
+"""Tell from a driver's error whether the database is full, is away, or refuses the statement itself.
+
+The drivers' classes do not tell: a missing table of SQLite is an OperationalError,
+and a read-only PostgreSQL gives an InternalError.
+"""
+
+import re
+import sqlite3
+
+from sqlalchemy.engine import ExceptionContext
+from sqlalchemy.exc import DBAPIError, InterfaceError, OperationalError
+
+from deployments.jobs.db.sqlite_space import SqliteSpace
+
+REPLACED = (
+    "the job database was removed or replaced while the server was running, so no job is accepted; "
+    "the server's operator must put the database in its place, and restart the server"
+)
+POSTGRESQL_FULL = "53100"
+# Codes, and classes of codes by their first two characters.
+POSTGRESQL_OUTAGES = (
+    "08",  # no connection
+    "25006",  # a read-only server, as after a failover
+    "25P03",  # a transaction was idle for too long
+    "25P04",  # a transaction took too long
+    "26000",  # a pooler has changed the connection between two statements
+    "42P05",  # the same
+    "40",  # a conflict with another transaction
+    "53",  # no memory, or too many connections
+    "55P03",  # another process holds a lock
+    "57",  # a time limit, or a restart
+    "58",  # a fault of the server's disk
+)
+# A connection that fails has no code.
+POSTGRESQL_REFUSALS = re.compile(r"FATAL|no password|pg_hba\.conf|invalid |certificate|does not support SSL")
+POSTGRESQL_NOT_YET = re.compile(r"the database system is|too many|connection slots|no more connections|terminating connection")
+SQLITE_LOCKS = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE_PROTOCOL)
+SQLITE_DISK_FAULTS = (sqlite3.SQLITE_IOERR, sqlite3.SQLITE_CANTOPEN)
+SQLITE_OUTAGES = (*SQLITE_LOCKS, *SQLITE_DISK_FAULTS, sqlite3.SQLITE_READONLY)
+POSTGRESQL_MISSING = ("42P01", "42703")  # a table; a column
+SQLITE_MISSING = re.compile("no such (table|column)")
+POSTGRESQL_DROPPED = re.compile(r'database ".*" does not exist')
+POSTGRESQL_QUOTING = ("22", "P0")  # an invalid value; a trigger's own words
+SQLITE_QUOTING = " with text "  # follows the name of a column that cannot be decoded
+
+
+def is_full(error: DBAPIError, space: SqliteSpace | None) -> bool:
+    if space is None:
+        return getattr(error.orig, "sqlstate", None) == POSTGRESQL_FULL
+    code = sqlite_code(error.orig)
+    return code == sqlite3.SQLITE_FULL or (code in SQLITE_DISK_FAULTS and space.is_full())
+
+
+def is_outage(error: DBAPIError) -> bool:
+    """Return whether the same transaction may succeed later."""
+    if error.connection_invalidated:
+        return True
+    if isinstance(error.orig, sqlite3.Error):
+        return sqlite_code(error.orig) in SQLITE_OUTAGES
+    if (state := getattr(error.orig, "sqlstate", None)) is not None:
+        return state.startswith(POSTGRESQL_OUTAGES)
+    # Without a statement, connecting has failed. With one, the driver has refused to send it.
+    return error.statement is None and isinstance(error, OperationalError | InterfaceError)
+
+
+def is_away(error: DBAPIError) -> bool:
+    """Return whether a database that cannot be opened may come without a change of its URL or its rights."""
+    if isinstance(error.orig, sqlite3.Error):
+        return sqlite_code(error.orig) in SQLITE_LOCKS
+    said = str(error.orig)
+    is_refused = POSTGRESQL_REFUSALS.search(said) and not POSTGRESQL_NOT_YET.search(said)
+    return is_outage(error) and not is_refused
+
+
+def lacks_table(error: DBAPIError) -> bool:
+    """Return whether a statement names a table or a column that the database does not have."""
+    if isinstance(error.orig, sqlite3.Error):
+        return SQLITE_MISSING.match(str(error.orig)) is not None
+    return getattr(error.orig, "sqlstate", None) in POSTGRESQL_MISSING
+
+
+def is_dropped(error: DBAPIError) -> bool:
+    """Return whether PostgreSQL has refused a connection because it has no such database."""
+    return error.statement is None and POSTGRESQL_DROPPED.search(str(error.orig)) is not None
+
+
+def redact_values(context: ExceptionContext) -> None:
+    """Take the values of rows out of a driver's error, which is logged with its causes. They may be prompts."""
+    error = context.original_exception
+    said = str(error)
+    if isinstance(error, sqlite3.Error):
+        redacted = said.partition(SQLITE_QUOTING)[0]
+    elif (state := getattr(error, "sqlstate", None)) is not None:
+        # The further lines are DETAIL and CONTEXT, which quote rows and parameters.
+        redacted = f"SQLSTATE {state}" if state.startswith(POSTGRESQL_QUOTING) else said.partition("\n")[0]
+    else:
+        return
+    if redacted != said:
+        error.args = (redacted,)
+        if (wrapped := context.sqlalchemy_exception) is not None:
+            wrapped.args = (f"({type(error).__module__}.{type(error).__name__}) {redacted}",)
+
+
+def sqlite_code(error: BaseException | None) -> int:
+    """Return the primary result code, without the details in its higher bits."""
+    return getattr(error, "sqlite_errorcode", 0) & 0xFF
+
+
+def first_line(error: DBAPIError) -> str:
+    return str(error.orig).strip().partition("\n")[0]

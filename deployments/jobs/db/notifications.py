@@ -1,0 +1,56 @@
+"""changes of jobs -> PostgreSQL's notifications -> a process that need not poll. `announcer.py` sends them.
+
+SQLite has none, and a pooler passes none on: there `is_listening` stays False.
+"""
+
+import asyncio
+from collections.abc import Callable
+from contextvars import Context
+
+from deployments.jobs.db.database import Database
+from deployments.telemetry.logs import logger
+
+log = logger(__name__)
+
+QUEUED, CHANGED = "aiprod_queued", "aiprod_changed"  # channels: a job waits; the id of a job whose client would see a change
+RECONNECT_SECONDS = 1.0
+SURE_SECONDS = 5.0  # between two polls of a listener: a link can be dead for so long before its connection knows it
+
+
+class Listener:
+    """Listens to one channel, on a connection of its own. `hear` gets each payload, and None when some may have been missed."""
+
+    def __init__(self, database: Database, channel: str, hear: Callable[[str | None], None]) -> None:
+        self._database, self._channel, self._hear = database, channel, hear
+        self._task: asyncio.Task[None] | None = None
+        self.is_listening = False
+
+    def start(self) -> None:
+        """Listen in this event loop, unless that is under way."""
+        if self._database.notifies and (self._task is None or self._task.done()):
+            self._task = asyncio.create_task(self._listen(), context=Context())  # it outlives the request that starts it
+
+    def stop(self) -> None:
+        if self._task is not None:
+            self._task.cancel()
+
+    async def _listen(self) -> None:
+        import psycopg  # it comes with an extra
+        from psycopg import sql
+
+        engine = self._database.engine
+        options = {name: value for name, value in engine.dialect.create_connect_args(engine.url)[1].items() if name != "context"}
+        while True:
+            try:
+                async with await psycopg.AsyncConnection.connect(**options, autocommit=True) as connection:
+                    await connection.execute(sql.SQL("LISTEN {}").format(sql.Identifier(self._channel)))
+                    self.is_listening = True
+                    self._hear(None)
+                    async for notification in connection.notifies():
+                        self._hear(notification.payload)
+            except psycopg.Error as error:
+                if self.is_listening:
+                    log.warning("the job database's notifications broke off; polling until they are back: %s", type(error).__name__)
+            finally:
+                self.is_listening = False
+            await asyncio.sleep(RECONNECT_SECONDS)

@@ -1,0 +1,109 @@
+"""Connections to PostgreSQL, directly or through a pooler such as PgBouncer."""
+
+import re
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any
+
+from sqlalchemy import URL, Connection, Engine, create_engine, event, func, select
+from sqlalchemy.engine import ExceptionContext
+from sqlalchemy.exc import OperationalError
+
+from deployments.jobs.db.database_url import POOLED
+from deployments.jobs.db.pool import POOL, POOL_BEHIND_POOLER, close_idle_connections
+
+SETTINGS = {
+    # A process that hangs in a transaction must not hold its locks for long.
+    "lock_timeout": "30s",
+    "statement_timeout": "60s",
+    "idle_in_transaction_session_timeout": "5s",  # a host that vanishes while it claims or creates a job holds up that tenant so long
+    # Every query over many rows has an index in its order. But the planner's statistics are older than a queue that fills quickly: it takes
+    # the table for empty, and reads and sorts all of it. With 100,000 jobs a claim read 199,012 rows instead of 6.
+    "enable_bitmapscan": "off",
+    "enable_seqscan": "off",
+    "enable_sort": "off",
+    "jit": "off",
+}
+# By default a call waits for two hours for a machine that has vanished, and so would a failover. These also bound how long calls stay
+# stuck after a broken link has healed.
+TIMES = {
+    "connect_timeout": "5",
+    "keepalives_idle": "3",
+    "keepalives_interval": "1",
+    "keepalives_count": "3",
+    "tcp_user_timeout": "5000",  # milliseconds
+}
+# The server would likewise keep the connections of a vanished host for two hours, and three lost API hosts would use up its default of 100.
+# With these it closes them after 25 s. Behind a pooler they would only watch the pooler.
+SERVER_TIMES = {
+    "tcp_keepalives_idle": "10",
+    "tcp_keepalives_interval": "5",
+    "tcp_keepalives_count": "3",
+    "tcp_user_timeout": "25000",  # milliseconds; no keepalive is sent while a notification is unacknowledged
+}
+MARK = "aiprod.direct"  # a setting of our own, which a connection has if it leads to the server itself
+OPTION = re.compile(r"(?<!\S)(?:-c\s*|--)([\w.-]+)=((?:\\.|\S)+)")  # a backslash escapes a space
+NO_SETTINGS = re.compile("startup parameter|command-line options")  # how PgBouncer and Amazon's RDS Proxy refuse a connection with settings
+READ_ONLY = "25006"
+
+
+def make_postgresql_engine(url: URL, to_json: Callable[[Any], str]) -> Engine:
+    """Connect once, to find out whether connections keep their settings. A pooler's do not, so there each transaction begins with them."""
+    asked = {"application_name": "aiprod", **TIMES, **url.query}
+    own = str(asked.pop("options", ""))
+    is_pooled = asked.pop(POOLED, None) == "true"
+    url = url.set(query=asked)
+    engine = None if is_pooled else _direct_engine(url, own, to_json)
+    if engine is None:
+        engine = _pooled_engine(url, own, to_json)
+    event.listen(engine, "handle_error", _leave_read_only_server)
+    return engine
+
+
+def _direct_engine(url: URL, own_options: str, to_json: Callable[[Any], str]) -> Engine | None:
+    """Return an engine whose connections keep their settings, or None if the URL leads to a pooler."""
+    settings = [f"-c {name}={value}" for name, value in {**SETTINGS, **SERVER_TIMES, MARK: "on"}.items()]
+    engine = _create(url, " ".join([*settings, own_options]), to_json, **POOL)
+    if not _is_direct(engine):
+        engine.dispose()
+        return None
+    engine.update_execution_options(notifies=True)  # a pooler hands a listening connection to others
+    return engine
+
+
+def _pooled_engine(url: URL, own_options: str, to_json: Callable[[Any], str]) -> Engine:
+    settings = dict(SETTINGS)
+    for name, value in OPTION.findall(own_options):
+        settings[name.replace("-", "_")] = re.sub(r"\\(.)", r"\1", value)
+    routing = OPTION.sub("", own_options).strip()  # for the pooler itself, such as Neon's endpoint=ID
+    # A statement that is prepared on one of the pooler's connections is unknown on the next.
+    engine = _create(url, routing, to_json, connect_args={"prepare_threshold": None}, **POOL_BEHIND_POOLER)
+    event.listen(engine, "begin", partial(_set_locally, settings))
+    close_idle_connections(engine)
+    return engine
+
+
+def _create(url: URL, options: str, to_json: Callable[[Any], str], **more: Any) -> Engine:
+    if options:
+        url = url.update_query_dict({"options": options})
+    return create_engine(url, isolation_level="READ COMMITTED", pool_pre_ping=True, json_serializer=to_json, hide_parameters=True, **more)
+
+
+def _is_direct(engine: Engine) -> bool:
+    try:
+        with engine.connect() as connection:
+            return connection.scalar(select(func.current_setting(MARK, True))) == "on"
+    except OperationalError as error:
+        if NO_SETTINGS.search(str(error.orig)):
+            return False
+        raise
+
+
+def _set_locally(settings: Mapping[str, str], connection: Connection) -> None:
+    connection.execute(select(*(func.set_config(name, value, True) for name, value in settings.items())))
+
+
+def _leave_read_only_server(context: ExceptionContext) -> None:
+    """Close all connections when one leads to a read-only server: after a failover they would stay with the old one."""
+    if getattr(context.original_exception, "sqlstate", None) == READ_ONLY:
+        context.is_disconnect = True

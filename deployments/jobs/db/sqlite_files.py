@@ -1,0 +1,62 @@
+"""Notice when SQLite's files are removed or replaced under a running process.
+
+Its open connections would go on writing to files that nobody can open again, and a new one would create an empty database.
+"""
+
+import sqlite3
+from contextlib import suppress
+from pathlib import Path
+
+from sqlalchemy import Connection, Engine, event
+
+from aiprod_components.errors import DatabaseReplacedError
+from deployments.jobs.db.database_errors import REPLACED
+
+
+class OpenFiles:
+    """The inodes of the database and its write-ahead log, as an engine has opened them."""
+
+    def __init__(self, file: Path) -> None:
+        self._file = file.resolve()
+        self._log = Path(f"{self._file}-wal")
+        self._inodes: dict[Path, int | None] = {}
+        self._connections: set[sqlite3.Connection] = set()
+
+    def watch(self, engine: Engine) -> None:
+        """Make the engine raise DatabaseReplacedError instead of connecting or beginning a transaction."""
+        event.listen(engine, "do_connect", self._check_before_connecting)
+        event.listen(engine, "connect", self._note_opened)
+        event.listen(engine, "close", self._note_closed)
+        event.listen(engine, "begin", self._check_before_beginning, insert=True)
+
+    def _have_changed(self) -> bool:
+        return any(_read_inode(path) != inode for path, inode in self._inodes.copy().items())
+
+    def _note_opened(self, connection: sqlite3.Connection, record: object) -> None:
+        connection.execute("PRAGMA schema_version").fetchall()  # the first read creates the log
+        self._connections.add(connection)
+        for path in (self._file, self._log):
+            self._inodes.setdefault(path, _read_inode(path))
+
+    def _note_closed(self, connection: sqlite3.Connection, record: object) -> None:
+        self._connections.discard(connection)
+        if not self._connections:  # the last one of all processes deletes the log
+            self._inodes.pop(self._log, None)
+
+    def _check_before_connecting(self, *_: object) -> None:
+        if self._have_changed():
+            raise DatabaseReplacedError(REPLACED)
+
+    def _check_before_beginning(self, connection: Connection) -> None:
+        if self._have_changed():
+            # This completes a file that was only moved, or has lost its log. And the old log would damage a file that replaces it.
+            with suppress(sqlite3.Error):
+                connection.connection.cursor().execute("PRAGMA wal_checkpoint(TRUNCATE)")
+            raise DatabaseReplacedError(REPLACED)
+
+
+def _read_inode(path: Path) -> int | None:
+    try:
+        return path.stat().st_ino
+    except OSError:
+        return None

@@ -1,0 +1,53 @@
+"""Return failed or cancelled jobs to the queue, under their own ids.
+
+Such a job still has its uploads and owns its results, so it goes on after its last stored step.
+It was admitted once, so no limit refuses it, and its cost counts once.
+"""
+
+from collections.abc import Collection, Sequence
+
+from sqlalchemy import Connection, and_, bindparam, or_, update
+
+from deployments.jobs.admission import readmit
+from deployments.jobs.db.clock import Clock
+from deployments.jobs.records import CANCELLED, FAILED, Job
+from deployments.jobs.tables import ended_jobs, ended_steps, is_interactive, jobs
+from deployments.jobs.transitions import WAITING, apply, change
+
+# A batch has stored its line's result for good, and an expired job may have lost its files.
+can_be_retried = and_(
+    jobs.c.status.in_((FAILED, CANCELLED)),
+    is_interactive,
+    or_(jobs.c.expires_at.is_(None), jobs.c.expires_at > Clock()),
+)
+REVIVE = change(
+    and_(jobs.c.id.in_(bindparam("ids", expanding=True)), can_be_retried),
+    {
+        **WAITING,
+        **dict.fromkeys(("started_at", "completed_at", "expires_at", "error")),
+        "retried_at": Clock(),
+        "not_before": Clock(),
+        "lost": 0,
+        "stages": [],  # `ended_steps` has counted these
+    },
+)
+RENAME_END = update(ended_jobs).where(ended_jobs.c.id == bindparam("old"))
+RENAME_STEPS = update(ended_steps).where(ended_steps.c.job == bindparam("old"))
+
+
+def revive(connection: Connection, ids: Collection[str]) -> list[Job]:
+    """Requeue those of the jobs that can be retried, and return them."""
+    if revived := apply(connection, REVIVE, ids=list(ids)):
+        _set_ends_aside(connection, revived)
+        readmit(connection, revived)
+    return revived
+
+
+def _set_ends_aside(connection: Connection, revived: Sequence[Job]) -> None:
+    """Rename the jobs' rows in analytics, since every release records an end under the job's id.
+
+    The failure and its GPU seconds stay there. The cost moves to the next end.
+    """
+    names = [{"old": job.id, "new": f"{job.id}/{job.version}"} for job in revived]
+    connection.execute(RENAME_END.values(id=bindparam("new"), cost=0.0), names)
+    connection.execute(RENAME_STEPS.values(job=bindparam("new")), names)

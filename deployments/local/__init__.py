@@ -1,0 +1,1 @@
+"""Start a Ray cluster on this machine alone, for `aiprod serve`."""

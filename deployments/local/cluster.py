@@ -1,0 +1,242 @@
+"""serve_config.yaml -> its applications on a Ray cluster of this machine alone, until they are interrupted
+
+python -P -m deployments.local.cluster serve_config.yaml [--dashboard]
+"""
+
+import logging
+import os
+import signal
+import socket
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from functools import cache
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import yaml
+
+from aiprod_components.errors import ConfigError
+from deployments import ray_internals
+from deployments.addresses import LOOPBACK
+from deployments.config.resources import lacking_resources
+from deployments.config.view import ServeConfig
+from deployments.fast_imports import lasting_objects
+from deployments.local.worker_errors import describe_failed_worker, wait_for_worker
+from deployments.machine import is_apple_silicon
+
+if TYPE_CHECKING:
+    from ray.job_config import JobConfig
+    from ray.serve.schema import ServeStatus
+
+log = logging.getLogger(__name__)
+
+# Files beside the config, by which the process that started this one learns what is wrong: it makes the first, and reads the second.
+QUESTION, REASON = "question", "reason"
+LOGS = "logs"  # beside the config too: a link to Ray's logs, once it runs
+FITTING = "name a config that fits this machine, or have one made with: aiprod serve --model NAME --weights FOLDER"
+BUSY = "if the machine is busy or short of memory, stop other programs and start again"
+TARGETS = Path("/tmp/ray/prom_metrics_service_discovery.json")
+TARGETS_SECONDS = 5.0  # as often as Ray writes it
+STARTS = 3  # of Ray: a raylet gives up when its agents take more than 15 s to start, which a busy machine may need
+
+
+def start_ray(folder: Path | None = None, *, dashboard: bool = False, **options: Any) -> Path:
+    """Start a cluster, and return the folder of its logs. A dashboard is ten more processes.
+
+    Ray's files lie in `folder`, which needs a short path; None leaves them at Ray's usual place.
+    """
+    environment = {} if folder is None else {"RAY_TMPDIR": str(folder)}
+    if dashboard:
+        # Its server asks the clouds' metadata addresses, even without usage statistics. A proxy that refuses keeps that on this machine.
+        proxy = {"http_proxy": f"http://{LOOPBACK}:{_closed_socket().getsockname()[1]}", "no_proxy": f"{LOOPBACK},localhost"}
+        own = {name: os.environ.get(name, os.environ.get(name.upper(), "")) for name in proxy}
+        options["runtime_env"] = {"env_vars": own}  # workers keep the user's proxy
+        environment |= proxy
+    options |= {"include_dashboard": True} if dashboard else without_dashboard()
+    with _inherited(environment):
+        context = _init_ray(options)
+    if not dashboard:
+        ray_internals.kv_put.load()(ray_internals.dashboard_key, "", namespace=ray_internals.dashboard_key)
+    return Path(context.address_info["session_dir"]) / "logs"
+
+
+def _init_ray(options: Mapping[str, Any], starts: int = STARTS) -> Any:
+    import ray
+
+    try:
+        with _ending_children_on_error():
+            return ray.init(address="local", namespace="serve", job_config=make_job_config(), **options)
+    except Exception as error:
+        if starts == 1:
+            raise
+        log.warning("Ray did not start; trying again: %s", error)
+    return _init_ray(options, starts - 1)
+
+
+def make_job_config() -> "JobConfig":
+    """Return a job whose workers import nothing from the current folder, where a user's module could hide ours or a library's."""
+    from ray.job_config import JobConfig
+
+    options: dict[str, Any] = {ray_internals.without_current_folder: True}
+    return JobConfig(**options)
+
+
+def without_dashboard() -> dict[str, Any]:
+    """Return the options with which Ray does not start the dashboard's server.
+
+    With `include_dashboard=False` alone it runs all the same, and asks the clouds' metadata addresses. If its port is taken, Ray goes on
+    without it.
+    """
+    port = _closed_socket().getsockname()[1]
+    logging.getLogger(ray_internals.services_logger).addFilter(lambda record: f"{LOOPBACK}:{port} " not in record.getMessage())
+    return {"include_dashboard": False, "dashboard_host": LOOPBACK, "dashboard_port": port}
+
+
+@cache
+def _closed_socket() -> socket.socket:
+    """Hold a port for the life of this process, at which nobody can listen."""
+    held = socket.socket()
+    held.bind((LOOPBACK, 0))
+    return held
+
+
+@contextmanager
+def _inherited(variables: Mapping[str, str]) -> Iterator[None]:
+    """Give these variables to the processes that the block starts."""
+    before = {name: os.environ[name] for name in variables if name in os.environ}
+    os.environ.update(variables)
+    try:
+        yield
+    finally:
+        for name in variables:
+            del os.environ[name]
+        os.environ.update(before)
+
+
+@contextmanager
+def _ending_children_on_error() -> Iterator[None]:
+    """Kill what the block has started if it fails: Ray leaves a half-started cluster behind."""
+    import psutil  # Ray brings it
+
+    me = psutil.Process()
+    before = set(me.children())
+    try:
+        yield
+    except Exception:
+        for child in set(me.children()) - before:
+            with suppress(psutil.NoSuchProcess):
+                for process in (*child.children(recursive=True), child):
+                    process.kill()
+        raise
+
+
+def _end_with_parent(parent: int) -> None:
+    """Stop when the process that started this one is gone: killed hard, it could not say so, and its graph would keep the port."""
+    while os.getppid() == parent:
+        time.sleep(1)
+    os.kill(os.getpid(), signal.SIGINT)
+
+
+def _share_targets(file: Path) -> None:
+    """Keep a copy of Ray's addresses for Prometheus at its usual place: that runs as another user, who cannot enter Ray's folder."""
+    with suppress(OSError):
+        TARGETS.parent.mkdir()
+        TARGETS.parent.chmod(0o777)  # as Ray makes it, for the clusters of all users
+    shared = None
+    while True:
+        with suppress(OSError):  # Ray has not written it yet
+            if (targets := file.read_bytes()) != shared:
+                with tempfile.NamedTemporaryFile(dir=TARGETS.parent, delete=False) as copy:
+                    copy.write(targets)
+                    os.fchmod(copy.fileno(), 0o644)
+                Path(copy.name).replace(TARGETS)
+                shared = targets
+        time.sleep(TARGETS_SECONDS)
+
+
+def describe_unready(status: "ServeStatus") -> str:
+    """Name the deployments that are not ready, each with the last line of what Serve says about it."""
+    found: list[str] = []
+    for name, application in status.applications.items():
+        waiting = {f"{name}/{each}": state for each, state in application.deployments.items() if state.status != "HEALTHY"}
+        if not waiting and application.status != "RUNNING":
+            waiting = {name: application}
+        found += [f"{place} ({state.status.lower().replace('_', ' ')}){_last_line(state.message)}" for place, state in waiting.items()]
+    return "; ".join(found) or ("everything is ready by now" if status.applications else "Ray Serve has not started")
+
+
+def _last_line(message: str) -> str:
+    """Return the end of a message, which is where a traceback has its error."""
+    lines = message.strip().splitlines()
+    return f": {lines[-1].strip()}" if lines else ""
+
+
+def _answer_question(folder: Path) -> None:
+    """Write what is not ready once that is asked."""
+    while not (folder / QUESTION).exists():
+        time.sleep(0.5)
+    import ray
+    from ray import serve
+
+    # Without a cluster, Serve would start one.
+    unready = describe_unready(serve.status()) if ray.is_initialized() else "Ray has not started"
+    _write_reason(folder, f"{unready}; {_find_cause(folder)}")
+
+
+def _find_cause(folder: Path) -> str:
+    return describe_failed_worker(folder / LOGS) or BUSY
+
+
+def _write_reason(folder: Path, text: str) -> None:
+    (part := folder / f"{REASON}.part").write_text(text, encoding="utf-8")
+    part.replace(folder / REASON)  # whole or not at all
+
+
+@contextmanager
+def noting_errors(folder: Path) -> Iterator[None]:
+    """Write the error that ends the block. `serve run` prints its errors and exits, which leaves them as the exit's context."""
+    try:
+        yield
+    except ConfigError as error:
+        _write_reason(folder, str(error))
+        raise
+    except (Exception, SystemExit) as ended:
+        error = ended.__context__ if isinstance(ended, SystemExit) else ended
+        if isinstance(error, Exception):
+            said = " ".join(str(error).split()).rstrip(".") or type(error).__name__
+            _write_reason(folder, f"Ray could not start the server: {said}; {_find_cause(folder)}")
+        raise
+
+
+def main() -> None:
+    with lasting_objects():
+        import ray
+
+    config, *options = sys.argv[1:]
+    beside = Path(config).parent
+    threading.Thread(target=_end_with_parent, args=[os.getppid()], daemon=True).start()
+    threading.Thread(target=_answer_question, args=[beside], daemon=True).start()
+    with noting_errors(beside):
+        settings = yaml.safe_load(Path(config).read_text(encoding="utf-8"))
+        gpus = 1 if is_apple_silicon() else None  # Ray asks a system tool, and counts none when that takes more than 5 s
+        logs = start_ray(dashboard="--dashboard" in options, num_gpus=gpus)
+        (beside / LOGS).symlink_to(logs)
+        if "--dashboard" in options:
+            threading.Thread(target=_share_targets, args=[logs.parents[1] / TARGETS.name], daemon=True).start()
+        if faults := list(lacking_resources(ServeConfig(settings), ray.cluster_resources())):
+            _write_reason(beside, f"{'; '.join(faults)}; {FITTING}")
+            sys.exit("; ".join(faults))
+        wait_for_worker(logs)
+        with lasting_objects():
+            from ray.serve.scripts import cli
+
+        # Ray runs already, so this starts no other. The default of --app-dir would put the current folder first on the import path.
+        cli(["run", "--app-dir", str(beside), config])
+
+
+if __name__ == "__main__":
+    main()

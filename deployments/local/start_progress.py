@@ -1,0 +1,50 @@
+"""Tell `aiprod serve` that a replica is still loading, by touching a file.
+
+Fetching, reading, converting and compiling all move data through disk or memory, in libraries that
+report nothing. CPU time would not do as a sign: a thread that waits for a hung GPU spins.
+"""
+
+import os
+import resource
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
+from aiprod_components.files.digests import hashed_bytes
+
+PROGRESS_FILE = "AIPROD_START_PROGRESS"  # the variable that names the file
+SECONDS = 5.0
+LEAST_BYTES = 2_000_000  # in that time; a waiting process moves fewer
+BLOCK = 512  # bytes, in which the system counts reads and writes
+
+
+@contextmanager
+def reporting_progress() -> Iterator[None]:
+    """Report progress when the block begins and ends, and while this process moves data inside it."""
+    ended = threading.Event()
+
+    def watch(before: int) -> None:
+        while not ended.wait(SECONDS):
+            moved = _moved_bytes()
+            if moved - before >= LEAST_BYTES:
+                _report()
+            before = moved
+
+    _report()
+    threading.Thread(target=watch, args=[_moved_bytes()], name="start-progress", daemon=True).start()
+    try:
+        yield
+    finally:
+        ended.set()
+    _report()
+
+
+def _moved_bytes() -> int:
+    used = resource.getrusage(resource.RUSAGE_SELF)
+    pages = used.ru_minflt + used.ru_majflt
+    return pages * resource.getpagesize() + (used.ru_inblock + used.ru_oublock) * BLOCK + hashed_bytes()
+
+
+def _report() -> None:
+    with suppress(KeyError, OSError):  # nobody waits for this start
+        os.utime(os.environ[PROGRESS_FILE])

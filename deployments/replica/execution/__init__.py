@@ -1,0 +1,1 @@
+"""Run a replica's calls: prepare them on the host, compute them in one thread, and finish them."""

@@ -1,0 +1,298 @@
+"""an order and sealed inputs -> fetch, prepare -> a turn on the device -> finish, publish -> a sealed result, kept for the job
+
+The event loop only waits, so health checks and cancellations are answered in every phase.
+Nothing counts as done before the last one, so a job loses only this call with its process.
+"""
+
+import asyncio
+import math
+import threading
+import time
+from collections.abc import Callable, Mapping
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack, nullcontext
+from dataclasses import asdict, dataclass, field, replace
+from functools import partial
+from typing import Any, TypeVar
+
+from aiprod_components.calls import DenoiseAgain, RequestVideo
+from aiprod_components.errors import WeightsChangedError
+from aiprod_components.plan import Call, call_cost, fill
+from aiprod_components.stages.base import FinishingStage, NotedStage
+from aiprod_components.values import KeptPrompt, Video
+from deployments.head.peer import Peer
+from deployments.jobs.records import StepReceipt
+from deployments.messages.envelope import LARGE_BYTES, Sealed, is_small, merge_receipts
+from deployments.messages.orders import KeptStep, Order, Publish, Published
+from deployments.messages.receipts import applied_loras
+from deployments.messages.threads import await_thread
+from deployments.replica.execution.stage_thread import StageThread
+from deployments.replica.execution.task import Turn
+from deployments.replica.notes import StepNotes
+from deployments.replica.preset_prompts import PresetPrompts
+from deployments.replica.progress import CallProgress
+from deployments.replica.publish import publish
+from deployments.replica.reporter import JobReporter
+from deployments.replica.result_cache import StepCache, is_worth_keeping
+from deployments.replica.sampler_checkpoints import KeptState
+from deployments.replica.weight_swap import SwappableStage
+from deployments.storage.artifacts import note_key
+from deployments.telemetry.span_names import FETCH, FINISH, PREPARE, PUBLISH, RUN
+from deployments.telemetry.step_spans import StepSpans
+
+MOST_WAITING = 64  # calls of a stage that waits for other servers
+
+T = TypeVar("T")
+Inputs = Mapping[str, Sealed | KeptStep]
+
+
+@dataclass(frozen=True)
+class Resources:
+    """What all calls of a replica use. `count` is called after each of their steps."""
+
+    replica: str
+    gpus: int
+    thread: StageThread
+    dispatcher: Peer
+    presets: Mapping[SwappableStage, PresetPrompts]
+    count: Callable[[], None]
+    cache: StepCache = field(default_factory=StepCache)
+    waiting: ThreadPoolExecutor = field(default_factory=partial(ThreadPoolExecutor, MOST_WAITING, "waiting"))
+
+
+class CallRun:
+    """Takes one call through its phases. Make it in the event loop. `in_the_way` asks it to leave for another call."""
+
+    def __init__(
+        self, order: Order, stage: SwappableStage, resources: Resources, spans: StepSpans, in_the_way: threading.Event | None = None
+    ) -> None:
+        self._in_the_way = in_the_way
+        self._order = order
+        self._stage = stage
+        self._resources = resources
+        self._spans = spans
+        self._host = resources.thread.host
+        self._cache = resources.cache
+        self._is_computed = False
+        self._state: KeptState | None = None
+        self._reporter: JobReporter | None = None
+        if order.job is not None:
+            self._state = KeptState(order.job, self._cache)
+            self._reporter = JobReporter(
+                order.job,
+                step=order.step,
+                stage=stage.name,
+                write=self._cache.put_later,
+                count=resources.count,
+                dispatcher=resources.dispatcher,
+            )
+        self._progress = CallProgress(count=resources.count) if self._reporter is None else self._reporter.progress
+        spans.marks = self._progress.marks
+
+    @property
+    def work_left(self) -> float:
+        """Return the part of the call's cost that its device has yet to compute."""
+        return 0.0 if self._is_computed else self._order.demand.cost * self._progress.share_left
+
+    async def answer(self, inputs: Inputs) -> Sealed:
+        """Return the sealed result. When cancelled, return only once the phase under way has stopped."""
+        job = self._order.job
+        try:
+            async with nullcontext() if self._reporter is None else self._reporter.reporting():
+                if self._reporter is not None and job is not None and job.is_suspect:
+                    await self._reporter.announce()  # from now on, a loss of this process counts against the job
+                return await self._answer(inputs)
+        finally:
+            # Turn and progress refer to each other, and would hold inputs and result until Python collects cycles.
+            self._progress.worked = lambda: 0.0
+
+    async def leave(self) -> None:
+        """Tell the dispatcher that a suspect's call is over. The next call may kill the process before the answer is sent."""
+        job = self._order.job
+        if self._reporter is not None and job is not None and job.is_suspect:
+            await self._reporter.announce(has_left=True)
+
+    async def take_blame(self) -> None:
+        """Tell the dispatcher that the replica has broken in this call. The refusal of another of the job's calls may reach it first."""
+        if self._reporter is not None:
+            await self._reporter.announce(is_to_blame=True)
+
+    async def _answer(self, inputs: Inputs) -> Sealed:
+        job = self._order.job
+        ready_at = self._note_arrival(inputs)
+        with self._spans.phase(FETCH):
+            opened, call = await self._fetch(inputs)
+        turn = self._make_turn(call)
+        presets = self._resources.presets[self._stage]
+        preset = presets.find(call, fingerprint=None if job is None else job.fingerprint)
+        value = await self._make_value(turn) if preset is None else preset
+        shape = value.shape if isinstance(call, RequestVideo) and isinstance(value, Video) else None
+        if job is not None and job.publish is not None and isinstance(value, Video):
+            with self._spans.phase(PUBLISH):
+                value = await self._beside(partial(self._publish, value, job.artifacts, job.publish))
+        receipt = self._receipt(value, ready_at=ready_at, run_seconds=turn.seconds)
+        receipt["cache_hit"] = preset is not None
+        if shape is not None and isinstance(value, Published):
+            receipt["shape"] = asdict(shape)
+        seal = partial(Sealed.of, value, receipts=(*merge_receipts(opened.values()), receipt))
+        sealed = seal() if is_small(value) else await self._beside(seal)
+        if self._reporter is None:
+            return sealed
+        unsent = await self._reporter.end(
+            await self._keep(sealed, turn),
+            may_wait=sealed.nbytes <= LARGE_BYTES,
+            receipt=receipt,
+            batches=tuple(self._progress.batches),
+            published=value if isinstance(value, Published) else None,
+        )
+        return replace(sealed, unsent=unsent)
+
+    def _note_arrival(self, inputs: Inputs) -> float:
+        """Begin the trace, take on the inputs' unsent reports, and return since when the inputs are ready."""
+        order = self._order
+        sealed = {name: source for name, source in inputs.items() if isinstance(source, Sealed)}
+        ready_at = max([order.sent_at, *(source.sealed_at for source in sealed.values())])
+        work = order.call.work(self._stage.family.grid) if self._spans.are_wanted else None
+        self._spans.begin(queued=max(time.time() - ready_at, 0.0), work=work)
+        if order.job is not None and self._reporter is not None:
+            self._reporter.carry(report for name in order.job.carries if name in sealed for report in sealed[name].unsent)
+        return ready_at
+
+    async def _fetch(self, inputs: Inputs) -> tuple[dict[str, Sealed], Call[Any]]:
+        """Return the inputs, and the call with their values."""
+        job = self._order.job
+
+        def fetch() -> tuple[dict[str, Sealed], Call[Any]]:
+            if self._state is not None:
+                self._state.find()
+            opened = {name: self._cache.fetch(source, job) for name, source in inputs.items()}
+            return opened, fill(self._order.call, {name: sealed.open() for name, sealed in opened.items()})
+
+        are_small = all(isinstance(source, Sealed) and source.nbytes <= LARGE_BYTES for source in inputs.values())
+        may_have_state = job is not None and (job.is_repeated or job.draft.begun)
+        return fetch() if are_small and not may_have_state else await self._beside(fetch)
+
+    def _make_turn(self, call: Call[Any]) -> Turn:
+        order = self._order
+        job = order.job
+        turn = Turn(
+            call,
+            self._begin,
+            progress=self._progress,
+            place=self._stage.place,
+            job=None if job is None else job.claim.id,
+            standing=None if job is None else job.standing,
+            cost=call_cost(order.call, order.call.work(self._stage.family.grid)) or 1.0,
+            job_seconds=0.0 if job is None else job.seconds,
+            other_cost=0.0 if job is None else job.other_cost,
+            deadline_seconds=math.inf if job is None or job.due_at is None else job.due_at - time.time(),
+            kept=self._state,
+            host=self._host if isinstance(self._stage.stage, FinishingStage) else None,
+        )
+        turn.in_the_way = self._in_the_way
+        if job is not None and (reporter := self._reporter) is not None:
+            store = partial(self._cache.store, job.artifacts)
+            turn.notes = StepNotes(store, note_key(job.claim.id, order.step, job.retried_at), is_over=reporter.is_over)
+            # Only the calls of a stepped stage wait between their steps.
+            self._progress.worked = lambda: time.monotonic() - reporter.began_at if turn.state is None else turn.seconds
+        return turn
+
+    async def _make_value(self, turn: Turn) -> Any:
+        """Prepare, compute and finish. Only the second holds the device."""
+        with ExitStack() as held, ExitStack() as reserved:
+            held.callback(turn.drop_prepared)
+            await self._prepare(turn, reserved)
+            with self._spans.phase(RUN):
+                value = await self._wait_for(self._compute(turn))
+        self._is_computed = True
+        if not isinstance(value, Future):
+            return value
+        with self._spans.phase(FINISH):
+            return await self._wait_for(value)
+
+    async def _prepare(self, turn: Turn, reserved: ExitStack) -> None:
+        """Prepare the call where that pays. Its memory stays `reserved` until the stage has taken it."""
+        nbytes = turn.prepared_bytes(self._stage.stage)
+        if not nbytes or not self._host.takes(nbytes):
+            return
+        reserved.callback(await self._host.reserve(nbytes, place=turn.place, standing=turn.standing))
+        turn.on_begun = partial(asyncio.get_running_loop().call_soon_threadsafe, reserved.close)
+        with self._spans.phase(PREPARE), self._resources.thread.order.preparing(turn):
+            await self._wait_for(self._host.threads.submit(turn.prepare))
+
+    def _compute(self, turn: Turn) -> Future[Any]:
+        """Begin a call, or let it wait for the thread. Calls of a stage that itself only waits do not wait for each other."""
+        if not isinstance(self._stage.stage, NotedStage):
+            return self._resources.thread.answer(turn)
+        self._resources.waiting.submit(lambda: turn.answer.set_running_or_notify_cancel() and turn.begin())
+        return turn.answer
+
+    def _begin(self) -> Any:
+        """Return the stage for a phase that begins. Its weights may have changed while the call waited."""
+        job = self._order.job
+        stage = self._stage
+        if job is not None and job.fingerprint != stage.fingerprint:
+            raise WeightsChangedError(
+                f"stage {stage.name} has other weights or code than the job was planned for; it is planned anew",
+                family=stage.family.name,
+                stage=stage.name,
+                fingerprint=stage.fingerprint,
+            )
+        if self._reporter is not None:
+            self._reporter.begin()
+        return stage.stage
+
+    def _publish(self, video: Video, artifacts: str, to: Publish) -> Published:
+        return publish(video, store=self._cache.store(artifacts), to=to)
+
+    async def _keep(self, sealed: Sealed, turn: Turn) -> Future[int] | None:
+        """Put the result into the step cache in place of the call's state, and return that write. None: it is not worth keeping."""
+        job = self._order.job
+        assert job is not None and self._state is not None, "only a job's steps are kept"
+        if job.draft.paused is not None:  # before the result, which says that the call is done
+            await self._beside(partial(self._state.keep_for_draft, turn.paused))
+        # A draft that was not needed takes no time. If it were not kept, it would look like one that is lost.
+        is_needed = job.draft.lasts or isinstance(turn.call, DenoiseAgain)
+        seconds = turn.seconds + self._spans.seconds(PREPARE, FINISH)
+        written = self._cache.keep(sealed, job) if is_worth_keeping(sealed, seconds=seconds, is_needed=is_needed) else None
+        if written is not None and job.draft.lasts:
+            await self._beside(written.result)
+        self._state.remove(after=written)
+        return written
+
+    def _receipt(self, value: Any, *, ready_at: float, run_seconds: float) -> StepReceipt:
+        """Say what the step took. `queued_seconds` is all that it has waited, also between two sampler steps."""
+        job = self._order.job
+        host_seconds = self._spans.seconds(FETCH, PREPARE, FINISH, PUBLISH)
+        now = time.time()
+        waited = now - ready_at - run_seconds - host_seconds
+        receipt: StepReceipt = {
+            "step": self._order.step,
+            "stage": self._stage.name,
+            "replica": self._resources.replica,
+            "queued_seconds": round(max(waited, 0.0), 4),  # the clocks of two machines may differ by more
+            "run_seconds": round(run_seconds, 4),
+            "host_seconds": round(host_seconds, 4),
+            "ended_at": round(now, 4),
+            "gpus": self._resources.gpus,
+            "cache_hit": False,
+            "attempt": 0 if job is None else job.claim.attempt,
+        }
+        if loras := applied_loras(self._order.call):
+            receipt["loras"] = loras
+        if left_out := self._order.call.left_out:
+            receipt["left_out"] = left_out
+        if self._progress.ranks:
+            receipt["ranks"] = list(self._progress.ranks)
+        if isinstance(value, str):
+            receipt["text"] = str(value)
+        if isinstance(value, KeptPrompt):
+            receipt["warning"] = value.warning
+        return receipt
+
+    async def _beside(self, work: Callable[[], T]) -> T:
+        """Copy, read or store something in a host thread."""
+        return await self._wait_for(self._host.threads.submit(work, waits_for_store=True))
+
+    async def _wait_for(self, work: Future[T]) -> T:
+        return await await_thread(work, on_cancel=self._progress.stop)

@@ -1,0 +1,106 @@
+"""the stages that compute on a machine -> the threads of one of them: all cores for a lone stage, and a share while others work
+
+A file has one byte for each core. A stage locks one of them while it has work, and counts those that other processes have locked. That
+takes microseconds, and the system frees the byte of a process that dies.
+"""
+
+import os
+import sys
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Literal
+
+import torch
+
+from aiprod_components.devices.cores import usable_cores
+from deployments.telemetry.logs import logger
+
+log = logger(__name__)
+
+# Three steps of niceness halve a thread's weight. The small stages between these keep theirs, since they cost little.
+NICENESS = {"denoiser": 6, "denoiser_2": 3, "refiner": 3}
+
+Threads = int | Literal["auto"]
+
+
+class CoreShare:
+    """Sets PyTorch's threads. Use it in the thread that computes, since PyTorch keeps a count for each.
+
+    `threads` is the count of the moment; 0 before one is chosen. Any thread may set `wanted`, which the next `follow` applies.
+    """
+
+    def __init__(self) -> None:
+        self.threads = 0
+        self.wanted: Threads | None = None
+        self._followed: Threads | None = None
+        self._cores = 0  # that are shared; 0 with a fixed count
+        self._file: int | None = None
+        self._has_byte = False
+
+    def follow(self) -> None:
+        if (wanted := self.wanted) is not None and wanted != self._followed:
+            self._followed = wanted
+            self.choose(wanted)
+
+    def choose(self, threads: Threads) -> None:
+        """Compute with so many threads from now on, or with `auto` with a share of the cores."""
+        self.release()
+        self._cores = usable_cores() if threads == "auto" and hasattr(os, "lockf") else 0  # not on Windows
+        self._set(usable_cores() if threads == "auto" else threads)
+
+    def adjust(self) -> None:
+        """Count as working until `release`, and take the share that the other working stages leave."""
+        if not self._cores:
+            return
+        try:
+            # Opened anew after each rest, in case old temporary files have been removed.
+            self._file = _open() if self._file is None else self._file
+        except OSError as error:
+            log.warning("threads: auto cannot see other stages, so it takes all %d cores: %s; set TMPDIR or a number", self._cores, error)
+            self.choose(self._cores)
+            return
+        file, places = self._file, range(self._cores)
+        self._has_byte = self._has_byte or any(_is_free(file, place, os.F_TLOCK) for place in places)
+        others = sum(not _is_free(file, place, os.F_TEST) for place in places)
+        self._set(max(self._cores // (others + 1), 1))
+
+    def release(self) -> None:
+        """Leave the cores to the other stages."""
+        if self._file is not None:
+            os.close(self._file)
+        self._file, self._has_byte = None, False
+
+    def _set(self, threads: int) -> None:
+        if threads != self.threads:  # each call empties a cache of oneDNN's kernels
+            torch.get_num_threads()  # else this thread's first operation takes the count that any thread has set last
+            torch.set_num_threads(threads)
+            self.threads = threads
+
+
+def yield_to_later_stages(stages: Sequence[str]) -> None:
+    """Lower the priority of this thread and of those that it starts, the more the earlier its process's stages come.
+
+    With more working stages than cores, the newest requests would slow the last steps of the oldest, and all would queue at the decoder.
+    """
+    lower_priority(min(NICENESS.get(stage, 0) for stage in stages))
+
+
+def lower_priority(niceness: int) -> None:
+    """Add to the niceness of this thread, and of the threads and processes that it starts."""
+    if sys.platform == "linux":  # elsewhere niceness is the whole process's
+        os.nice(niceness)
+
+
+def _open() -> int:
+    return os.open(Path(tempfile.gettempdir()) / f"aiprod-cores-{os.getuid()}", os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+
+
+def _is_free(file: int, place: int, command: int) -> bool:
+    """Lock or test a byte, and return whether no other process has it."""
+    os.lseek(file, place, os.SEEK_SET)
+    try:
+        os.lockf(file, command, 1)
+    except OSError:
+        return False
+    return True

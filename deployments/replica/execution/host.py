@@ -1,0 +1,70 @@
+"""The host's side of a replica: it prepares calls before their turn, and finishes them afterwards.
+
+Preparing and finishing each have threads and memory of their own, so neither can starve the other.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable
+from functools import partial
+
+from aiprod_components.stage_table import HOST_CALLS
+from deployments.config.settings import HOST_BYTES, StageConfig
+from deployments.replica.execution.host_threads import HostThreads
+from deployments.replica.execution.output_queue import Finishers
+from deployments.scheduling.gate import Gate
+from deployments.scheduling.job_priority import JobClass, Standing
+
+SMALL_BYTES = 2_000_000
+LIGHT_SHARE = 1 / 16  # of `host_bytes`: a call up to this size does not wait behind larger ones
+MOST_THREADS = 64  # that prepare, fetch and store; they start when they are needed
+# An encoder fills every core just when the card's thread must launch the next frames.
+NICENESS = 10
+
+
+class Host:
+    """The threads beside one device. `is_cpu`: that device computes on the same cores."""
+
+    def __init__(self, *, is_cpu: bool) -> None:
+        niceness = 0 if is_cpu else NICENESS
+        self.threads = HostThreads("host", MOST_THREADS, niceness=niceness)
+        self.finishers = Finishers(niceness=niceness)
+        self._is_cpu = is_cpu
+        self._most_bytes = HOST_BYTES
+        # Apart, so that a long upload holds up neither another stage nor a photo, and a batch's call,
+        # which may wait for the device for hours, no interactive one.
+        self._gates = defaultdict[tuple[str, JobClass, bool], Gate](lambda: Gate(self._most_bytes))
+
+    def limit(self, most_bytes: int) -> None:
+        """Apply `host_bytes`. Call it in the event loop."""
+        self._most_bytes = most_bytes
+        self.finishers.most_bytes = most_bytes
+        for gate in self._gates.values():
+            gate.resize(most_bytes)
+
+    def takes(self, nbytes: int) -> bool:
+        """Return whether work on so many bytes goes to a host thread. On a CPU, that would only slow down small work."""
+        return not self._is_cpu or nbytes >= SMALL_BYTES
+
+    async def reserve(self, nbytes: int, *, place: str, standing: Standing) -> Callable[[], None]:
+        """Wait until a call may be prepared, in the order of the policy. Return the function that frees its memory."""
+        is_light = nbytes <= LIGHT_SHARE * self._most_bytes
+        gate = self._gates[place, standing.job_class, is_light]
+        size = max(nbytes, self._most_bytes // HOST_CALLS)
+        await gate.enter(standing, cost=nbytes, size=size)
+        return partial(gate.leave, size)
+
+    def find_hang(self, config: StageConfig) -> str | None:
+        """Return why a host thread counts as hung, or None."""
+        reason = self.threads.find_hang(config) or self.finishers.threads.find_hang(config)
+        return reason and f"on the host, {reason}"
+
+    @property
+    def hangs_for_another(self) -> bool:
+        """Whether a host thread hangs, and not for the call that is on the device."""
+        has_hang = self.threads.hung is not None or self.finishers.threads.hung is not None
+        return has_hang and not self.finishers.is_newest_hung
+
+    def give_up(self, message: str) -> None:
+        """Answer all work with errors from now on."""
+        self.threads.give_up(message)
+        self.finishers.threads.give_up(message)

@@ -1,0 +1,100 @@
+"""Run a replica's work that needs no device beside the thread that computes, and watch it for hangs."""
+
+import contextvars
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future, InvalidStateError, ThreadPoolExecutor
+from contextlib import suppress
+from typing import Any, TypeVar
+
+from aiprod_components.devices.plain_threads import take_one_core
+from aiprod_components.errors import NotReadyError, UnavailableError
+from deployments.config.settings import StageConfig
+from deployments.messages.threads import refuse
+from deployments.replica.execution.cpu_threads import lower_priority
+from deployments.replica.execution.watchdog import Watchdog
+
+T = TypeVar("T")
+
+_watchdog = contextvars.ContextVar[Watchdog | None]("watchdog", default=None)
+
+
+class HostThreads:
+    """A pool of up to `count` threads. Work that waits for one begins in the order of its arrival."""
+
+    def __init__(self, name: str, count: int, *, niceness: int = 0) -> None:
+        self._pool = plain_threads(name, count, niceness=niceness)
+        self._lock = threading.Lock()
+        self._watched: dict[Future[Any], Watchdog] = {}
+        self.hung: Future[Any] | None = None
+        self._refusal: str | None = None
+
+    def submit(self, work: Callable[[], T], *, waits_for_store: bool = False) -> Future[T]:
+        """Run work with the caller's log fields. It must use its thread or call `note_advance`, unless it `waits_for_store`."""
+        answer = Future[T]()
+        watchdog = Watchdog()
+        with self._lock:
+            if self._refusal is not None:
+                refuse(answer, NotReadyError(self._refusal))
+                return answer
+            self._watched[answer] = watchdog
+        answer.add_done_callback(self._forget)
+
+        def run() -> None:
+            if answer.done() or not answer.set_running_or_notify_cancel():
+                return
+            _watchdog.set(watchdog)
+            watchdog.beat(is_loading=waits_for_store)
+            try:
+                result = work()
+            except Exception as error:  # noqa: BLE001 - it is raised where the answer is awaited
+                refuse(answer, error)
+                return
+            with suppress(InvalidStateError):  # it was given up as hung
+                answer.set_result(result)
+
+        self._pool.submit(contextvars.copy_context().run, run)
+        return answer
+
+    def find_hang(self, config: StageConfig) -> str | None:
+        """Return why some work counts as hung, or None. Call it regularly."""
+        with self._lock:
+            watched = dict(self._watched)
+        for answer, watchdog in watched.items():
+            watchdog.config = config
+            if reason := watchdog.find_hang():
+                self.hung = answer
+                return reason
+        return None
+
+    def give_up(self, message: str) -> None:
+        """Answer all work with errors from now on. Only the job of hung work loses an attempt."""
+        with self._lock:
+            self._refusal = message
+            answers = list(self._watched)
+        for answer in answers:
+            refuse(answer, UnavailableError(message) if answer is self.hung else NotReadyError(message))
+
+    def _forget(self, answer: Future[Any]) -> None:
+        with self._lock:
+            del self._watched[answer]
+
+
+def is_host_thread() -> bool:
+    return _watchdog.get() is not None
+
+
+def note_advance() -> None:
+    """Tell the watchdog of this host thread that its work goes on."""
+    if (watchdog := _watchdog.get()) is not None:
+        watchdog.beat()
+
+
+def plain_threads(name: str, count: int, *, niceness: int = 0) -> ThreadPoolExecutor:
+    """Return threads in which PyTorch starts no OpenMP pool, which would compete with that of the thread that computes."""
+
+    def set_up() -> None:
+        take_one_core()
+        lower_priority(niceness)
+
+    return ThreadPoolExecutor(count, name, initializer=set_up)

@@ -1,0 +1,132 @@
+"""pieces of an answer, from the thread that computes -> main memory, up to a number of bytes -> a host thread -> the answer
+
+The thread that computes waits while that memory is full. This wait ends: all earlier calls have
+their pieces already, and a piece of any size is admitted when no other is held.
+"""
+
+import threading
+from collections import deque
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+import torch
+from torch import Tensor
+
+from aiprod_components.errors import CancelledError
+from aiprod_components.stage_table import HOST_CALLS
+from aiprod_components.stages.base import Unfinished
+from deployments.config.settings import HOST_BYTES
+from deployments.replica.execution.host_threads import HostThreads, note_advance
+
+LOOK_SECONDS = 0.1  # between two looks for a cancellation, while one thread waits for the other
+
+
+@dataclass
+class _Backlog:
+    """The pieces of one call that its host thread has not taken yet."""
+
+    pieces: deque[Tensor] = field(default_factory=deque[Tensor])
+    is_complete: bool = False
+    is_dropped: bool = False
+
+
+class Finishers:
+    """Finishes the answers of one thread that computes. At most `most_bytes` of their pieces wait."""
+
+    def __init__(self, *, niceness: int = 0) -> None:
+        self.most_bytes = HOST_BYTES
+        self.threads = HostThreads("finish", HOST_CALLS, niceness=niceness)
+        self._held_bytes = 0
+        self._receiving: Future[Any] | None = None  # the answer whose pieces are being computed
+        self._changed = threading.Condition()
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether another call would probably have to wait for room."""
+        return self._held_bytes > self.most_bytes / 2
+
+    @property
+    def is_newest_hung(self) -> bool:
+        """Whether the hung work is that of the call which is still on the device."""
+        return self._receiving is not None and self._receiving is self.threads.hung
+
+    def hand_over(
+        self,
+        made: Unfinished[Any],
+        *,
+        check: Callable[[], None] = lambda: None,
+        beat: Callable[[], None] = lambda: None,
+    ) -> Future[Any]:
+        """Compute the pieces here while a host thread takes them, and return its future answer.
+
+        `check` raises when the call is cancelled, in both threads. `beat` is called while this one waits.
+        If computing raises, the host's work is dropped, so the call can be repeated from its start.
+        """
+        backlog = _Backlog()
+        finish = torch.inference_mode()(made.finish)
+        answer = self.threads.submit(partial(finish, self._take_all(backlog, check)))
+        answer.add_done_callback(lambda _: self._drop(backlog))
+        self._receiving = answer
+        with torch.inference_mode():
+            try:
+                for piece in made.pieces:
+                    while not self._offer(backlog, piece):
+                        check()
+                        beat()
+                    if backlog.is_dropped:  # the answer has the host's error
+                        break
+            except BaseException:
+                answer.cancel()
+                self._drop(backlog)
+                raise
+            finally:
+                self._receiving = None
+                made.close()
+        with self._changed:
+            backlog.is_complete = True
+            self._changed.notify_all()
+        return answer
+
+    def _offer(self, backlog: _Backlog, piece: Tensor) -> bool:
+        """Add a piece, unless nobody wants it. False: there is no room yet."""
+
+        def has_room() -> bool:
+            return not self._held_bytes or self._held_bytes + piece.nbytes <= self.most_bytes
+
+        with self._changed:
+            if not self._changed.wait_for(lambda: backlog.is_dropped or has_room(), LOOK_SECONDS):
+                return False
+            if not backlog.is_dropped:
+                backlog.pieces.append(piece)
+                self._held_bytes += piece.nbytes
+                self._changed.notify_all()
+            return True
+
+    def _take_all(self, backlog: _Backlog, check: Callable[[], None]) -> Iterator[Tensor]:
+        while (piece := self._take(backlog, check)) is not None:
+            yield piece
+
+    def _take(self, backlog: _Backlog, check: Callable[[], None]) -> Tensor | None:
+        """Wait for the next piece. None: there are no more."""
+        with self._changed:
+            while not backlog.is_dropped:
+                check()
+                note_advance()  # also while waiting: the thread that computes has its own watchdog
+                if backlog.pieces:
+                    self._held_bytes -= backlog.pieces[0].nbytes
+                    self._changed.notify_all()
+                    return backlog.pieces.popleft()
+                if backlog.is_complete:
+                    return None
+                self._changed.wait(LOOK_SECONDS)
+        raise CancelledError("cancelled before all of its pieces were computed")
+
+    def _drop(self, backlog: _Backlog) -> None:
+        with self._changed:
+            backlog.is_dropped = True
+            self._held_bytes -= sum(piece.nbytes for piece in backlog.pieces)
+            backlog.pieces.clear()
+            self._changed.notify_all()

@@ -1,0 +1,180 @@
+"""the turns of a replica with `min_ranks` -> steps on several subgroups of its ranks at once
+
+The replica's thread chooses and books the steps (`scheduling/ranks.py`). Each runs in the thread of its subgroup's first rank,
+which on rank 0 computes, and on the others only waits.
+"""
+
+import time
+from collections.abc import Callable, Collection, Hashable, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from dataclasses import dataclass, field
+from functools import partial
+
+import torch
+
+from aiprod_components.devices.out_of_memory import is_out_of_memory
+from aiprod_components.errors import AiprodError
+from aiprod_components.stages.distributed.rank_group import RankGroup
+from aiprod_components.stages.distributed.subgroup_steps import Stepped
+from aiprod_components.stages.offloaded_state import ParkedState
+from deployments.config.settings import StageConfig
+from deployments.replica.execution.batch_sizes import LIMIT_SECONDS
+from deployments.replica.execution.task import Turn
+from deployments.replica.execution.task_order import TurnOrder
+from deployments.replica.execution.watchdog import Watchdog
+from deployments.replica.gpu.residency import Card
+from deployments.telemetry.logs import logger
+
+log = logger(__name__)
+
+Timed = tuple[Stepped, float]  # with the step's seconds
+
+
+@dataclass(frozen=True)
+class _RankThread:
+    watchdog: Watchdog
+    pool: ThreadPoolExecutor = field(default_factory=partial(ThreadPoolExecutor, 1, "rank"))
+
+
+@dataclass(frozen=True)
+class _Held:
+    """The subgroup that holds a turn's state. Unless the turn's own copy `is_whole`, it needs that one to move."""
+
+    ranks: range
+    is_whole: bool
+
+
+@dataclass(frozen=True)
+class _Lack:
+    """Records how many ranks ran out of memory. They are tried again from `until` on, since another process may have caused it."""
+
+    ranks: int
+    until: float
+
+
+class SubgroupTurns:
+    """The steps that subgroups of `count` ranks take. Use it in the replica's thread. `wake` is called when a step ends.
+
+    `min_ranks` are the fewest that take a step.
+    """
+
+    def __init__(self, card: Card, order: TurnOrder, *, count: int, wake: Callable[[], None]) -> None:
+        self.count = count
+        self.min_ranks = count
+        self._card = card
+        self._order = order
+        self._wake = wake
+        self._threads = [_RankThread(Watchdog(card)) for _ in range(count)]
+        self._steps: dict[Turn, Future[Timed | None]] = {}
+        self._held: dict[Turn, _Held] = {}
+        self._too_few: dict[Hashable, _Lack] = {}  # by workload
+
+    @property
+    def is_in_use(self) -> bool:
+        return self.min_ranks < self.count or bool(self._steps or self._held)
+
+    @property
+    def computing(self) -> list[Turn]:
+        """The turns whose steps are under way. Ask from any thread."""
+        return list(self._steps.copy())
+
+    @property
+    def uses_first_rank(self) -> bool:
+        """Whether another thread computes on this process's device."""
+        return any(0 in turn.ranks for turn in self._steps)
+
+    def find_hang(self, config: StageConfig) -> str | None:
+        """Return why a subgroup counts as hung, or None. Its first rank's activity counts, which soon waits for any other that hangs."""
+        for rank, thread in enumerate(self._threads):
+            thread.watchdog.config = config
+            if reason := thread.watchdog.find_hang():
+                return f"on rank {rank}, {reason}"
+        return None
+
+    def choose(self, turns: Sequence[Turn]) -> dict[Turn, range]:
+        """Return the turns that go on now, with their ranks. The states of the others leave the cards."""
+        now = time.monotonic()
+        self._too_few = {workload: lack for workload, lack in self._too_few.items() if now < lack.until}
+        for turn in turns:
+            turn.min_ranks = max(self.min_ranks, self._ranks_too_few(turn) + 1) if turn.can_step else self.count
+        chosen = dict(self._order.assign(turns, count=self.count))
+        self._release([turn for turn, held in self._held.items() if not turn.is_computing and chosen.get(turn) != held.ranks])
+        for turn in turns:
+            if turn.state is not None and len(chosen.get(turn, ())) < self.count:
+                turn.park()
+        return {turn: ranks for turn, ranks in chosen.items() if not turn.answer.done()}
+
+    def start(self, turn: Turn, ranks: range) -> None:
+        """Begin a step of a turn that has begun."""
+        thread = self._threads[ranks[0]]
+        state = None if turn in self._held else turn.park()
+        turn.ranks = ranks
+        turn.is_computing = True
+        step = partial(self._step, turn.stage.rank_group, ranks, state, needs_values=turn.needs_next_values)
+        self._steps[turn] = thread.pool.submit(step, threads=torch.get_num_threads())
+        self._steps[turn].add_done_callback(lambda _: self._wake())
+
+    def collect(self) -> None:
+        """Book the steps that have ended."""
+        for turn in [turn for turn, step in self._steps.items() if step.done()]:
+            turn.is_computing = False
+            try:
+                self._book(turn, self._steps[turn].result())
+            except Exception as error:  # noqa: BLE001 - the others' requests go on
+                turn.fail(error)
+            del self._steps[turn]
+
+    def wait(self) -> None:
+        """Wait until no step is under way."""
+        wait(self._steps.values())
+
+    def release_answered(self) -> None:
+        self._release([turn for turn in self._held if turn.answer.done() and not turn.is_computing])
+
+    def _ranks_too_few(self, turn: Turn) -> int:
+        lack = None if turn.state is None else self._too_few.get(turn.workload)
+        return 0 if lack is None else lack.ranks
+
+    def _step(self, group: RankGroup, ranks: range, state: ParkedState | None, *, needs_values: bool, threads: int) -> Timed | None:
+        """Take a step in the thread of its first rank. None: these ranks have too little memory for it."""
+        watchdog = self._threads[ranks[0]].watchdog
+        watchdog.beat(elsewhere=None if 0 in ranks else partial(group.activity_of, ranks[0]))
+        if 0 in ranks and threads != torch.get_num_threads():  # each thread has its own number
+            torch.set_num_threads(threads)
+        started = time.perf_counter()
+        try:
+            return group.step_on(ranks, state, needs_values=needs_values), time.perf_counter() - started
+        except RuntimeError as error:
+            if not is_out_of_memory(error):
+                raise
+        finally:
+            watchdog.rest()
+        if 0 in ranks:  # outside of the `except`: until its end the error holds what the step had on the device
+            self._card.recover()
+        return None
+
+    def _book(self, turn: Turn, timed: Timed | None) -> None:
+        if turn.answer.done():  # it was given up meanwhile
+            return
+        if timed is None:
+            log.info("a step ran out of memory on %d ranks; videos of its kind get more for %g s", len(turn.ranks), LIMIT_SECONDS)
+            self._too_few[turn.workload] = _Lack(max(len(turn.ranks), self._ranks_too_few(turn)), time.monotonic() + LIMIT_SECONDS)
+            return
+        stepped, seconds = timed
+        part = seconds * len(turn.ranks) / self.count  # of the replica's time, as in a batch
+        self._held[turn] = _Held(turn.ranks, stepped.is_whole)
+        self._order.note_step(turn, part)
+        with self._order.charging([turn]):
+            turn.advance_parked(stepped.state, seconds=seconds, charged=part)
+
+    def _release(self, turns: Collection[Turn]) -> None:
+        """Take these turns' states from their subgroups, which are idle."""
+        for turn in turns:
+            held = self._held.pop(turn)
+            try:
+                whole = turn.stage.rank_group.release(held.ranks, is_wanted=not held.is_whole and not turn.answer.done())
+            except AiprodError as error:
+                turn.fail(error)
+            else:
+                if whole is not None:
+                    turn.take_parked(whole)

@@ -1,0 +1,79 @@
+"""Give a job that has lost a replica the next one to itself. If that is lost too, the job alone is to blame, and takes no other with it."""
+
+import asyncio
+import threading
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
+
+from deployments.messages.orders import ForJob
+from deployments.scheduling.job_priority import Standing
+from deployments.scheduling.state import Account
+
+
+@dataclass(eq=False)
+class _Visit:
+    """A call in the replica."""
+
+    job: str | None
+    standing: Standing = field(default_factory=Standing)
+    created_at: float = 0.0
+    is_suspect: bool = False
+    admitted: asyncio.Event = field(default_factory=asyncio.Event)
+    in_the_way: threading.Event = field(default_factory=threading.Event)
+
+    @property
+    def account(self) -> Account:
+        return self.standing.job_class, self.standing.tenant
+
+    def excludes(self, other: "_Visit") -> bool:
+        return self.job != other.job and (self.is_suspect or other.is_suspect)
+
+    def outranks(self, other: "_Visit") -> bool:
+        """A priority counts among a tenant's jobs of one class, until the other job has waited longer than the head start."""
+        own, theirs = self.standing, other.standing
+        if own.job_class != theirs.job_class:
+            return own.job_class < theirs.job_class
+        lead = own.head_start - theirs.head_start
+        return own.tenant == theirs.tenant and lead > max(self.created_at - other.created_at, 0.0)
+
+
+class Isolation:
+    """Admits the calls of one replica by class, priority and arrival. Without a suspect, none waits. Use it in the event loop."""
+
+    def __init__(self) -> None:
+        self._inside = list[_Visit]()
+        self._waiting = list[_Visit]()
+
+    @asynccontextmanager
+    async def admitted(self, job: ForJob | None) -> AsyncIterator[threading.Event]:
+        """Surround all phases of a call. Give an event that is set when it keeps a call waiting that outranks it."""
+        visit = _Visit(None) if job is None else _Visit(job.claim.id, job.standing, job.created_at, job.is_suspect)
+        self._line_up(visit)
+        try:
+            self._admit()
+            await visit.admitted.wait()
+            yield visit.in_the_way
+        finally:
+            (self._inside if visit.admitted.is_set() else self._waiting).remove(visit)
+            self._admit()
+
+    def _line_up(self, visit: _Visit) -> None:
+        """Put a call before those of its tenant and class that it outranks. The calls of other tenants keep their places."""
+        has_passed = False
+        for place, other in enumerate(self._waiting):
+            if visit.account == other.account and (has_passed or visit.outranks(other)):
+                self._waiting[place], visit = visit, other
+                has_passed = True
+        self._waiting.append(visit)
+
+    def _admit(self) -> None:
+        for visit in sorted(self._waiting, key=lambda visit: visit.standing.job_class):
+            if others := [other for other in self._inside if visit.excludes(other)]:
+                for other in others:
+                    if visit.outranks(other):
+                        other.in_the_way.set()
+                return
+            self._waiting.remove(visit)
+            self._inside.append(visit)
+            visit.admitted.set()

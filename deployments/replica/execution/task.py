@@ -1,0 +1,342 @@
+"""Hold one call while it is in a replica's thread: its state between two steps, and its answer."""
+
+import contextvars
+import math
+import threading
+import time
+from collections.abc import Callable, Hashable
+from concurrent.futures import Future, InvalidStateError
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, cast
+
+import torch
+
+from aiprod_components.calls import ChooseDraft, Denoise, DenoiseAgain, Pause, Sample
+from aiprod_components.devices.out_of_memory import is_out_of_memory
+from aiprod_components.errors import NotReadyError
+from aiprod_components.plan import Call
+from aiprod_components.stages.base import (
+    FinishingStage,
+    NotedStage,
+    Notes,
+    PreparingStage,
+    SharedStage,
+    SteppedStage,
+    Unfinished,
+    end_steps,
+    finish_here,
+    last_step,
+    start_steps,
+)
+from aiprod_components.stages.distributed.rank_group import lost_rank_error
+from aiprod_components.stages.offloaded_state import ParkedState
+from aiprod_components.tensors import TensorTree
+from deployments.messages.threads import refuse
+from deployments.replica.execution.host import Host
+from deployments.replica.execution.host_threads import is_host_thread, note_advance
+from deployments.replica.gpu.residency import Card
+from deployments.replica.progress import CallProgress
+from deployments.replica.sampler_checkpoints import KeptState
+from deployments.scheduling.job_priority import Standing
+
+GAVE_WAY = "a replica tries one job at a time after a loss, and a more urgent one goes first"
+NO_ANSWER = object()
+
+
+@dataclass(frozen=True)
+class _Pausing:
+    """The progress of a whole call, which lets the thread do something between its parts."""
+
+    progress: CallProgress
+    between: Callable[[], None]
+
+    def advance(self, done: int, total: int) -> None:
+        self.progress.advance(done, total)
+        if is_host_thread():  # which finishes the call
+            note_advance()
+        else:
+            self.between()
+
+
+@dataclass(frozen=True)
+class _Preparing:
+    """The progress of a call that is being prepared. Its steps have not begun, so nothing is reported."""
+
+    progress: CallProgress
+
+    def advance(self, done: int, total: int) -> None:
+        self.progress.check("while it was prepared")
+        note_advance()
+
+
+class Turn:
+    """A call in the thread. `seconds` is how long the thread has worked for it: of a step that several share, each has its part.
+
+    `begin` returns the stage once the thread is ready for the call. `place` is its FAMILY.STAGE,
+    and calls of one `job` have the same id. `cost` is its estimated work.
+    The job has run for `job_seconds`, and its other unfinished steps have `other_cost`. It should end within `deadline_seconds`.
+    `kept` holds the state of a long call, and `notes` are for a stage whose work goes on without this process.
+    `host` is for a `FinishingStage`. Where it takes the call over, the answer is a future of the result.
+    """
+
+    def __init__(
+        self,
+        call: Call[Any],
+        begin: Callable[[], Any],
+        *,
+        progress: CallProgress,
+        place: str = "",
+        job: str | None = None,
+        standing: Standing | None = None,
+        cost: float = 1.0,
+        job_seconds: float = 0.0,
+        other_cost: float = 0.0,
+        deadline_seconds: float = math.inf,
+        kept: KeptState | None = None,
+        host: Host | None = None,
+    ) -> None:
+        self.call = call
+        self.progress = progress
+        self.place = place
+        self.standing = standing or Standing()
+        self.cost = cost
+        self.since = time.monotonic()
+        self.job_since = self.since - job_seconds
+        self.other_cost = other_cost
+        self.deadline = self.since + deadline_seconds
+        self.expected = 0.0  # seconds left, as `TurnOrder` has last estimated them
+        # Where subgroups take the steps, these make it a `RankedCall` of `scheduling/ranks.py`.
+        self.due = self.deadline
+        self.min_ranks = 1
+        self.ranks = range(0)
+        self.is_computing = False
+        self.job: Hashable = job or object()
+        self.answer = Future[Any]()
+        self.seconds = 0.0
+        self.stage: Any = None
+        self.state: Any = None  # of a stepped stage
+        self.paused: TensorTree | None = None  # the state in which a `Pause` has ended
+        self.notes: Notes | None = None
+        self.host = host
+        self.in_the_way: threading.Event | None = None  # once it is set, the call leaves before its begin or after its next step
+        self.on_begun: Callable[[], object] = lambda: None  # once the stage has taken the prepared call
+        self._prepared: Any = None
+        self._parked: ParkedState | None = None
+        self._step_seconds = 0.0  # of its last step on a subgroup
+        self._uncharged_seconds = 0.0  # by which its steps on subgroups took longer than their part of the replica's time
+        self._begin = begin
+        self._kept = kept
+        self._context = contextvars.copy_context()  # carries the log's fields into the thread
+
+    def prepared_bytes(self, stage: Any) -> int:
+        """Return how much main memory `prepare` takes; 0: there is nothing to prepare."""
+        if not isinstance(stage, PreparingStage) or self._known_answer() is not None:
+            return 0
+        return stage.prepared_bytes(self._whole_call)
+
+    @torch.inference_mode()
+    def prepare(self) -> None:
+        """Have the stage prepare the call. Call it in a host thread, before the turn."""
+        self.progress.check()
+        self._prepared = self._begin().prepare(self._whole_call, _Preparing(self.progress))
+
+    def drop_prepared(self) -> None:
+        self._prepared = None
+
+    @property
+    def _whole_call(self) -> Any:
+        return self.call.call if isinstance(self.call, Pause) else self.call
+
+    def _known_answer(self) -> Any:
+        return self.call.answer() if isinstance(self.call, DenoiseAgain) else None
+
+    def begin(self, card: Card | None = None, *, between: Callable[[], None] = lambda: None) -> None:
+        """Start the call of a stepped stage, and answer that of any other, with `between` after each of its parts.
+
+        The card makes room for the stage first.
+        """
+        self._work(partial(self._start, card, _Pausing(self.progress, between)))
+
+    def _start(self, card: Card | None, progress: _Pausing) -> Any:
+        self.progress.check()
+        if self._must_leave:
+            raise NotReadyError(GAVE_WAY)
+        self.stage = self._begin()
+        if (known := self._known_answer()) is not None:
+            return known
+        try:
+            return self._compute(progress) if card is None else self._compute_on(card, progress)
+        finally:
+            self.on_begun()
+
+    def _compute_on(self, card: Card, progress: _Pausing) -> Any:
+        moving = card.moving_seconds
+        try:
+            return card.run(self.place, partial(self._compute, progress), call=self.call)
+        finally:
+            self.seconds -= card.moving_seconds - moving  # that is waiting, not work
+
+    def _compute(self, progress: _Pausing) -> Any:
+        call = self.call if self._prepared is None else self._prepared
+        if self.can_step and isinstance(self.stage, SteppedStage):
+            self.state = start_steps(self.stage, call)
+            if self._kept is not None and self._kept.found is not None:
+                self.state = self.stage.resume(self.state, self._kept.found)
+                self.progress.go_on_after(self.state.done)
+            return self._finish_if_done(self.state)
+        if isinstance(self.stage, NotedStage) and self.notes is not None:
+            return self.stage.run_noted(call, self.progress, notes=self.notes)
+        if self.host is None:
+            return self.stage.run(call, progress)
+        made = cast(FinishingStage, self.stage).compute(call, progress)
+        if isinstance(made, Unfinished) and self.host.takes(made.nbytes):
+            return self.host.finishers.hand_over(made, check=self.progress.check, beat=progress.between)
+        return finish_here(made)
+
+    @property
+    def kind(self) -> Any:
+        """What calls have in common that take a step together."""
+        return self.place, self.stage.kind(self.state)
+
+    @property
+    def workload(self) -> tuple[Any, int]:
+        """What calls have in common whose steps take equally long."""
+        return self.kind, self.state.rows
+
+    @property
+    def can_step(self) -> bool:
+        """Whether a stepped stage takes the call in steps. A choice is only a few passes."""
+        return not isinstance(self.call, ChooseDraft)
+
+    @property
+    def steps(self) -> int:
+        """The number of steps after which a call that has begun is answered."""
+        return last_step(self.call, self.state)
+
+    def skipped_in(self, steps: int) -> int:
+        """Count the passes that its plan skips in the next `steps` of a call that has begun."""
+        call = self._whole_call
+        if not isinstance(call, Denoise | Sample):
+            return 0
+        return call.skipped_in(self.state.done + steps) - call.skipped_in(self.state.done)
+
+    @property
+    def job_cost(self) -> float:
+        """The estimated work that the call's job has left."""
+        share = 1.0 if self.state is None else 1 - self.state.done / self.steps
+        return share * self.cost + self.other_cost
+
+    @property
+    def needs_next_values(self) -> bool:
+        """Whether the tensors of the state after its next step will be read: to answer, for a preview, or to keep that state."""
+        last_read = 2 if isinstance(self.call, Pause) else 1  # a draft is foreseen from its last two states
+        is_ending = self.state.done + last_read >= self.steps
+        will_keep = self._kept is not None and (self._must_leave or self._kept.is_due(self._computed_seconds + self._step_seconds))
+        return is_ending or self.progress.is_watched or will_keep
+
+    @property
+    def _computed_seconds(self) -> float:
+        """How long its work has taken, with each step on a subgroup in full."""
+        return self.seconds + self._uncharged_seconds
+
+    @property
+    def _has_values(self) -> bool:
+        return self._parked is None or self._parked.has_values
+
+    def park(self) -> ParkedState:
+        """Leave the device's memory to other calls."""
+        return self._parked or self.take_parked(ParkedState(self.state))
+
+    def take_parked(self, parked: ParkedState) -> ParkedState:
+        self._parked = parked
+        self.state = parked.state
+        return parked
+
+    def unpark(self) -> Any:
+        """Return the state as the device needs it."""
+        if self._parked is not None:
+            self.state = self._parked.restore()
+            self._parked = None
+        return self.state
+
+    def advance(self, state: Any, *, seconds: float, together: int) -> None:
+        """Take the state after a step, which so many requests took together. `seconds` is this call's part of it."""
+        self.seconds += seconds
+        self._work(partial(self._note, self.state, state, together))
+
+    def advance_parked(self, parked: ParkedState, *, seconds: float, charged: float) -> None:
+        """Take the state after a subgroup's step. It stays in main memory, since the device may be computing for another call.
+
+        The step took `seconds`, of which `charged` are this call's part of the replica's time.
+        """
+        before = self.state if self._has_values else None
+        self._parked = parked
+        self._step_seconds = seconds
+        self.seconds += charged
+        self._uncharged_seconds += seconds - charged
+        self._work(partial(self._note, before, parked.state, 1))
+
+    def _note(self, before: Any, state: Any, together: int) -> Any:
+        """Report a step, and answer after the last. `before` is None if that state had no values."""
+        self._check_ranks()
+        self.state = state
+        self.progress.watch(partial(self._preview, before), together=together, ranks=len(self.ranks))
+        self.progress.advance(state.done, self.steps)
+        if state.done < self.steps:
+            if self._kept is not None and not self._has_values:
+                return NO_ANSWER  # if it is to be kept or to leave, the next step brings the values
+            must_leave = self._must_leave
+            if self._kept is not None and (must_leave or self._kept.is_due(self._computed_seconds)):
+                self._kept.write(self.stage.keep(state), seconds=self._computed_seconds)
+            if must_leave:
+                raise NotReadyError(GAVE_WAY)
+        return self._finish_if_done(before)
+
+    def _check_ranks(self) -> None:
+        """Raise if a rank is lost: on GPUs an aborted exchange returns without an error, and with wrong values."""
+        if isinstance(self.stage, SharedStage) and self.stage.failure is not None:
+            raise lost_rank_error(self.stage.failure)
+
+    def _preview(self, before: Any) -> Any:
+        if before is None or not self._has_values:  # it was not watched when these steps began
+            return None
+        if self._parked is None:
+            return self.stage.preview(before, self.state)
+        with self._parked.restored_aside() as state:
+            return self.stage.preview(before, state)
+
+    @property
+    def _must_leave(self) -> bool:
+        return self.in_the_way is not None and self.in_the_way.is_set()
+
+    def _finish_if_done(self, before: Any) -> Any:
+        if self.state.done < self.steps:
+            return NO_ANSWER
+        if isinstance(self.call, Pause):
+            self.paused = self.stage.keep(self.state)
+            self.unpark()
+        return end_steps(self.stage, self.call, before, self.state)
+
+    def _work(self, function: Callable[[], Any]) -> None:
+        """Run a part of the work, and answer when it is the last one. The seconds are counted before."""
+        started = time.perf_counter()
+        failure = None
+        result = NO_ANSWER
+        try:
+            result = self._context.run(function)
+        except Exception as error:  # noqa: BLE001 - it is raised where the answer is awaited
+            failure = error
+        self.seconds += time.perf_counter() - started
+        if failure is not None:
+            self.fail(failure)
+        elif result is not NO_ANSWER:
+            self.state = self._parked = None
+            with suppress(InvalidStateError):  # it was given up as hung
+                self.answer.set_result(result)
+
+    def fail(self, error: Exception) -> None:
+        """Answer with an error. That of a full device is made anew: its traceback would hold all that the work had there."""
+        self.state = self._parked = None
+        refuse(self.answer, torch.OutOfMemoryError(str(error)) if is_out_of_memory(error) else error)

@@ -1,0 +1,79 @@
+"""Tell a computing thread that hangs from one that takes a long step.
+
+The thread beats after each step, and after each part of a whole call. Between two beats it must
+show activity. On a GPU, CPU time is no sign of that: a wait for a stuck kernel or for NCCL spins.
+"""
+
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from aiprod_components.stages.activity import Activity, watch_this_thread
+from deployments.config.settings import StageConfig
+from deployments.replica.gpu.residency import Card
+
+BUSY_SHARE = 0.02  # of a core; a thread that only polls takes less
+# Of `hung_seconds`, before activity is read at all: that takes the lock of the GPU's allocator.
+QUIET_SHARE = 0.1
+
+
+@dataclass(frozen=True)
+class _Beat:
+    at: float
+    is_loading: bool
+    read: Callable[[], Activity]
+
+
+@dataclass(frozen=True)
+class _Reading:
+    beat: _Beat
+    at: float
+    activity: Activity
+
+
+class Watchdog:
+    """Watches the thread that calls `beat` and `rest`, with the limits of `config`. A host thread has no `card`."""
+
+    def __init__(self, card: Card | None = None) -> None:
+        self.config = StageConfig()
+        self._count_operations: Callable[[], int | None] = card.count_operations if card else lambda: None
+        self._beat: _Beat | None = None
+        self._reading: _Reading | None = None
+        self._active_at = 0.0
+
+    def beat(self, *, is_loading: bool = False, elsewhere: Callable[[], Activity] | None = None) -> None:
+        """Note that a piece of work begins. Loading may wait for a slow disk without activity.
+
+        `elsewhere` reads the activity of another process, for whose work this thread waits.
+        """
+        self._beat = _Beat(time.monotonic(), is_loading, elsewhere or watch_this_thread(self._count_operations))
+
+    def rest(self) -> None:
+        """Note that the thread has no work."""
+        self._beat = None
+
+    def find_hang(self) -> str | None:
+        """Return why the thread counts as hung, or None. Call it regularly, from another thread."""
+        beat = self._beat
+        now = time.monotonic()
+        if beat is None:
+            return None
+        if now - beat.at >= self.config.max_step_seconds:
+            return f"a step took longer than max_step_seconds ({self.config.max_step_seconds:g})"
+        if beat.is_loading or now - beat.at < QUIET_SHARE * self.config.hung_seconds:
+            return None
+        reading = _Reading(beat, now, beat.read())
+        if _shows_activity(self._reading, reading):
+            self._active_at = now
+        self._reading = reading
+        if now - self._active_at >= self.config.hung_seconds:
+            return f"its work has not advanced for hung_seconds ({self.config.hung_seconds:g})"
+        return None
+
+
+def _shows_activity(before: _Reading | None, after: _Reading) -> bool:
+    if before is None or before.beat is not after.beat or after.activity.is_compiling:
+        return True
+    if after.activity.operations is not None:
+        return after.activity.operations != before.activity.operations
+    return after.activity.cpu_seconds - before.activity.cpu_seconds > BUSY_SHARE * (after.at - before.at)

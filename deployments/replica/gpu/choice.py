@@ -1,0 +1,90 @@
+"""the variables of a deployment -> which of its machine's cards a replica takes, and its room there
+
+Ray counts all GPUs of a node as equal, and puts a fraction on the fullest one that has room. So two
+decoders may end up on one card and two denoisers on another. A deployment can therefore name its
+cards. Each replica locks one of them for as long as its process lives. It needs no
+`num_gpus` then, and so can stay beside a rank, to which Ray has given the whole card.
+"""
+
+import math
+import os
+import re
+import tempfile
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from urllib.parse import quote
+
+import ray
+from filelock import BaseFileLock, FileLock, Timeout
+from ray import serve
+
+from aiprod_components.devices.vae_memory import Room
+from aiprod_components.errors import ConfigError
+from aiprod_components.stage_table import STAGES
+
+CARDS = "AIPROD_CARDS"  # such as 0,1,2: positions among the GPUs that the node was started with
+ROOM = "AIPROD_VAE_ROOM_GB"
+KEEP_VISIBLE = "RAY_EXPERIMENTAL_NOSET_CUDA_VISIBLE_DEVICES"  # or Ray hides all but its own choice
+PATIENCE = 2 * max(stage.drain for stage in STAGES.values())  # for a replaced replica to end
+
+
+def take_card() -> str | None:
+    """Return CUDA's name for this replica's card, or None where Ray chooses. Raises ConfigError."""
+    return _taken_card()[0] if os.environ.get(CARDS) else None
+
+
+@cache
+def _taken_card() -> tuple[str, BaseFileLock]:
+    context = ray.get_runtime_context()
+    if context.get_placement_group_id() is not None:
+        raise ConfigError(f"{CARDS} does not go with placement_group_bundles; leave it out of the config")
+    replica = serve.get_replica_context()
+    name = quote(f"{replica.app_name}.{replica.deployment}", safe="")
+    folder = Path(tempfile.gettempdir(), f"aiprod-cards-{context.get_node_id()}", name)
+    return lock_card(named_cards(), folder, patience=PATIENCE)
+
+
+def named_cards() -> list[str]:
+    """Return CUDA's names for the cards of this deployment. Raises ConfigError."""
+    text = os.environ[CARDS]
+    if not re.fullmatch(r"\d+(,\d+)*", text, re.ASCII):
+        raise ConfigError(f"{CARDS} is {text!r}; write the numbers of cards, such as 0,1,2")
+    if not os.environ.get(KEEP_VISIBLE):
+        raise ConfigError(f"{CARDS} needs {KEEP_VISIBLE}; set that to '1' beside it")
+    numbers = [int(each) for each in text.split(",")]
+    if not (visible := os.environ.get("CUDA_VISIBLE_DEVICES")):
+        return [str(number) for number in numbers]
+    names = visible.split(",")
+    if max(numbers) >= len(names):
+        problem = f"{CARDS} is {text}, and CUDA_VISIBLE_DEVICES has {len(names)} cards"
+        raise ConfigError(f"{problem}; make the config anew for this machine")
+    return [names[number] for number in numbers]
+
+
+def lock_card(cards: Sequence[str], folder: Path, *, patience: float) -> tuple[str, BaseFileLock]:
+    """Return the first free card with its lock. Raises ConfigError if none becomes free in time."""
+    folder.mkdir(parents=True, exist_ok=True)
+    deadline = time.monotonic() + patience
+    while True:
+        for card in cards:
+            lock = FileLock(folder / quote(card, safe=""), thread_local=False)
+            with suppress(Timeout):
+                lock.acquire(blocking=False)
+                return card, lock
+        if time.monotonic() >= deadline:
+            problem = f"each of the {len(cards)} cards in {CARDS} has a replica of this deployment"
+            raise ConfigError(f"{problem}; name more cards, or lower num_replicas")
+        time.sleep(1)
+
+
+def read_room(text: str | None) -> Room | None:
+    """Return the room for a VAE's tiles that a deployment states, if it does. Raises ConfigError."""
+    if not text:
+        return None
+    with suppress(ValueError):
+        if 0 <= (size := float(text) * 1e9) < math.inf:
+            return Room(size, size)
+    raise ConfigError(f"{ROOM} is {text!r}; write gigabytes, such as 7.5")

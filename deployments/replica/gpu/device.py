@@ -1,0 +1,122 @@
+"""what Ray has granted this process -> its device, and the settings that torch reads before its first use of it"""
+
+import os
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+
+import ray
+import torch
+
+from aiprod_components.devices.detection import CHOICE, CPU, expand_segments, usable_gpu
+from aiprod_components.devices.vae_memory import Room
+from aiprod_components.errors import ConfigError
+from aiprod_components.families.base import Family
+from aiprod_components.local import best_device
+from aiprod_components.stage_table import WITH_VAE
+from aiprod_components.stages import stages_on_ranks
+from aiprod_components.stages.vae_memory import room_in_group, room_of_replica, total_memory
+from deployments.machine import has_gpu
+from deployments.replica.gpu.choice import ROOM, read_room, take_card
+from deployments.replica.gpu.identity import named_card, own_card
+from deployments.telemetry.logs import logger
+
+log = logger(__name__)
+
+INDUCTOR, TRITON = "TORCHINDUCTOR_CACHE_DIR", "TRITON_CACHE_DIR"
+
+
+def granted_device() -> torch.device:
+    """Return the GPU that this actor's deployment names or Ray has given it, or else the CPU. Call it before anything uses a GPU.
+
+    Outside an actor nothing is granted, and the best device is taken. Raises ConfigError for a GPU that cannot be used,
+    or that is not the given one.
+    """
+    if not ray.is_initialized() or ray.get_runtime_context().get_actor_id() is None:
+        return best_device()
+    gpus = [str(each) for each in ray.get_gpu_ids()]
+    if (card := take_card()) is not None:
+        gpus = [card]
+    if not gpus and has_gpu():
+        log.warning("this replica computes on the CPU: its node has a GPU, but its ray_actor_options have no num_gpus")
+    # Ray shows all GPUs to an actor that has none, and libraries open a context on any that they see.
+    os.environ["CUDA_VISIBLE_DEVICES"] = ",".join(gpus)
+    set_up_torch()
+    if not gpus:
+        return CPU
+    try:
+        device = usable_gpu()
+    except ConfigError as error:
+        on_cpu = f"To compute on the CPU, leave num_gpus out or set {CHOICE}=cpu"
+        raise ConfigError(f"this stage was given GPU {', '.join(gpus)}, but {error.message}. {on_cpu}") from error
+    if device.type == "cuda":
+        check_given_card()
+    return device
+
+
+def check_given_card() -> None:
+    """Raise ConfigError if this process computes on another card than CUDA_VISIBLE_DEVICES names. If that cannot be told, it passes."""
+    own = own_card()
+    named = own and named_card()
+    if named is None or named == own:
+        return
+    raise ConfigError(
+        f"this stage was given GPU {os.environ.get('CUDA_VISIBLE_DEVICES')} ({named}), but computes on {own}: "
+        "an import has started CUDA before the card was chosen; import libraries such as diffusers inside "
+        "the functions of your own modules, and not in a worker's setup hook or sitecustomize"
+    )
+
+
+def granted_room(family: Family, stage: str, *, process: Sequence[tuple[Family, str]], device: torch.device, ranks: int = 1) -> Room | None:
+    """Return the room on the GPU for the tiles of one of this process's stages. None: it has no VAE, or no GPU."""
+    if device.type == "cpu" or stage not in WITH_VAE:
+        return None
+    if (stated := read_room(os.environ.get(ROOM))) is not None:
+        return stated
+    if ranks > 1 and len(process) > 1 and stages_on_ranks(family, [stage]):
+        return room_in_group(process, memory=total_memory(device), ranks=ranks)
+    share, cards = _granted_cards()
+    return room_of_replica(family, stage, process=process, memory=total_memory(device), share=share, cards=cards)
+
+
+def granted_host_share(device: torch.device) -> float:
+    """Return the part of its machine's main memory that goes with this process's part of the GPUs."""
+    if device.type == "cpu":
+        return 1.0
+    share, cards = _granted_cards()
+    return share / cards
+
+
+def has_neighbours() -> bool:
+    """Return whether other processes may use the GPU: Ray has given this one less than all of it, or was not asked."""
+    if not ray.is_initialized() or ray.get_runtime_context().get_actor_id() is None:
+        return True
+    return ray.get_runtime_context().get_assigned_resources().get("GPU", 0) < 1  # a stage beside ranks has none
+
+
+def _granted_cards() -> tuple[float, float]:
+    """Return how many GPUs this process has, and how many its machine."""
+    if not ray.is_initialized() or (context := ray.get_runtime_context()).get_actor_id() is None:
+        return 1.0, 1.0
+    node = next(node for node in ray.nodes() if node["NodeID"] == context.get_node_id())
+    return context.get_assigned_resources().get("GPU", 1.0), node["Resources"].get("GPU", 1.0)
+
+
+def set_up_torch() -> None:
+    """Set the variables of a replica that the operator has not set."""
+    expand_segments()
+    keep_compiled_code()
+
+
+def keep_compiled_code() -> None:
+    """Have PyTorch and Triton cache what they compile in the user's cache folder, unless the operator has named other folders."""
+    folder = Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache").expanduser().absolute() / "aiprod" / "compiled"
+    # Importing PyTorch's compiler writes its default, a temporary folder, into the variable.
+    named = os.environ.get(INDUCTOR)
+    if named and not Path(named).match(f"{tempfile.gettempdir()}/torchinductor_*"):
+        return
+    if not os.access(next(each for each in (folder, *folder.parents) if os.access(each, os.F_OK)), os.W_OK):
+        log.warning("compiled code is kept in a temporary folder, since %s cannot be written; set XDG_CACHE_HOME", folder)
+        return
+    os.environ[INDUCTOR] = str(folder / "inductor")
+    os.environ.setdefault(TRITON, str(folder / "triton"))

@@ -1,0 +1,274 @@
+"""the stages of one process and its device -> room for the stage that computes
+
+Room is made before a call, for what it will need (`working_memory.py`).
+Spare LoRAs leave first. Then the weights that are needed last (`eviction.py`) wait in main memory
+(`weight_groups.py`). Weights that the computing stage shares with others never leave.
+"""
+
+import gc
+import math
+import time
+from collections import defaultdict
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+import torch
+
+from aiprod_components.devices.out_of_memory import is_out_of_memory
+from aiprod_components.devices.vae_memory import LEAST_ROOM, total_bytes
+from aiprod_components.kernels.graphs import drop_graphs, pause_graphs, pooled_bytes
+from aiprod_components.lora.placement import drop_loras, spare_lora_bytes
+from aiprod_components.stages.activity import count_allocations
+from aiprod_components.stages.shared_networks import SharedNetworks, Source
+from deployments.replica.gpu.eviction import EvictionOrder
+from deployments.replica.gpu.weight_groups import HostCopies, Storages, Users, count_bytes, find_weights, group_by_users
+from deployments.replica.gpu.working_memory import MARGIN, Need, WorkingMemory
+from deployments.scheduling.policy import family_of
+from deployments.telemetry.logs import logger
+
+log = logger(__name__)
+
+SPARE = 0.1  # of the card, up to LEAST_ROOM, for work of which nothing is known
+FOR_COPIES = 0.8  # of the process's main memory; LoRAs, uploads and frames need the rest
+
+T = TypeVar("T")
+
+
+@dataclass(eq=False)
+class _Away:
+    """A group of weights that waits in main memory."""
+
+    users: Users
+    storages: Storages
+    nbytes: int
+
+
+class Card:
+    """A device and the stages on it, each named FAMILY.STAGE. Use it in the thread that computes.
+
+    `has_neighbours`: other processes use the device too. `memory` is torch's module for the device, or None where the device has no memory
+    of its own (a CPU, Apple's GPU): there nothing is measured or moved. `swaps` counts how often weights came back for another model
+    than the time before. `clock` tells what work costs on the device. On a CPU it is the CPU time of all threads, which stands still while
+    other processes have the cores. On a GPU it is the time that passes until `synchronize` returns.
+    `host_share` is the part of the machine's main memory that the process may plan for.
+    """
+
+    def __init__(self, device: torch.device, *, has_neighbours: bool = False, host_share: float = 1.0) -> None:
+        self._device, self._has_neighbours = device, has_neighbours
+        self.is_cpu = device.type == "cpu"
+        self.clock: Callable[[], float] = time.process_time if self.is_cpu else time.perf_counter
+        self._module: Any = torch.get_device_module(device)
+        self.memory: Any = self._module if hasattr(self._module, "mem_get_info") else None
+        self.order = EvictionOrder()
+        self.copies = HostCopies(FOR_COPIES * host_share * total_bytes())
+        self._stages: dict[str, Callable[[], Any]] = {}
+        self._networks = SharedNetworks()
+        self._loading = ""  # the place of the stage that is being made
+        self._held: list[object] = []  # its networks so far
+        self._present: set[Users] = set()  # the groups of weights on the device, as last seen
+        self._away: list[_Away] = []
+        self._working = WorkingMemory()
+        self._family = ""  # whose weights came back last
+        self.swaps, self.moved_at, self.moving_seconds = 0, 0.0, 0.0
+
+    def add(self, place: str, stage: Callable[[], Any]) -> None:
+        """Let the weights of a stage be moved. The function returns the stage as it is at the time."""
+        self._stages[place] = stage
+        self._present.add(Users([place]))
+
+    def load(self, place: str, make: Callable[[], T]) -> T:
+        """Make a stage that was added. It shares equal networks, and others leave before new ones load."""
+        self._loading = place
+        try:
+            with self._networks.loading(self):
+                return self.run(place, make)
+        finally:
+            self._held.clear()
+            self._present.add(Users([place]))
+
+    def expect(self, source: Source) -> None:
+        """Make room for the next network of the stage that is loading, and for its warm-up."""
+        if self._can_move and self._has_others(self._loading):
+            self._free(MARGIN * source.resident_bytes() + self._spare_bytes(), place=self._loading)
+
+    def hold(self, network: object) -> None:
+        """Have a network on the device for the stage that is loading, and for its second try."""
+        self._held.append(network)
+        if not self._away:
+            return
+        storages = find_weights(network, self._device).storages
+        self._away = [part for group in self._away for part in self._split(group, storages)]
+        self._make_room(Need(self._loading))
+
+    def _split(self, group: _Away, held: Storages) -> list[_Away]:
+        """Divide a group into what the loading stage shares, and what can stay away."""
+        parts = defaultdict[Users, Storages](dict)
+        for storage, tensor in group.storages.items():
+            users = group.users | {self._loading} if storage in held else group.users
+            parts[users][storage] = tensor
+        return [_Away(users, part, self.copies.count_away(part)) for users, part in parts.items()]
+
+    @property
+    def is_shared(self) -> bool:
+        return len(self._stages) > 1
+
+    @property
+    def _can_move(self) -> bool:
+        return self.memory is not None and self.is_shared
+
+    def free_bytes(self) -> int:
+        """Return what this process can still allocate."""
+        cached = self.memory.memory_reserved() - self.memory.memory_allocated() - pooled_bytes()
+        return self.memory.mem_get_info()[0] + cached
+
+    def count_operations(self) -> int | None:
+        """Return a number that grows while the device is given work; None where nothing counts that.
+
+        Nearly every kernel allocates its result. Call this from any thread.
+        """
+        allocations = count_allocations(self.memory, self._device)
+        return allocations + self.copies.bytes_out + self.copies.bytes_in if allocations else None
+
+    def has_weights(self, place: str) -> bool:
+        """Return whether none of a stage's weights wait in RAM. Any thread may ask."""
+        return not self._away_of(place)
+
+    def is_ready(self, place: str) -> bool:
+        """Return whether a stage can compute without any weights being moved."""
+        if not self._can_move:
+            return True
+        if self._away_of(place):
+            return False
+        return not self._has_others(place) or self._working.latest(place) <= self.free_bytes() + spare_lora_bytes()
+
+    def run(self, place: str, work: Callable[[], T], *, call: Any = None, is_step: bool = False) -> T:
+        """Do a stage's work for a call, with its weights on the device and room beside them.
+
+        Work that runs out of memory all the same is done again without the LoRAs of other calls and without CUDA graphs,
+        and then without the weights of other stages.
+        """
+        stage = self._stages[place]() if self._can_move and place in self._stages else None
+        try:
+            return self._run_or_evict(Need.of(place, stage, call, is_step=is_step), work)
+        finally:
+            if self._has_neighbours and not self.is_cpu:  # which cannot ask for their room
+                drop_loras(only_spare=True)
+
+    def _run_or_evict(self, need: Need, work: Callable[[], T]) -> T:
+        try:
+            return self._run_or_drop_loras(need, work)
+        except Exception as error:
+            if not (is_out_of_memory(error) and self._can_move and self._has_others(need.place)):
+                raise
+        log.warning("stage %s ran out of memory; all other weights leave the device, and it tries again", need.place)
+        self.recover()  # outside of the `except`: until its end the error holds what the work had on the device
+        self._free(math.inf, place=need.place)
+        return self._run(need, work)
+
+    def _run_or_drop_loras(self, need: Need, work: Callable[[], T]) -> T:
+        try:
+            return self._run(need, work)
+        except Exception as error:
+            if not is_out_of_memory(error) or not (pause_graphs() | bool(drop_loras())):
+                raise
+        self.recover()
+        return self._run(need, work)
+
+    def _run(self, need: Need, work: Callable[[], T]) -> T:
+        if not self._can_move:
+            return work()
+        self.order.note(need.place)
+        self._make_room(need)
+        self.memory.reset_peak_memory_stats()
+        before = self.memory.memory_allocated()
+        made = work()
+        # What the work leaves on the device, such as the weights that it loads, takes its room already.
+        self._working.note(need, self.memory.max_memory_allocated() - max(before, self.memory.memory_allocated()))
+        return made
+
+    def _make_room(self, need: Need) -> None:
+        """Bring a stage's weights to the device, with room for its work beside them."""
+        place = need.place
+        groups = self._away_of(place)
+        working = self._working.expect(need, spare=self._spare_bytes())
+        self._free(sum(group.nbytes for group in groups) + working, place=place)
+        if not groups:
+            return
+        began = time.monotonic()
+        for group in groups:
+            self.copies.move_in(group.storages)
+            self._away.remove(group)
+            self._present.add(group.users)
+        log.info("stage %s is back on the device after %.1f s", place, self._end_move(began))
+        self.swaps += family_of(place) != self._family
+        self._family = family_of(place)
+
+    def _away_of(self, place: str) -> list[_Away]:
+        return [group for group in self._away if place in group.users]
+
+    def _has_others(self, place: str) -> bool:
+        """Return whether the device may have weights that a stage does not use."""
+        return any(place not in users for users in self._present)
+
+    def _spare_bytes(self) -> float:
+        return min(SPARE * self.memory.mem_get_info()[1], LEAST_ROOM)
+
+    def _free(self, nbytes: float, *, place: str) -> None:
+        """Take what a stage does not use off the device, until so many bytes are free."""
+        if nbytes <= self.free_bytes():
+            return
+        drop_loras(only_spare=True)
+        if nbytes <= self.free_bytes() or not self._has_others(place):
+            return
+        stages = {other: stage() for other, stage in self._stages.items()}
+        stages[place] = [stages.get(place), *self._held]
+        weights = {other: find_weights(stage, self._device) for other, stage in stages.items()}
+        for fuser in {fuser for each in weights.values() for fuser in each.fusers} - weights[place].fusers:
+            fuser.placed.drop()
+            self.copies.forget(fuser.take_written())
+            drop_graphs(fuser.model)
+        groups = group_by_users(weights)
+        self._present = set(groups)
+        sizes = {users: count_bytes(group) for users, group in groups.items() if place not in users}
+        if chosen := self.order.choose(sizes, lacking=nbytes - self.free_bytes()):
+            self._move_out([_Away(users, groups[users], sizes[users]) for users in chosen], instead=place)
+
+    def _move_out(self, groups: list[_Away], *, instead: str) -> None:
+        began = time.monotonic()
+        self.synchronize()  # `offload: group` copies in a stream of its own
+        for group in groups:
+            self.copies.move_out(group.storages)
+            self._away.append(group)
+            self._present.remove(group.users)
+        self.memory.empty_cache()
+        places = ", ".join(sorted({place for group in groups for place in group.users}))
+        size = sum(group.nbytes for group in groups) / 1e9
+        log.info("stage %s made room for %s: %.1f GB to main memory in %.1f s", places, instead, size, self._end_move(began))
+
+    def _end_move(self, began: float) -> float:
+        self.moved_at = time.monotonic()
+        self.moving_seconds += self.moved_at - began
+        return self.moved_at - began
+
+    def synchronize(self) -> None:
+        """Wait for the work that has only been sent to the device."""
+        self._module.synchronize()
+
+    def rest(self) -> None:
+        """Give other processes on the device the room of LoRAs and CUDA graphs, and what the allocator has cached."""
+        if self._has_neighbours and not self.is_cpu:
+            drop_loras()
+            drop_graphs()
+            self._empty_cache()
+
+    def recover(self) -> None:
+        """Free all LoRAs and CUDA graphs, and what work has left behind that ran out of memory."""
+        drop_loras()
+        pause_graphs()
+        gc.collect()
+        self._empty_cache()
+
+    def _empty_cache(self) -> None:
+        if hasattr(self._module, "empty_cache"):  # a CPU has none
+            self._module.empty_cache()

@@ -1,0 +1,146 @@
+"""stages -> the storages of their weights, grouped by the stages that use them <-> main memory
+
+Weights are moved by their storages, as FSDP does it: the bytes are copied and the storage is emptied.
+So every tensor stays the object that it was, for tied weights, views, hooks and compiled code.
+`Module.to` would also write out weights that only look large (`expand`).
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from types import FunctionType, ModuleType, NoneType
+from typing import Any
+
+import torch
+from torch import Tensor, UntypedStorage, nn
+from torch.utils.weak import WeakTensorKeyDictionary
+
+from aiprod_components.byte_cache import ByteCache
+from aiprod_components.lora.files import Lora
+from aiprod_components.lora.fuser import LoraFuser
+from aiprod_components.stages.distributed.rank_group import RankGroup
+
+OWNERS = (nn.Module, LoraFuser)  # of weights; other tensors may come from a cache that all stages use
+WITHOUT_WEIGHTS = (
+    str,
+    int,
+    float,
+    NoneType,
+    type,
+    ModuleType,
+    FunctionType,
+    ByteCache,
+    Lora,
+    RankGroup,
+)  # a group may serve other stages too
+
+Users = frozenset[str]
+Storages = dict[UntypedStorage, Tensor]  # each with one of its tensors
+
+
+@dataclass
+class Weights:
+    """Storages of a device, which are empty while they are away, and the fusers of their networks."""
+
+    storages: Storages = field(default_factory=Storages)
+    fusers: set[LoraFuser] = field(default_factory=set[LoraFuser])
+
+
+def find_weights(stage: Any, device: torch.device) -> Weights:
+    """Return the weights of all networks that a stage's attributes lead to."""
+    found = Weights()
+    seen: set[tuple[int, bool]] = set()
+    todo: list[tuple[Any, bool]] = [(stage, False)]
+    while todo:
+        value, is_owned = todo.pop()
+        if (id(value), is_owned) in seen:
+            continue
+        seen.add((id(value), is_owned))
+        if isinstance(value, Tensor):
+            if is_owned and value.device.type == device.type:
+                found.storages[value.untyped_storage()] = value
+            continue
+        if isinstance(value, LoraFuser):
+            found.fusers.add(value)
+        is_owned = is_owned or isinstance(value, OWNERS)
+        todo += [(part, is_owned) for part in _parts_of(value)]
+    return found
+
+
+def _parts_of(value: Any) -> list[Any]:
+    items = value.values() if isinstance(value, dict) else value if isinstance(value, list | tuple | set) else ()
+    parts = (*items, *getattr(value, "__dict__", {}).values())
+    # Each of a network's thousands of modules has a dozen empty tables of hooks.
+    return [part for part in parts if (part if isinstance(part, dict) else not isinstance(part, WITHOUT_WEIGHTS))]
+
+
+def group_by_users(stages: Mapping[str, Weights]) -> dict[Users, Storages]:
+    """Return the storages that are on the device, each once, by the stages that use them."""
+    groups = defaultdict[Users, Storages](dict)
+    for weights in stages.values():
+        for storage, tensor in weights.storages.items():
+            if storage.nbytes() and storage.resizable():
+                users = Users(place for place, each in stages.items() if storage in each.storages)
+                groups[users][storage] = tensor
+    return dict(groups)
+
+
+def count_bytes(storages: Iterable[UntypedStorage]) -> int:
+    return sum(storage.nbytes() for storage in storages)
+
+
+class HostCopies:
+    """The copies of weights in main memory. They are kept when the weights return to the device.
+
+    A copy belongs to a tensor, since offloading gives a tensor a new storage in every pass.
+    Above `max_bytes`, only weights that are away keep theirs.
+    """
+
+    def __init__(self, max_bytes: float) -> None:
+        self._max_bytes = max_bytes
+        self._copies: Any = WeakTensorKeyDictionary()
+        self.bytes_out = 0
+        self.bytes_in = 0
+
+    def forget(self, changed: Iterable[Tensor]) -> None:
+        for tensor in changed:
+            self._copies.pop(tensor, None)
+
+    def count_away(self, storages: Storages) -> int:
+        """Return the bytes that emptied storages take when they return."""
+        return count_bytes(self._copies[tensor] for tensor in storages.values())
+
+    def move_out(self, storages: Storages) -> None:
+        """Empty the storages. When this raises, all of them are still on the device."""
+        new = {storage: tensor for storage, tensor in storages.items() if not self._has_copy(tensor)}
+        self._shrink(self._max_bytes - count_bytes(new), leaving=storages)
+        for storage, tensor in new.items():
+            self._copies[tensor] = storage.cpu()
+            self.bytes_out += storage.nbytes()
+        for storage in storages:
+            storage.resize_(0)
+
+    def move_in(self, storages: Storages) -> None:
+        """Fill the storages again. When the device has no room, all of them stay empty."""
+        try:
+            for storage, tensor in storages.items():
+                storage.resize_(self._copies[tensor].nbytes())
+        except RuntimeError:
+            for storage in storages:
+                storage.resize_(0)
+            raise
+        for storage, tensor in storages.items():
+            storage.copy_(self._copies[tensor])
+            self.bytes_in += storage.nbytes()
+
+    def _has_copy(self, tensor: Tensor) -> bool:
+        return tensor in self._copies and self._copies[tensor].nbytes() == tensor.untyped_storage().nbytes()
+
+    def _shrink(self, max_bytes: float, *, leaving: Storages) -> None:
+        excess = count_bytes(self._copies.values()) - max_bytes
+        for tensor in list(self._copies):
+            if excess <= 0:
+                return
+            storage = tensor.untyped_storage()
+            if storage.nbytes() and storage not in leaving:
+                excess -= self._copies.pop(tensor).nbytes()

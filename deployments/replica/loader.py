@@ -1,0 +1,59 @@
+"""Load the stages of a replica before it is ready."""
+
+from collections.abc import Sequence
+from functools import partial
+
+import torch
+
+from aiprod_components.devices.cores import usable_cores
+from aiprod_components.devices.out_of_memory import is_out_of_memory
+from deployments.config.settings import StageConfig
+from deployments.local.start_progress import reporting_progress
+from deployments.replica.execution.stage_thread import StageThread
+from deployments.replica.gpu.out_of_memory import load_error
+from deployments.replica.gpu.residency import Card
+from deployments.replica.weight_swap import SwappableStage
+from deployments.server_events import StageState, send_event
+from deployments.start_retries import patiently
+from deployments.telemetry.logs import logger
+
+log = logger(__name__)
+
+
+def load_stages(stages: Sequence[SwappableStage], config: StageConfig | None, *, thread: StageThread, card: Card) -> None:
+    """Load each stage with the weights that `config` names, so that the family's are not loaded first."""
+    config = config or StageConfig()
+    granted = thread.submit(torch.get_num_threads).result()  # Ray sets as many as the replica has CPUs
+    thread.submit(_use_threads, max(granted, _configured_threads(config, card)))
+    for stage in stages:
+        with reporting_progress():
+            patiently(partial(_load, stage, config.weights, thread=thread, card=card))
+    thread.submit(_use_threads, granted).result()
+
+
+def _configured_threads(config: StageConfig, card: Card) -> int:
+    if config.threads != "auto":
+        return config.threads
+    # On a CPU the thread lowers its priority after loading, which threads that it has started before would not inherit.
+    return 1 if card.is_cpu else usable_cores()
+
+
+def _use_threads(count: int) -> None:
+    if count != torch.get_num_threads():  # each change empties a cache of oneDNN's kernels
+        torch.set_num_threads(count)
+
+
+def _load(stage: SwappableStage, weights: str | None, *, thread: StageThread, card: Card) -> None:
+    log.info("stage %s/%s is loading", stage.family.name, stage.name)
+    shown_name = f"{stage.family.name}/{stage.name}"
+    send_event(StageState(shown_name, is_ready=False))
+    prepared = stage.prepare(weights)
+    card.add(stage.place, lambda: stage.stage)
+    # In the stage's own thread, since another would start a second OpenMP pool.
+    loaded = thread.submit(card.load, stage.place, partial(stage.load, prepared, weights))
+    _ = prepared.fingerprint, stage.family.fingerprint  # now, or a first hashing would hold up the replica's health checks
+    if is_out_of_memory(error := loaded.exception()):
+        raise load_error(stage.family, stage.name) from error
+    loaded.result()
+    log.info("stage %s/%s is ready", stage.family.name, stage.name)
+    send_event(StageState(shown_name, is_ready=True))

@@ -1,0 +1,34 @@
+"""Encode an operator's prompts before any request asks for them, and keep their embeds in a replica's main memory."""
+
+from collections.abc import Sequence
+from typing import Any
+
+from aiprod_components.calls import EncodePrompt
+from aiprod_components.local import NoProgress
+from aiprod_components.plan import Call
+from deployments.replica.weight_swap import SwappableStage
+
+
+class PresetPrompts:
+    """The embeds of preset prompts, by the fingerprint of the weights that made them."""
+
+    def __init__(self, stage: SwappableStage) -> None:
+        self._stage = stage
+        self._embeds: dict[tuple[str, EncodePrompt], Any] = {}
+
+    def choose(self, prompts: Sequence[str]) -> list[EncodePrompt]:
+        """Keep these prompts alone, each without guidance and with the family's negative prompt. Return the calls that are missing."""
+        stage, family = self._stage, self._stage.family
+        is_guided = family.sampling.guidance.scale != 1 and "negative_prompt" not in family.absent_fields
+        negatives = (None, family.sampling.negative_prompt) if is_guided else (None,)
+        calls = [EncodePrompt(prompt, negative) for prompt in prompts for negative in negatives]
+        self._embeds = {(stage.fingerprint, call): embeds for call in calls if (embeds := self.find(call)) is not None}
+        return [call for call in dict.fromkeys(calls) if self.find(call) is None]
+
+    def encode(self, call: EncodePrompt) -> None:
+        """Call it in the stage's thread."""
+        self._embeds[self._stage.fingerprint, call] = self._stage.stage.run(call, NoProgress())
+
+    def find(self, call: Call[Any], *, fingerprint: str | None = None) -> Any:
+        """Return the answer to a call by the weights of this fingerprint (default: the stage's), or None."""
+        return self._embeds.get((fingerprint or self._stage.fingerprint, call)) if isinstance(call, EncodePrompt) else None

@@ -1,0 +1,126 @@
+"""Keep a replica's results in the artifact store, and read those of earlier steps; `results/index.py` finds them."""
+
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import Future
+from dataclasses import replace
+
+from aiprod_components.errors import MissingArtifactError, UnavailableError
+from aiprod_components.tensors import PromptEmbeds
+from deployments.messages.envelope import LARGE_BYTES, Sealed
+from deployments.messages.orders import ForJob, KeptStep
+from deployments.messages.step_file import KINDS, from_bytes, to_bytes
+from deployments.replica.execution.host_threads import plain_threads
+from deployments.replica.result_memory import ResultMemory
+from deployments.storage.artifacts import ArtifactStore
+from deployments.telemetry.logs import logger
+
+log = logger(__name__)
+
+# Before a large result is written. Writing takes two processors and the memory, while the same bytes are on their way to the next stage:
+# begun at once, a file of 13 MB made that way half as long again.
+HAND_OVER_SECONDS = 0.025
+FILE_SECONDS, BYTES_A_SECOND = 0.002, 1e9  # what it takes to write, index and later remove a result
+WRITERS = 4  # of results: a bucket takes tens of milliseconds for each
+MOST_UNWRITTEN_BYTES = 500_000_000  # of results that wait for a slow store
+
+Content = Callable[[], bytes | memoryview]  # makes a file, in the thread that writes it
+
+
+def is_worth_keeping(sealed: Sealed, *, seconds: float, is_needed: bool = False) -> bool:
+    """Return whether a result can be stored, and either `is_needed` later or took longer to compute than that takes."""
+    return sealed.kind.__name__ in KINDS and (is_needed or seconds > FILE_SECONDS + sealed.nbytes / BYTES_A_SECOND)
+
+
+class StepCache:
+    """Writes results in threads of its own: only another attempt or request may need them."""
+
+    def __init__(self) -> None:
+        self._memory, self._stores = ResultMemory(), dict[str, ArtifactStore]()
+        self._results = plain_threads("step-cache", WRITERS)
+        self._writer = plain_threads("previews-and-states", 1)  # in order: each replaces the one before
+        self._newest: dict[tuple[str, str], Content] = {}  # what waits for that writer, by store and key
+        self._unwritten_bytes = 0
+        self._lock = threading.Lock()
+
+    def store(self, url: str) -> ArtifactStore:
+        if url not in self._stores:
+            self._stores[url] = ArtifactStore(url)
+        return self._stores[url]
+
+    def fetch(self, source: Sealed | KeptStep, job: ForJob | None) -> Sealed:
+        """Return an input, from the cache if it was finished before. Raises MissingArtifactError when it is not there any more."""
+        if isinstance(source, Sealed):
+            return source
+        assert job is not None, "only a job's steps are kept"
+        known = self._memory.get(source.location)
+        if known is None:
+            known = self.read(job.artifacts, source.location)
+            self._remember(source.location, known)
+        return known
+
+    def read(self, artifacts: str, location: str) -> Sealed:
+        """Read a result or a state. Raises MissingArtifactError, with the location, when it is gone or damaged."""
+        try:
+            return from_bytes(self.store(artifacts).get(location))
+        except MissingArtifactError as error:
+            error.location = location
+            raise
+
+    def keep(self, sealed: Sealed, job: ForJob) -> Future[int]:
+        """Keep a result. The future has its bytes in the store once the file is complete.
+
+        When the store fails or is far behind, the future has 0. A result that a draft needs is always tried, and has the error.
+        """
+        # Without receipts, as it will be read from the store: they are this job's, not those of another that finds the result.
+        self._remember(job.location, replace(sealed, receipts=()))
+        if self._unwritten_bytes > MOST_UNWRITTEN_BYTES and not job.draft.lasts:
+            log.warning("%s is not kept: %d bytes of results still wait for the store", job.location, self._unwritten_bytes)
+            skipped = Future[int]()
+            skipped.set_result(0)
+            return skipped
+        nbytes = sealed.nbytes
+        self._count_unwritten(nbytes)
+        written = self._results.submit(self._write, sealed, job)
+        written.add_done_callback(lambda _: self._count_unwritten(-nbytes))
+        return written
+
+    def _count_unwritten(self, nbytes: int) -> None:
+        with self._lock:
+            self._unwritten_bytes += nbytes
+
+    def _remember(self, location: str, sealed: Sealed) -> None:
+        """Hold prompts in memory, which many jobs share. Latents may be evicted and sampled anew, so only their file counts."""
+        if sealed.kind in (PromptEmbeds, str):
+            self._memory.put(location, sealed)
+
+    def _write(self, sealed: Sealed, job: ForJob) -> int:
+        if sealed.nbytes > LARGE_BYTES:
+            time.sleep(HAND_OVER_SECONDS)
+        data = to_bytes(sealed)
+        if job.draft.lasts:
+            self.store(job.artifacts).put(job.location, data)
+            return len(data)
+        return len(data) if self._put(job.artifacts, job.location, data) else 0
+
+    def put_later(self, artifacts: str, key: str, content: Content) -> Future[None]:
+        """Write a file that may be lost, without making the caller wait. It replaces one of that key that still waits."""
+        self._newest[artifacts, key] = content
+        return self._writer.submit(self._put_newest, artifacts, key)
+
+    def _put_newest(self, artifacts: str, key: str) -> None:
+        if (content := self._newest.pop((artifacts, key), None)) is not None:
+            self._put(artifacts, key, content())
+
+    def delete_later(self, artifacts: str, key: str) -> None:
+        self._newest.pop((artifacts, key), None)
+        self._writer.submit(lambda: self.store(artifacts).delete(key))
+
+    def _put(self, artifacts: str, key: str, data: bytes | memoryview) -> bool:
+        try:
+            self.store(artifacts).put(key, data, is_lasting=False)  # it can be made again
+        except UnavailableError as error:
+            log.warning("%s could not be written: %s", key, error.__cause__)
+            return False
+        return True

@@ -1,0 +1,32 @@
+"""a finished video and the operator's certificate -> the signed video; its library is an extra, imported when it is needed"""
+
+from functools import lru_cache
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from aiprod_components.errors import ConfigError
+from aiprod_components.extras import install_command
+from deployments.config.settings import ProvenanceArgs
+from deployments.messages.orders import Publish
+
+if TYPE_CHECKING:
+    from deployments.replica.provenance import Signer
+
+
+def check_provenance(args: ProvenanceArgs) -> None:
+    """Raises ConfigError when these files cannot sign, or the library is not installed."""
+    try:
+        _signer(args.certificate, args.key)
+    except ImportError as error:
+        raise ConfigError(f"provenance needs c2pa-python; install it with: {install_command('c2pa')}") from error
+
+
+def sign_video(data: bytes, media_type: str, *, to: Publish, by: ProvenanceArgs) -> bytes:
+    return _signer(by.certificate, by.key).sign(data, media_type, to)
+
+
+@lru_cache(maxsize=4)
+def _signer(certificate: str, key: str) -> "Signer":
+    from deployments.replica.provenance import Signer
+
+    return Signer(Path(certificate), Path(key))

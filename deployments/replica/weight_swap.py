@@ -1,0 +1,125 @@
+"""a stage and other weights -> the stage with these, exchanged between two calls; with the old ones again when that fails"""
+
+import gc
+import traceback
+from dataclasses import replace
+from typing import Any
+
+import torch
+
+from aiprod_components.devices.vae_memory import Room
+from aiprod_components.errors import CheckpointError, ConfigError, FileChangingError
+from aiprod_components.families.base import Family
+from aiprod_components.families.stage_weights import fetch_stage_weights, with_weights
+from aiprod_components.stages import make_stage
+from aiprod_components.stages.base import SharedStage
+from aiprod_components.stages.distributed.rank_group import Ranks
+from aiprod_components.stages.gpu_check import check_card
+from aiprod_components.warm_up import warm_up
+
+
+class SwappableStage:
+    """A stage whose weights can be replaced.
+
+    `weights` is the folder with weights of its own, None: it has the family's.
+    """
+
+    def __init__(self, family: Family, name: str, *, device: torch.device, ranks: Ranks | None, room: Room | None = None) -> None:
+        self.family, self.name, self.place = family, name, f"{family.name}.{name}"
+        self._device, self._ranks = device, ranks
+        self._room = room
+        self._served = family
+        self.weights: str | None = None
+        self.stage: Any = None
+        self._failure: str | None = None
+        self._shared: SharedStage | None = None
+
+    @property
+    def failure(self) -> str | None:
+        """Why the stage is lost, or None."""
+        shared = self._shared
+        return self._failure or (None if shared is None else shared.failure)
+
+    @property
+    def fingerprint(self) -> str:
+        return self._served.fingerprint
+
+    def prepare(self, weights: str | None) -> Family:
+        """Check a folder of weights, and return the family with them in this stage. Call it in any thread. Raises CheckpointError."""
+        family = self.family
+        if family.seen_files.find_changed():
+            family = replace(family)  # which forgets the fingerprint of what the files were
+            if self.stage is None:
+                self.family = family
+        if weights is not None:
+            family = with_weights(family, self.name, fetch_stage_weights(family, self.name, weights))
+        _ = family.seen_files  # before they are hashed or loaded
+        return family
+
+    def load(self, family: Family, weights: str | None) -> None:
+        """Load prepared weights. Call it in the stage's thread. When it raises, the old stage is back, or `failure` is set."""
+        if self.stage is None or self._has_room():
+            self._take(self._make(family))
+        else:
+            self._exchange(family)
+        self._served, self.weights = family, weights
+
+    def _take(self, stage: Any) -> None:
+        self.stage = stage
+        self._shared = stage if isinstance(stage, SharedStage) else None  # asked once: `failure` is read at every step
+
+    def _has_room(self) -> bool:
+        """Whether the new stage fits beside the old one. Processes that share a network can share only one."""
+        if isinstance(self.stage, SharedStage) and self._ranks is not None:
+            return False
+        memory: Any = torch.get_device_module(self._device)
+        return not hasattr(memory, "mem_get_info") or memory.mem_get_info()[0] > memory.memory_allocated()
+
+    def _exchange(self, family: Family) -> None:
+        """Drop the old stage before the new one is made."""
+        self._drop()
+        try:
+            self._take(self._make(family))
+        except Exception as error:
+            traceback.clear_frames(error.__traceback__)  # which hold the half that was loaded
+            self._load_old_again()
+            raise
+
+    def _load_old_again(self) -> None:
+        try:
+            self._drop()
+            self._take(self._make(self._served))
+        except Exception:
+            self._failure = "its new weights could not be loaded, nor the old ones again"
+            raise
+
+    def _drop(self) -> None:
+        self._shared = None
+        self.close()
+        self.stage = None
+        gc.collect()
+        if hasattr(memory := torch.get_device_module(self._device), "empty_cache"):
+            memory.empty_cache()
+
+    def _make(self, family: Family) -> Any:
+        check_card(family, self.name, self._device)
+        placed = family if self._room is None else replace(family, room=self._room)
+        try:
+            stage = make_stage(self.name, placed, device=self._device, ranks=self._ranks)
+        except (CheckpointError, ConfigError):
+            family.seen_files.check()  # a change explains the error, and passes
+            raise
+        try:
+            _ = family.fingerprint
+            family.seen_files.check()  # or results would be stored under the fingerprint of other weights
+            warm_up(family, self.name, stage, device=self._device)
+        except (ConfigError, FileChangingError):
+            if isinstance(stage, SharedStage):
+                stage.close()
+            raise
+        return stage
+
+    def close(self) -> None:
+        """End the other processes that share the stage."""
+        if isinstance(self.stage, SharedStage):
+            self.stage.close()

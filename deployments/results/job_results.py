@@ -1,0 +1,190 @@
+"""the plan of an attempt -> its results, owned by the job -> those that need not be computed, and warnings about those that are gone"""
+
+from collections.abc import Collection, Mapping, Sequence
+
+from aiprod_components.calls import Pause, RequestVideo
+from aiprod_components.calls.stream import EncodePart, StreamPart
+from aiprod_components.pipelines.features.drafts import lasting_steps, sampled_step, without_pause
+from aiprod_components.plan import Plan, Step, identify, uses_uploads
+from deployments.config.settings import ApiArgs
+from deployments.jobs.records import STREAM_BROKEN, Claim, Job
+from deployments.messages.orders import ForDraft
+from deployments.messages.weights import Weights
+from deployments.results.index import STEPS, Kept, Key, ResultIndex, Role, tenant_scope
+from deployments.results.seen import samples_anew
+from deployments.storage.artifacts import part_key, step_key
+from deployments.storage.stores import Storage
+
+SHARED = "shared"  # the scope of results that every tenant may use
+OTHER_DRAFT = (
+    "this video does not go on from draft {}, and may look different: the model, a LoRA or the server has changed since, or the draft's "
+    "files are gone. It was made from the draft's request"
+)
+OTHER_BEGINNING = (
+    "this video does not go on from the frames of video {}, and its beginning may look different: the model, a LoRA or the server has "
+    "changed since, or that video's latents have left the step cache. It was made from that video's request"
+)
+OTHER_STREAM = (
+    "the stream of this video was broken off, because its beginning had to be made anew: the model, a LoRA or the server has changed "
+    "meanwhile, or stored results were lost. Download the finished video instead"
+)
+
+
+class JobResults:
+    """The results of one attempt at a job. `keys` names them by their steps, and `job` is the row as it was read last.
+
+    `source_chunks` are the steps whose frames the client of an extension has already.
+    """
+
+    def __init__(
+        self, job: Job, plan: Plan, weights: Weights, *, args: ApiArgs, storage: Storage, source_chunks: Sequence[str] = ()
+    ) -> None:
+        self.job = job
+        self.plan = plan
+        self.weights = weights
+        self._claim = Claim.of(job)
+        self._storage = storage
+        self._index = ResultIndex(storage.database)
+        self._source_chunks = source_chunks
+        self._lasting = {step.name for step in lasting_steps(plan)} if job.is_draft else set[str]()
+        # A part belongs to the job and not to an attempt: its clients go on at the same byte, whoever dies.
+        numbers = {step.name: step.call.number for step in plan.steps if isinstance(step.call, EncodePart)}
+        self._parts = {name: part_key(job.id, number, is_checked=args.checks_frames) for name, number in numbers.items()}
+        self.part_count = len(self._parts)
+        self.keys = self._name_results(plan, args)
+        self._sampled = sampled_step(plan) if job.is_draft or job.finished_from else None
+        self._paused: Key | None = None  # the state between two sampler steps in which a draft ends
+        self._has_paused_state = False
+        if self._sampled is not None:
+            whole = self._name_results(without_pause(plan), args)[self._sampled.name]
+            self._paused = Key(whole.scope, f"{whole.identity}.paused")
+
+    def _name_results(self, plan: Plan, args: ApiArgs) -> dict[str, Key]:
+        own = tenant_scope(self.job.tenant)
+        of_texts = SHARED if args.cache.share_prompts else own
+        scopes = {name: own if has_upload else of_texts for name, has_upload in uses_uploads(plan).items()}
+        scopes |= dict.fromkeys(self._parts, self.job.id)
+        # Nobody here learns when another server gets new weights, so its results are those of one video.
+        remote = {step.place: self._first_job() for step in plan.steps if isinstance(step.call, RequestVideo)}
+        own_weights = {place: f"{self.weights.own.get(place, self.weights.family)} {job}" for place, job in remote.items()}
+        identities = identify(plan, fingerprint=self.weights.family, own={**self.weights.own, **own_weights})
+        return {name: Key(scopes[name], identity) for name, identity in identities.items()}
+
+    def _first_job(self) -> str:
+        """Return the id of the job whose video this one finishes or extends, at any remove; else its own."""
+        first, job = self.job.id, self.job
+        while job is not None and (source := job.finished_from or job.extended_from):
+            first, job = source, self._storage.jobs.get(source)
+        return first
+
+    def for_draft(self, step: Step) -> ForDraft:
+        """Return what a step must keep for a draft, or may take from one."""
+        state = step_key(*self._paused) if self._paused is not None and step is self._sampled else None
+        if self.job.is_draft:
+            return ForDraft(lasts=step.name in self._lasting, paused=state)
+        return ForDraft(begun=state if self._has_paused_state else None)
+
+    def find(self, *, is_repeated: bool) -> dict[str, Kept] | None:
+        """Own the plan's results, and return those that exist by their steps. None: the claim is lost.
+
+        Adds a warning to the job where frames that its client has must be made anew.
+        Raises UnavailableError when the database or the store is away.
+        """
+        roles = dict.fromkeys(self.keys.values(), Role.USED) | {self.keys[name]: Role.LASTING for name in self._lasting}
+        if self.job.is_draft and self._paused is not None:
+            roles[self._paused] = Role.LASTING
+        with self._storage.database.write(lasts=False):
+            if (job := self._storage.jobs.pin(self._claim, self.weights.to_text())) is None:
+                return None
+            owned = self._index.own(self._claim, roles)
+        self.job = job
+        found = {name: owned[key] for name, key in self.keys.items() if key in owned}
+        if is_repeated or job.is_draft or job.finished_from or job.extended_from:
+            found = self._compare_with_store(found)
+        if self._paused is not None:
+            self._has_paused_state = self._storage.artifacts.stat(step_key(*self._paused)) is not None
+        if job.is_draft:
+            return self._of_draft(found)
+        if job.finished_from and not self._goes_on_from_draft(found):
+            self._leave_source(found, OTHER_DRAFT.format(job.finished_from))
+        if job.extended_from and not self._goes_on_from_source(found):
+            self._leave_source(found, OTHER_BEGINNING.format(job.extended_from))
+        if job.is_streamed and is_repeated and not self._continues_stream(found, owned):
+            self._warn(OTHER_STREAM, **{STREAM_BROKEN: True})
+        return found
+
+    def _compare_with_store(self, indexed: Mapping[str, Kept]) -> dict[str, Kept]:
+        """Return the results whose files are there: a report may be late or lost, and so may a file."""
+        found: dict[str, Kept] = {}
+        for name, key in self.keys.items():
+            location = self._parts.get(name) or step_key(*key)
+            if name == self.plan.output and name in indexed:  # a folder; copying it tells whether it is there
+                found[name] = indexed[name]
+            elif stat := self._storage.artifacts.stat(location):
+                found[name] = indexed.get(name) or Kept(location, stat.size, {})
+        self._index.record({self.keys[name]: found[name] for name in found.keys() - indexed.keys() - self._parts.keys()})
+        return found
+
+    def _of_draft(self, found: Mapping[str, Kept]) -> dict[str, Kept]:
+        """Return what a draft may take: with a later result it would skip the steps that finishing needs."""
+        assert self._sampled is not None
+        usable = set(self._lasting)
+        if isinstance(self._sampled.call, Pause) and not self._has_paused_state:
+            usable.remove(self._sampled.name)
+        return {name: kept for name, kept in found.items() if name in usable}
+
+    def _goes_on_from_draft(self, found: Mapping[str, Kept]) -> bool:
+        assert self._sampled is not None
+        has_its_weights = self._paused in self._index.inherited(self.job.id)
+        return has_its_weights and (self._sampled.name in found or self._has_paused_state)
+
+    def _goes_on_from_source(self, found: Mapping[str, Kept]) -> bool:
+        has_its_weights = self._index.inherited(self.job.id) >= {self.keys[name] for name in self._source_chunks}
+        return has_its_weights and not samples_anew(self.plan, self._source_chunks, kept=found)
+
+    def _continues_stream(self, found: Mapping[str, Kept], owned: Collection[Key]) -> bool:
+        """Return whether the parts that are stored are this plan's, and their latents are still there."""
+        stored = found.keys() & self._parts.keys()
+        indexed = {key for key in owned if key.scope == self.job.id}
+        are_this_plans = {self.keys[name] for name in stored} <= indexed <= set(self.keys.values())
+        return are_this_plans and not samples_anew(self.plan, stored, kept=found.keys() - stored)
+
+    def _leave_source(self, found: Mapping[str, Kept], warning: str) -> None:
+        """Warn that the source's results are made anew, and keep later jobs from taking these for the source's own."""
+        absent = {key for name, key in self.keys.items() if name not in found}
+        if self._paused is not None and not self._has_paused_state:
+            absent.add(self._paused)
+        self._warn(warning)
+        self._index.note_lost(absent & self._index.inherited(self.job.id))
+
+    def _warn(self, warning: str, **flags: bool) -> None:
+        """Store a warning at once: the next attempt would find what this one makes anew, and notice nothing."""
+        if warning not in (warnings := self.job.shown.get("warnings", [])):
+            shown = {**self.job.shown, **flags, "warnings": [*warnings, warning]}
+            self.job = self._storage.jobs.amend(self._claim, shown) or self.job
+
+    def needless_parts(self, found: Mapping[str, Kept], *, has_video: bool) -> set[str]:
+        """Return the steps and checks of parts that are stored, or of no use: the stream is broken, or the video is there before it."""
+        needless = found.keys() & self._parts.keys()
+        if self.job.is_stream_broken or (has_video and not needless):
+            needless = set(self._parts)
+        return needless | {step.name for step in self.plan.steps if not needless.isdisjoint(step.inputs)}
+
+    def add_part(self, part: StreamPart) -> None:
+        """Store a part that may be shown, unless the claim is lost."""
+        storage = self._storage
+        name, location = list(self._parts.items())[part.number]
+        # Indexed before it is written: no client gets a part whose identity the next attempt does not know.
+        with storage.database.write():
+            if not storage.jobs.report(self._claim):
+                return
+            self._index.record({self.keys[name]: Kept(location, 0, {})})
+        if storage.artifacts.stat(location) is None:
+            storage.artifacts.put(location, part.added, media_type="video/mp4")
+        storage.jobs.report(self._claim)  # a new version of the row wakes the stream's clients
+
+    def forget(self, location: str) -> None:
+        """Drop a result that is gone or damaged, so that it is made again. A video's files stay: they are its job's."""
+        self._index.forget([location])
+        if location.startswith(STEPS):
+            self._storage.artifacts.delete(location)

@@ -1,0 +1,52 @@
+"""completed jobs of one frame -> OpenAI's answer to a request for pictures"""
+
+from typing import Annotated, NotRequired
+
+from pydantic import Field
+from typing_extensions import TypedDict
+
+from deployments.jobs.records import Job
+from deployments.service.documents.videos import requested_of, video_object
+
+
+class Image(TypedDict):
+    """An image, as `b64_json` or as `url`."""
+
+    b64_json: NotRequired[str | None]
+    url: NotRequired[str | None]
+    revised_prompt: Annotated[str | None, Field(description="The enhanced prompt.")]
+    id: Annotated[str, Field(description="Its job, which the routes of videos know.")]
+    seed: int
+    warnings: Annotated[list[str], Field(description="What differs from the request, or was not understood, in sentences.")]
+
+
+class Images(TypedDict):
+    """The images of one request."""
+
+    id: Annotated[str, Field(description="That of the first image.")]
+    created: int
+    size: str
+    output_format: str
+    warnings: Annotated[list[str], Field(description="Those of all images.")]
+    data: list[Image]
+
+
+def describe_image(job: Job) -> Image:
+    """Describe a job's picture. The caller adds its content or its URL."""
+    texts = (each.get("text") for each in job.receipts if each["stage"] == "prompt_enhancer")
+    made = video_object(job, position=None)
+    return Image(revised_prompt=next(texts, None), id=job.id, seed=made["seed"], warnings=made["warnings"])
+
+
+def describe_images(first: Job, images: list[Image]) -> Images:
+    """Describe the pictures of one request by the `first` of their jobs."""
+    requested = requested_of(first)
+    assert requested["size"] is not None, "only a sound has no size"
+    return {
+        "id": first.id,
+        "created": int(first.created_at),
+        "size": requested["size"],
+        "output_format": first.record["output_format"],
+        "warnings": list(dict.fromkeys(warning for image in images for warning in image["warnings"])),
+        "data": images,
+    }

@@ -1,0 +1,99 @@
+"""Follow many jobs to their ends. The watcher says which have ended, and only those are read."""
+
+import asyncio
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Annotated
+
+from pydantic import Field
+from typing_extensions import TypedDict
+
+from aiprod_components.errors import InvalidRequestError
+from deployments.jobs.db.threads import in_database_thread
+from deployments.jobs.store import JobStore
+from deployments.service.documents.videos import Video, video_object
+from deployments.service.watcher import Watcher
+
+MOST_IN_FLIGHT = 1000  # ids of one HTTP request; results that one gRPC stream may owe its client
+MOST_ANSWERED = 100  # videos in one answer: gRPC clients take 4 MB
+LONGEST_ID = 128
+VIDEO_ID = re.compile(r"video_\w{32}", re.ASCII)
+
+
+class EndedVideos(TypedDict):
+    """What became of the video jobs that were waited for. Both lists are empty if none has ended in time."""
+
+    ended: Annotated[
+        list[Video], Field(description=f"Completed, failed or cancelled videos: the {MOST_ANSWERED} that ended first, at most.")
+    ]
+    missing: Annotated[list[str], Field(description="The ids of which you have no video.")]
+
+
+class Followed:
+    """The jobs of one tenant that one call follows. Each is reported once, and then forgotten."""
+
+    def __init__(self, jobs: JobStore, watcher: Watcher, tenant: str) -> None:
+        self._jobs = jobs
+        self._watcher = watcher
+        self._tenant = tenant
+        self._ids: dict[str, None] = {}  # in the order of their arrival
+        self._due: set[str] = set()
+        self.has_news = asyncio.Event()  # `take` may find something
+
+    def __len__(self) -> int:
+        return len(self._ids)
+
+    def add(self, ids: Sequence[str]) -> None:
+        """Follow these jobs too. Raises InvalidRequestError."""
+        if not 1 <= len(ids) <= MOST_IN_FLIGHT:
+            raise InvalidRequestError(
+                f"ids must have 1 to {MOST_IN_FLIGHT} ids, got {len(ids)}; send more when some have ended", field="ids"
+            )
+        if len(longest := max(ids, key=len)) > LONGEST_ID:
+            raise InvalidRequestError(f"ids has a text of {len(longest)} characters; send ids such as video_0123…", field="ids")
+        self._ids |= dict.fromkeys(ids)
+        self._watcher.follow(filter(VIDEO_ID.fullmatch, ids), self._mark_due)
+        for job_id in ids:  # it may have ended already, or be another tenant's
+            self._mark_due(job_id)
+
+    def close(self) -> None:
+        self._watcher.unfollow(self._ids, self._mark_due)
+
+    async def take(self) -> EndedVideos:
+        """Return up to MOST_ANSWERED jobs that have ended, and those that do not exist."""
+        due = [job_id for job_id in self._ids if job_id in self._due]
+        self._due.clear()
+        valid = list(filter(VIDEO_ID.fullmatch, due))
+        jobs, known = await in_database_thread(self._jobs.ended_among, self._tenant, valid, MOST_ANSWERED)
+        if len(jobs) == MOST_ANSWERED:  # more may have ended
+            self._due.update(due)
+        missing = [job_id for job_id in due if job_id not in known]
+        self._forget([*(job.id for job in jobs), *missing])
+        return {"ended": [video_object(job, position=None) for job in jobs], "missing": missing}
+
+    async def wait(self, seconds: float) -> EndedVideos:
+        """Take what has ended as soon as there is something, or nothing after so many seconds."""
+        found = await self.take()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                while not count_results(found):
+                    await self.has_news.wait()
+                    found = await self.take()
+        return found
+
+    def _mark_due(self, job_id: str) -> None:
+        self._due.add(job_id)
+        self.has_news.set()
+
+    def _forget(self, ids: Sequence[str]) -> None:
+        self._watcher.unfollow(ids, self._mark_due)
+        for job_id in ids:
+            del self._ids[job_id]
+        self._due.difference_update(ids)
+        if not self._due:
+            self.has_news.clear()
+
+
+def count_results(found: EndedVideos) -> int:
+    return len(found["ended"]) + len(found["missing"])

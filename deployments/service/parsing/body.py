@@ -1,0 +1,282 @@
+"""Parse a body, JSON or form, into fields and files. Bodies are limited in bytes and in values."""
+
+import re
+from codecs import BOM_UTF8
+from collections import Counter
+from collections.abc import Container, Mapping
+from dataclasses import dataclass, field, replace
+from itertools import chain, groupby, islice
+from typing import Any
+
+from pydantic_core import from_json
+
+from aiprod_components.errors import InvalidRequestError, shown
+from aiprod_components.media.readers import video_probe
+from aiprod_components.pipelines.request.tracks import MOST_POINTS, MOST_TRACKS
+
+MAX_BYTES = 35_000_000  # of JSON, a gRPC message or a form's texts, which are copied many times
+MAX_WITH_FILES = MAX_BYTES + video_probe.MAX_BYTES
+MAX_VALUES = 2000  # in a body beside its tracks, at any depth; real requests have far fewer
+TRACKS, MAX_TRACK_VALUES = "tracks", MOST_TRACKS * (1 + 4 * MOST_POINTS)  # a point is a list of three numbers
+MOST_MARKS = 3 * MAX_VALUES + MAX_TRACK_VALUES + 1  # texts, commas, lists and objects that JSON of so many values can have
+MARK = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"?|[,\[{]', re.DOTALL)
+EXACT = 2**53  # larger doubles do not hold every integer
+BRACKETED = re.compile(r"[^\[\]]+(\[[^\[\]]*\]){1,4}")
+JSON_BEGINS = ("[", "{")
+JSON_NUMBER = re.compile(r"-?(0|[1-9]\d{0,30})(\.\d{1,30})?([eE][+-]?\d{1,4})?", re.ASCII)
+BOOLEANS = {"true": True, "false": False, "True": True, "False": False}  # JSON's and Python's
+# Fields whose empty value is not their default: no negative prompt in place of the model's, and guidance with its own default settings.
+EMPTY_VALUES: Mapping[str, object] = {"negative_prompt": "", "projected_guidance": {}, "audio_guidance": {}}
+
+
+@dataclass(frozen=True)
+class Body:
+    """What the client sent, under its names. A form's values are texts.
+
+    `sent_as` has the client's names of the fields that were translated (`other_clients.py`).
+    """
+
+    fields: dict[str, Any]
+    files: dict[str, bytes] = field(default_factory=dict)
+    is_json: bool = False
+    sent_as: Mapping[str, str] = field(default_factory=dict[str, str])
+    is_edit: bool = False  # whether its reference video gives the default length
+    ends_with_keyframe: bool = False  # whether its one keyframe is for the last frame, whichever that is
+    hashed_fields: Mapping[str, Any] | None = None  # what an idempotency key compares; None: fields
+
+    def with_files(self, files: Mapping[str, bytes]) -> "Body":
+        """Return the body with these files in place of the fields of their names. Raises InvalidRequestError."""
+        if twice := files.keys() & self.files.keys():
+            raise _twice(min(twice))
+        fields = {name: value for name, value in self.fields.items() if name not in files}
+        return replace(self, fields=fields, files={**self.files, **files})
+
+    def count_bytes(self) -> int:
+        """Count the bytes of its files and texts, which may be data URLs."""
+        return _count_bytes([self.files, self.fields])
+
+
+def _count_bytes(whole: Any) -> int:
+    size = 0
+    waiting = [whole]
+    while waiting:
+        match value := waiting.pop():
+            case str() | bytes():
+                size += len(value)
+            case dict():
+                waiting.extend(value.values())
+            case list():
+                waiting.extend(value)
+            case _:
+                pass
+    return size
+
+
+def parse_json(data: bytes) -> Body:
+    """Parse a JSON object, perhaps after a byte order mark. Raises InvalidRequestError for anything else."""
+    data = data.removeprefix(BOM_UTF8)
+    check_marks(data)
+    try:
+        fields = from_json(data)
+    except ValueError as error:
+        raise InvalidRequestError(f"the body is not JSON: {error}") from error
+    if not isinstance(fields, dict):
+        raise InvalidRequestError(f"the body must be a JSON object, got {type(fields).__name__}")
+    check_count(fields)
+    return Body(fields, is_json=True)
+
+
+def parse_text(value: Any, *, field: str) -> Any:
+    """Return the number, boolean, list or object that a text spells, and any other value itself."""
+    if not isinstance(value, str):
+        return value
+    if value[:1] not in JSON_BEGINS:
+        return from_json(value) if JSON_NUMBER.fullmatch(value) else BOOLEANS.get(value, value)
+    check_marks(value.encode())
+    try:
+        parsed = from_json(value)
+    except ValueError as error:
+        message = f"{field} is not JSON ({error}): {shown(value)}"
+        raise InvalidRequestError(message, field=field) from error
+    check_count({field: parsed})
+    return parsed
+
+
+def drop_blanks(body: Body) -> Body:
+    """Return the body without what counts as not given: null, blank texts, and empty objects and files. `EMPTY_VALUES` stay."""
+    empty = {name: EMPTY_VALUES[name] for name, value in body.fields.items() if _is_empty_value(name, value)}
+    return replace(body, fields=(_given(body.fields) or {}) | empty, files={name: data for name, data in body.files.items() if data})
+
+
+def drop_unknown_empty(body: Body, *, known: Container[str]) -> Body:
+    """Return the body without the `EMPTY_VALUES` that its request has no field for: some clients send all fields to every model."""
+    return replace(body, fields={name: value for name, value in body.fields.items() if name in known or not _is_empty_value(name, value)})
+
+
+def _is_empty_value(name: str, value: Any) -> bool:
+    """A blank text counts as an empty one: some clients leave an empty text out of their forms."""
+    is_blank = isinstance(value, str) and _given(value) is None
+    return name in EMPTY_VALUES and EMPTY_VALUES[name] == ("" if is_blank else value)
+
+
+def _given(value: Any) -> Any:
+    """Return a value without its blank parts, or None if nothing remains. Lists keep their length."""
+    if isinstance(value, dict):
+        return {name: given for name, inner in value.items() if (given := _given(inner)) is not None} or None
+    if isinstance(value, list):
+        return [inner if isinstance(inner, str) else _given(inner) for inner in value]
+    if isinstance(value, str):
+        text = value.removeprefix("\ufeff")  # the byte order mark of a file that was pasted in
+        return None if not text or text.isspace() else text
+    return value
+
+
+def whole_numbers(value: Any) -> Any:
+    """Return a JSON value with 7 for 7.0: JSON does not tell them apart."""
+    if isinstance(value, dict):
+        return {name: whole_numbers(inner) for name, inner in value.items()}
+    if isinstance(value, list):
+        return [whole_numbers(inner) for inner in value]
+    return int(value) if isinstance(value, float) and value.is_integer() and abs(value) <= EXACT else value
+
+
+def check_marks(*texts: bytes) -> None:
+    """Raises InvalidRequestError for JSON texts with too many values together, before they are parsed.
+
+    Parsing ten million values takes seconds and a gigabyte. Commas and brackets inside of strings do not count.
+    """
+    # Enough for most bodies, at a millisecond per MB.
+    if sum(text.count(mark) for text in texts for mark in (b",", b"[", b"{")) <= MOST_MARKS:
+        return
+    marks = chain.from_iterable(map(MARK.finditer, texts))
+    if any(islice(marks, MOST_MARKS, None)):
+        raise _too_many()
+
+
+def check_count(fields: Any) -> None:
+    """Raises InvalidRequestError for too many values (pydantic needs minutes to report a million faults) and for NUL.
+
+    PostgreSQL cannot store NUL.
+    """
+    tracks = fields.get(TRACKS) if isinstance(fields, dict) else None
+    if _has_more(tracks, MAX_TRACK_VALUES):
+        raise too_many_points()
+    if _has_more(fields if tracks is None else fields | {TRACKS: None}, MAX_VALUES):
+        raise _too_many()
+
+
+def _has_more(whole: Any, most: int) -> bool:
+    count, waiting = 0, [whole]
+    while waiting:
+        value = waiting.pop()
+        inner = value.values() if isinstance(value, dict) else value if isinstance(value, list) else ()
+        if isinstance(value, str) and "\0" in value:
+            raise InvalidRequestError("a text contains the character NUL; leave it out")
+        count += len(inner)
+        if count > most:
+            return True
+        waiting.extend(inner)
+    return False
+
+
+def too_many_points() -> InvalidRequestError:
+    return InvalidRequestError(f"tracks must be at most {MOST_TRACKS} of at most {MOST_POINTS} points each; leave some out", field=TRACKS)
+
+
+def _too_many() -> InvalidRequestError:
+    return InvalidRequestError(f"the body has more than {MAX_VALUES} values; leave out what is not needed")
+
+
+def parse_form(items: list[tuple[str, str | bytes]]) -> Body:
+    """Parse a form's fields. Brackets in names stand for nested values, as OpenAI's client sends its `extra_body`:
+
+    `outer[inner]=x` is {"outer": {"inner": "x"}}, `list[]=x` is {"list": ["x"]}, and `list[][inner]=x` is {"list": [{"inner": "x"}]}.
+    """
+    fields: dict[str, Any] = {}
+    files: dict[str, bytes] = {}
+    listed: dict[str, list[tuple[list[str], str]]] = {}
+    for name, value in items:
+        path = _path_of(name)
+        if path[0] in files or (isinstance(value, bytes) and (name in fields or name in listed)):
+            raise _twice(name)
+        if isinstance(value, bytes):
+            files[name] = value
+        elif len(path) > 2 and not path[1]:
+            listed.setdefault(path[0], []).append((path[2:], value))
+        else:
+            _put(fields, path, value, name=name)
+    for name, parts in listed.items():
+        if name in fields:
+            raise _twice(name)
+        fields[name] = [_make_object(rows, name=name) for rows in _rows(parts, name=name)]
+    check_count(fields)
+    return Body(fields, files)
+
+
+def _path_of(name: str) -> list[str]:
+    """Split a field's name: a[b][] is a, b and an empty part, which stands for the next item of a list."""
+    if not BRACKETED.fullmatch(name):
+        return [name]
+    outer, *inner = name.split("[")
+    return [outer, *(part.removesuffix("]") for part in inner)]
+
+
+def _put(into: dict[str, Any], path: list[str], value: str, *, name: str) -> None:
+    key, *rest = path
+    if not rest:
+        if key in into:
+            raise _twice(name)
+        into[key] = value
+        return
+    inner = into.setdefault(key, {} if rest[0] else [])
+    if isinstance(inner, list) and rest == [""]:
+        inner.append(value)
+    elif isinstance(inner, dict) and rest[0]:
+        _put(inner, rest, value, name=name)
+    else:
+        raise _twice(name)
+
+
+Parts = list[tuple[list[str], str]]
+
+
+def _rows(parts: Parts, *, name: str) -> list[Parts]:
+    """Sort the parts of a list of objects by object. Clients send them object by object, or as OpenAI's does, field by field."""
+    keys = ["/".join(path) for path, _ in parts]
+    counts = Counter(keys)
+    if len(set(counts.values())) == 1:
+        seen: Counter[str] = Counter()
+        rows: list[Parts] = [[] for _ in range(counts[keys[0]])]
+        for key, part in zip(keys, parts, strict=True):
+            rows[seen[key]].append(part)
+            seen[key] += 1
+        return rows
+    if len(list(groupby(keys))) == len(counts):
+        # OpenAI's client sends all names, then all scales. With unequal numbers a scale could end up at another LoRA.
+        raise InvalidRequestError(f"{name}: the values cannot be matched to objects; send the list as JSON text", field=name)
+    return _row_by_row(keys, parts)
+
+
+def _row_by_row(keys: list[str], parts: Parts) -> list[Parts]:
+    """A new object begins where a field repeats."""
+    rows: list[Parts] = []
+    there: set[str] = set()
+    for key, part in zip(keys, parts, strict=True):
+        if not rows or key in there:
+            rows.append([])
+            there = set()
+        rows[-1].append(part)
+        there.add(key)
+    return rows
+
+
+def _make_object(parts: Parts, *, name: str) -> dict[str, Any]:
+    group: dict[str, Any] = {}
+    for path, value in parts:
+        _put(group, path, value, name=name)
+    return group
+
+
+def _twice(name: str) -> InvalidRequestError:
+    field = name.partition("[")[0]
+    return InvalidRequestError(f"{name} is given twice; give it once", field=field)

@@ -1,0 +1,71 @@
+"""Threads that read request bodies. Decoding media may take a minute, so each tenant has a limit and texts have threads of their own."""
+
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from concurrent.futures import Executor, ThreadPoolExecutor
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, Protocol, TypeVar
+
+from aiprod_components.errors import RateLimitedError
+from deployments.messages.threads import await_thread
+from deployments.service.parsing.body import Body
+from deployments.service.parsing.other_clients import MAY_HOLD_MEDIA
+from deployments.service.parsing.uploads import MEDIA_NAMES
+
+TEXT_THREADS, MEDIA_THREADS = 2, 3
+MEDIA_PER_TENANT = 2  # bodies with media that are read at a time: one thread is always left for other tenants
+WAITING_PER_TENANT = 128  # bodies with media that are read or wait; `UploadRoom` bounds their bytes
+
+T = TypeVar("T")
+
+
+class RunInThread(Protocol):
+    """Calls a function in a thread and returns its result."""
+
+    def __call__(self, call: Callable[..., T], /, *arguments: Any) -> Awaitable[T]: ...
+
+
+@dataclass
+class _MediaQueue:
+    """A tenant's bodies with media: `length` counts those that are read and those that wait."""
+
+    slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(MEDIA_PER_TENANT))
+    length: int = 0
+
+
+class BodyThreads:
+    """Apart from the threads that ask the database, so that slow uploads hold up nobody else's requests."""
+
+    def __init__(self) -> None:
+        self._text = ThreadPoolExecutor(TEXT_THREADS, "text-reader")
+        self._media = ThreadPoolExecutor(MEDIA_THREADS, "media-reader")
+        self._queues: dict[str, _MediaQueue] = {}
+
+    @asynccontextmanager
+    async def reserve(self, tenant: str, *, media: bool) -> AsyncGenerator[RunInThread, None]:
+        """Wait for the tenant's turn and give a function that runs others in a thread. Raises RateLimitedError when too many wait."""
+        if not media:
+            yield partial(_run, self._text)
+            return
+        queue = self._queues.setdefault(tenant, _MediaQueue())
+        if queue.length >= WAITING_PER_TENANT:
+            raise RateLimitedError(f"{WAITING_PER_TENANT} of your requests with pictures or videos are being read; try again in 5 s")
+        queue.length += 1
+        try:
+            async with queue.slots:
+                yield partial(_run, self._media)
+        finally:
+            queue.length -= 1
+            if not queue.length:
+                del self._queues[tenant]
+
+
+def has_media(body: Body) -> bool:
+    """Whether a body may have pictures, videos or sounds, or URLs of them."""
+    return bool(body.files) or any(body.fields.get(name) is not None for name in MEDIA_NAMES | MAY_HOLD_MEDIA)
+
+
+async def _run(threads: Executor, call: Callable[..., T], /, *arguments: Any) -> T:
+    return await await_thread(threads.submit(call, *arguments), on_cancel=lambda: None)

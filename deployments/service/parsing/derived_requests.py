@@ -1,0 +1,172 @@
+"""Requests that build on a finished video: remixes, extensions, edits, and the video of a draft."""
+
+import json
+import math
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+
+from pydantic import Field
+
+from aiprod_components.errors import InvalidRequestError, MissingArtifactError, NotFoundError, shown
+from aiprod_components.families.base import Family
+from aiprod_components.pipelines.features.first_frame import plan_video
+from aiprod_components.pipelines.request.derived import extend_request, remix_request
+from aiprod_components.pipelines.request.field_errors import Model, validated
+from aiprod_components.pipelines.request.nearest_sizes import nearest
+from aiprod_components.pipelines.request.video_request import VideoRequest
+from deployments.jobs.records import Job
+from deployments.service.documents.videos import requested_of
+from deployments.service.job_plans import load_job_request, read_counted
+from deployments.service.parsing.body import Body, drop_unknown_empty
+from deployments.service.parsing.job_options import JobFields, inherited_options
+from deployments.service.parsing.other_clients import errors_as_sent, translate
+from deployments.service.parsing.request_reader import (
+    AllowPartial,
+    PlannedRequest,
+    RequestReader,
+    Seconds,
+    Strict,
+    changed_seconds,
+    client_names,
+    describe_changes,
+    plan_request,
+    refuse_losses,
+)
+from deployments.service.parsing.shapes import SHAPE_FIELDS
+from deployments.service.parsing.uploads import unwrap_medium
+from deployments.service.upload_budget import CountBytes
+from deployments.storage.artifacts import file_key
+from deployments.storage.stores import Storage
+
+REFERENCE = "reference_video"
+# An edit has these fields of its source, unless the body has them, or others that say the same.
+INHERITED = {"size": ("width", "height", *SHAPE_FIELDS), "num_frames": ("seconds", "fps", "model"), "fps": ()}
+
+Changed = tuple[VideoRequest, list[str]]  # a new request, and what its client should know
+
+
+class FinishFields(JobFields):
+    """The body of a finish. It may be left out."""
+
+
+class RemixFields(JobFields):
+    """The body of a remix."""
+
+    prompt: str = Field(min_length=1, description="What the new video shows.")
+    allow_partial: AllowPartial = False
+
+
+class ExtensionFields(RemixFields):
+    """The body of an extension."""
+
+    seconds: Seconds = Field(le=86_400, description="How many seconds to add; the nearest that the model can make.")
+    strict: Strict = False
+
+
+def split_source(body: Body) -> tuple[str | None, Body]:
+    """Return the id that the field `video` names, and the body without it. An uploaded `video` has none, and becomes the reference."""
+    body = translate(body)
+    fields, files = dict(body.fields), dict(body.files)
+    video = unwrap_medium(fields.pop("video", None), "video_url")
+    if "video" in files and video is None:
+        files[REFERENCE] = files.pop("video")
+        return None, replace(body, fields=fields, files=files, is_edit=True)
+    if isinstance(video, Mapping) and set(video) in ({"video_url"}, {"file_id"}):
+        return None, replace(body, fields={**fields, REFERENCE: dict(video)}, is_edit=True)
+    if isinstance(video, Mapping) and set(video) == {"id"} and isinstance(video["id"], str):
+        return video["id"], replace(body, fields=fields)
+    given = "nothing" if video is None else shown(video)
+    raise InvalidRequestError(f'video must be {{"id": …}} of a finished video, or a file in a multipart body, got {given}', field="video")
+
+
+class DerivedRequests:
+    """Plans requests from the job of a finished video. Every method blocks, and counts the files that it reads."""
+
+    def __init__(self, reader: RequestReader, storage: Storage, count: CountBytes) -> None:
+        self._reader = reader
+        self._storage = storage
+        self._count = count
+
+    def remix(self, source: Job, body: Body) -> PlannedRequest:
+        """Plan the source's request with another prompt."""
+        fields = _validate(RemixFields, body)
+        return self._plan(source, fields, lambda request, family: (remix_request(request, prompt=fields.prompt), []))
+
+    def finish(self, draft: Job, body: Body) -> PlannedRequest:
+        """Plan the draft's request as if it had asked for the video at once."""
+        fields = _validate(FinishFields, body)
+        planned = self._plan(draft, fields, lambda request, family: (request.model_copy(update={"draft": False}), []))
+        begun = plan_video(planned.request.model_copy(update={"draft": True}), family=planned.family, families=self._reader.families)
+        return replace(planned, finishes=(draft.id, begun))
+
+    def extend(self, source: Job, body: Body) -> PlannedRequest:
+        """Plan a longer video that begins with the source."""
+        fields = _validate(ExtensionFields, body)
+
+        def extend(request: VideoRequest, family: Family) -> Changed:
+            rate, step, room = request.frame_rate, family.grid.time, family.limits.max_frames - request.num_frames
+            possible = range(step, room + 1, step)
+            if possible and fields.seconds * rate > room:
+                longest = math.floor(100 * possible[-1] / rate) / 100
+                raise InvalidRequestError(f"seconds must be at most {longest:g} for this video, got {fields.seconds:g}", field="seconds")
+            num_frames = nearest(fields.seconds * rate, possible or (step,))
+            warnings = describe_changes(
+                changed_seconds(fields.seconds, num_frames=num_frames, rate=rate), family=family, strict=fields.strict
+            )
+            with client_names({"num_frames": "seconds"}):
+                return extend_request(request, prompt=fields.prompt, num_frames=num_frames, family=family), warnings
+
+        return replace(self._plan(source, fields, extend), extends=source.id)
+
+    def edit_body(self, source: Job, body: Body) -> Body:
+        """Return the body of a request whose reference video is the source."""
+        requested = requested_of(source)
+        if requested["size"] is None:
+            raise InvalidRequestError(
+                f"video {source.id} is a sound file; download it, and send it as sound of a new video instead", field="video"
+            )
+        if requested["num_frames"] == 1:
+            raise InvalidRequestError(f"video {source.id} is a still; send it as input_reference of a new video instead", field="video")
+        # Length and rate as they were asked for: at a doubled rate the model might not make as many.
+        own = {"size": requested["size"], "num_frames": source.record["num_frames"], "fps": source.record["frame_rate"]}
+        inherited = {name: own[name] for name, others in INHERITED.items() if body.fields.keys().isdisjoint(others)}
+        defaults = {"model": source.family, **inherited, **inherited_options(source)}
+        if not body.is_json:
+            defaults = {name: value if isinstance(value, str) else json.dumps(value) for name, value in defaults.items()}
+        return replace(body, fields=defaults | body.fields, files={**body.files, REFERENCE: self._video(source)}, is_edit=True)
+
+    def _plan(self, source: Job, fields: JobFields, change: Callable[[VideoRequest, Family], Changed]) -> PlannedRequest:
+        self._reader.check_fault(source.family)
+        given = fields.model_dump(exclude_unset=True)
+        fields = fields.model_copy(update=inherited_options(source) | given)
+        if source.family not in self._reader.families:
+            raise NotFoundError(f"model {source.family} of video {source.id} is not served any more", field="video")
+        family = self._reader.families[source.family]
+        with client_names():
+            try:
+                stored = load_job_request(source, family=family, storage=self._storage, count=self._count)
+                request, warnings = change(stored, family)
+            except MissingArtifactError as error:
+                raise NotFoundError(f"the uploads of video {source.id} do not exist any more", field="video") from error
+            planned = plan_request(request, family=family, families=self._reader.families, options=fields, warnings=warnings)
+            if isinstance(fields, RemixFields) and planned.losses:
+                accepted = plan_request(stored, family=family, families=self._reader.families, options=fields).losses
+                refuse_losses((loss for loss in planned.losses if loss not in accepted), allowed=fields.allow_partial)
+        return planned
+
+    def _video(self, source: Job) -> bytes:
+        assert source.output is not None, "a completed job has an output"
+        try:
+            return read_counted(file_key(source.output["prefix"], "video"), self._storage, self._count)
+        except MissingArtifactError as error:
+            raise NotFoundError(f"the file of video {source.id} does not exist any more", field="video") from error
+
+
+def _validate(kind: type[Model], body: Body) -> Model:
+    """Validate a body's fields. Texts may stand for numbers, since a form has nothing else."""
+    body = drop_unknown_empty(translate(body), known=kind.model_fields)
+    if body.files:
+        name = next(iter(body.files))
+        raise InvalidRequestError(f"{name} is a file, and this request takes none; leave it out", field=name)
+    with errors_as_sent(body):
+        return validated(kind, body.fields)

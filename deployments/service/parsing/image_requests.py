@@ -1,0 +1,88 @@
+"""the body of a request for pictures -> the body of a job of one frame for each"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import Annotated, Any, Literal
+
+from pydantic import BaseModel, BeforeValidator, Field
+
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.pipelines.request.field_errors import validated
+from aiprod_components.pipelines.request.video_request import MAX_SEED
+from deployments.service.parsing.body import BOOLEANS, Body, drop_blanks
+from deployments.service.parsing.job_options import LONGEST_USER
+from deployments.service.parsing.other_clients import Quality, errors_as_sent, translate
+
+OF_VIDEOS = ("num_frames", "seconds")
+
+
+def _read_boolean(value: object) -> object:
+    return BOOLEANS.get(value, value) if isinstance(value, str) else value
+
+
+def _read_format(value: object) -> object:
+    return "jpeg" if value == "jpg" else value
+
+
+class ImageFields(BaseModel, extra="allow", hide_input_in_errors=True):
+    """The body of a request for images. It also takes the fields of a video request, but for its length."""
+
+    prompt: str = Field(min_length=1, description="What the images show.")
+    model: str | None = Field(default=None, description="A model family, or FAMILY/PIPELINE.")
+    n: int = Field(default=1, ge=1, le=10, description="Number of images.")
+    size: str | None = Field(default=None, description="WIDTHxHEIGHT in pixels, or `auto`: a given image's shape, else the model's own.")
+    seed: int = Field(default=-1, ge=-1, le=MAX_SEED, description="Seed of the first image; the others count on from it. -1: any.")
+    output_format: Annotated[Literal["png", "webp", "jpeg"], BeforeValidator(_read_format)] = "png"
+    response_format: Literal["b64_json", "url"] = Field(default="b64_json", description="A `url` opens without an API key for an hour.")
+    quality: Quality = Field(default="auto", description="`low` and `medium` are `acceleration: regular`; `high` and above are `none`.")
+    background: Literal["auto", "opaque"] = "auto"
+    moderation: Literal["auto", "low"] = Field(default="auto", description="The operator decides.")
+    stream: Annotated[Literal[False], BeforeValidator(_read_boolean)] = False
+    user: str | None = Field(default=None, description="Your end user, for usage reports.")
+    safety_identifier: str | None = Field(default=None, description="Another name of `user`.")
+
+
+def read_images(body: Body) -> tuple[ImageFields, list[Body]]:
+    """Return the route's own fields, and the body of each picture's job. Raises InvalidRequestError."""
+    sent = drop_blanks(body)
+    body = translate(body, keep=("n",))
+    if length := next((name for name in OF_VIDEOS if name in body.fields), None):
+        raise InvalidRequestError(f"{length} is for videos; leave it out, or ask POST /v1/videos", field=length)
+    with errors_as_sent(body):
+        asked = validated(ImageFields, body.fields)
+    passed = _job_fields(body, asked)
+    # Stored hashes cover the untranslated fields, without `user`.
+    hashed = _job_fields(sent, asked)
+    if asked.user is not None:
+        passed["user"] = asked.user[:LONGEST_USER]  # this route is released without a limit
+
+    def body_of(number: int) -> Body:
+        own = {"num_frames": 1} | ({} if asked.seed < 0 else {"seed": (asked.seed + number) % (MAX_SEED + 1)})
+        added = {name: value if body.is_json else str(value) for name, value in own.items()}
+        return replace(body, fields=passed | added, hashed_fields=hashed | added)
+
+    return asked, [body_of(number) for number in range(asked.n)]
+
+
+def _job_fields(body: Body, asked: ImageFields) -> dict[str, Any]:
+    """Return the fields of a body that describe all its pictures."""
+    own = ImageFields.model_fields
+    fields = {name: value for name, value in body.fields.items() if name not in own}
+    for name in ("model", "size"):
+        if body.fields.get(name) not in (None, "auto"):
+            fields[name] = body.fields[name]
+    return {"prompt": asked.prompt, "output_format": asked.output_format, **fields}
+
+
+@contextmanager
+def picture_errors() -> Iterator[None]:
+    """Let errors about the fields that `read_images` has set name the model instead."""
+    try:
+        yield
+    except InvalidRequestError as error:
+        # These two are valid for every model that makes pictures.
+        if error.field not in ("output_format", "num_frames"):
+            raise
+        message = "model: this model or pipeline makes no single pictures; name another"
+        raise InvalidRequestError(message, field="model") from error

@@ -1,0 +1,54 @@
+"""The options of a job, and which of them a job takes from the one that it is made from."""
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Annotated, Any
+
+from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, StringConstraints
+
+from deployments.jobs.records import Job
+from deployments.service.documents.batches import Labels
+from deployments.service.parsing.body import parse_text
+
+LONGEST_USER = 256
+
+
+class JobFields(BaseModel):
+    """The fields of a body that are about its job, whatever that makes."""
+
+    model_config = ConfigDict(extra="forbid", frozen=True, hide_input_in_errors=True)
+
+    priority: int = Field(default=0, ge=-100, le=100, description="Higher runs earlier, among your own waiting videos.")
+    deadline_seconds: float | None = Field(
+        default=None,
+        gt=0,
+        allow_inf_nan=False,
+        description="How soon you need the video. It gets more of your share where videos divide GPUs. A late one still completes.",
+    )
+    webhook_url: Annotated[str, StringConstraints(strip_whitespace=True)] = Field(
+        default="", max_length=2000, description="URL to notify when the video is completed, failed or cancelled."
+    )
+    stream: bool = Field(default=False, description="Let a long video be played while it is made, at GET /v1/videos/{id}/stream.")
+    user: str = Field(default="", max_length=LONGEST_USER, description="Your end user, for usage reports.")
+    metadata: Annotated[Labels, BeforeValidator(partial(parse_text, field="metadata"))] = Field(
+        default_factory=dict[str, str],
+        description="Up to 16 texts of your own, such as an order's id. The video and its webhook show them.",
+    )
+
+
+# Each field of JobFields -> its value in a stored job, or None if derived jobs do not inherit it.
+FROM_SOURCE: Mapping[str, Callable[[Job], Any] | None] = {
+    "priority": None,  # it says how urgent one request is
+    "deadline_seconds": None,
+    "webhook_url": None,  # its receiver expects one event
+    "stream": lambda job: job.is_streamed,
+    "user": lambda job: job.end_user,
+    "metadata": lambda job: job.metadata,
+}
+
+
+def inherited_options(source: Job) -> dict[str, Any]:
+    """Return the options that a job made from `source` has, unless its request gives them."""
+    # A field that the table lacks fails here, so that no new option is lost in silence.
+    readers = {name: FROM_SOURCE[name] for name in JobFields.model_fields}
+    return {name: value for name, read in readers.items() if read and (value := read(source))}

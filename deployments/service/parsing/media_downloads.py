@@ -1,0 +1,67 @@
+"""Download the media that a request body names by URL, and put them into the body."""
+
+import asyncio
+import base64
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from typing import Any
+
+from aiprod_components.errors import InvalidRequestError
+from aiprod_components.media.readers import image_decoder, video_probe
+from aiprod_components.pipelines.keyframe_interpolation import MOST_KEYFRAMES
+from deployments.outgoing import Outgoing
+from deployments.service.parsing.body import Body
+from deployments.service.parsing.uploads import LISTS, URL_KEYS, large_media, placed_media, with_large_files
+from deployments.service.upload_budget import CountBytes
+
+WEB_URL = re.compile("https?://", re.IGNORECASE)
+MOST_DOWNLOADS, AT_ONCE = 3 + MOST_KEYFRAMES, 4  # for one body
+
+
+async def download_media(body: Body, outgoing: Outgoing, count: CountBytes) -> Body:
+    """Return the body with files and data URLs in place of web URLs. Raises InvalidRequestError where the server may not fetch them."""
+    urls = {url: field for field, url in web_urls(body.fields)}
+    if len(urls) > MOST_DOWNLOADS:
+        raise InvalidRequestError(f"the body names {len(urls)} addresses, and at most {MOST_DOWNLOADS} are fetched; send files")
+    if not urls:
+        return body
+    large = {name: url for name, url in large_media(body.fields).items() if isinstance(url, str) and url in urls}
+    small = {url for field, url in web_urls(body.fields) if field.rpartition(".")[0] not in large}
+    slots = asyncio.Semaphore(AT_ONCE)
+
+    async def download(url: str, field: str) -> bytes:
+        most = image_decoder.MAX_BYTES if url in small else video_probe.MAX_BYTES
+        async with slots:
+            return await outgoing.fetch(url, field=field, max_bytes=most, count=count)
+
+    downloads = [asyncio.create_task(download(url, field)) for url, field in urls.items()]
+    try:
+        contents = dict(zip(urls, await asyncio.gather(*downloads), strict=True))
+    finally:
+        for task in downloads:  # when one fails, `gather` lets the others go on
+            task.cancel()
+    body = with_large_files(body, {name: contents[url] for name, url in large.items()})
+    data_urls = {url: f"data:application/octet-stream;base64,{base64.b64encode(contents[url]).decode()}" for url in small}
+    media = {name: body.fields[name] for name in (*URL_KEYS, *LISTS) if name in body.fields}
+    return replace(body, fields=body.fields | _replace_urls(media, data_urls))
+
+
+def web_urls(fields: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yield each field that names its medium by a web URL, with the URL."""
+    for field, medium in placed_media(fields).items():
+        for name in URL_KEYS.values():
+            url = medium.get(name) if isinstance(medium, Mapping) else None
+            if isinstance(url, str) and WEB_URL.match(url):
+                yield f"{field}.{name}", url
+
+
+def _replace_urls(value: Any, data_urls: Mapping[str, str]) -> Any:
+    if isinstance(value, Mapping):
+        return {
+            name: data_urls.get(inner, inner) if name in URL_KEYS.values() and isinstance(inner, str) else _replace_urls(inner, data_urls)
+            for name, inner in value.items()
+        }
+    if isinstance(value, list):
+        return [_replace_urls(inner, data_urls) for inner in value]
+    return value

@@ -1,0 +1,67 @@
+"""what a client calls a model -> the name under which it is served"""
+
+from collections.abc import Iterable, Mapping
+
+from aiprod_components.families.base import Family
+from aiprod_components.hub.catalogue import CATALOGUE, short_name
+from aiprod_components.pipelines import PIPELINES
+
+DEFAULT = "default"  # what the benchmarks of SGLang and vLLM-Omni send, unless they are told a name
+
+
+class ModelNames:
+    """Knows each model by its own name, by the operator's `aliases`, and by its name on the hub.
+
+    Case does not matter. A name that fits several models means the first of them.
+    `unavailable` are the names of families that could not be loaded.
+    """
+
+    def __init__(
+        self,
+        families: Mapping[str, Family],
+        *,
+        unavailable: Iterable[str],
+        default: str,
+        aliases: Mapping[str, str],
+    ) -> None:
+        own = [*families, *unavailable]
+        self._own = own
+        named = [(name, name) for name in own]
+        named += aliases.items()
+        for name, family in families.items():
+            if hub_name := family.hub_name:
+                named += [(hub_name, name), (short_name(hub_name) or name, name)]
+        named += [(CATALOGUE[name].repository, name) for name in own if name in CATALOGUE]
+        self._spellings = list(dict.fromkeys(spelling for spelling, _ in named))
+        self._models = _first_of_each([*named, (DEFAULT, default)])
+        # A downloaded copy keeps the NAME of ORG/NAME, and other servers call it by its path.
+        self._folders = _first_of_each(
+            (family.weights.name, name) for name, family in families.items() if family.weights is not None and family.hub_name is None
+        )
+
+    def resolve(self, model: str) -> str:
+        """Return FAMILY or FAMILY/PIPELINE for NAME[/PIPELINE], and an unknown name as it is."""
+        if served := self._models.get(model.lower()):
+            return served
+        name, _, last = model.rpartition("/")
+        if name in self._own:
+            return model
+        if last in PIPELINES and (served := self._find(name)):
+            return f"{served.partition('/')[0]}/{last}"
+        return self._find(model) or model
+
+    def aliases_of(self, name: str) -> list[str]:
+        """Return a family's other names, without that of its folder."""
+        others = (spelling for spelling in self._spellings if spelling != name)
+        return [other for other in others if self.resolve(other).partition("/")[0] == name]
+
+    def _find(self, name: str) -> str | None:
+        folder = name.rstrip("/").rpartition("/")[2]
+        return self._models.get(name.lower()) or self._folders.get(folder.lower())
+
+
+def _first_of_each(named: Iterable[tuple[str, str]]) -> dict[str, str]:
+    models: dict[str, str] = {}
+    for spelling, model in named:
+        models.setdefault(spelling.lower(), model)
+    return models

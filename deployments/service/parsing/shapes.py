@@ -1,0 +1,80 @@
+"""`aspect_ratio` and `resolution` of a body -> the nearest size that a pipeline can make"""
+
+import math
+import re
+from dataclasses import dataclass, replace
+
+from aiprod_components.errors import InvalidRequestError, shown
+from aiprod_components.pipelines.request.nearest_sizes import SAME_SHAPE, Size, Sizes, nearest
+from deployments.service.parsing.body import Body
+
+SHAPE_FIELDS = ("aspect_ratio", "resolution")
+RATIO = re.compile(r"(\d{1,5}(?:\.\d{1,5})?) ?: ?(\d{1,5}(?:\.\d{1,5})?)", re.ASCII)
+LINES = re.compile(r"([1-9]\d{1,3})p", re.ASCII)
+NAMED_LINES = {"1k": 1024, "2k": 1440, "4k": 2160}
+
+Change = tuple[str, str, str]  # a field, what was asked for, and the nearest that the family can make
+
+
+@dataclass(frozen=True)
+class Shape:
+    """What a body asks of its size: width over height, and the pixels of the shorter side."""
+
+    aspect: float | None
+    lines: int | None
+    sent: dict[str, str]
+
+    def size_among(self, sizes: Sizes, *, usual: Size) -> Size:
+        """Return the nearest size. What was not asked for is as in the `usual` one."""
+        aspect = self.aspect or usual[0] / usual[1]
+        if self.lines is None:
+            return sizes.shaped(aspect, area=math.prod(usual))
+        width = round(self.lines * max(aspect, 1))
+        height = round(self.lines / min(aspect, 1))
+        on_grid = nearest(width, sizes.widths), nearest(height, sizes.heights)
+        is_possible = sizes.covers(width, height) and sizes.covers(*on_grid)
+        return on_grid if is_possible else sizes.nearest(width, height)
+
+    def changes(self, size: Size, *, slack: float = 0.0) -> list[Change]:
+        """Return the fields that a size does not meet. Its lines may differ by the share `slack`."""
+        width, height = size
+        missed: list[str] = []
+        if self.aspect and not math.isclose(width, self.aspect * height, rel_tol=SAME_SHAPE):
+            missed.append("aspect_ratio")
+        if self.lines and not math.isclose(min(size), self.lines, rel_tol=slack):
+            missed.append("resolution")
+        return [(field, self.sent[field], f"{width}x{height}") for field in missed]
+
+    def check_agrees(self, size: Size) -> None:
+        """Raise InvalidRequestError if the body's own `size` says something else."""
+        for field, asked, given in self.changes(size, slack=SAME_SHAPE):
+            raise InvalidRequestError(f"{field} {asked} and size {given} disagree; leave one out", field=field)
+
+
+def split_shape(body: Body) -> tuple[Shape | None, Body]:
+    """Return the shape that a body asks for, and the body without it. Raises InvalidRequestError."""
+    sent = {name: str(body.fields.get(name, "auto")).strip() for name in SHAPE_FIELDS}
+    rest = {name: value for name, value in body.fields.items() if name not in SHAPE_FIELDS}
+    shape = Shape(_read_aspect(sent["aspect_ratio"]), _read_lines(sent["resolution"]), sent)
+    return shape if shape.aspect or shape.lines else None, replace(body, fields=rest)
+
+
+def _read_aspect(text: str) -> float | None:
+    if text.lower() == "auto":
+        return None
+    sides = RATIO.fullmatch(text)
+    if sides is None or not float(sides[1]) or not float(sides[2]):
+        message = f'aspect_ratio must be WIDTH:HEIGHT, such as "16:9", got {shown(text)}'
+        raise InvalidRequestError(message, field="aspect_ratio")
+    return float(sides[1]) / float(sides[2])
+
+
+def _read_lines(text: str) -> int | None:
+    if text.lower() == "auto":
+        return None
+    if lines := LINES.fullmatch(text.lower()):
+        return int(lines[1])
+    if text.lower() not in NAMED_LINES:
+        message = f'resolution must be the shorter side, such as "720p", or 1K, 2K or 4K, got {shown(text)}'
+        raise InvalidRequestError(f"{message}; send WIDTHxHEIGHT as size", field="resolution")
+    return NAMED_LINES[text.lower()]

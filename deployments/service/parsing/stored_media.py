@@ -1,0 +1,71 @@
+"""Read the media that a request body names by `file_id`, and put them into the body."""
+
+import base64
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+from aiprod_components.errors import InvalidRequestError, MissingArtifactError, NotFoundError, shown
+from deployments.service.parsing.body import MAX_BYTES, MAX_WITH_FILES, Body
+from deployments.service.parsing.uploads import LISTS, URL_KEYS, large_media, placed_media, with_large_files
+from deployments.service.upload_budget import CountBytes
+from deployments.storage.artifacts import batch_file_key
+from deployments.storage.stores import Storage
+from deployments.storage.threads import in_store_thread
+
+FILE_ID = "file_id"
+
+
+async def read_stored_media(body: Body, storage: Storage, *, tenant: str, count: CountBytes) -> Body:
+    """Return the body with contents in place of the ids of the tenant's files. Raises InvalidRequestError or NotFoundError."""
+    if not any(map(_names_file, placed_media(body.fields).values())):
+        return body
+    return await in_store_thread(_StoredMedia(storage, tenant, count).put_into, body)
+
+
+def _names_file(medium: Any) -> bool:
+    return isinstance(medium, Mapping) and FILE_ID in medium
+
+
+class _StoredMedia:
+    """The files of one body. Together they may be as large as a body."""
+
+    def __init__(self, storage: Storage, tenant: str, count: CountBytes) -> None:
+        self._storage = storage
+        self._tenant = tenant
+        self._count = count
+        self._bytes = 0
+
+    def put_into(self, body: Body) -> Body:
+        """Turn pictures into data URLs, then videos and sounds into files."""
+        large = large_media(body.fields, key=FILE_ID)
+        fields = body.fields
+        media = {name: self._with_url(fields[name], key, at=name) for name, key in URL_KEYS.items() if name in fields and name not in large}
+        for name, key in LISTS.items():
+            if isinstance(listed := fields.get(name), list):
+                placed = {f"{name}.{index}": each for index, each in enumerate(listed)}
+                media[name] = [each if at in large else self._with_url(each, key, at=at) for at, each in placed.items()]
+        files = {name: self._read(file_id, field=f"{name}.{FILE_ID}", most=MAX_WITH_FILES) for name, file_id in large.items()}
+        return with_large_files(replace(body, fields={**fields, **media}), files)
+
+    def _with_url(self, medium: Any, key: str, *, at: str) -> Any:
+        if not _names_file(medium):
+            return medium
+        if key in medium:
+            raise InvalidRequestError(f"{at} has both {FILE_ID} and {key}; leave one out", field=at)
+        data = self._read(medium[FILE_ID], field=f"{at}.{FILE_ID}", most=MAX_BYTES)
+        others = {name: value for name, value in medium.items() if name != FILE_ID}
+        return {**others, key: f"data:application/octet-stream;base64,{base64.b64encode(data).decode()}"}
+
+    def _read(self, file_id: Any, *, field: str, most: int) -> bytes:
+        if not isinstance(file_id, str):
+            raise InvalidRequestError(f"{field} must be the id that POST /v1/files has returned, got {shown(file_id)}", field=field)
+        file = self._storage.files.get(self._tenant, file_id, field)
+        self._bytes += file.bytes
+        if self._bytes > most:
+            raise InvalidRequestError(f"{field}: the files of a request must have at most {most} bytes; use smaller ones", field=field)
+        self._count(file.bytes)
+        try:
+            return self._storage.artifacts.get(batch_file_key(file.id))
+        except MissingArtifactError as error:
+            raise NotFoundError(f"the content of file {file.id} does not exist any more; upload it again", field=field) from error

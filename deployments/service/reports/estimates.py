@@ -1,0 +1,84 @@
+"""a plan, and the receipts of the latest completed jobs -> the time and price to expect
+
+Attention's time grows faster than its work. So a step is compared with those of the nearest size,
+not with the mean rate of its stage, which is enough for autoscaling.
+"""
+
+import math
+import statistics
+from collections import defaultdict, deque
+from collections.abc import Iterable
+from contextlib import suppress
+from functools import partial
+from typing import NamedTuple
+
+from aiprod_components.errors import DatabaseUnavailableError
+from aiprod_components.plan import Plan
+from aiprod_components.stage_table import SAMPLING
+from deployments.jobs.db.threads import in_database_thread
+from deployments.jobs.live import CompletedJob, LiveJobs
+from deployments.jobs.work import Task, from_text, graph_of
+from deployments.service.documents.catalogue import Expected
+
+READ_JOBS = 200  # at a time, the latest
+READ_SECONDS = 2.0
+KEPT_STEPS = 50  # of each stage
+
+
+class Sample(NamedTuple):
+    """What a step took for so many units of work."""
+
+    units: float
+    seconds: float
+    gpu_seconds: float
+
+
+class Estimator:
+    """Learns from the completed jobs of all tenants. Use it in one event loop."""
+
+    def __init__(self, jobs: LiveJobs, *, gpu_hour_price: float | None) -> None:
+        self._jobs = jobs
+        self._price = gpu_hour_price
+        self._samples: dict[str, deque[Sample]] = defaultdict(lambda: deque(maxlen=KEPT_STEPS))
+        self._learned_at = 0.0
+
+    async def expect(self, plan: Plan) -> Expected | None:
+        """Return None until the stages that take most of the plan's time have been measured."""
+        read = partial(self._jobs.completed_since, self._learned_at, limit=READ_JOBS)
+        with suppress(DatabaseUnavailableError):  # a plan needs no database
+            self._learn(await in_database_thread(read, seconds=READ_SECONDS))
+        tasks = graph_of(plan).tasks
+        heavy = [task for task in tasks if task.stage in SAMPLING]
+        heavy.append(max(tasks, key=lambda task: task.units))
+        if any(task.deployment not in self._samples for task in heavy):
+            return None
+        steps = [self._estimate(task) for task in tasks if task.deployment in self._samples]
+        gpu_seconds = sum(step.gpu_seconds for step in steps)
+        return Expected(
+            seconds=round(sum(step.seconds for step in steps), 3),
+            gpu_seconds=round(gpu_seconds, 3),
+            money=None if self._price is None else round(gpu_seconds * self._price / 3600, 6),
+        )
+
+    def _learn(self, completed: Iterable[CompletedJob]) -> None:
+        known_until = self._learned_at  # another request may have read the same jobs meanwhile
+        for job in (job for job in completed if job.at > known_until):
+            self._learned_at = job.at
+            tasks = {task.step: task for task in from_text(job.family, job.work)}
+            for receipt in job.receipts:
+                task = tasks.get(receipt["step"])
+                if task is not None and not receipt["cache_hit"]:
+                    seconds = receipt["run_seconds"] + receipt.get("host_seconds", 0.0)
+                    gpu_seconds = receipt["run_seconds"] * receipt.get("gpus", 0)
+                    self._samples[task.deployment].append(Sample(task.units, seconds, gpu_seconds))
+
+    def _estimate(self, task: Task) -> Sample:
+        """Scale the steps of the nearest size. Their median leaves out a slow first call."""
+        samples = self._samples[task.deployment]
+        sizes = {sample.units for sample in samples}
+        nearest = min(sizes, key=lambda units: abs(math.log1p(units) - math.log1p(task.units)))
+        alike = [sample for sample in samples if sample.units == nearest]
+        scale = task.units / nearest if nearest else 1.0
+        seconds = statistics.median_low(sample.seconds for sample in alike)
+        gpu_seconds = statistics.median_low(sample.gpu_seconds for sample in alike)
+        return Sample(task.units, scale * seconds, scale * gpu_seconds)

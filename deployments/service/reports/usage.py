@@ -1,0 +1,122 @@
+"""a request for usage -> the report that its caller may see, as an object or as CSV"""
+
+import csv
+import io
+import time
+from typing import Annotated, Literal
+
+from pydantic import BaseModel, Field
+from typing_extensions import TypedDict
+
+from aiprod_components.errors import InvalidRequestError, shown
+from deployments.config.settings import AnalyticsArgs
+from deployments.jobs.analytics import DAY
+from deployments.jobs.db.database import Database
+from deployments.jobs.usage import GROUPS, UsageQuery, UsageRow, columns_of, read_usage
+from deployments.service.auth import Caller
+from deployments.service.filters import FORMS, KeyId, Name, read_period, stored_name, visible_tenant
+from deployments.service.parsing.model_names import ModelNames
+from deployments.service.reports.query_queue import ReportQueue
+
+USUAL_DAYS = 30
+FORMULA_STARTS = ("=", "+", "-", "@")
+
+
+class UsageFields(BaseModel):
+    """The query of a request for usage."""
+
+    since: Name | None = Field(
+        default=None,
+        description=f"The start: {FORMS}. Default: {USUAL_DAYS} days before the end.",
+    )
+    until: Name | None = Field(
+        default=None,
+        description="The end; a month or a day is included. Default: today.",
+    )
+    group_by: list[str] = Field(
+        default=["tenant", "key", "user"],
+        description=f"Some of {', '.join(GROUPS)}; repeated, or with commas.",
+    )
+    tenant: Name | None = Field(default=None, description="Count only this tenant's jobs.")
+    key: KeyId | None = Field(default=None, description="Count only the jobs of this key id.")
+    user: Name | None = Field(default=None, description="Count only this end user's jobs.")
+    model: Name | None = Field(default=None, description="Count only this model's jobs.")
+    format: Literal["json", "csv"] = Field(default="json", description="The form of the answer.")
+
+
+class UsageReport(TypedDict):
+    """What the jobs have used that ended from `since` to before `until`, in seconds since 1970."""
+
+    object: Literal["usage"]
+    since: float
+    until: float
+    columns: Annotated[list[str], Field(description="The fields of each row, in order.")]
+    gpu_hour_price: float | None
+    warnings: list[str]
+    data: list[UsageRow]
+
+
+class UsageService:
+    """Makes reports of usage. Raises AiprodErrors only."""
+
+    def __init__(self, args: AnalyticsArgs, database: Database, names: ModelNames) -> None:
+        self._names = names
+        self._args = args
+        self._database = database
+        self._queue = ReportQueue()
+
+    async def report(self, asked: UsageFields, *, caller: Caller) -> UsageReport:
+        """Report on all tenants to an admin, and else on the caller's own."""
+        tomorrow = (time.time() // DAY + 1) * DAY
+        since, until = read_period(asked.since, asked.until)
+        if until is None:
+            until = max(tomorrow, since or 0.0)
+        if since is None:
+            since = until - USUAL_DAYS * DAY
+        filters = _read_filters(asked, caller)
+        if model := stored_name(asked.model, self._names):
+            filters["model"] = model
+        query = UsageQuery(since, until, _read_groups(asked.group_by), filters)
+        price = self._args.gpu_hour_price
+        rows = await self._queue.run(read_usage, self._database, query, price, tenant=caller.tenant)
+        kept = self._args.kept_days
+        warning = f"only the last {kept} days are kept (analytics.kept_days); earlier jobs are missing"
+        return {
+            "object": "usage",
+            "since": since,
+            "until": until,
+            "columns": columns_of(query.group_by),
+            "gpu_hour_price": price,
+            "warnings": [warning] if since < tomorrow - kept * DAY else [],
+            "data": rows,
+        }
+
+
+def to_csv(report: UsageReport) -> str:
+    """Write a report's rows below a header, as RFC 4180 has it."""
+    text = io.StringIO()
+    csv.writer(text).writerow(report["columns"])
+    rows = (map(_guard_cell, row.values()) for row in report["data"])
+    csv.writer(text, quoting=csv.QUOTE_NONNUMERIC).writerows(rows)
+    return text.getvalue()
+
+
+def _guard_cell(value: object) -> object:
+    """Put an apostrophe before a text that a spreadsheet would run as a formula."""
+    is_formula = isinstance(value, str) and value.lstrip().startswith(FORMULA_STARTS)
+    return f"'{value}" if is_formula else value
+
+
+def _read_groups(texts: list[str]) -> list[str]:
+    names = [name.strip() for text in texts for name in text.split(",")]
+    for name in names:
+        if name not in GROUPS:
+            message = f"group_by must be some of {', '.join(GROUPS)}, got {shown(name)}"
+            raise InvalidRequestError(message, field="group_by")
+    return list(dict.fromkeys(names))
+
+
+def _read_filters(asked: UsageFields, caller: Caller) -> dict[str, str]:
+    filters = asked.model_dump(include=set(GROUPS), exclude_none=True)
+    tenant = visible_tenant(asked.tenant, caller)
+    return filters if tenant is None else {**filters, "tenant": tenant}

@@ -1,0 +1,91 @@
+"""the parts of a job's stream in the artifact store -> its bytes from any offset on, as far as they are made, and then as they come
+
+Only the store connects a client with the job. So no replica waits for a client, and nothing is read before the client asks for it.
+"""
+
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from contextlib import aclosing
+from dataclasses import dataclass
+
+from aiprod_components.errors import ConflictError, InvalidRequestError, NotFoundError, UnsatisfiableRangeError
+from aiprod_components.media.output.codec_names import media_type_of
+from deployments.jobs.records import COMPLETED, LIVE, Job
+from deployments.service.content import Content
+from deployments.service.file_ranges import FileRange
+from deployments.storage.artifacts import ArtifactStore, part_key
+from deployments.storage.threads import in_store_thread
+
+HEADER_BYTES = 2048  # of a fragmented mp4, at most
+
+
+@dataclass(frozen=True)
+class Piece:
+    """Bytes of a stream, and their offset in it. A large piece may only name them as `file`."""
+
+    data: bytes
+    offset: int
+    media_type: str
+    file: FileRange | None = None
+
+
+class Streams:
+    """Reads streams. That of a job without parts is its finished file, which `content_of` finds."""
+
+    def __init__(self, store: ArtifactStore, content_of: Callable[[Job], Awaitable[Content]], *, must_be_checked: bool) -> None:
+        self._store, self._content_of, self._must_be_checked = store, content_of, must_be_checked
+
+    async def read(
+        self, job: Job, changes: AsyncIterator[Job | None], *, offset: int, length: int | None, names_files: bool = False
+    ) -> AsyncGenerator[Piece, None]:
+        """Yield `length` bytes at most; at the stream's end one empty piece. Raises ConflictError when the job fails or is cancelled.
+
+        With `names_files`, large pieces are not read.
+        """
+        if offset < 0:
+            raise InvalidRequestError(f"offset must be at least 0, got {offset}", field="offset")
+        begin, media_type = 0, ""
+        async with aclosing(self._files(job, changes)) as files:
+            async for key, size, media_type in files:
+                at, end = max(offset, begin), begin + size if length is None else min(begin + size, offset + length)
+                file = FileRange(key, at - begin, end - begin)
+                if names_files and file.is_large:
+                    yield Piece(b"", at, media_type, file)
+                else:
+                    async for data in self._store.read(key, start=file.start, end=file.end):
+                        yield Piece(data, at, media_type)
+                        at += len(data)
+                begin += size
+                if length is not None and begin >= offset + length:
+                    return
+        if offset > begin:
+            raise UnsatisfiableRangeError(f"offset must be from 0 to {begin}, the stream's size, got {offset}", field="offset", size=begin)
+        if offset == begin:
+            yield Piece(b"", offset, media_type)
+
+    async def _files(self, job: Job, changes: AsyncIterator[Job | None]) -> AsyncGenerator[tuple[str, int, str], None]:
+        """Yield key, size and media type of each file of the stream. A job is completed only when all of its parts are there."""
+        number, media_type = 0, ""
+        while job.status in (*LIVE, COMPLETED):
+            if job.is_stream_broken:
+                raise ConflictError(
+                    f"the stream of video {job.id} is broken off, since its beginning was made anew; download its content instead",
+                    field="video_id",
+                )
+            key = part_key(job.id, number, is_checked=self._must_be_checked)
+            if job.is_streamed and (stat := await in_store_thread(self._store.stat, key)):
+                media_type = media_type or media_type_of(await anext(self._store.read(key, start=0, end=min(stat.size, HEADER_BYTES))))
+                yield key, stat.size, media_type
+                number += 1
+            elif job.status == COMPLETED:
+                if not number:
+                    content = await self._content_of(job)
+                    yield content.key, content.size, content.media_type
+                elif number < (job.output or {}).get("parts", 0):  # files are deleted before their job
+                    raise NotFoundError(f"video {job.id} was deleted")
+                return
+            elif (changed := await anext(changes)) is None:
+                raise NotFoundError(f"video {job.id} was deleted")
+            else:
+                job = changed
+        reason = "was cancelled" if job.error is None else f"has failed ({job.error['code']}): {job.error['message']}"
+        raise ConflictError(f"video {job.id} {reason}", field="video_id")

@@ -1,0 +1,74 @@
+"""Create a video and wait for it in one call, so that a repeated call makes no second video."""
+
+import asyncio
+from collections.abc import AsyncGenerator, Coroutine
+from contextlib import asynccontextmanager
+from typing import Any, TypeVar
+
+from aiprod_components.errors import AiprodError, NotFoundError, UnwatchedError
+from deployments.service.auth import Caller
+from deployments.service.parsing.body import Body
+from deployments.service.videos import Created, VideoService
+from deployments.telemetry.logs import logger
+
+log = logger(__name__)
+
+T = TypeVar("T")
+
+_detached: set["asyncio.Task[Any]"] = set()  # the event loop holds tasks only weakly
+
+
+@asynccontextmanager
+async def created_for_waiting(
+    service: VideoService, body: Body, *, caller: Caller, idempotency_key: str | None
+) -> AsyncGenerator[Created, None]:
+    """Create a video for a client that waits inside this context.
+
+    With an idempotency key the video goes on whatever becomes of the call, since a retry finds it.
+    Without one, leaving by cancellation or an error cancels the video; where that fails, the error
+    becomes UnwatchedError. Nothing is stored before the client is allowed to wait.
+    """
+    with service.reserve_stream(caller):
+        creating = _detach(service.create(body, caller=caller, idempotency_key=idempotency_key, with_position=False))
+        del body  # its files must not stay in memory while the client waits
+        if idempotency_key is not None:
+            yield await asyncio.shield(creating)
+            return
+
+        async def cancel() -> bool:
+            return await asyncio.shield(_detach(_cancel(service, creating, caller)))
+
+        try:
+            yield await asyncio.shield(creating)
+        except (asyncio.CancelledError, GeneratorExit):
+            await cancel()
+            raise
+        except Exception as error:
+            was_refused = creating.exception() is not None
+            if was_refused or await cancel():
+                raise
+            video_id = creating.result().video["id"]
+            log.exception("waiting for %s failed", video_id)
+            raise UnwatchedError(f"video {video_id} was created, but waiting for it failed; poll GET /v1/videos/{video_id}") from error
+
+
+def _detach(work: Coroutine[Any, Any, T]) -> "asyncio.Task[T]":
+    """Start work that must end although its client may disconnect at any moment."""
+    task = asyncio.create_task(work)
+    _detached.add(task)
+    task.add_done_callback(_detached.discard)
+    task.add_done_callback(lambda task: task.cancelled() or task.exception())  # nobody may be left to read it
+    return task
+
+
+async def _cancel(service: VideoService, creating: "asyncio.Task[Created]", caller: Caller) -> bool:
+    """Cancel a video once it has an id. Return False if it goes on."""
+    try:
+        created = await creating
+        await service.cancel(created.video["id"], caller=caller)
+    except NotFoundError:  # deleted meanwhile
+        return True
+    except AiprodError as error:
+        log.info("a video whose client has left was not cancelled: %s", error)  # refused, just ended, or the database cannot be reached
+        return False
+    return True

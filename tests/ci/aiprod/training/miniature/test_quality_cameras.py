@@ -1,0 +1,17 @@
+"""The shipped LoRAs move the camera as they are asked to."""
+
+import pytest
+
+from aiprod.training.miniature.quality.cameras import ground_shows
+from aiprod.training.miniature.quality.examiner import Examiner
+from aiprod.training.miniature.world.scenes import CAMERAS, Scene, Thing
+from aiprod_components.architectures import make_family
+from tests.support.parameters import slow_but
+
+SCENE = Scene((Thing("ball", "red", "big", "stays still", "slowly", (0.0, 0.0)),), "teal", "dots")
+
+
+@pytest.mark.parametrize("camera", slow_but(list(CAMERAS), "dolly left"))
+def test_the_ground_moves_as_under_this_camera_and_no_other(camera):
+    sample = Examiner(make_family("miniature")).ask(SCENE, 0, pipeline="distilled", camera=camera.replace(" ", "_"))
+    assert [each for each in CAMERAS if ground_shows(sample, each)] == [camera]

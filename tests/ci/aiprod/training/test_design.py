@@ -1,0 +1,73 @@
+"""The networks of a new model depart from the specification only where its recipe says so."""
+
+from dataclasses import replace
+from itertools import pairwise
+
+import pytest
+import torch
+import torch.nn.functional as F
+
+from aiprod.training.objectives.backbones import tokens_in
+from aiprod.training.objectives.prompts import context_of
+from aiprod.training.pretrain.recipe import ModelRecipe
+from aiprod.training.pretrain.sizes import SIZES
+from aiprod_components.models.aiprod_v2 import specified
+from aiprod_components.models.aiprod_v2.backbone import HybridBackbone
+from aiprod_components.models.aiprod_v2.builder import random_network
+from aiprod_components.models.tiling import Tiling, decode_stream
+from aiprod_components.values import VideoShape
+from tests.support.aiprod.training.gpus import new_recipe
+
+VIDEO = VideoShape(5, 64, 64, 24.0)
+
+
+def released(recipe):
+    """Return the recipe as 0.3.0 has written it."""
+    return ModelRecipe.model_validate(recipe.model_dump(exclude={"design", "refinement_sigmas", "depth_estimator", "pose_estimator"}))
+
+
+def share_of_input(config):
+    """Return how much of the last state of a narrow, untrained backbone is its input."""
+    torch.manual_seed(0)
+    backbone = HybridBackbone(replace(config, latent_channels=16, width=64, heads=2))
+    tokens = tokens_in(torch.randn(1, 16, 2, 4, 4), torch.ones(1, 1, 2, 4, 4), video=VIDEO)
+    x, shared = backbone.begin(tokens, context_of(torch.randn(1, 8, 256), torch.ones(1, 8, dtype=torch.bool), video=VIDEO))
+    last = backbone.after_first(backbone.relate(0, x, shared), shared)
+    return F.cosine_similarity(x.flatten(), last.flatten(), dim=0).square().item()
+
+
+def test_the_specified_depth_passes_its_input_through():
+    recipe = new_recipe("specified")
+    assert share_of_input(recipe.sized.backbone) > 0.99 and share_of_input(recipe.sized.sound_stream.sound) > 0.99
+    assert share_of_input(released(recipe).sized.backbone) < 0.05
+
+
+def test_a_released_run_keeps_its_networks_and_its_stage_2():
+    size = released(new_recipe("specified")).sized
+    assert (size.backbone, size.vae, size.sound_stream) == (specified.BACKBONE, specified.VAE, specified.SOUND_STREAM)
+    assert (size.model.refinement_sigmas, size.drafts.lowest) == ((0.909375, 0.725, 0.421875, 0.0), 0.7)
+
+
+@pytest.mark.parametrize("name", SIZES)
+def test_stage_2_keeps_the_energy_of_normal_texture(name):
+    """With the exact velocity of a normal variable, an Euler step multiplies it by a known factor."""
+    size, variance = new_recipe(name).sized, 0.25
+    sigmas = size.model.refinement_sigmas
+    energy = (1 - sigmas[0]) ** 2 * variance + sigmas[0] ** 2
+    for sigma, following in pairwise(sigmas):
+        energy *= (1 + (following - sigma) * (sigma - (1 - sigma) * variance) / ((1 - sigma) ** 2 * variance + sigma**2)) ** 2
+    assert energy > 0.8 * variance
+    assert size.drafts.lowest < sigmas[0] < size.drafts.highest
+
+
+def test_the_pixel_filter_gives_the_same_frames_in_chunks():
+    vae = random_network(new_recipe("tiny").sized.vae)
+    torch.manual_seed(0)
+    latents = 0.3 * torch.randn(1, 64, 4, 2, 2)
+    unfiltered = vae.decode(latents)
+    for weight in vae.filter.parameters():
+        weight.normal_(std=0.05)
+    whole = vae.decode(latents)
+    assert (whole - unfiltered).abs().mean() > 0.01
+    torch.testing.assert_close(torch.cat(list(decode_stream(vae, latents, tiling=Tiling(8, 0, 1))), dim=2), whole)
+    torch.testing.assert_close(vae.decode(latents, last=2), whole[:, :, -2:])

@@ -1,5 +1,0 @@
-"""Offer this subject's fixtures."""
-
-from tests.support.api.fixtures import api, make_api_here
-
-__all__ = ["api", "make_api_here"]

@@ -1,5 +1,0 @@
-"""Offer this subject's fixtures."""
-
-from tests.support.api.grpc.fixtures import api, client, fail_with, target
-
-__all__ = ["api", "client", "fail_with", "target"]

@@ -1,0 +1,5 @@
+"""Offer this subject's fixtures."""
+
+from tests.support.deployments.telemetry.fixtures import here, nowhere
+
+__all__ = ["here", "nowhere"]

@@ -1,5 +1,0 @@
-"""Offer this subject's fixtures."""
-
-from tests.support.diffusers.fixtures import _no_previews, _one_thread, folder_of, own_folders
-
-__all__ = ["_no_previews", "_one_thread", "folder_of", "own_folders"]

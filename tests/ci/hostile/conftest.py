@@ -1,5 +1,0 @@
-"""Offer this subject's fixtures."""
-
-from tests.support.hostile.fixtures import nothing_is_left
-
-__all__ = ["nothing_is_left"]

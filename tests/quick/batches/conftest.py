@@ -1,5 +1,0 @@
-"""Offer this subject's fixtures."""
-
-from tests.support.batches.fixtures import database, make_world, world
-
-__all__ = ["database", "make_world", "world"]

@@ -1,0 +1,5 @@
+"""Offer this subject's fixtures."""
+
+from tests.support.deployments.moderation.fixtures import moderator
+
+__all__ = ["moderator"]

@@ -1,0 +1,34 @@
+"""a finished video -> what lies in the artifact store of it"""
+
+import pytest
+import torch
+
+from aiprod_components.media.output.encode import encode_mp4, encode_sound
+from aiprod_components.tensors import Frames, Waveform
+from aiprod_components.values import SOUND_TYPES, Video, VideoShape
+from deployments.messages.orders import Publish
+from deployments.replica.publish import publish
+from deployments.storage.artifacts import ArtifactStore
+
+TO = Publish("videos/video_1/1", "video_1", "miniature", "any")
+
+
+def test_a_video_is_published_with_a_thumbnail_and_a_sprite_sheet(tmp_path):
+    store = ArtifactStore(f"file://{tmp_path}")
+    data = encode_mp4(Frames(torch.zeros(1, 5, 32, 32, 3, dtype=torch.uint8), 16.0))
+    published = publish(Video(data, VideoShape(5, 32, 32, 16.0), "digest"), store=store, to=TO)
+    assert {name: kind for name, (kind, _) in published.files.items()} == {
+        "thumbnail": "image/webp",
+        "spritesheet": "image/jpeg",
+        "video": "video/mp4",
+    }
+    assert sorted(store.keys_under(TO.prefix)) == [f"{TO.prefix}/{name}" for name in ("spritesheet", "thumbnail", "video")]
+
+
+@pytest.mark.parametrize("container", SOUND_TYPES)
+def test_a_sound_is_published_alone(container, tmp_path):
+    store = ArtifactStore(f"file://{tmp_path}")
+    data = encode_sound(Waveform(torch.zeros(1, 2, 4800), 48_000), container=container)
+    published = publish(Video(data, VideoShape(2, 0, 0, 20.0), "digest", SOUND_TYPES[container]), store=store, to=TO)
+    assert published.files == {"video": (SOUND_TYPES[container], len(data))}
+    assert store.keys_under(TO.prefix) == [f"{TO.prefix}/video"] and store.get(f"{TO.prefix}/video") == data

@@ -1,5 +1,0 @@
-"""Offer this subject's fixtures."""
-
-from tests.support.telemetry.fixtures import here, nowhere
-
-__all__ = ["here", "nowhere"]

@@ -1,0 +1,29 @@
+"""Build small models and arrivals for tests."""
+
+from collections.abc import Sequence
+from typing import Any
+
+import numpy as np
+
+from aiprod.capacity.simulation.model import Line, Model, Visit
+from aiprod.capacity.traffic import Columns
+
+
+def tandem(seconds: Sequence[float], replicas: Sequence[int], *, hop: float = 0.0, spread: float = 0.0, **options: Any) -> Model:
+    """One class of jobs that visits all lines in order."""
+    lines = tuple(Line(f"line {place}", count) for place, count in enumerate(replicas))
+    visits = tuple(Visit(place, takes, spread, (place - 1,) if place else (), hop) for place, takes in enumerate(seconds))
+    return Model(lines, (visits,), (0,), **options)
+
+
+def arrivals(at: Sequence[float], *, kind: Sequence[int] | None = None, cancelled_at: dict[int, float] | None = None) -> Columns:
+    ends = np.full(len(at), np.inf)
+    for job, time in (cancelled_at or {}).items():
+        ends[job] = time
+    return Columns(np.array(at, dtype=float), np.array(kind or [0] * len(at)), ends)
+
+
+def poisson(rate: float, seconds: float, *, seed: int = 1) -> Columns:
+    rng = np.random.default_rng(seed)
+    at = np.cumsum(rng.exponential(1 / rate, size=int(rate * seconds)))
+    return Columns(at, np.zeros(len(at), dtype=np.int64), np.full(len(at), np.inf))
