@@ -22,9 +22,7 @@ COPY serve_config.yaml ./
 COPY aiprod_components aiprod_components
 COPY deployments deployments
 COPY aiprod_client aiprod_client
-COPY aiprod_capacity aiprod_capacity
 COPY aiprod aiprod
-COPY aiprod_cli aiprod_cli
 COPY examples/capacity examples/capacity
 COPY k8s/base k8s/base
 COPY k8s/components k8s/components

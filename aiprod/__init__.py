@@ -9,20 +9,25 @@
 The names in `__all__` are public; the modules of this package are not.
 """
 
-from aiprod.local.generator import VideoGenerator
-from aiprod_client.settings import Keyframe, VideoSettings
-from aiprod_client.video import GeneratedVideo, JobProgress, StageTime
-from aiprod_components.devices.cores import limit_default_threads
-from aiprod_components.errors import (
-    AiprodError,
-    CheckpointError,
-    ConfigError,
-    DeviceMemoryError,
-    InvalidRequestError,
-    UnknownModelError,
-)
+from importlib import import_module
+from typing import TYPE_CHECKING, Any
 
-limit_default_threads()  # none of the imports above loads torch
+from aiprod_components.devices.cores import limit_default_threads
+
+if TYPE_CHECKING:
+    from aiprod.local.generator import VideoGenerator
+    from aiprod_client.settings import Keyframe, VideoSettings
+    from aiprod_client.video import GeneratedVideo, JobProgress, StageTime
+    from aiprod_components.errors import (
+        AiprodError,
+        CheckpointError,
+        ConfigError,
+        DeviceMemoryError,
+        InvalidRequestError,
+        UnknownModelError,
+    )
+
+limit_default_threads()  # before anything loads torch
 
 __all__ = [
     "AiprodError",
@@ -38,3 +43,16 @@ __all__ = [
     "VideoGenerator",
     "VideoSettings",
 ]
+
+# Where the public names are. They are imported at their first use, since `aiprod --help` imports this package too.
+_MODULES = ("aiprod_components.errors", "aiprod_client.settings", "aiprod_client.video", "aiprod.local.generator")
+
+
+def __getattr__(name: str) -> Any:
+    if name not in __all__:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return next(getattr(module, name) for module in map(import_module, _MODULES) if hasattr(module, name))
+
+
+def __dir__() -> list[str]:
+    return __all__

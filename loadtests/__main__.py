@@ -19,7 +19,8 @@ from pathlib import Path
 from typing import IO, Any
 
 from aiprod.capacity.traffic import Traffic
-from aiprod.cli.serving.local_server import CONFIG, ServerError, free_port, running_server
+from aiprod.cli.serving.local_server import ServerError, free_port, running_server
+from aiprod.default_config import CONFIG
 from aiprod_client.client import Client
 from aiprod_client.errors import AiprodClientError
 from aiprod_client.settings import VideoSettings

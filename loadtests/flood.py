@@ -25,7 +25,8 @@ from typing import Any
 import aiohttp
 import grpc
 
-from aiprod.cli.serving.local_server import CONFIG, free_port, running_server
+from aiprod.cli.serving.local_server import free_port, running_server
+from aiprod.default_config import CONFIG
 from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.api.proto.aiprod.v1.video_pb2_grpc import VideoServiceStub
 from deployments.config.defaults import API

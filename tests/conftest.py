@@ -29,9 +29,9 @@ DEVICE = "device"
 RANKS = "ranks"
 FIRST = (GRAPH, OWN_CLUSTER, BROWSER, DEVICE, RANKS)
 # These fork from one server, whose imports take 20 s. Any other test that forks between them would replace it.
-ON_A_DEVICE = ("stages/test_on_a_device.py", "stages/test_warm_up.py", "stage/test_small_card.py", "diffusers/test_generator.py")
-ON_RANKS = ("diffusers/test_ranks.py", "diffusers/test_vae_ranks.py", "repository/test_shipped_configs.py")  # likewise
-LAST_ON_GRAPH = "diffusers/test_shared_on_serve.py"  # removing its models again would restart the API
+ON_A_DEVICE = ("stages/test_on_a_device.py", "stages/test_warm_up.py", "replica/test_small_gpu.py", "diffusers/test_generator.py")
+ON_RANKS = ("diffusers/test_ranks.py", "vae/test_vae_ranks.py", "repository/test_shipped_configs.py")  # likewise
+LAST_ON_GRAPH = "serve/test_shared_on_serve.py"  # removing its models again would restart the API
 
 install_checks()
 pytest.register_assert_rewrite("tests.support.commands", "tests.support.finishing")

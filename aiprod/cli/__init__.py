@@ -1,5 +1,1 @@
-"""The `aiprod` command, with a package for each subject."""
-
-from aiprod_components.devices.cores import limit_default_threads
-
-limit_default_threads()
+"""The `aiprod` command, with a package for each subject. `main.py` has the table of commands."""

@@ -10,9 +10,10 @@ from tempfile import NamedTemporaryFile, TemporaryDirectory
 
 from aiprod.cli.exits import AsJson, err, print_result, warn
 from aiprod.cli.groups import group
-from aiprod.cli.serving.local_server import CONFIG, free_port, running_server
+from aiprod.cli.serving.local_server import free_port, running_server
 from aiprod.cli.terminal import job_progress, startup_progress, summary
 from aiprod.cli.videos.outputs import check_media_output
+from aiprod.default_config import CONFIG
 from aiprod_client.client import Client
 from aiprod_client.settings import VideoSettings
 from aiprod_components.files.user_files import write_new

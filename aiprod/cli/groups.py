@@ -78,7 +78,7 @@ def group(name: str, *, help: str, add_completion: bool = False, cls: type[Comma
 
 
 class Entry(NamedTuple):
-    """A command's function or group as MODULE:NAME below `aiprod_cli`, and its line in the help."""
+    """A command's function or group as MODULE:NAME below `aiprod.cli`, and its line in the help."""
 
     source: str
     summary: str
@@ -97,7 +97,7 @@ class LazyCommands(Mapping[str, Any]):
         return len(self._entries)
 
     def __getitem__(self, name: str) -> Any:
-        found = resolve_name(f"aiprod_cli.{self._entries[name].source}")
+        found = resolve_name(f"aiprod.cli.{self._entries[name].source}")
         if isinstance(found, typer.Typer):
             return typer.main.get_group(found)
         alone = group(name, help="")

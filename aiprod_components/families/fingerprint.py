@@ -18,8 +18,8 @@ from aiprod_components.files.digests import Stamp, digest_of_file, digests_of_fi
 from aiprod_components.models.tensor_file import LONGEST_HEADER
 
 CODE = Path(__file__).parents[1]
-# Training makes weights, and pipelines make calls; both are hashed by themselves.
-NOT_EXECUTED_BY_STAGES = ("training", "lab", "miniature", "pipelines")
+# These make calls and hold weights, and both are hashed by themselves.
+NOT_EXECUTED_BY_STAGES = ("miniature", "pipelines")
 # The packages whose arithmetic, pictures and videos end up in results.
 PACKAGES = ("torch", "numpy", "transformers", "tokenizers", "av", "pillow", "diffusers", "ftfy")
 WHOLE, BLOCK, STRIDE = 16 << 20, 4 << 10, 2 << 20  # see `sample_of_file`

@@ -27,8 +27,8 @@ def _lazily(module: str, function: str) -> Callable[[Any], Any]:
 
 CONTROLS: "dict[str, Callable[[UInt8[Tensor, 'B T H W 3']], UInt8[Tensor, 'B T H W 3']]]" = {
     "canny": _lazily("canny", "edge_frames"),
-    "flow": _lazily("flow_pictures", "brighten"),
-    "detail": _lazily("control_pictures", "without_detail"),
+    "flow": _lazily("flow_images", "brighten"),
+    "detail": _lazily("control_images", "without_detail"),
     "video": lambda frames: frames,
 }
 KNOWN = (*CONTROLS, "tracks", "depth", "pose")  # what a LoRA's header can name

@@ -12,7 +12,8 @@ from typing import Any
 import psutil
 import yaml
 
-from aiprod.cli.serving.local_server import CONFIG, Server
+from aiprod.cli.serving.local_server import Server
+from aiprod.default_config import CONFIG
 from aiprod_components.architectures import ADDED
 from benchmarks.control_plane.costs import database_server
 from benchmarks.scaling.simulated_gpus import NAME, RECORD, STAGES, TIMES

@@ -11,7 +11,8 @@ from typing import Any
 
 from playwright.sync_api import sync_playwright
 
-from aiprod.cli.serving.local_server import CONFIG, free_port, running_server
+from aiprod.cli.serving.local_server import free_port, running_server
+from aiprod.default_config import CONFIG
 from benchmarks.measuring import read_options, save
 
 # Create a video, open it, and return the seconds until the player's time moves, and until the job is completed.

@@ -368,7 +368,7 @@ def test_a_variable_that_kubectl_changes_starts_a_cluster_and_spares_the_active_
     kuberay.start_cluster("aiprod-a")
     kuberay.report(active="aiprod-a", applications=RUNNING)
     monkeypatch.setattr(loop, "APPLY_SECONDS", 1e-9)
-    supervising = loop.Supervisor(api_server.ApiServer(None), namespace=kuberay.namespace, name="aiprod", say=lambda _: None)
+    supervising = loop.Supervisor(api_server.ApiServer(None, warn=print), namespace=kuberay.namespace, name="aiprod", say=lambda _: None)
     first = template_after("hello")
     assert template_after("wrong") != first
     worker = kuberay.plane.get(f"{kuberay.clusters}/aiprod-a")["spec"]["workerGroupSpecs"][0]["template"]["spec"]["containers"][0]

@@ -47,7 +47,7 @@ from tests.support.docs import pages
 
 ROOT = Path(__file__).parents[2]
 RELEASED = Path(__file__).parent / "released"
-SOURCES = ("aiprod", "aiprod_capacity", "aiprod_cli", "aiprod_client", "aiprod_components", "deployments", "k8s")
+SOURCES = ("aiprod", "aiprod_client", "aiprod_components", "deployments", "k8s")
 TOOLS = ("benchmarks", "loadtests", "tests")
 PUBLIC_MODULES = ("aiprod", "aiprod_client", "aiprod_client.grpc_client")
 OTHER_PUBLIC_NAMES = ("aiprod_components.watermarks:detect",)

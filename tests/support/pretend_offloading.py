@@ -39,7 +39,7 @@ def without_cuda(patch: pytest.MonkeyPatch) -> None:
     offload_blocks, check_device = placement.offload_blocks, placement.check_device
     patch.setattr(placement, "offload_blocks", lambda network, device, in_stream: offload_blocks(network, device, in_stream=False))
     patch.setattr(placement, "check_device", lambda options, device: options.offload != "none" or check_device(options, device))
-    for module in ("ltx2.loading", "modular.networks"):
+    for module in ("ltx2.loader", "modular.networks"):
         patch.setattr(f"aiprod_components.architectures.{module}.check_device", placement.check_device)
 
 

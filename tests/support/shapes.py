@@ -10,9 +10,9 @@ import jaxtyping
 
 ROOT = Path(__file__).parents[2]
 VALUES = ("values", "tensors", "watermarks")
-FOLDERS = ("diffusion", "kernels", "media", "models", "stages", "architectures/*")
+FOLDERS = ("diffusion", "kernels", "media", "models", "lora", "stages", "architectures")
 CHECKING_TESTS = (
-    *("diffusion/*", "kernels/*", "media/*", "models/*", "quick/stages/*"),
+    *("diffusion/*", "kernels/*", "media/*", "models/*", "quick/components/stages/*"),
     *("test_shapes.py", "test_parity.py", "test_fused_blocks.py", "test_wan_vae.py"),
 )
 
@@ -22,7 +22,7 @@ def install_checks() -> None:
     shaped = [
         ".".join(file.relative_to(ROOT).with_suffix("").parts)
         for folder in FOLDERS
-        for file in ROOT.glob(f"aiprod_components/{folder}/*.py")
+        for file in ROOT.glob(f"aiprod_components/{folder}/**/*.py")
         if "from jaxtyping import" in file.read_text(encoding="utf-8") and file.stem != "training"
     ]
     values = [f"aiprod_components.{name}" for name in VALUES]

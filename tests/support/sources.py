@@ -5,8 +5,6 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 FOLDERS = (
     "aiprod",
-    "aiprod_capacity",
-    "aiprod_cli",
     "aiprod_client",
     "aiprod_components",
     "benchmarks",

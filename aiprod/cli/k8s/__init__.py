@@ -54,7 +54,7 @@ def secret(
         way_out = "export each variable, and give only its name"
         raise InvalidRequestError(f"the environment has no {unset}; {way_out}", field="variables")
     manifests = read_manifests(source, namespace=namespace)
-    server = ApiServer(context)
+    server = ApiServer(context, warn=exits.warn)
     for service in (each for each in manifests if each.kind == "RayService"):
         with suppress(KubernetesError):  # writing the Secret needs neither KubeRay nor rights to its kinds
             note_first_digests(server, namespace=service.namespace, name=service.name)
@@ -100,7 +100,7 @@ def apply(
         raise InvalidRequestError(f"{source} has no RayService to wait for; leave out --wait", field="wait")
     if not unchecked:
         refuse_stale(Path(source))
-    server = ApiServer(context)
+    server = ApiServer(context, warn=exits.warn)
     change = Change(server, manifests, force=force)
     for manifest in rayservices:
         if not unchecked:
@@ -147,7 +147,7 @@ def status(
     from aiprod.kubernetes.cluster.service import read_service, read_warnings
     from aiprod.kubernetes.cluster.verdict import judge
 
-    server = ApiServer(context)
+    server = ApiServer(context, warn=exits.warn)
     service = read_service(server, namespace=namespace, name=name)
     companions = read_companions(server, namespace=namespace, download=service.download)
     warnings = read_warnings(server, service, *companions.problems)
@@ -174,7 +174,7 @@ def logs(
     from aiprod.cli.k8s.log_lines import Logs, select
     from aiprod.kubernetes.cluster.api_server import ApiServer
 
-    server = ApiServer(context)
+    server = ApiServer(context, warn=exits.warn)
     reader = Logs(server, select(server, who, namespace=namespace, name=name), namespace=namespace, container=container)
     with suppress(KeyboardInterrupt):
         _echo(printable(str(line)) for line in reader.lines(tail=tail, follow=follow))
@@ -192,13 +192,14 @@ def drain(
     as_json: AsJson = False,
 ) -> None:
     """Tell the dispatchers of the active cluster to finish their jobs and to claim no more (`aiprod drain` in its head)."""
+    from aiprod.cli.k8s.drain import drain_cluster
     from aiprod.kubernetes.cluster.api_server import ApiServer, KubernetesError
-    from aiprod.kubernetes.cluster.pod_commands import DRAIN_SECONDS, drain_cluster
+    from aiprod.kubernetes.cluster.pod_commands import DRAIN_SECONDS
     from aiprod.kubernetes.cluster.service import read_service
 
     if undo and wait:
         raise InvalidRequestError("--undo leaves nothing to wait for; leave out --wait", field="wait")
-    server = ApiServer(context)
+    server = ApiServer(context, warn=exits.warn)
     service = read_service(server, namespace=namespace, name=name)
     cluster = cluster or (service.active.name if service.active else None)
     if cluster is None:
@@ -219,7 +220,7 @@ def supervise(
     from aiprod.kubernetes.cluster.api_server import ApiServer
     from aiprod.kubernetes.supervisor.loop import Supervisor
 
-    supervisor = Supervisor(ApiServer(context), namespace=namespace, name=name, say=exits.warn)
+    supervisor = Supervisor(ApiServer(context, warn=exits.warn), namespace=namespace, name=name, say=exits.warn)
     with suppress(KeyboardInterrupt):
         supervisor.run(on_round=ready_file.touch if ready_file else lambda: None)
 
@@ -231,8 +232,8 @@ def _echo(lines: Iterable[str]) -> None:
 
 def _drain_retiring(server: "ApiServer", service: "Service") -> None:
     """Drain the replaced clusters that the supervisor has not. A failure is a warning: the service serves, and no job is lost."""
+    from aiprod.cli.k8s.drain import drain_cluster
     from aiprod.kubernetes.cluster.api_server import KubernetesError
-    from aiprod.kubernetes.cluster.pod_commands import drain_cluster
 
     for cluster in service.retiring:
         has_dispatchers = any(pod.has_api and pod.is_ready for pod in service.pods_in(cluster))

@@ -7,8 +7,8 @@ import typer
 
 from aiprod.cli.exits import FAILED, AsJson, err, print_json, warn
 from aiprod.cli.serving.keys import Config, TenantName, open_storage, require_tenant, tenants
-from aiprod.cli.serving.local_server import CONFIG
 from aiprod.cli.terminal import print_facts
+from aiprod.default_config import CONFIG
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.names import show_name
 

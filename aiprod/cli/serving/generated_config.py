@@ -22,7 +22,8 @@ from aiprod.capacity.layouts.variants import make_family_for_layout
 from aiprod.capacity.pools import pools_of
 from aiprod.capacity.serve_config import with_models
 from aiprod.capacity.slo import Slo
-from aiprod.cli.serving.server_setup import CONFIG, ServerError, child_environment
+from aiprod.cli.serving.server_setup import ServerError, child_environment
+from aiprod.default_config import CONFIG
 from aiprod_components.devices.cores import usable_cores
 from aiprod_components.errors import ConfigError, UnsupportedOptionError
 from aiprod_components.families.base import Family

@@ -15,9 +15,9 @@ import typer
 from aiprod.cli.durations import read_expires_in
 from aiprod.cli.exits import FAILED, AsJson, err, print_json, print_result, warn
 from aiprod.cli.groups import group
-from aiprod.cli.serving.local_server import CONFIG
 from aiprod.cli.terminal import moment, print_rows
 from aiprod.cli.videos.ids import HINT, whole_id
+from aiprod.default_config import CONFIG
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.names import find_flaw, find_look_alikes, show_name, suggest_name
 

@@ -12,7 +12,7 @@ import typer
 
 from aiprod.cli.exits import err, report, warn
 from aiprod.cli.models import named_models
-from aiprod.cli.serving.local_server import CONFIG, START_SECONDS, ServerError, place_of, running_server
+from aiprod.cli.serving.local_server import START_SECONDS, ServerError, place_of, running_server
 from aiprod.cli.serving.log_rotation import rotating
 from aiprod.cli.sizing.options import AsPools, LatencyGoal, TypicalField, typical_request
 from aiprod.cli.terminal import (
@@ -20,6 +20,7 @@ from aiprod.cli.terminal import (
     startup_progress,
 )
 from aiprod.cli.videos.outputs import refuse_dash
+from aiprod.default_config import CONFIG
 from aiprod_components.errors import ConfigError, InvalidRequestError
 
 

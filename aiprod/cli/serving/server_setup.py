@@ -5,8 +5,6 @@ from pathlib import Path
 
 from aiprod_components.devices.cores import environment_without_limit
 
-CONFIG = Path(__file__).parents[1] / "serve_config.yaml"  # in a checkout a link to the one at its root
-
 
 class ServerError(Exception):
     """The graph did not start; the message says why."""

@@ -8,8 +8,8 @@ import typer
 from aiprod.cli.exits import FAILED, AsJson, err, print_json, print_result
 from aiprod.cli.groups import group
 from aiprod.cli.serving.keys import Config, find_storage, open_storage
-from aiprod.cli.serving.local_server import CONFIG
 from aiprod.cli.terminal import print_facts
+from aiprod.default_config import CONFIG
 from aiprod_components.errors import InvalidRequestError
 
 storage = group("storage", help="The artifact store, when it is full, or after it or the database was lost or restored.")

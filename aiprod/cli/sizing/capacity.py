@@ -12,10 +12,10 @@ from aiprod.capacity.shipped_configs import shipped_configs
 from aiprod.cli.exits import AsJson, ServerUrl, err, print_json, warn
 from aiprod.cli.groups import group
 from aiprod.cli.models.named_models import ModelsArg, args_of_models, checked
-from aiprod.cli.serving.local_server import CONFIG
 from aiprod.cli.sizing.options import MOST_JOBS, TypicalField, typical_request
 from aiprod.cli.terminal import Terminal, make_table
 from aiprod.cli.videos.outputs import check_output
+from aiprod.default_config import CONFIG
 from aiprod_client.client import Client
 from aiprod_components.errors import AiprodError, InvalidRequestError
 from aiprod_components.files.user_files import check_unedited

@@ -12,7 +12,6 @@ from typing import Any, TypeVar
 
 import yaml
 
-from aiprod.cli.exits import warn
 from aiprod_components.extras import install_command
 
 try:
@@ -58,7 +57,8 @@ class ApiServer:
     Requests name their paths: the package's dynamic client discovers kinds without a time limit, and keeps them in a file.
     """
 
-    def __init__(self, context: str | None) -> None:
+    def __init__(self, context: str | None, *, warn: Callable[[str], None]) -> None:
+        self._warn = warn
         self._configuration = _configuration(context)
         self._client = client.ApiClient(self._configuration)
         self._warned: set[str] = set()
@@ -170,7 +170,7 @@ class ApiServer:
         for warning in response.headers.getlist("Warning"):
             if warning not in self._warned:
                 self._warned.add(warning)
-                warn(f"warning: {warning.removeprefix('299 - ')}")
+                self._warn(f"warning: {warning.removeprefix('299 - ')}")
         return response
 
     def _in_time(self, request: Callable[[], Result]) -> Result:

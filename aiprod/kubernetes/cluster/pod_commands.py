@@ -2,9 +2,6 @@
 
 from collections.abc import Iterator, Sequence
 
-import typer
-
-from aiprod.cli.terminal import printable
 from aiprod.kubernetes.cluster.api_server import ApiServer, KubernetesError
 from aiprod.kubernetes.cluster.service import HEAD, Pod, Service
 
@@ -24,9 +21,3 @@ def run_in_pod(server: ApiServer, service: Service, pod: Pod, command: Sequence[
     """Run a short command in Ray's container. Raises KubernetesError."""
     for _ in server.execute(command, seconds=COMMAND_SECONDS, namespace=service.namespace, pod=pod.name, container=pod.container):
         pass
-
-
-def drain_cluster(server: ApiServer, service: Service, cluster: str, *options: str, seconds: float = DRAIN_SECONDS) -> None:
-    """Run `aiprod drain` in a cluster's head, and print what it says."""
-    for output in run_in_head(server, service, cluster, ["aiprod", "drain", *options], seconds=seconds):
-        typer.echo(printable(output), nl=False)

@@ -7,12 +7,12 @@ from typing import Any
 
 import yaml
 
+from aiprod import default_config
 from aiprod.capacity.layouts.applications import cluster_applications
 from aiprod.capacity.layouts.control_plane import CONNECTIONS, plan_control_plane
 from aiprod.capacity.layouts.layout import Choice, Layout
 from aiprod.capacity.layouts.report import lines_of
 from aiprod.capacity.pools import LABEL, Cache, Pool, Pools, StartCache
-from aiprod.cli.serving import server_setup
 from aiprod.kubernetes.overlay.pods import API_LABEL, CACHE_CLAIM, MODELS, PART_OF, Object
 from aiprod.kubernetes.overlay.renderer import (
     BUDGETS,
@@ -191,7 +191,7 @@ def _serve_config(layout: Layout, site: Site, api_pool: Pool) -> Object:
             stage["graceful_shutdown_timeout_s"] = DRAIN_SECONDS
     applications = [*models, api]
     _share_args(applications)
-    grpc = read_yaml(server_setup.CONFIG).content["grpc_options"]
+    grpc = read_yaml(default_config.CONFIG).content["grpc_options"]
     grpc["grpc_servicer_functions"].append(LEAVING)
     return {**PROXIES, "grpc_options": grpc, "applications": applications}
 

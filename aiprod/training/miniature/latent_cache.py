@@ -1,6 +1,7 @@
 """Render clips, encode them with the VAE once, and keep the latents in a file."""
 
 import hashlib
+import inspect
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -18,6 +19,7 @@ from aiprod.training.miniature.dataset import FRAME_RATE, clips_of, scenes_of
 from aiprod.training.miniature.world.scenes import SceneMix
 from aiprod_components.files.digests import digest_of_file
 from aiprod_components.media.frames import to_unit
+from aiprod_components.miniature import palette, vocabulary
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfig
 from aiprod_components.models.checkpoint import load_model
 
@@ -94,7 +96,7 @@ def digest_of_sampling(settings: object, *, weights: Path) -> str:
 
 def _digest_of_world() -> str:
     lab = Path(__file__).parent
-    words = (lab.parent / "miniature" / name for name in ("palette.py", "vocabulary.py"))
+    words = (Path(inspect.getfile(module)) for module in (palette, vocabulary))
     return "".join(map(digest_of_file, sorted([*lab.glob("world/*.py"), lab / "dataset.py", lab / "control_clips.py", *words])))
 
 

@@ -7,7 +7,7 @@ unless their channels are last. The second is the slow fallback, and needs none.
 #include <stdlib.h>
 #include <string.h>
 
-#include "null_card.h"
+#include "null_gpu.h"
 
 #define MOST_DIMENSIONS 8
 #define ENGINES 2

@@ -5,7 +5,7 @@
 #include <string.h>
 #include <sys/mman.h>
 
-#include "null_card.h"
+#include "null_gpu.h"
 
 #define NVML_NO_PERMISSION 4
 

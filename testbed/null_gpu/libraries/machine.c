@@ -11,7 +11,7 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
-#include "null_card.h"
+#include "null_gpu.h"
 
 #define MOST_PROCESSES 1024
 #define CONTEXT_BYTES (450LL << 20) /* that the driver takes of a card for each process */

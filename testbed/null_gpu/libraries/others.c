@@ -1,7 +1,7 @@
 /* Stand in for cuBLAS, and for all functions that only make a handle. */
 #include <stdlib.h>
 
-#include "null_card.h"
+#include "null_gpu.h"
 
 #define MAKES_HANDLE(name)         \
     int name(void **handle) {      \

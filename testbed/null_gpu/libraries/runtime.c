@@ -7,7 +7,7 @@
 #include <sys/mman.h>
 #include <time.h>
 
-#include "null_card.h"
+#include "null_gpu.h"
 
 #define VERSION 13000
 #define MOST_COPIED (1 << 20) /* bytes; larger tensors have no numbers */

@@ -5,7 +5,8 @@ from ipaddress import ip_address
 import psutil
 import pytest
 
-from aiprod.cli.serving.local_server import CONFIG, free_port, running_server
+from aiprod.cli.serving.local_server import free_port, running_server
+from aiprod.default_config import CONFIG
 from aiprod_client.grpc_client import GrpcClient
 from tests.support.graph import PATIENCE
 

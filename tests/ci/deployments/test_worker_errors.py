@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from aiprod.cli.serving.local_server import CONFIG, ServerError, free_port, running_server
+from aiprod.cli.serving.local_server import ServerError, free_port, running_server
+from aiprod.default_config import CONFIG
 from deployments.local.cluster import LOGS, REASON, noting_errors
 from deployments.local.worker_errors import describe_failed_worker
 

@@ -10,8 +10,6 @@ from tests.support.docs.pages import MANUAL, PAGES, ROOT, TEXTS
 
 SOURCES = (
     "aiprod",
-    "aiprod_capacity",
-    "aiprod_cli",
     "aiprod_client",
     "aiprod_components",
     "benchmarks",

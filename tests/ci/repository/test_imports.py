@@ -11,7 +11,7 @@ import grimp
 from tests.support.bodies import image_url, picture
 
 PLANNING = (
-    *("errors", "values", "calls", "plan", "stages", "pipelines.storage", "media.uploads", "media.thumbnails"),
+    *("errors", "values", "calls", "plan", "stages", "pipelines.request.storage", "media.uploads", "media.output.thumbnails"),
     *("architectures", "families.stage_weights"),
 )
 SERVING = ("deployments.api.ingress", "deployments.dispatcher.dispatcher", "deployments.family_root", "deployments.graph")
@@ -75,7 +75,7 @@ def test_only_stages_load_torch(tmp_path: Path) -> None:
 
 def test_no_modules_import_each_other_in_a_circle() -> None:
     """Imports inside functions count too."""
-    packages = ("aiprod", "aiprod_cli", "aiprod_capacity", "aiprod_client", "deployments", "aiprod_components")
+    packages = ("aiprod", "aiprod_client", "deployments", "aiprod_components")
     graph = grimp.build_graph(*packages, cache_dir=None)
     assert (
         len(list(TopologicalSorter({name: graph.find_modules_directly_imported_by(name) for name in graph.modules}).static_order())) > 400

@@ -174,7 +174,7 @@ def assert_videos_are_made(config: Path) -> None:
 
 
 def test_configs_are_found_in_every_place() -> None:
-    assert {path.partition("/")[0] for path in SHIPPED} == {"serve_config.yaml", "aiprod_cli", "compose", "examples", "k8s"}
+    assert {path.partition("/")[0] for path in SHIPPED} == {"serve_config.yaml", "aiprod", "compose", "examples", "k8s"}
 
 
 @pytest.mark.parametrize("path", slow_but(SHIPPED, *(path for path in SHIPPED if not path.endswith(FURTHER))))

@@ -10,7 +10,7 @@ import pytest
 from deployments.version import find_version
 
 ROOT = Path(__file__).parents[3]
-PACKAGES = ("aiprod", "aiprod_capacity", "aiprod_cli", "aiprod_components", "deployments")
+PACKAGES = ("aiprod", "aiprod_components", "deployments")
 OWN_CLIENT = "aiprod_own_client/"
 
 
@@ -48,7 +48,7 @@ def test_every_shipped_package_is_marked_as_typed(server: dict[str, bytes], clie
 
 
 def test_defaults_are_those_at_the_root_of_the_repository(server: dict[str, bytes]) -> None:
-    assert server["aiprod/cli/serve_config.yaml"] == (ROOT / "serve_config.yaml").read_bytes()
+    assert server["aiprod/serve_config.yaml"] == (ROOT / "serve_config.yaml").read_bytes()
     assert server["aiprod/capacity/miniature/times.yaml"] == (ROOT / "examples/capacity/miniature/times.yaml").read_bytes()
     for name in in_repository("k8s/base", "k8s/components"):
         assert server[name.replace("k8s/", "aiprod/kubernetes/overlay/shipped/")] == (ROOT / name).read_bytes()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from aiprod.cli.serving.local_server import CONFIG
+from aiprod.default_config import CONFIG
 from deployments.config.settings import ApiArgs
 from testbed.servers.api import make_api
 from tests.support.commands import run

@@ -65,7 +65,7 @@ def test_the_ram_is_the_lowest_limit_of_the_own_cgroup_and_its_parents(machine, 
     assert total_bytes() == 2000
 
 
-@pytest.mark.parametrize("package", ["aiprod", "aiprod_capacity", "aiprod_cli", "aiprod_components", "deployments"])
+@pytest.mark.parametrize("package", ["aiprod", "aiprod_components", "deployments"])
 def test_each_package_lets_waiting_threads_sleep_before_torch_is_loaded(package):
     script = f"import os, sys, {package}; print(os.environ['OMP_WAIT_POLICY'], 'torch' in sys.modules)"
     assert run_fresh(script).stdout.split() == ["PASSIVE", "False"]
@@ -75,7 +75,7 @@ def test_each_package_lets_waiting_threads_sleep_before_torch_is_loaded(package)
 def with_one_cpu(tmp_path):
     """The first lines of a script whose container has a quota of one CPU."""
     (tmp_path / "cpu.max").write_text("100000 100000\n")
-    return f"from aiprod_components import cores; cores.CGROUPS = cores.Path({str(tmp_path)!r})\n"
+    return f"from aiprod_components.devices import cores; cores.CGROUPS = cores.Path({str(tmp_path)!r})\n"
 
 
 @pytest.mark.parametrize("entry", ["aiprod.cli.main", pytest.param("aiprod", marks=pytest.mark.slow)])

@@ -5,7 +5,7 @@ import re
 
 from tests.support.sources import SOURCES
 
-PACKAGES = ("aiprod", "aiprod_capacity", "aiprod_cli", "aiprod_client", "aiprod_components")
+PACKAGES = ("aiprod", "aiprod_client", "aiprod_components")
 WRITERS = re.compile(r"(.*\.)?(write_text|write_bytes|save_file|rmtree)|shutil\.(copy(2|file|tree)?|move)|os\.(replace|rename)|torch\.save")
 MAY_WRITE = re.compile(r"write_|save|shutil|rename|replace\(|open\(")
 # The beginning of a path -> why it writes by itself.

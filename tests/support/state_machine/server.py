@@ -41,10 +41,10 @@ SHORT_PAUSES = {
     "dispatcher.maintenance": {"REAP_SECONDS": 0.2, "SWEEP_SECONDS": 0.3},
     "dispatcher.retry_rules": {"WAIT_SECONDS": 0.1, "REPLICA_SECONDS": 0.02, "MOST_SECONDS": 0.2},
     "scheduling.policy": {"SLICE_SECONDS": 0.01, "LINGER_SECONDS": 0.02},
-    "service.watching": {"POLL_SECONDS": 0.05},
-    "stage.kept_state": {"SECONDS": 0.015},
-    "stage.progress": {"REPORT_SECONDS": 0.02},
-    "stage.reporter": {"QUIET_SECONDS": 0.04},
+    "service.watcher": {"POLL_SECONDS": 0.05},
+    "replica.sampler_checkpoints": {"SECONDS": 0.015},
+    "replica.progress": {"REPORT_SECONDS": 0.02},
+    "replica.reporter": {"QUIET_SECONDS": 0.04},
 }
 
 

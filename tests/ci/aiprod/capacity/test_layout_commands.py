@@ -13,7 +13,8 @@ from aiprod.capacity.gpus import CardKind
 from aiprod.capacity.memory.placed_stages import find_placed_stages
 from aiprod.cli import main
 from aiprod.cli.serving import generated_config, planned_start, rehearsal_process
-from aiprod.cli.serving.server_setup import CONFIG, ServerError
+from aiprod.cli.serving.server_setup import ServerError
+from aiprod.default_config import CONFIG
 from aiprod_client.client import Client
 from deployments.config.serve_config import check_config, read_config
 from tests.support.aiprod.capacity.slow_gpus import take_100_seconds_to_sample

@@ -156,7 +156,7 @@ def test_no_request_waits_for_ever_for_a_silent_server(port: socket.socket, monk
     port.listen()
     monkeypatch.setattr(api_server, "REQUEST_SECONDS", 0.1)
     with pytest.raises(UnavailableError, match="timed out"):
-        ask(ApiServer(None))
+        ask(ApiServer(None, warn=print))
 
 
 @pytest.mark.parametrize("config", ["", "{", "applications: [a]", "applications: [{deployments: [{name: denoiser}]}]"])

@@ -187,7 +187,7 @@ def test_a_film_whose_decoder_is_killed_is_not_taken_for_finished(tmp_path, monk
     def write_and_kill(*arguments, **options):
         write_planes(*arguments, **options)
         for child, command in read_commands(recursive=False).items():
-            if "sandbox_child" in " ".join(command):
+            if "sandbox.child" in " ".join(command):
                 child.kill()
 
     with monkeypatch.context() as patched:

@@ -1,1 +1,0 @@
-../../serve_config.yaml

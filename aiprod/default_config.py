@@ -1,0 +1,5 @@
+"""Name the serve config that `aiprod serve` starts by default, and that overlays for Kubernetes begin with."""
+
+from pathlib import Path
+
+CONFIG = Path(__file__).with_name("serve_config.yaml")  # in a checkout a link to the one at its root
