@@ -14,7 +14,7 @@ from aiprod_client.batches import BatchCalls
 from aiprod_client.connection import Connection, Request
 from aiprod_client.errors import AiprodClientError, NoAnswerError, VideoTimeoutError, error_of_job
 from aiprod_client.events import follow
-from aiprod_client.many import IN_FLIGHT, PATIENCE, Items, Result, Wanted
+from aiprod_client.many import IN_FLIGHT, TIMEOUT, Items, Result, Wanted
 from aiprod_client.operator_api import OperatorCalls
 from aiprod_client.responses import not_aiprod, read_links, read_page, read_record, read_video
 from aiprod_client.retries import DEFAULT_RETRIES, NO_RETRIES, Deadline, Retries
@@ -70,7 +70,7 @@ class Calls(OperatorCalls, BatchCalls):
         return await self._video(routes.new_video(body, key=idempotency_key))
 
     def create_many(
-        self, requests: Items[Wanted], *, idempotency_key: str | None = None, patience: float = PATIENCE
+        self, requests: Items[Wanted], *, idempotency_key: str | None = None, patience: float = TIMEOUT
     ) -> AsyncGenerator[Result[VideoJob], None]:
         """Create a video job for each request, and iterate over a Result for each. A full queue or the rate limit makes it wait.
 
@@ -258,7 +258,7 @@ class Calls(OperatorCalls, BatchCalls):
         return job
 
     def follow(
-        self, videos: Items[str | VideoJob | Result[VideoJob]], *, in_flight: int = IN_FLIGHT, patience: float = PATIENCE
+        self, videos: Items[str | VideoJob | Result[VideoJob]], *, in_flight: int = IN_FLIGHT, patience: float = TIMEOUT
     ) -> AsyncGenerator[Result[VideoJob], None]:
         """Iterate over a Result for each of many videos, in the order in which they end. Leaving early cancels nothing.
 

@@ -24,7 +24,7 @@ import anyio.to_thread
 from aiprod_client import many
 from aiprod_client.backends import run_each
 from aiprod_client.errors import AiprodClientError, NoAnswerError
-from aiprod_client.many import IN_FLIGHT, PATIENCE, Items, Result, Sleep, Wanted
+from aiprod_client.many import IN_FLIGHT, TIMEOUT, Items, Result, Sleep, Wanted
 from aiprod_client.playback import Failures
 from aiprod_client.retries import DEFAULT_RETRIES, LONGEST_RETRY_AFTER, is_outage
 from aiprod_client.settings import FILE_LISTS, FILES, Media, VideoSettings, as_list, read_media
@@ -116,13 +116,13 @@ class GrpcClient:
         return self._call("CreateVideo", request, idempotency_key).video
 
     def create_many(
-        self, requests: Iterable[Wanted | pb.CreateVideoRequest], *, idempotency_key: str | None = None, patience: float = PATIENCE
+        self, requests: Iterable[Wanted | pb.CreateVideoRequest], *, idempotency_key: str | None = None, patience: float = TIMEOUT
     ) -> Iterator[Result[pb.Video]]:
         """`Client.create_many`, over one stream. It takes messages too."""
         return run_each(self._streams.create_many(requests, idempotency_key=idempotency_key, patience=patience))
 
     def follow(
-        self, videos: Iterable[str | pb.Video | Result[pb.Video]], *, in_flight: int = IN_FLIGHT, patience: float = PATIENCE
+        self, videos: Iterable[str | pb.Video | Result[pb.Video]], *, in_flight: int = IN_FLIGHT, patience: float = TIMEOUT
     ) -> Iterator[Result[pb.Video]]:
         """`Client.follow`, over one stream."""
         return run_each(self._streams.follow(videos, in_flight=in_flight, patience=patience))
@@ -362,13 +362,13 @@ class AsyncGrpcClient:
         self.blocking.close()
 
     def create_many(
-        self, requests: Items[Wanted | pb.CreateVideoRequest], *, idempotency_key: str | None = None, patience: float = PATIENCE
+        self, requests: Items[Wanted | pb.CreateVideoRequest], *, idempotency_key: str | None = None, patience: float = TIMEOUT
     ) -> AsyncGenerator[Result[pb.Video], None]:
         """`AsyncClient.create_many`, over one stream. It takes messages too."""
         return self._streams.create_many(requests, idempotency_key=idempotency_key, patience=patience)
 
     def follow(
-        self, videos: Items[str | pb.Video | Result[pb.Video]], *, in_flight: int = IN_FLIGHT, patience: float = PATIENCE
+        self, videos: Items[str | pb.Video | Result[pb.Video]], *, in_flight: int = IN_FLIGHT, patience: float = TIMEOUT
     ) -> AsyncGenerator[Result[pb.Video], None]:
         """`AsyncClient.follow`, over one stream."""
         return self._streams.follow(videos, in_flight=in_flight, patience=patience)

@@ -16,9 +16,9 @@ from aiprod_client.errors import AiprodClientError
 from aiprod_client.retries import pause_for
 from aiprod_client.settings import VideoSettings
 
-IN_FLIGHT, MOST_IN_FLIGHT = 100, 1000  # videos that are followed at once: by default, and by the server's limit
+IN_FLIGHT, MAX_IN_FLIGHT = 100, 1000  # videos that are followed at once: by default, and by the server's limit
 LONGEST_KEY = 200  # characters; the server takes 255, with the index
-PATIENCE = 300.0
+TIMEOUT = 300.0
 GATHER_SECONDS = 1.0  # for which `follow` reads ids before it looks at those that it has
 AWAY_SECONDS = 1.0  # between two tries to reach a server that has stopped
 
@@ -73,8 +73,8 @@ async def each_result(
 
     An item that is a Result keeps its index, and passes through if it has an error.
     """
-    if not 1 <= in_flight <= MOST_IN_FLIGHT:
-        raise ValueError(f"in_flight must be 1 to {MOST_IN_FLIGHT}, got {in_flight}")
+    if not 1 <= in_flight <= MAX_IN_FLIGHT:
+        raise ValueError(f"in_flight must be 1 to {MAX_IN_FLIGHT}, got {in_flight}")
     source, flying = _Source(items), 0
     pending: dict[str, Q] = {}
     indexes: dict[str, list[int]] = {}  # an id may be given twice
@@ -182,9 +182,9 @@ def split(wanted: Wanted) -> tuple[str, VideoSettings]:
 
 
 def check_size(size: int, *, is_form: bool = False) -> None:
-    most = routes.MOST_FORM_BYTES if is_form else routes.MOST_BYTES
-    if size > most:
-        raise ValueError(f"the request must be at most {most} bytes, got {size}; send smaller files")
+    maximum = routes.MAX_FORM_BYTES if is_form else routes.MOST_BYTES
+    if size > maximum:
+        raise ValueError(f"the request must be at most {maximum} bytes, got {size}; send smaller files")
 
 
 def _prepare_id(index: int, video: Any) -> tuple[str, None]:

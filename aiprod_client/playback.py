@@ -20,7 +20,7 @@ class Failures:
     """The failed requests for a stream since its server last answered. After the retries, one that is away gets `patience` seconds."""
 
     def __init__(self, retries: Retries, *, patience: float) -> None:
-        self._retries, self._patience = retries, patience
+        self._retries, self._timeout = retries, patience
         self._count = 0
         self._gone_at: float | None = None
 
@@ -32,12 +32,12 @@ class Failures:
         self._count += 1
         if (delay := self._retries.delay(self._count, answer)) is not None:
             return pause_for(error, delay)  # gRPC has no `answer`
-        if is_away and self._patience and self._gone_at is None:
+        if is_away and self._timeout and self._gone_at is None:
             self._gone_at = time.monotonic()
-            log.warning("%s; waiting %g s for the server to return", error, self._patience)
-        if not is_away or self._gone_at is None or time.monotonic() - self._gone_at >= self._patience:
+            log.warning("%s; waiting %g s for the server to return", error, self._timeout)
+        if not is_away or self._gone_at is None or time.monotonic() - self._gone_at >= self._timeout:
             raise error
-        return pause_for(error, AWAY_SECONDS, left=self._gone_at + self._patience - time.monotonic())
+        return pause_for(error, AWAY_SECONDS, left=self._gone_at + self._timeout - time.monotonic())
 
 
 async def play(connection: Connection, video: str | VideoJob, *, offset: int, patience: float) -> AsyncGenerator[bytes, None]:

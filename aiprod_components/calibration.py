@@ -16,7 +16,7 @@ from aiprod_components.errors import InvalidRequestError, NumericalError
 from aiprod_components.families.base import Family
 from aiprod_components.families.magnitudes import Magnitudes
 from aiprod_components.local import LocalStages, NoProgress
-from aiprod_components.pipelines.features.step_skipping import guided_steps, set_skips, skipping_fault
+from aiprod_components.pipelines.features.step_skipping import guided_steps, set_skips, skipping_error
 from aiprod_components.plan import Plan, Step, fill
 from aiprod_components.stages import make_stage
 from aiprod_components.stages.base import Progress, SteppedStage, run_steps
@@ -40,8 +40,8 @@ def calibrated_step(plan: Plan, family: Family) -> Step:
         way_out = "name a model that is served here, and a pipeline that makes pictures"
         raise InvalidRequestError(f"pipeline {plan.pipeline} has no passes that could be skipped; {way_out}", field="pipeline")
     call = cast(Denoise | Sample, step.call)
-    if fault := skipping_fault(call, family):
-        raise InvalidRequestError(f"no table would be used: {fault}; calibrate without that")
+    if error := skipping_error(call, family):
+        raise InvalidRequestError(f"no table would be used: {error}; calibrate without that")
     guided = guided_steps(call, family)
     if len(guided) < 2:
         raise InvalidRequestError("num_inference_steps must be 2 or more for a table, got 1", field="num_inference_steps")

@@ -14,7 +14,7 @@ from PIL import Image
 from torch import Tensor
 from torch.overrides import TorchFunctionMode
 
-from aiprod_components.calls import DecodeVideo, Denoise, EncodePrompt, EncodeSound, EstimateFlow, Refine, Sample
+from aiprod_components.calls import DecodeVideo, Denoise, EncodeAudio, EncodePrompt, EstimateFlow, Refine, Sample
 from aiprod_components.devices.detection import CPU
 from aiprod_components.families.base import EXACT, FLOW, REFINING, Family
 from aiprod_components.local import NoProgress
@@ -43,7 +43,7 @@ def trial_call(family: Family, name: str, *, is_small: bool = True) -> Call[Any]
     """Return a stage's call for the smallest or the default video, with ones for the results of other stages."""
     if name in (FLOW, "audio_encoder"):
         video = VideoShape(2 if name == FLOW else family.grid.frames_in(2), 2 * SIDE, 2 * SIDE, family.video.frame_rate)
-        return EstimateFlow(_footage(video), 0, video) if name == FLOW else EncodeSound(_footage(video), 0.0, video)
+        return EstimateFlow(_footage(video), 0, video) if name == FLOW else EncodeAudio(_footage(video), 0.0, video)
     plan = _plan(family, name, is_small=is_small)
     step = next(step for step in plan.steps if step.call.stage == name)
     if isinstance(step.call, DecodeVideo):
@@ -55,10 +55,10 @@ def _plan(family: Family, name: str, *, is_small: bool) -> Plan:
     is_short = is_small and name not in REFINING and ONE_STAGE in pipelines_of(family)
     pipeline = ONE_STAGE if is_short else default_pipeline(family)
     known = fields_of(pipeline, family)
-    pictures = {"image": {"picture": _picture()}, "last_frame": _picture(), "reference_images": (_picture(),)}
+    images = {"image": {"picture": _image()}, "last_frame": _image(), "reference_images": (_image(),)}
     needed = {*family.required_fields, *(["image"] if name == "vae_encoder" else [])}
     fields: dict[str, Any] = {"prompt": "a red ball", "pipeline": pipeline, "seed": 0, **REACHING.get(name, {})}
-    fields |= {field: value for field, value in pictures.items() if field in needed and field in known}
+    fields |= {field: value for field, value in images.items() if field in needed and field in known}
     if "acceleration" in known:  # whatever the default is, any client may ask for the VAE
         fields["acceleration"] = EXACT
     if pipeline == "native" and name not in SAMPLING:  # its passes cannot be left out on the meta device, and take seconds there
@@ -139,7 +139,7 @@ def _on_meta(value: Any) -> Any:
     return value.to(META) if isinstance(value, Tensor) and value.ndim else value
 
 
-def _picture() -> Picture:
+def _image() -> Picture:
     Image.new("RGB", (SIDE, SIDE), "grey").save(file := io.BytesIO(), "PNG")
     return Picture(file.getvalue())
 

@@ -127,7 +127,7 @@ class Picture(Upload):
 class FootageShape:
     """The size of a video as it is shown, upright and with square pixels; its length in seconds and its frames per second.
 
-    `sound_seconds` is the length of its sound, 0 without one that can be read. One of its `sound_tracks` is read, with `sound_channels`.
+    `audio_seconds` is the length of its sound, 0 without one that can be read. One of its `audio_tracks` is read, with `audio_channels`.
     `crowded_frames` come too soon after another to have a place at `frame_rate`.
     """
 
@@ -135,9 +135,9 @@ class FootageShape:
     height: int
     seconds: float
     frame_rate: float
-    sound_seconds: float = 0.0
-    sound_tracks: int = 0
-    sound_channels: int = 0
+    audio_seconds: float = 0.0
+    audio_tracks: int = 0
+    audio_channels: int = 0
     crowded_frames: int = 0
 
     def frames_at(self, frame_rate: float) -> int:
@@ -157,7 +157,7 @@ class Footage(Upload):
 
 
 @dataclass(frozen=True, repr=False)
-class Sound(Upload):
+class InputAudio(Upload):
     """An encoded sound. `seconds` and `tracks`, of which one is read, are set once the file has been checked."""
 
     seconds: float | None = field(default=None, compare=False)
@@ -181,7 +181,7 @@ class Loss(str):
         return loss
 
 
-SOUND_TYPES = {"m4a": "audio/mp4", "wav": "audio/wav"}  # container of a sound file -> media type
+AUDIO_TYPES = {"m4a": "audio/mp4", "wav": "audio/wav"}  # container of a sound file -> media type
 
 
 @dataclass(frozen=True)

@@ -8,7 +8,7 @@ from comfy.model_management import InterruptProcessingException, processing_inte
 from comfy_api.latest import ComfyAPI, ComfyExtension, InputImpl, io
 from PIL import Image
 
-from .references import as_picture, as_upload
+from .references import as_image, as_upload
 from .server import InterruptedByUser, Models, make_video
 
 MODELS = Models()
@@ -121,10 +121,10 @@ async def comfy_entrypoint() -> Nodes:
     return Nodes()
 
 
-def _png(pictures: Any) -> bytes:
+def _png(images: Any) -> bytes:
     """Return the first picture of a batch."""
     file = files.BytesIO()
-    as_picture(pictures[0]).save(file, "PNG")
+    as_image(images[0]).save(file, "PNG")
     return file.getvalue()
 
 

@@ -72,7 +72,7 @@ def as_upload(video: Any, *, may_cut: bool = False) -> tuple[str, bytes]:
     raise ValueError(f"AIPROD: the reference does not fit in {MAX_BYTES} bytes; make it smaller or shorter")
 
 
-def as_picture(image: Any) -> Image.Image:
+def as_image(image: Any) -> Image.Image:
     """Convert one of ComfyUI's images, whose colours are from 0 to 1."""
     return Image.fromarray((image.float().cpu().numpy() * 255).round().clip(0, 255).astype("uint8"))
 
@@ -105,7 +105,7 @@ def _video_stream(container: InputContainer) -> av.VideoStream:
 def _component_frames(components: Any) -> Iterator[Frame]:
     period = 1 / Fraction(components.frame_rate)
     for index, image in enumerate(components.images):
-        yield Frame(_on_white(as_picture(image)), index * period, period)
+        yield Frame(_on_white(as_image(image)), index * period, period)
 
 
 def _component_audio(components: Any) -> Iterator[av.AudioFrame]:
@@ -179,22 +179,22 @@ def _as_shown(frame: av.VideoFrame, stream: av.VideoStream) -> Image.Image:
     # PyAV 14 ignores matrix and range where those of the result are the same.
     colours: dict[str, Any] = {"src_colorspace": matrix, "src_color_range": frame.color_range, "dst_colorspace": Colorspace.DEFAULT}
     rgba = VideoReformatter().reformat(frame, format="rgba", **colours)  # `frame.reformat` keeps threads, which hang a forked child
-    picture = _on_white(Image.fromarray(rgba.to_ndarray()))
-    picture = picture.resize((round(frame.width * (stream.sample_aspect_ratio or 1)), frame.height))
+    image = _on_white(Image.fromarray(rgba.to_ndarray()))
+    image = image.resize((round(frame.width * (stream.sample_aspect_ratio or 1)), frame.height))
     side_data: Any = frame.side_data
     if (display := side_data.get("DISPLAYMATRIX")) is None:
-        return picture
+        return image
     across, b, _, c, down = struct.unpack_from("=5i", bytes(display))
     if abs(b) > abs(across):
-        picture, across, down = picture.transpose(Image.Transpose.TRANSPOSE), c, b
-    picture = ImageOps.mirror(picture) if across < 0 else picture
-    return ImageOps.flip(picture) if down < 0 else picture
+        image, across, down = image.transpose(Image.Transpose.TRANSPOSE), c, b
+    image = ImageOps.mirror(image) if across < 0 else image
+    return ImageOps.flip(image) if down < 0 else image
 
 
-def _on_white(picture: Image.Image) -> Image.Image:
-    if picture.mode == "RGBA" and picture.getchannel("A").getextrema() != (255, 255):
-        picture = Image.alpha_composite(Image.new("RGBA", picture.size, "white"), picture)
-    return picture.convert("RGB")
+def _on_white(image: Image.Image) -> Image.Image:
+    if image.mode == "RGBA" and image.getchannel("A").getextrema() != (255, 255):
+        image = Image.alpha_composite(Image.new("RGBA", image.size, "white"), image)
+    return image.convert("RGB")
 
 
 def _encode(frames: Iterator[Frame], audio: Iterator[av.AudioFrame], quality: int, *, may_cut: bool) -> bytes | None:

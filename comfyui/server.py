@@ -46,7 +46,7 @@ class InterruptedByUser(Exception):  # noqa: N818 - it is none
 
 
 AWAY = (ServerAwayError, aiohttp.ClientConnectionError, aiohttp.ClientPayloadError, TimeoutError)
-PATIENCE = aiohttp.ClientTimeout(total=None, sock_connect=30, sock_read=SILENT_SECONDS)  # a long video takes its time to download
+TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=30, sock_read=SILENT_SECONDS)  # a long video takes its time to download
 
 
 @dataclass(frozen=True)
@@ -144,7 +144,7 @@ async def make_video(body: dict[str, Any], *, show: Show, is_interrupted: Callab
     """
     address = Address.read()
     try:
-        async with aiohttp.ClientSession(headers=address.headers, timeout=PATIENCE) as http:
+        async with aiohttp.ClientSession(headers=address.headers, timeout=TIMEOUT) as http:
             videos, body = f"{address.url}/v1/videos", await _with_both_sides(http, f"{address.url}/v1/plans", body)
             video: dict[str, Any] | None = None
             try:

@@ -22,7 +22,7 @@ from deployments.storage.artifacts import batch_file_key
 from deployments.storage.pairing import Pairing
 from deployments.storage.stores import Storage
 
-MOST_PASSES = 5
+MAX_PASSES = 5
 
 
 @dataclass(frozen=True)
@@ -83,7 +83,7 @@ class Erasure:
         act = storage.database.run_deletion(storage.acts.add, NewAct(LOCAL_TENANT, None, "erase", selection))
         if not self._users:
             storage.database.run_deletion(self._traces.revoke_keys)
-        for _ in range(MOST_PASSES):
+        for _ in range(MAX_PASSES):
             self._erase(found)
             storage.acts.note_changed(act, [*found.batches, *found.jobs])
             if (found := self._find()).is_empty:

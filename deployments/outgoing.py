@@ -29,7 +29,7 @@ PORTS = {"http": 80, "https": 443}
 FIRST_FREE_PORT, LAST_PORT = 1024, 65535  # below are services that could take a request for one of their own; 80 and 443 are the web's
 HOST_NAME = re.compile(r"[a-z0-9_]([a-z0-9_.-]{0,251}[a-z0-9_])?")
 RESOLVER_THREADS = 8  # only for names: a slow name server must not use up the threads that everything else runs in
-MOST_ADDRESSES = 4  # of one host that are tried
+MAX_ADDRESSES = 4  # of one host that are tried
 CONNECT_SECONDS = 5.0  # for each address
 
 NAT64, GLOBAL_UNICAST = IPv6Network("64:ff9b::/96"), IPv6Network("2000::/3")
@@ -119,12 +119,12 @@ class Outgoing:
 
         Raises InvalidRequestError, naming the field and the way out: a HostUnavailableError if a later try may succeed.
         """
-        most = min(max_bytes, self._policy.max_bytes)
+        maximum = min(max_bytes, self._policy.max_bytes)
         async with self._in_time(url, field=field):
             target = await self._target(url, field=field)
             async with self._answer(target, "GET", field=field) as answer:
                 _check_answer(answer, target.url, field=field)
-                return await _read(answer, field=field, most=most, count=count)
+                return await _read(answer, field=field, most=maximum, count=count)
 
     async def post(self, url: str, *, body: bytes, headers: Mapping[str, str], field: str = "webhook_url") -> Reply:
         """Post a body. That of the answer is not read. Raises InvalidRequestError like `fetch`."""
@@ -164,7 +164,7 @@ class Outgoing:
         addresses = tuple(dict.fromkeys(ip_address(address) for address in found))
         if not addresses or not all(self._reachable(address) for address in addresses):
             raise _no_public_address(host, field=field)
-        return _Target(parsed, addresses[:MOST_ADDRESSES])
+        return _Target(parsed, addresses[:MAX_ADDRESSES])
 
     def _reachable(self, address: Address) -> bool:
         meant = _ipv4_of(address)

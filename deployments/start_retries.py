@@ -23,7 +23,7 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 FIRST_SECONDS = 1.0  # doubled for every try
-MOST_SECONDS = 15.0
+MAX_SECONDS = 15.0
 COPYING = (FileChangingError, LoraChangingError)
 PASSING = (DatabaseAwayError, HubAwayError, StoreRefusedError, StoreUnavailableError, *COPYING)  # a bucket may be created meanwhile
 
@@ -45,4 +45,4 @@ def patiently(
             send_event(StartWaiting(error.message))
         time.sleep(seconds)
         patience -= seconds
-        seconds = min(2 * seconds, MOST_SECONDS)
+        seconds = min(2 * seconds, MAX_SECONDS)

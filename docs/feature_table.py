@@ -22,7 +22,7 @@ from aiprod_components.families.division import GUIDANCE
 from aiprod_components.families.options import FLOAT8, GROUP
 from aiprod_components.hub.catalogue import CATALOGUE
 from aiprod_components.pipelines import fields_of, parse_request, pipelines_of
-from aiprod_components.pipelines.features.step_skipping import skipping_fault
+from aiprod_components.pipelines.features.step_skipping import skipping_error
 from aiprod_components.plan import parts_of
 
 YES = "yes"
@@ -118,7 +118,7 @@ def _training(model: Model) -> str:
 
 
 def _sequence_parallelism(model: Model) -> str:
-    if model.family.sharing_fault("denoiser"):
+    if model.family.sharing_error("denoiser"):
         return NO
     return "CFG only" if model.family.division.parallel == GUIDANCE else YES
 
@@ -131,7 +131,7 @@ def _step_skipping(model: Model) -> str:
     if any(isinstance(part, Skips) for part in parts):
         return YES
     sampled = next(part for part in parts if isinstance(part, Denoise | Sample))
-    return NO if skipping_fault(sampled, family) else "calibrate"
+    return NO if skipping_error(sampled, family) else "calibrate"
 
 
 @dataclass(frozen=True)
@@ -160,7 +160,7 @@ FEATURES = (
     Feature("inpainting", _takes_field("mask"), "Send a video and [a `mask`](../videos/edits.md)."),
     Feature(
         "audio",
-        lambda model: _mark(model.family.makes_sound),
+        lambda model: _mark(model.family.makes_audio),
         "The model generates audio with the video. AIPROD v2 does so only if its weights include the audio networks.",
     ),
     Feature("LoRA", _takes_field("loras"), "Name up to eight [`loras`](../models/models.md#loras) in a request."),

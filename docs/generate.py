@@ -14,7 +14,7 @@ import aiprod_client
 from aiprod.cli.main import app
 from aiprod_components.architectures import ARCHITECTURES
 from deployments.config import settings
-from deployments.config.autoscaling import CardsArgs, PolicyArgs
+from deployments.config.autoscaling import GPUsArgs, PolicyArgs
 from deployments.config.defaults import DEFAULTS
 from deployments.config.moderation import ModerationArgs, ScorerArgs
 from deployments.outgoing import OutgoingPolicy
@@ -113,7 +113,7 @@ MODELS: dict[str, type[BaseModel]] = {
     "A shared process: user_config": settings.SharedConfig,
     "The dispatcher": settings.DispatcherConfig,
     "WorkPolicy": PolicyArgs,
-    "WorkPolicy: cards": CardsArgs,
+    "WorkPolicy: cards": GPUsArgs,
 }
 OPTIONS = ("max_ongoing_requests", "max_queued_requests", "graceful_shutdown_timeout_s")
 BOUNDS = {"minimum": "≥", "exclusiveMinimum": ">", "maximum": "≤", "exclusiveMaximum": "<"}

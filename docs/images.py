@@ -29,8 +29,8 @@ def main() -> None:
     with TemporaryDirectory() as folder:
         subprocess.run(["sh", "-ec", "".join(re.findall(r"```sh\n(.*?)```", page, re.DOTALL))], cwd=folder, env=environment, check=True)
         for name in re.findall(r"\]\(frames/(\w+)\.png\)", page):
-            picture = strip(Path(folder) / f"{name}.mp4", has_waveform=name in WITH_WAVEFORM)
-            picture.quantize(128, Image.Quantize.FASTOCTREE, dither=Image.Dither.NONE).save(VIDEOS / f"frames/{name}.png", optimize=True)
+            image = strip(Path(folder) / f"{name}.mp4", has_waveform=name in WITH_WAVEFORM)
+            image.quantize(128, Image.Quantize.FASTOCTREE, dither=Image.Dither.NONE).save(VIDEOS / f"frames/{name}.png", optimize=True)
 
 
 def strip(video: Path, *, has_waveform: bool) -> Image.Image:
@@ -38,16 +38,16 @@ def strip(video: Path, *, has_waveform: bool) -> Image.Image:
     with av.open(video) as container:
         frames = [frame.to_image() for frame in container.decode(video=0)]
     width, height = frames[0].size
-    picture = Image.new("RGB", (FRAMES * (width + GAP) - GAP, height + (WAVE if has_waveform else 0)), "white")
+    image = Image.new("RGB", (FRAMES * (width + GAP) - GAP, height + (WAVE if has_waveform else 0)), "white")
     for place in range(FRAMES):
-        picture.paste(frames[round(place * (len(frames) - 1) / (FRAMES - 1))], (place * (width + GAP), 0))
+        image.paste(frames[round(place * (len(frames) - 1) / (FRAMES - 1))], (place * (width + GAP), 0))
     if has_waveform:
         with av.open(video) as container:
             samples = np.abs(np.concatenate([frame.to_ndarray()[0] for frame in container.decode(audio=0)]))
-        for x, part in enumerate(np.array_split(samples / samples.max(), picture.width - width), start=width // 2):
+        for x, part in enumerate(np.array_split(samples / samples.max(), image.width - width), start=width // 2):
             middle, reach = height + WAVE / 2, float(part.max()) * (WAVE / 2 - 2)
-            ImageDraw.Draw(picture).line([(x, middle - reach), (x, middle + reach)], fill="teal")
-    return picture
+            ImageDraw.Draw(image).line([(x, middle - reach), (x, middle + reach)], fill="teal")
+    return image
 
 
 if __name__ == "__main__":

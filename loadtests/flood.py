@@ -34,10 +34,10 @@ from deployments.config.settings import ApiArgs
 from deployments.jobs.tenants import Tenant
 from deployments.storage.stores import open_storage
 
-PATIENCE = 10.0  # seconds after which a client gives up
+TIMEOUT = 10.0  # seconds after which a client gives up
 QUIET_PAUSE = 2.0  # seconds between the other tenant's creates
-MOST_SECONDS = 1.0  # the median of those creates, and of the health checks
-LEAST_ANSWERED = 0.99  # of the flood
+MAX_SECONDS = 1.0  # the median of those creates, and of the health checks
+MIN_ANSWERED = 0.99  # of the flood
 ACCEPTED, REFUSED, UNANSWERED = "accepted", "refused", "unanswered"
 VIDEO = {"size": "64x64", "num_frames": 5}
 _numbers = count(int(time.time()))
@@ -60,11 +60,11 @@ class Outcome:
         if failed := {name: number for name, number in self.other.items() if name != ACCEPTED}:
             yield f"creates of the other tenant failed: {failed}"
         for name, seconds in (("the other tenant's create", self.other_seconds), ("/healthz", self.health_seconds)):
-            if seconds > MOST_SECONDS:
-                yield f"{name} took a median of {seconds:.1f} s, and may take {MOST_SECONDS:g}"
+            if seconds > MAX_SECONDS:
+                yield f"{name} took a median of {seconds:.1f} s, and may take {MAX_SECONDS:g}"
         answered = self.flood.get(ACCEPTED, 0) + self.flood.get(REFUSED, 0)
-        if answered < LEAST_ANSWERED * sum(self.flood.values()):
-            yield f"only {answered} of the flood's {sum(self.flood.values())} creates were accepted or refused within {PATIENCE:g} s"
+        if answered < MIN_ANSWERED * sum(self.flood.values()):
+            yield f"only {answered} of the flood's {sum(self.flood.values())} creates were accepted or refused within {TIMEOUT:g} s"
 
 
 class Clients:
@@ -76,7 +76,7 @@ class Clients:
         self.created: list[tuple[str, str]] = []
 
     async def create_over_http(self, key: str, fields: Mapping[str, Any]) -> str:
-        limit = aiohttp.ClientTimeout(PATIENCE)
+        limit = aiohttp.ClientTimeout(TIMEOUT)
         try:
             async with self.http.post("/v1/videos", json=new_video(fields), headers=bearer(key), timeout=limit) as answer:
                 if answer.status == 200:
@@ -89,7 +89,7 @@ class Clients:
 
     async def create_over_grpc(self, key: str, fields: Mapping[str, Any]) -> str:
         try:
-            answer = await self.stub.CreateVideo(pb.CreateVideoRequest(**new_video(fields)), metadata=metadata(key), timeout=PATIENCE)
+            answer = await self.stub.CreateVideo(pb.CreateVideoRequest(**new_video(fields)), metadata=metadata(key), timeout=TIMEOUT)
         except grpc.aio.AioRpcError as error:
             known = {grpc.StatusCode.RESOURCE_EXHAUSTED: REFUSED, grpc.StatusCode.DEADLINE_EXCEEDED: UNANSWERED}
             return known.get(error.code(), error.code().name)

@@ -73,12 +73,12 @@ def prepare(environment: Environment, **_: Any) -> None:
     except (InvalidRequestError, AiprodClientError) as error:
         sys.stderr.write(f"load test: {error}\n")
         sys.exit(BAD_INPUT)
-    event, patience = environment.events.request, options.patience
+    event, timeout = environment.events.request, options.patience
     faces: dict[str, Connect] = {
-        "http": lambda: HttpFace(environment.host or "", event, timeout=patience, headers=headers),
-        "grpc": lambda: GrpcFace(options.grpc, event, timeout=patience, key=os.environ.get("AIPROD_API_KEY")),
+        "http": lambda: HttpFace(environment.host or "", event, timeout=timeout, headers=headers),
+        "grpc": lambda: GrpcFace(options.grpc, event, timeout=timeout, key=os.environ.get("AIPROD_API_KEY")),
     }
-    Run.player = Player(requests, faces, event, patience=patience)
+    Run.player = Player(requests, faces, event, patience=timeout)
 
 
 @events.test_start.add_listener

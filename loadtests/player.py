@@ -23,7 +23,7 @@ class Player:
     """Sends one traffic. A video that takes longer than `patience` seconds counts as failed."""
 
     def __init__(self, requests: Sequence[ScheduledRequest], faces: dict[str, Connect], event: EventHook, *, patience: float) -> None:
-        self.requests, self._faces, self._event, self._patience = requests, faces, event, patience
+        self.requests, self._faces, self._event, self._timeout = requests, faces, event, patience
         self.rows: list[dict[str, Any]] = []
         self._begins = 0.0
         self._left = len(requests)
@@ -70,8 +70,8 @@ class Player:
     def _run(self, request: ScheduledRequest, *, due: float) -> dict[str, Any]:
         face = self._faces[request.face]()
         try:
-            late = NoAnswerError(f"it was not finished after {self._patience:g} s", code="timeout")
-            with gevent.Timeout(max(due + self._patience - time.perf_counter(), 0.0), late):
+            late = NoAnswerError(f"it was not finished after {self._timeout:g} s", code="timeout")
+            with gevent.Timeout(max(due + self._timeout - time.perf_counter(), 0.0), late):
                 return self._await_end(face, request, due=due)
         finally:
             face.close()

@@ -109,8 +109,8 @@ def calibrate_from_jobs(jobs: Sequence[Mapping[str, Any]], served: Served, *, so
     Raises InvalidRequestError when no job can be used.
     """
     reader = RequestReader(served.families)
-    silent = RequestReader({name: family.without_sound() for name, family in served.families.items()})
-    made = [found for job in jobs if (found := _read_job(job, reader if _has_sound(job) else silent)) is not None]
+    silent = RequestReader({name: family.without_audio() for name, family in served.families.items()})
+    made = [found for job in jobs if (found := _read_job(job, reader if _has_audio(job) else silent)) is not None]
     if not made:
         raise InvalidRequestError(
             f"server: none of its {len(jobs)} videos is finished and has all receipts; make some, then calibrate", field="server"
@@ -120,7 +120,7 @@ def calibrate_from_jobs(jobs: Sequence[Mapping[str, Any]], served: Served, *, so
     return Calibration(Times(source=source, stages=_stage_times(made), hop=hop), len(made), len(jobs) - len(made))
 
 
-def _has_sound(job: Mapping[str, Any]) -> bool:
+def _has_audio(job: Mapping[str, Any]) -> bool:
     return any(line["stage"] == "audio_decoder" for line in job.get("stages") or ())
 
 

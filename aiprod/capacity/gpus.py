@@ -5,14 +5,14 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 
-from aiprod.capacity.timing.measured_gpu import MeasuredCard, Numbers, is_report, read_report
+from aiprod.capacity.timing.measured_gpu import MeasuredGPU, Numbers, is_report, read_report
 from aiprod.capacity.timing.speeds import COPY_SPEED, DEFAULT, Generation, Speeds, speeds_of_sheet
 from aiprod_components.devices.vae_memory import MARGIN, PROCESS_GB, exchange_bytes
 from aiprod_components.errors import InvalidRequestError
 
 
 @dataclass(frozen=True)
-class CardKind:
+class GPUKind:
     """A kind of GPU: gigabytes of memory and, where known, gigabytes per second and dense TFLOP/s.
 
     `memory_gb` is what CUDA can use, in 10⁹ bytes. A known card is `sold_as` another number, which counts GiB and reserved memory.
@@ -35,7 +35,7 @@ class CardKind:
     generation: Generation | None = None
     sustained: float = 1.0
     nvlink: float | None = None
-    measured: MeasuredCard | None = field(default=None, hash=False)
+    measured: MeasuredGPU | None = field(default=None, hash=False)
     report: str | None = None
     sold_as: float | None = None
 
@@ -49,8 +49,8 @@ class CardKind:
         """The key of its seconds: its report, the known card with its speed or, if there is none, with the nearest memory."""
         if self.measured is not None:
             return self.report or self.name
-        same = [each for each in CARDS if (each.tflops, each.bandwidth) == (self.tflops, self.bandwidth)]
-        return min(same or CARDS, key=lambda each: abs(each.memory_gb - self.memory_gb)).name
+        same = [each for each in GPUS if (each.tflops, each.bandwidth) == (self.tflops, self.bandwidth)]
+        return min(same or GPUS, key=lambda each: abs(each.memory_gb - self.memory_gb)).name
 
     def fits(self, peak: float, *, processes: int = 1) -> bool:
         """Return whether so many processes have room that need `peak` bytes together."""
@@ -75,7 +75,7 @@ class CardKind:
         """Return how long a product takes, or a kernel without any; nan where the card's speed is not known."""
         if self.speeds is None:
             return float("nan")
-        return self.speeds.on_card("product" if flops else "memory", flops=flops, moved=moved, numbers=numbers, backend=DEFAULT)
+        return self.speeds.on_gpu("product" if flops else "memory", flops=flops, moved=moved, numbers=numbers, backend=DEFAULT)
 
     def copy_seconds(self, size: float) -> float:
         """Return how long so many bytes take from main memory to the card."""
@@ -83,21 +83,21 @@ class CardKind:
 
 
 # By memory, which is what CUDA reports, rounded down. Of several that are sold with the same, the first stands for them.
-CARDS = (
-    CardKind("L4", 23.6, 121, 300, 60, 30.3, 242, price=0.80, generation="Ada", sustained=0.47, sold_as=24),
-    CardKind("RTX 4090", 25.2, 165.2, 1008, 82.6, 82.6, 330.3, price=0.70, generation="Ada", sustained=0.96, sold_as=24),
-    CardKind("RTX 5090", 33.6, 209.5, 1792, 104.8, 104.8, 419, price=0.90, generation="GeForce 50", sustained=1.07, sold_as=32),
-    CardKind("L40S", 47.6, 362, 864, 183, 91.6, 733, price=1.95, generation="Ada", sustained=0.74, sold_as=48),
-    CardKind("H100", 85, 989, 3350, 495, 67, 1979, price=3.95, generation="Hopper", sustained=0.78, nvlink=450, sold_as=80),
-    CardKind("A100", 85, 312, 2039, 156, 19.5, price=2.50, generation="Ampere", sustained=0.83, nvlink=300, sold_as=80),
-    CardKind("RTX PRO 6000", 101.9, 503.8, 1792, 251.9, 126, 1007.6, price=3.00, generation="RTX PRO", sustained=0.83, sold_as=96),
-    CardKind("H200", 150, 989, 4800, 495, 67, 1979, price=4.55, generation="Hopper", sustained=0.78, nvlink=450, sold_as=141),
-    CardKind("B200", 191.5, 2250, 8000, 1100, 75, 4500, price=6.25, generation="Blackwell", sustained=0.64, nvlink=900, sold_as=180),
+GPUS = (
+    GPUKind("L4", 23.6, 121, 300, 60, 30.3, 242, price=0.80, generation="Ada", sustained=0.47, sold_as=24),
+    GPUKind("RTX 4090", 25.2, 165.2, 1008, 82.6, 82.6, 330.3, price=0.70, generation="Ada", sustained=0.96, sold_as=24),
+    GPUKind("RTX 5090", 33.6, 209.5, 1792, 104.8, 104.8, 419, price=0.90, generation="GeForce 50", sustained=1.07, sold_as=32),
+    GPUKind("L40S", 47.6, 362, 864, 183, 91.6, 733, price=1.95, generation="Ada", sustained=0.74, sold_as=48),
+    GPUKind("H100", 85, 989, 3350, 495, 67, 1979, price=3.95, generation="Hopper", sustained=0.78, nvlink=450, sold_as=80),
+    GPUKind("A100", 85, 312, 2039, 156, 19.5, price=2.50, generation="Ampere", sustained=0.83, nvlink=300, sold_as=80),
+    GPUKind("RTX PRO 6000", 101.9, 503.8, 1792, 251.9, 126, 1007.6, price=3.00, generation="RTX PRO", sustained=0.83, sold_as=96),
+    GPUKind("H200", 150, 989, 4800, 495, 67, 1979, price=4.55, generation="Hopper", sustained=0.78, nvlink=450, sold_as=141),
+    GPUKind("B200", 191.5, 2250, 8000, 1100, 75, 4500, price=6.25, generation="Blackwell", sustained=0.64, nvlink=900, sold_as=180),
 )
 # Only for plans of training: no layout is made for them. They compute in float32, since training has no float16.
-OLDER_CARDS = (
-    CardKind("GTX 1070", 8, 6.5, 256, float32=6.5, has_bfloat16=False),
-    CardKind("T4", 16, 65, 320, float32=8.1, has_bfloat16=False),
+OLDER_GPUS = (
+    GPUKind("GTX 1070", 8, 6.5, 256, float32=6.5, has_bfloat16=False),
+    GPUKind("T4", 16, 65, 320, float32=8.1, has_bfloat16=False),
 )
 SIZE = re.compile(r"(?<![a-z\d,.])(\d+(?:\.\d+)?)\s*g(?:(i?)b)?\b", re.IGNORECASE)  # an A10G is no card of 10 GB
 BARE_SIZE = re.compile(r"\s*\d{1,3}(\.\d+)?\s*")  # longer numbers are names, such as 4090
@@ -107,10 +107,10 @@ def format_bytes(size: float) -> str:
     return f"{size / 1e9:.1f} GB" if size >= 1e9 else f"{size / 1e6:.0f} MB"
 
 
-def card_of(measured: MeasuredCard, *, report: str | None = None) -> CardKind:
+def card_of(measured: MeasuredGPU, *, report: str | None = None) -> GPUKind:
     """Return the kind of a measured card. Its price and its link are those of the known card with its name."""
-    known = _named_in(measured.name, CARDS)
-    return CardKind(
+    known = _named_in(measured.name, GPUS)
+    return GPUKind(
         measured.name,
         measured.memory_gb,
         tflops=measured.products["16 bits"],
@@ -125,19 +125,19 @@ def card_of(measured: MeasuredCard, *, report: str | None = None) -> CardKind:
 
 def link_of(name: str) -> float | None:
     """Return the `nvlink` of the known card with this name."""
-    known = _named_in(name, CARDS)
+    known = _named_in(name, GPUS)
     return None if known is None else known.nvlink
 
 
-def _named_in(text: str, cards: Sequence[CardKind]) -> CardKind | None:
-    for card in cards:
-        name = r"[\s_-]*".join(card.name.split()[1:] or [card.name])  # without RTX or GTX
+def _named_in(text: str, gpus: Sequence[GPUKind]) -> GPUKind | None:
+    for gpu in gpus:
+        name = r"[\s_-]*".join(gpu.name.split()[1:] or [gpu.name])  # without RTX or GTX
         if re.search(rf"{name}(?!\d)", text, re.IGNORECASE):  # an L40 is no L4
-            return card
+            return gpu
     return None
 
 
-def find_card(text: str, *, also: Sequence[CardKind] = ()) -> CardKind:
+def find_gpu(text: str, *, also: Sequence[GPUKind] = ()) -> GPUKind:
     """Return the card of this name, with this memory, such as 80GB, or with both. Raises InvalidRequestError for another text.
 
     The memory that a known card is sold with stands for its true one. The cards in `also` are known by their names too.
@@ -147,15 +147,15 @@ def find_card(text: str, *, also: Sequence[CardKind] = ()) -> CardKind:
         return card_of(read_report(text.strip()), report=text.strip())
     found = [(text, "")] if BARE_SIZE.fullmatch(text) else SIZE.findall(text)
     sizes = [round(float(size) * 2**30 / 1e9, 1) if is_binary else float(size) for size, is_binary in found if float(size)]
-    if (card := _named_in(text, (*CARDS, *also))) is not None:
-        if not sizes or sizes[-1] in (card.memory_gb, card.sold_as):
-            return card
-        return replace(card, name=f"{card.name} of {sizes[-1]:.4g} GB", memory_gb=sizes[-1], sold_as=None)
+    if (gpu := _named_in(text, (*GPUS, *also))) is not None:
+        if not sizes or sizes[-1] in (gpu.memory_gb, gpu.sold_as):
+            return gpu
+        return replace(gpu, name=f"{gpu.name} of {sizes[-1]:.4g} GB", memory_gb=sizes[-1], sold_as=None)
     if not sizes:
-        names = ", ".join(card.name for card in (*CARDS, *also))
+        names = ", ".join(gpu.name for gpu in (*GPUS, *also))
         way_out = f"it is one of {names}, or its memory, such as 80GB, or the .json report of `aiprod doctor --gpu`"
         raise InvalidRequestError(f"card {text!r} is unknown; {way_out}", field="card")
     if not (SIZE.fullmatch(text.strip()) or BARE_SIZE.fullmatch(text)):
         # Its speed is not that of a known card with the same memory.
-        return CardKind(text.strip(), sizes[-1], has_bfloat16=_named_in(text, OLDER_CARDS) is None)
-    return next((card for card in CARDS if card.sold_as == sizes[0]), CardKind(f"a card of {sizes[0]:g} GB", sizes[0]))
+        return GPUKind(text.strip(), sizes[-1], has_bfloat16=_named_in(text, OLDER_GPUS) is None)
+    return next((gpu for gpu in GPUS if gpu.sold_as == sizes[0]), GPUKind(f"a card of {sizes[0]:g} GB", sizes[0]))

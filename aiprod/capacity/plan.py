@@ -100,8 +100,10 @@ def make_plan(setting: Setting, slo: Slo) -> Plan:
     if not len(columns):
         seconds = setting.traffic.seconds
         raise InvalidRequestError(f"traffic: no request arrives within its {seconds:g} seconds; make it longer", field="seconds")
-    most = [setting.pools.of(stage).cores or NEVER for _, stage in setting.deployments]  # more than one per core would slow each other down
-    search = Search(setting.model(), slo, columns, setting.traffic.seconds, most)
+    maximum = [
+        setting.pools.of(stage).cores or NEVER for _, stage in setting.deployments
+    ]  # more than one per core would slow each other down
+    search = Search(setting.model(), slo, columns, setting.traffic.seconds, maximum)
     replicas = search.fewest([setting.pools.of(stage).price * setting.pools.share(stage).gpus for _, stage in setting.deployments])
     monolith = None if setting.pools.monolith is None else _monolith(setting, slo, setting.pools.monolith, columns)
     return Plan(setting, slo, replicas, search.judge(replicas), find_break(setting, search, replicas), monolith)
@@ -126,13 +128,13 @@ class Search:
     @cached_property
     def least(self) -> tuple[int, ...]:
         """The fewest replicas that can do the work at all."""
-        return tuple(min(fewest_replicas(load), most) for load, most in zip(self.loads, self.most, strict=True))
+        return tuple(min(fewest_replicas(load), maximum) for load, maximum in zip(self.loads, self.most, strict=True))
 
     @cached_property
     def part(self) -> Columns:
         """The densest part of the arrivals, or all of them when that part would break the SLO even without waiting."""
         part = densest_part(self.columns)
-        return self.columns if part is self.columns or self._faults_without_waiting(part) else part
+        return self.columns if part is self.columns or self._errors_without_waiting(part) else part
 
     def judge(self, replicas: Sequence[int], columns: Columns | None = None) -> Verdict:
         """Judge replicas by simulating all arrivals, or their `part`. Utilisation always counts all of them."""
@@ -165,7 +167,7 @@ class Search:
 
         Raises InvalidRequestError when one video alone breaks the SLO.
         """
-        if late := self._faults_without_waiting(self.columns):
+        if late := self._errors_without_waiting(self.columns):
             longest = self.model.lines[int(np.argmax(self.loads))].name
             reason = f"{late[0]} even if no video waits for another, so more replicas do not help"
             hint = f"allow more time, or make {longest} faster, which has most of the work"
@@ -175,7 +177,7 @@ class Search:
         enough = found if len(self.part) == len(self.columns) else self._add_replicas(found, self.columns)
         return found if enough == found else self._remove_replicas(enough, found, self.columns, prices)
 
-    def _faults_without_waiting(self, columns: Columns) -> list[str]:
+    def _errors_without_waiting(self, columns: Columns) -> list[str]:
         """Return the faults that remain when no job waits for another."""
         lines = tuple(replace(line, machine=None) for line in self.model.lines)
         outcome = simulate(replace(self.model, machines=(), lines=lines, slots=UNLIMITED), columns)
@@ -185,7 +187,7 @@ class Search:
         while not (verdict := self.judge(replicas, columns)).holds:
             outcome = verdict.outcome
             waits = outcome.waited[:, outcome.late(self._limit)].sum(axis=1)
-            room = [line for line, most in enumerate(self.most) if replicas[line] < most]
+            room = [line for line, maximum in enumerate(self.most) if replicas[line] < maximum]
             if not room or not waits[room].any():
                 break
             line = max(room, key=waits.__getitem__)
@@ -194,13 +196,13 @@ class Search:
         return replicas
 
     def _remove_replicas(
-        self, replicas: tuple[int, ...], least: tuple[int, ...], columns: Columns, prices: Sequence[float]
+        self, replicas: tuple[int, ...], minimum: tuple[int, ...], columns: Columns, prices: Sequence[float]
     ) -> tuple[int, ...]:
         """Remove replicas, from the most expensive stage on, until one less anywhere would break the SLO."""
         if not (verdict := self.judge(replicas, columns)).holds:  # more than the fewest only where they lower the latency
             tightest = min(self.slo.latency)
-            few = self.judge(least, columns).outcome.quantile(tightest)
-            return replicas if verdict.outcome.quantile(tightest) < few * 0.99 else least
+            few = self.judge(minimum, columns).outcome.quantile(tightest)
+            return replicas if verdict.outcome.quantile(tightest) < few * 0.99 else minimum
         before: tuple[int, ...] = ()
         while before != replicas:
             before = replicas
@@ -209,20 +211,20 @@ class Search:
                 def is_enough(count: int, line: int = line) -> bool:
                     return self.judge((*replicas[:line], count, *replicas[line + 1 :]), columns).holds  # noqa: B023
 
-                fewer = smallest(is_enough, least[line], replicas[line])
+                fewer = smallest(is_enough, minimum[line], replicas[line])
                 replicas = (*replicas[:line], fewer, *replicas[line + 1 :])
         return replicas
 
 
-def smallest(is_enough: Callable[[int], bool], least: int, most: int) -> int:
+def smallest(is_enough: Callable[[int], bool], minimum: int, maximum: int) -> int:
     """Find the smallest sufficient number from `least` to `most` by bisection; `most` must be sufficient."""
-    while least < most:
-        middle = (least + most) // 2
+    while minimum < maximum:
+        middle = (minimum + maximum) // 2
         if is_enough(middle):
-            most = middle
+            maximum = middle
         else:
-            least = middle + 1
-    return most
+            minimum = middle + 1
+    return maximum
 
 
 def find_break(setting: Setting, search: Search, replicas: Sequence[int]) -> Break:

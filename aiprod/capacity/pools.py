@@ -12,7 +12,7 @@ from typing import Annotated
 
 from pydantic import Field, model_validator
 
-from aiprod.capacity.gpus import CardKind, find_card
+from aiprod.capacity.gpus import GPUKind, find_gpu
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.written_values import Strict, matching
 
@@ -88,12 +88,12 @@ class Pool(Strict):
         return self
 
     @property
-    def card(self) -> CardKind:
+    def card(self) -> GPUKind:
         """The kind of its GPUs. Raises InvalidRequestError unless `accelerator` names one."""
         if self.accelerator is None:
             problem = f"pools: {self.name} does not say which GPUs it has"
             raise InvalidRequestError(f"{problem}; set accelerator, such as H100", field="pools")
-        return find_card(self.accelerator)
+        return find_gpu(self.accelerator)
 
     @property
     def cards(self) -> int:
@@ -101,7 +101,7 @@ class Pool(Strict):
         return self.max * (self.gpus or int(self.accelerator is not None))
 
     @property
-    def gibibytes_a_card(self) -> int:
+    def gibibytes_a_gpu(self) -> int:
         """The main memory beside each GPU; 0 where none is given."""
         return int((self.memory or "0").removesuffix("Gi")) // (self.gpus or 1)
 
@@ -199,8 +199,8 @@ def _pools_named(named: Sequence[tuple[str, int, float | None]]) -> tuple[Pool, 
     pools: list[Pool] = []
     names = Counter[str]()
     for accelerator, count, price in named:
-        card = find_card(accelerator)
-        title = card.sheet if card.tflops and card.measured is None else card.name
+        gpu = find_gpu(accelerator)
+        title = gpu.sheet if gpu.tflops and gpu.measured is None else gpu.name
         name = "-".join(re.findall(r"[a-z0-9]+", title.lower())) or "card"
         names[name] += 1
         pool = Pool(
@@ -214,12 +214,12 @@ def _pools_named(named: Sequence[tuple[str, int, float | None]]) -> tuple[Pool, 
     return tuple(pools)
 
 
-def pools_of(cards: Sequence[CardKind]) -> tuple[Pool, ...]:
+def pools_of(gpus: Sequence[GPUKind]) -> tuple[Pool, ...]:
     """Return a pool for each kind among a machine's cards, in the order of their first ones."""
     named: list[tuple[str, int, float | None]] = []
-    for card, count in Counter(cards).items():
-        name = re.sub("[,:@]", " ", card.name)
-        named.append((card.report or f"{name} {card.memory_gb:g}GB", count, None))
+    for gpu, count in Counter(gpus).items():
+        name = re.sub("[,:@]", " ", gpu.name)
+        named.append((gpu.report or f"{name} {gpu.memory_gb:g}GB", count, None))
     return _pools_named(named)
 
 

@@ -17,29 +17,29 @@ UNGUIDED: Mapping[str, Any] = {"guidance_scale": 1.0, "modality_guidance_scale":
 
 def default_request(family: Family) -> VideoRequest:
     """Return the request that says no more than it must."""
-    return parse_request(_least_fields(family, default_pipeline(family)), family=family)
+    return parse_request(_min_fields(family, default_pipeline(family)), family=family)
 
 
 def smallest_request(family: Family) -> VideoRequest:
     """Return the request for the shortest and smallest video, in one stage and without guidance."""
     pipeline = ONE_STAGE if ONE_STAGE in pipelines_of(family) else default_pipeline(family)
-    fields = {name: value for name, value in UNGUIDED.items() if name in fields_of(pipeline, family)} | _least_fields(family, pipeline)
+    fields = {name: value for name, value in UNGUIDED.items() if name in fields_of(pipeline, family)} | _min_fields(family, pipeline)
     usual = parse_request(fields, family=family)
     size = {} if family.has_one_size else dict.fromkeys(("height", "width"), usual.sides(family)[0])
     return parse_request(fields | size | {"num_frames": usual.lengths(family)[0]}, family=family)
 
 
-def grey_picture(family: Family) -> bytes:
+def grey_image(family: Family) -> bytes:
     """Return a PNG of the size of the family's default video."""
     Image.new("RGB", (family.video.width, family.video.height), "grey").save(file := io.BytesIO(), "png")
     return file.getvalue()
 
 
-def _least_fields(family: Family, pipeline: str) -> dict[str, Any]:
-    grey = {name: Picture(grey_picture(family)) for name in family.required_fields}
-    pictures: dict[str, Any] = dict(grey)
+def _min_fields(family: Family, pipeline: str) -> dict[str, Any]:
+    grey = {name: Picture(grey_image(family)) for name in family.required_fields}
+    images: dict[str, Any] = dict(grey)
     if "image" in grey:
-        pictures["image"] = {"picture": grey["image"]}
+        images["image"] = {"picture": grey["image"]}
     if "reference_images" in grey:
-        pictures["reference_images"] = (grey["reference_images"],)
-    return {"prompt": PROMPT, "pipeline": pipeline, **pictures}
+        images["reference_images"] = (grey["reference_images"],)
+    return {"prompt": PROMPT, "pipeline": pipeline, **images}

@@ -23,7 +23,7 @@ from deployments.config.settings import FamilyArgs
 from deployments.config.view import ServeConfig
 from deployments.replica.gpu import choice
 
-MOST_SLOTS = 1000  # per dispatcher
+MAX_SLOTS = 1000  # per dispatcher
 ROOM = 1.25  # planned slots for each slot that the simulation used
 
 
@@ -126,9 +126,9 @@ def with_sizes(served: Served, sizes: Sizes, pools: Pools) -> dict[str, Any]:
                 )
             waiting = slots * sizes.visits[family, stage]  # a job's steps may all be ready at once
             longest = 10 * math.ceil(2 * sizes.seconds[family, stage] / 10)
-            for option, least in {"max_queued_requests": waiting, "graceful_shutdown_timeout_s": longest}.items():
-                if least > with_defaults(deployment)[option]:
-                    deployment[option] = least
+            for option, minimum in {"max_queued_requests": waiting, "graceful_shutdown_timeout_s": longest}.items():
+                if minimum > with_defaults(deployment)[option]:
+                    deployment[option] = minimum
             _size_stage(deployment, replicas, stage, pools)
         # WorkPolicy needs all stages of a family. Stages that the traffic does not use go on scaling by Serve's default.
         application.pop("autoscaling_policy", None)
@@ -170,7 +170,7 @@ def _size_stage(deployment: dict[str, Any], replicas: int, stage: str, pools: Po
     deployment.pop("max_replicas_per_node", None)
     options: dict[str, Any] = {**(deployment.get("ray_actor_options") or {}), "num_cpus": share.cpus}
     variables = (options.get("runtime_env") or {}).get("env_vars") or {}
-    for name in (choice.CARDS, choice.KEEP_VISIBLE, choice.ROOM):  # of a layout, which these pools replace
+    for name in (choice.GPUS, choice.KEEP_VISIBLE, choice.ROOM):  # of a layout, which these pools replace
         variables.pop(name, None)
     if share.gpus:
         # The pool's label implies the kind of GPU.
@@ -180,7 +180,7 @@ def _size_stage(deployment: dict[str, Any], replicas: int, stage: str, pools: Po
 
 
 def _size_dispatcher(dispatcher: dict[str, Any], slots: int, *, least: int = 1) -> None:
-    replicas = max(math.ceil(slots / MOST_SLOTS), least)
+    replicas = max(math.ceil(slots / MAX_SLOTS), least)
     dispatcher.pop("autoscaling_config", None)
     dispatcher["num_replicas"] = replicas
     dispatcher["user_config"] = {**(dispatcher.get("user_config") or {}), "slots": math.ceil(slots / replicas)}

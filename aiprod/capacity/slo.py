@@ -37,8 +37,8 @@ class Slo:
         if not self.latency:
             raise InvalidRequestError("slo: the simulation has no errors; set a latency, such as p95=60s", field="slo")
 
-    def describe_miss(self, faults: Sequence[str]) -> str:
-        return f"{self} does not hold: {'; '.join(faults)}"
+    def describe_miss(self, errors: Sequence[str]) -> str:
+        return f"{self} does not hold: {'; '.join(errors)}"
 
     def __str__(self) -> str:
         limits = [f"{quantile_name(quantile)}={limit:g}s" for quantile, limit in self.latency.items()]

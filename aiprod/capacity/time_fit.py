@@ -10,7 +10,7 @@ from aiprod.capacity.timing.times import StageTime
 
 ALIKE = 1.1  # largest ratio of amounts of work that count as equal
 APART = 1.5  # smallest ratio of amounts of work from which a constant part can be fitted
-LEAST = 1e-6  # seconds
+MINIMUM = 1e-6  # seconds
 ROUNDS = 5  # of reweighting, after which the fit no longer changes
 
 
@@ -32,7 +32,7 @@ def line_through(samples: Sequence[Sample]) -> tuple[float, float]:
     for _ in range(ROUNDS):
         # Errors are relative to the fitted value. Relative to the measured one, short durations would weigh more and pull the line down.
         base, slope = np.linalg.lstsq(np.stack([1 / fitted, amounts / fitted], axis=1), seconds / fitted)[0]
-        fitted = np.maximum(base + slope * amounts, LEAST)
+        fitted = np.maximum(base + slope * amounts, MINIMUM)
     if base < 0:
         return 0.0, float(seconds.sum() / amounts.sum())
     if slope < 0:
@@ -54,13 +54,13 @@ def stage_time(samples: Sequence[Sample]) -> StageTime:
     scatter = [np.log(seconds) - np.log(seconds).mean() for _, seconds in map(_columns, groups)]
     freedom = len(samples) - len(groups)
     spread = float(np.sqrt(np.square(np.concatenate(scatter)).sum() / freedom)) if freedom else 0.0
-    points = tuple((_rounded(max(amount, LEAST)), _rounded(seconds)) for amount, seconds in means)
+    points = tuple((_rounded(max(amount, MINIMUM)), _rounded(seconds)) for amount, seconds in means)
     return StageTime(points=points, spread=round(min(spread, 3.0), 4))
 
 
 def _columns(samples: Sequence[Sample]) -> tuple[NDArray[np.float64], NDArray[np.float64]]:
     amounts = np.array([sample.amount for sample in samples], dtype=np.float64)
-    return amounts, np.maximum(np.array([sample.seconds for sample in samples]), LEAST)
+    return amounts, np.maximum(np.array([sample.seconds for sample in samples]), MINIMUM)
 
 
 def _rounded(value: float) -> float:

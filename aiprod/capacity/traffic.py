@@ -17,7 +17,7 @@ from aiprod_components.files.written_values import Strict
 
 Floats = NDArray[np.float64]
 Positive = Annotated[float, Field(gt=0, allow_inf_nan=False)]
-MOST_ARRIVALS = 20_000_000
+MAX_ARRIVALS = 20_000_000
 SUBJECTS = ("a red ball moves right", "a blue cube orbits", "a green ring bounces", "a yellow ball grows", "a white cube moves up")
 
 
@@ -169,9 +169,9 @@ class Traffic(Strict):
 
 def _bounded(count: float) -> int:
     """Return how many random numbers to draw at first. Raises InvalidRequestError for traffic that does not fit in memory."""
-    if count > MOST_ARRIVALS:
+    if count > MAX_ARRIVALS:
         raise InvalidRequestError(
-            f"traffic: one class has {count:.3g} arrivals, and at most {MOST_ARRIVALS:,} fit in memory; use fewer seconds or a lower rate",
+            f"traffic: one class has {count:.3g} arrivals, and at most {MAX_ARRIVALS:,} fit in memory; use fewer seconds or a lower rate",
             field="traffic",
         )
     return int(count + 4 * count**0.5) + 16

@@ -21,7 +21,7 @@ from aiprod_components.files.user_files import write_new
 PROMPT = "a big red ball bounces on a navy background"
 SETTINGS = VideoSettings(model="miniature", size="128x128", num_frames=33, seed=3)
 OUTPUT = Path("demo.mp4")
-PATIENCE_SECONDS = 600.0
+TIMEOUT_SECONDS = 600.0
 
 
 def make_demo(as_json: AsJson = False) -> None:
@@ -37,7 +37,7 @@ def make_demo(as_json: AsJson = False) -> None:
         err.say(f"ready in {server.seconds_to_ready:.0f} s: {server.url}")
         err.say(f"“{PROMPT}”")
         with Client(server.url) as client, job_progress(console=err) as show:
-            video = client.generate(PROMPT, SETTINGS, timeout=PATIENCE_SECONDS, on_change=show)
+            video = client.generate(PROMPT, SETTINGS, timeout=TIMEOUT_SECONDS, on_change=show)
         is_there = OUTPUT.is_file() and OUTPUT.read_bytes() == video.data
         output = OUTPUT if is_there else write_new(OUTPUT, video.data)
         err.say(summary(video, path=str(output), size=len(video.data)))

@@ -21,11 +21,11 @@ from aiprod_components.models.pose_model import load_pose_model
 from aiprod_components.stage_table import WITH_VAE
 from aiprod_components.stages import make_stage, stages_of
 from aiprod_components.stages.base import FinishingStage, Progress, Stage, Unfinished, finish_here
-from aiprod_components.stages.gpu_check import check_card
+from aiprod_components.stages.gpu_check import check_gpu
 from aiprod_components.stages.vae_memory import room_of_replica, total_memory
 from deployments.replica.execution.output_queue import Finishers
 from deployments.replica.gpu.out_of_memory import call_error, load_error
-from deployments.replica.gpu.residency import Card
+from deployments.replica.gpu.residency import GPU
 
 
 def find_device(named: str | torch.device | None) -> torch.device:
@@ -50,11 +50,11 @@ class DeviceStages:
     def __init__(self, family: Family, *, device: torch.device) -> None:
         """Raises ConfigError for a precision that the card lacks."""
         for name in stages_of(family):
-            check_card(family, name, device)
+            check_gpu(family, name, device)
         self.device = device
         self._family = family
         self._loaded: dict[str, Stage[Any, Any]] = {}
-        self._card = Card(device)
+        self._gpu = GPU(device)
         self._finishers = Finishers()
 
     def __getitem__(self, name: str) -> Stage[Any, Any]:
@@ -64,14 +64,14 @@ class DeviceStages:
         """Load the stages that are not loaded yet. Raises CheckpointError and DeviceMemoryError."""
         for name in names:
             if name not in self._loaded:
-                self._card.add(name, partial(self._loaded.get, name))
-                self._loaded[name] = self._compute(name, partial(self._card.load, name, partial(self._make, name)), load_error)
+                self._gpu.add(name, partial(self._loaded.get, name))
+                self._loaded[name] = self._compute(name, partial(self._gpu.load, name, partial(self._make, name)), load_error)
 
     def run(self, name: str, call: Any, progress: Progress) -> Any:
         """Have a stage answer a call. Raises DeviceMemoryError."""
         self.load([name])
         answer = partial(self._answer, name, call, progress)
-        made = self._compute(name, partial(self._card.run, name, answer, call=call), call_error)
+        made = self._compute(name, partial(self._gpu.run, name, answer, call=call), call_error)
         return made.result() if isinstance(made, Future) else made
 
     def unload(self) -> None:
@@ -79,13 +79,13 @@ class DeviceStages:
         self._loaded.clear()
         load_depth_model.cache_clear()
         load_pose_model.cache_clear()
-        self._card = Card(self.device)  # the old one holds the weights that wait in main memory
-        self._card.recover()
+        self._gpu = GPU(self.device)  # the old one holds the weights that wait in main memory
+        self._gpu.recover()
 
     def _answer(self, name: str, call: Any, progress: Progress) -> Any:
         """Return a stage's answer or its future: while a GPU decodes, another thread encodes."""
         stage = self._loaded[name]
-        if self._card.is_cpu or not isinstance(stage, FinishingStage):
+        if self._gpu.is_cpu or not isinstance(stage, FinishingStage):
             return stage.run(call, progress)
         made = stage.compute(call, progress)
         is_streamed = isinstance(made, Unfinished) and isinstance(made.pieces, Iterator)
@@ -93,7 +93,7 @@ class DeviceStages:
 
     def _make(self, name: str) -> Stage[Any, Any]:
         family = self._family
-        if name in WITH_VAE and self._card.memory is not None:
+        if name in WITH_VAE and self._gpu.memory is not None:
             process = [(family, stage) for stage in stages_of(family)]
             room = room_of_replica(family, name, process=process, memory=total_memory(self.device))
             family = replace(family, room=room)
@@ -112,7 +112,7 @@ class DeviceStages:
             except Exception as error:
                 if not is_out_of_memory(error):
                     raise
-            self._card.recover()  # outside of the `except`, whose error holds the work's tensors
+            self._gpu.recover()  # outside of the `except`, whose error holds the work's tensors
         raise explain(self._family, name)
 
 

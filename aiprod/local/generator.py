@@ -54,8 +54,8 @@ class VideoGenerator:
         name, self._pipeline = split_model(_expand_path(model), folder)
         given = {key: _expand_path(value) for key, value in options.items() if value is not None}
         self._family = check_args(resolve_args(name, folder, given)).make()
-        if fault := self._family.unshared_fault:
-            raise ConfigError(fault)
+        if error := self._family.unshared_error:
+            raise ConfigError(error)
         if self._pipeline:
             self._check_pipeline()
         if self._family.warning:

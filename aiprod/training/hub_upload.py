@@ -21,12 +21,12 @@ MANIFEST = ".aiprod-published.json"  # in the repository: the SHA-256 of each fi
 
 @dataclass(frozen=True)
 class Upload:
-    """What was committed. `kept_card` says that the repository has a card of somebody else's, which stays."""
+    """What was committed. `kept_model_card` says that the repository has a card of somebody else's, which stays."""
 
     commit_url: str
     files: list[str]
     is_private: bool
-    kept_card: bool
+    kept_model_card: bool
 
 
 def upload(api: HfApi, repository: str, files: Mapping[str, Path | bytes], *, public: bool, replace: bool) -> Upload:

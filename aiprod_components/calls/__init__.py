@@ -5,14 +5,14 @@ latents --DecodeTiny--> a video with less detail, in a fraction of DecodeVideo's
 latents --DecodeAudio--> waveform, for DecodeVideo
 latents of drafts --ChooseByReward--> latents of the best; --ChooseDraft--> the same, in families without a reward model
 prompt, earlier prompts --EnhancePrompt--> prompt
-picture --EncodePicture--> latents of one frame: pinned in Denoise and Refine, or a guide for them
+picture --EncodeImage--> latents of one frame: pinned in Denoise and Refine, or a guide for them
 footage --EncodeFootage--> latents of a reference video: a guide; tracks --EncodeTracks--> the same, of drawn motion
 picture, tracks --EncodeMoved--> latents of one frame, in which things have moved: a guide
 frames --EncodeFrames--> latents to train on
 latents --EncodeTail--> latents of a clip's last frames, pinned at the start of the next clip
 latents --DecodeClip--> a decoded clip, for DecodeVideo; --EncodeDecodedTail--> the same as EncodeTail, without decoding it again
-sound, footage --EncodeSound--> audio latents, pinned in Denoise and Refine; --ReadSound--> waveform, for DecodeVideo
-prompt embeds --DenoiseSound--> audio latents --DecodeSound--> a sound alone
+sound, footage --EncodeAudio--> audio latents, pinned in Denoise and Refine; --ReadAudio--> waveform, for DecodeVideo
+prompt embeds --DenoiseAudio--> audio latents --DecodeSound--> a sound alone
 prompt embeds, picture --EncodeFirstFrame--> latents, for Sample: prompt embeds --Sample--> latents, where a model has its own schedule
 Denoise, Sample --Pause--> the latents that their first steps head for, for the DecodeVideo of a draft
 footage --EstimateFlow--> optical flow --DrawFlow--> a video of the motion, to be shown or for EncodeFootage
@@ -20,6 +20,8 @@ prompt, picture --RequestVideo--> a video from another server
 """
 
 from aiprod_components.calls.costs import (
+    AUDIO_BYTES,
+    AUDIO_FILE_BYTES,
     AUDIO_LATENT_BYTES,
     AUDIO_WEIGHT,
     EMBED_BYTES,
@@ -31,8 +33,6 @@ from aiprod_components.calls.costs import (
     INSTRUCTION_BYTES,
     JUDGING_LEVELS,
     PIXELS_PER_BYTE,
-    SOUND_BYTES,
-    SOUND_FILE_BYTES,
     TINY_DECODER_WEIGHT,
     UPSAMPLER_WEIGHT,
     USUAL_STEPS,
@@ -45,7 +45,7 @@ from aiprod_components.calls.denoising import (
     ChooseDraft,
     Denoise,
     DenoiseAgain,
-    DenoiseSound,
+    DenoiseAudio,
     Pause,
     Refine,
     Sample,
@@ -53,24 +53,26 @@ from aiprod_components.calls.denoising import (
     Upsample,
 )
 from aiprod_components.calls.encoding import (
+    EncodeAudio,
     EncodeDecodedTail,
     EncodeFirstFrame,
     EncodeFlow,
     EncodeFootage,
     EncodeFrames,
+    EncodeImage,
     EncodeMoved,
-    EncodePicture,
-    EncodeSound,
     EncodeTail,
     EncodeTracks,
-    ReadSound,
+    ReadAudio,
 )
 from aiprod_components.calls.flow import DrawFlow, EstimateFlow
 from aiprod_components.calls.prompts import EncodePrompt, EnhancePrompt
 from aiprod_components.calls.remote import RequestVideo
-from aiprod_components.calls.sampling import EVALUATIONS, Guidance, Guide, LoraUse, Pass, Pin, Projection, Sampling, Schedule, SoundPin
+from aiprod_components.calls.sampling import EVALUATIONS, AudioPin, Guidance, Guide, LoraUse, Pass, Pin, Projection, Sampling, Schedule
 
 __all__ = [
+    "AUDIO_BYTES",
+    "AUDIO_FILE_BYTES",
     "AUDIO_LATENT_BYTES",
     "AUDIO_WEIGHT",
     "EMBED_BYTES",
@@ -83,13 +85,12 @@ __all__ = [
     "INSTRUCTION_BYTES",
     "JUDGING_LEVELS",
     "PIXELS_PER_BYTE",
-    "SOUND_BYTES",
-    "SOUND_FILE_BYTES",
     "TINY_DECODER_WEIGHT",
     "UPSAMPLER_WEIGHT",
     "USUAL_STEPS",
     "USUAL_TOKEN_PIXELS",
     "VAE_WEIGHT",
+    "AudioPin",
     "ChooseByReward",
     "ChooseDraft",
     "DecodeAudio",
@@ -99,17 +100,17 @@ __all__ = [
     "DecodeVideo",
     "Denoise",
     "DenoiseAgain",
-    "DenoiseSound",
+    "DenoiseAudio",
     "DrawFlow",
+    "EncodeAudio",
     "EncodeDecodedTail",
     "EncodeFirstFrame",
     "EncodeFlow",
     "EncodeFootage",
     "EncodeFrames",
+    "EncodeImage",
     "EncodeMoved",
-    "EncodePicture",
     "EncodePrompt",
-    "EncodeSound",
     "EncodeTail",
     "EncodeTracks",
     "EnhancePrompt",
@@ -121,13 +122,12 @@ __all__ = [
     "Pause",
     "Pin",
     "Projection",
-    "ReadSound",
+    "ReadAudio",
     "Refine",
     "RequestVideo",
     "Sample",
     "SampleRest",
     "Sampling",
     "Schedule",
-    "SoundPin",
     "Upsample",
 ]

@@ -15,9 +15,9 @@ FLOW_BYTES = 2  # of a number in the optical flow that travels
 # Of models on other servers, which do not say what a video costs: as those that are served here mostly have it.
 USUAL_STEPS, USUAL_TOKEN_PIXELS = 40, 4 * 16 * 16
 AUDIO_LATENT_BYTES = 128 * FLOAT
-SOUND_BYTES = 2 * 48_000 * FLOAT  # per second, at most
+AUDIO_BYTES = 2 * 48_000 * FLOAT  # per second, at most
 JUDGING_LEVELS = (0.7, 0.8)  # of the noise on a draft that is judged, each of which takes a pass
-SOUND_FILE_BYTES = {"m4a": 24_000, "wav": 2 * 48_000 * 2}  # per second of an encoded file
+AUDIO_FILE_BYTES = {"m4a": 24_000, "wav": 2 * 48_000 * 2}  # per second of an encoded file
 # Upper limits for an enhanced prompt, whose length is not known when it is planned, and for the instruction before it.
 ENHANCED_BYTES, ENHANCED_TOKENS, INSTRUCTION_BYTES = 4000, 512, 2500
 

@@ -4,11 +4,11 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, ClassVar
 
 from aiprod_components.calls.costs import (
+    AUDIO_BYTES,
+    AUDIO_FILE_BYTES,
     AUDIO_WEIGHT,
     FLOAT,
     PIXELS_PER_BYTE,
-    SOUND_BYTES,
-    SOUND_FILE_BYTES,
     TINY_DECODER_WEIGHT,
     VAE_WEIGHT,
 )
@@ -31,7 +31,7 @@ class DecodeAudio(Call["Waveform"]):
     heard: tuple[int, ...] = (0,)
 
     def work(self, grid: LatentGrid) -> Work:
-        return Work(len(self.clips), grid.audio_tokens_of(self.video) // len(self.clips), int(self.video.seconds * SOUND_BYTES))
+        return Work(len(self.clips), grid.audio_tokens_of(self.video) // len(self.clips), int(self.video.seconds * AUDIO_BYTES))
 
 
 @dataclass(frozen=True)
@@ -45,7 +45,7 @@ class DecodeSound(Call[Video]):
     container: str = "m4a"
 
     def work(self, grid: LatentGrid) -> Work:
-        return Work(1, grid.audio_tokens_of(self.video), int(self.video.seconds * SOUND_FILE_BYTES[self.container]))
+        return Work(1, grid.audio_tokens_of(self.video), int(self.video.seconds * AUDIO_FILE_BYTES[self.container]))
 
 
 @dataclass(frozen=True)

@@ -4,7 +4,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, ClassVar, cast
 
 from aiprod_components.calls.costs import AUDIO_LATENT_BYTES, JUDGING_LEVELS, UPSAMPLER_WEIGHT, VAE_WEIGHT, latent_work
-from aiprod_components.calls.sampling import Guidance, Guide, LoraUse, Pin, Sampling, Schedule, SoundPin
+from aiprod_components.calls.sampling import AudioPin, Guidance, Guide, LoraUse, Pin, Sampling, Schedule
 from aiprod_components.calls.skips import word_skipped
 from aiprod_components.plan import Call, Input, Work
 from aiprod_components.values import LatentGrid, VideoShape
@@ -24,7 +24,7 @@ class Denoise(Call["Latents"]):
     pins: tuple[Pin, ...] = ()
     guides: tuple[Guide, ...] = ()
     loras: tuple[LoraUse, ...] = ()
-    sound_pins: tuple[SoundPin, ...] = ()
+    audio_pins: tuple[AudioPin, ...] = ()
 
     @property
     def steps(self) -> int:
@@ -69,7 +69,7 @@ class Sample(Call["Latents"]):
     references: int = 0
     control_strength: float = 1.0
     high_steps: int | None = None
-    picture_tokens: int | None = field(default=None, kw_only=True)  # that given pictures add to each pass
+    image_tokens: int | None = field(default=None, kw_only=True)  # that given pictures add to each pass
 
     @property
     def steps(self) -> int:
@@ -102,7 +102,7 @@ class Sample(Call["Latents"]):
     def work(self, grid: LatentGrid) -> Work:
         video = replace(self.video, num_frames=self.video.num_frames + self.references * grid.time)
         work = latent_work(grid, video, network_calls=self.passes_in(self.steps))
-        return replace(work, tokens=work.tokens + grid.audio_tokens_of(video) + (self.picture_tokens or 0))
+        return replace(work, tokens=work.tokens + grid.audio_tokens_of(video) + (self.image_tokens or 0))
 
 
 @dataclass(frozen=True)
@@ -183,7 +183,7 @@ class ChooseByReward(Call["Latents"]):
 
 
 @dataclass(frozen=True)
-class DenoiseSound(Call["AudioLatents"]):
+class DenoiseAudio(Call["AudioLatents"]):
     """Turn noise into audio latents without a video. `video` only gives the length; `sampling.guidance` applies to the sound."""
 
     stage: ClassVar[str] = "denoiser"
@@ -223,7 +223,7 @@ class Refine(Call["Latents"]):
     pins: tuple[Pin, ...] = ()
     guides: tuple[Guide, ...] = ()
     loras: tuple[LoraUse, ...] = ()
-    sound_pins: tuple[SoundPin, ...] = ()
+    audio_pins: tuple[AudioPin, ...] = ()
 
     def work(self, grid: LatentGrid) -> Work:
         return _sampling_work(grid, self.video, sampling=self.sampling, guides=self.guides)

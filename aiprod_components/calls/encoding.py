@@ -3,9 +3,9 @@
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, ClassVar
 
-from aiprod_components.calls.costs import AUDIO_LATENT_BYTES, AUDIO_WEIGHT, FLOAT, SOUND_BYTES, VAE_WEIGHT, latent_work
+from aiprod_components.calls.costs import AUDIO_BYTES, AUDIO_LATENT_BYTES, AUDIO_WEIGHT, FLOAT, VAE_WEIGHT, latent_work
 from aiprod_components.plan import Call, Input, Work
-from aiprod_components.values import Footage, LatentGrid, Picture, Sound, Track, Video, VideoShape
+from aiprod_components.values import Footage, InputAudio, LatentGrid, Picture, Track, Video, VideoShape
 
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import AudioLatents, DecodedClip, Frames, Latents, PromptEmbeds, Waveform
@@ -23,7 +23,7 @@ class _Encoding(Call["Latents"]):
 
 
 @dataclass(frozen=True)
-class EncodePicture(_Encoding):
+class EncodeImage(_Encoding):
     """Crop and resize an image and encode it as latents of one frame."""
 
     picture: Picture | Input[Video]
@@ -133,12 +133,12 @@ class EncodeFirstFrame(_Encoding):
 
 
 @dataclass(frozen=True)
-class EncodeSound(Call["AudioLatents"]):
+class EncodeAudio(Call["AudioLatents"]):
     """Encode uploaded sound, or that of footage, from second `start` on, for as long as `video` lasts."""
 
     stage: ClassVar[str] = "audio_encoder"
     weight: ClassVar[float] = AUDIO_WEIGHT
-    sound: Sound | Footage
+    sound: InputAudio | Footage
     start: float
     video: VideoShape
 
@@ -148,12 +148,12 @@ class EncodeSound(Call["AudioLatents"]):
 
 
 @dataclass(frozen=True)
-class ReadSound(Call["Waveform"]):
+class ReadAudio(Call["Waveform"]):
     """Decode uploaded sound, or that of footage, for as long as `video` lasts, to be put into the finished video unchanged."""
 
     stage: ClassVar[str] = "audio_encoder"
-    sound: Sound | Footage
+    sound: InputAudio | Footage
     video: VideoShape
 
     def work(self, grid: LatentGrid) -> Work:
-        return Work(1, grid.audio_tokens_of(self.video), int(self.video.seconds * SOUND_BYTES))
+        return Work(1, grid.audio_tokens_of(self.video), int(self.video.seconds * AUDIO_BYTES))

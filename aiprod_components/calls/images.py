@@ -6,14 +6,14 @@ from typing import TYPE_CHECKING, ClassVar
 from aiprod_components.calls.costs import EMBED_BYTES, FLOAT, VAE_WEIGHT
 from aiprod_components.calls.prompts import EncodePrompt
 from aiprod_components.plan import Call, Input, Work
-from aiprod_components.values import Footage, LatentGrid, Picture, Sound, Video, VideoShape
+from aiprod_components.values import Footage, InputAudio, LatentGrid, Picture, Video, VideoShape
 
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import Latents
 
 
 @dataclass(frozen=True)
-class Pictures:
+class Images:
     """The first and the last frame of `video`, and the pictures, videos and sounds that it refers to."""
 
     video: VideoShape
@@ -21,7 +21,7 @@ class Pictures:
     last: Picture | None = None
     references: tuple[Picture, ...] = ()
     videos: tuple[Footage, ...] | None = None
-    sounds: tuple[Sound, ...] | None = None
+    sounds: tuple[InputAudio, ...] | None = None
 
     @property
     def frame_count(self) -> int:
@@ -29,10 +29,10 @@ class Pictures:
 
 
 @dataclass(frozen=True)
-class EncodePromptWithPictures(EncodePrompt):
+class EncodePromptWithImages(EncodePrompt):
     """Encode a prompt together with pictures, which add about so many `tokens`."""
 
-    pictures: Pictures
+    pictures: Images
     tokens: int
 
     def work(self, grid: LatentGrid) -> Work:
@@ -41,12 +41,12 @@ class EncodePromptWithPictures(EncodePrompt):
 
 
 @dataclass(frozen=True)
-class EncodePictures(Call["Latents"]):
+class EncodeImages(Call["Latents"]):
     """Encode each picture, video and sound by itself, into about so many `tokens` in all."""
 
     stage: ClassVar[str] = "vae_encoder"
     weight: ClassVar[float] = VAE_WEIGHT
-    pictures: Pictures
+    pictures: Images
     tokens: int
 
     def work(self, grid: LatentGrid) -> Work:

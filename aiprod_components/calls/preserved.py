@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from aiprod_components.values import Footage, Picture, Sound
+from aiprod_components.values import Footage, InputAudio, Picture
 
 
 @dataclass(frozen=True)
@@ -18,5 +18,5 @@ class KeptFrames:
 class KeptAudio:
     """The `spans` of a file's audio that replace the generated audio, in seconds."""
 
-    source: Sound | Footage
+    source: InputAudio | Footage
     spans: tuple[tuple[float, float], ...]

@@ -126,7 +126,7 @@ class Pin:
 
 
 @dataclass(frozen=True)
-class SoundPin:
+class AudioPin:
     """Sound that stays in place: the audio latents `part` of `sound`, from audio latent `at` on. `strength` is as in `Pin`."""
 
     sound: Input["Latents"] | Input["AudioLatents"]

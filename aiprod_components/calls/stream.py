@@ -26,7 +26,7 @@ class StreamPart:
 class EncodePart(Call[StreamPart]):
     """Encode the frames of one `chunk` without its `repeated` first. They are those of the video from frame `start` on.
 
-    The chunk's sound begins at second `sound_start` of the video.
+    The chunk's sound begins at second `audio_start` of the video.
     """
 
     stage: ClassVar[str] = "vae_decoder"
@@ -35,7 +35,7 @@ class EncodePart(Call[StreamPart]):
     chunk: DecodeVideo
     start: int
     repeated: int
-    sound_start: float
+    audio_start: float
     is_last: bool
 
     def work(self, grid: LatentGrid) -> Work:

@@ -82,16 +82,16 @@ def _way_out(device: torch.device) -> str:
     cuda, driver = torch.version.cuda, nvidia_driver()
     if device.type != "cuda" or cuda is None:
         return f"install the driver that this build of torch needs ({BUILDS})"
-    least = DRIVERS.get(cuda.partition(".")[0], max(DRIVERS.values()))
-    needs = f"its CUDA {cuda} needs NVIDIA's driver {least} or later"
-    if driver is not None and int(driver.partition(".")[0]) < least:
+    minimum = DRIVERS.get(cuda.partition(".")[0], max(DRIVERS.values()))
+    needs = f"its CUDA {cuda} needs NVIDIA's driver {minimum} or later"
+    if driver is not None and int(driver.partition(".")[0]) < minimum:
         return f"{needs}, and this is {driver}; update the driver, or install torch's build for an older CUDA ({BUILDS})"
     if not torch.cuda.is_initialized():
         return f"{needs} (here: {driver or 'none found'}), and a container needs the GPU passed in; see what nvidia-smi says in this place"
     (major, minor), built = torch.cuda.get_device_capability(), torch.cuda.get_arch_list()
     if not any(re.fullmatch(rf"sm_{major}[0-{minor}][a-z]?", each) for each in built):  # kernels run on later cards of their major
-        card = f"{torch.cuda.get_device_name()} is sm_{major}{minor}"
-        return f"it has kernels for {', '.join(built)}, and {card}; install a build of torch for this card ({BUILDS})"
+        gpu = f"{torch.cuda.get_device_name()} is sm_{major}{minor}"
+        return f"it has kernels for {', '.join(built)}, and {gpu}; install a build of torch for this card ({BUILDS})"
     return "see with nvidia-smi whether another process has filled or locked the card"
 
 

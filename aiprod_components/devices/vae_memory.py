@@ -12,7 +12,7 @@ from aiprod_components.devices.cores import memory_limits
 
 PROCESS_GB = 0.5  # that CUDA takes for each process
 MARGIN = 1.05  # memory that an allocator holds for each byte in use
-LEAST_ROOM = 2e9  # bytes; with less beside all of its weights, a shared process has to move some for any large video
+MIN_ROOM = 2e9  # bytes; with less beside all of its weights, a shared process has to move some for any large video
 CHANNEL_BYTES = 12 * 2**20  # of NCCL's buffers for one channel to another rank
 
 
@@ -43,7 +43,7 @@ def room_in_shared_process(memory: float, *, weights: float, own: float) -> Room
     """Return the room of a stage for which the others can leave the card. `weights` include its `own`."""
     beside = room_in_pool(memory, weights=weights)
     alone = room_in_pool(memory, weights=own)
-    return alone if beside.most < LEAST_ROOM else Room(beside.most, alone.most)
+    return alone if beside.most < MIN_ROOM else Room(beside.most, alone.most)
 
 
 def total_bytes() -> float:

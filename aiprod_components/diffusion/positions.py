@@ -28,7 +28,7 @@ def guide_positions(guide: VideoShape, *, video: VideoShape, frame: int, grid: L
     return grid_positions(guide, grid=grid) * stretch + torch.tensor([frame / video.frame_rate, 0.0, 0.0])
 
 
-def sound_positions(count: int, *, rate: float) -> Float[Tensor, "L 3"]:
+def audio_positions(count: int, *, rate: float) -> Float[Tensor, "L 3"]:
     """Return the time of each audio latent's centre. A sound has no place in the picture."""
     seconds = (torch.arange(count, dtype=torch.float32) + 0.5) / rate
     return torch.stack([seconds, torch.zeros(count), torch.zeros(count)], dim=-1)

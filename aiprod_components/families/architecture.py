@@ -87,7 +87,7 @@ class Architecture(Generic[F]):
     trained           the short names of published models that it trains, beside `names`
     convert           turns a single checkpoint file into a folder, for `aiprod convert`
     warnings          a family, a request and its plan -> what the client should know
-    sound_is_optional whether pools without the stages for sound are planned silent
+    audio_is_optional whether pools without the stages for sound are planned silent
     preloads          slow imports that its stages share; the tests' clusters make them once for all workers
     """
 
@@ -107,5 +107,5 @@ class Architecture(Generic[F]):
     trained: tuple[str, ...] = ()
     convert: Lazy[Callable[..., list[str]]] | None = None
     warnings: Lazy[Callable[[F, Any, Plan], list[str]]] | None = None
-    sound_is_optional: bool = False
+    audio_is_optional: bool = False
     preloads: tuple[str, ...] = ()

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 
 from aiprod_components.calls import Denoise, Sample, Schedule
-from aiprod_components.calls.images import Pictures
+from aiprod_components.calls.images import Images
 from aiprod_components.calls.partial_guidance import PartialGuidance
 from aiprod_components.devices.vae_memory import Room
 from aiprod_components.errors import InvalidRequestError
@@ -130,7 +130,7 @@ class Family(LoraLookup):
         return False
 
     @property
-    def most_references(self) -> Mapping[str, int]:
+    def max_references(self) -> Mapping[str, int]:
         """Each list of references that the model may take -> how many it may have."""
         return {"reference_images": 5}
 
@@ -139,10 +139,10 @@ class Family(LoraLookup):
         """Whether reference images are cropped to the video's frame, instead of being shown whole."""
         return False
 
-    def check_pictures(self, pictures: Pictures) -> None:
+    def check_images(self, images: Images) -> None:
         """Raise InvalidRequestError for pictures that the model cannot read."""
 
-    def warn_of_pictures(self, pictures: Pictures) -> list[str]:
+    def warn_of_images(self, images: Images) -> list[str]:
         """Say which references the model can read, but was not made for."""
         return []
 
@@ -151,11 +151,11 @@ class Family(LoraLookup):
         """The name of the sections that its prompts should have (`text/prompt_sections.py`). None: it reads plain sentences."""
         return None
 
-    def picture_tokens(self, pictures: Pictures) -> int:
+    def image_tokens(self, images: Images) -> int:
         """Estimate the tokens that the VAEs make of pictures, where they encode each by itself. Otherwise return 0."""
         return 0
 
-    def seen_tokens(self, pictures: Pictures) -> int:
+    def seen_tokens(self, images: Images) -> int:
         """Estimate the tokens that the text encoder makes of them."""
         return 0
 
@@ -215,10 +215,10 @@ class Family(LoraLookup):
         return None
 
     @property
-    def makes_sound(self) -> bool:
+    def makes_audio(self) -> bool:
         return self.grid.audio_rate > 0
 
-    def without_sound(self) -> "Family":
+    def without_audio(self) -> "Family":
         """Return the family as it is served by weights, or planned for pools, that have no sound."""
         return replace(self, grid=replace(self.grid, audio_rate=0.0))
 
@@ -255,7 +255,7 @@ class Family(LoraLookup):
         """Whether it has `offload: conditioning`, and offloads nothing yet."""
         return self.precomputed_share > 0 and getattr(self.options, "offload", None) == "none"
 
-    def replicas_fault(self, stage: str) -> str | None:
+    def replicas_error(self, stage: str) -> str | None:
         """Return why a stage cannot have several replicas, or None."""
         return None
 
@@ -285,7 +285,7 @@ class Family(LoraLookup):
         """Return the tables of magnitudes that come with the model or this package, for a call."""
         return ()
 
-    def sharing_fault(self, stage: str) -> str | None:
+    def sharing_error(self, stage: str) -> str | None:
         """Return why several processes cannot share a stage's work, or None."""
         if stage in self.architecture.stages and self.architecture.stages[stage].shards:
             return None
@@ -297,7 +297,7 @@ class Family(LoraLookup):
         return Division()
 
     @property
-    def unshared_fault(self) -> str | None:
+    def unshared_error(self) -> str | None:
         """What is wrong with its options where no denoiser has ranks (None: nothing)."""
         return None
 
@@ -422,9 +422,9 @@ class Family(LoraLookup):
         # Only a text with more bytes than tokens are read can have too many; tokenizers add two at most.
         if self.text_window is None or len(text.encode()) + 2 <= self.text_window[1] - self.template_tokens:
             return None
-        tokenizer, most = self.text_window[0], self.text_window[1] - self.template_tokens
+        tokenizer, maximum = self.text_window[0], self.text_window[1] - self.template_tokens
         tokens = count_tokens(text.strip(), tokenizer)
-        return f"{self.name} reads {most} tokens of a prompt, and this has {tokens}" if tokens > most else None
+        return f"{self.name} reads {maximum} tokens of a prompt, and this has {tokens}" if tokens > maximum else None
 
     @cached_property
     def missing_weights(self) -> Mapping[str, str]:

@@ -81,6 +81,6 @@ class ModelFile(Strict):
         (folder / MODEL_FILE).write_text(self.model_dump_json(indent=2) + "\n", encoding="utf-8")
 
 
-def damaged(folder: Path, fault: str) -> CheckpointError:
+def damaged(folder: Path, error: str) -> CheckpointError:
     """Return the error for a folder whose file has this fault."""
-    return CheckpointError(f"{folder / MODEL_FILE} is damaged ({fault}); correct it, or copy it again")
+    return CheckpointError(f"{folder / MODEL_FILE} is damaged ({error}); correct it, or copy it again")

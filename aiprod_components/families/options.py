@@ -67,13 +67,13 @@ class Options:
         """
         return []
 
-    def fault_without_bfloat16(self, card: str) -> str | None:
+    def error_without_bfloat16(self, gpu: str) -> str | None:
         """Return why a card of this name, which lacks bfloat16, cannot sample with these options, or None."""
         return None
 
 
-def word_lack_of_bfloat16(precision: str, card: str, *, way_out: str) -> str:
-    problem = f"precision {precision} needs attention in bfloat16, which the {card} lacks"
+def word_lack_of_bfloat16(precision: str, gpu: str, *, way_out: str) -> str:
+    problem = f"precision {precision} needs attention in bfloat16, which the {gpu} lacks"
     return f"{problem}; {way_out}, or use a card of compute capability 8.0 or later, such as an L4 or an RTX 3060"
 
 

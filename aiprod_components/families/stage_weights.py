@@ -52,9 +52,9 @@ def fetch_stage_weights(family: Family, stage: str, weights: str) -> Path:
 
 def _check_same_network(given: Description, own: Description, *, file: Path) -> None:
     shapes = (given.shapes, own.shapes) if given.shapes and own.shapes else ({}, {})
-    if fault := _difference(given.config, own.config, say=_short) or _difference(*shapes, say=_size):
+    if error := _difference(given.config, own.config, say=_short) or _difference(*shapes, say=_size):
         raise CheckpointError(
-            f"{file} is of another network than the family's: {fault}; name weights of the same one, or change the family's args"
+            f"{file} is of another network than the family's: {error}; name weights of the same one, or change the family's args"
         )
 
 

@@ -111,7 +111,7 @@ class Defaults:
 
 
 @dataclass(frozen=True)
-class SoundTokens(Generic[F]):
+class AudioTokens(Generic[F]):
     """Converts the audio VAE's latents to the tokens that the denoiser sees, and back."""
 
     of_latents: Callable[[F, Tensor], Tensor]
@@ -161,7 +161,7 @@ class Training(Generic[F]):
     activations: Callable[[F, str, bool, bool], float] | None = None
     patch: Callable[[F], int] = lambda family: 1
     offloads: bool = False
-    sound: SoundTokens[F] | None = None
+    sound: AudioTokens[F] | None = None
     reader: str | None = None
     frozen: str | None = None
     untrained: Callable[[F], nn.Module | None] = lambda family: None

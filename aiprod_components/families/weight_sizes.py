@@ -79,7 +79,7 @@ def added_by_stage(family: Family, stages: Collection[str]) -> dict[str, float]:
     return dict(zip(stages, added_shares([(family, stage) for stage in stages]), strict=True))
 
 
-def loras_on_card(family: Family, stage: str) -> int:
+def loras_on_gpu(family: Family, stage: str) -> int:
     """Return the most bytes of LoRAs that a stage keeps on its card between calls."""
     if stage not in SAMPLING:
         return 0

@@ -40,9 +40,9 @@ def fit(file: YamlFile, model: type[M], *, refuse: Refusal = InvalidRequestError
     """Make the model of a file's content."""
     if not isinstance(file.content, Mapping):
         raise refuse(f"{file.path} must have the fields {', '.join(model.model_fields)}, got {shown(file.content)}", field=file.path)
-    if faults := correct(file.content, model):
-        field, message = describe(file.content, faults[0], model)
-        raise refuse(f"{file.path}: line {file.line_of(faults[0]['loc'])}: {message}", field=field)
+    if errors := correct(file.content, model):
+        field, message = describe(file.content, errors[0], model)
+        raise refuse(f"{file.path}: line {file.line_of(errors[0]['loc'])}: {message}", field=field)
     return model.model_validate(file.content)
 
 
@@ -52,12 +52,12 @@ def correct(content: Any, model: type[BaseModel], *, strict: bool = False) -> li
         try:
             model.model_validate(content, strict=strict)
         except ValidationError as error:
-            faults = error.errors(include_url=False)
+            errors = error.errors(include_url=False)
         else:
             return []
-        corrected = [_correct(content, fault, model) for fault in faults]
+        corrected = [_correct(content, fault, model) for fault in errors]
         if not any(corrected):
-            return faults
+            return errors
 
 
 def matching(pattern: str, *, words: str) -> AfterValidator:
@@ -71,26 +71,26 @@ def matching(pattern: str, *, words: str) -> AfterValidator:
     return AfterValidator(check)
 
 
-def describe(content: Any, fault: ErrorDetails, model: type[BaseModel], *, at: str = "") -> tuple[str, str]:
+def describe(content: Any, error: ErrorDetails, model: type[BaseModel], *, at: str = "") -> tuple[str, str]:
     """Return the field at fault, and one line that says what is wrong with it and what to do. `at` is the place of the content itself."""
-    place, value = _walk(content, fault["loc"])
+    place, value = _walk(content, error["loc"])
     parts = [at] if at else []
-    if fault["type"] == "missing":
-        field = _dotted((*parts, *place, missing := str(fault["loc"][-1])))
-        unknown = value.keys() - known_at(model, fault["loc"][:-1]) if isinstance(value, Mapping) else ()
+    if error["type"] == "missing":
+        field = _dotted((*parts, *place, missing := str(error["loc"][-1])))
+        unknown = value.keys() - known_at(model, error["loc"][:-1]) if isinstance(value, Mapping) else ()
         misspelt = near(missing, sorted(map(str, unknown)))
         return field, f"{field} is missing; {f'correct {misspelt}' if misspelt else 'add it'}"
     field = _dotted((*parts, *place)) or "the file"
-    if fault["type"] == "extra_forbidden":
-        known = known_at(model, fault["loc"][:-1])
+    if error["type"] == "extra_forbidden":
+        known = known_at(model, error["loc"][:-1])
         return field, f"{field} is unknown; {meant_or_all(place[-1], known, others='known are')}"
     if value is None:
         return field, f"{field} has no value; give it one, or remove the line"
-    message = " ".join(fault["msg"].removeprefix("Value error, ").split())
-    advice = "; put it in quotes" if fault["type"] == "string_type" else ""
-    if isinstance(value, str) and fault["type"].startswith(("float", "int")) and "," in value:
+    message = " ".join(error["msg"].removeprefix("Value error, ").split())
+    advice = "; put it in quotes" if error["type"] == "string_type" else ""
+    if isinstance(value, str) and error["type"].startswith(("float", "int")) and "," in value:
         advice = "; write it without a comma"
-    if isinstance(value, Mapping) and fault["type"] == "value_error":  # about a field in it, which the message names
+    if isinstance(value, Mapping) and error["type"] == "value_error":  # about a field in it, which the message names
         return field, f"{field}: {message}"
     return field, f"{field}: {message}, got {shown(value)}{advice}"
 
@@ -137,18 +137,18 @@ def _walk(content: Any, place: Iterable[int | str]) -> tuple[tuple[int | str, ..
     return tuple(found), content
 
 
-def _correct(content: Any, fault: ErrorDetails, model: type[BaseModel]) -> bool:
+def _correct(content: Any, error: ErrorDetails, model: type[BaseModel]) -> bool:
     """Correct what a fault is about, and tell whether that was possible."""
-    place, value = _walk(content, fault["loc"])
+    place, value = _walk(content, error["loc"])
     parent: Any = _walk(content, place[:-1])[1]
     key: Any = place[-1] if place else None
-    context, kind = fault.get("ctx", {}), fault["type"]
+    context, kind = error.get("ctx", {}), error["type"]
     if kind == "missing":
-        return _rename(value, to=str(fault["loc"][-1]))
+        return _rename(value, to=str(error["loc"][-1]))
     if kind == "union_tag_not_found":
         return _rename(value, to=context["discriminator"].strip("'"))
     if kind == "extra_forbidden" and place:
-        meant = named(place[-1], known_at(model, fault["loc"][:-1]))
+        meant = named(place[-1], known_at(model, error["loc"][:-1]))
         return meant is not None and _rename(parent, to=meant)
     if kind == "union_tag_invalid":
         parent, key, choices = value, context["discriminator"].strip("'"), context["expected_tags"]

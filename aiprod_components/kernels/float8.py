@@ -16,7 +16,7 @@ from aiprod_components.kernels.fused import fused
 NARROW = torch.float8_e4m3fn
 MULTIPLY: Any = torch.ops.aten._scaled_mm
 LARGEST = torch.finfo(NARROW).max
-LEAST_SIZE = 1e-12  # of a row, so that one of zeros has a scale too
+MIN_SIZE = 1e-12  # of a row, so that one of zeros has a scale too
 MULTIPLE = 16  # that both sides of a weight must have for the cards' products
 SPACING = torch.finfo(NARROW).eps  # between neighbours from 1 to 2
 SMALLEST_NORMAL = torch.finfo(NARROW).smallest_normal  # below it the spacing stays the same
@@ -50,7 +50,7 @@ def find_scales(rows: Float[Tensor, "M K"]) -> tuple[Float[Tensor, "M 1"], Bool[
     A row that comes from a file in float8, scaled or not, gets a scale that brings back the file's
     numbers. Any other scale would round it a second time. Other rows use float8's whole range.
     """
-    largest = rows.abs().amax(dim=1, keepdim=True).float().clamp(min=LEAST_SIZE)
+    largest = rows.abs().amax(dim=1, keepdim=True).float().clamp(min=MIN_SIZE)
     candidates = largest / torch.tensor(PEAKS, dtype=torch.float32, device=rows.device)
     scaled = rows[:, None, :SAMPLE] / candidates[:, :, None]
     distance = (scaled.to(NARROW).float() - scaled).abs()
@@ -81,7 +81,7 @@ def round_stochastically(x: Tensor, *, seed: int) -> Tensor:
 @fused("triton_tokens", lambda noise, tokens: (noise(tokens, 5120),))
 def narrow(x: Float[Tensor, "M K"]) -> tuple[Tensor, Float[Tensor, "M 1"]]:
     """Return the rows in float8, and the scale that gives each row its size back."""
-    scale = x.abs().amax(dim=1, keepdim=True).float().clamp(min=LEAST_SIZE) / LARGEST
+    scale = x.abs().amax(dim=1, keepdim=True).float().clamp(min=MIN_SIZE) / LARGEST
     return (x.float() / scale).to(NARROW), scale
 
 

@@ -27,10 +27,10 @@ Noise = Callable[..., Tensor]  # sizes -> random numbers, on the device and in t
 Trial = Callable[[Noise, int], tuple[Any, ...]]  # noise and a number of tokens -> arguments for a kernel
 
 WITH_TRITON = ("cuda",)  # types of devices
-OLDEST_CARD = 7  # compute capability, as in PyTorch's compiler; a GTX 1070 has 6.1
+OLDEST_GPU = 7  # compute capability, as in PyTorch's compiler; a GTX 1070 has 6.1
 TRIAL_TOKENS = 6
 ROUNDINGS = 4  # of its dtype, by which a kernel's result may differ: plain forms also round between their operations
-LEAST_TOLERANCE = 1e-5  # sums in float32 differ by their order
+MIN_TOLERANCE = 1e-5  # sums in float32 differ by their order
 
 # Whoever counts work on the meta device sets this. It gets the call of a plain form, which a card would run as one kernel, and makes it.
 count_as_one: ContextVar[Callable[[partial[Any]], Any] | None] = ContextVar("count_as_one", default=None)
@@ -79,10 +79,10 @@ class Kernel(Generic[P, R]):
     def works(self, device: torch.device, dtype: torch.dtype) -> bool:
         """Check the kernel once, and log one line if it fails."""
         if (device, dtype) not in self._works:
-            fault = self.fault(device, dtype)
-            if fault is not None:
-                logger.warning("kernel %s falls back to plain PyTorch on %s in %s: %s", self.name, device, dtype, fault)
-            self._works[device, dtype] = fault is None
+            error = self.fault(device, dtype)
+            if error is not None:
+                logger.warning("kernel %s falls back to plain PyTorch on %s in %s: %s", self.name, device, dtype, error)
+            self._works[device, dtype] = error is None
         return self._works[device, dtype]
 
     @torch.no_grad()
@@ -90,7 +90,7 @@ class Kernel(Generic[P, R]):
         """Try the kernel beside its plain form, and return what is wrong with it."""
         try:
             if _is_too_old(device):
-                return f"Triton needs a card of compute capability {OLDEST_CARD}.0 or later"
+                return f"Triton needs a card of compute capability {OLDEST_GPU}.0 or later"
             made = self._results(self.triton, device, dtype)
         except Exception as error:  # a compiler that fails raises whatever it likes
             if is_out_of_memory(error):
@@ -98,7 +98,7 @@ class Kernel(Generic[P, R]):
             return " ".join(f"{type(error).__name__}: {error}".split())[:300]
         for own, expected in zip(made, self._results(self.plain, device, dtype), strict=True):
             error = float((own.float() - expected.float()).norm() / expected.float().norm())
-            if not error <= max(ROUNDINGS * torch.finfo(dtype).eps, torch.finfo(own.dtype).eps / 2, LEAST_TOLERANCE):
+            if not error <= max(ROUNDINGS * torch.finfo(dtype).eps, torch.finfo(own.dtype).eps / 2, MIN_TOLERANCE):
                 return f"its result differs by {error:.2g}"
         return None
 
@@ -139,7 +139,7 @@ def plain_forms(is_wanted: bool = True) -> Iterator[None]:
 
 
 def _is_too_old(device: torch.device) -> bool:
-    return device.type == "cuda" and torch.cuda.is_available() and torch.cuda.get_device_capability(device)[0] < OLDEST_CARD
+    return device.type == "cuda" and torch.cuda.is_available() and torch.cuda.get_device_capability(device)[0] < OLDEST_GPU
 
 
 def _tensors(made: Any) -> tuple[Tensor, ...]:

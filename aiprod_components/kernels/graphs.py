@@ -325,10 +325,10 @@ class BlockGraphs:
         self._rehearsed.update(inputs, outputs)
         return buffers.replace(made, map(Buffer.copy, outputs))
 
-    def _fall_back(self, block: nn.Module, fault: str) -> None:
+    def _fall_back(self, block: nn.Module, error: str) -> None:
         name = type(block).__name__
-        log.warning("CUDA graphs of %s fall back to eager calls: %s", name, fault)
-        self.faults[name] = fault
+        log.warning("CUDA graphs of %s fall back to eager calls: %s", name, error)
+        self.faults[name] = error
         self.drop()  # the pool may be left with half a capture
 
 

@@ -13,7 +13,7 @@ from torch import Tensor
 
 from aiprod_components.kernels.block_attention import KEYS
 
-LEAST_WIDTH = 16  # of Triton's matrix products
+MIN_WIDTH = 16  # of Triton's matrix products
 QUERIES_OF_A_WARP = 16
 
 
@@ -80,7 +80,7 @@ def attend_blocks(q: Tensor, k: Tensor, v: Tensor, chosen: Tensor, sizes: Tensor
         *(tokens, heads, blocks, count),
         math.log2(math.e) / math.sqrt(width),
         WIDTH=width,
-        PADDED=max(triton.next_power_of_2(width), LEAST_WIDTH),
+        PADDED=max(triton.next_power_of_2(width), MIN_WIDTH),
         QUERIES=queries,
         KEYS=KEYS,
         PRECISION="tf32x3" if is_wide else None,  # plain TF32 keeps only 10 bits

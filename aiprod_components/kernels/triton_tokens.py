@@ -14,7 +14,7 @@ import triton  # pyright: ignore[reportMissingImports]  # optional
 import triton.language as tl  # pyright: ignore[reportMissingImports]
 from torch import Tensor
 
-from aiprod_components.kernels.float8 import LARGEST, LEAST_SIZE, NARROW
+from aiprod_components.kernels.float8 import LARGEST, MIN_SIZE, NARROW
 from aiprod_components.kernels.tokens import Angles, Norm
 
 PER_WARP = 1024  # numbers, so that a token stays in registers
@@ -189,12 +189,12 @@ def _gate_heads(x, logits, out, HEADS: tl.constexpr, HEAD: tl.constexpr, HEADS_B
 
 
 @triton.jit
-def _narrow(x, out, scales, least, largest, WIDTH: tl.constexpr, BLOCK: tl.constexpr):
+def _narrow(x, out, scales, minimum, largest, WIDTH: tl.constexpr, BLOCK: tl.constexpr):
     token = tl.program_id(0).to(tl.int64)
     channels = tl.arange(0, BLOCK)
     inside = channels < WIDTH
     values = load_float32(x + token * WIDTH + channels, inside)
-    scale = tl.maximum(tl.max(tl.abs(values)), least) / largest
+    scale = tl.maximum(tl.max(tl.abs(values)), minimum) / largest
     tl.store(out + token * WIDTH + channels, values / scale, mask=inside)
     tl.store(scales + token, scale)
 
@@ -297,7 +297,7 @@ def narrow(x: Tensor) -> tuple[Tensor, Tensor]:
     out = x.new_empty(x.shape, dtype=NARROW)
     scales = x.new_empty((tokens, 1), dtype=torch.float32)
     block = triton.next_power_of_2(width)
-    _launch(_narrow, (x.contiguous(), out, scales), (LEAST_SIZE, LARGEST, width, block), tokens=tokens, numbers=block)
+    _launch(_narrow, (x.contiguous(), out, scales), (MIN_SIZE, LARGEST, width, block), tokens=tokens, numbers=block)
     return out, scales
 
 

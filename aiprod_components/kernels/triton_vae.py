@@ -9,14 +9,14 @@ import triton  # pyright: ignore[reportMissingImports]  # optional
 import triton.language as tl  # pyright: ignore[reportMissingImports]
 from torch import Tensor
 
-from aiprod_components.kernels.vae import LEAST_NORM
+from aiprod_components.kernels.vae import MIN_NORM
 
 NUMBERS = 2048  # that one program computes
 
 
 @triton.jit(do_not_specialize=["new_rows", "past_rows"])
 def _activate_frames(
-    x, bias, gamma, past, joined, kept, new_rows, past_rows, scale, least, WIDTH: tl.constexpr, ROWS: tl.constexpr, BLOCK: tl.constexpr
+    x, bias, gamma, past, joined, kept, new_rows, past_rows, scale, minimum, WIDTH: tl.constexpr, ROWS: tl.constexpr, BLOCK: tl.constexpr
 ):
     row = tl.program_id(0).to(tl.int64) * ROWS + tl.arange(0, ROWS)[:, None]  # of the joined frames
     at = tl.arange(0, BLOCK)[None, :]
@@ -24,7 +24,7 @@ def _activate_frames(
     is_new = row >= past_rows
     values = tl.load(x + (row - past_rows) * WIDTH + at, mask=inside & is_new, other=0.0).to(tl.float32)
     values += tl.load(bias + at, mask=at < WIDTH, other=0.0).to(tl.float32)
-    values *= scale / tl.maximum(tl.sqrt(tl.sum(values * values, axis=1)), least)[:, None]
+    values *= scale / tl.maximum(tl.sqrt(tl.sum(values * values, axis=1)), minimum)[:, None]
     values *= tl.load(gamma + at, mask=at < WIDTH, other=0.0).to(tl.float32)
     earlier = tl.load(past + row * WIDTH + at, mask=inside & (row < past_rows), other=0.0).to(tl.float32)
     values = tl.where(is_new, values / (1 + tl.exp(-values)), earlier)
@@ -47,7 +47,7 @@ def activate_frames(x: Tensor, bias: Tensor, gamma: Tensor, past: Tensor) -> tup
     joined = x.new_empty(len(past) + len(x), *x.shape[1:])
     kept = x.new_empty(past.shape)
     tensors = (x.contiguous(), bias, gamma, past.contiguous(), joined, kept)
-    _launch(_activate_frames, *tensors, _rows(x), _rows(past), x.shape[-1] ** 0.5, LEAST_NORM, over=joined)
+    _launch(_activate_frames, *tensors, _rows(x), _rows(past), x.shape[-1] ** 0.5, MIN_NORM, over=joined)
     return joined, kept
 
 

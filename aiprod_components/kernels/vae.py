@@ -12,7 +12,7 @@ from torch import Tensor
 
 from aiprod_components.kernels.fused import Noise, fused
 
-LEAST_NORM = 1e-12  # as in `F.normalize`
+MIN_NORM = 1e-12  # as in `F.normalize`
 TRIAL_WIDTH = 96
 
 
@@ -33,7 +33,7 @@ def activate_frames(
     joined[: len(past)] = past
     new = joined[len(past) :]
     wide = torch.add(x, bias.float(), out=new if x.dtype == torch.float32 else None)
-    wide *= math.sqrt(x.shape[-1]) / torch.linalg.vector_norm(wide, dim=-1, keepdim=True).clamp_(min=LEAST_NORM)
+    wide *= math.sqrt(x.shape[-1]) / torch.linalg.vector_norm(wide, dim=-1, keepdim=True).clamp_(min=MIN_NORM)
     wide *= gamma
     new.copy_(F.silu(wide, inplace=True))
     return joined, joined[len(x) :].clone()

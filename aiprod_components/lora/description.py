@@ -116,7 +116,7 @@ def describe_lora(file: Path, *, family: str, weights: Mapping[str, Shapes], rea
         beside = read_beside(file)
         settings = _read_settings(beside)
         metadata = _with_control(_read_fields(file, beside), file)
-        fault = _fault(metadata, family=family, components=weights)
+        fault = _error(metadata, family=family, components=weights)
         layout = Layout({}) if fault else read_layout(file)
     except CheckpointError as error:
         settings, metadata, layout, fault = {}, {}, Layout({}), _redact_path(error, file)
@@ -229,7 +229,7 @@ def by_control(name: str, lora: LoraFile) -> dict[str, LoraFile]:
     }
 
 
-def _fault(metadata: Mapping[str, str], *, family: str, components: Mapping[str, Shapes]) -> str | None:
+def _error(metadata: Mapping[str, str], *, family: str, components: Mapping[str, Shapes]) -> str | None:
     """Return why the metadata makes the file unusable, or None."""
     component, control = _wished_stages(metadata)[0], metadata.get("control")
     if component not in components:

@@ -56,8 +56,8 @@ class LoraFuser:
         if list(loras) == self._fused:
             return
         for lora, _ in loras:
-            if fault := misfit({name: pair.shape for name, pair in lora.factors.items()}, weight_shapes(self.model)):
-                raise CheckpointError(f"lora {lora.name} does not fit this network: {fault}")
+            if error := misfit({name: pair.shape for name, pair in lora.factors.items()}, weight_shapes(self.model)):
+                raise CheckpointError(f"lora {lora.name} does not fit this network: {error}")
         self._fused = None  # until all weights are written: after an error, the next call starts from the original ones
         self._has_written = True
         for name, original in self._originals.items():

@@ -73,7 +73,7 @@ class LayerNames:
             return _Match(name, ())
         parts = WORD.findall(WRAPPER.sub("", name.lower()))
         separators, words = [separator for separator, _ in parts], tuple(word for _, word in parts)
-        for cut in range(max(len(words) - self._most_words, 0), len(words)):
+        for cut in range(max(len(words) - self._max_words, 0), len(words)):
             if (layer := self._by_words.get(words[cut:])) is None:
                 continue
             is_flat = name.startswith(FLATTENED) or "." not in "".join(separators[cut:])
@@ -88,7 +88,7 @@ class LayerNames:
         return {_words(name): layer for names in (self.aliases, own) for name, layer in names.items()}
 
     @cached_property
-    def _most_words(self) -> int:
+    def _max_words(self) -> int:
         return max(map(len, self._by_words), default=0)
 
 

@@ -150,6 +150,6 @@ class LoraLookup:
             of_file = "; for a file, give the model its folder by --arg loras=FOLDER, and name it without folder and ending"
             raise InvalidRequestError(message + of_file if name.endswith(".safetensors") else message, field="loras")
         loras[name].check_settled()
-        if fault := loras[name].fault:
-            raise InvalidRequestError(f"lora {name!r} does not belong to {self.name}: {fault}", field="loras")
+        if error := loras[name].fault:
+            raise InvalidRequestError(f"lora {name!r} does not belong to {self.name}: {error}", field="loras")
         return loras[name]

@@ -17,8 +17,8 @@ GLUED = re.compile(r"(.*?)(high|low|hi|lo)")  # a mark that ends a word
 # What may follow `high` or `low` at the end of a name. Any other word makes it part of what the LoRA shows, as in low_angle.
 TECHNICAL = {"lora", "model", "rank", "r", "v", "e", "epoch", "step", "steps", "fp", "bf", "wan", "t", "i", "a", "b"}
 SHORT = 2  # letters of a word that may only tell two files apart, as in style_a and style_b
-MOST_STEPS = 16  # that are few
-FEW = "|".join(str(steps) for steps in range(1, MOST_STEPS + 1))
+MAX_STEPS = 16  # that are few
+FEW = "|".join(str(steps) for steps in range(1, MAX_STEPS + 1))
 STEPS = re.compile(rf"(?<![a-z\d.])(?P<steps>{FEW})[ _-]?steps?(?![a-z\d])|cfg[_-]step[_-]distill")
 # A number of steps alone may name a dance, as in texas_2_step. These are methods and makers of LoRAs for few steps.
 SPEEDERS = re.compile(

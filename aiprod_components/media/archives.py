@@ -9,11 +9,11 @@ from typing import NamedTuple
 import numpy as np
 from jaxtyping import Float, UInt8
 
-from aiprod_components.media.audio import Block, cut_sound, receive_block
+from aiprod_components.media.audio import Block, cut_audio, receive_block
 from aiprod_components.media.films import MAX_SIDE, SAMPLE_RATE, reading
 from aiprod_components.media.sandbox.client import Answers, Task, unreadable
 
-MOST_PADDING = 256  # bytes after a line of a plane
+MAX_PADDING = 256  # bytes after a line of a plane
 
 Plane = UInt8[np.ndarray, "_ _"]
 Planes = tuple[Plane, Plane, Plane]  # of BT.709 in limited range: Y, and U and V at half its sides
@@ -62,9 +62,9 @@ class Archive:
                 case _:
                     yield receive_block(self._task, self._answers, header)
 
-    def cut_sound(self, blocks: list[Block], *, start: float, seconds: float) -> Float[np.ndarray, "2 N"]:
+    def cut_audio(self, blocks: list[Block], *, start: float, seconds: float) -> Float[np.ndarray, "2 N"]:
         """Return stereo samples at SAMPLE_RATE. Raises InvalidMediaError if the blocks change their form."""
-        samples = cut_sound(blocks, sample_rate=SAMPLE_RATE, start=start, seconds=seconds, task=self._task)
+        samples = cut_audio(blocks, sample_rate=SAMPLE_RATE, start=start, seconds=seconds, task=self._task)
         return samples / np.abs(samples).max(initial=1.0)  # surround channels can add up to more than full scale
 
     def _fits(self, width: int, height: int) -> bool:
@@ -73,7 +73,7 @@ class Archive:
 
     def _plane(self, stride: int, *, shrink: int) -> Plane:
         width, height = (side // shrink for side in self._size)
-        if not width <= stride <= width + MOST_PADDING:
+        if not width <= stride <= width + MAX_PADDING:
             raise unreadable(self._task, "it reported an impossible shape")
         padded = np.empty((height, stride), np.uint8)
         self._answers.fill(self._task, padded.reshape(-1).data)

@@ -17,7 +17,7 @@ from aiprod_components.media.footage import FIELD as FOOTAGE_FIELD
 from aiprod_components.media.footage import probe_footage
 from aiprod_components.media.readers.audio_probe import MAX_CHANNELS, MAX_SAMPLE_RATE, MAX_SAMPLES
 from aiprod_components.media.sandbox.client import CHECKING, READING, Answers, Task, read_in_sandbox, unreadable
-from aiprod_components.values import Footage, Sound
+from aiprod_components.values import Footage, InputAudio
 
 FIELD = "sound"  # named in errors about a sound that was already checked
 REMEDY = "make it shorter, or save it again as wav"
@@ -49,45 +49,51 @@ class Block(NamedTuple):
         return self.samples.shape[1] / self.rate
 
 
-def check_sound(data: bytes, *, field: str) -> Sound:
+def check_audio(data: bytes, *, field: str) -> InputAudio:
     """Check an uploaded sound and decode its beginning. Raises InvalidMediaError naming the field and the way out."""
-    task = sound_task(data, field=field)
+    task = audio_task(data, field=field)
     with read_in_sandbox([task], limits=CHECKING) as answers:
-        return sound_from_answer(task, answers)
+        return audio_from_answer(task, answers)
 
 
-def sound_task(data: bytes, *, field: str) -> Task:
-    return Task("check_sound", field, data, REMEDY, {})
+def audio_task(data: bytes, *, field: str) -> Task:
+    return Task("check_audio", field, data, REMEDY, {})
 
 
-def sound_from_answer(task: Task, answers: Answers) -> Sound:
+def audio_from_answer(task: Task, answers: Answers) -> InputAudio:
     """Return the checked sound from the sandbox's answer. Raises InvalidMediaError."""
     match answers.header(task):
         case {"seconds": float(seconds), "tracks": int(tracks)} if isfinite(seconds) and seconds > 0:
-            return Sound(task.data, seconds, tracks)
+            return InputAudio(task.data, seconds, tracks)
         case _:
             raise unreadable(task, "it reported an impossible length")
 
 
-def probe_sound(sound: Sound | Footage) -> float:
+def probe_audio(audio: InputAudio | Footage) -> float:
     """Return the seconds of sound, 0 for none. A sound that was not checked yet is checked here."""
-    if isinstance(sound, Footage):
-        return probe_footage(sound).sound_seconds
-    return cast(float, check_sound(sound.data, field=FIELD).seconds) if sound.seconds is None else sound.seconds
+    if isinstance(audio, Footage):
+        return probe_footage(audio).audio_seconds
+    return cast(float, check_audio(audio.data, field=FIELD).seconds) if audio.seconds is None else audio.seconds
 
 
 def read_sound(
-    sound: Sound | Footage, *, sample_rate: int, start: float, seconds: float, watch: Callable[[], None] = lambda: None, field: str = ""
+    audio: InputAudio | Footage,
+    *,
+    sample_rate: int,
+    start: float,
+    seconds: float,
+    watch: Callable[[], None] = lambda: None,
+    field: str = "",
 ) -> Float[np.ndarray, "2 N"]:
     """Return `seconds` of stereo sound from second `start` on, with silence where the file has none.
 
     Raises InvalidMediaError when the file is damaged. `watch` is called at every block; what it raises stops the work.
     """
-    field = field or (FOOTAGE_FIELD if isinstance(sound, Footage) else FIELD)
-    task = Task("read_sound", field, sound.data, REMEDY, {})
+    field = field or (FOOTAGE_FIELD if isinstance(audio, Footage) else FIELD)
+    task = Task("read_sound", field, audio.data, REMEDY, {})
     with read_in_sandbox([task], limits=READING) as answers:
         blocks = list(_take_until(receive_blocks(task, answers, watch=watch), start + seconds + MARGIN))
-    samples = cut_sound(blocks, sample_rate=sample_rate, start=start, seconds=seconds, task=task)
+    samples = cut_audio(blocks, sample_rate=sample_rate, start=start, seconds=seconds, task=task)
     is_surround = any(len(block.samples) > STEREO for block in blocks)
     return samples / np.abs(samples).max(initial=1.0) if is_surround else samples  # its channels can add up to more than full scale
 
@@ -107,7 +113,7 @@ def _place(block: Block, *, after: float) -> float:
     return block.start if block.start > after + PAUSE else after
 
 
-def cut_sound(blocks: list[Block], *, sample_rate: int, start: float, seconds: float, task: Task) -> Float[np.ndarray, "2 N"]:
+def cut_audio(blocks: list[Block], *, sample_rate: int, start: float, seconds: float, task: Task) -> Float[np.ndarray, "2 N"]:
     """Do what `read_sound` does with decoded blocks."""
     _check_uniform(blocks, task=task)
     cut = np.zeros((STEREO, round(seconds * sample_rate)), np.float32)
@@ -116,11 +122,11 @@ def cut_sound(blocks: list[Block], *, sample_rate: int, start: float, seconds: f
     return cut
 
 
-def _copy_into(cut: Samples, sound: Samples, *, first: int) -> None:
+def _copy_into(cut: Samples, audio: Samples, *, first: int) -> None:
     """Copy the part of `sound` that overlaps `cut`; `sound` starts at sample `first` of it, which may be negative or past its end."""
-    begin, end = max(first, 0), min(first + sound.shape[1], cut.shape[1])
+    begin, end = max(first, 0), min(first + audio.shape[1], cut.shape[1])
     if begin < end:
-        cut[:, begin:end] = sound[:, begin - first : end - first]
+        cut[:, begin:end] = audio[:, begin - first : end - first]
 
 
 def receive_blocks(task: Task, answers: Answers, *, watch: Callable[[], None] = lambda: None, any_length: bool = False) -> Iterator[Block]:

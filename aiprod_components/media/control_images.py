@@ -41,35 +41,35 @@ def draw_tracks(tracks: Sequence[Track], *, video: VideoShape, watch: Callable[[
     """
     height = video.height
     width = video.width
-    pictures = torch.empty(video.num_frames, height, width, 3, dtype=torch.uint8)
+    images = torch.empty(video.num_frames, height, width, 3, dtype=torch.uint8)
     trails = torch.zeros(len(tracks), height, width)
     regions = [_around([(x, y) for _, x, y in track], HEAD * height) for track in tracks]
     first = min((int(min(track)[0]) for track in tracks), default=0)  # a track may have begun before the video
     for frame in range(min(first, 0), video.num_frames):
         watch()
-        picture = torch.zeros(height, width, 3)
+        image = torch.zeros(height, width, 3)
         for track, trail, region, colour in zip(tracks, trails, regions, cycle(TRACK_COLOURS), strict=False):
             now = place_at(track, frame)
             _cover(trail, place_at(track, frame - 1), now, radius=TRAIL * height)
             if frame >= 0:
                 drawn = trail.clone()
                 _cover(drawn, now, now, radius=HEAD * height)
-                picture[region].lerp_(torch.tensor(colour).float(), drawn[region][..., None])
+                image[region].lerp_(torch.tensor(colour).float(), drawn[region][..., None])
         if frame >= 0:
-            pictures[frame] = picture.round_()
-    return pictures[None]
+            images[frame] = image.round_()
+    return images[None]
 
 
 def draw_poses(middles: Float[Tensor, "T O 2"], tips: Float[Tensor, "T O 2"], *, height: int, width: int) -> UInt8[Tensor, "1 T H W 3"]:
     """Draw on black, in every frame, a disc in the middle of each thing, and a line to its tip."""
-    pictures = torch.zeros(len(middles), height, width, 3)
-    for picture, places, ends in zip(pictures, middles.tolist(), tips.tolist(), strict=True):
+    images = torch.zeros(len(middles), height, width, 3)
+    for image, places, ends in zip(images, middles.tolist(), tips.tolist(), strict=True):
         for (x, y), (tip_x, tip_y), colour in zip(places, ends, cycle(TRACK_COLOURS), strict=False):
             drawn = torch.zeros(height, width)
             _cover(drawn, (x, y), (x, y), radius=HEAD * height)
             _cover(drawn, (x, y), (tip_x, tip_y), radius=HEAD * height / 2)
-            picture.lerp_(torch.tensor(colour).float(), drawn[..., None])
-    return pictures.round().to(torch.uint8)[None]
+            image.lerp_(torch.tensor(colour).float(), drawn[..., None])
+    return images.round().to(torch.uint8)[None]
 
 
 def draw_pose_of(thing: Bool[Tensor, "T H W"]) -> UInt8[Tensor, "1 T H W 3"]:
@@ -78,9 +78,9 @@ def draw_pose_of(thing: Bool[Tensor, "T H W"]) -> UInt8[Tensor, "1 T H W 3"]:
     The k-th moment of a shape with k corners, the sum of z^k over its pixels z, turns k times as fast as the shape.
     """
     height, width = thing.shape[1:]
-    pictures, is_seen = torch.zeros(1, len(thing), height, width, 3, dtype=torch.uint8), thing.any(dim=(1, 2))
+    images, is_seen = torch.zeros(1, len(thing), height, width, 3, dtype=torch.uint8), thing.any(dim=(1, 2))
     if not is_seen.any():
-        return pictures
+        return images
     places, cover = (torch.arange(width) + 0.5) + 1j * (torch.arange(height)[:, None] + 0.5), thing[is_seen]
     areas = cover.sum(dim=(1, 2))
     middles = (places * cover).sum(dim=(1, 2)) / areas
@@ -92,28 +92,28 @@ def draw_pose_of(thing: Bool[Tensor, "T H W"]) -> UInt8[Tensor, "1 T H W 3"]:
     phases = torch.from_numpy(np.unwrap(moments[corners].angle().numpy())).float()
     angles = (phases - phases[0]) / corners * (moments[corners].abs().median() >= ROUND)
     ends = (torch.view_as_real(end)[:, None] for end in (middles, middles + torch.polar(radii, angles)))
-    pictures[:, is_seen] = draw_poses(*ends, height=height, width=width)
-    return pictures
+    images[:, is_seen] = draw_poses(*ends, height=height, width=width)
+    return images
 
 
 def draw_skeletons(joints: Float[Tensor, "T 17 2"], *, height: int, width: int) -> UInt8[Tensor, "1 T H W 3"]:
     """Draw COCO's joints of a person on black, in OpenPose's colours. Those that are nan or outside of the frame are left out."""
     limbs = [(limb, hue, LIMB_BRIGHTNESS) for hue, limb in enumerate(limb for chain in CHAINS for limb in pairwise(chain))]
     lines = [*limbs, *(((joint, joint), joint, 1.0) for joint in range(len(JOINTS)))]
-    pictures = torch.empty(len(joints), height, width, 3, dtype=torch.uint8)
+    images = torch.empty(len(joints), height, width, 3, dtype=torch.uint8)
     drawn = torch.empty(height, width)
     radius = LIMB * height
     for frame, places in enumerate(joints[:, torch.tensor(JOINTS)].mean(dim=2).tolist()):
-        picture = torch.zeros(height, width, 3)
+        image = torch.zeros(height, width, 3)
         for (first, last), hue, brightness in lines:
             ends = tuple(places[first]), tuple(places[last])
             if all(0 <= x <= width and 0 <= y <= height for x, y in ends):
                 region = _around(ends, radius)
                 drawn[region] = 0
                 _cover(drawn, *ends, radius=radius)
-                picture[region].lerp_(torch.tensor(colorsys.hsv_to_rgb(hue / len(JOINTS), 1, 255 * brightness)), drawn[region][..., None])
-        pictures[frame] = picture.round_()
-    return pictures[None]
+                image[region].lerp_(torch.tensor(colorsys.hsv_to_rgb(hue / len(JOINTS), 1, 255 * brightness)), drawn[region][..., None])
+        images[frame] = image.round_()
+    return images[None]
 
 
 def _around(places: Sequence[tuple[float, float]], radius: float) -> tuple[slice, slice]:
@@ -137,13 +137,13 @@ def _cover(drawn: Float[Tensor, "H W"], begin: tuple[float, float], end: tuple[f
     part.copy_(torch.maximum(part, (0.5 + radius - distance).clamp(0, 1)))
 
 
-def move_things(picture: UInt8[Tensor, "H W 3"], tracks: Sequence[Track], *, frame: int) -> UInt8[Tensor, "H W 3"]:
+def move_things(image: UInt8[Tensor, "H W 3"], tracks: Sequence[Track], *, frame: int) -> UInt8[Tensor, "H W 3"]:
     """Move what is around the first point of each track to where that is at `frame`.
 
     What differs from the ground around it counts as the thing. Its old place is filled with that ground.
     """
-    height, width, _ = picture.shape
-    moved, reach, lifted = picture.float(), round(REACH * height), list[tuple[Tensor, Tensor, int, int]]()
+    height, width, _ = image.shape
+    moved, reach, lifted = image.float(), round(REACH * height), list[tuple[Tensor, Tensor, int, int]]()
     for track in tracks:
         (x, y), (new_x, new_y) = place_at(track, min(track)[0]), place_at(track, frame)
         top, left = max(round(y) - reach, 0), max(round(x) - reach, 0)

@@ -21,9 +21,9 @@ from jaxtyping import Float, UInt8
 
 from aiprod_components.devices.cores import usable_cores
 from aiprod_components.errors import DecoderKilledError, InvalidMediaError
-from aiprod_components.media.audio import Block, cut_sound, receive_blocks
+from aiprod_components.media.audio import Block, cut_audio, receive_blocks
 from aiprod_components.media.footage import receive_frames
-from aiprod_components.media.images import read_picture
+from aiprod_components.media.images import read_image
 from aiprod_components.media.masks import Mask, mask_arguments, read_mask, receive_mask
 from aiprod_components.media.sandbox.client import Answers, Limits, Task, read_in_sandbox, unreadable
 from aiprod_components.values import Picture, VideoShape, exact_rate
@@ -32,14 +32,14 @@ REMEDY = "save it again as mp4"
 DAY = 24 * 3600
 PATIENT = Limits(cpu_seconds=DAY, wall_seconds=float(DAY))
 MAX_SIDE = 65_536  # of a size that the sandbox reports
-PICTURE_ENDINGS = (".png", ".jpg", ".jpeg", ".webp", ".avif", ".heic", ".heif")
+IMAGE_ENDINGS = (".png", ".jpg", ".jpeg", ".webp", ".avif", ".heic", ".heif")
 # The first bytes of a picture, and of a film. The first box of an mp4 names its brand, as does that of HEIC and AVIF.
-PICTURE_START = re.compile(rb"\x89PNG|\xff\xd8\xff|RIFF.{4}WEBP|.{4}ftyp(?:he[iv][cxms]|m[is]f1|avi[fs])", re.DOTALL)
+IMAGE_START = re.compile(rb"\x89PNG|\xff\xd8\xff|RIFF.{4}WEBP|.{4}ftyp(?:he[iv][cxms]|m[is]f1|avi[fs])", re.DOTALL)
 FILM_START = re.compile(rb".{4}ftyp|\x1aE\xdf\xa3", re.DOTALL)
 BEGINNING = 16  # bytes
 UNEVEN = 1.9  # how much longer some frames stay than others where the rate is variable
 SAMPLE_RATE = 48_000
-MOST_TOGETHER = 256  # files that one process reads
+MAX_TOGETHER = 256  # files that one process reads
 
 T = TypeVar("T")
 See = Callable[[float, UInt8[np.ndarray, "h w 3"]], None]
@@ -66,7 +66,7 @@ class Film:
     is_animated: bool = False  # of a picture, whose first frame alone is read
 
 
-def watch_film(path: Path, *, side: int, see: See = lambda at, picture: None) -> Film:
+def watch_film(path: Path, *, side: int, see: See = lambda at, image: None) -> Film:
     """Decode every frame, and call `see` with its time in seconds and a small picture of it, whose longer side is `side`.
 
     Raises InvalidMediaError, whose `field` is the file's name, when the file is damaged, truncated or not a video.
@@ -90,7 +90,7 @@ def watch_films(
 
 
 def _watching(path: Path) -> str:
-    return "watch_picture" if _holds_picture(path) else "watch_film"
+    return "watch_image" if _holds_image(path) else "watch_film"
 
 
 def _receive_film(task: Task, answers: Answers, *, side: int, see: See) -> Film:
@@ -104,14 +104,14 @@ def _receive_film(task: Task, answers: Answers, *, side: int, see: See) -> Film:
             raise unreadable(task, "it reported an impossible shape")
     times = list[float]()
     while isinstance(at := (answer := answers.header(task)).get("at"), float) and isfinite(at):
-        picture = np.empty((down, across, 3), np.uint8)
-        answers.fill(task, picture.reshape(-1).data)
+        image = np.empty((down, across, 3), np.uint8)
+        answers.fill(task, image.reshape(-1).data)
         times.append(at)
-        see(at - times[0], picture)
+        see(at - times[0], image)
     end = answer.get("end")
     if not times or not isinstance(end, float) or not isfinite(end):
         raise unreadable(task, "it reported an impossible length")
-    if task.kind == "watch_picture":
+    if task.kind == "watch_image":
         return Film(width, height, 0.0, 1, is_animated=bool(facts.get("is_animated")))
     seconds, has_even_rate = _length_of(times, end)
     traits = {name: bool(facts.get(name)) for name in ("is_turned", "is_hdr", "is_interlaced", "has_sound")}
@@ -129,15 +129,15 @@ def _length_of(times: list[float], end: float) -> tuple[float, bool]:
     return max(float(times[-1] + last - times[0]), 0.001), bool(longest < UNEVEN * shortest)
 
 
-def is_picture(path: Path) -> bool:
+def is_image(path: Path) -> bool:
     """Return whether a file is named like a picture."""
-    return path.suffix.lower() in PICTURE_ENDINGS
+    return path.suffix.lower() in IMAGE_ENDINGS
 
 
-def _holds_picture(path: Path) -> bool:
+def _holds_image(path: Path) -> bool:
     """Return whether a file is read as a picture: by its first bytes, and by its name where they do not tell."""
     beginning = _beginning_of(path)
-    return bool(PICTURE_START.match(beginning)) or (is_picture(path) and not FILM_START.match(beginning))
+    return bool(IMAGE_START.match(beginning)) or (is_image(path) and not FILM_START.match(beginning))
 
 
 def _beginning_of(path: Path) -> bytes:
@@ -160,8 +160,8 @@ def read_film(path: Path, shape: VideoShape, *, start: int = 0) -> UInt8[np.ndar
 
 def stream_film(path: Path, shape: VideoShape, *, start: int = 0) -> Iterator[tuple[UInt8[np.ndarray, "H W 3"], int]]:
     """Yield what `read_film` returns frame by frame, each with the number of times that it is shown."""
-    if _holds_picture(path):
-        yield read_picture(_open(path), height=shape.height, width=shape.width, field=path.name)[0, 0], shape.num_frames
+    if _holds_image(path):
+        yield read_image(_open(path), height=shape.height, width=shape.width, field=path.name)[0, 0], shape.num_frames
         return
     asked = {"num_frames": shape.num_frames, "height": shape.height, "width": shape.width, "period": str(1 / exact_rate(shape.frame_rate))}
     with reading(path, "read_film", start=start, **asked) as (task, answers):
@@ -170,30 +170,30 @@ def stream_film(path: Path, shape: VideoShape, *, start: int = 0) -> Iterator[tu
 
 def read_film_mask(path: Path, shape: VideoShape) -> Mask:
     """Read a picture or a film as the mask of a video of this shape."""
-    if _holds_picture(path):
+    if _holds_image(path):
         return read_mask(_open(path), shape, field=path.name)
     with reading(path, "read_mask_video", **mask_arguments(shape)) as (task, answers):
         return receive_mask(task, answers, shape)
 
 
-def read_film_sound(path: Path, *, seconds: float) -> Float[np.ndarray, "2 N"]:
+def read_film_audio(path: Path, *, seconds: float) -> Float[np.ndarray, "2 N"]:
     """Return stereo samples at SAMPLE_RATE from the first frame on, with silence where the sound track has none.
 
     Raises InvalidMediaError when the file has no sound that can be decoded.
     """
-    (samples,) = stream_film_sound(path, [(0.0, seconds)])
+    (samples,) = stream_film_audio(path, [(0.0, seconds)])
     return samples
 
 
-def stream_film_sound(path: Path, spans: Iterable[tuple[float, float]]) -> Iterator[Float[np.ndarray, "2 N"]]:
-    """Yield what `read_film_sound` returns for each span of seconds, in rising order. One span is in memory at a time."""
-    with reading(path, "read_film_sound") as (task, answers):
+def stream_film_audio(path: Path, spans: Iterable[tuple[float, float]]) -> Iterator[Float[np.ndarray, "2 N"]]:
+    """Yield what `read_film_audio` returns for each span of seconds, in rising order. One span is in memory at a time."""
+    with reading(path, "read_film_audio") as (task, answers):
         coming, held = receive_blocks(task, answers, any_length=True), list[Block]()
         for begin, end in spans:
             while (not held or held[-1].start < end) and (block := next(coming, None)) is not None:
                 held.append(block)
             held = [block for block in held if block.start + block.samples.shape[1] / block.rate > begin]
-            samples = cut_sound(held, sample_rate=SAMPLE_RATE, start=begin, seconds=end - begin, task=task)
+            samples = cut_audio(held, sample_rate=SAMPLE_RATE, start=begin, seconds=end - begin, task=task)
             # Surround channels can add up to more than full scale, which encoding would clip.
             yield samples / np.abs(samples).max(initial=1.0)
 
@@ -203,9 +203,9 @@ def measure_peaks(beginnings: Sequence[tuple[Path, float]]) -> list[float | Inva
 
     def receive(seconds: float, task: Task, answers: Answers) -> float:
         blocks = list(receive_blocks(task, answers, any_length=True))
-        return float(np.abs(cut_sound(blocks, sample_rate=SAMPLE_RATE, start=0.0, seconds=seconds, task=task)).max(initial=0.0))
+        return float(np.abs(cut_audio(blocks, sample_rate=SAMPLE_RATE, start=0.0, seconds=seconds, task=task)).max(initial=0.0))
 
-    orders = [_Order(path, "read_film_sound", {"until": seconds}, partial(receive, seconds)) for path, seconds in beginnings]
+    orders = [_Order(path, "read_film_audio", {"until": seconds}, partial(receive, seconds)) for path, seconds in beginnings]
     return _read_many(orders, watch=lambda: None)
 
 
@@ -223,7 +223,7 @@ def _read_many(orders: Sequence[_Order[T]], *, watch: Callable[[], None]) -> lis
     """Share the files among as many threads as there are processors. A confined process opens nothing, so all its files are open."""
     threads, is_over = usable_cores(), Event()
     open_files = resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2 // threads
-    size = max(min(ceil(len(orders) / threads), open_files, MOST_TOGETHER), 1)
+    size = max(min(ceil(len(orders) / threads), open_files, MAX_TOGETHER), 1)
 
     def read(first: int) -> list[T | InvalidMediaError]:
         share, results = orders[first : first + size], list[T | InvalidMediaError]()
@@ -269,7 +269,7 @@ def _read_together(orders: Sequence[_Order[T]]) -> Generator[T | InvalidMediaErr
 
 def _task(path: Path, kind: str, arguments: dict[str, object]) -> Task:
     """A picture's first bytes tell the sandbox whether to load HEIC's decoder."""
-    return Task(kind, path.name, _beginning_of(path) if kind == "watch_picture" else b"", REMEDY, arguments)
+    return Task(kind, path.name, _beginning_of(path) if kind == "watch_image" else b"", REMEDY, arguments)
 
 
 def _open(path: Path) -> Picture:

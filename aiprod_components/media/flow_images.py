@@ -28,10 +28,10 @@ def draw_flow(
     brightness = (speed / FULL_SPEED).clamp(max=1).sqrt()
     turn = torch.atan2(down, right) * 3 / math.pi  # in sixths
     colours = [((turn + hue) % 6 - 3).abs().sub(1).clamp(0, 1) * brightness for hue in HUES]
-    pictures = torch.stack(colours, dim=-1)
+    images = torch.stack(colours, dim=-1)
     if hidden is not None:
-        pictures[hidden] = 1.0
-    return pictures.mul(255).round().to(torch.uint8)
+        images[hidden] = 1.0
+    return images.mul(255).round().to(torch.uint8)
 
 
 def draw_grids(grids: Float[Tensor, "F h w 2"], *, start: int, video: VideoShape) -> UInt8[Tensor, "1 T H W 3"]:
@@ -39,12 +39,12 @@ def draw_grids(grids: Float[Tensor, "F h w 2"], *, start: int, video: VideoShape
     flow = rearrange(torch.cat([grids, grids[-1:]])[start : start + video.num_frames], "t h w xy -> t xy h w")
     cells = draw_flow(flow[None], frame_rate=video.frame_rate, height=video.height)
     cells = rearrange(cells, "1 t h w c -> t c h w")
-    pictures = interpolate(cells, size=(video.height, video.width), mode="nearest-exact")
-    return rearrange(pictures, "t c h w -> 1 t h w c").contiguous()
+    images = interpolate(cells, size=(video.height, video.width), mode="nearest-exact")
+    return rearrange(images, "t c h w -> 1 t h w c").contiguous()
 
 
-def brighten(pictures: UInt8[Tensor, "B T H W 3"]) -> UInt8[Tensor, "B T H W 3"]:
+def brighten(images: UInt8[Tensor, "B T H W 3"]) -> UInt8[Tensor, "B T H W 3"]:
     """Make pictures of flow up to `GAIN` times brighter, in the same hues: a VAE takes dark colours for black."""
-    brightest = pictures.amax(dim=-1, keepdim=True).float()
+    brightest = images.amax(dim=-1, keepdim=True).float()
     gain = (255 / brightest.clamp(min=1)).clamp(max=GAIN)
-    return (pictures * gain).round().to(torch.uint8)
+    return (images * gain).round().to(torch.uint8)

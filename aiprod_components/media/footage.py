@@ -40,9 +40,9 @@ def footage_from_answer(task: Task, answers: Answers) -> Footage:
             "height": int(height),
             "seconds": float(seconds),
             "frame_rate": float(rate),
-            "sound_seconds": float(heard),
-            "sound_tracks": int(tracks),
-            "sound_channels": int(channels),
+            "audio_seconds": float(heard),
+            "audio_tracks": int(tracks),
+            "audio_channels": int(channels),
             "crowded_frames": int(crowded),
         }:
             if min(width, height) > 0 and isfinite(seconds) and isfinite(rate) and isfinite(heard):
@@ -59,12 +59,12 @@ def probe_footage(footage: Footage) -> FootageShape:
 
 def check_length(shape: FootageShape, *, num_frames: int, frame_rate: float, field: str) -> None:
     """Raise InvalidMediaError when the footage is too short; one frame period may be missing."""
-    if num_frames > (most := shape.frames_at(frame_rate)):
+    if num_frames > (maximum := shape.frames_at(frame_rate)):
         raise InvalidMediaError.about(
             field,
             f"must last {num_frames / frame_rate:.2f} s for num_frames {num_frames} at frame_rate {frame_rate:g}, "
             f"got {shape.seconds:.2f} s",
-            hint=f"ask for num_frames at most {most}, or send a longer video",
+            hint=f"ask for num_frames at most {maximum}, or send a longer video",
         )
 
 

@@ -7,10 +7,10 @@ import numpy as np
 from aiprod_components.byte_cache import ByteCache
 
 MAX_BYTES = 128_000_000  # one picture of 8K, or three of 12 megapixels
-LEAST_BYTES = 1_000_000  # that a picture counts for, so that tiny ones do not pile up
+MIN_BYTES = 1_000_000  # that a picture counts for, so that tiny ones do not pile up
 
 
-class PictureMemory:
+class ImageMemory:
     """Decoded pictures, for several threads. Beyond `max_bytes` the longest unused are dropped."""
 
     def __init__(self, max_bytes: int = MAX_BYTES) -> None:
@@ -18,4 +18,4 @@ class PictureMemory:
 
     def get(self, key: Hashable, read: Callable[[], np.ndarray]) -> np.ndarray:
         """Return the pixels, which nobody may change."""
-        return self._kept.get_or_read(key, read, measure=lambda pixels: max(pixels.nbytes, LEAST_BYTES))
+        return self._kept.get_or_read(key, read, measure=lambda pixels: max(pixels.nbytes, MIN_BYTES))

@@ -18,29 +18,29 @@ REMEDY = "make it smaller, or save it again as PNG or JPEG"
 PIXELS_PER_BYTE = 4  # in a photo's file, roughly
 
 
-def as_picture(given: Picture | Input[Video]) -> Picture:
+def as_image(given: Picture | Input[Video]) -> Picture:
     """Return the picture of a call, which another model may have made."""
-    picture = cast(Picture | Video, given)
-    return picture if isinstance(picture, Picture) else Picture(picture.data)
+    image = cast(Picture | Video, given)
+    return image if isinstance(image, Picture) else Picture(image.data)
 
 
 def guess_pixels(given: Picture | Input[Video]) -> int:
     """Guess how many pixels a picture has, by the size of its file."""
-    return min(PIXELS_PER_BYTE * len(as_picture(given).data), MAX_PIXELS)
+    return min(PIXELS_PER_BYTE * len(as_image(given).data), MAX_PIXELS)
 
 
-def check_picture(data: bytes, *, field: str) -> Picture:
+def check_image(data: bytes, *, field: str) -> Picture:
     """Check an uploaded picture by decoding it. Raises InvalidMediaError naming the field and the way out."""
-    task = picture_task(data, field=field)
+    task = image_task(data, field=field)
     with read_in_sandbox([task], limits=CHECKING) as answers:
-        return picture_from_answer(task, answers)
+        return image_from_answer(task, answers)
 
 
-def picture_task(data: bytes, *, field: str) -> Task:
-    return Task("check_picture", field, data, REMEDY, {})
+def image_task(data: bytes, *, field: str) -> Task:
+    return Task("check_image", field, data, REMEDY, {})
 
 
-def picture_from_answer(task: Task, answers: Answers) -> Picture:
+def image_from_answer(task: Task, answers: Answers) -> Picture:
     """Return the checked picture from the sandbox's answer. Raises InvalidMediaError, also when all pictures together are too large."""
     match answers.header(task):
         case {"width": int(width), "height": int(height)} as facts if 0 < width <= MAX_SIDE and 0 < height <= MAX_SIDE:
@@ -49,9 +49,9 @@ def picture_from_answer(task: Task, answers: Answers) -> Picture:
             raise unreadable(task, "it reported an impossible size")
 
 
-def read_picture(picture: Picture, *, height: int, width: int, field: str = FIELD) -> UInt8[np.ndarray, "1 1 H W 3"]:
+def read_image(image: Picture, *, height: int, width: int, field: str = FIELD) -> UInt8[np.ndarray, "1 1 H W 3"]:
     """Return the picture upright, cropped to its middle and resized, with transparency on white."""
-    task = Task("read_picture", field, picture.data, REMEDY, {"height": height, "width": width})
+    task = Task("read_image", field, image.data, REMEDY, {"height": height, "width": width})
     pixels = np.empty((height, width, 3), np.uint8)
     with read_in_sandbox([task], limits=CHECKING) as answers:
         answers.header(task)
@@ -59,9 +59,9 @@ def read_picture(picture: Picture, *, height: int, width: int, field: str = FIEL
     return pixels[None, None]
 
 
-def read_whole_picture(picture: Picture, *, field: str = FIELD) -> UInt8[np.ndarray, "h w 3"]:
+def read_whole_picture(image: Picture, *, field: str = FIELD) -> UInt8[np.ndarray, "h w 3"]:
     """Return the picture upright in its own size, or half of one beyond 8K, with transparency on white."""
-    task = Task("read_whole_picture", field, picture.data, REMEDY, {})
+    task = Task("read_whole_picture", field, image.data, REMEDY, {})
     with read_in_sandbox([task], limits=CHECKING) as answers:
         header = answers.header(task)
         height, width = int(header["height"]), int(header["width"])

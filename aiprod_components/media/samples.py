@@ -36,7 +36,7 @@ def sample_upload(upload: Picture | Footage, *, per_second: float, seconds: floa
 def sample_made(data: bytes, media_type: str, *, per_second: float) -> Sampled:
     """Sample a video, a still or an animated preview. Never use it for uploads."""
     if media_type != "video/mp4":
-        yield from ((at, _shrink(picture)) for at, picture in _spaced(_pictures(data), per_second))
+        yield from ((at, _shrink(image)) for at, image in _spaced(_images(data), per_second))
         return
     for at, frame in _spaced(_decode_for(data, per_second), per_second):
         yield at, _shrink(Image.fromarray(as_rgb(frame).to_ndarray()))
@@ -57,7 +57,7 @@ def _decode_for(data: bytes, per_second: float) -> Iterator[tuple[float, av.Vide
                 yield frame.time, frame
 
 
-def _pictures(data: bytes) -> Sampled:
+def _images(data: bytes) -> Sampled:
     at = 0.0
     for frame in ImageSequence.Iterator(Image.open(io.BytesIO(data))):
         yield at, frame.convert("RGB")
@@ -77,6 +77,6 @@ def _spaced(frames: Iterable[tuple[float, T]], per_second: float) -> Iterator[tu
         yield left_out
 
 
-def _shrink(picture: Image.Image) -> Image.Image:
-    picture.thumbnail((SIDE, SIDE))
-    return picture
+def _shrink(image: Image.Image) -> Image.Image:
+    image.thumbnail((SIDE, SIDE))
+    return image

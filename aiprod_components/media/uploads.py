@@ -5,11 +5,11 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Protocol, runtime_checkable
 
-from aiprod_components.media.audio import sound_from_answer, sound_task
+from aiprod_components.media.audio import audio_from_answer, audio_task
 from aiprod_components.media.footage import footage_from_answer, footage_task
-from aiprod_components.media.images import picture_from_answer, picture_task
+from aiprod_components.media.images import image_from_answer, image_task
 from aiprod_components.media.sandbox.client import CHECKING, Task, read_in_sandbox
-from aiprod_components.values import Footage, Picture, Sound
+from aiprod_components.values import Footage, InputAudio, Picture
 
 
 @runtime_checkable
@@ -23,20 +23,20 @@ class Media:
 
     pictures: dict[str, Picture]
     footage: dict[str, Footage]
-    sounds: dict[str, Sound]
+    sounds: dict[str, InputAudio]
 
 
 def check_media(
     *, pictures: Mapping[str, bytes], footage: Mapping[str, bytes], sounds: Mapping[str, bytes] = MappingProxyType({})
 ) -> Media:
     """Check all uploads, equal ones once. Raises InvalidMediaError when one is refused, or all together are too large."""
-    still, moving, heard = _tasks(pictures, picture_task), _tasks(footage, footage_task), _tasks(sounds, sound_task)
+    still, moving, heard = _tasks(pictures, image_task), _tasks(footage, footage_task), _tasks(sounds, audio_task)
     if not still and not moving and not heard:
         return Media({}, {}, {})
     with read_in_sandbox([*still.values(), *moving.values(), *heard.values()], limits=CHECKING) as answers:
-        seen = {data: picture_from_answer(task, answers) for data, task in still.items()}
+        seen = {data: image_from_answer(task, answers) for data, task in still.items()}
         watched = {data: footage_from_answer(task, answers) for data, task in moving.items()}
-        listened = {data: sound_from_answer(task, answers) for data, task in heard.items()}
+        listened = {data: audio_from_answer(task, answers) for data, task in heard.items()}
     return Media(
         {field: seen[data] for field, data in pictures.items()},
         {field: watched[data] for field, data in footage.items()},

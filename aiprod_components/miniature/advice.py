@@ -13,7 +13,7 @@ from aiprod_components.words import words_in
 # By language, the first of the page's ideas and its sentence on the model. `aiprod/training/miniature/playground_greetings.py` writes it.
 EXAMPLES = Path(__file__).with_name("examples.json")
 FOR_SCENES, FOR_FOOTAGE = "wan2.2-5b", "ltx2.3"  # of the catalogue
-MOST_NAMED = 12
+MAX_NAMED = 12
 
 
 def one_of(words: Iterable[str]) -> str:
@@ -39,8 +39,8 @@ def warn_of_prompts(prompts: Sequence[str], *, loras: Iterable[str] = ()) -> str
     if thing := next((thing for prompt in prompts for thing in other_things(prompt)), None):
         faults.append(f"has no {thing}: a thing is {one_of(COLOURS)}")
     if unknown:
-        more = f" and {len(unknown) - MOST_NAMED} more" if len(unknown) > MOST_NAMED else ""
-        faults.append(f"did not understand: {', '.join(unknown[:MOST_NAMED])}{more}")
+        more = f" and {len(unknown) - MAX_NAMED} more" if len(unknown) > MAX_NAMED else ""
+        faults.append(f"did not understand: {', '.join(unknown[:MAX_NAMED])}{more}")
     if not faults:
         return None
     example = _examples()[said[prompts[0]].language if len(prompts) == 1 else language_of(" ".join(prompts))]

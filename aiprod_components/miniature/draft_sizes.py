@@ -6,7 +6,7 @@ from aiprod_components.calls import Denoise
 from aiprod_components.plan import Plan
 from aiprod_components.values import VideoShape
 
-LEAST_SIDE = 48  # pixels of a draft; at 32x32 most videos show the ground alone, also after a given first frame
+MIN_SIDE = 48  # pixels of a draft; at 32x32 most videos show the ground alone, also after a given first frame
 # The best side and the largest. Stage 1 was trained mostly at 64 and seldom at 128; a given picture or clip holds its shape together.
 SIDES_FROM_TEXT, SIDES_FROM_MEDIA = (64, 96), (96, 128)
 
@@ -20,16 +20,16 @@ def warn_of_draft(plan: Plan, *, video: VideoShape, sides: Sequence[int], has_me
     def side_for(drawn: int) -> int:
         return next(side for side in sides if side * draft.width >= drawn * video.width)
 
-    best, most = SIDES_FROM_MEDIA if has_media else SIDES_FROM_TEXT
-    if max(draft.width, draft.height) > most:
+    best, maximum = SIDES_FROM_MEDIA if has_media else SIDES_FROM_TEXT
+    if max(draft.width, draft.height) > maximum:
         other = "" if has_media or draft.width != video.width else ", or for the pipeline ti2vid_two_stages at 128x128"
         return (
             f"This demo model often bends or repeats its shape in a video of {video.width}x{video.height}, since it draws at "
             f"{draft.width}x{draft.height}; ask for {side_for(best)}x{side_for(best)}{other}"
         )
-    if min(draft.width, draft.height) < LEAST_SIDE:
+    if min(draft.width, draft.height) < MIN_SIDE:
         return (
             f"This demo model often leaves a video of {video.width}x{video.height} empty, since it draws at {draft.width}x{draft.height}; "
-            f"ask for a width and a height of {side_for(LEAST_SIDE)} or more"
+            f"ask for a width and a height of {side_for(MIN_SIDE)} or more"
         )
     return None

@@ -8,17 +8,17 @@ from jaxtyping import UInt8
 
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.media.footage import probe_footage, read_footage
-from aiprod_components.media.images import read_picture
+from aiprod_components.media.images import read_image
 from aiprod_components.miniature.advice import FOR_FOOTAGE, FOR_SCENES, one_of, serve_real
 from aiprod_components.miniature.palette import BACKGROUNDS, COLOURS, lighter
 from aiprod_components.values import Footage, Picture, Upload
 
 SIDE = 64  # pixels of the square that is looked at: enough for the dots of a pattern
 NEAR = 24.0  # levels between a pixel and the colour that it counts as; JPEG moves colours by about ten
-LEAST_GROUND, MOST_OTHER = 0.5, 0.3  # shares of the pixels; edges between two colours are other ones
-LEAST_TONE = 0.08  # of the pixels, that each tone of a pattern has
+MIN_GROUND, MAX_OTHER = 0.5, 0.3  # shares of the pixels; edges between two colours are other ones
+MIN_TONE = 0.08  # of the pixels, that each tone of a pattern has
 FRAMES, SECONDS = 3, 2.0  # that are looked at of a video, from its beginning: the first frame may be black
-MOST_KEPT = 1000
+MAX_KEPT = 1000
 DRAWS = f"This demo model draws coloured shapes on a ground of {one_of(BACKGROUNDS)}"
 WARNING = f"{DRAWS}; photos need {serve_real(FOR_SCENES)}. It cannot continue a picture of anything else, which will fall apart"
 FOOTAGE_WARNING = f"{DRAWS}; real footage needs {serve_real(FOR_FOOTAGE)}. It cannot follow or retake a video of anything else"
@@ -32,14 +32,14 @@ class _Look(NamedTuple):
 _looks: dict[str, _Look] = {}  # by digest, since the page plans a request again whenever a field changes
 
 
-def warn_of_pictures(pictures: Iterable[Picture]) -> str | None:
+def warn_of_images(images: Iterable[Picture]) -> str | None:
     """Return sentences if the model cannot continue one of the pictures, else None. Decodes them in the sandbox."""
-    return None if all(_look_at_picture(picture).is_known for picture in pictures) else WARNING
+    return None if all(_look_at_image(image).is_known for image in images) else WARNING
 
 
-def is_plain(picture: Picture) -> bool:
+def is_plain(image: Picture) -> bool:
     """Return whether a picture shows the world with a ground of one tone."""
-    return _look_at_picture(picture).is_plain
+    return _look_at_image(image).is_plain
 
 
 def warn_of_footage(footage: Footage) -> str | None:
@@ -55,14 +55,14 @@ def warn_of_footage(footage: Footage) -> str | None:
         return None
 
 
-def _look_at_picture(picture: Picture) -> _Look:
-    return _look(picture, lambda: read_picture(picture, height=SIDE, width=SIDE)[0])
+def _look_at_image(image: Picture) -> _Look:
+    return _look(image, lambda: read_image(image, height=SIDE, width=SIDE)[0])
 
 
 def _look(upload: Upload, read: Callable[[], UInt8[np.ndarray, "T H W 3"]]) -> _Look:
     digest = upload.digest
     if (look := _looks.get(digest)) is None:
-        if len(_looks) >= MOST_KEPT:
+        if len(_looks) >= MAX_KEPT:
             _looks.clear()
         frames = read()
         is_known = all(map(shows_world, frames))
@@ -74,20 +74,20 @@ def shows_world(pixels: UInt8[np.ndarray, "H W 3"]) -> bool:
     """Whether most pixels have the tones of one background, and nearly all others the colours of things."""
     ground = np.logical_or(*_tones(pixels))
     other = ~(ground | _is_near(pixels, np.array([*COLOURS.values()], float)).any(axis=-1))
-    return bool(ground.mean() >= LEAST_GROUND and other.mean() <= MOST_OTHER)
+    return bool(ground.mean() >= MIN_GROUND and other.mean() <= MAX_OTHER)
 
 
 def shows_pattern(pixels: UInt8[np.ndarray, "H W 3"]) -> bool:
     """Whether the background has both of its tones."""
-    return all(tone.mean() >= LEAST_TONE for tone in _tones(pixels))
+    return all(tone.mean() >= MIN_TONE for tone in _tones(pixels))
 
 
 def _tones(pixels: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
     """Return where the dark and the light tone are, of the background that has most pixels."""
     colours = np.array([*BACKGROUNDS.values()], float)
     dark, light = _is_near(pixels, colours), _is_near(pixels, lighter(colours))
-    most = (dark | light).mean(axis=(0, 1)).argmax()
-    return dark[..., most], light[..., most]
+    maximum = (dark | light).mean(axis=(0, 1)).argmax()
+    return dark[..., maximum], light[..., maximum]
 
 
 def _is_near(pixels: np.ndarray, colours: np.ndarray) -> np.ndarray:

@@ -74,8 +74,8 @@ def unknown_words(prompt: str, language: str | None = None) -> list[str]:
     all_known = vocabularies().values()
     of_spaced = all_known if language is None or unspaced else [vocabularies()[language]]
     found = [
-        *_least([(at, word) for at, word, bare in spaced if not known.has(bare)] for known in of_spaced),
-        *_least(
+        *_minimum([(at, word) for at, word, bare in spaced if not known.has(bare)] for known in of_spaced),
+        *_minimum(
             ([part for run in unspaced for part in known.rest(run)] for known in all_known),
             size=lambda parts: sum(len(text) for _, text in parts),
         ),
@@ -84,7 +84,7 @@ def unknown_words(prompt: str, language: str | None = None) -> list[str]:
     return list(dict.fromkeys(word for _, word in sorted(found)))
 
 
-def _least(unknown: Iterable[Parts], size: Callable[[Parts], int] = len) -> Parts:
+def _minimum(unknown: Iterable[Parts], size: Callable[[Parts], int] = len) -> Parts:
     """Return the least that a language leaves unknown. Once one knows all, the others are not asked."""
     seen: list[Parts] = []
     for parts in unknown:

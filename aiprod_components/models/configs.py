@@ -45,7 +45,7 @@ class BackboneConfig:
 
 
 @dataclass(frozen=True)
-class SoundStreamConfig:
+class AudioStreamConfig:
     """The backbone of the sound (no convolution blocks), and the widths of the pictures' backbone and of the attention between both.
 
     The odds of the sound's noise level are `lag` times those of the pictures: what is heard is decided after what is seen, so that it fits.

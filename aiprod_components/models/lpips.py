@@ -39,11 +39,11 @@ class LPIPS(nn.Module):
     def forward(self, one: Float[Tensor, "B 3 H W"], other: Float[Tensor, "B 3 H W"]) -> Float[Tensor, " B"]:
         """Return the distance of each pair; values are from 0 to 1."""
         distance = torch.zeros(len(one), device=one.device)
-        seen = [(pictures - self.get_buffer("mean")) / self.get_buffer("deviation") for pictures in (one, other)]
+        seen = [(images - self.get_buffer("mean")) / self.get_buffer("deviation") for images in (one, other)]
         for place, layer in enumerate(self.features):
-            seen = [layer(pictures) for pictures in seen]
+            seen = [layer(images) for images in seen]
             if place in COMPARED:
-                a, b = (nn.functional.normalize(pictures, dim=1, eps=1e-4) for pictures in seen)
+                a, b = (nn.functional.normalize(images, dim=1, eps=1e-4) for images in seen)
                 weighted = (a - b).square() * self.weights[COMPARED.index(place)][:, None, None]
                 distance = distance + weighted.sum(dim=1).mean(dim=(1, 2))
         return distance

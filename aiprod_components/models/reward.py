@@ -13,7 +13,7 @@ from aiprod_components.models.configs import RewardConfig
 from aiprod_components.values import VideoShape
 
 CELL = 4  # side in pixels of a place in the map of the cover
-LEAST_CONTRAST = 0.2  # so that the noise of an empty frame is not amplified
+MIN_CONTRAST = 0.2  # so that the noise of an empty frame is not amplified
 WORST = 6  # one in so many frames counts among the worst
 STATISTICS = 8  # that `summarize` returns
 
@@ -46,7 +46,7 @@ class RewardHead(nn.Module):
         pixels = F.adaptive_avg_pool2d(rearrange(frames.to(self.verdict.weight.device), "n h w c -> n c h w") / 255, size)
         difference = pixels - pixels[..., ::CELL, ::CELL].flatten(2).median(dim=2).values[..., None, None]
         length = difference.square().sum(dim=1, keepdim=True).sqrt()
-        return torch.cat([difference, length], dim=1) / length.amax(dim=(2, 3), keepdim=True).clamp(min=LEAST_CONTRAST)
+        return torch.cat([difference, length], dim=1) / length.amax(dim=(2, 3), keepdim=True).clamp(min=MIN_CONTRAST)
 
     def forward(self, x: Float[Tensor, "N 4 H W"]) -> FrameReading:
         maps = list[Tensor]()

@@ -79,7 +79,7 @@ class TensorFile:
 
     def __init__(self, path: Path, *, fault: str = "is not a whole safetensors file") -> None:
         self.path = path
-        self._fault = fault
+        self._error = fault
         self._seen = SeenFiles([path])
         self._followed: set[str] = set()  # tensors in runs of zeros that have been looked at
         check_download(path)
@@ -192,10 +192,10 @@ class TensorFile:
         return reached
 
     def _damaged(self, reason: str) -> CheckpointError:
-        return CheckpointError(f"{self.path} {self._fault} ({reason})", hint=repair_hint(self.path))
+        return CheckpointError(f"{self.path} {self._error} ({reason})", hint=repair_hint(self.path))
 
     def _cut_off(self, reason: str) -> CheckpointError:
-        return cut_off_error(self.path, f"{self.path} {self._fault} ({reason})", way_out=repair_hint(self.path))
+        return cut_off_error(self.path, f"{self.path} {self._error} ({reason})", way_out=repair_hint(self.path))
 
 
 def _is_matrix(entry: Entry) -> bool:

@@ -13,7 +13,7 @@ from aiprod_components.errors import InvalidRequestError, UnknownModelError
 from aiprod_components.errors import shown as shown
 from aiprod_components.families.base import Family
 from aiprod_components.lora.description import LoraFile
-from aiprod_components.lora.names import MOST_STEPS, names_meant, possible_steps
+from aiprod_components.lora.names import MAX_STEPS, names_meant, possible_steps
 from aiprod_components.pipelines.audio_to_video import AudioToVideo
 from aiprod_components.pipelines.distilled import Distilled
 from aiprod_components.pipelines.ic_lora import ICLora
@@ -67,7 +67,7 @@ YIELDS_TO: dict[str, set[str]] = {"sigmas": SCHEDULE, "guidance_scale_2": {"guid
 
 def pipelines_of(family: Family) -> dict[str, type[VideoRequest]]:
     """The pipelines that a family has weights for."""
-    return {name: request for name, request in PIPELINES.items() if request.family_fault(family) is None}
+    return {name: request for name, request in PIPELINES.items() if request.family_error(family) is None}
 
 
 def default_pipeline(family: Family) -> str:
@@ -128,7 +128,7 @@ def _lora_defaults(given: Mapping[str, Any], family: Family) -> list[tuple[LoraF
     there = family.loras if chosen else {}
     files = [there[name] for lora in chosen if (name := str(lora.get("name"))) in there and lora.get("scale") != 0]
     is_guided = (
-        numbers.get("guidance_scale", 1) > 1 or numbers.get("num_inference_steps", 1) > MOST_STEPS or bool(given.get("negative_prompt"))
+        numbers.get("guidance_scale", 1) > 1 or numbers.get("num_inference_steps", 1) > MAX_STEPS or bool(given.get("negative_prompt"))
     )
     return [(file, family.lora_settings(file, is_guided=is_guided)) for file in files]
 

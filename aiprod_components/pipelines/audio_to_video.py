@@ -7,19 +7,19 @@ from typing import TYPE_CHECKING, Any, ClassVar, Literal
 
 from pydantic import Field, ValidationError
 
-from aiprod_components.calls import EncodeSound, ReadSound, SoundPin
+from aiprod_components.calls import AudioPin, EncodeAudio, ReadAudio
 from aiprod_components.calls.preserved import KeptAudio
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.families.base import Family
-from aiprod_components.media.audio import probe_sound
-from aiprod_components.pipelines.features.chunks import Chunk, ChunkRecorder, Conditioning, SoundSource, Stage1, StageChunk, first_frame
-from aiprod_components.pipelines.request.field_types import GivenSound
+from aiprod_components.media.audio import probe_audio
+from aiprod_components.pipelines.features.chunks import AudioSource, Chunk, ChunkRecorder, Conditioning, Stage1, StageChunk, first_frame
+from aiprod_components.pipelines.request.field_types import GivenAudio
 from aiprod_components.pipelines.request.guided_request import GuidedVideo
 from aiprod_components.pipelines.request.mixins import Upscaled
 from aiprod_components.pipelines.request.source_clip import SMALL_CUT, covering_length
 from aiprod_components.pipelines.request.video_request import frame_rate_of
 from aiprod_components.plan import PlanBuilder, Ref
-from aiprod_components.values import Footage, LatentGrid, Sound
+from aiprod_components.values import Footage, InputAudio, LatentGrid
 
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import AudioLatents
@@ -28,9 +28,9 @@ if TYPE_CHECKING:  # so that planning does not load torch
 class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
     """Audio and text (and a first frame) to video. The video carries the audio unchanged."""
 
-    needs_sound: ClassVar[bool] = True
+    needs_audio: ClassVar[bool] = True
     pipeline: Literal["audio_to_video"] = "audio_to_video"
-    sound: GivenSound = Field(description="Audio to make the video for.")
+    sound: GivenAudio = Field(description="Audio to make the video for.")
 
     @classmethod
     def derived_defaults(cls, given: Mapping[str, Any], family: Family) -> dict[str, Any]:
@@ -39,7 +39,7 @@ class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
         At least two latent frames: `check` refuses a sound that is too short for them.
         """
         try:
-            seconds = probe_sound(GivenSound.model_validate(given["sound"]).sound)
+            seconds = probe_audio(GivenAudio.model_validate(given["sound"]).sound)
         except (KeyError, ValidationError):
             return {}
         rate = frame_rate_of(given, otherwise=family.video.frame_rate)
@@ -52,18 +52,18 @@ class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
         """The frames that go with the given sound. Later ones belong to an extension, whose sound is generated."""
         return self.extends[0] if self.extends else self.num_frames
 
-    def timed_media(self) -> dict[str, Footage | Sound]:
+    def timed_media(self) -> dict[str, Footage | InputAudio]:
         return {"sound": self.sound.sound}
 
     def given_frames(self, family: Family) -> tuple[int, float]:
-        seconds = probe_sound(self.sound.sound)
+        seconds = probe_audio(self.sound.sound)
         return 1, max(int(seconds * self.frame_rate + 1e-6) + 1, _covering(seconds, self.frame_rate, family.grid))
 
     def check(self, family: Family) -> None:
         super().check(family)
-        seconds, (_, most) = probe_sound(self.sound.sound), self.given_frames(family)
-        if self.source_frames > most:
-            fitting = family.grid.frames_in((int(most) - 1) // family.grid.time + 1)
+        seconds, (_, maximum) = probe_audio(self.sound.sound), self.given_frames(family)
+        if self.source_frames > maximum:
+            fitting = family.grid.frames_in((int(maximum) - 1) // family.grid.time + 1)
             raise InvalidMediaError(
                 f"sound must last {self.source_frames / self.frame_rate:.2f} s for num_frames {self.source_frames} "
                 f"at frame_rate {self.frame_rate:g}, got {seconds:.2f} s; ask for num_frames at most {fitting}, or send a longer sound",
@@ -81,21 +81,21 @@ class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
             if chunk.index not in encoded:
                 encoded[chunk.index] = steps.add(chunk.name("heard"), self._encoding(chunk, family.grid))
             count = family.grid.audio_tokens_of(chunk.video)
-            return replace(given, sound_pins=(SoundPin(encoded[chunk.index], 0, (0, count)),))
+            return replace(given, audio_pins=(AudioPin(encoded[chunk.index], 0, (0, count)),))
 
         stage1 = Stage1(self.sampling_of(family, is_draft=True), self.loras_of("denoiser", family), condition)
         kept = KeptAudio(self.sound.sound, ((0.0, self.source_frames / self.frame_rate),)) if self.extends else None
         ChunkRecorder(self, steps, family, kept_audio=kept).two_stages(
-            stage1, upscale=self.upscale, condition_refiner=condition, sound=self._sound()
+            stage1, upscale=self.upscale, condition_refiner=condition, sound=self._audio()
         )
 
-    def _encoding(self, chunk: Chunk, grid: LatentGrid) -> EncodeSound:
+    def _encoding(self, chunk: Chunk, grid: LatentGrid) -> EncodeAudio:
         start = grid.audio_latent(chunk.start, frame_rate=chunk.video.frame_rate) / grid.audio_rate
-        return EncodeSound(self.sound.sound, start, chunk.video)
+        return EncodeAudio(self.sound.sound, start, chunk.video)
 
-    def _sound(self) -> SoundSource | None:
+    def _audio(self) -> AudioSource | None:
         """The given sound, unchanged. An extension's sound is decoded from the latents, and the given one copied over it."""
-        return None if self.extends else lambda steps: steps.add("sound", ReadSound(self.sound.sound, self.video))
+        return None if self.extends else lambda steps: steps.add("sound", ReadAudio(self.sound.sound, self.video))
 
 
 def _covering(seconds: float, rate: float, grid: LatentGrid) -> int:

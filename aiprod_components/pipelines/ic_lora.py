@@ -19,12 +19,12 @@ from aiprod_components.pipelines.request.flow_field import FlowField, check_flow
 from aiprod_components.pipelines.request.lora_warnings import skipped_layers
 from aiprod_components.pipelines.request.mixins import Upscaled
 from aiprod_components.pipelines.request.nearest_sizes import Size
-from aiprod_components.pipelines.request.source_clip import check_covers, has_readable_sound, longest_for, sound_warnings
-from aiprod_components.pipelines.request.tracks import Points, check_tracks, guide_by_lines, guide_by_pictures
+from aiprod_components.pipelines.request.source_clip import audio_warnings, check_covers, has_readable_audio, longest_for
+from aiprod_components.pipelines.request.tracks import Points, check_tracks, guide_by_images, guide_by_lines
 from aiprod_components.pipelines.request.video_request import MediaByField
 from aiprod_components.pipelines.retake import defaults_of_reference
 from aiprod_components.plan import PlanBuilder, Ref
-from aiprod_components.values import Footage, FootageShape, Sound, VideoShape
+from aiprod_components.values import Footage, FootageShape, InputAudio, VideoShape
 
 if TYPE_CHECKING:
     from aiprod_components.tensors import Latents
@@ -73,7 +73,7 @@ class ICLora(Upscaled, frozen=True):
 
     def drop_unused_defaults(self, given: Collection[str]) -> Self:
         shape = self.reference_video and probe_footage(self.reference_video.footage)
-        return self if shape and (shape.sound_tracks or shape.sound_seconds) else self.model_copy(update={"keep_sound": False})
+        return self if shape and (shape.audio_tracks or shape.audio_seconds) else self.model_copy(update={"keep_sound": False})
 
     def sides(self, family: Family) -> range:
         possible, control = super().sides(family), self._find_lora(family)
@@ -94,7 +94,7 @@ class ICLora(Upscaled, frozen=True):
             return None
         return super().size_for_media(family)
 
-    def timed_media(self) -> dict[str, Footage | Sound]:
+    def timed_media(self) -> dict[str, Footage | InputAudio]:
         return {} if self.reference_video is None else {"reference_video": self.reference_video.footage}
 
     def given_frames(self, family: Family) -> tuple[int, float]:
@@ -113,7 +113,7 @@ class ICLora(Upscaled, frozen=True):
             if self.tracks or self.reference_video is not None:
                 other = "tracks" if self.tracks else "reference_video"
                 raise InvalidRequestError(f"flow and {other} both say what to follow; leave one out", field="flow")
-        if self._moves_pictures(family):
+        if self._moves_images(family):
             return
         lora = self._lora(family)
         numerator, denominator, _ = UPSCALES[self.upscale]
@@ -154,7 +154,7 @@ class ICLora(Upscaled, frozen=True):
             raise InvalidRequestError(f"control {self.control!r} does not belong to {family.name}: {lora.fault}", field="control")
         return lora
 
-    def _moves_pictures(self, family: Family) -> bool:
+    def _moves_images(self, family: Family) -> bool:
         """Whether tracks move things of the first frame, for want of a LoRA that follows them."""
         return bool(self.tracks) and self.control == "tracks" and self.image is not None and self._find_lora(family) is None
 
@@ -188,7 +188,7 @@ class ICLora(Upscaled, frozen=True):
     def warnings_for(self, family: Family) -> list[str]:
         said = super().warnings_for(family)
         if self.reference_video is not None and self.keep_sound and self.has_audio_track:
-            said += sound_warnings(self.reference_video.footage)
+            said += audio_warnings(self.reference_video.footage)
         lora = self._find_lora(family)
         return said if lora is None else [*said, *skipped_layers(lora, field="control")]
 
@@ -196,14 +196,14 @@ class ICLora(Upscaled, frozen=True):
         idle = super().idle_fields(family)
         if self.reference_video is None and self.reference_shows != "scene":
             idle["reference_shows"] = "there is no reference_video"
-        if self.control_scale != 1 and (self._moves_pictures(family) or not self.control_strength):
+        if self.control_scale != 1 and (self._moves_images(family) or not self.control_strength):
             idle["control_scale"] = "no LoRA follows the control"
         return idle
 
     def record(self, steps: PlanBuilder, family: Family) -> None:
         first = first_frame(self, antialias=family.antialiases_keyframes)
         strength = self.control_strength * (1.0 if self.reference_video is None else self.reference_video.strength)
-        lora = None if self._moves_pictures(family) else self._lora(family)
+        lora = None if self._moves_images(family) else self._lora(family)
 
         def condition(steps: PlanBuilder, target: StageChunk) -> Conditioning:
             given = first(steps, target)
@@ -214,7 +214,7 @@ class ICLora(Upscaled, frozen=True):
             # Beside the distilled LoRA, as in LTX-2: that follows the reference better than many guided steps without it.
             stage1 = replace(stage1, loras=(*stage1.loras, lora.use(self.control_scale)))
         footage = self.reference_video and self.reference_video.footage
-        is_kept = footage is not None and self.keep_sound and has_readable_sound(footage)
+        is_kept = footage is not None and self.keep_sound and has_readable_audio(footage)
         recorder = ChunkRecorder(self, steps, family)
         recorder.two_stages(stage1, upscale=self.upscale, condition_refiner=first, sound=(lambda steps: footage) if is_kept else None)
 
@@ -224,7 +224,7 @@ class ICLora(Upscaled, frozen=True):
         chunk, video = target.chunk, target.video
         if lora is None:
             assert self.image is not None, "its things are moved"
-            return guide_by_pictures(steps, self.tracks, chunk, video, picture=self.image.picture, strength=strength)
+            return guide_by_images(steps, self.tracks, chunk, video, picture=self.image.picture, strength=strength)
         size = replace(video, height=video.height // lora.downscale, width=video.width // lora.downscale)
         if self.flow:
             return (guide_by_flow(steps, self.flow, chunk, size, control=lora.control or "", strength=strength),)
@@ -252,7 +252,7 @@ class ICLora(Upscaled, frozen=True):
 
 def controls_of(family: Family) -> list[str]:
     """Return what `control` can be for a family; nothing where it does not have this pipeline."""
-    if ICLora.family_fault(family) is not None:
+    if ICLora.family_error(family) is not None:
         return []
     loras = {name: lora for name, lora in family.loras.items() if lora.control is not None and lora.fault is None}
     return list(dict.fromkeys([*loras, *(HAVE_EDGES if _following("canny", loras) else ()), "tracks"]))

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Literal
 
 from pydantic import Field
 
-from aiprod_components.calls import EncodePicture, Guide, Pin
+from aiprod_components.calls import EncodeImage, Guide, Pin
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.features.chunks import ChunkRecorder, Conditioning, Stage1, StageChunk
@@ -21,7 +21,7 @@ from aiprod_components.values import Picture
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import Latents
 
-MOST_KEYFRAMES = 16
+MAX_KEYFRAMES = 16
 
 
 class KeyframeInterpolation(Upscaled, GuidedVideo, frozen=True):
@@ -29,7 +29,7 @@ class KeyframeInterpolation(Upscaled, GuidedVideo, frozen=True):
 
     pipeline: Literal["keyframe_interpolation"] = "keyframe_interpolation"
     keyframes: tuple[Keyframe, ...] = Field(
-        min_length=1, max_length=MOST_KEYFRAMES, description="Images for single frames, each with the frame's number."
+        min_length=1, max_length=MAX_KEYFRAMES, description="Images for single frames, each with the frame's number."
     )
 
     def framed_media(self) -> MediaByField:
@@ -64,12 +64,12 @@ class KeyframeInterpolation(Upscaled, GuidedVideo, frozen=True):
         """
         chunk, video, given = target.chunk, target.video, Conditioning()
         encoded: dict[Picture, Ref[Latents]] = {}
-        for number, keyframe in enumerate(self._pictures(), start=1):
+        for number, keyframe in enumerate(self._images(), start=1):
             if not chunk.shows(keyframe.frame):
                 continue
             name = chunk.name(f"keyframe{target.suffix}_{number}")
             if keyframe.picture not in encoded:
-                call = EncodePicture(keyframe.picture, video.height, video.width, antialias)
+                call = EncodeImage(keyframe.picture, video.height, video.width, antialias)
                 encoded[keyframe.picture] = steps.add(name, call)
             latents = encoded[keyframe.picture]
             frame = keyframe.frame - chunk.start
@@ -80,7 +80,7 @@ class KeyframeInterpolation(Upscaled, GuidedVideo, frozen=True):
                 given = replace(given, guides=(*given.guides, guide))
         return given
 
-    def _pictures(self) -> list[Keyframe]:
+    def _images(self) -> list[Keyframe]:
         """All pictures in the order of their frames, with `image` for frame 0."""
         first = [] if self.image is None else [Keyframe(picture=self.image.picture, frame=0, strength=self.image.strength)]
         return sorted([*first, *self.keyframes], key=lambda keyframe: keyframe.frame)

@@ -9,7 +9,7 @@ from typing import Annotated, Any, ClassVar, Literal, Self
 from pydantic import Field
 
 from aiprod_components.calls import DecodeAudio, DecodeVideo, EncodeFirstFrame, EncodePrompt, Sample, SampleRest, Schedule
-from aiprod_components.calls.images import EncodePictures, EncodePromptWithPictures, Pictures
+from aiprod_components.calls.images import EncodeImages, EncodePromptWithImages, Images
 from aiprod_components.calls.partial_guidance import ALL_LEVELS, PartialGuidance
 from aiprod_components.calls.preserved import KeptFrames
 from aiprod_components.calls.sampling import OWN_SAMPLERS
@@ -19,9 +19,9 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.ranges import FlowShift, NoiseLevel, Scale
 from aiprod_components.media.footage import probe_footage
 from aiprod_components.media.masks import judge_mask
-from aiprod_components.pipelines.request.field_types import FootageField, OneOf, PictureField, Reference, SoundField
-from aiprod_components.pipelines.request.mixins import FromPicture, Prompted, WithCamera, WithDraft, WithFormat
-from aiprod_components.pipelines.request.source_clip import check_covers, has_readable_sound, longest_for, sound_warnings
+from aiprod_components.pipelines.request.field_types import AudioField, FootageField, ImageField, OneOf, Reference
+from aiprod_components.pipelines.request.mixins import FromImage, Prompted, WithCamera, WithDraft, WithFormat
+from aiprod_components.pipelines.request.source_clip import audio_warnings, check_covers, has_readable_audio, longest_for
 from aiprod_components.pipelines.request.video_request import (
     MediaByField,
     check_interval,
@@ -30,14 +30,14 @@ from aiprod_components.pipelines.request.video_request import (
     warn_of_untrained_levels,
 )
 from aiprod_components.plan import PlanBuilder, Ref
-from aiprod_components.values import Footage, Loss, Sound
+from aiprod_components.values import Footage, InputAudio, Loss
 
 SMALLEST_STEP = 1e-5  # between two sigmas: diffusers' samplers divide by it, in float32
-MOST_REFERENCES = {"reference_images": 9, "reference_videos": 3, "reference_sounds": 3}  # of any model
+MAX_REFERENCES = {"reference_images": 9, "reference_videos": 3, "reference_sounds": 3}  # of any model
 NEED_GUIDANCE = ("negative_prompt", "guidance_interval", "guidance_reuse_after")
 
 
-class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=True):
+class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True):
     """Text (and a first frame) to a video or a picture, as the model's own pipeline makes it."""
 
     refines: ClassVar[bool] = False
@@ -68,12 +68,12 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
     sigmas: tuple[float, ...] | None = Field(
         default=None, description="Explicit noise levels, falling from 1 to 0. Replaces flow_shift and num_inference_steps."
     )
-    last_frame: PictureField | None = None
-    reference_images: tuple[PictureField, ...] = Field(default=(), max_length=MOST_REFERENCES["reference_images"])
-    reference_videos: tuple[FootageField, ...] = Field(default=(), max_length=MOST_REFERENCES["reference_videos"])
-    reference_sounds: tuple[SoundField, ...] = Field(default=(), max_length=MOST_REFERENCES["reference_sounds"])
+    last_frame: ImageField | None = None
+    reference_images: tuple[ImageField, ...] = Field(default=(), max_length=MAX_REFERENCES["reference_images"])
+    reference_videos: tuple[FootageField, ...] = Field(default=(), max_length=MAX_REFERENCES["reference_videos"])
+    reference_sounds: tuple[AudioField, ...] = Field(default=(), max_length=MAX_REFERENCES["reference_sounds"])
     reference_video: Reference | None = None
-    mask: PictureField | None = None
+    mask: ImageField | None = None
     mask_video: FootageField | None = None
     show_masked: bool = Field(
         default=False,
@@ -103,19 +103,19 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
         return {field: footage for field, footage in given.items() if footage is not None}
 
     def framed_media(self) -> MediaByField:
-        pictures = {"last_frame": self.last_frame, "mask": self.mask}
-        given = {field: picture for field, picture in pictures.items() if picture is not None}
+        images = {"last_frame": self.last_frame, "mask": self.mask}
+        given = {field: image for field, image in images.items() if image is not None}
         return {**self._footage(), **super().framed_media(), **given}
 
-    def timed_media(self) -> dict[str, Footage | Sound]:
+    def timed_media(self) -> dict[str, Footage | InputAudio]:
         videos = {f"reference_videos.{index}": footage for index, footage in enumerate(self.reference_videos)}
-        sounds = {f"reference_sounds.{index}": sound for index, sound in enumerate(self.reference_sounds)}
-        return {**self._footage(), **videos, **sounds}
+        audios = {f"reference_sounds.{index}": audio for index, audio in enumerate(self.reference_sounds)}
+        return {**self._footage(), **videos, **audios}
 
     def given_frames(self, family: Family) -> tuple[int, float]:
         lengths = (longest_for(footage, frame_rate=self.frame_rate, grid=family.grid) for footage in self._footage().values())
-        most = min(lengths, default=math.inf)
-        return 1 if self.last_frame is None else 2, most
+        maximum = min(lengths, default=math.inf)
+        return 1 if self.last_frame is None else 2, maximum
 
     def check(self, family: Family) -> None:
         super().check(family)
@@ -130,15 +130,15 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
                 raise InvalidRequestError(message, field="sigmas")
         check_interval(self.guidance_interval)
         self._check_guidance_is_used()
-        for field, most in family.most_references.items():
-            if (count := len(getattr(self, field))) > most:
-                raise InvalidRequestError(f"{field} must be at most {most} for {family.name}, got {count}; leave some out", field=field)
-        family.check_pictures(self._pictures)
+        for field, maximum in family.max_references.items():
+            if (count := len(getattr(self, field))) > maximum:
+                raise InvalidRequestError(f"{field} must be at most {maximum} for {family.name}, got {count}; leave some out", field=field)
+        family.check_images(self._images)
         if self.last_frame is not None and self.num_frames == 1:
             raise InvalidRequestError("last_frame needs a video, and num_frames is 1; ask for more, or leave it out", field="last_frame")
-        least = family.grid.frames_in(max(len(self.reference_images), 1))  # diffusers cuts their mask from the video's
-        if self.num_frames < least and not family.picture_tokens(self._pictures):
-            message = f"{len(self.reference_images)} reference_images need num_frames {least} or more, got {self.num_frames}"
+        minimum = family.grid.frames_in(max(len(self.reference_images), 1))  # diffusers cuts their mask from the video's
+        if self.num_frames < minimum and not family.image_tokens(self._images):
+            message = f"{len(self.reference_images)} reference_images need num_frames {minimum} or more, got {self.num_frames}"
             raise InvalidRequestError(message, field="reference_images")
         if self.mask is not None and self.mask_video is not None:
             raise InvalidRequestError("mask and mask_video both say what to make anew; leave one out", field="mask")
@@ -164,16 +164,16 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
             *super().warnings_for(family),
             *warn_of_untrained_levels(self.sigmas, trained=trained, family=family),
             *self._schedule_warnings(family),
-            *family.warn_of_pictures(self._pictures),
+            *family.warn_of_images(self._images),
         ]
         for index, footage in enumerate(self.reference_videos):
-            said += sound_warnings(footage, field=f"reference_videos.{index}")
+            said += audio_warnings(footage, field=f"reference_videos.{index}")
         if self.reference_video is None:
             return said
         for field, mask in (("mask", self.mask), ("mask_video", self.mask_video)):
             said += [] if mask is None else judge_mask(mask, self.video, field=field)
         footage = self.reference_video.footage
-        return said + self._mask_rate_warnings(footage) + (sound_warnings(footage) if self.has_audio_track else [])
+        return said + self._mask_rate_warnings(footage) + (audio_warnings(footage) if self.has_audio_track else [])
 
     def effect_of_rate(self, trained: float) -> str:
         """The model is not told the rate, so its frames are only shown sooner or later."""
@@ -200,25 +200,25 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
         return [Loss(drift, field="mask_video")]
 
     @property
-    def _pictures(self) -> Pictures:
+    def _images(self) -> Images:
         first = self.image and self.image.picture
         videos = self.reference_videos or None
-        return Pictures(self.video, first, self.last_frame, self.reference_images, videos, self.reference_sounds or None)
+        return Images(self.video, first, self.last_frame, self.reference_images, videos, self.reference_sounds or None)
 
     def _record_encoders(self, steps: PlanBuilder, family: Family, negative: str | None) -> tuple[Ref[Any], Ref[Any] | None]:
         """Return the encoded prompt, and the encoded media if the model needs any."""
         (text,) = self.texts(steps, family)
-        pictures = self._pictures
-        if tokens := family.picture_tokens(pictures):
-            seen = family.seen_tokens(pictures)
-            prompt = steps.add("prompt", EncodePromptWithPictures(text, negative, pictures, seen) if seen else EncodePrompt(text, negative))
-            return prompt, steps.add("pictures", EncodePictures(pictures, tokens))
+        images = self._images
+        if tokens := family.image_tokens(images):
+            seen = family.seen_tokens(images)
+            prompt = steps.add("prompt", EncodePromptWithImages(text, negative, images, seen) if seen else EncodePrompt(text, negative))
+            return prompt, steps.add("pictures", EncodeImages(images, tokens))
         prompt = steps.add("prompt", EncodePrompt(text, negative))
-        if pictures.first is None and not family.always_encodes:
+        if images.first is None and not family.always_encodes:
             return prompt, None
         footage = self._footage().get("reference_video")
         mask = self.mask or self.mask_video
-        encode = EncodeFirstFrame(prompt, pictures.first, self.video, pictures.last, footage, mask, pictures.references, self.show_masked)
+        encode = EncodeFirstFrame(prompt, images.first, self.video, images.last, footage, mask, images.references, self.show_masked)
         return prompt, steps.add("first_frame", encode)
 
     def record(self, steps: PlanBuilder, family: Family) -> None:
@@ -239,8 +239,8 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
             references=len(self.reference_images),
             control_strength=1.0 if self.reference_video is None else self.reference_video.strength,
         )
-        if tokens := family.picture_tokens(self._pictures):
-            call = replace(call, references=0, picture_tokens=tokens + family.seen_tokens(self._pictures))
+        if tokens := family.image_tokens(self._images):
+            call = replace(call, references=0, image_tokens=tokens + family.seen_tokens(self._images))
         partial = PartialGuidance(self.guidance_interval, self.guidance_reuse_after)
         has_unguided_transformer = call.passes > 1 and second is not None and min(call.scales) <= 1
         if partial != PartialGuidance() or has_unguided_transformer:
@@ -251,13 +251,13 @@ class Native(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=Tr
             loras = tuple(use for use in call.loras if family.lora(use.name).noise != "low")
             call = replace(call, high_steps=high_steps)
             call = SampleRest(**vars(call), begun=steps.add("draft_high", replace(call, loras=loras)))
-        picture = None if self.image is None else given
+        image = None if self.image is None else given
         footage = self._footage().get("reference_video")
-        sound = footage if footage is not None and self.has_audio_track and has_readable_sound(footage) else None
+        audio = footage if footage is not None and self.has_audio_track and has_readable_audio(footage) else None
         clips = (steps.add("draft", call),)
-        if family.makes_sound and not self.mute:
-            sound = steps.add("sound", DecodeAudio(clips, self.video))
-        decode = DecodeVideo(clips, self.video, container=self.output_format, sound=sound, picture=picture)
+        if family.makes_audio and not self.mute:
+            audio = steps.add("sound", DecodeAudio(clips, self.video))
+        decode = DecodeVideo(clips, self.video, container=self.output_format, sound=audio, picture=image)
         steps.add("video", replace(decode, kept_frames=self._kept_frames()))
 
     def _kept_frames(self) -> KeptFrames | None:

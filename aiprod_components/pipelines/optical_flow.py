@@ -17,7 +17,7 @@ from aiprod_components.pipelines.request.nearest_sizes import Sizes
 from aiprod_components.pipelines.request.video_request import MAX_SEED
 from aiprod_components.pipelines.retake import shape_of_reference
 from aiprod_components.plan import PlanBuilder, Ref
-from aiprod_components.values import Footage, Sound, VideoShape
+from aiprod_components.values import Footage, InputAudio, VideoShape
 
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components import tensors
@@ -47,10 +47,10 @@ class OpticalFlow(AsMp4, frozen=True):
         return {}  # a model that follows no video can still show its motion
 
     @classmethod
-    def family_fault(cls, family: Family) -> InvalidRequestError | None:
+    def family_error(cls, family: Family) -> InvalidRequestError | None:
         if family.limits.max_frames == 1:
             return cls._pipeline_error(f"is for families that make videos, and {family.name} makes pictures", hint="name another model")
-        return super().family_fault(family)
+        return super().family_error(family)
 
     def lengths(self, family: Family) -> range:
         return range(2, super().lengths(family).stop)
@@ -59,7 +59,7 @@ class OpticalFlow(AsMp4, frozen=True):
         sides = self.sides(family)
         return Sizes(sides, sides, family.limits.max_pixels)
 
-    def timed_media(self) -> dict[str, Footage | Sound]:
+    def timed_media(self) -> dict[str, Footage | InputAudio]:
         return {"reference_video": self.reference_video.footage}
 
     def given_frames(self, family: Family) -> tuple[int, float]:

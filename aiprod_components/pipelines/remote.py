@@ -7,7 +7,7 @@ from pydantic import Field
 
 from aiprod_components.calls import RequestVideo
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines.request.mixins import AsMp4, FromPicture, Prompted
+from aiprod_components.pipelines.request.mixins import AsMp4, FromImage, Prompted
 from aiprod_components.pipelines.request.video_request import check_steps, check_text
 from aiprod_components.plan import PlanBuilder
 
@@ -15,7 +15,7 @@ from aiprod_components.plan import PlanBuilder
 BLANK = " "
 
 
-class Remote(AsMp4, FromPicture, Prompted, frozen=True):
+class Remote(AsMp4, FromImage, Prompted, frozen=True):
     """Text (and a first frame) to a video, as the server of the model makes it."""
 
     refines: ClassVar[bool] = False
@@ -52,6 +52,6 @@ class Remote(AsMp4, FromPicture, Prompted, frozen=True):
 
     def record(self, steps: PlanBuilder, family: Family) -> None:
         (text,) = self.texts(steps, family)
-        picture = None if self.image is None else self.image.picture
+        image = None if self.image is None else self.image.picture
         settings = (self.negative_prompt or None, self.num_inference_steps, self.guidance_scale)
-        steps.add("video", RequestVideo(text, self.fitted(family).video, self.seed, *settings, picture, self.mute or None))
+        steps.add("video", RequestVideo(text, self.fitted(family).video, self.seed, *settings, image, self.mute or None))

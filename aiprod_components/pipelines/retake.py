@@ -7,19 +7,19 @@ from typing import Any, ClassVar, Literal
 
 from pydantic import Field, ValidationError
 
-from aiprod_components.calls import EncodeFootage, EncodeSound, Pin, ReadSound, SoundPin
+from aiprod_components.calls import AudioPin, EncodeAudio, EncodeFootage, Pin, ReadAudio
 from aiprod_components.calls.preserved import KeptAudio, KeptFrames
 from aiprod_components.errors import InvalidMediaError, InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.media.footage import probe_footage
-from aiprod_components.pipelines.features.chunks import Chunk, ChunkRecorder, Conditioning, SoundSource, Stage1, StageChunk, first_frame
+from aiprod_components.pipelines.features.chunks import AudioSource, Chunk, ChunkRecorder, Conditioning, Stage1, StageChunk, first_frame
 from aiprod_components.pipelines.request.field_types import Reference
 from aiprod_components.pipelines.request.guided_request import GuidedVideo
 from aiprod_components.pipelines.request.nearest_sizes import Size
-from aiprod_components.pipelines.request.source_clip import check_covers, covering_length, has_readable_sound, longest_for, sound_warnings
+from aiprod_components.pipelines.request.source_clip import audio_warnings, check_covers, covering_length, has_readable_audio, longest_for
 from aiprod_components.pipelines.request.video_request import MediaByField, frame_rate_of
 from aiprod_components.plan import PlanBuilder
-from aiprod_components.values import Footage, FootageShape, LatentGrid, Sound, VideoShape
+from aiprod_components.values import Footage, FootageShape, InputAudio, LatentGrid, VideoShape
 
 
 class Retake(GuidedVideo, frozen=True):
@@ -55,7 +55,7 @@ class Retake(GuidedVideo, frozen=True):
         """Keep the source's own size."""
         return None
 
-    def timed_media(self) -> dict[str, Footage | Sound]:
+    def timed_media(self) -> dict[str, Footage | InputAudio]:
         return {"reference_video": self.reference_video.footage}
 
     def given_frames(self, family: Family) -> tuple[int, float]:
@@ -82,16 +82,16 @@ class Retake(GuidedVideo, frozen=True):
                 f"image is for the first frame, which stays as it is where from_seconds is {self.from_seconds:g}; leave it out",
                 field="image",
             )
-        self._check_kept_sound(shape, family)
+        self._check_kept_audio(shape, family)
 
-    def _check_kept_sound(self, shape: FootageShape, family: Family) -> None:
-        if self.keep_sound and not family.makes_sound:
+    def _check_kept_audio(self, shape: FootageShape, family: Family) -> None:
+        if self.keep_sound and not family.makes_audio:
             raise InvalidRequestError(f"keep_sound is for sound, and {family.name} makes none; leave it out", field="keep_sound")
-        if self.keep_sound and not shape.sound_seconds:
+        if self.keep_sound and not shape.audio_seconds:
             raise InvalidMediaError("keep_sound needs a sound to keep, and reference_video has none; leave it out", field="keep_sound")
 
     def warnings_for(self, family: Family) -> list[str]:
-        return super().warnings_for(family) + (sound_warnings(self.reference_video.footage) if self.has_audio_track else [])
+        return super().warnings_for(family) + (audio_warnings(self.reference_video.footage) if self.has_audio_track else [])
 
     def made_frames(self, grid: LatentGrid) -> tuple[int, int]:
         """Return the span in whole latent frames, which is what the model makes anew."""
@@ -101,20 +101,20 @@ class Retake(GuidedVideo, frozen=True):
 
     def record(self, steps: PlanBuilder, family: Family) -> None:
         first = first_frame(self)
-        has_sound = family.makes_sound and has_readable_sound(self.reference_video.footage)
+        has_audio = family.makes_audio and has_readable_audio(self.reference_video.footage)
 
         def condition(steps: PlanBuilder, target: StageChunk) -> Conditioning:
             given = first(steps, target)
             if target.chunk.start + target.video.num_frames > self.source_frames:
                 return given  # an extension's chunk
             pins = (*given.pins, *self._pins(steps, target.chunk, family.grid))
-            return replace(given, pins=pins, sound_pins=self._sound_pins(steps, target.chunk, family.grid) if has_sound else ())
+            return replace(given, pins=pins, audio_pins=self._audio_pins(steps, target.chunk, family.grid) if has_audio else ())
 
         stage1 = Stage1(self.sampling_of(family, is_draft=False), self.loras_of("denoiser", family), condition)
-        sound = self._sound(family)
-        kept_audio = self._kept_audio() if sound is None else None
+        audio = self._audio(family)
+        kept_audio = self._kept_audio() if audio is None else None
         recorder = ChunkRecorder(self, steps, family, kept_frames=self._kept_frames(family.grid), kept_audio=kept_audio)
-        recorder.one_stage(stage1, sound=sound)
+        recorder.one_stage(stage1, sound=audio)
 
     def _around(self, begin: int, end: int) -> tuple[tuple[int, int], ...]:
         """Return the source's frames before and after these. A strength below 1 asks the model to change them too."""
@@ -131,15 +131,15 @@ class Retake(GuidedVideo, frozen=True):
         seconds = tuple((first / self.frame_rate, behind / self.frame_rate) for first, behind in spans)
         return KeptAudio(self.reference_video.footage, seconds) if seconds else None
 
-    def _sound(self, family: Family) -> SoundSource | None:
+    def _audio(self, family: Family) -> AudioSource | None:
         """The source's sound if it is kept or the family makes none; none for a silent source. None: decode it from the latents."""
-        if not has_readable_sound(self.reference_video.footage):
+        if not has_readable_audio(self.reference_video.footage):
             return lambda steps: None
-        if not family.makes_sound:
+        if not family.makes_audio:
             return lambda steps: self.reference_video.footage
         if not self.keep_sound or self.extends:
             return None
-        return lambda steps: steps.add("sound", ReadSound(self.reference_video.footage, self.video))
+        return lambda steps: steps.add("sound", ReadAudio(self.reference_video.footage, self.video))
 
     def _pins(self, steps: PlanBuilder, chunk: Chunk, grid: LatentGrid) -> tuple[Pin, ...]:
         source = steps.add(chunk.name("source"), EncodeFootage(self.reference_video.footage, chunk.start, chunk.video, None))
@@ -154,15 +154,15 @@ class Retake(GuidedVideo, frozen=True):
         begin, end = (min(max(frame - chunk.start, 0), chunk.video.num_frames) for frame in self.span)
         return (grid.latent_frame(begin), grid.latent_frame(end - 1) + 1) if begin < end else (0, 0)
 
-    def _sound_pins(self, steps: PlanBuilder, chunk: Chunk, grid: LatentGrid) -> tuple[SoundPin, ...]:
+    def _audio_pins(self, steps: PlanBuilder, chunk: Chunk, grid: LatentGrid) -> tuple[AudioPin, ...]:
         rate, count = chunk.video.frame_rate, grid.audio_tokens_of(chunk.video)
         start = grid.audio_latent(chunk.start, frame_rate=rate) / grid.audio_rate
-        source = steps.add(chunk.name("source_sound"), EncodeSound(self.reference_video.footage, start, chunk.video))
-        first, behind = self._regenerated_sound(chunk, grid)
+        source = steps.add(chunk.name("source_sound"), EncodeAudio(self.reference_video.footage, start, chunk.video))
+        first, behind = self._regenerated_audio(chunk, grid)
         parts = ((0, first), (behind, count))
-        return tuple(SoundPin(source, part[0], part, self.reference_video.strength) for part in parts if part[0] < part[1])
+        return tuple(AudioPin(source, part[0], part, self.reference_video.strength) for part in parts if part[0] < part[1])
 
-    def _regenerated_sound(self, chunk: Chunk, grid: LatentGrid) -> tuple[int, int]:
+    def _regenerated_audio(self, chunk: Chunk, grid: LatentGrid) -> tuple[int, int]:
         """The audio latents that play while those latent frames are shown: the first, and the one after the last."""
         rate, count = chunk.video.frame_rate, grid.audio_tokens_of(chunk.video)
         first, behind = self._regenerated_frames(chunk, grid)

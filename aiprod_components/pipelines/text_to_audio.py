@@ -7,33 +7,33 @@ from typing import Annotated, Any, ClassVar, Literal
 
 from pydantic import Field
 
-from aiprod_components.calls import DecodeSound, DenoiseSound, Guidance
+from aiprod_components.calls import DecodeSound, DenoiseAudio, Guidance
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.request.field_types import FrameRate, OneOf, Prompt, SkipGuidance
 from aiprod_components.pipelines.request.guided_request import GuidedRequest
 from aiprod_components.pipelines.request.mixins import WithLoras
 from aiprod_components.plan import PlanBuilder
-from aiprod_components.values import SOUND_TYPES, VideoShape
+from aiprod_components.values import AUDIO_TYPES, VideoShape
 
 
 class TextToAudio(GuidedRequest, WithLoras, frozen=True):
     """Text to audio only, in one stage. The guidance fields apply to the audio."""
 
-    needs_sound: ClassVar[bool] = True
+    needs_audio: ClassVar[bool] = True
     refines: ClassVar[bool] = False
-    has_pictures: ClassVar[bool] = False
+    has_images: ClassVar[bool] = False
     pipeline: Literal["text_to_audio"] = "text_to_audio"
     prompt: Prompt = Field(description="What to hear, in any language.")
     num_frames: int = Field(description="Length in frames, at `frame_rate`. Any number is allowed.")
     frame_rate: FrameRate = Field(description="Frames per second, the unit of the length.")
-    output_format: Annotated[str, OneOf(tuple(SOUND_TYPES))] = Field(default="m4a", description="m4a (AAC) or wav (16 bits per sample).")
+    output_format: Annotated[str, OneOf(tuple(AUDIO_TYPES))] = Field(default="m4a", description="m4a (AAC) or wav (16 bits per sample).")
 
     @classmethod
     def derived_defaults(cls, given: Mapping[str, Any], family: Family) -> dict[str, Any]:
         """The family's guidance of sound."""
-        sound = family.sampling.audio_guidance
-        return {"guidance_scale": sound.scale, "guidance_rescale": sound.rescale, "skip_guidance": SkipGuidance.of(sound)}
+        audio = family.sampling.audio_guidance
+        return {"guidance_scale": audio.scale, "guidance_rescale": audio.rescale, "skip_guidance": SkipGuidance.of(audio)}
 
     @property
     def video(self) -> VideoShape:
@@ -42,16 +42,16 @@ class TextToAudio(GuidedRequest, WithLoras, frozen=True):
     def lengths(self, family: Family) -> range:
         """Any number of frames that lasts an audio latent at least, and one chunk at most."""
         longest = min(family.limits.max_seconds, family.chaining.seconds)
-        most = min(family.limits.max_frames, int(longest * self.frame_rate + 1e-6))
-        return range(math.ceil(self.frame_rate / family.grid.audio_rate), most + 1)
+        maximum = min(family.limits.max_frames, int(longest * self.frame_rate + 1e-6))
+        return range(math.ceil(self.frame_rate / family.grid.audio_rate), maximum + 1)
 
     def check_shape(self, family: Family) -> None:
         family.limits.check_length(self.video)
-        seconds, least, most = self.num_frames / self.frame_rate, 1 / family.grid.audio_rate, family.chaining.seconds
-        if not least <= seconds <= most:
-            more = "more" if seconds < least else "fewer"
+        seconds, minimum, maximum = self.num_frames / self.frame_rate, 1 / family.grid.audio_rate, family.chaining.seconds
+        if not minimum <= seconds <= maximum:
+            more = "more" if seconds < minimum else "fewer"
             raise InvalidRequestError(
-                f"num_frames must last {least:g} s at least and {most:g} s at most, got {self.num_frames} at frame_rate "
+                f"num_frames must last {minimum:g} s at least and {maximum:g} s at most, got {self.num_frames} at frame_rate "
                 f"{self.frame_rate:g}; ask for {more} frames",
                 field="num_frames",
             )
@@ -60,5 +60,5 @@ class TextToAudio(GuidedRequest, WithLoras, frozen=True):
         (prompt,) = self.encode_texts(steps, self.texts(steps, family))
         # Drafts of pictures and sound have noise levels that fit any length; so has sound alone.
         sampling = replace(self.sampling_of(family, is_draft=True)(self.video, self.seed), audio_guidance=Guidance())
-        draft = steps.add("draft", DenoiseSound(prompt, self.video, sampling, self.loras_of("denoiser", family)))
+        draft = steps.add("draft", DenoiseAudio(prompt, self.video, sampling, self.loras_of("denoiser", family)))
         steps.add("sound", DecodeSound(draft, self.video, self.output_format))

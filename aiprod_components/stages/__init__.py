@@ -30,7 +30,7 @@ def stages_of(family: Family) -> tuple[str, ...]:
 
 def stages_on_ranks(family: Family, stages: Iterable[str]) -> list[str]:
     """Return those stages of a shared process that use all of its ranks. The others compute on the first."""
-    return [stage for stage in stages if family.sharing_fault(stage) is None]
+    return [stage for stage in stages if family.sharing_error(stage) is None]
 
 
 class IdleStage:
@@ -58,6 +58,6 @@ def make_stage(name: str, family: Family, *, device: "torch.device", ranks: "Ran
     make = family.architecture.stages[name].load()
     if ranks is None:
         return make(family, device=device)
-    if fault := family.sharing_fault(name):
-        raise ConfigError(fault)
+    if error := family.sharing_error(name):
+        raise ConfigError(error)
     return make(family, device=device, ranks=ranks)

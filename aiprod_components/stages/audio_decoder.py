@@ -8,14 +8,14 @@ from torch import Tensor
 
 from aiprod_components.calls import DecodeAudio, DecodeSound
 from aiprod_components.families.base import Family
-from aiprod_components.stages.audio_file import make_sound_file
+from aiprod_components.stages.audio_file import make_audio_file
 from aiprod_components.stages.base import Progress, Unfinished, finish_here
 from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.tensors import AudioLatents, Latents, Waveform
 from aiprod_components.values import Video
 
 
-class SoundDecoder:
+class BaseAudioDecoder:
     """Each architecture with sound has a subclass with `_decode`."""
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
@@ -29,12 +29,12 @@ class SoundDecoder:
     @torch.inference_mode()
     def compute(self, call: DecodeAudio | DecodeSound, progress: Progress) -> Waveform | Unfinished[Video]:
         """Decode the sound. One without a video is still to be encoded."""
-        sound = self._decode(_audio_of(call))
+        audio = self._decode(_audio_of(call))
         progress.advance(1, 1)
         if not isinstance(call, DecodeSound):
-            return sound
-        rate = sound.sample_rate
-        return Unfinished([sound.samples], lambda pieces: make_sound_file(Waveform(next(pieces), rate), call), sound.samples.nbytes)
+            return audio
+        rate = audio.sample_rate
+        return Unfinished([audio.samples], lambda pieces: make_audio_file(Waveform(next(pieces), rate), call), audio.samples.nbytes)
 
     def _decode(self, audio: Float[Tensor, "1 A L F"]) -> Waveform:
         raise NotImplementedError

@@ -8,7 +8,7 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-from aiprod_components.calls import SOUND_BYTES, EncodeSound, ReadSound
+from aiprod_components.calls import AUDIO_BYTES, EncodeAudio, ReadAudio
 from aiprod_components.families.base import Family
 from aiprod_components.media.audio import PLAYED_RATE, read_sound
 from aiprod_components.stages.base import Progress
@@ -18,14 +18,14 @@ from aiprod_components.values import VideoShape
 
 
 @dataclass(frozen=True)
-class PreparedSound:
+class PreparedAudio:
     """A call with its stereo samples."""
 
-    call: EncodeSound | ReadSound
+    call: EncodeAudio | ReadAudio
     samples: Float[Tensor, "2 N"]
 
 
-class SoundEncoder:
+class BaseAudioEncoder:
     """Each architecture with sound has a subclass with `_seconds_of` and `_encode`."""
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
@@ -33,26 +33,26 @@ class SoundEncoder:
         self._grid, self._device = family.grid, device
         self._rate = int(self._vae.config.sample_rate)
 
-    def prepared_bytes(self, call: EncodeSound | ReadSound) -> int:
+    def prepared_bytes(self, call: EncodeAudio | ReadAudio) -> int:
         """Count the file too, which the sandbox copies."""
-        return int(call.video.seconds * SOUND_BYTES) + len(call.sound.data)
+        return int(call.video.seconds * AUDIO_BYTES) + len(call.sound.data)
 
-    def prepare(self, call: EncodeSound | ReadSound, progress: Progress) -> PreparedSound:
+    def prepare(self, call: EncodeAudio | ReadAudio, progress: Progress) -> PreparedAudio:
         """Read the sound; silence follows where it is shorter. A cancelled call ends at the next block."""
         read = partial(read_sound, call.sound, watch=lambda: progress.advance(0, 1))
-        if isinstance(call, ReadSound):
+        if isinstance(call, ReadAudio):
             samples = read(sample_rate=PLAYED_RATE, start=0.0, seconds=call.video.seconds)
         else:
             samples = read(sample_rate=self._rate, start=call.start, seconds=self._seconds_of(call.video))
-        return PreparedSound(call, torch.from_numpy(samples))
+        return PreparedAudio(call, torch.from_numpy(samples))
 
     @torch.inference_mode()
-    def run(self, call: EncodeSound | ReadSound | PreparedSound, progress: Progress) -> AudioLatents | Waveform:
-        sound = call if isinstance(call, PreparedSound) else self.prepare(call, progress)
-        if isinstance(sound.call, ReadSound):
-            made = Waveform(sound.samples[None], PLAYED_RATE)
+    def run(self, call: EncodeAudio | ReadAudio | PreparedAudio, progress: Progress) -> AudioLatents | Waveform:
+        audio = call if isinstance(call, PreparedAudio) else self.prepare(call, progress)
+        if isinstance(audio.call, ReadAudio):
+            made = Waveform(audio.samples[None], PLAYED_RATE)
         else:
-            made = AudioLatents(self._encode(sound.samples.to(self._device), sound.call.video))
+            made = AudioLatents(self._encode(audio.samples.to(self._device), audio.call.video))
         progress.advance(1, 1)
         return made
 

@@ -12,7 +12,7 @@ from jaxtyping import UInt8
 from numpy.typing import NDArray
 from torch import Tensor
 
-MOST_SPARE_BYTES = 800_000_000  # five seconds of 1080p
+MAX_SPARE_BYTES = 800_000_000  # five seconds of 1080p
 SMALL_BYTES = 1_000_000  # the allocator itself reuses such blocks
 
 # By id, the oldest first. No lock: the garbage collector may return a block at any time, in any thread.
@@ -46,5 +46,5 @@ def _give_back(block: NDArray[np.uint8]) -> None:
     total = 0
     for key, each in reversed(_spare.copy().items()):
         total += each.nbytes
-        if total > MOST_SPARE_BYTES:
+        if total > MAX_SPARE_BYTES:
             _spare.pop(key, None)

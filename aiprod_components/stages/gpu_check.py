@@ -8,7 +8,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.stage_table import SAMPLING
 
 
-def check_card(family: Family, stage: str, device: torch.device) -> None:
+def check_gpu(family: Family, stage: str, device: torch.device) -> None:
     """Raise UnsupportedOptionError for a sampler in bfloat16 on a card without it.
 
     Its warm-up would pass, and a video's attention would then ask for tens of gigabytes. The other
@@ -16,5 +16,5 @@ def check_card(family: Family, stage: str, device: torch.device) -> None:
     """
     if stage not in SAMPLING or not lacks_bfloat16(device):
         return
-    if fault := family.options.fault_without_bfloat16(torch.cuda.get_device_name(device)):
-        raise UnsupportedOptionError(f"{family.name}: {fault}")
+    if error := family.options.error_without_bfloat16(torch.cuda.get_device_name(device)):
+        raise UnsupportedOptionError(f"{family.name}: {error}")

@@ -98,8 +98,8 @@ class GuidedStep(ABC):
         self.block_cache |= {kind: each.computed for kind, each in predicted.items() if each.computed}
         if not self._is_cached:
             self.block_cache = {kind: self.block_cache[kind] for kind in predicted if self.remembers(kind)}
-        pictures, sound, _ = zip(*predicted.values(), strict=True)
-        for stream, velocities in zip(self._streams, (pictures, sound), strict=True):
+        images, audio, _ = zip(*predicted.values(), strict=True)
+        for stream, velocities in zip(self._streams, (images, audio), strict=True):
             if stream and stream.point is None:
                 stream.answer(dict(zip(predicted, velocities, strict=True)))
 

@@ -216,22 +216,22 @@ def _draw(call: DrawFlow, progress: Progress) -> Video:
     digest = hashlib.sha256()
 
     def hashed() -> Iterator[UInt8[Tensor, "1 t H W 3"]]:
-        for pictures in _pictures(call, progress):
-            digest.update(pictures.numpy().tobytes())
-            yield pictures
+        for images in _images(call, progress):
+            digest.update(images.numpy().tobytes())
+            yield images
 
     return Video(encode_chunks(hashed(), frame_rate=call.video.frame_rate), call.video, digest.hexdigest())
 
 
-def _pictures(call: DrawFlow, progress: Progress) -> Iterator[UInt8[Tensor, "1 t H W 3"]]:
+def _images(call: DrawFlow, progress: Progress) -> Iterator[UInt8[Tensor, "1 t H W 3"]]:
     """Yield the pictures of all parts, then the last one again. A cancelled call ends after a few of them."""
-    done, picture = 0, torch.empty(0)
+    done, image = 0, torch.empty(0)
     for flow in cast(tuple[OpticalFlow, ...], call.flows):
         for first in range(0, flow.forward.shape[1], DRAWN_AT_ONCE):
             part = slice(first, first + DRAWN_AT_ONCE)
             hidden = None if flow.hidden is None else flow.hidden[:, part]
-            picture = draw_flow(flow.forward[:, part], frame_rate=call.video.frame_rate, hidden=hidden)
-            yield picture
-            done += picture.shape[1]
+            image = draw_flow(flow.forward[:, part], frame_rate=call.video.frame_rate, hidden=hidden)
+            yield image
+            done += image.shape[1]
             progress.advance(done, call.video.num_frames)
-    yield picture[:, -1:]
+    yield image[:, -1:]

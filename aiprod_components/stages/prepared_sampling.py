@@ -7,7 +7,7 @@ from typing import Any
 
 from torch import nn
 
-from aiprod_components.calls import Denoise, DenoiseSound, Pause, Refine, Sample
+from aiprod_components.calls import Denoise, DenoiseAudio, Pause, Refine, Sample
 from aiprod_components.families.base import Family
 from aiprod_components.kernels.nvfp4 import Nvfp4Linear
 from aiprod_components.lora.files import Lora
@@ -47,7 +47,7 @@ class PreparesSampling:
 
     def _rows_at_once(self, call: Any) -> int:
         """Return how many passes of a step go through the network together, at most."""
-        if isinstance(call, Denoise | DenoiseSound | Refine):
+        if isinstance(call, Denoise | DenoiseAudio | Refine):
             return max(len(call.sampling.passes_at(sigma)) for sigma in call.sampling.sigmas)
         return call.passes if isinstance(call, Sample) else 1
 

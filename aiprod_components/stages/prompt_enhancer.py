@@ -12,7 +12,7 @@ from aiprod_components.devices.out_of_memory import is_out_of_memory
 from aiprod_components.families.base import Family
 from aiprod_components.models.text.language_model import load_language_model
 from aiprod_components.models.text.prompt_sections import FORMS
-from aiprod_components.models.text.prompt_style import as_plain_text, fault_in, make_instruction, read_answer, repair_answer, shorter_forms
+from aiprod_components.models.text.prompt_style import as_plain_text, error_in, make_instruction, read_answer, repair_answer, shorter_forms
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.shared_networks import HelperModel, load_once
 from aiprod_components.values import KeptPrompt
@@ -62,7 +62,7 @@ class PromptEnhancer:
         whole = read_answer(answer.text, prompt=prompt) or repair_answer(answer.text, prompt=prompt)
         fitting = (text for text in shorter_forms(whole) if len(text.encode()) <= self._max_bytes and not self._family.truncation(text))
         enhanced = next(fitting, whole)
-        return enhanced, fault_in(enhanced, prompt=prompt, max_bytes=self._max_bytes) or self._family.truncation(enhanced)
+        return enhanced, error_in(enhanced, prompt=prompt, max_bytes=self._max_bytes) or self._family.truncation(enhanced)
 
     def _instruction(self, prompt: str, before: tuple[str, ...]) -> tuple[Int[Tensor, "1 S"], int]:
         """Return the instruction's tokens and how many the answer can have. The oldest earlier prompts are dropped to make room."""

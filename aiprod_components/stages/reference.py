@@ -28,7 +28,7 @@ from aiprod_components.media.flow_files import read_flow
 from aiprod_components.media.flow_images import draw_grids
 from aiprod_components.media.footage import read_footage
 from aiprod_components.media.frames import HOST_PIXELS, split_frames
-from aiprod_components.media.images import as_picture, read_picture
+from aiprod_components.media.images import as_image, read_image
 from aiprod_components.models.depth_model import load_depth_model
 from aiprod_components.models.pose_model import load_pose_model
 from aiprod_components.stages.base import Progress
@@ -114,8 +114,8 @@ def _read_or_draw(call: FramesCall, progress: Progress) -> Pixels:
         case EncodeFrames():
             return cast(Frames, call.frames).pixels
         case EncodeMoved():
-            picture = read_picture(as_picture(call.picture), height=call.height, width=call.width)
-            return move_things(torch.from_numpy(picture[0, 0]), call.tracks, frame=call.frame)[None, None]
+            image = read_image(as_image(call.picture), height=call.height, width=call.width)
+            return move_things(torch.from_numpy(image[0, 0]), call.tracks, frame=call.frame)[None, None]
 
 
 def read_reference(call: EncodeFootage | EstimateFlow, progress: Progress) -> Pixels:

@@ -52,10 +52,10 @@ def make_video(chunks: Iterator[Pixels], call: DecodeVideo, *, watermark: Waterm
                 reading.result()
             start += chunk.shape[1]
 
-    sound = _sound_of(call, seconds=call.video.seconds)
-    data = _encode(finished(), call, encoder, sound=sound)
-    picture = cast(Latents | None, call.picture)
-    findings = check.findings(sound=sound, picture=None if picture is None else picture.picture)
+    audio = _audio_of(call, seconds=call.video.seconds)
+    data = _encode(finished(), call, encoder, sound=audio)
+    image = cast(Latents | None, call.picture)
+    findings = check.findings(sound=audio, picture=None if image is None else image.picture)
     quality = min((score for draft in call.drafts if (score := cast(Latents, draft).score) is not None), default=None)
     if quality is not None and quality < call.enough:
         findings += (Finding("low_quality", 0.0, f"no draft scored {call.enough:g}; the best has {quality:.2f}"),)
@@ -80,8 +80,8 @@ def make_part(chunks: Iterator[Pixels], call: EncodePart, *, watermark: Watermar
         number=call.number,
         start=call.start,
         is_last=call.is_last,
-        sound=_sound_of(call.chunk, seconds=call.start / shape.frame_rate + shape.seconds, start=call.sound_start),
-        sound_start=call.sound_start,
+        sound=_audio_of(call.chunk, seconds=call.start / shape.frame_rate + shape.seconds, start=call.audio_start),
+        audio_start=call.audio_start,
         encoder=encoder,
     )
     return StreamPart(call.number, data, header_bytes(data))
@@ -118,7 +118,7 @@ def _with_watermark(frames: Pixels, watermark: Watermark | None, *, start: int) 
     return marked
 
 
-def _sound_of(call: DecodeVideo, *, seconds: float, start: float = 0.0) -> Waveform | None:
+def _audio_of(call: DecodeVideo, *, seconds: float, start: float = 0.0) -> Waveform | None:
     """Return the sound that a call brings, which begins at second `start` of the video. Of an upload, read the first `seconds`."""
     if call.kept_audio is not None:
         return with_kept_audio(cast(Waveform, call.sound), call.kept_audio, start=start, end=seconds)

@@ -101,14 +101,14 @@ class _Clients:
 
     async def _leave(self) -> str:
         with suppress(httpx2.TimeoutException):
-            (await self._http.post("/v1/videos/sync", json=new_video(), timeout=self._patience())).raise_for_status()
+            (await self._http.post("/v1/videos/sync", json=new_video(), timeout=self._timeout())).raise_for_status()
             return "completed"
         return "left"
 
     async def _create_and_wait(self) -> str:
         created = (await self._http.post("/v1/videos", json=new_video())).raise_for_status()
-        await asyncio.sleep(self._patience())
+        await asyncio.sleep(self._timeout())
         return created.json()["id"]
 
-    def _patience(self) -> float:
+    def _timeout(self) -> float:
         return self._random.uniform(0.1, PATIENCE_SHARE) * self._usual_seconds

@@ -37,8 +37,8 @@ def main() -> None:
     rows = list(compare(family, options.prompt, settings, [float(each) for each in options.thresholds.split(",")]))
     sys.stdout.writelines(f"{row}\n" for row in rows)
     asked = {name: getattr(options, name) for name in ("prompt", "size", "frames", "steps")}
-    card = torch.cuda.get_device_name() if torch.cuda.is_available() else None
-    save("block_cache", {"family": family.title, "card": card, **asked, "rows": rows}, packages=("torch", "diffusers"))
+    gpu = torch.cuda.get_device_name() if torch.cuda.is_available() else None
+    save("block_cache", {"family": family.title, "card": gpu, **asked, "rows": rows}, packages=("torch", "diffusers"))
 
 
 def compare(family: LTX2Family, prompt: str, settings: VideoSettings, thresholds: Sequence[float]) -> Iterator[dict[str, Any]]:
@@ -53,13 +53,13 @@ def compare(family: LTX2Family, prompt: str, settings: VideoSettings, thresholds
         decode = fill(calls["video"], {"draft": draft, "sound": None})
         with torch.inference_mode():
             frames = torch.cat(list(_load("vae_decoder", family).frames(decode, NoProgress())), dim=1).float()
-        exact_frames, exact_sound = exact = exact or (frames, draft.audio)
+        exact_frames, exact_audio = exact = exact or (frames, draft.audio)
         error = (frames - exact_frames).square().mean().item()
         yield {
             "threshold": threshold,
             "seconds": seconds,
             "psnr": 10 * math.log10(255**2 / error) if error else None,
-            "sound_error": ((draft.audio - exact_sound).norm() / exact_sound.norm()).item(),
+            "sound_error": ((draft.audio - exact_audio).norm() / exact_audio.norm()).item(),
         }
 
 

@@ -30,7 +30,7 @@ from typing import Any, ClassVar
 import torch
 from torch import nn
 
-from aiprod.capacity.gpus import CardKind, find_card
+from aiprod.capacity.gpus import GPUKind, find_gpu
 from aiprod.capacity.rehearsal.runner import Rehearsal
 from aiprod.cli.videos.inprocess import family_named, understand
 from aiprod_client.settings import VideoSettings
@@ -58,7 +58,7 @@ OWN_OPTIONS = {"bfloat16": BackboneOptions("bfloat16"), "compiled": BackboneOpti
 BATCHES = (1, 2, 4, 8)
 OPTIONAL = ("text_encoder", "denoiser", "refiner")  # the stages that the options change
 GOAL_VIDEO = VideoSettings(size="768x512", num_frames=121, seed=0)
-GOAL_CARD, GOAL_STEPS, GOAL_SECONDS, GOAL_UTILISATION = "H100", 8, 9.5, 0.55
+GOAL_GPU, GOAL_STEPS, GOAL_SECONDS, GOAL_UTILISATION = "H100", 8, 9.5, 0.55
 GOAL_FORMS = ("bfloat16", "compiled", "float32")  # the last is that of a trial
 
 
@@ -85,11 +85,11 @@ def main(arguments: list[str] | None = None) -> int:
     device = torch.device("cpu" if options.tiny else "cuda")
     settings = VideoSettings(size="64x64" if options.tiny else options.size, num_frames=9 if options.tiny else options.frames, seed=0)
     model = "miniature" if options.tiny else options.model
-    card = None if options.tiny else torch.cuda.get_device_name()
+    gpu = None if options.tiny else torch.cuda.get_device_name()
     options.out.parent.mkdir(parents=True, exist_ok=True)
     result: dict[str, Any] = {
         **circumstances("torch", "diffusers"),
-        "card": card,
+        "card": gpu,
         "model": model,
         "video": f"{settings.size}x{settings.num_frames}",
         "goal_rows": [],
@@ -110,7 +110,7 @@ def main(arguments: list[str] | None = None) -> int:
         for how, form in forms_of(family, device).items():
             if how in GOAL_FORMS:
                 report("goal_rows", stages(family, goal_plan(family, video), device, forms={how: form}, repeats=options.repeats), _shown)
-                report("goals", compare_with_goals(result["goal_rows"], how=how, card=card), _shown_beside_goal)
+                report("goals", compare_with_goals(result["goal_rows"], how=how, card=gpu), _shown_beside_goal)
     sys.stdout.write(f"two stages: {settings.size}, {settings.num_frames} frames\n")
     report("rows", measure(settings, device, model=model, repeats=options.repeats), _shown)
     return 0
@@ -129,7 +129,7 @@ def compare_with_goals(rows: Iterable[Mapping[str, Any]], *, how: str, card: str
         ("goal: seconds in all", seconds, "at most", GOAL_SECONDS, operator.le),
         ("goal: model FLOPs utilisation", used, "at least", GOAL_UTILISATION, operator.ge),
     )
-    is_judged = GOAL_CARD in (card or "")
+    is_judged = GOAL_GPU in (card or "")
     return [
         {"what": what, "how": how, "reached": reached, "bound": bound, "goal": goal}
         | {"met": meets(reached, goal) if is_judged and reached is not None else None}
@@ -141,7 +141,7 @@ def _shown_beside_goal(row: Mapping[str, Any]) -> str:
     form = "{:.2f} s" if row["bound"] == "at most" else "{:.1%}"
     reached = "not measured" if row["reached"] is None else form.format(row["reached"])
     verdict = {True: "met", False: "missed", None: "not judged"}[row["met"]]
-    return f"{reached}  (goal on one {GOAL_CARD}: {row['bound']} {form.format(row['goal'])})  {verdict}"
+    return f"{reached}  (goal on one {GOAL_GPU}: {row['bound']} {form.format(row['goal'])})  {verdict}"
 
 
 def _shown(row: Mapping[str, Any]) -> str:
@@ -174,7 +174,7 @@ def plan_for(family: Family, settings: VideoSettings) -> Plan:
 
 def stages(family: Family, plan: Plan, device: torch.device, *, forms: Mapping[str, Family], repeats: int) -> Iterator[dict[str, Any]]:
     """Time each step of a plan with each of the family's forms, then add them up. A step's last result is the input of the next."""
-    card = card_of(device)
+    gpu = card_of(device)
     plain = next(iter(forms))
     computed, results = Rehearsal(family, plan).steps, dict[str, Any]()
     seconds: dict[str, list[Any]] = {how: [] for how in forms}
@@ -191,7 +191,7 @@ def stages(family: Family, plan: Plan, device: torch.device, *, forms: Mapping[s
             except (RuntimeError, ConfigError) as error:  # no memory, or a compiler that fails
                 row |= {"seconds": None, "fault": str(error).partition(". ")[0]}
             if how == plain:
-                row |= {"computed_peak_gb": needs.peak / 1e9, "computed_seconds": None if card is None else needs.seconds(card)}
+                row |= {"computed_peak_gb": needs.peak / 1e9, "computed_seconds": None if gpu is None else needs.seconds(gpu)}
             seconds[how].append(row["seconds"])
             gc.collect()
             torch.cuda.empty_cache()
@@ -209,10 +209,10 @@ def forms_of(family: Family, device: torch.device) -> dict[str, Family]:
     return {"float32": family} | {how: replace(family, options=options) for how, options in others.items()}
 
 
-def card_of(device: torch.device) -> CardKind | None:
+def card_of(device: torch.device) -> GPUKind | None:
     """Return the known card that the device is, or None."""
     try:
-        return find_card(torch.cuda.get_device_name(device)) if device.type == "cuda" else None
+        return find_gpu(torch.cuda.get_device_name(device)) if device.type == "cuda" else None
     except InvalidRequestError:
         return None
 

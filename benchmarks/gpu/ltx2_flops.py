@@ -36,9 +36,9 @@ class Side:
 def flops_of(config: Mapping[str, Any], tokens: Tokens, *, kind: Pass, skipped_blocks: int = 0) -> int:
     """Return the operations of one pass of 2.3 or 2.5, for one row. In a perturbed pass, `skipped_blocks` skip their self-attention."""
     heads, audio_heads = config["num_attention_heads"], config["audio_num_attention_heads"]
-    pictures = Side(tokens.pictures, heads * config["attention_head_dim"])
-    sound = Side(tokens.sound, audio_heads * config["audio_attention_head_dim"])
-    both = ((pictures, heads, config["cross_attention_dim"]), (sound, audio_heads, config["audio_cross_attention_dim"]))
+    images = Side(tokens.pictures, heads * config["attention_head_dim"])
+    audio = Side(tokens.sound, audio_heads * config["audio_attention_head_dim"])
+    both = ((images, heads, config["cross_attention_dim"]), (audio, audio_heads, config["audio_cross_attention_dim"]))
     block = ends = skipped = 0
     for side, own_heads, prompt_width in both:
         block += _attention(side, side, inner=side.width, heads=own_heads)
@@ -47,8 +47,8 @@ def flops_of(config: Mapping[str, Any], tokens: Tokens, *, kind: Pass, skipped_b
         ends += 2 * _linear(side.tokens, CHANNELS, side.width) + _noise_level(side.width)
         skipped += _queries_and_keys(side)
     if kind != "isolated":
-        block += _attention(pictures, sound, inner=sound.width, heads=audio_heads)
-        block += _attention(sound, pictures, inner=sound.width, heads=audio_heads)
+        block += _attention(images, audio, inner=audio.width, heads=audio_heads)
+        block += _attention(audio, images, inner=audio.width, heads=audio_heads)
     return config["num_layers"] * block + ends - (skipped_blocks * skipped if kind == "perturbed" else 0)
 
 

@@ -9,10 +9,10 @@ from pathlib import Path
 
 from aiprod_components.architectures import ARCHITECTURES
 from benchmarks.idle_gpus.workloads import footage_of
-from testbed.simulated_gpu.replica import on_simulated_card
+from testbed.simulated_gpu.replica import on_simulated_gpu
 from testbed.simulated_gpu.timeline import Timeline
 
 ARCHITECTURE = next(iter(ARCHITECTURES.values()))  # it is asked first anyway, so no family changes
 
 _for_good = ExitStack()
-_for_good.enter_context(on_simulated_card(Timeline(Path(os.environ["SIMULATED_CARD"])), footage_of))
+_for_good.enter_context(on_simulated_gpu(Timeline(Path(os.environ["SIMULATED_CARD"])), footage_of))

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import httpx2
 import psutil
 
-from aiprod.capacity.gpus import find_card
+from aiprod.capacity.gpus import find_gpu
 from aiprod.capacity.layouts.variants import estimate_costs
 from aiprod.cli.serving.generated_config import make_config
 from aiprod_components.stage_table import SAMPLING
@@ -50,15 +50,15 @@ class SimulatedServer:
 @contextmanager
 def serve_model(model: Model, form: str, *, cores: int) -> Iterator[SimulatedServer]:
     """Serve a model in a `shared` process on one card, or in `pools` with one replica each."""
-    costs = estimate_costs({"name": model.family, "weights": str(model.folder())}, find_card("H100"))
+    costs = estimate_costs({"name": model.family, "weights": str(model.folder())}, find_gpu("H100"))
     if form == "pools":
-        # Planned for a card that holds all; `_replace_cards` then gives each sampler its own.
-        made = make_config(costs, [find_card("1000GB")], cpus=cores, pools=True)
+        # Planned for a card that holds all; `_replace_gpus` then gives each sampler its own.
+        made = make_config(costs, [find_gpu("1000GB")], cpus=cores, pools=True)
         made = replace(made, summary=f"{model.cards} × H100; one for each sampler, one for the {OTHERS}")
     else:
-        made = make_config(costs, [find_card("H100")], cpus=cores)
+        made = make_config(costs, [find_gpu("H100")], cpus=cores)
     with TemporaryDirectory() as scratch:
-        cards = _replace_cards(made.config, Path(scratch))
+        cards = _replace_gpus(made.config, Path(scratch))
         with (
             simulated_server(made.config, log=FILES / "server.log") as server,
             httpx2.Client(base_url=server.url, timeout=300, trust_env=False) as http,
@@ -66,7 +66,7 @@ def serve_model(model: Model, form: str, *, cores: int) -> Iterator[SimulatedSer
             yield SimulatedServer(http, psutil.Process(server.process.pid), cards, made.summary)
 
 
-def _replace_cards(config: dict[str, Any], folder: Path) -> dict[str, Timeline]:
+def _replace_gpus(config: dict[str, Any], folder: Path) -> dict[str, Timeline]:
     """Give each deployment a simulated card for the GPU that it asks for, and return the cards."""
     cards: dict[str, Timeline] = {}
     for deployment in config["applications"][0]["deployments"]:

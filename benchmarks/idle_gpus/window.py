@@ -8,8 +8,8 @@ from benchmarks.idle_gpus.workloads import Workload
 from testbed.simulated_gpu.timeline import COMPUTING, explain_idle
 
 POLL_SECONDS = 0.5
-PATIENCE_SECONDS = 1800  # for one video
-LEAST_CAUSE = 0.005  # seconds a video; smaller ones are not listed
+TIMEOUT_SECONDS = 1800  # for one video
+MIN_CAUSE = 0.005  # seconds a video; smaller ones are not listed
 
 
 class Figures(TypedDict):
@@ -40,8 +40,8 @@ class Clients:
         while len(self._waiting) < self._count:
             self._waiting.append(self._ask("POST", json=self._workload.make_request())["id"])
             self._asked_at = time.monotonic()
-        if time.monotonic() - self._asked_at > PATIENCE_SECONDS:
-            raise RuntimeError(f"no video was completed in {PATIENCE_SECONDS} s")
+        if time.monotonic() - self._asked_at > TIMEOUT_SECONDS:
+            raise RuntimeError(f"no video was completed in {TIMEOUT_SECONDS} s")
         time.sleep(POLL_SECONDS)
         for video in self._ask("GET", params={"limit": 4 * self._count})["data"]:
             if video["id"] in self._waiting and video["status"] in ("completed", "failed"):
@@ -84,7 +84,7 @@ def measure(server: SimulatedServer, workload: Workload, *, stretch: float, seco
         if completed and ended - began >= seconds:
             break
     clients.leave()
-    idle = {name: explain_idle(card.read(), began, ended) for name, card in server.cards.items()}
+    idle = {name: explain_idle(gpu.read(), began, ended) for name, gpu in server.cards.items()}
     busiest = min(idle, key=lambda name: sum(idle[name].values()))
     causes = {cause: round(total / videos, 3) for cause, total in idle[busiest].items()}
     return Figures(
@@ -92,7 +92,7 @@ def measure(server: SimulatedServer, workload: Workload, *, stretch: float, seco
         seconds=round(ended - began, 1),
         card=busiest,
         idle_share=round(sum(idle[busiest].values()) / (ended - began), 4),
-        idle_causes={cause: each for cause, each in causes.items() if each >= LEAST_CAUSE},
+        idle_causes={cause: each for cause, each in causes.items() if each >= MIN_CAUSE},
         cpu_seconds_a_video=round((usages[-1].cpu_seconds - usages[0].cpu_seconds) / videos, 1),
         peak_gb=round(max(usage.memory for usage in usages) / 1e9, 2),
         before_gb=round(before.memory / 1e9, 2),
@@ -101,13 +101,13 @@ def measure(server: SimulatedServer, workload: Workload, *, stretch: float, seco
 
 def _make_first_video(server: SimulatedServer, clients: Clients, *, stretch: float) -> None:
     """Warm the server up. To save time, nothing is stretched until the decoder begins."""
-    cards = server.cards.values()
-    for card in cards:
-        card.reset(stretch=min(stretch, 1))
+    gpus = server.cards.values()
+    for gpu in gpus:
+        gpu.reset(stretch=min(stretch, 1))
     completed = 0
-    while not any(span.stage == "vae_decoder" and span.activity == COMPUTING for card in cards for span in card.read()):
+    while not any(span.stage == "vae_decoder" and span.activity == COMPUTING for gpu in gpus for span in gpu.read()):
         completed += clients.poll()
-    for card in cards:
-        card.set_stretch(stretch)
+    for gpu in gpus:
+        gpu.set_stretch(stretch)
     while not completed:
         completed = clients.poll()

@@ -142,7 +142,7 @@ def scaled(workload: Workload) -> Case:
 
 def groups(workload: Workload) -> Case:
     """Serve the largest groups of ranks that the planner has for a latency goal."""
-    layout = replace(plan_groups(workload.costs(), workload.pools(), node_cards=workload.count)[0], is_fixed=True)
+    layout = replace(plan_groups(workload.costs(), workload.pools(), node_gpus=workload.count)[0], is_fixed=True)
     return Case(workload, layout, cluster_applications(layout))
 
 

@@ -15,7 +15,7 @@ from aiprod.capacity.layouts.layout import Layout
 from aiprod.capacity.layouts.planner import plan_groups, plan_layout
 from aiprod.capacity.layouts.rehearsed_costs import rehearse_models
 from aiprod.capacity.pools import parse_gpus
-from aiprod.capacity.timing.exchanges import MOST_RANKS
+from aiprod.capacity.timing.exchanges import MAX_RANKS
 from benchmarks.measuring import read, save, table, write_part
 from testbed.models.tiny_diffusers import write_model
 from testbed.models.true_sizes import NAMED_LTX2, write_true_model
@@ -79,7 +79,7 @@ def compare(case: Case, folder_of: Callable[[str], Path]) -> list[dict[str, Any]
     for gpus in case.gpus:
         pools = parse_gpus(gpus)
         whole, pooled = (plan_layout(costs, pools, form=form).layout for form in ("shared", "pools"))
-        groups = plan_groups(costs, pools, node_cards=MOST_RANKS)
+        groups = plan_groups(costs, pools, node_gpus=MAX_RANKS)
         row = {
             "video": case.title,
             "gpus": f"{pools[0].cards} {pools[0].card.name}",

@@ -17,8 +17,8 @@ import psutil
 from aiprod_components.architectures import ARCHITECTURES
 from aiprod_components.families.base import Family
 from aiprod_components.stage_table import SAMPLING
-from benchmarks.layouts.on_gpus import Decoder, OnCard, Sampler
-from benchmarks.layouts.seats import CARDS, SEAT, Seat
+from benchmarks.layouts.on_gpus import Decoder, OnGPU, Sampler
+from benchmarks.layouts.seats import GPUS, SEAT, Seat
 from deployments.replica import weight_swap
 
 ARCHITECTURE = next(iter(ARCHITECTURES.values()))  # it is asked first anyway, so no family changes
@@ -26,8 +26,8 @@ ARCHITECTURE = next(iter(ARCHITECTURES.values()))  # it is asked first anyway, s
 _seat = Seat.model_validate_json(os.environ[SEAT])
 
 
-def _make_stage(name: str, family: Family, **_: Any) -> OnCard:
-    kind = Sampler if name in SAMPLING else Decoder if name == "vae_decoder" else OnCard
+def _make_stage(name: str, family: Family, **_: Any) -> OnGPU:
+    kind = Sampler if name in SAMPLING else Decoder if name == "vae_decoder" else OnGPU
     return kind(_seat.timings.get(f"{family.name}.{name}"), _start())
 
 
@@ -36,13 +36,13 @@ def _start() -> list[Path]:
     """Wait until the process is as old as a start takes, and return the cards whose seat it holds."""
     created = psutil.Process().create_time() - psutil.boot_time()  # which is rounded to seconds
     time.sleep(max(created + _seat.start - time.clock_gettime(time.CLOCK_BOOTTIME), 0.0))
-    cards = [Path(os.environ[CARDS], name) for name in _seat.cards]
-    locks = {card: os.open(f"{card}.{_seat.name}", os.O_CREAT | os.O_RDWR) for card in cards[:: _seat.ranks]}
+    gpus = [Path(os.environ[GPUS], name) for name in _seat.cards]
+    locks = {gpu: os.open(f"{gpu}.{_seat.name}", os.O_CREAT | os.O_RDWR) for gpu in gpus[:: _seat.ranks]}
     while True:  # Ray has counted a free seat, whose process may not have ended yet
-        for card, lock in locks.items():
+        for gpu, lock in locks.items():
             with suppress(BlockingIOError):
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                return cards[cards.index(card) :][: _seat.ranks]
+                return gpus[gpus.index(gpu) :][: _seat.ranks]
         time.sleep(0.1)
 
 

@@ -22,13 +22,13 @@ from testbed.simulated_gpu.time_slices import compute
 FRAME_BYTES = 300_000_000  # about those of a true video, which a replica hands to a host thread
 
 
-class OnCard(Waiting):
+class OnGPU(Waiting):
     """A stage that waits for its share of each of its cards. One that the traffic does not call has no `timing`."""
 
-    def __init__(self, timing: Timing | None, cards: Sequence[Path]) -> None:
+    def __init__(self, timing: Timing | None, gpus: Sequence[Path]) -> None:
         self._timing = timing or Timing(card=0.0, host=0.0)
-        self._cards = cards
-        self._threads = ThreadPoolExecutor(len(cards))
+        self._cards = gpus
+        self._threads = ThreadPoolExecutor(len(gpus))
 
     def _wait(self, call: Call[Any], *, share: float) -> None:
         self._wait_on(range(len(self._cards)), share=share)
@@ -41,11 +41,11 @@ class OnCard(Waiting):
         list(waits)
 
 
-class Sampler(OnCard, WaitingInSteps):
+class Sampler(OnGPU, WaitingInSteps):
     """A stage that does so in each sampler step. It is its own group of ranks, whose subgroups hold the states."""
 
-    def __init__(self, timing: Timing | None, cards: Sequence[Path]) -> None:
-        super().__init__(timing, cards)
+    def __init__(self, timing: Timing | None, gpus: Sequence[Path]) -> None:
+        super().__init__(timing, gpus)
         self.rank_group = self
         self._held: dict[range, State] = {}
 
@@ -62,7 +62,7 @@ class Sampler(OnCard, WaitingInSteps):
         del self._held[ranks]
 
 
-class Decoder(OnCard):
+class Decoder(OnGPU):
     """A stage whose answer then waits for the host."""
 
     def compute(self, call: Call[Any], progress: Progress) -> Unfinished[Any]:

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from aiprod.capacity.calibration import write_times
-from aiprod.capacity.gpus import find_card
+from aiprod.capacity.gpus import find_gpu
 from aiprod.capacity.pools import Pools
 from aiprod.capacity.report import throughput_of
 from aiprod.capacity.simulation.graph import plans_of
@@ -39,7 +39,7 @@ from deployments.jobs.work import graph_of
 from loadtests.result import latency_at
 
 TRAFFIC = ROOT / "benchmarks/traces/studio.yaml"
-CARD_TIMES = RESULTS / "card_times.json"
+GPU_TIMES = RESULTS / "card_times.json"
 # Dollars an hour: Modal's list prices of 2026-05-07, by techbytes.app/posts/serverless-gpu-pricing-matrix-modal-replicate-lambda-2026
 PRICES = {"H100": 3.95, "L4": 0.80}
 
@@ -77,7 +77,7 @@ def main() -> None:
     parser.add_argument("--faster", type=float, default=3.0, help="how many times as fast as on the cards everything happens")
     options = parser.parse_args()
     if options.part == "times":
-        CARD_TIMES.write_text(json.dumps(compute_times()) + "\n")
+        GPU_TIMES.write_text(json.dumps(compute_times()) + "\n")
         return
     os.environ[ADDED] = RECORD
     with tempfile.TemporaryDirectory() as folder:
@@ -94,20 +94,20 @@ def compute_times() -> dict[str, dict[str, list[tuple[float, float]]]]:
     from aiprod.capacity.rehearsal.runner import Rehearsal
 
     family = real_family()
-    found = {card: {stage: dict[float, float]() for stage in POOLS} for card in PRICES}
+    found = {gpu: {stage: dict[float, float]() for stage in POOLS} for gpu in PRICES}
     plans = plans_of(read_model(TRAFFIC, Traffic), {family.name: family})
     for plan in {graph_of(plan): plan for plan in plans}.values():
         steps = Rehearsal(family, plan).steps
         for task in graph_of(plan).tasks:
-            for card, stages in found.items():
-                stages[task.stage][task.units] = round(steps[task.step].seconds(find_card(card)), 4)
-    return {card: {stage: sorted(points.items()) for stage, points in stages.items()} for card, stages in found.items()}
+            for gpu, stages in found.items():
+                stages[task.stage][task.units] = round(steps[task.step].seconds(find_gpu(gpu)), 4)
+    return {gpu: {stage: sorted(points.items()) for stage, points in stages.items()} for gpu, stages in found.items()}
 
 
-def times_on(cards: Mapping[str, str], *, faster: float) -> Times:
+def times_on(gpus: Mapping[str, str], *, faster: float) -> Times:
     """Return the times of stages on these cards. What lies between stages is that of the example, so nothing is fitted to the run."""
-    computed, example = json.loads(CARD_TIMES.read_text()), read_model(EXAMPLES / "ltx2/times.yaml", Times)
-    points = {stage: tuple((units, seconds / faster) for units, seconds in computed[card][stage]) for stage, card in cards.items()}
+    computed, example = json.loads(GPU_TIMES.read_text()), read_model(EXAMPLES / "ltx2/times.yaml", Times)
+    points = {stage: tuple((units, seconds / faster) for units, seconds in computed[gpu][stage]) for stage, gpu in gpus.items()}
     stages = {stage: StageTime(points=own) for stage, own in points.items()}
     stages["text_encoder"] = StageTime(seconds_per_call=points["text_encoder"][0][1])  # every prompt is padded to one length
     return Times(source="computed", stages={NAME: stages}, hop=Hop(seconds=example.hop.seconds), overhead=example.overhead)
@@ -140,8 +140,8 @@ class Bench:
                 result["planner"] = {name: self._validate(url, load) for name, load in LOADS.items()}
             if part == "planner":
                 return result
-            cards = {card: round(sum(each.replicas * each.gpus for each in POOLS.values() if each.card == card)) for card in PRICES}
-            pools = self._saturate(url, cards)
+            gpus = {gpu: round(sum(each.replicas * each.gpus for each in POOLS.values() if each.card == gpu)) for gpu in PRICES}
+            pools = self._saturate(url, gpus)
         whole_times = times_on(dict.fromkeys(POOLS, "H100"), faster=self._faster)
         with self._serving(self._whole(), whole_times) as url:
             whole = self._saturate(url, {"H100": WHOLE})
@@ -191,15 +191,15 @@ class Bench:
         planned = {figure: statistics.median(run[figure] for run in runs) for figure in real}
         return {"requests": len(rows), "measured": real, "planned": planned, "planned_by_seed": runs}
 
-    def _saturate(self, url: str, cards: Mapping[str, int]) -> dict[str, Any]:
+    def _saturate(self, url: str, gpus: Mapping[str, int]) -> dict[str, Any]:
         _, waits = self._send(url, self._at_load(OVERLOAD), seconds=self._seconds * 0.8)
         videos, busy = steady_state(waits)
-        price, an_hour = sum(PRICES[card] * count for card, count in cards.items()), 3600 * videos / self._faster
+        price, an_hour = sum(PRICES[gpu] * count for gpu, count in gpus.items()), 3600 * videos / self._faster
         return {
-            "cards": cards,
+            "cards": gpus,
             "price": price,
             "videos_an_hour": an_hour,
-            "denoising": sum(busy[stage] for stage in DENOISERS) / cards["H100"],
+            "denoising": sum(busy[stage] for stage in DENOISERS) / gpus["H100"],
             "busy_cards": busy,
         }
 
@@ -247,7 +247,7 @@ def describe(result: Mapping[str, Any]) -> str:
         rows = [
             (
                 name,
-                ", ".join(f"{count} {card}" for card, count in side["cards"].items()),
+                ", ".join(f"{count} {gpu}" for gpu, count in side["cards"].items()),
                 f"{side['price']:.2f}",
                 f"{side['videos_an_hour']:.0f}",
                 f"{for_a_dollar[name] / for_a_dollar['whole replicas']:.2f}",

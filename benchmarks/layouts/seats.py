@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from aiprod_components.files.written_values import Strict
 
 SEAT = "SIMULATED_SEAT"  # the variable with a replica's `Seat`
-CARDS = "SIMULATED_CARDS"  # the variable with the folder of the cards
+GPUS = "SIMULATED_CARDS"  # the variable with the folder of the cards
 
 
 class Timing(Strict):

@@ -17,7 +17,7 @@ from ray.serve.schema import ServeDeploySchema
 from aiprod.cli.serving.local_server import LOOPBACK, free_port
 from aiprod_components.architectures import ADDED
 from benchmarks.layouts.cases import Case
-from benchmarks.layouts.seats import CARDS, SEAT, Seat
+from benchmarks.layouts.seats import GPUS, SEAT, Seat
 from benchmarks.simulated_server import AT_ZERO, Options, api_application
 from deployments import ray_internals
 from deployments.config.autoscaling import PolicyArgs
@@ -46,7 +46,7 @@ def running_cluster(case: Case) -> Iterator[str]:
     with ExitStack() as stack:
         scratch = TemporaryDirectory(prefix="r", dir="/tmp", ignore_cleanup_errors=True)
         folder = Path(stack.enter_context(scratch))
-        os.environ[CARDS] = str(folder)
+        os.environ[GPUS] = str(folder)
         applications = [_simulated(each, seats, case.workload.faster) for each in case.applications]
         file = folder / "config.yaml"
         file.write_text(yaml.safe_dump({"applications": [*applications, _api(case, folder)]}))
@@ -77,8 +77,8 @@ def _simulated(application: Options, seats: Mapping[str, Seat], faster: float) -
         arguments = policy["policy_kwargs"] = PolicyArgs(**policy["policy_kwargs"]).model_dump()
         arguments["horizon_seconds"] /= faster
         arguments["smoothing_seconds"] /= faster
-        for cards in arguments["cards"]:
-            cards["start_seconds"] = max(seats[name].start for name in cards["deployments"])
+        for gpus in arguments["cards"]:
+            gpus["start_seconds"] = max(seats[name].start for name in gpus["deployments"])
     return application
 
 

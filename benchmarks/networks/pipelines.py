@@ -10,18 +10,18 @@ from typing import Any
 import torch
 
 from aiprod.training.miniature.dataset import FRAME_RATE, clips_of
-from aiprod.training.miniature.objectives.audio import render_sounds
+from aiprod.training.miniature.objectives.audio import render_audios
 from aiprod.training.miniature.quality.audio import RATE, SECONDS
 from aiprod.training.miniature.quality.examiner import NUM_FRAMES, SIZE, png
 from aiprod.training.miniature.world.scenes import Scene, Thing
 from aiprod_components.architectures import make_family
 from aiprod_components.families.base import Family
 from aiprod_components.local import LocalStages, best_device, run_plan
-from aiprod_components.media.output.encode import encode_mp4, encode_sound
+from aiprod_components.media.output.encode import encode_audio, encode_mp4
 from aiprod_components.pipelines import parse_request, pipelines_of
 from aiprod_components.plan import Plan
 from aiprod_components.tensors import Frames, Waveform
-from aiprod_components.values import Footage, Picture, Sound
+from aiprod_components.values import Footage, InputAudio, Picture
 from benchmarks.measuring import medians, read_options, save
 
 SCENE = Scene((Thing("ball", "red", "big", "moves right", "slowly", (-0.2, 0.0)),), "navy")
@@ -50,15 +50,15 @@ def main() -> None:
 def plans_of(family: Family) -> dict[str, Plan]:
     """Plan the same scene with every pipeline that makes a video, with the pictures, the video or the sound that it needs."""
     truth = clips_of([SCENE], num_frames=NUM_FRAMES, size=SIZE)
-    pictures = [{"picture": Picture(png(truth[0, frame])), "frame": frame} for frame in (0, NUM_FRAMES - 1)]
+    images = [{"picture": Picture(png(truth[0, frame])), "frame": frame} for frame in (0, NUM_FRAMES - 1)]
     footage = Footage(encode_mp4(Frames(truth, FRAME_RATE)))
-    sound = Sound(encode_sound(Waveform(render_sounds([SCENE], seconds=SECONDS, rate=RATE), RATE), container="wav"), SECONDS)
+    audio = InputAudio(encode_audio(Waveform(render_audios([SCENE], seconds=SECONDS, rate=RATE), RATE), container="wav"), SECONDS)
     needed: dict[str, dict[str, Any]] = {
-        "audio_to_video": {"sound": {"sound": sound}},
+        "audio_to_video": {"sound": {"sound": audio}},
         "ic_lora": {"reference_video": {"footage": footage}},
         "retake": {"reference_video": {"footage": footage}, "from_seconds": 0.5, "to_seconds": 1.5},
         "optical_flow": {"reference_video": {"footage": footage}},
-        "keyframe_interpolation": {"keyframes": pictures},
+        "keyframe_interpolation": {"keyframes": images},
     }
     records = {
         name: {"pipeline": name, "prompt": PROMPT, "seed": 1, **needed.get(name, {})}

@@ -33,8 +33,8 @@ from deployments.autoscaling.policy import WorkPolicy
 
 EXAMPLES = ROOT / "examples/capacity/ltx2"
 TRACE = ROOT / "benchmarks/traces/bursts.yaml"
-MOST = {"text_encoder": 2, "denoiser": 8, "upsampler": 1, "refiner": 12, "audio_decoder": 2, "vae_decoder": 16}
-SLOTS = sum(MOST.values())
+MAXIMUM = {"text_encoder": 2, "denoiser": 8, "upsampler": 1, "refiner": 12, "audio_decoder": 2, "vae_decoder": 16}
+SLOTS = sum(MAXIMUM.values())
 PROCESS_SECONDS, GIGABYTES_A_SECOND = 12.0, 1.0  # to start a replica's process, and to load its weights (assumed)
 LAG = 2  # seconds until a policy sees a change: it is published once a second, and read once a second
 TIMERS: dict[str, Any] = {"upscale_delay_s": 0, "downscale_delay_s": 60, "downscale_to_zero_delay_s": 120}
@@ -54,7 +54,13 @@ def main() -> None:
         **{f"ours_{horizon}s_warm": (lambda horizon=horizon: ours(horizon, least=1)) for horizon in HORIZONS},
     }
     figures = {"fixed_at_most": play(setting, None), **{name: play(setting, make()) for name, make in known.items()}}
-    assumed = {"most": MOST, "slots": SLOTS, "timers": TIMERS, "process_seconds": PROCESS_SECONDS, "gigabytes_a_second": GIGABYTES_A_SECOND}
+    assumed = {
+        "most": MAXIMUM,
+        "slots": SLOTS,
+        "timers": TIMERS,
+        "process_seconds": PROCESS_SECONDS,
+        "gigabytes_a_second": GIGABYTES_A_SECOND,
+    }
     result = {"trace": TRACE.name, "times": setting.times.source, "assumed": assumed, "policies": figures}
     save("autoscaling", result, packages=("ray", "numpy"))
     sys.stdout.write(json.dumps(figures, indent=2) + "\n")
@@ -114,7 +120,7 @@ def ours(horizon: float, *, least: int) -> Policy:
 
 def play(setting: Setting, policy: Policy | None) -> dict[str, Any]:
     """Simulate the trace with a policy, or with all replicas all the time."""
-    ready = MOST if policy is None else dict.fromkeys(MOST, policy.config.min_replicas)
+    ready = MAXIMUM if policy is None else dict.fromkeys(MAXIMUM, policy.config.min_replicas)
     lines = [Line(stage, cold_start(setting, stage), ready[stage]) for _, stage in setting.deployments]
     run = Elastic(setting, lines, lambda run: policy and scale(run, policy))
     with patch.object(serve_policies, "time", SimpleNamespace(time=lambda: run.now)):
@@ -130,7 +136,7 @@ def scale(run: Elastic, policy: Policy) -> None:
     contexts = {line.stage: context(run, line, policy.config) for line in run.lines}
     counts = policy.decide(contexts)
     for line in run.lines:
-        line.scale(min(max(math.ceil(counts.get(line.stage, line.target)), policy.config.min_replicas), MOST[line.stage]), run.now)
+        line.scale(min(max(math.ceil(counts.get(line.stage, line.target)), policy.config.min_replicas), MAXIMUM[line.stage]), run.now)
 
 
 def context(run: Elastic, line: Line, config: AutoscalingConfig) -> AutoscalingContext:
@@ -146,7 +152,7 @@ def context(run: Elastic, line: Line, config: AutoscalingConfig) -> AutoscalingC
         aggregated_metrics=None,
         raw_metrics=None,
         capacity_adjusted_min_replicas=config.min_replicas,
-        capacity_adjusted_max_replicas=MOST[line.stage],
+        capacity_adjusted_max_replicas=MAXIMUM[line.stage],
         policy_state={},
         last_scale_up_time=None,
         last_scale_down_time=None,

@@ -32,22 +32,22 @@ from aiprod_components.stage_table import STAGES
 from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes
 from benchmarks.measuring import measured, read, read_options, save, table
 from benchmarks.scaling.batches import make_config
-from benchmarks.scaling.simulated_gpus import NAME, ONE_CARD_STEP, RECORD, TIMES, UNSHARED
+from benchmarks.scaling.simulated_gpus import NAME, ONE_GPU_STEP, RECORD, TIMES, UNSHARED
 from benchmarks.simulated_server import AT_ZERO, simulated_server
 from deployments.config.placement import ONE_NODE
 
-CARDS, STEPS, SLOTS = 8, 40, 32
+GPUS, STEPS, SLOTS = 8, 40, 32
 VIDEO = {"pipeline": "ti2vid_one_stage", "size": "768x512", "num_frames": 81, "num_inference_steps": STEPS}
-SECONDS = {"text_encoder": 0.1, "denoiser": STEPS * ONE_CARD_STEP, "audio_decoder": 0.001, "vae_decoder": 2.0}  # the others' are assumed
+SECONDS = {"text_encoder": 0.1, "denoiser": STEPS * ONE_GPU_STEP, "audio_decoder": 0.001, "vae_decoder": 2.0}  # the others' are assumed
 SHARE = 0.01  # of a CPU, since a bundle must ask for something
 ONE_EACH, BY_STEP = "one GPU each", "by step"
 DENOISERS: dict[str, dict[str, Any]] = {
     # With one call each, no video waits behind another while a card is free.
-    ONE_EACH: {"num_replicas": CARDS, "max_ongoing_requests": 1},
+    ONE_EACH: {"num_replicas": GPUS, "max_ongoing_requests": 1},
     BY_STEP: {
         "max_ongoing_requests": SLOTS,
         "ray_actor_options": {"num_cpus": SHARE},
-        "placement_group_bundles": [{"CPU": SHARE} for _ in range(CARDS)],
+        "placement_group_bundles": [{"CPU": SHARE} for _ in range(GPUS)],
         "placement_group_strategy": ONE_NODE,
         "user_config": {"min_ranks": 1},
     },
@@ -89,7 +89,7 @@ def _serve_and_measure(denoiser: dict[str, Any], options: Any) -> dict[str, dict
             simulated_server(config) as server,
             httpx2.Client(base_url=server.url, timeout=120, trust_env=False) as http,
         ):
-            measure(http, [0.0] * CARDS)  # in which handles and subgroups connect
+            measure(http, [0.0] * GPUS)  # in which handles and subgroups connect
             drawn = {load: draw_arrivals(float(load), seconds=options.seconds) for load in options.loads.split(",")}
             return {load: measure(http, each) | plan(denoiser, each) for load, each in drawn.items()}
 
@@ -105,13 +105,13 @@ def write_stage_times(folder: Path) -> None:
 def draw_arrivals(load: float, *, seconds: float) -> list[float]:
     """Return the times of Poisson arrivals, of which there are just as many as bring the load."""
     draw = random.Random(0)
-    count = round(load * CARDS * seconds / SECONDS["denoiser"])
+    count = round(load * GPUS * seconds / SECONDS["denoiser"])
     return sorted(draw.uniform(0, seconds) for _ in range(count))
 
 
 def plan(denoiser: dict[str, Any], arrivals: list[float]) -> dict[str, float]:
     """Return the latencies that the planner's simulator gives for these options of the denoiser."""
-    on_ranks = {ranks: UNSHARED + (1 - UNSHARED) / ranks for ranks in subgroup_sizes(CARDS)}
+    on_ranks = {ranks: UNSHARED + (1 - UNSHARED) / ranks for ranks in subgroup_sizes(GPUS)}
     lines: list[Line] = []
     visits: list[Visit] = []
     for number, (stage, seconds) in enumerate(SECONDS.items()):
@@ -121,7 +121,7 @@ def plan(denoiser: dict[str, Any], arrivals: list[float]) -> dict[str, float]:
             visits.append(Visit(number, seconds, inputs=inputs))
             continue
         min_ranks = denoiser.get("user_config", {}).get("min_ranks")
-        seats = (Seat(tuple(range(CARDS))),) if min_ranks else ()
+        seats = (Seat(tuple(range(GPUS))),) if min_ranks else ()
         accepts = denoiser["max_ongoing_requests"]
         lines.append(Line(stage, denoiser.get("num_replicas", 1), accepts=accepts, seats=seats, min_ranks=min_ranks))
         visits.append(Visit(number, seconds, inputs=inputs, steps=STEPS, on_ranks=on_ranks))

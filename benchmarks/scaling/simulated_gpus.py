@@ -32,8 +32,8 @@ from aiprod_components.values import Video
 
 NAME, RECORD = "simulated", f"{__name__}:ARCHITECTURE"
 TIMES, WORK = "times.yaml", "work.jsonl"
-ONE_CARD_STEP, EIGHT_CARDS_STEP = 5.18, 0.75  # seconds of Wan 14B at 480p on H100s, by LightX2V's README
-UNSHARED = (8 * EIGHT_CARDS_STEP / ONE_CARD_STEP - 1) / 7  # of a step, by Amdahl's law
+ONE_GPU_STEP, EIGHT_GPUS_STEP = 5.18, 0.75  # seconds of Wan 14B at 480p on H100s, by LightX2V's README
+UNSHARED = (8 * EIGHT_GPUS_STEP / ONE_GPU_STEP - 1) / 7  # of a step, by Amdahl's law
 STATE_BYTES = 63e6  # of that model's state between two steps (computed)
 
 
@@ -151,7 +151,7 @@ class WaitingOnRanks(WaitingInSteps, SamplerOnRanks):
         if self._ranks is None:
             return state
         step_seconds = self._times.of(NAME, call.stage).seconds(self._units(call)) / state.total
-        return replace(state, carried=torch.zeros(round(STATE_BYTES * step_seconds / ONE_CARD_STEP), dtype=torch.uint8))
+        return replace(state, carried=torch.zeros(round(STATE_BYTES * step_seconds / ONE_GPU_STEP), dtype=torch.uint8))
 
     def step(self, states: Sequence[State]) -> list[State]:
         self._call_ranks("step", [replace(state, carried=None) for state in states])  # the whole group's stays on the first card

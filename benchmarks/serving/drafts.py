@@ -16,12 +16,12 @@ from typing import Any
 import torch
 
 from aiprod.training.miniature.dataset import FRAME_RATE, clips_of
-from aiprod.training.miniature.objectives.audio import render_sounds
+from aiprod.training.miniature.objectives.audio import render_audios
 from aiprod.training.miniature.quality.audio import RATE, SECONDS
 from aiprod.training.miniature.quality.examiner import NUM_FRAMES, SIZE, png
 from aiprod_client import Keyframe, VideoSettings
 from aiprod_components.architectures import make_family
-from aiprod_components.media.output.encode import encode_mp4, encode_sound
+from aiprod_components.media.output.encode import encode_audio, encode_mp4
 from aiprod_components.tensors import Frames, Waveform
 from benchmarks.measuring import read_options, save, table
 from benchmarks.networks.pipelines import PROMPT, SCENE
@@ -46,7 +46,7 @@ def bodies_by_pipeline() -> dict[str, Video]:
     """Ask for the same scene at the default size and steps, with the pictures, the video or the sound that each pipeline needs."""
     truth = clips_of([SCENE], num_frames=NUM_FRAMES, size=SIZE)
     footage = encode_mp4(Frames(truth, FRAME_RATE))
-    sound = encode_sound(Waveform(render_sounds([SCENE], seconds=SECONDS, rate=RATE), RATE), container="wav")
+    audio = encode_audio(Waveform(render_audios([SCENE], seconds=SECONDS, rate=RATE), RATE), container="wav")
     needed: dict[str, dict[str, Any]] = {
         "ti2vid_two_stages": {},
         "ti2vid_one_stage": {},
@@ -54,7 +54,7 @@ def bodies_by_pipeline() -> dict[str, Video]:
         "ic_lora": {"reference_video": footage},
         "keyframe_interpolation": {"keyframes": tuple(Keyframe(png(truth[0, frame]), frame) for frame in (0, NUM_FRAMES - 1))},
         "retake": {"reference_video": footage, "more": {"from_seconds": 0.5, "to_seconds": 1.5}},
-        "audio_to_video": {"sound": sound},
+        "audio_to_video": {"sound": audio},
     }
     return {name: VideoSettings(pipeline=name, seed=1, **settings).body(PROMPT) for name, settings in needed.items()}
 

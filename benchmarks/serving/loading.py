@@ -18,7 +18,7 @@ from typing import Any
 
 import torch
 
-from aiprod.capacity.gpus import find_card
+from aiprod.capacity.gpus import find_gpu
 from aiprod.capacity.rehearsal.runner import Rehearsal
 from aiprod.capacity.sample_requests import smallest_request
 from aiprod_components import start_cache
@@ -73,7 +73,7 @@ def fitted_bytes(folder: Path, precision: str) -> int:
     """Return the denoiser's weights as `aiprod fit` shows them."""
     family = make_family("wan", weights=str(folder), precision=precision)
     plan = smallest_request(family).plan(family)
-    return Rehearsal(family, plan, find_card("H100")).stages["denoiser"].weights
+    return Rehearsal(family, plan, find_gpu("H100")).stages["denoiser"].weights
 
 
 def main() -> None:

@@ -13,7 +13,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from benchmarks.measuring import ROOT, read_options
-from testbed.instruments.fitting_configs import CARDS, MODELS, row_of
+from testbed.instruments.fitting_configs import GPUS, MODELS, row_of
 from testbed.models.tiny_diffusers import write_model
 from testbed.models.true_sizes import write_true_model
 
@@ -45,8 +45,8 @@ def table(by_model: Mapping[str, str]) -> str:
     for name in MODELS:
         if name in by_model:
             rows.setdefault(by_model[name], []).append(f"`{name}`")
-    sizes = " | ".join(f"{card.nominal_gb:g} GB" for card in CARDS)
-    head = [f"{HEAD} {sizes} |", "|---" * (2 + len(CARDS)) + "|"]
+    sizes = " | ".join(f"{gpu.nominal_gb:g} GB" for gpu in GPUS)
+    head = [f"{HEAD} {sizes} |", "|---" * (2 + len(GPUS)) + "|"]
     return "".join(f"{line}\n" for line in (*head, *(f"| {', '.join(names)} | {cells} |" for cells, names in rows.items())))
 
 

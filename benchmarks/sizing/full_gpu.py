@@ -2,7 +2,7 @@
 
 python -m benchmarks.sizing.full_gpu [--card 80] [--jobs 200]
 
-Tiny models run through the real stages and the real `Card`. For the first count, their networks and
+Tiny models run through the real stages and the real `GPU`. For the first count, their networks and
 calls take a hundredth of the rehearsed bytes of distilled LTX-2.3. Writes results/full_card.json.
 """
 
@@ -100,8 +100,8 @@ def count_failed(scratch: Path, *, jobs: int) -> dict[str, Any]:
     folder = write_model("wan-2.1", scratch / "wan")
     family = make_family("wan", weights=str(folder), precision="float32")
     host = device_stages.DeviceStages(family, device=torch.device("cpu"))
-    card = device_stages.DeviceStages(family, device=PRETEND)
-    stages: Any = {stage: (card if stage == "denoiser" else host)[stage] for stage in stages_of(family)}
+    gpu = device_stages.DeviceStages(family, device=PRETEND)
+    stages: Any = {stage: (gpu if stage == "denoiser" else host)[stage] for stage in stages_of(family)}
     failed = 0
     for number in range(jobs):
         size = _write_lora(family, file := folder / f"loras/style{number}.safetensors")

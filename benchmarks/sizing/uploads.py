@@ -23,7 +23,7 @@ import torch
 from aiprod.capacity.rehearsal.meter import META, Meter
 from aiprod.capacity.rehearsal.runner import outlined
 from aiprod_components.architectures import make_family
-from aiprod_components.calls import EncodeFootage, EncodePicture
+from aiprod_components.calls import EncodeFootage, EncodeImage
 from aiprod_components.media.footage import check_footage
 from aiprod_components.stages import make_stage
 from aiprod_components.values import Picture, VideoShape
@@ -69,7 +69,7 @@ def make_cases() -> dict[str, list[Any]]:
         "retake of 5 s": [EncodeFootage(short, 0, VideoShape(121, 1088, 1920, RATE), None)],
         "retake of 20 s": [EncodeFootage(long, 0, VideoShape(481, 1088, 1920, RATE), None)],
         "canny": [EncodeFootage(short, 0, VideoShape(121, 544, 960, RATE), "canny")],
-        "photo": [EncodePicture(photo, 544, 960), EncodePicture(photo, 1088, 1920)],
+        "photo": [EncodeImage(photo, 544, 960), EncodeImage(photo, 1088, 1920)],
     }
 
 

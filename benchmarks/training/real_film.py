@@ -35,7 +35,7 @@ BLOCKS = "(T t) (H h) (W w) c -> (T H W) (t h w c)"
 PIPELINES = ("ti2vid_two_stages", "distilled")
 SEEDS = range(1000, 1005)
 APART = 8  # frames between those that DINOv2 sees, and between those whose difference counts as motion
-LEAST_MOTION = 1.0  # levels of 255, on average; a still picture has less than 0.1 after encoding
+MIN_MOTION = 1.0  # levels of 255, on average; a still picture has less than 0.1 after encoding
 
 
 def measure_run(run: ModelRun, films: Path) -> dict[str, Any]:
@@ -106,7 +106,7 @@ def match_scenes(run: ModelRun, reader: FrameReader, *, others: dict[str, Frames
         made = list(_generate(run, pipeline, captions))
         nearest = [scenes[int((known @ features(frames)).argmax())] == caption for caption, frames in made]
         motions = [_motion(frames) for _, frames in made]
-        right = sum(is_near and motion >= LEAST_MOTION for is_near, motion in zip(nearest, motions, strict=True))
+        right = sum(is_near and motion >= MIN_MOTION for is_near, motion in zip(nearest, motions, strict=True))
         result[pipeline] = {"videos": len(made), "nearest": sum(nearest), "nearest_and_moving": right, "motion": round(fmean(motions), 1)}
     return result
 

@@ -71,7 +71,7 @@ class Ingress(Stoppable):
         )
         self._head = self._report.head
         dispatchers = Dispatchers(self._wake, self._cancel, ClusterDrain(cluster, self._dispatcher))
-        self._service = VideoService(args, self._reader, storage, dispatchers, most_streams=_most_streams())
+        self._service = VideoService(args, self._reader, storage, dispatchers, max_streams=_max_streams())
         needs_keys = self._service.authenticator.are_needed
         check_exposure(needs_keys=needs_keys)
         self._front_calls = FrontCalls(storage, needs_keys=needs_keys)
@@ -141,7 +141,7 @@ class Ingress(Stoppable):
         return {**health, "unplaced": dict(known.survey.unplaced), **({"warning": warning} if warning else {})}
 
 
-def _most_streams() -> int:
+def _max_streams() -> int:
     """Return how many requests may stay open for long.
 
     Above RAYS_CALLS, Serve lets a replica run exactly `max_ongoing_requests` calls, its health checks included: a full one would be killed.

@@ -148,8 +148,8 @@ def _type(schema: Mapping[str, Any]) -> str:
     if "enum" in schema or "const" in schema:
         return ", ".join(f"`{value}`" for value in schema.get("enum", [schema.get("const")]))
     if schema.get("type") == "array":
-        most = f"up to {schema['maxItems']} " if schema.get("maxItems") not in (None, schema.get("minItems")) else ""
-        return f"list of {most}{_type(schema.get('items', {}))}"
+        maximum = f"up to {schema['maxItems']} " if schema.get("maxItems") not in (None, schema.get("minItems")) else ""
+        return f"list of {maximum}{_type(schema.get('items', {}))}"
     kind = schema.get("type", "any")
     signs = {"minimum": "≥", "exclusiveMinimum": ">", "maximum": "≤", "exclusiveMaximum": "<"}
     bounds = ", ".join(f"{sign} {schema[key]}" for key, sign in signs.items() if key in schema)

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from functools import cache
 
 from deployments.autoscaling.division import PAYBACK_STARTS, Bid, Shares, divide
-from deployments.config.autoscaling import CardsArgs
+from deployments.config.autoscaling import GPUsArgs
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
@@ -65,10 +65,10 @@ class Start:
         return stops_jobs or (bool(waiting) and now - self._began_at <= patience)
 
 
-class FixedCards:
+class FixedGPUs:
     """Keeps the division of one set of cards."""
 
-    def __init__(self, args: CardsArgs) -> None:
+    def __init__(self, args: GPUsArgs) -> None:
         self.args = args
         self.shares: Shares = {}
         self._needed_at: dict[str, float] = {}
@@ -83,13 +83,13 @@ class FixedCards:
         posts = {name: posts[name] for name in self.args.deployments if name in posts}
         before = {name: self.shares.get(name, post.target) for name, post in posts.items()}
         bids = {name: self._bid(name, post, before[name], now) for name, post in posts.items()}
-        cards = self._usable(bids, now)
-        if cards < self.args.count:  # replicas that wait for a node would compete for a freed card
+        gpus = self._usable(bids, now)
+        if gpus < self.args.count:  # replicas that wait for a node would compete for a freed card
             bids = {name: replace(bid, most=max(bid.ready, bid.least)) for name, bid in bids.items()}
         is_incomplete = len(posts) < len(self.args.deployments)  # the others may be about to start on theirs
         if is_starting or is_incomplete:
-            cards = min(cards, sum(bid.cards * before[name] for name, bid in bids.items()))
-        self.shares = divide(cards, bids, before, start=self.args.start_seconds)
+            gpus = min(gpus, sum(bid.cards * before[name] for name, bid in bids.items()))
+        self.shares = divide(gpus, bids, before, start=self.args.start_seconds)
         for name, count in self.shares.items():
             if count != before[name]:
                 message = "deployment %s goes from %d to %d replicas: %.0f s of work are due"
@@ -125,7 +125,7 @@ class FixedCards:
         serve are divided for a while, which makes the others give one up. If that does not
         help, the deployment is probably broken, so the next try comes much later.
         """
-        patience = OVERDUE_STARTS * self.args.start_seconds
+        timeout = OVERDUE_STARTS * self.args.start_seconds
         overdue: list[str] = []
         for name, bid in bids.items():
             if bid.ready:
@@ -133,13 +133,13 @@ class FixedCards:
             if bid.ready or bid.is_idle or name not in self._served_at:
                 self._served_at[name] = now
             waited = now - max(self._served_at[name], self._doubted_until)
-            if waited > patience * BACKOFF ** self._tries[name]:
+            if waited > timeout * BACKOFF ** self._tries[name]:
                 overdue.append(name)
         if overdue and any(bid.ready > bid.least for bid in bids.values()):
             log.warning("deployment %s has no replica: others free a card", ", ".join(overdue))
             self._tries.update(overdue)
             self._proven = min(sum(bid.cards * bid.ready for bid in bids.values()), self.args.count)
-            self._doubted_until = now + patience
+            self._doubted_until = now + timeout
         return self._proven if now < self._doubted_until else self.args.count
 
 
@@ -148,7 +148,7 @@ class Board:
 
     def __init__(self) -> None:
         self._posts: dict[str, Post] = {}
-        self._cards: dict[str, FixedCards] = {}  # by their args as text
+        self._cards: dict[str, FixedGPUs] = {}  # by their args as text
         self._asked_at: dict[str, float] = {}
         self._start = Start()
 
@@ -161,11 +161,11 @@ class Board:
         self._asked_at = {key: at for key, at in self._asked_at.items() if at >= since}
         self._cards = {key: self._cards[key] for key in self._asked_at}
 
-    def divide(self, args: CardsArgs, *, now: float) -> Shares:
+    def divide(self, args: GPUsArgs, *, now: float) -> Shares:
         """Divide a set of cards by the latest posts."""
         key = json.dumps(args.model_dump(), sort_keys=True)
         self._asked_at[key] = now
-        self._cards.setdefault(key, FixedCards(args)).update(self._posts, self._start, now=now)
+        self._cards.setdefault(key, FixedGPUs(args)).update(self._posts, self._start, now=now)
         return self._cards[key].shares
 
     def holds(self, own: Collection[str], *, now: float) -> bool:

@@ -42,14 +42,14 @@ class Bid:
     is_idle: bool = False
 
 
-def divide(cards: int, bids: Mapping[str, Bid], shares: Shares, *, start: float) -> Shares:
+def divide(gpus: int, bids: Mapping[str, Bid], shares: Shares, *, start: float) -> Shares:
     """Return the shares that follow the present ones. A replica takes `start` seconds to start."""
-    due = _Division(cards, bids, start)
+    due = _Division(gpus, bids, start)
     shares = due.fill(due.bound(shares))
     shares = due.balance(shares, givers=bids.keys())
     whole = {name: replace(bid, seconds=bid.seconds + bid.deferred) for name, bid in bids.items()}
     idle = [name for name, bid in bids.items() if bid.is_idle]
-    return due.fill(_Division(cards, whole, start).balance(shares, givers=idle))
+    return due.fill(_Division(gpus, whole, start).balance(shares, givers=idle))
 
 
 @dataclass(frozen=True)

@@ -165,7 +165,7 @@ class WorkPolicy:
     def _decide(self, contexts: Contexts, work: LiveWork | None) -> dict[str, tuple[int, float]]:
         """Return the replicas and the need of each deployment that is not left to Serve."""
         stages = {name: self._stage(context) for name, context in contexts.items()}
-        shares = self._divide_cards(contexts, stages, work)
+        shares = self._divide_gpus(contexts, stages, work)
         if work is None:
             return {name: (count, 0.0) for name, count in shares.items()}
         if the_board().holds([_full_name(each) for each in contexts.values()], now=_now(contexts)):
@@ -174,7 +174,7 @@ class WorkPolicy:
         neighbours = the_board().maxima | the_board().shares
         return replicas_for(work, stages, horizon=self._args.horizon_seconds, neighbours=neighbours)
 
-    def _divide_cards(
+    def _divide_gpus(
         self,
         contexts: Contexts,
         stages: Mapping[str, Stage],
@@ -189,8 +189,8 @@ class WorkPolicy:
         posts = {full: _post(contexts[name], work, useful=useful[name]) for full, name in names.items()}
         board.post(posts, now=now)
         shares: dict[str, int] = {}
-        for cards in self._args.cards:
-            shares |= board.divide(cards, now=now)
+        for gpus in self._args.cards:
+            shares |= board.divide(gpus, now=now)
         return {name: shares[full] for full, name in names.items() if full in shares}
 
     def _stage(self, context: AutoscalingContext) -> Stage:

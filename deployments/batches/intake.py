@@ -36,7 +36,7 @@ from deployments.outgoing import host_of
 from deployments.service.batch_input import IMAGES_ENDPOINT
 from deployments.service.intake import Intake, Origin, PreparedJob
 from deployments.service.parsing.body import Body
-from deployments.service.parsing.image_requests import picture_errors
+from deployments.service.parsing.image_requests import image_errors
 from deployments.service.parsing.media_downloads import web_urls
 from deployments.service.parsing.request_reader import PlannedRequest, RequestReader
 from deployments.service.problems import is_unexpected, problem_of
@@ -183,7 +183,7 @@ class LineTaker:
 
     async def _submit(self, batch: Batch, line: Line, row: OpenLine, body: Body) -> Batch | None:
         with self._intake.room.hold(batch.tenant) as count:
-            with picture_errors() if batch.endpoint == IMAGES_ENDPOINT else nullcontext():
+            with image_errors() if batch.endpoint == IMAGES_ENDPOINT else nullcontext():
                 planned = await self._intake.plan(body, tenant=batch.tenant, count=count)
             # A batch that is stopped now must not leave uploads without a job.
             return await asyncio.shield(self._store(batch, line, row, planned))

@@ -81,7 +81,7 @@ class Line:
         if not isinstance(body := record.get("body"), dict):
             raise InvalidRequestError(f"body must be a JSON object, got {shown(body)}; write lines such as {EXAMPLE}", field="body")
         sent = Body(body, is_json=True)
-        return _picture_body(sent) if endpoint == IMAGES_ENDPOINT else sent
+        return _image_body(sent) if endpoint == IMAGES_ENDPOINT else sent
 
     def _record(self) -> dict[str, Any]:
         if self.text == ERASED_LINE:
@@ -97,7 +97,7 @@ class Line:
         return record
 
 
-def _picture_body(sent: Body) -> Body:
+def _image_body(sent: Body) -> Body:
     asked, bodies = read_images(sent)
     if asked.n != 1:
         message = f"n must be 1 in a batch, got {asked.n}; write a line for each picture"

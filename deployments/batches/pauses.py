@@ -12,7 +12,7 @@ MEDIA_PAUSE = 15.0
 LONGEST_MEDIA_PAUSE = 1800.0
 
 DOWN_AFTER = 3  # failures in a row, after which the host is taken for the cause, and not the URL
-MOST_HOSTS = 32  # that a batch remembers
+MAX_HOSTS = 32  # that a batch remembers
 
 
 def batch_pause(failures: int) -> float:
@@ -40,7 +40,7 @@ def add_failure(
     is_paused = error.is_rate_limit or failures >= DOWN_AFTER
     pause = media_pause(failures, error) if is_paused else 0.0
     failing = FailingHost(failures=failures, paused_until=now + pause, obstacle=obstacle)
-    return dict([*others.items(), (error.host, failing)][-MOST_HOSTS:])
+    return dict([*others.items(), (error.host, failing)][-MAX_HOSTS:])
 
 
 def _doubling(failures: int) -> int:

@@ -20,7 +20,7 @@ from deployments.service.problems import problem_of
 from deployments.storage.artifacts import batch_file_key
 from deployments.storage.stores import Storage
 
-MOST_INLINE_BYTES = 1_000_000_000  # of an output file with pictures: half of a tenant's default room
+MAX_INLINE_BYTES = 1_000_000_000  # of an output file with pictures: half of a tenant's default room
 UNEXPECTED = "the server failed on this line; its log says why under the batch's id"
 # A batch's outcome -> the error of the lines that it has not finished.
 UNFINISHED: dict[str | None, dict[str, Any]] = {
@@ -97,8 +97,8 @@ def _write_files(batch: Batch, storage: Storage, must_be_checked: bool) -> dict[
         for result in _all_results(batch, storage):
             kind = "output" if result["error"] is None else "error"
             if kind == "output" and batch.endpoint == IMAGES_ENDPOINT:
-                has_room = written[kind].tell() < MOST_INLINE_BYTES
-                _add_picture(result, storage, must_be_checked, has_room=has_room)
+                has_room = written[kind].tell() < MAX_INLINE_BYTES
+                _add_image(result, storage, must_be_checked, has_room=has_room)
             written[kind].write(json.dumps(result).encode() + b"\n")
             counts[kind] += 1
         for kind, content in written.items():
@@ -110,7 +110,7 @@ def _write_files(batch: Batch, storage: Storage, must_be_checked: bool) -> dict[
     return files
 
 
-def _add_picture(result: Result, storage: Storage, must_be_checked: bool, *, has_room: bool) -> None:
+def _add_image(result: Result, storage: Storage, must_be_checked: bool, *, has_room: bool) -> None:
     """Put the picture into its result, or a warning that says why it is not there."""
     assert result["response"] is not None, "the line was completed"
     answer = result["response"]["body"]
@@ -119,7 +119,7 @@ def _add_picture(result: Result, storage: Storage, must_be_checked: bool, *, has
         answer["warnings"].append(f"the output file is full; download /v1/videos/{image['id']}/content")
         return
     try:
-        data = _read_picture(image["id"], storage, must_be_checked)
+        data = _read_image(image["id"], storage, must_be_checked)
     except (NotFoundError, MissingArtifactError):
         answer["warnings"].append("the picture was deleted before the batch ended")
     except ConflictError as error:
@@ -128,7 +128,7 @@ def _add_picture(result: Result, storage: Storage, must_be_checked: bool, *, has
         image["b64_json"] = base64.b64encode(data).decode()
 
 
-def _read_picture(job_id: str, storage: Storage, must_be_checked: bool) -> bytes:
+def _read_image(job_id: str, storage: Storage, must_be_checked: bool) -> bytes:
     """Read a picture under the rules of a download. Raises what `find_content` raises."""
     job = storage.jobs.get(job_id)
     if job is None:

@@ -10,7 +10,7 @@ from pydantic import BaseModel, ConfigDict, Field, PositiveInt
 POLICY = "deployments.autoscaling:WorkPolicy"
 
 
-class CardsArgs(BaseModel):
+class GPUsArgs(BaseModel):
     """A fixed number of interchangeable GPUs, which the policy divides by the pending work.
 
     count          how many there are
@@ -39,7 +39,7 @@ class PolicyArgs(BaseModel):
     horizon_seconds: float = Field(default=30.0, gt=0, allow_inf_nan=False)
     smoothing_seconds: float = Field(default=30.0, ge=0, allow_inf_nan=False)
     stale_seconds: float = Field(default=15.0, ge=2, allow_inf_nan=False)
-    cards: list[CardsArgs] = []
+    cards: list[GPUsArgs] = []
 
 
 def is_ours(function: Any) -> bool:

@@ -13,7 +13,7 @@ FAMILY, INGRESS, DISPATCHER, MODERATOR = "family", "ingress", "dispatcher", "mod
 FAMILY_BUILDER, API_BUILDER = "deployments.graph:family", "deployments.graph:api"  # import paths of the applications
 SHARED_BUILDER, SHARED = "deployments.graph:shared", "stages"  # the application of a shared process, and its one deployment
 API = "api"  # the application in which stages find the dispatcher
-MOST_TOGETHER = 8  # requests in a sampler step on a GPU; ranks share one request
+MAX_TOGETHER = 8  # requests in a sampler step on a GPU; ranks share one request
 ROUTED = {
     "request_router_config": {"request_router_class": "deployments.head.stage_router:StageRouter", "request_routing_stats_period_s": 3}
 }

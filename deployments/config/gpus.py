@@ -3,35 +3,35 @@
 from collections.abc import Iterator, Mapping
 
 from aiprod_components.files.written_values import meant_or_all
-from deployments.config.autoscaling import CardsArgs
+from deployments.config.autoscaling import GPUsArgs
 from deployments.config.defaults import FAMILY
 from deployments.config.view import Deployment, ServeConfig
 
 DELAYS = ("upscale_delay_s", "downscale_delay_s", "downscale_to_zero_delay_s")
 
 
-def cards_faults(config: ServeConfig) -> Iterator[str]:
+def gpus_errors(config: ServeConfig) -> Iterator[str]:
     """Check the `cards` of applications whose options are valid each alone."""
     policies = {each.name: each.policy for each in (*config.pools, *config.shared, *config.apis) if each.policy}
     scaled = {each.place: each for each in config.deployments if each.application in policies and each.name != FAMILY}
     for application, policy in policies.items():
-        for number, cards in enumerate(policy.cards):
+        for number, gpus in enumerate(policy.cards):
             at = f"{application}.autoscaling_policy.policy_kwargs.cards.{number}"
-            for name in cards.deployments:
+            for name in gpus.deployments:
                 if name not in scaled:
                     known = meant_or_all(name, scaled, others="it scales")
                     yield f"{at}.deployments has {name}, which WorkPolicy does not scale; {known}"
                     continue
                 owner = name.rpartition(".")[0]
-                if [each for each in policies[owner].cards if name in each.deployments] != [cards]:
+                if [each for each in policies[owner].cards if name in each.deployments] != [gpus]:
                     way_out = f"write this entry in the policy of {owner} too, and no other with it"
                     yield f"{at}.deployments has {name}, whose own cards differ; {way_out}"
-                yield from _deployment_faults(scaled[name], cards.deployments[name], at=name)
-            if cards.deployments.keys() <= scaled.keys():
-                yield from _count_faults(cards, scaled, at=at)
+                yield from _deployment_errors(scaled[name], gpus.deployments[name], at=name)
+            if gpus.deployments.keys() <= scaled.keys():
+                yield from _count_errors(gpus, scaled, at=at)
 
 
-def _deployment_faults(deployment: Deployment, cards: int, *, at: str) -> Iterator[str]:
+def _deployment_errors(deployment: Deployment, cards: int, *, at: str) -> Iterator[str]:
     for option in DELAYS:
         if delay := getattr(deployment.scaling, option):
             reason = "which holds up a card that the policy moves"
@@ -40,15 +40,15 @@ def _deployment_faults(deployment: Deployment, cards: int, *, at: str) -> Iterat
         yield f"{at} takes {gpus:g} GPUs a replica, but its policy's cards count {cards}; raise that"
 
 
-def _count_faults(cards: CardsArgs, scaled: Mapping[str, Deployment], *, at: str) -> Iterator[str]:
-    least = 0
+def _count_errors(gpus: GPUsArgs, scaled: Mapping[str, Deployment], *, at: str) -> Iterator[str]:
+    minimum = 0
     first = 0
-    for name, each in cards.deployments.items():
-        least += each * max(scaled[name].scaling.min_replicas, 1)
+    for name, each in gpus.deployments.items():
+        minimum += each * max(scaled[name].scaling.min_replicas, 1)
         first += each * scaled[name].first_replicas
-    given = f"{at}.count is {cards.count}"
-    if least > cards.count:
+    given = f"{at}.count is {gpus.count}"
+    if minimum > gpus.count:
         way_out = "lower min_replicas, or let stages take turns in a shared process"
-        yield f"{given}, but its deployments need {least} cards when all have work; {way_out}"
-    elif first > cards.count:
+        yield f"{given}, but its deployments need {minimum} cards when all have work; {way_out}"
+    elif first > gpus.count:
         yield f"{given}, but its deployments start on {first} cards; lower initial_replicas"

@@ -16,7 +16,7 @@ SPELLINGS = {"cpu": "CPU", "num_cpus": "CPU", "gpu": "GPU", "num_gpus": "GPU"}
 Bundle = dict[str, float]
 
 
-def placement_faults(deployment: Deployment) -> Iterator[str]:
+def placement_errors(deployment: Deployment) -> Iterator[str]:
     """Find what would put ranks on several nodes, or leave one without a GPU."""
     at = deployment.place
     bundles = deployment.placement_group_bundles
@@ -26,18 +26,18 @@ def placement_faults(deployment: Deployment) -> Iterator[str]:
     if misspelt := [name for bundle in bundles for name in bundle if name in SPELLINGS]:
         yield f"{at}.placement_group_bundles asks for {misspelt[0]}; Ray calls it {SPELLINGS[misspelt[0]]}"
     elif bundles:
-        yield from _replica_faults(bundles[0], deployment.ray_actor_options, at=at)
+        yield from _replica_errors(bundles[0], deployment.ray_actor_options, at=at)
     if len(bundles) > 1:
-        yield from _rank_faults(bundles, at=at)
+        yield from _rank_errors(bundles, at=at)
         if strategy != ONE_NODE:
             value = "missing, which means PACK" if strategy is None else strategy
             yield f"{at}.placement_group_strategy is {value}, but ranks must be on one node; set {ONE_NODE}"
     min_ranks = deployment.user_config.get("min_ranks")  # whose type is checked elsewhere
-    if isinstance(min_ranks, int) and (fault := min_ranks_fault(min_ranks, stage=deployment.name, ranks=deployment.ranks)):
-        yield f"{at}.user_config.{fault}"
+    if isinstance(min_ranks, int) and (error := min_ranks_error(min_ranks, stage=deployment.name, ranks=deployment.ranks)):
+        yield f"{at}.user_config.{error}"
 
 
-def min_ranks_fault(min_ranks: int | None, *, stage: str, ranks: int) -> str | None:
+def min_ranks_error(min_ranks: int | None, *, stage: str, ranks: int) -> str | None:
     """Return why the videos in a stage with so many ranks cannot divide them into subgroups of `min_ranks`, or None."""
     if min_ranks is None:
         return None
@@ -51,7 +51,7 @@ def min_ranks_fault(min_ranks: int | None, *, stage: str, ranks: int) -> str | N
     return None
 
 
-def _replica_faults(bundle: Bundle, options: ActorOptions, *, at: str) -> Iterator[str]:
+def _replica_errors(bundle: Bundle, options: ActorOptions, *, at: str) -> Iterator[str]:
     """Compare the replica's resources with the first bundle."""
     cpus = options.num_cpus
     gpus = options.num_gpus
@@ -62,7 +62,7 @@ def _replica_faults(bundle: Bundle, options: ActorOptions, *, at: str) -> Iterat
         yield f"{at}.ray_actor_options.num_cpus is {cpus:g}, but {first}; set at most {has:g}, or CPU: {cpus:g} in every bundle"
 
 
-def _rank_faults(bundles: list[Bundle], *, at: str) -> Iterator[str]:
+def _rank_errors(bundles: list[Bundle], *, at: str) -> Iterator[str]:
     """Check that each rank has one GPU, or none, and as much as the others: they share the work evenly."""
     for number, bundle in enumerate(bundles):
         place = f"{at}.placement_group_bundles.{number} has {_text(bundle)}"

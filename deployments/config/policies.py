@@ -8,7 +8,7 @@ from deployments.config.autoscaling import POLICY, PolicyArgs, is_ours
 from deployments.config.view import Application, Deployment, read_deployments
 
 
-def policy_faults(application: Mapping[str, Any], *, at: str, stages: Collection[str]) -> Iterator[str]:
+def policy_errors(application: Mapping[str, Any], *, at: str, stages: Collection[str]) -> Iterator[str]:
     """Check the policies of an application as it is written. `at` is its place, and `stages` name the deployments that are stages."""
     policy = application.get("autoscaling_policy")
     deployments = read_deployments(application)
@@ -20,14 +20,14 @@ def policy_faults(application: Mapping[str, Any], *, at: str, stages: Collection
         return
     if is_ours(policy.get("policy_function")):
         arguments = policy.get("policy_kwargs") or {}
-        for fault in correct(arguments, PolicyArgs):
-            yield describe(arguments, fault, PolicyArgs, at=f"{at}.autoscaling_policy.policy_kwargs")[1]
-        yield from _stage_faults([each for each in deployments if each.name in stages], at=at)
+        for error in correct(arguments, PolicyArgs):
+            yield describe(arguments, error, PolicyArgs, at=f"{at}.autoscaling_policy.policy_kwargs")[1]
+        yield from _stage_errors([each for each in deployments if each.name in stages], at=at)
     elif application.get("import_path", "").endswith(":family"):
         yield f"{at}.autoscaling_policy.policy_function is {policy.get('policy_function')!r}; the policy for a family is {POLICY}"
 
 
-def slot_faults(application: Application[Any], *, slots: float) -> Iterator[str]:
+def slot_errors(application: Application[Any], *, slots: float) -> Iterator[str]:
     """Find stages with more replicas than the dispatchers have slots for jobs: a job keeps one replica busy, so the others never work.
 
     Fewer slots than all stages' `max_replicas` together are no fault: stages seldom need their maximum at the same time.
@@ -35,12 +35,12 @@ def slot_faults(application: Application[Any], *, slots: float) -> Iterator[str]
     if application.policy is None:
         return
     for deployment in application.deployments:
-        if (most := deployment.scaling.max_replicas) is not None and most > slots:
+        if (maximum := deployment.scaling.max_replicas) is not None and maximum > slots:
             place = f"{deployment.place}.autoscaling_config.max_replicas"
-            yield f"{place} is {most}, but the dispatchers run {slots} jobs at once; lower it, or raise dispatcher.user_config.slots"
+            yield f"{place} is {maximum}, but the dispatchers run {slots} jobs at once; lower it, or raise dispatcher.user_config.slots"
 
 
-def _stage_faults(stages: list[Deployment], *, at: str) -> Iterator[str]:
+def _stage_errors(stages: list[Deployment], *, at: str) -> Iterator[str]:
     if not stages:
         yield f"{at}.autoscaling_policy has nothing to scale; give the stages autoscaling_config, or remove the policy"
     for stage in stages:

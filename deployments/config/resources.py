@@ -20,6 +20,6 @@ def lacking_resources(config: ServeConfig, available: Mapping[str, float]) -> It
     for resource, users in needs.items():
         needed, there = sum(users.values()), available.get(resource, 0)
         if needed > there + 1e-6:
-            most = [f"{name} {amount:g}" for name, amount in sorted(users.items(), key=lambda user: -user[1])]
-            shown = ", ".join([*most[:3], *["…"] * (len(most) > 3)])
+            maximum = [f"{name} {amount:g}" for name, amount in sorted(users.items(), key=lambda user: -user[1])]
+            shown = ", ".join([*maximum[:3], *["…"] * (len(maximum) > 3)])
             yield f"the config asks for {needed:g} {NOUNS.get(resource, resource)} ({shown}), and there are {there:g}"

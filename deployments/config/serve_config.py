@@ -31,11 +31,11 @@ from aiprod_components.stage_table import STAGES
 from aiprod_components.stages import stages_of
 from deployments.addresses import LOOPBACK, is_local_host
 from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY, FAMILY_BUILDER, INGRESS, MODERATOR, SHARED, SHARED_BUILDER
-from deployments.config.gpus import cards_faults
-from deployments.config.placement import placement_faults
-from deployments.config.policies import policy_faults, slot_faults
+from deployments.config.gpus import gpus_errors
+from deployments.config.placement import placement_errors
+from deployments.config.policies import policy_errors, slot_errors
 from deployments.config.settings import ApiArgs, DispatcherConfig, FamilyArgs, NoConfig, SharedArgs, SharedConfig, StageConfig
-from deployments.config.shared import coverage_faults, group_faults, shared_faults
+from deployments.config.shared import coverage_errors, group_errors, shared_errors
 from deployments.config.view import Application, Deployment, ServeConfig, name_of
 
 PRETRAINED_FILES = ("config.json",)  # every model of `transformers` has it; its other files have many names
@@ -74,8 +74,8 @@ def read_config(
     """
     file, config = _read(path, in_cluster=in_cluster)
     built = {name: _build(args) for name, args in config.families.items() if name not in elsewhere}
-    exposure = () if in_cluster else _exposure_faults(config, host=config.proxies.http_options.host or LOOPBACK)
-    _refuse(file, [*_family_faults(config, built), *exposure])
+    exposure = () if in_cluster else _exposure_errors(config, host=config.proxies.http_options.host or LOOPBACK)
+    _refuse(file, [*_family_errors(config, built), *exposure])
     return config, tuple(family for family in built.values() if isinstance(family, Family))
 
 
@@ -93,18 +93,18 @@ def _read(path: str | Path, *, in_cluster: bool) -> tuple[YamlFile, ServeConfig]
     file = read_yaml(path, refuse=ConfigError)
     if not isinstance(file.content, dict):
         raise ConfigError(f"{path} is not a Ray Serve config: it has no `applications:`; start from a copy of serve_config.yaml")
-    _refuse(file, list(_replica_faults(file.content)))
-    _refuse(file, [describe(file.content, fault, ServeDeploySchema)[1] for fault in correct(file.content, ServeDeploySchema)])
+    _refuse(file, list(_replica_errors(file.content)))
+    _refuse(file, [describe(file.content, error, ServeDeploySchema)[1] for error in correct(file.content, ServeDeploySchema)])
     if in_cluster:
         ours = [each for each in file.content["applications"] if not _is_foreign(each)]
         file.content["applications"] = ours
-    _refuse(file, list(_option_faults(file.content)))
+    _refuse(file, list(_option_errors(file.content)))
     config = ServeConfig(file.content)
-    _refuse(file, list(cards_faults(config)))
+    _refuse(file, list(gpus_errors(config)))
     return file, config
 
 
-def _replica_faults(config: Mapping[str, Any]) -> Iterator[str]:
+def _replica_errors(config: Mapping[str, Any]) -> Iterator[str]:
     """Correct each `num_replicas` that is a text and means one thing, and describe the others."""
     for application in _mappings(config.get("applications")):
         for deployment in _mappings(application.get("deployments")):
@@ -119,16 +119,16 @@ def _mappings(listed: Any) -> list[dict[str, Any]]:
     return [each for each in listed if isinstance(each, dict)] if isinstance(listed, list) else []
 
 
-def _refuse(file: YamlFile, faults: Sequence[str]) -> None:
+def _refuse(file: YamlFile, errors: Sequence[str]) -> None:
     """Raise ConfigError if there are faults. Each begins with its place, which gives its line; the same one in other places adds theirs."""
     found: dict[str, tuple[str, set[int]]] = {}
-    for fault in faults:
-        place = re.split(r"[:\s]", fault, maxsplit=1)[0].split(".")
-        alike = fault.removeprefix(".".join(place if place[-1].isdigit() else place[:-1]))
-        _, lines = found.setdefault(alike, (fault, set()))
+    for error in errors:
+        place = re.split(r"[:\s]", error, maxsplit=1)[0].split(".")
+        alike = error.removeprefix(".".join(place if place[-1].isdigit() else place[:-1]))
+        _, lines = found.setdefault(alike, (error, set()))
         lines.add(file.line_of(place))
     if found:
-        said = [f"line{'s' if len(lines) > 1 else ''} {', '.join(map(str, sorted(lines)))}: {fault}" for fault, lines in found.values()]
+        said = [f"line{'s' if len(lines) > 1 else ''} {', '.join(map(str, sorted(lines)))}: {error}" for error, lines in found.values()]
         raise ConfigError(f"{file.path}: {'; '.join(said)}")
 
 
@@ -141,26 +141,26 @@ def with_api_args(config: Mapping[str, Any], args: Mapping[str, Any]) -> dict[st
     """Return the config with these args of its API in place of its own. Raises ConfigError if they are invalid."""
     (api,) = applications_of(API_BUILDER, config)
     changed = {**api["args"], **args}
-    if faults := list(_invalid_fields(changed, ApiArgs, at="api.args")):
-        raise ConfigError("; ".join(faults))
+    if errors := list(_invalid_fields(changed, ApiArgs, at="api.args")):
+        raise ConfigError("; ".join(errors))
     return {**config, "applications": [{**each, "args": changed} if each is api else each for each in config["applications"]]}
 
 
 def check_exposure(config: ServeConfig, *, host: str) -> None:
     """Raise ConfigError if an API without keys would listen on this address and be reachable from other machines."""
-    if faults := list(_exposure_faults(config, host=host)):
-        raise ConfigError("; ".join(faults))
+    if errors := list(_exposure_errors(config, host=host)):
+        raise ConfigError("; ".join(errors))
 
 
-def _option_faults(config: dict[str, Any]) -> Iterator[str]:
+def _option_errors(config: dict[str, Any]) -> Iterator[str]:
     yield from _unknown_keys(config, ServeDeploySchema, at="config")
     yield from _unknown_keys(config.get("http_options") or {}, HTTPOptionsSchema, at="http_options")
     yield from _unknown_keys(config.get("grpc_options") or {}, gRPCOptionsSchema, at="grpc_options")
     for application in config["applications"]:
-        yield from _application_faults(application)
+        yield from _application_errors(application)
 
 
-def _application_faults(application: dict[str, Any]) -> Iterator[str]:
+def _application_errors(application: dict[str, Any]) -> Iterator[str]:
     name = name_of(application)
     yield from _unknown_keys(application, ServeApplicationSchema, at=name)
     if application["import_path"] not in BUILDERS:
@@ -182,13 +182,13 @@ def _application_faults(application: dict[str, Any]) -> Iterator[str]:
         for block, schema in BLOCKS.items():
             yield from _unknown_keys(deployment.get(block) or {}, schema, at=f"{at}.{block}")
         yield from _invalid_fields(deployment.get("user_config") or {}, deployments[deployment["name"]], at=f"{at}.user_config")
-        if faults := correct(deployment, Deployment):
+        if errors := correct(deployment, Deployment):
             is_readable = False
-            yield from (describe(deployment, fault, Deployment, at=at)[1] for fault in faults)
+            yield from (describe(deployment, error, Deployment, at=at)[1] for error in errors)
         else:
-            yield from placement_faults(Deployment.of(deployment, application=name))
+            yield from placement_errors(Deployment.of(deployment, application=name))
     if is_readable:
-        yield from policy_faults(application, at=name, stages=(*STAGES, SHARED))
+        yield from policy_errors(application, at=name, stages=(*STAGES, SHARED))
 
 
 def _build(args: FamilyArgs) -> Family | AiprodError:
@@ -204,7 +204,7 @@ def _build(args: FamilyArgs) -> Family | AiprodError:
     return family
 
 
-def _family_faults(config: ServeConfig, built: Mapping[str, Family | AiprodError]) -> Iterator[str]:
+def _family_errors(config: ServeConfig, built: Mapping[str, Family | AiprodError]) -> Iterator[str]:
     """Check that families can be built, and that the API will find them: in shared processes, or in an application of the family's name."""
     for application in config.pools:
         name = application.name
@@ -214,12 +214,12 @@ def _family_faults(config: ServeConfig, built: Mapping[str, Family | AiprodError
         elif family is not None:
             if family.name != name:
                 yield f"{name}.args.name is {family.name!r}; give the application the family's name"
-            yield from _folder_faults(family, at=f"{name}.args")
-            yield from _stage_faults(application, family)
-            if not any(map(_is_denoiser_with_ranks, application.deployments)) and (fault := family.unshared_fault):
-                yield f"{name}.args.{fault}, or give the denoiser placement_group_bundles"
-        yield from slot_faults(application, slots=config.total_slots)
-    yield from _sharing_faults(config, built)
+            yield from _folder_errors(family, at=f"{name}.args")
+            yield from _stage_errors(application, family)
+            if not any(map(_is_denoiser_with_ranks, application.deployments)) and (error := family.unshared_error):
+                yield f"{name}.args.{error}, or give the denoiser placement_group_bundles"
+        yield from slot_errors(application, slots=config.total_slots)
+    yield from _sharing_errors(config, built)
     if [api.route_prefix for api in config.apis] != ["/"]:
         yield f"exactly one application must have import_path {API_BUILDER}, with route_prefix /"
     for api in config.apis:
@@ -248,11 +248,11 @@ def _is_denoiser_with_ranks(deployment: Deployment) -> bool:
     return deployment.name in (Sample.stage, SampleRest.stage) and deployment.ranks > 1
 
 
-def _sharing_faults(config: ServeConfig, built: Mapping[str, Family | AiprodError]) -> Iterator[str]:
+def _sharing_errors(config: ServeConfig, built: Mapping[str, Family | AiprodError]) -> Iterator[str]:
     """Check the shared processes and their families."""
     for application in config.shared:
-        yield from shared_faults(application)
-        yield from slot_faults(application, slots=config.total_slots * len(application.args.families))
+        yield from shared_errors(application)
+        yield from slot_errors(application, slots=config.total_slots * len(application.args.families))
         process = application.deployment(SHARED)
         for number, args in enumerate(application.args.families):
             at = f"{application.name}.args.families.{number}"
@@ -264,29 +264,29 @@ def _sharing_faults(config: ServeConfig, built: Mapping[str, Family | AiprodErro
                 other = config.served_args[args.name]
                 yield f"{at} is {written}, but elsewhere {args.name} has {other}; write the same, or choose another name"
             elif family is not None:
-                yield from _folder_faults(family, at=at)
+                yield from _folder_errors(family, at=at)
                 stages = application.args.stages_of(family)
                 if process.ranks > 1:
-                    yield from group_faults(family, stages, at=process.place)
-                elif Sample.stage in stages and (fault := family.unshared_fault):
-                    yield f"{at}.{fault}"
+                    yield from group_errors(family, stages, at=process.place)
+                elif Sample.stage in stages and (error := family.unshared_error):
+                    yield f"{at}.{error}"
                 for stage in stages:
-                    if process.most_replicas > 1 and (fault := family.replicas_fault(stage)):
-                        yield f"{process.place} may have several replicas, and {fault}; set num_replicas: 1"
+                    if process.max_replicas > 1 and (error := family.replicas_error(stage)):
+                        yield f"{process.place} may have several replicas, and {error}; set num_replicas: 1"
     shared = {each.name: each.args for each in config.shared}
     pooled = {each.name: each.args for each in config.pools}
     for name, family in built.items():
         if isinstance(family, Family):
-            yield from coverage_faults(family, shared, pooled.get(name))
+            yield from coverage_errors(family, shared, pooled.get(name))
 
 
-def _exposure_faults(config: ServeConfig, *, host: str) -> Iterator[str]:
+def _exposure_errors(config: ServeConfig, *, host: str) -> Iterator[str]:
     for api in config.apis:
         if not is_local_host(host) and not api.args.keys:
             yield f"http_options.host is {host} while {api.name}.args.keys is off; set keys: true (--keys), or host 127.0.0.1"
 
 
-def _folder_faults(family: Family, *, at: str) -> Iterator[str]:
+def _folder_errors(family: Family, *, at: str) -> Iterator[str]:
     """Check the folders of a family; `at` is the place of its args."""
     for argument, folder, files, content in (
         ("prompt_enhancer", family.prompt_enhancer, PRETRAINED_FILES, "a language model, as `hf download` fetches it"),
@@ -307,7 +307,7 @@ def _folder_faults(family: Family, *, at: str) -> Iterator[str]:
         yield f"{at}.weights is {str(family.weights)!r}, which lacks {', '.join(lacking)}; name a folder that has them"
 
 
-def _stage_faults(application: Application[FamilyArgs], family: Family) -> Iterator[str]:
+def _stage_errors(application: Application[FamilyArgs], family: Family) -> Iterator[str]:
     """Check the options that depend on what a family's stages are."""
     for deployment in application.deployments:
         stage = deployment.name
@@ -326,9 +326,9 @@ def _stage_faults(application: Application[FamilyArgs], family: Family) -> Itera
             yield f"{at}: {fault}"
         if stage != "text_encoder" and deployment.stage_config.prompts:
             yield f"{at}.user_config.prompts: this stage encodes no prompts; move them to text_encoder"
-        if deployment.ranks > 1 and (fault := family.sharing_fault(stage)):
+        if deployment.ranks > 1 and (fault := family.sharing_error(stage)):
             yield f"{at}: {fault}"
-        if deployment.most_replicas > 1 and (fault := family.replicas_fault(stage)):
+        if deployment.max_replicas > 1 and (fault := family.replicas_error(stage)):
             yield f"{at} may have several replicas, and {fault}; set num_replicas: 1"
 
 
@@ -354,5 +354,5 @@ def _unknown_keys(record: dict[str, Any], schema: type[BaseModel], *, at: str) -
 
 
 def _invalid_fields(record: Mapping[str, Any], model: type[BaseModel], *, at: str) -> Iterator[str]:
-    for fault in correct(record, model, strict=True):
-        yield describe(record, fault, model, at=at)[1]
+    for error in correct(record, model, strict=True):
+        yield describe(record, error, model, at=at)[1]

@@ -20,7 +20,7 @@ from deployments.config.moderation import ModerationArgs
 from deployments.outgoing import OutgoingPolicy
 from deployments.scheduling.state import JOBS_PER_ROUND
 
-MOST_DAYS = 400  # of analytics
+MAX_DAYS = 400  # of analytics
 MIN_DRAFT_HOURS = 168.0  # by default; somebody must choose among drafts before one is finished
 HOST_BYTES = 2_000_000_000
 HOST = r"(?:[A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(?::[0-9]{1,5})?"  # of a URL, with its port
@@ -168,7 +168,7 @@ class AnalyticsArgs(_Strict):
     """Settings of `GET /v1/analytics`: the price of a GPU hour (default: none), and the days for which records of ended jobs are kept."""
 
     gpu_hour_price: float | None = Field(default=None, ge=0, allow_inf_nan=False)
-    kept_days: int = Field(default=MOST_DAYS, ge=1, le=MOST_DAYS)
+    kept_days: int = Field(default=MAX_DAYS, ge=1, le=MAX_DAYS)
 
 
 class ProvenanceArgs(_Strict):

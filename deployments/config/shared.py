@@ -10,7 +10,7 @@ from deployments.config.settings import FamilyArgs, SharedArgs
 from deployments.config.view import Application
 
 
-def shared_faults(application: Application[SharedArgs]) -> Iterator[str]:
+def shared_errors(application: Application[SharedArgs]) -> Iterator[str]:
     """Find the options that only pools have."""
     for deployment in application.deployments:
         place = deployment.place
@@ -23,14 +23,14 @@ def shared_faults(application: Application[SharedArgs]) -> Iterator[str]:
             yield f"{place}.ray_actor_options.num_gpus is {gpus:g}, but a process has one device; set 1, and add replicas or ranks"
 
 
-def group_faults(family: Family, stages: Sequence[str], *, at: str) -> Iterator[str]:
+def group_errors(family: Family, stages: Sequence[str], *, at: str) -> Iterator[str]:
     """Check that the ranks of a shared process have work: its samplers must take them, and without one another stage."""
     needed = [stage for stage in stages if stage in SAMPLING] or stages_on_ranks(family, stages) or stages[:1]
-    for fault in dict.fromkeys(filter(None, map(family.sharing_fault, needed))):
-        yield f"{at}: {fault}"
+    for error in dict.fromkeys(filter(None, map(family.sharing_error, needed))):
+        yield f"{at}: {error}"
 
 
-def coverage_faults(
+def coverage_errors(
     family: Family,
     processes: Mapping[str, SharedArgs],
     pooled: FamilyArgs | None,

@@ -17,8 +17,8 @@ from deployments.config.defaults import API_BUILDER, DEFAULTS, DISPATCHER, FAMIL
 from deployments.config.settings import ApiArgs, DispatcherConfig, FamilyArgs, SharedArgs, SharedConfig, StageConfig
 
 UNNAMED = "default"  # Serve's name for an application without one
-MOST_AUTO = 100  # replicas that Serve allows with `num_replicas: auto`
-LEAST_SHARE = 1e-3  # of an accelerator_type, which Ray counts so
+MAX_AUTO = 100  # replicas that Serve allows with `num_replicas: auto`
+MIN_SHARE = 1e-3  # of an accelerator_type, which Ray counts so
 HTTP_PORT = 8000
 GRPC_PORT = 9000
 
@@ -118,10 +118,10 @@ class Deployment(_Options):
         return max(self.scaling.min_replicas, self.scaling.initial_replicas) if self.is_autoscaled else int(self.num_replicas)
 
     @property
-    def most_replicas(self) -> int:
+    def max_replicas(self) -> int:
         if not self.is_autoscaled:
             return int(self.num_replicas)
-        return self.scaling.max_replicas or (MOST_AUTO if self.num_replicas == "auto" else 1)
+        return self.scaling.max_replicas or (MAX_AUTO if self.num_replicas == "auto" else 1)
 
     @property
     def ranks(self) -> int:
@@ -134,7 +134,7 @@ class Deployment(_Options):
         if bundles := self.placement_group_bundles:
             return {name: sum(each.get(name, 0) for each in bundles) for bundle in bundles for name in bundle}
         actor = self.ray_actor_options
-        kind = {f"accelerator_type:{actor.accelerator_type}": LEAST_SHARE} if actor.accelerator_type else {}
+        kind = {f"accelerator_type:{actor.accelerator_type}": MIN_SHARE} if actor.accelerator_type else {}
         return {"CPU": actor.num_cpus, "GPU": actor.num_gpus, **actor.resources, **kind}
 
     @property

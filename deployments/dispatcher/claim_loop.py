@@ -27,7 +27,7 @@ log = logger(__name__)
 
 # The next look is fair only if it sees what the last one has charged. After so long it goes on
 # without the tenants whose claims have not committed.
-PATIENCE_SECONDS = 0.2
+TIMEOUT_SECONDS = 0.2
 REMINDER_SECONDS = 60.0  # between two lines about a pause, which outlasts restarts
 
 
@@ -98,7 +98,7 @@ class ClaimLoop:
             turns = await self._look(slots, without=fruitless | busy)
             if not turns:
                 return
-            done, _ = await asyncio.wait([self._start(turn) for turn in turns], timeout=PATIENCE_SECONDS)
+            done, _ = await asyncio.wait([self._start(turn) for turn in turns], timeout=TIMEOUT_SECONDS)
             if any(task.result() for task in done):
                 fruitless.clear()
             else:

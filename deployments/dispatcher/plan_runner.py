@@ -20,7 +20,7 @@ from deployments.messages.orders import KeptStep, Order
 
 REPLICA_LOST = (RayActorError, ObjectLostError, NodeDiedError, WorkerCrashedError, ReplicaUnavailableError)
 NODE_ENDED = "node was terminated expectedly"  # Ray has no other sign of a node that got SIGTERM
-MOST_SENT_BYTES = 1_000_000_000  # of uploads, in the unanswered calls of one plan
+MAX_SENT_BYTES = 1_000_000_000  # of uploads, in the unanswered calls of one plan
 STOP_SECONDS = 30.0  # that cancelled stages have to end their current step
 
 
@@ -114,7 +114,7 @@ def _has_room(step: Step, *, beside: Iterable[Step]) -> bool:
     if not (own := _upload_bytes(step)):
         return True
     others = sum(map(_upload_bytes, beside))
-    return not others or own + others <= MOST_SENT_BYTES
+    return not others or own + others <= MAX_SENT_BYTES
 
 
 def _upload_bytes(step: Step) -> int:

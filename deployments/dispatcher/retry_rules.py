@@ -14,9 +14,9 @@ from deployments.scheduling.job_priority import JobClass
 WAIT_SECONDS = 3.0
 REPLAN_SECONDS = 0.1  # doubled for every attempt
 REPLICA_SECONDS = 1.0  # tripled for every try: a lost replica is back after two seconds and the time to load its weights
-MOST_SECONDS = 30.0
-MOST_EXCUSES = 20  # in one attempt: a call may end its replica before that can say that it begins
-MOST_PAUSES = 20  # of `refused_seconds`, between two tries
+MAX_SECONDS = 30.0
+MAX_EXCUSES = 20  # in one attempt: a call may end its replica before that can say that it begins
+MAX_PAUSES = 20  # of `refused_seconds`, between two tries
 
 
 @dataclass(frozen=True)
@@ -32,7 +32,7 @@ def retry_after(
     error: Exception, job_class: JobClass, *, attempt: int, tries: int, config: DispatcherConfig, was_bystander: bool = False
 ) -> Retry:
     """Return the next try of a job that has had so many failed `tries` before this one."""
-    if was_bystander and tries < MOST_EXCUSES:
+    if was_bystander and tries < MAX_EXCUSES:
         return Retry(REPLICA_SECONDS, counts=False, is_here=True)  # before the job that was to blame
     if isinstance(error, MissingArtifactError) and error.location is not None:
         # That result was dropped, so the next try gets further. A power cut may damage more than a job has attempts.
@@ -42,12 +42,12 @@ def retry_after(
     # Only this attempt has the video that waits for its check.
     is_here = failure is Failure.LOSS or isinstance(error, ModeratorError)
     if is_here:
-        seconds = min(REPLICA_SECONDS * 3 ** min(tries, 10), MOST_SECONDS)
+        seconds = min(REPLICA_SECONDS * 3 ** min(tries, 10), MAX_SECONDS)
     elif isinstance(error, WeightsChangedError):
         seconds = min(REPLAN_SECONDS * 2 ** min(attempt, 10), WAIT_SECONDS)
     elif failure is Failure.OBSTACLE:
         # A batch's job may try for days, and each try may compute the video again.
-        seconds = config.refused_seconds * (1 if counts else min(attempt, MOST_PAUSES))
+        seconds = config.refused_seconds * (1 if counts else min(attempt, MAX_PAUSES))
     else:
         seconds = WAIT_SECONDS
     return Retry(max(seconds, asked_pause(error)), counts, is_here)

@@ -21,10 +21,10 @@ from deployments.telemetry.traces import is_recorded, record
 
 log = logger(__name__)
 
-MOST_AT_ONCE = 128  # deliveries; a receiver that does not answer keeps its place until the timeout
+MAX_CONCURRENT = 128  # deliveries; a receiver that does not answer keeps its place until the timeout
 TIMEOUT_SECONDS = 15.0
 LEASE_SECONDS = 60.0  # for which no other dispatcher takes a delivery: the timeout, and time for the database
-MOST_TRIES = 12  # within about five hours, unless the receiver asks for longer pauses
+MAX_TRIES = 12  # within about five hours, unless the receiver asks for longer pauses
 GONE = 410  # the status by which a receiver asks for no further try of an event
 
 
@@ -45,11 +45,11 @@ class Deliverer:
         self._deliveries: set[asyncio.Task[None]] = set()
 
     async def deliver_due(self) -> int:
-        """Start to deliver the events that are due, up to MOST_AT_ONCE, and return their number without waiting for the receivers.
+        """Start to deliver the events that are due, up to MAX_CONCURRENT, and return their number without waiting for the receivers.
 
         Never raises: errors are logged, and the events are due again when their lease ends.
         """
-        if (room := MOST_AT_ONCE - len(self._deliveries)) <= 0:
+        if (room := MAX_CONCURRENT - len(self._deliveries)) <= 0:
             return 0
         try:
             due = await in_database_thread(self._outbox.claim_deliveries, room, LEASE_SECONDS)
@@ -71,7 +71,7 @@ class Deliverer:
         context, began = None if job is None else job.child(), time.time()
         reply, error = await self._post(delivery, context)
         status = None if reply is None else reply.status
-        tries = 0 if status == GONE else MOST_TRIES
+        tries = 0 if status == GONE else MAX_TRIES
         result = "delivered" if error is None else "given_up" if delivery.tries >= tries else "put_off"
         if error is None:
             await in_database_thread(self._outbox.delivered, delivery.id)

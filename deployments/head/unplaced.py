@@ -7,7 +7,7 @@ whose machines are yet to come.
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-PATIENCE_SECONDS = 30.0  # in which a replica starts where there is room; Serve does not know its node before
+TIMEOUT_SECONDS = 30.0  # in which a replica starts where there is room; Serve does not know its node before
 NAMES = {"num_cpus": "CPU", "num_gpus": "GPU"}  # options -> resources
 
 
@@ -33,7 +33,7 @@ def _reason(options: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]], *, s
     wanted = {resource: options[option] for option, resource in NAMES.items() if options.get(option)} | (options.get("resources") or {})
     if not any(all(node["Resources"].get(name, 0) >= amount for name, amount in wanted.items()) for node in candidates):
         return f"no node{pool and f' with {pool}'} has {', '.join(f'{name}: {amount:g}' for name, amount in wanted.items())}"
-    if seconds > PATIENCE_SECONDS:
+    if seconds > TIMEOUT_SECONDS:
         return (
             f"nodes{pool and f' with {pool}'} are full, or it is slow to start ({seconds:.0f} s until now); add one, or lower max_replicas"
         )

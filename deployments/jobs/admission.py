@@ -86,10 +86,12 @@ def admit(connection: Connection, job: NewJob, *, limits: QueueArgs, room: Queue
     if job.idempotency_key is not None and (known := find_by_key(connection, job.tenant, job.idempotency_key, job.body_hash)) is not None:
         return known, True
     if job.job_class is JobClass.INTERACTIVE:
-        most = limits.max_queued if own.max_queued is None else own.max_queued
-        may_be_full = own.live_bound is None or own.live_bound > most
-        if may_be_full and _count_queued(connection, job.tenant) >= most:
-            raise QueueFullError(f"queue limit reached: {most} of your videos are waiting; try again when one has started, or cancel one")
+        maximum = limits.max_queued if own.max_queued is None else own.max_queued
+        may_be_full = own.live_bound is None or own.live_bound > maximum
+        if may_be_full and _count_queued(connection, job.tenant) >= maximum:
+            raise QueueFullError(
+                f"queue limit reached: {maximum} of your videos are waiting; try again when one has started, or cancel one"
+            )
         room.take(connection)
     created_at = own.last_created_at
     max_cost = limits.max_cost_per_day if own.max_cost_per_day is None else own.max_cost_per_day
@@ -151,12 +153,12 @@ def _check_spent(connection: Connection, tenant: str, cost: float, *, hour: int,
     if math.isinf(max_cost):
         return
     spent = connection.scalar(SPENT, {"tenant": tenant, "until": hour - HOURS}) or 0.0
-    fault = f"your videos of the last {HOURS} hours cost {spent:g} and this one would cost {cost:g}, beyond your {max_cost:g}"
+    error = f"your videos of the last {HOURS} hours cost {spent:g} and this one would cost {cost:g}, beyond your {max_cost:g}"
     way_out = "ask for fewer frames, fewer steps or a smaller size"
     if cost > max_cost:
-        raise QuotaTooSmallError(f"{fault}; {way_out}", retry_after=QUOTA_RETRY_SECONDS)
+        raise QuotaTooSmallError(f"{error}; {way_out}", retry_after=QUOTA_RETRY_SECONDS)
     if spent + cost > max_cost:
-        raise QuotaError(f"{fault}; try again in some hours, or {way_out}", retry_after=QUOTA_RETRY_SECONDS)
+        raise QuotaError(f"{error}; try again in some hours, or {way_out}", retry_after=QUOTA_RETRY_SECONDS)
 
 
 def _spend(connection: Connection, job: NewJob, *, hour: int) -> None:

@@ -299,4 +299,4 @@ def _spreads(
     p50, p95 = (func.min(case((ranked.rank * 100 >= ranked.of * percent, ranked.value))) for percent in (50, 95))
     groups = [ranked[str(key.key)] for key in keys]
     found = connection.execute(select(*groups, func.count(), p50, p95).group_by(*groups))
-    return {tuple(key): Spread(count, float(half), float(most)) for *key, count, half, most in found}
+    return {tuple(key): Spread(count, float(half), float(maximum)) for *key, count, half, maximum in found}

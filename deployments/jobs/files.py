@@ -16,7 +16,7 @@ from deployments.jobs.tables import batches, files, is_unended
 from deployments.jobs.tenants import lock_tenant
 
 INPUT, OUTPUT = "batch", "batch_output"  # purposes; any other is that of a medium
-MOST_FILES = 10_000  # of a tenant
+MAX_FILES = 10_000  # of a tenant
 MONTH = 30 * 86_400  # the most seconds that a client may name, and for which a batch with expiring results is kept
 FOREVER = 50 * 365 * 86_400  # seconds; every file has a time in the tables, and a batch's must fit 32 bits
 
@@ -76,9 +76,9 @@ class FileStore:
             lock_tenant(connection, tenant)
             count, size = connection.execute(select(func.count(), func.coalesce(func.sum(files.c.bytes), 0)).where(_kept(tenant))).one()
         more, more_bytes, said = (0, 0, "") if new is None else (1, new.bytes, f" and this one {new.bytes}")
-        if count + more > MOST_FILES or size + more_bytes > self._max_bytes:
+        if count + more > MAX_FILES or size + more_bytes > self._max_bytes:
             raise QuotaError(
-                f"your {count} files have {size} bytes{said}, and the limits are {MOST_FILES} files and {self._max_bytes} bytes; "
+                f"your {count} files have {size} bytes{said}, and the limits are {MAX_FILES} files and {self._max_bytes} bytes; "
                 "delete some with DELETE /v1/files/ID",
                 field=None if new is None else "file",
                 retry_after=QUOTA_RETRY_SECONDS,

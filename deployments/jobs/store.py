@@ -40,7 +40,7 @@ from deployments.scheduling.job_priority import JobClass
 from deployments.scheduling.queue import Slots, Turn, choose_turns
 
 shown_status = case((and_(is_claimed, not_(jobs.c.begun)), QUEUED), else_=jobs.c.status)  # as `Job.shown_status`
-MOST_PARAMETERS = 10_000  # of a statement; SQLite takes 32,766
+MAX_PARAMETERS = 10_000  # of a statement; SQLite takes 32,766
 _after_keeping = Clock() + bindparam("kept_seconds", type_=Double)
 FAILURE = {"status": FAILED, "expires_at": _after_keeping}
 
@@ -416,7 +416,7 @@ def _all_named(claims: Collection[Claim]) -> dict[str, Any]:
 
 def _pages(ids: Collection[str]) -> list[list[str]]:
     every = list(ids)
-    return [every[start : start + MOST_PARAMETERS] for start in range(0, len(every), MOST_PARAMETERS)]
+    return [every[start : start + MAX_PARAMETERS] for start in range(0, len(every), MAX_PARAMETERS)]
 
 
 def _owned(tenant: str, id: str) -> ColumnElement[bool]:

@@ -51,9 +51,9 @@ class TenantStore:
         if tenant.weight is not None and not 0 < tenant.weight < math.inf:
             raise ConfigError(f"weight must be a positive number, got {tenant.weight:g}", field="weight")
         for name in ("max_queued", "max_running", "max_cost_per_day"):
-            most = math.inf if name == "max_cost_per_day" else LARGEST
-            if (value := getattr(tenant, name)) is not None and not 0 <= value <= most:
-                raise ConfigError(f"{name} must be 0 to {most:g}, got {value:g}", field=name)
+            maximum = math.inf if name == "max_cost_per_day" else LARGEST
+            if (value := getattr(tenant, name)) is not None and not 0 <= value <= maximum:
+                raise ConfigError(f"{name} must be 0 to {maximum:g}, got {value:g}", field=name)
         with self._database.write() as connection:
             PUT(connection, asdict(tenant))
 

@@ -18,7 +18,7 @@ from deployments.jobs.db.database import Database
 from deployments.jobs.records import FINAL
 from deployments.jobs.tables import api_keys, ended_jobs, ended_steps
 
-MOST_ROWS = 100_000  # of a report, which is held in memory
+MAX_ROWS = 100_000  # of a report, which is held in memory
 GROUPS = {
     "tenant": ended_jobs.c.tenant,
     "key": ended_jobs.c.key_id,
@@ -73,12 +73,12 @@ def read_usage(
 ) -> list[UsageRow]:
     """Return a row for each group, sorted. Raises InvalidRequestError if there are too many."""
     with database.read() as connection:
-        found = connection.execute(_select_sums(query).limit(MOST_ROWS + 1)).mappings().all()
+        found = connection.execute(_select_sums(query).limit(MAX_ROWS + 1)).mappings().all()
         key_names = {key.id: key.name for key in connection.execute(select(api_keys.c.id, api_keys.c.name))}
-    if len(found) > MOST_ROWS:
-        fault = f"group_by {','.join(query.group_by)} gives more than {MOST_ROWS} rows"
+    if len(found) > MAX_ROWS:
+        error = f"group_by {','.join(query.group_by)} gives more than {MAX_ROWS} rows"
         way_out = "use fewer groups, a shorter period or a filter"
-        raise InvalidRequestError(f"{fault}; {way_out}", field="group_by")
+        raise InvalidRequestError(f"{error}; {way_out}", field="group_by")
     columns = columns_of(query.group_by)
 
     def describe(sums: Mapping[Any, Any]) -> UsageRow:

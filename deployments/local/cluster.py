@@ -227,9 +227,9 @@ def main() -> None:
         (beside / LOGS).symlink_to(logs)
         if "--dashboard" in options:
             threading.Thread(target=_share_targets, args=[logs.parents[1] / TARGETS.name], daemon=True).start()
-        if faults := list(lacking_resources(ServeConfig(settings), ray.cluster_resources())):
-            _write_reason(beside, f"{'; '.join(faults)}; {FITTING}")
-            sys.exit("; ".join(faults))
+        if errors := list(lacking_resources(ServeConfig(settings), ray.cluster_resources())):
+            _write_reason(beside, f"{'; '.join(errors)}; {FITTING}")
+            sys.exit("; ".join(errors))
         wait_for_worker(logs)
         with lasting_objects():
             from ray.serve.scripts import cli

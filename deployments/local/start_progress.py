@@ -14,7 +14,7 @@ from aiprod_components.files.digests import hashed_bytes
 
 PROGRESS_FILE = "AIPROD_START_PROGRESS"  # the variable that names the file
 SECONDS = 5.0
-LEAST_BYTES = 2_000_000  # in that time; a waiting process moves fewer
+MIN_BYTES = 2_000_000  # in that time; a waiting process moves fewer
 BLOCK = 512  # bytes, in which the system counts reads and writes
 
 
@@ -26,7 +26,7 @@ def reporting_progress() -> Iterator[None]:
     def watch(before: int) -> None:
         while not ended.wait(SECONDS):
             moved = _moved_bytes()
-            if moved - before >= LEAST_BYTES:
+            if moved - before >= MIN_BYTES:
                 _report()
             before = moved
 

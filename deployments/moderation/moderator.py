@@ -25,7 +25,7 @@ from deployments.telemetry.setup import start
 
 Items = Iterator[tuple[str, Item]]  # each with what a message calls it
 
-MOST_REMEMBERED = 4096  # scored items
+MAX_REMEMBERED = 4096  # scored items
 
 
 class Moderator(Stoppable):
@@ -105,7 +105,7 @@ class Moderator(Stoppable):
             scores = await self._scorers[kind].score(item)
         if key is not None:
             self._remembered[key] = scores
-            if len(self._remembered) > MOST_REMEMBERED:
+            if len(self._remembered) > MAX_REMEMBERED:
                 del self._remembered[next(iter(self._remembered))]
         return scores
 
@@ -113,8 +113,8 @@ class Moderator(Stoppable):
         for number, prompt in enumerate(call.prompts):
             yield "a later prompt" if number else "the prompt", prompt
         for upload in call.uploads:
-            for at, picture in sample_upload(upload, per_second=self._per_second, seconds=call.seconds):
-                yield "an uploaded picture" if isinstance(upload, Picture) else f"an uploaded video at {at:.1f} s", picture
+            for at, image in sample_upload(upload, per_second=self._per_second, seconds=call.seconds):
+                yield "an uploaded picture" if isinstance(upload, Picture) else f"an uploaded video at {at:.1f} s", image
 
     def _frames(self, file: Any) -> Items:
         """Yield frames of the very bytes that clients would get."""
@@ -122,8 +122,8 @@ class Moderator(Stoppable):
             data, media_type = self._artifacts.get(file_key(file.prefix, "video")), file.files["video"][0]
         else:
             data, media_type = file.data, "image/webp" if isinstance(file, Picture) else "video/mp4"
-        for at, picture in sample_made(data, media_type, per_second=self._per_second):
-            yield f"the frame at {at:.1f} s", picture
+        for at, image in sample_made(data, media_type, per_second=self._per_second):
+            yield f"the frame at {at:.1f} s", image
 
 
 def _digest(item: Item) -> bytes:

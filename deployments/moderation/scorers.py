@@ -177,9 +177,9 @@ class ServerScorer:
         return _busy(seconds)
 
 
-def _image_input(picture: Image.Image) -> dict[str, Any]:
+def _image_input(image: Image.Image) -> dict[str, Any]:
     file = io.BytesIO()
-    picture.save(file, "JPEG", quality=90)
+    image.save(file, "JPEG", quality=90)
     return {"type": "image_url", "image_url": {"url": f"data:image/jpeg;base64,{base64.b64encode(file.getvalue()).decode()}"}}
 
 

@@ -46,14 +46,14 @@ class Health:
 
     @property
     def state(self) -> State:
-        if self.find_fault() is not None:
+        if self.find_error() is not None:
             return State.BROKEN
         return State.SERVING if self._update is None else State.UPDATING
 
-    def find_fault(self) -> str | None:
+    def find_error(self) -> str | None:
         """Return why the replica is broken, or None. Call it from any thread."""
-        if self._reason is None and (fault := next(filter(None, (find() for find in self.faults)), None)):
-            self.break_down(f"is broken: {fault}")
+        if self._reason is None and (error := next(filter(None, (find() for find in self.faults)), None)):
+            self.break_down(f"is broken: {error}")
         return self._reason
 
     def break_down(self, what: str) -> None:
@@ -66,7 +66,7 @@ class Health:
         self._refuse_work(reason)
 
     def refuse_if_broken(self) -> None:
-        if (reason := self.find_fault()) is not None:
+        if (reason := self.find_error()) is not None:
             raise NotReadyError(reason)
 
     @asynccontextmanager
@@ -116,5 +116,5 @@ class Health:
 
     def _look(self) -> None:
         self._set_timer()
-        if self.find_fault() is None:
+        if self.find_error() is None:
             self._look_for_hang()

@@ -11,7 +11,7 @@ from deployments.config.settings import StageConfig
 from deployments.local.start_progress import reporting_progress
 from deployments.replica.execution.stage_thread import StageThread
 from deployments.replica.gpu.out_of_memory import load_error
-from deployments.replica.gpu.residency import Card
+from deployments.replica.gpu.residency import GPU
 from deployments.replica.weight_swap import SwappableStage
 from deployments.server_events import StageState, send_event
 from deployments.start_retries import patiently
@@ -20,7 +20,7 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 
-def load_stages(stages: Sequence[SwappableStage], config: StageConfig | None, *, thread: StageThread, card: Card) -> None:
+def load_stages(stages: Sequence[SwappableStage], config: StageConfig | None, *, thread: StageThread, card: GPU) -> None:
     """Load each stage with the weights that `config` names, so that the family's are not loaded first."""
     config = config or StageConfig()
     granted = thread.submit(torch.get_num_threads).result()  # Ray sets as many as the replica has CPUs
@@ -31,11 +31,11 @@ def load_stages(stages: Sequence[SwappableStage], config: StageConfig | None, *,
     thread.submit(_use_threads, granted).result()
 
 
-def _configured_threads(config: StageConfig, card: Card) -> int:
+def _configured_threads(config: StageConfig, gpu: GPU) -> int:
     if config.threads != "auto":
         return config.threads
     # On a CPU the thread lowers its priority after loading, which threads that it has started before would not inherit.
-    return 1 if card.is_cpu else usable_cores()
+    return 1 if gpu.is_cpu else usable_cores()
 
 
 def _use_threads(count: int) -> None:
@@ -43,7 +43,7 @@ def _use_threads(count: int) -> None:
         torch.set_num_threads(count)
 
 
-def _load(stage: SwappableStage, weights: str | None, *, thread: StageThread, card: Card) -> None:
+def _load(stage: SwappableStage, weights: str | None, *, thread: StageThread, card: GPU) -> None:
     log.info("stage %s/%s is loading", stage.family.name, stage.name)
     shown_name = f"{stage.family.name}/{stage.name}"
     send_event(StageState(shown_name, is_ready=False))

@@ -9,8 +9,8 @@ from aiprod_components.errors import CancelledError
 from aiprod_components.stages.base import Preview
 
 REPORT_SECONDS = 0.5  # between two reports of one call, at least
-SHARE, MOST_SECONDS = 0.1, 5.0  # of the work so far, between two reports that nobody watches
-MOST_MARKS = 8  # in the trace of a call
+SHARE, MAX_SECONDS = 0.1, 5.0  # of the work so far, between two reports that nobody watches
+MAX_MARKS = 8  # in the trace of a call
 
 
 class CallProgress:
@@ -68,7 +68,7 @@ class CallProgress:
         if total:
             self.share_left = 1 - done / total
         is_new = not self.marks or self.marks[-1][1] != done  # what waits for another server says the same again and again
-        if total and is_new and done * MOST_MARKS // total > (done - 1) * MOST_MARKS // total:
+        if total and is_new and done * MAX_MARKS // total > (done - 1) * MAX_MARKS // total:
             self.marks.append((self._first, done, total, time.time()))
             self._first = done + 1
         self.check(f"after step {done} of {total}")
@@ -81,4 +81,4 @@ class CallProgress:
         """Whether the next step will be reported."""
         if self.is_watched:
             return self._report is not None and time.monotonic() - self._reported_at >= REPORT_SECONDS
-        return self.worked() - self._reported_work >= min(max(REPORT_SECONDS, SHARE * self._reported_work), MOST_SECONDS)
+        return self.worked() - self._reported_work >= min(max(REPORT_SECONDS, SHARE * self._reported_work), MAX_SECONDS)

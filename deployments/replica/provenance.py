@@ -41,7 +41,7 @@ class Signer:
             signer = c2pa.Signer.from_info(c2pa.C2paSignerInfo(algorithm, chain, secret, None))
             self._context = c2pa.Context.from_dict(SETTINGS, signer=signer)
             # C2PA checks a certificate when it signs: better now than with the first video.
-            self._signed(_small_picture(), "image/png", Publish("", "test", "none", "none"))
+            self._signed(_small_image(), "image/png", Publish("", "test", "none", "none"))
         except c2pa.C2paError as error:
             raise ConfigError(
                 f"provenance: C2PA does not sign with {certificate} ({error}); its key usage must be digital signature, and its extended "
@@ -102,10 +102,10 @@ def _check_chain(chain: bytes, file: Path) -> x509.Certificate:
     return certificates[0]
 
 
-def _small_picture() -> bytes:
-    picture = io.BytesIO()
-    Image.new("RGB", (8, 8)).save(picture, "png")
-    return picture.getvalue()
+def _small_image() -> bytes:
+    image = io.BytesIO()
+    Image.new("RGB", (8, 8)).save(image, "png")
+    return image.getvalue()
 
 
 def _private(secret: bytes, file: Path) -> PrivateKeyTypes:

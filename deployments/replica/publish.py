@@ -1,7 +1,7 @@
 """a finished video -> signed, and put into the artifact store with a thumbnail and a sprite sheet; a sound has no pictures"""
 
 from aiprod_components.media.output.thumbnails import thumbnail_and_sheet
-from aiprod_components.values import SOUND_TYPES, Video
+from aiprod_components.values import AUDIO_TYPES, Video
 from deployments.messages.orders import Publish, Published
 from deployments.replica.signature import sign_video
 from deployments.storage.artifacts import ArtifactStore, file_key
@@ -12,14 +12,14 @@ def publish(video: Video, *, store: ArtifactStore, to: Publish) -> Published:
     data = video.data
     if to.provenance is not None:
         data = sign_video(data, video.media_type, to=to, by=to.provenance)
-    files = {**_pictures(video), "video": (video.media_type, data)}
+    files = {**_images(video), "video": (video.media_type, data)}
     store.put_lasting({file_key(to.prefix, name): file for name, file in files.items()})
     sizes = {name: (kind, len(content)) for name, (kind, content) in files.items()}
     return Published(to.prefix, sizes, video.frames_digest, video.findings, video.quality)
 
 
-def _pictures(video: Video) -> dict[str, tuple[str, bytes]]:
-    if video.media_type in SOUND_TYPES.values():
+def _images(video: Video) -> dict[str, tuple[str, bytes]]:
+    if video.media_type in AUDIO_TYPES.values():
         return {}
     thumbnail, sheet = video.thumbnails or thumbnail_and_sheet(video.data, video.media_type)
     return {"thumbnail": ("image/webp", thumbnail), "spritesheet": ("image/jpeg", sheet)}

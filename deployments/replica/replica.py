@@ -20,8 +20,8 @@ from aiprod_components.kernels.freed_memory import keep_freed_memory
 from aiprod_components.stages import stages_on_ranks
 from aiprod_components.stages.base import NotedStage
 from aiprod_components.stages.distributed.rank_group import OneGroup, Ranks
-from deployments.config.defaults import DISPATCHER, MOST_TOGETHER, SHARED
-from deployments.config.placement import min_ranks_fault
+from deployments.config.defaults import DISPATCHER, MAX_TOGETHER, SHARED
+from deployments.config.placement import min_ranks_error
 from deployments.config.settings import FamilyArgs, SharedArgs, SharedConfig, StageConfig
 from deployments.failures import Failure, failure_of
 from deployments.head.cluster import RAY, Cluster
@@ -37,7 +37,7 @@ from deployments.replica.execution.suspects import Isolation
 from deployments.replica.gpu.device import granted_device, granted_host_share, granted_room, has_neighbours
 from deployments.replica.gpu.lost_device import describe_loss, is_device_lost
 from deployments.replica.gpu.out_of_memory import call_error
-from deployments.replica.gpu.residency import Card
+from deployments.replica.gpu.residency import GPU
 from deployments.replica.health import LOOK_SECONDS, State
 from deployments.replica.loader import load_stages
 from deployments.replica.preset_prompts import PresetPrompts
@@ -73,10 +73,10 @@ class Replica:
         device, ranks = granted_device(), ranks_here()
         count = 1 if ranks is None else ranks.count
         host_share = min(count * granted_host_share(device), 1.0)  # no other rank moves weights
-        self._card = Card(device, has_neighbours=has_neighbours(), host_share=host_share)
-        self._thread = StageThread(name, self._card, ranks=count)
+        self._gpu = GPU(device, has_neighbours=has_neighbours(), host_share=host_share)
+        self._thread = StageThread(name, self._gpu, ranks=count)
         self._gpus = 0 if device.type == "cpu" else count
-        self._usual_batch = self._thread.sizes.most = MOST_TOGETHER if self._gpus == 1 else 1
+        self._usual_batch = self._thread.sizes.most = MAX_TOGETHER if self._gpus == 1 else 1
         if not self._gpus:
             keep_freed_memory()
         room = partial(granted_room, process=stages, device=device, ranks=count)
@@ -86,7 +86,7 @@ class Replica:
         ]
         self._presets = {stage: PresetPrompts(stage) for stage in self._stages}
         configured = _read_user_config(self._config)
-        load_stages(self._stages, configured, thread=self._thread, card=self._card)
+        load_stages(self._stages, configured, thread=self._thread, card=self._gpu)
         # After loading, which at a low priority would not end in time on a busy machine.
         if not self._gpus and configured is not None and configured.threads == "auto":
             self._thread.submit(yield_to_later_stages, [stage.name for stage in self._stages])
@@ -158,7 +158,7 @@ class Replica:
 
     async def record_routing_stats(self) -> dict[str, Any]:
         """Tell the callers' routers of this replica's load. Serve asks for it every few seconds."""
-        unloaded = frozenset(stage.place for stage in self._stages if not self._card.has_weights(stage.place))
+        unloaded = frozenset(stage.place for stage in self._stages if not self._gpu.has_weights(stage.place))
         work = sum(call.work_left for call in self._calls)
         return Load(len(self._calls), work, self._last_loras, unloaded).to_stats()
 
@@ -192,8 +192,8 @@ class Replica:
 
     def set_values(self, config: StageConfig) -> None:
         subgroups = self._thread.subgroups
-        if fault := min_ranks_fault(config.min_ranks, stage=self._name, ranks=subgroups.count):
-            raise ConfigError(f"stage {self._name}: user_config.{fault}")
+        if error := min_ranks_error(config.min_ranks, stage=self._name, ranks=subgroups.count):
+            raise ConfigError(f"stage {self._name}: user_config.{error}")
         subgroups.min_ranks = config.min_ranks or subgroups.count
         self._thread.sizes.most = config.batch or self._usual_batch
         self._thread.watchdog.config = config
@@ -206,7 +206,7 @@ class Replica:
         for stage in (each for each in self._stages if each.name == EncodePrompt.stage):
             presets = self._presets[stage]
             for call in presets.choose(config.prompts):
-                encode = partial(self._card.run, stage.place, partial(presets.encode, call), call=call)
+                encode = partial(self._gpu.run, stage.place, partial(presets.encode, call), call=call)
                 await asyncio.wrap_future(self._thread.submit_between_steps(encode))
 
     def _publish_weights(self, asked: Any, fault: str | None = None) -> None:
@@ -223,7 +223,7 @@ class Replica:
                 log.warning("stage %s could not publish which weights it has: %s", stage.name, error)
 
     async def check_health(self) -> None:
-        if (reason := self._health.find_fault()) is not None:
+        if (reason := self._health.find_error()) is not None:
             raise RuntimeError(reason)
 
     def __del__(self) -> None:
@@ -276,7 +276,7 @@ class SharedReplica(Replica):
 
     async def swaps(self) -> int:
         """Return how often the device has changed its model since the start."""
-        return self._card.swaps
+        return self._gpu.swaps
 
     def set_values(self, config: StageConfig) -> None:
         assert isinstance(config, SharedConfig)

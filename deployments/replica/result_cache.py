@@ -23,7 +23,7 @@ log = logger(__name__)
 HAND_OVER_SECONDS = 0.025
 FILE_SECONDS, BYTES_A_SECOND = 0.002, 1e9  # what it takes to write, index and later remove a result
 WRITERS = 4  # of results: a bucket takes tens of milliseconds for each
-MOST_UNWRITTEN_BYTES = 500_000_000  # of results that wait for a slow store
+MAX_UNWRITTEN_BYTES = 500_000_000  # of results that wait for a slow store
 
 Content = Callable[[], bytes | memoryview]  # makes a file, in the thread that writes it
 
@@ -75,7 +75,7 @@ class StepCache:
         """
         # Without receipts, as it will be read from the store: they are this job's, not those of another that finds the result.
         self._remember(job.location, replace(sealed, receipts=()))
-        if self._unwritten_bytes > MOST_UNWRITTEN_BYTES and not job.draft.lasts:
+        if self._unwritten_bytes > MAX_UNWRITTEN_BYTES and not job.draft.lasts:
             log.warning("%s is not kept: %d bytes of results still wait for the store", job.location, self._unwritten_bytes)
             skipped = Future[int]()
             skipped.set_result(0)

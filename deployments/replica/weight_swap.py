@@ -14,7 +14,7 @@ from aiprod_components.families.stage_weights import fetch_stage_weights, with_w
 from aiprod_components.stages import make_stage
 from aiprod_components.stages.base import SharedStage
 from aiprod_components.stages.distributed.rank_group import Ranks
-from aiprod_components.stages.gpu_check import check_card
+from aiprod_components.stages.gpu_check import check_gpu
 from aiprod_components.warm_up import warm_up
 
 
@@ -102,7 +102,7 @@ class SwappableStage:
             memory.empty_cache()
 
     def _make(self, family: Family) -> Any:
-        check_card(family, self.name, self._device)
+        check_gpu(family, self.name, self._device)
         placed = family if self._room is None else replace(family, room=self._room)
         try:
             stage = make_stage(self.name, placed, device=self._device, ranks=self._ranks)

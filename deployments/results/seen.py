@@ -21,8 +21,8 @@ def source_chunks(plan: Plan, request: VideoRequest, family: Family) -> tuple[st
     count = len(source.spans(family))
     calls = {step.name: step.call for step in plan.steps}
     video = cast(DecodeVideo, calls[plan.output])
-    sound = calls[video.sound.step] if isinstance(video.sound, Ref) else None
-    heard = sound.clips if isinstance(sound, DecodeAudio) else ()
+    audio = calls[video.sound.step] if isinstance(video.sound, Ref) else None
+    heard = audio.clips if isinstance(audio, DecodeAudio) else ()
     return tuple(cast(Ref[Any], clip).step for clip in (*video.clips[:count], *heard[:count]))
 
 

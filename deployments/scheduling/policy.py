@@ -22,7 +22,7 @@ from deployments.scheduling.state import Account, Device, History, Round, Served
 
 SLICE_SECONDS = 0.5  # of lead before a job is interrupted: that moves states and changes LoRAs
 LINGER_SECONDS = 1.0  # that a shared device waits for the next call, which is on its way
-PATIENCE_SECONDS = 30.0
+TIMEOUT_SECONDS = 30.0
 PATIENCE_MOVES = 10  # so that exchanges of weights take about a tenth of the time at most
 
 W = TypeVar("W", bound=Waiting)
@@ -52,7 +52,7 @@ def choose(
     first, *others = calls
     if device.is_shared and _lingers(first, history.last, device, changes_family=changes_family, now=now):
         return [], history
-    sharing = [call for call in others if _lead_over(call, first, after) <= _patience(device)]
+    sharing = [call for call in others if _lead_over(call, first, after) <= _timeout(device)]
     return [first, *sharing], after
 
 
@@ -126,13 +126,13 @@ def level_leads(calls: Sequence[Waiting], history: History) -> History:
 
     So a tenant saves nothing up while it is away, and owes nothing for having used an idle device.
     """
-    least = min(_lead_of(call, history) for call in calls)
+    minimum = min(_lead_of(call, history) for call in calls)
     leads = dict[Account, float]()
     for (job_class, tenant), lead in history.leads.items():
         if job_class != calls[0].standing.job_class:
             leads[job_class, tenant] = lead
-        elif lead > least:
-            leads[job_class, tenant] = lead - least
+        elif lead > minimum:
+            leads[job_class, tenant] = lead - minimum
     return replace(history, leads=leads)
 
 
@@ -171,7 +171,7 @@ def _is_in_round(call: Waiting, history: History, device: Device) -> bool:
     if family_of(call.place) != history.round.family:
         return False
     has_room = len(history.round.jobs) < device.jobs_per_round
-    is_ahead = _lead_of(call, history) * call.standing.weight > _patience(device)
+    is_ahead = _lead_of(call, history) * call.standing.weight > _timeout(device)
     return call.job in history.round.jobs or (has_room and not is_ahead)
 
 
@@ -179,7 +179,7 @@ def _prefer_loaded(calls: list[W], history: History, device: Device, *, now: flo
     """Return the calls of the loaded stages, or those of the stage whose turn it is to be loaded."""
     loaded = [call for call in calls if call.place not in device.unloaded]
     others = [call for call in calls if call.place in device.unloaded]
-    due = now - _patience(device)
+    due = now - _timeout(device)
     overdue = [call for call in others if max(call.since, device.moved_at) <= due]
     if loaded and not overdue:
         return loaded
@@ -216,9 +216,9 @@ def _lingers(call: Waiting, last: Served | None, device: Device, *, changes_fami
     return call.standing.job_class > last.job_class
 
 
-def _patience(device: Device) -> float:
+def _timeout(device: Device) -> float:
     """Return the seconds for which throughput may go before fairness."""
-    return max(PATIENCE_SECONDS, PATIENCE_MOVES * device.move_seconds)
+    return max(TIMEOUT_SECONDS, PATIENCE_MOVES * device.move_seconds)
 
 
 def _lead_over(call: Waiting, other: Waiting, history: History) -> float:

@@ -11,9 +11,9 @@ from deployments.service.parsing.body import MAX_BYTES
 ENDPOINT = "/v1/videos"
 IMAGES_ENDPOINT = "/v1/images/generations"
 # The limits of a file, as with OpenAI.
-MOST_LINES = 50_000
+MAX_LINES = 50_000
 MOST_BYTES = 200_000_000
-MOST_BLANK = 4 * MOST_LINES
+MAX_BLANK = 4 * MAX_LINES
 EXAMPLE = '{"custom_id": "ball", "method": "POST", "url": "/v1/videos", "body": {"prompt": "a red ball"}}'
 
 
@@ -28,10 +28,10 @@ def copy_lines(source: IO[bytes], target: IO[bytes]) -> int:
         count += bool(data.strip())
         if len(line) > MAX_BYTES or len(data) > MAX_BYTES:
             raise InvalidRequestError(f"file: line {number} has more than {MAX_BYTES} bytes; send smaller media", field="file")
-        if count > MOST_LINES:
-            raise InvalidRequestError(f"file has more than {MOST_LINES} requests; split it into several batches", field="file")
-        if number - count > MOST_BLANK:
-            raise InvalidRequestError(f"file has more than {MOST_BLANK} blank lines; leave them out", field="file")
+        if count > MAX_LINES:
+            raise InvalidRequestError(f"file has more than {MAX_LINES} requests; split it into several batches", field="file")
+        if number - count > MAX_BLANK:
+            raise InvalidRequestError(f"file has more than {MAX_BLANK} blank lines; leave them out", field="file")
         target.write(data)
     if not count:
         raise InvalidRequestError(f"file has no requests; write one on each line, such as {EXAMPLE}", field="file")

@@ -14,9 +14,9 @@ from aiprod_components.media.readers.video_probe import MAX_BYTES
 from aiprod_components.pipelines.request.field_errors import explain
 from deployments.jobs.batches import NewBatch
 from deployments.jobs.db.threads import in_database_thread
-from deployments.jobs.files import INPUT, MOST_FILES, OUTPUT, NewFile, new_file_id
+from deployments.jobs.files import INPUT, MAX_FILES, OUTPUT, NewFile, new_file_id
 from deployments.service.auth import Caller
-from deployments.service.batch_input import MOST_LINES, copy_lines
+from deployments.service.batch_input import MAX_LINES, copy_lines
 from deployments.service.content import Content
 from deployments.service.documents.batches import (
     Batch,
@@ -39,8 +39,8 @@ from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
 
 JSON_LINES, BYTES = "application/jsonl", "application/octet-stream"
-MOST_RESULTS = 100  # on a page
-MOST_UPLOADS = 16  # of a tenant at a time
+MAX_RESULTS = 100  # on a page
+MAX_UPLOADS = 16  # of a tenant at a time
 LONGEST_NAME = 255  # of a file
 
 Fields = TypeVar("Fields", bound=BaseModel)
@@ -58,8 +58,8 @@ class BatchService:
     @contextmanager
     def reserve_upload(self, caller: Caller) -> Iterator[CountBytes]:
         """Count an upload while it is on this machine's disk. Raises RateLimitedError when the tenant has too many."""
-        if self._uploads[caller.tenant] >= MOST_UPLOADS:
-            raise RateLimitedError(f"{MOST_UPLOADS} of your files are being uploaded; try again when one is stored")
+        if self._uploads[caller.tenant] >= MAX_UPLOADS:
+            raise RateLimitedError(f"{MAX_UPLOADS} of your files are being uploaded; try again when one is stored")
         self._uploads[caller.tenant] += 1
         try:
             with self._room.hold(caller.tenant) as count:
@@ -98,9 +98,9 @@ class BatchService:
         return file_object(await in_database_thread(self._storage.files.get, caller.tenant, file_id))
 
     async def list_files(
-        self, *, caller: Caller, after: str | None = None, limit: int = MOST_FILES, order: str = "desc", purpose: str | None = None
+        self, *, caller: Caller, after: str | None = None, limit: int = MAX_FILES, order: str = "desc", purpose: str | None = None
     ) -> Page[File]:
-        check_page(after, limit, order, most=MOST_FILES)
+        check_page(after, limit, order, most=MAX_FILES)
         found, has_more = await in_database_thread(self._storage.files.page, caller.tenant, after, limit, order, purpose)
         return page_of(list(map(file_object, found)), has_more=has_more)
 
@@ -155,10 +155,10 @@ class BatchService:
 
     async def results(self, batch_id: str, *, caller: Caller, after: int = 0) -> BatchResults:
         """Return the next results of a batch that runs; none once it has ended, since its lines are then being deleted."""
-        if not 0 <= after <= MOST_LINES:
-            raise InvalidRequestError(f"after must be 0 to {MOST_LINES}, got {after}", field="after")
+        if not 0 <= after <= MAX_LINES:
+            raise InvalidRequestError(f"after must be 0 to {MAX_LINES}, got {after}", field="after")
         store = self._storage.batches
-        found = await in_database_thread(store.results, batch_id, after, MOST_RESULTS)
+        found = await in_database_thread(store.results, batch_id, after, MAX_RESULTS)
         batch = await in_database_thread(store.get, caller.tenant, batch_id)
         return {"object": "list", "data": found if batch.ended_at is None else []}
 

@@ -33,7 +33,7 @@ def list_models(reader: RequestReader) -> dict[str, Any]:
     `unavailable` lists configured families that cannot be served, with the reason.
     """
     data = [describe_family(family, reader) for family in reader.families.values()]
-    return {"object": "list", "data": data, "unavailable": [{"id": name, "reason": fault} for name, fault in reader.faults.items()]}
+    return {"object": "list", "data": data, "unavailable": [{"id": name, "reason": error} for name, error in reader.faults.items()]}
 
 
 def name_only_model(reader: RequestReader) -> ModelInfo:
@@ -89,7 +89,7 @@ def _abilities(family: Family) -> Abilities:
         "control": controls_of(family),
         "camera": list(cameras_of(family)),
         "double_frame_rate": family.has(TEMPORAL),
-        "keep_sound": family.makes_sound,
+        "keep_sound": family.makes_audio,
         "enhance_prompt": family.prompt_enhancer is not None,
     }
 

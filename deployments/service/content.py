@@ -13,7 +13,7 @@ from aiprod_components.errors import (
     NotFoundError,
 )
 from aiprod_components.pipelines.features.moderation import VIDEO_CHECK
-from aiprod_components.values import SOUND_TYPES
+from aiprod_components.values import AUDIO_TYPES
 from deployments.jobs.records import COMPLETED, LIVE, Job
 from deployments.service.auth import Link
 from deployments.service.documents.videos import requested_of
@@ -106,7 +106,7 @@ def _locate(job: Job, variant: str, *, must_be_checked: bool) -> tuple[str, str]
         raise not_completed(job, field="video_id")
     if variant not in (files := job.output["files"]):
         raise NotFoundError(f"video {job.id} is a sound file and has no {variant}; leave variant out to get the sound", field="variant")
-    if must_be_checked and files["video"][0] not in SOUND_TYPES.values() and not _has_passed(job):
+    if must_be_checked and files["video"][0] not in AUDIO_TYPES.values() and not _has_passed(job):
         way_out = "ask for it again with the same seed, or remix it with the same prompt"
         raise ConflictError(f"video {job.id} was made before moderation was turned on, and is not shown; {way_out}", field="video_id")
     return file_key(job.output["prefix"], variant), files[variant][0]

@@ -15,8 +15,8 @@ from deployments.jobs.store import JobStore
 from deployments.service.documents.videos import Video, video_object
 from deployments.service.watcher import Watcher
 
-MOST_IN_FLIGHT = 1000  # ids of one HTTP request; results that one gRPC stream may owe its client
-MOST_ANSWERED = 100  # videos in one answer: gRPC clients take 4 MB
+MAX_IN_FLIGHT = 1000  # ids of one HTTP request; results that one gRPC stream may owe its client
+MAX_ANSWERED = 100  # videos in one answer: gRPC clients take 4 MB
 LONGEST_ID = 128
 VIDEO_ID = re.compile(r"video_\w{32}", re.ASCII)
 
@@ -25,7 +25,7 @@ class EndedVideos(TypedDict):
     """What became of the video jobs that were waited for. Both lists are empty if none has ended in time."""
 
     ended: Annotated[
-        list[Video], Field(description=f"Completed, failed or cancelled videos: the {MOST_ANSWERED} that ended first, at most.")
+        list[Video], Field(description=f"Completed, failed or cancelled videos: the {MAX_ANSWERED} that ended first, at most.")
     ]
     missing: Annotated[list[str], Field(description="The ids of which you have no video.")]
 
@@ -46,9 +46,9 @@ class Followed:
 
     def add(self, ids: Sequence[str]) -> None:
         """Follow these jobs too. Raises InvalidRequestError."""
-        if not 1 <= len(ids) <= MOST_IN_FLIGHT:
+        if not 1 <= len(ids) <= MAX_IN_FLIGHT:
             raise InvalidRequestError(
-                f"ids must have 1 to {MOST_IN_FLIGHT} ids, got {len(ids)}; send more when some have ended", field="ids"
+                f"ids must have 1 to {MAX_IN_FLIGHT} ids, got {len(ids)}; send more when some have ended", field="ids"
             )
         if len(longest := max(ids, key=len)) > LONGEST_ID:
             raise InvalidRequestError(f"ids has a text of {len(longest)} characters; send ids such as video_0123…", field="ids")
@@ -61,12 +61,12 @@ class Followed:
         self._watcher.unfollow(self._ids, self._mark_due)
 
     async def take(self) -> EndedVideos:
-        """Return up to MOST_ANSWERED jobs that have ended, and those that do not exist."""
+        """Return up to MAX_ANSWERED jobs that have ended, and those that do not exist."""
         due = [job_id for job_id in self._ids if job_id in self._due]
         self._due.clear()
         valid = list(filter(VIDEO_ID.fullmatch, due))
-        jobs, known = await in_database_thread(self._jobs.ended_among, self._tenant, valid, MOST_ANSWERED)
-        if len(jobs) == MOST_ANSWERED:  # more may have ended
+        jobs, known = await in_database_thread(self._jobs.ended_among, self._tenant, valid, MAX_ANSWERED)
+        if len(jobs) == MAX_ANSWERED:  # more may have ended
             self._due.update(due)
         missing = [job_id for job_id in due if job_id not in known]
         self._forget([*(job.id for job in jobs), *missing])

@@ -9,7 +9,7 @@ from deployments.jobs.records import Job
 from deployments.service.auth import Caller
 from deployments.service.documents.images import Image, Images, describe_image, describe_images
 from deployments.service.parsing.body import Body
-from deployments.service.parsing.image_requests import ImageFields, picture_errors
+from deployments.service.parsing.image_requests import ImageFields, image_errors
 from deployments.service.sync_requests import created_for_waiting
 from deployments.service.videos import VideoService
 
@@ -20,7 +20,7 @@ async def make_images(service: VideoService, bodies: list[Body], *, caller: Call
         ids: list[str] = []
         for number, body in enumerate(bodies):
             key = idempotency_key and hashlib.sha256(f"image {number} {idempotency_key}".encode()).hexdigest()
-            with picture_errors():
+            with image_errors():
                 created = await stack.enter_async_context(created_for_waiting(service, body, caller=caller, idempotency_key=key))
             ids.append(created.video["id"])
         return [await service.ended(video_id, caller=caller) for video_id in ids]

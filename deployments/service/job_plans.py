@@ -16,7 +16,7 @@ def moderated(plan: Plan, request: VideoRequest, *, args: ApiArgs) -> Plan:
     """Return the plan with the checks that the operator has asked for."""
     if args.moderation is None:
         return plan
-    return with_checks(plan, request, of_text=args.moderation.text is not None, of_pictures=args.checks_frames)
+    return with_checks(plan, request, of_text=args.moderation.text is not None, of_images=args.checks_frames)
 
 
 def load_job_request(job: Job, *, family: Family, storage: Storage, count: CountBytes | None = None) -> VideoRequest:

@@ -17,7 +17,7 @@ from deployments.service.auth import Authenticator, Caller, Link
 from deployments.service.documents.videos import CurrentStep, Status, Video
 
 USUAL_SECONDS = 3600
-MOST_SECONDS = 7 * 86_400
+MAX_SECONDS = 7 * 86_400
 TOKEN = re.compile(r"([1-9]\d{0,11})\.(\w{0,64})\.[0-9a-f]{64}", re.ASCII)
 
 
@@ -27,7 +27,7 @@ class LinkFields(BaseModel, extra="forbid"):
     expires_in: int = Field(
         default=USUAL_SECONDS,
         ge=1,
-        le=MOST_SECONDS,
+        le=MAX_SECONDS,
         description="Seconds until the links expire; at most a week.",
     )
 

@@ -66,9 +66,9 @@ class NameService:
         key = asked.key and self._find_key(asked.key, tenant)
         model, pipeline = split_model(asked.model, self._models)
         names = Names(tenant=asked.tenant, key=key, user=asked.user, model=model, error=asked.error)
-        if faults := list(self._find_faults(names, tenant)):
-            error = NotFoundError("; and ".join(fault.message for fault in faults), field=faults[0].field)
-            error.suggestion = faults[0].suggestion
+        if errors := list(self._find_errors(names, tenant)):
+            error = NotFoundError("; and ".join(fault.message for fault in errors), field=errors[0].field)
+            error.suggestion = errors[0].suggestion
             raise error
         return names if pipeline is None else {**names, "model": f"{model}/{pipeline}"}
 
@@ -76,7 +76,7 @@ class NameService:
         newest_first = (key.id for key in reversed(self._storage.keys.list(tenant)))
         return find_id(typed, newest_first, kind="key") or typed
 
-    def _find_faults(self, names: Names, tenant: str | None) -> Iterator[NotFoundError]:
+    def _find_errors(self, names: Names, tenant: str | None) -> Iterator[NotFoundError]:
         """Yield an error for each name that is unknown."""
         known = KnownNames(self._storage.database, tenant)
         there_is = "there is" if tenant is None else f"tenant {shown(tenant)} has"

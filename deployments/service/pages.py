@@ -8,7 +8,7 @@ from typing_extensions import TypedDict
 from aiprod_components.errors import InvalidRequestError, shown
 
 USUAL_LIMIT = 20
-MOST_LISTED = 100
+MAX_LISTED = 100
 
 Item = TypeVar("Item", bound=Mapping[str, object])
 
@@ -23,7 +23,7 @@ class Page(TypedDict, Generic[Item]):
     has_more: bool
 
 
-def check_page(after: str | None, limit: int, order: str = "desc", *, most: int = MOST_LISTED) -> None:
+def check_page(after: str | None, limit: int, order: str = "desc", *, most: int = MAX_LISTED) -> None:
     """Raise InvalidRequestError unless these parameters can name a page."""
     if not 1 <= limit <= most:
         raise InvalidRequestError(f"limit must be 1 to {most}, got {limit}", field="limit")

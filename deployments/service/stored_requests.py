@@ -60,7 +60,7 @@ class StoredRequest(TypedDict):
 @listing_loras_once()
 def describe_stored(job: Job, reader: RequestReader, args: ApiArgs) -> StoredRequest:
     """Describe a job's request without reading its files. Raises NotFoundError if its model is gone."""
-    reader.check_fault(job.family)
+    reader.check_error(job.family)
     if job.family not in reader.families:
         raise NotFoundError(f"model {job.family} of video {job.id} is not served any more", field="model")
     family = reader.families[job.family]

@@ -64,7 +64,7 @@ from deployments.telemetry.traces import current
 
 PREVIEW_SECONDS = 2.0  # to read one: the job's next status must not wait for a bucket that hangs
 CONTENT_SECONDS = 10.0  # to find a file, however many requests wait for a bucket that hangs
-MOST_STREAMS = 200  # of one tenant, with requests that wait for a video: each takes one of the ingress's concurrent requests
+MAX_STREAMS = 200  # of one tenant, with requests that wait for a video: each takes one of the ingress's concurrent requests
 
 
 @dataclass(frozen=True)
@@ -98,15 +98,15 @@ Planned = tuple[PlannedRequest, Job | None]
 
 
 class VideoService:
-    """Every operation on videos. Raises AiprodErrors only. It holds at most `most_streams` of all tenants together."""
+    """Every operation on videos. Raises AiprodErrors only. It holds at most `max_streams` of all tenants together."""
 
     def __init__(
-        self, args: ApiArgs, reader: RequestReader, storage: Storage, dispatchers: Dispatchers, *, most_streams: float = math.inf
+        self, args: ApiArgs, reader: RequestReader, storage: Storage, dispatchers: Dispatchers, *, max_streams: float = math.inf
     ) -> None:
         self._reader = reader
         self._storage = storage
         self._dispatchers = dispatchers
-        self._most_streams = most_streams
+        self._max_streams = max_streams
         self._args = args
         self._eraser = Eraser(storage)
         self._intake = Intake(args, reader, storage)
@@ -275,10 +275,10 @@ class VideoService:
     def reserve_stream(self, caller: Caller) -> Iterator[None]:
         """Count a stream or a waiting request of the tenant. Raises RateLimitedError when it has too many, or all together have."""
         holder = (caller.tenant, caller.link is not None)  # viewers leave the tenant its own
-        if self._streams[holder] >= MOST_STREAMS:
-            raise RateLimitedError(f"{MOST_STREAMS} of your videos are watched or waited for already; close some, or poll instead")
-        if self._streams.total() >= self._most_streams:
-            raise RateLimitedError(f"this ingress holds {self._most_streams} streams and waiting requests already; try again, or poll")
+        if self._streams[holder] >= MAX_STREAMS:
+            raise RateLimitedError(f"{MAX_STREAMS} of your videos are watched or waited for already; close some, or poll instead")
+        if self._streams.total() >= self._max_streams:
+            raise RateLimitedError(f"this ingress holds {self._max_streams} streams and waiting requests already; try again, or poll")
         self._streams[holder] += 1
         try:
             yield
@@ -297,9 +297,9 @@ class VideoService:
                 if job.status in FINAL:
                     return
                 preview = job.attempt, job.progress.get("preview", 0)
-                if previews and preview[1] and preview != last_preview and (picture := await self._preview(job)):
+                if previews and preview[1] and preview != last_preview and (image := await self._preview(job)):
                     last_preview = preview
-                    yield PreviewEvent(picture)
+                    yield PreviewEvent(image)
                 job = await anext(changes)
         raise _not_found(video_id)
 

@@ -28,7 +28,7 @@ POLLS_PER_POSITION = 4
 POSITION_SHARE = 0.1  # by which a job must move to be shown again: in a long queue all move with each claim
 FOLLOWED_AT_ONCE = 5000  # ids in one poll: the others take turns, so that watched jobs do not wait
 RETRY_SECONDS = 1.0
-PATIENCE_SECONDS = 300.0  # for which clients wait while the database cannot be read
+TIMEOUT_SECONDS = 300.0  # for which clients wait while the database cannot be read
 
 OnEnd = Callable[[str], None]  # gets a job's id
 
@@ -90,7 +90,7 @@ class Watcher:
     async def changes(self, job: Job) -> AsyncGenerator[Job | None, None]:
         """Yield each new version of the job that is seen, and the job again when its queue position or hold changes. None: it was deleted.
 
-        Raises DatabaseUnavailableError when jobs could not be read for PATIENCE_SECONDS.
+        Raises DatabaseUnavailableError when jobs could not be read for TIMEOUT_SECONDS.
         """
         watched = self._watched.setdefault(job.id, _Watched(job))
         changed = asyncio.Event()
@@ -102,7 +102,7 @@ class Watcher:
         try:
             while await changed.wait() and (latest := watched.job) is not None:
                 changed.clear()
-                if self._is_out_of_patience():
+                if self._has_timed_out():
                     raise DatabaseUnavailableError(f"the job database cannot be read; ask for video {job.id} again later")
                 if latest.version > job.version or (latest.version == job.version and latest.shown_status == QUEUED):
                     job = latest
@@ -160,14 +160,14 @@ class Watcher:
         log.error("polling jobs failed; retrying in %g s: %s", RETRY_SECONDS, error, exc_info=not is_transient(error))
         self._failing_since = self._failing_since or time.monotonic()
         self._mark_all_due()
-        if self._is_out_of_patience():
+        if self._has_timed_out():
             self._tell_followers(self._followed)
             for watched in self._watched.values():
                 watched.show(watched.job)
 
-    def _is_out_of_patience(self) -> bool:
+    def _has_timed_out(self) -> bool:
         since = self._failing_since
-        return since is not None and time.monotonic() - since >= PATIENCE_SECONDS
+        return since is not None and time.monotonic() - since >= TIMEOUT_SECONDS
 
     async def _read_watched(self) -> None:
         due = [self._watched[job_id].job for job_id in self._watched.keys() & self._due]

@@ -36,7 +36,7 @@ from obstore.store import LocalStore, ObjectStore
 from aiprod_components.errors import ConfigError, MissingArtifactError
 from aiprod_components.files.private_files import denied_bits, is_private, make_private, make_private_folder
 from deployments.disks import Space, measure_space
-from deployments.storage.buckets import LONG, Patience, open_bucket
+from deployments.storage.buckets import LONG, Timeouts, open_bucket
 from deployments.storage.file_names import describe_name, with_extension
 from deployments.storage.store_errors import refused, translate_errors
 from deployments.telemetry.logs import logger
@@ -143,7 +143,7 @@ class ArtifactStore:
     `links`: whether clients may be sent to the bucket, or the address at which they reach it.
     """
 
-    def __init__(self, url: str, *, patience: Patience = LONG, links: bool | str = True, reserve_bytes: int | None = None) -> None:
+    def __init__(self, url: str, *, patience: Timeouts = LONG, links: bool | str = True, reserve_bytes: int | None = None) -> None:
         self.url = url
         self._reserve_bytes = reserve_bytes
         self._folder = Path(url.removeprefix("file://")) if url.startswith("file://") else None

@@ -38,22 +38,22 @@ CLIENT_OPTIONS = (
 
 
 @dataclass(frozen=True)
-class Patience:
+class Timeouts:
     """`silent_seconds`: how long a bucket may send nothing before a try fails. `retry_seconds`: after them no further try begins."""
 
     silent_seconds: int
     retry_seconds: int
 
 
-BRIEF = Patience(silent_seconds=10, retry_seconds=1)  # for clients and dispatchers: a bucket that hangs is an error within 12 s
-LONG = Patience(silent_seconds=30, retry_seconds=60)  # for results, which would have to be made again
+BRIEF = Timeouts(silent_seconds=10, retry_seconds=1)  # for clients and dispatchers: a bucket that hangs is an error within 12 s
+LONG = Timeouts(silent_seconds=30, retry_seconds=60)  # for results, which would have to be made again
 # So that work goes on soon after a broken link has healed. On an old connection TCP waits ever longer before it sends again, while a new
 # one is given up after 5 s; and obstore's own pauses grow to 15 s.
-IDLE_SECONDS, MOST_RETRIES = 5, 200
+IDLE_SECONDS, MAX_RETRIES = 5, 200
 BACKOFF = {"init_backoff": timedelta(seconds=0.1), "max_backoff": timedelta(seconds=0.5), "base": 2}
 
 
-def open_bucket(url: str, *, patience: Patience, endpoint: str | None = None) -> ObjectStore:
+def open_bucket(url: str, *, patience: Timeouts, endpoint: str | None = None) -> ObjectStore:
     """Open s3://…, gs://… or az://…, at its usual address or another `endpoint`."""
     if (kind := obstore.parse_scheme(url)) not in KINDS:  # obstore's store in memory
         return from_url(url)
@@ -63,7 +63,7 @@ def open_bucket(url: str, *, patience: Patience, endpoint: str | None = None) ->
         "pool_idle_timeout": f"{IDLE_SECONDS}s",
         **_client_options(prefix),
     }
-    retries: Any = {"retry_timeout": timedelta(seconds=patience.retry_seconds), "max_retries": MOST_RETRIES, "backoff": BACKOFF}
+    retries: Any = {"retry_timeout": timedelta(seconds=patience.retry_seconds), "max_retries": MAX_RETRIES, "backoff": BACKOFF}
     # Not every store has S3's bulk deletion, and its refusals come inside an answer of 200.
     config = {"disable_bulk_delete": True} if kind == "s3" else {}
     if endpoint is None:

@@ -3,11 +3,11 @@
 import re
 from urllib.parse import quote
 
-from aiprod_components.values import SOUND_TYPES
+from aiprod_components.values import AUDIO_TYPES
 from aiprod_components.words import words_in
 
 LONGEST_WORDS, ID_DIGITS = 40, 6
-EXTENSIONS = {media_type: extension for extension, media_type in SOUND_TYPES.items()}  # of others the type's own name
+EXTENSIONS = {media_type: extension for extension, media_type in AUDIO_TYPES.items()}  # of others the type's own name
 
 
 def name_file(prompt: str, *, video_id: str, variant: str, media_type: str) -> str:

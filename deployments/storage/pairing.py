@@ -45,9 +45,9 @@ class Pairing:
                 raise
             return  # jobs can be listed and queued without the store
         own = self._database.read_identity()
-        if fault := self._find_fault(own, marked):
+        if error := self._find_error(own, marked):
             raise ConfigError(
-                f"{fault}; restore the one that is missing, or correct `database` and `artifacts`: each database needs a folder or "
+                f"{error}; restore the one that is missing, or correct `database` and `artifacts`: each database needs a folder or "
                 f"prefix of its own. To go on with these two, which deletes no file, run with the server's --config: {adopt_command}",
                 field="artifacts",
             )
@@ -60,17 +60,17 @@ class Pairing:
         """Raise ConfigError unless both have the same identity. Writes nothing."""
         marked = self._read_marker()
         own = self._database.read_identity()
-        fault = self._find_fault(own, marked)
-        if fault is None and marked is None and own is not None:
-            fault = f"the artifact store {self._artifacts.url} is not the one that the server has started with"
-        if fault is not None:
-            raise ConfigError(f"{fault}; name the server's config with --config", field="config")
+        error = self._find_error(own, marked)
+        if error is None and marked is None and own is not None:
+            error = f"the artifact store {self._artifacts.url} is not the one that the server has started with"
+        if error is not None:
+            raise ConfigError(f"{error}; name the server's config with --config", field="config")
 
     def adopt(self) -> None:
         """Make the store this database's, whatever either has."""
         self._artifacts.put(MARKER, self._add_identity(None).encode())
 
-    def _find_fault(self, own: str | None, marked: str | None) -> str | None:
+    def _find_error(self, own: str | None, marked: str | None) -> str | None:
         store = f"the artifact store {self._artifacts.url}"
         if marked is None:
             expected = self._read_newest_keys()

@@ -152,8 +152,8 @@ def _is_shared(folder: Path) -> bool:
 
 def check_shared_storage(args: ApiArgs, *, machines: int) -> None:
     """Raise ConfigError if the cluster has several machines and its storage serves only one."""
-    if machines > 1 and (fault := args.fits_one_machine_only):
-        raise ConfigError(f"the cluster has {machines} machines and {fault}")
+    if machines > 1 and (error := args.fits_one_machine_only):
+        raise ConfigError(f"the cluster has {machines} machines and {error}")
     if machines > 1 and not os.environ.get("AIPROD_PEPPER"):
         raise ConfigError(f"the cluster has {machines} machines; set AIPROD_PEPPER to the same long random text on all of them")
 

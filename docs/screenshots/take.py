@@ -60,10 +60,10 @@ def ask_for(page: Page, prompt: str, *, seed: int) -> None:
 
 def save(page: Page) -> None:
     """As a PNG of as many colours as fit. Raises ValueError for one that is still too large."""
-    picture = Image.open(io.BytesIO(page.screenshot())).convert("RGB")
+    image = Image.open(io.BytesIO(page.screenshot())).convert("RGB")
     for colours in (256, 128, 64):
         file = io.BytesIO()
-        picture.quantize(colours, dither=Image.Dither.NONE).save(file, "PNG", optimize=True)
+        image.quantize(colours, dither=Image.Dither.NONE).save(file, "PNG", optimize=True)
         if file.tell() <= MOST_BYTES:
             PICTURE.write_bytes(file.getvalue())
             return

@@ -25,7 +25,7 @@ def compare(family: Family, plan: Plan) -> Iterator[dict[str, Any]]:
     for step in plan.steps:
         stage, call = make_stage(step.call.stage, family, device=torch.device("cpu")), fill(step.call, results)
         needs = rehearsed[step.name]
-        results[step.name], taken = most_taken(lambda: run_call(stage, call))  # noqa: B023
+        results[step.name], taken = max_taken(lambda: run_call(stage, call))  # noqa: B023
         yield {"stage": step.call.stage, "rehearsed": needs.peak, "taken": needs.weights + taken}
 
 
@@ -46,17 +46,17 @@ def as_on_a_cpu() -> Iterator[None]:
         attention.backend_for.cache_clear()
 
 
-def most_taken(work: Callable[[], Any]) -> tuple[Any, int]:
+def max_taken(work: Callable[[], Any]) -> tuple[Any, int]:
     """Return a result, and the most bytes that PyTorch's allocator had given out on the way."""
     with profile(activities=[ProfilerActivity.CPU], profile_memory=True) as profiled:
         made = work()
     results: Any = profiled.profiler
     events = [event for event in results.kineto_results.events() if event.name() == "[memory]"]
-    taken = most = 0
+    taken = maximum = 0
     for event in sorted(events, key=lambda event: event.start_ns()):
         taken += event.nbytes()
-        most = max(most, taken)
-    return made, most
+        maximum = max(maximum, taken)
+    return made, maximum
 
 
 def run_call(stage: Any, call: Any) -> Any:

@@ -4,7 +4,7 @@ from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
-from aiprod.capacity.gpus import MARGIN, CardKind, find_card
+from aiprod.capacity.gpus import MARGIN, GPUKind, find_gpu
 from aiprod.capacity.layouts.costs import COMPUTED, Costs
 from aiprod.capacity.layouts.rehearsed_costs import Rehearsed, work_of
 from aiprod.capacity.layouts.variants import costs_of
@@ -20,8 +20,8 @@ from aiprod_components.stages.vae_memory import room_of_replica
 from deployments.config.view import ServeConfig
 from testbed.models.true_sizes import NAMED, NAMED_ECHO, NAMED_H3, NAMED_LTX2
 
-CARDS = [find_card(f"{size}GB") for size in (24, 48, 80, 141)]
-USUAL_CARDS = CARDS[:3]
+GPUS = [find_gpu(f"{size}GB") for size in (24, 48, 80, 141)]
+USUAL_GPUS = GPUS[:3]
 MODELS = (*NAMED, *NAMED_LTX2, NAMED_H3, NAMED_ECHO)
 
 
@@ -36,7 +36,7 @@ def default_costs(folder: Path) -> Costs:
     """Return the costs of that video on cards of 24 to 80 GB."""
     plain, rehearsal = rehearse_default(folder)
     args = {"name": plain.name, "weights": str(folder)}
-    work = work_of(args, plain, [Rehearsed(default_request(plain), rehearsal)], USUAL_CARDS)
+    work = work_of(args, plain, [Rehearsed(default_request(plain), rehearsal)], USUAL_GPUS)
     return costs_of([work], source=COMPUTED)
 
 
@@ -46,26 +46,26 @@ def row_of(folder: Path) -> str:
     video = default_request(plain).video
     size = f"{video.width}x{video.height}" + f"x{video.num_frames}" * (video.num_frames > 1)
     costs = default_costs(folder)
-    return " | ".join([size, *(_cell(plain, rehearsal, costs, card) for card in CARDS)])
+    return " | ".join([size, *(_cell(plain, rehearsal, costs, gpu) for gpu in GPUS)])
 
 
-def _cell(plain: Family, rehearsal: Rehearsal, costs: Costs, card: CardKind) -> str:
+def _cell(plain: Family, rehearsal: Rehearsal, costs: Costs, gpu: GPUKind) -> str:
     """Return the args that serve chooses, the gigabytes on the card with them, and those in main memory."""
     weights = str(plain.weights)
-    config = ServeConfig(make_config(costs, [card]).config)
+    config = ServeConfig(make_config(costs, [gpu]).config)
     (args,) = config.served_args.values()
     options = {name: value for name, value in args.items() if name not in ("name", "weights")}
     family = make_family(plain.name, weights=weights, **options)
     peak, rehearsed = 0.0, outlined(family)
-    room = room_of_replica(family, "vae_decoder", process=[(family, stage) for stage in rehearsal.stages], memory=card.memory_gb * 1e9)
+    room = room_of_replica(family, "vae_decoder", process=[(family, stage) for stage in rehearsal.stages], memory=gpu.memory_gb * 1e9)
     stages = rehearsal.stages | {"vae_decoder": rehearsal.needs_in(room, "vae_decoder")}
     for stage, each in sorted(stages.items(), key=lambda item: -item[1].peak):
         if each.peak > peak:  # options only save
             changed = each if rehearsed == outlined(plain) else rehearsal.needs_in(room, stage, rehearsed)
             peak = max(peak, memory_of(family, stage, changed)[0])
-    if not card.fits(peak):
-        raise ServerError(f"{weights} gets {options} on {card.name}, and needs {peak / 1e9:.1f} GB with them")
-    left = replace(card, memory_gb=card.memory_gb - MARGIN * max(each.working for each in stages.values()) / 1e9)
+    if not gpu.fits(peak):
+        raise ServerError(f"{weights} gets {options} on {gpu.name}, and needs {peak / 1e9:.1f} GB with them")
+    left = replace(gpu, memory_gb=gpu.memory_gb - MARGIN * max(each.working for each in stages.values()) / 1e9)
     beside = main_memory_of(find_placed_stages(config, [family]), left).waiting
     said = [f"`{name}={str(value).lower()}`" for name, value in options.items()]
     return " ".join([*said, f"{peak / 1e9:.1f}", *([f"({beside / 1e9:.0f})"] if beside else [])])

@@ -59,11 +59,11 @@ def dis(pair: Pair) -> Flow:
     return rearrange(torch.from_numpy(flow), "h w xy -> xy h w")
 
 
-def looked_up(picture: Tensor, flow: Flow, *, margin: int = 0, interpolation: int = cv2.INTER_LINEAR) -> Tensor:
+def looked_up(image: Tensor, flow: Flow, *, margin: int = 0, interpolation: int = cv2.INTER_LINEAR) -> Tensor:
     """Return what a picture shows where the flow leads."""
     down, right = torch.meshgrid(torch.arange(flow.shape[1]), torch.arange(flow.shape[2]), indexing="ij")
     x, y = (flow + torch.stack([right, down]) + margin).numpy()
-    return torch.from_numpy(cv2.remap(picture.numpy(), x, y, interpolation, borderMode=cv2.BORDER_REPLICATE))
+    return torch.from_numpy(cv2.remap(image.numpy(), x, y, interpolation, borderMode=cv2.BORDER_REPLICATE))
 
 
 @cache

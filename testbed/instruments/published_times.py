@@ -6,7 +6,7 @@ from typing import Any, Literal
 
 import yaml
 
-from aiprod.capacity.gpus import find_card
+from aiprod.capacity.gpus import find_gpu
 from aiprod.capacity.rehearsal.runner import StageNeeds
 from aiprod_components.files.written_values import Strict
 from testbed.instruments.true_size import FolderOf, Workload, count
@@ -37,8 +37,8 @@ class Published(Strict):
     def compute(self, steps: Mapping[str, StageNeeds]) -> float:
         """Return the computed seconds of the part that was timed."""
         timed = steps.values() if self.step is None else [steps[self.step]]
-        card = find_card(self.card)
-        return self.share * sum(needs.seconds(card) for needs in timed)
+        gpu = find_gpu(self.card)
+        return self.share * sum(needs.seconds(gpu) for needs in timed)
 
 
 _WRITTEN = yaml.safe_load(Path(__file__).with_suffix(".yaml").read_text(encoding="utf-8"))

@@ -33,5 +33,5 @@ def recorded_wans(names: Sequence[str]) -> Costs:
             for field in cost.keys() & {"host_seconds", "streamed"}:
                 cost[field] /= len(names)
             for way in cost["ways"]:
-                way["seconds"] = {card: each / len(names) for card, each in way["seconds"].items()}
+                way["seconds"] = {gpu: each / len(names) for gpu, each in way["seconds"].items()}
     return Costs(models=models, source=COMPUTED)

@@ -24,17 +24,17 @@ from aiprod.capacity.rehearsal.meter import META, Meter
 from aiprod.capacity.rehearsal.operations import name_of
 from aiprod.training.estimate.networks import CAPTION_TOKENS
 from aiprod.training.objectives.audio import AudioVAEObjective, VocoderObjective
-from aiprod.training.objectives.audio_stream import SoundStreamObjective
+from aiprod.training.objectives.audio_stream import AudioStreamObjective
 from aiprod.training.objectives.backbones import GRID
 from aiprod.training.objectives.base import Place
 from aiprod.training.objectives.distillation import DistillationObjective
-from aiprod.training.objectives.flow import MOST_STILLS, FlowObjective
+from aiprod.training.objectives.flow import MAX_STILLS, FlowObjective
 from aiprod.training.objectives.preview import PreviewObjective
 from aiprod.training.objectives.prompts import context_of
 from aiprod.training.objectives.tiny_decoder import TinyDecoderObjective
 from aiprod.training.objectives.upsampler import UpsamplerObjective
 from aiprod.training.objectives.vae import VAEObjective
-from aiprod.training.pretrain.part_objectives import FULL_TOKENS, SOUND_LATENTS
+from aiprod.training.pretrain.part_objectives import AUDIO_LATENTS, FULL_TOKENS
 from aiprod.training.pretrain.part_recipes import RECIPES
 from aiprod.training.pretrain.parts import CAMERAS, OPTIONAL_CONTROLS, PHASES
 from aiprod.training.pretrain.recipe import ModelRecipe
@@ -80,7 +80,7 @@ def _unchanged(func: Any, first: Any) -> Any:
 
 
 @contextmanager
-def as_on_a_card() -> Iterator[None]:
+def as_on_a_gpu() -> Iterator[None]:
     """Let the meta device attend, cast and optimize as CUDA does."""
     library = torch.library.Library("aten", "IMPL")
     library.impl("scaled_dot_product_attention", _attend, "AutogradMeta")
@@ -132,7 +132,7 @@ class ZeroClips:
         return self.latents[:, :, :1]
 
     def keyframes(self, count: int, rng: random.Random) -> dict[int, Tensor]:
-        return dict.fromkeys(range(1, MOST_STILLS + 1), self.first_frames())
+        return dict.fromkeys(range(1, MAX_STILLS + 1), self.first_frames())
 
     def control(self, name: str, *, downscale: int) -> Tensor:
         return self.latents
@@ -205,7 +205,7 @@ def _count(recipe: ModelRecipe, part: str, folder: Path, *, to_the_end: bool, is
             raise _EnoughError
 
     meter = TrainingMeter(large=Meter.large if to_the_end else SMALL)
-    with as_on_a_card(), _without_weights(recipe), meter, suppress(_EnoughError):
+    with as_on_a_gpu(), _without_weights(recipe), meter, suppress(_EnoughError):
         objective = _objective(recipe, part, Place("aiprod", folder, folder), is_half=is_half)
         meter.begin()  # a run builds and loads its networks in main memory
         objective.train(folder / part, watch=watch)
@@ -250,7 +250,7 @@ def _objective(recipe: ModelRecipe, part: str, place: Place, *, is_half: bool) -
         vae = PreviewObjective(RECIPES["preview"](recipe, "preview"), place, crops(size.vae_crop), batches=1).vae
         return UpsamplerObjective(own, place, PairSource(crops(size.upsampler_crop), vae, META))
 
-    samples = round(SOUND_LATENTS / size.audio_vae.latent_rate * size.audio_vae.sample_rate)
+    samples = round(AUDIO_LATENTS / size.audio_vae.latent_rate * size.audio_vae.sample_rate)
     pieces = SameBatches([torch.zeros(rows, 2, samples)])
     makers: dict[str, Callable[[], Any]] = {
         "vae": lambda: VAEObjective(own, place, crops(size.vae_crop)),
@@ -264,7 +264,7 @@ def _objective(recipe: ModelRecipe, part: str, place: Place, *, is_half: bool) -
         **dict.fromkeys(("canny", "flow", *OPTIONAL_CONTROLS, *CAMERAS), lambda: flow(half)),
         "audio_vae": lambda: AudioVAEObjective(own, place, pieces),
         "vocoder": lambda: VocoderObjective(own, place, pieces),
-        **dict.fromkeys(("sound", "listening"), lambda: SoundStreamObjective(own, place, halves, prompts)),
+        **dict.fromkeys(("sound", "listening"), lambda: AudioStreamObjective(own, place, halves, prompts)),
     }
     if part == "preview":
         return PreviewObjective(own, place, crops(size.vae_crop, 1), batches=recipe.parts[part].steps)

@@ -6,17 +6,17 @@ from functools import reduce
 from pathlib import Path
 from typing import Any, TypedDict
 
-from aiprod.capacity.gpus import find_card
+from aiprod.capacity.gpus import find_gpu
 from aiprod.capacity.memory.fit import fit_together, time_lone_video
 from aiprod.capacity.rehearsal.runner import Rehearsal, StageNeeds
-from aiprod.capacity.sample_requests import PROMPT, UNGUIDED, grey_picture
+from aiprod.capacity.sample_requests import PROMPT, UNGUIDED, grey_image
 from aiprod_components.architectures import make_family
 from aiprod_components.families.base import RANDOM, Family
 from aiprod_components.pipelines import parse_request
 from aiprod_components.values import Picture
 from testbed.models.true_sizes import NAMED_LTX2, write_true_lora
 
-CARD = find_card("H100")
+CARD = find_gpu("H100")
 LARGE = {"width": 1280, "height": 704, "num_frames": 121}
 SMALL = {"width": 832, "height": 480, "num_frames": 81}
 LORA = "style"
@@ -78,7 +78,7 @@ def rehearse_workload(workload: Workload, folder_of: FolderOf, **options: Any) -
     family = _family_of(workload, folder_of, options)
     fields = {"prompt": PROMPT, **workload.fields}
     if "image" in family.required_fields:
-        fields["image"] = {"picture": Picture(grey_picture(family))}
+        fields["image"] = {"picture": Picture(grey_image(family))}
     return Rehearsal(family, parse_request(fields, family=family).plan(family)), family
 
 

@@ -45,7 +45,7 @@ BACKBONE = replace(
     convolution_blocks=1,
     text_width=TEXT_WIDTH,
 )
-SOUND = replace(BACKBONE, width=24, attention_blocks=2, convolution_blocks=0, patch=1, passes_latents=False)
+AUDIO = replace(BACKBONE, width=24, attention_blocks=2, convolution_blocks=0, patch=1, passes_latents=False)
 CONFIGS: dict[str, Any] = {
     "vae": replace(
         specified.VAE,
@@ -73,7 +73,7 @@ CONFIGS: dict[str, Any] = {
     "preview": PreviewConfig(latent_channels=CHANNELS, patch=2),
     "audio_vae": replace(specified.AUDIO_VAE, latent_channels=CHANNELS, width=32),
     "vocoder": replace(specified.VOCODER, width=32, blocks=1),
-    "sound_stream": replace(specified.SOUND_STREAM, sound=SOUND, video_width=WIDTH, bridge_width=16),
+    "sound_stream": replace(specified.AUDIO_STREAM, sound=AUDIO, video_width=WIDTH, bridge_width=16),
 }
 
 

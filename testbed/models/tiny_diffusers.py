@@ -100,7 +100,7 @@ WAN_SCHEDULE = {"prediction_type": "flow_prediction", "use_flow_sigmas": True, "
 
 WAN_SIZE = {"num_attention_heads": 2, "attention_head_dim": 12, "freq_dim": 32, "ffn_dim": 32, "num_layers": 2, "rope_max_seq_len": 32}
 WAN_SHAPE = {"in_channels": 16, "out_channels": 16, "text_dim": WIDTH}
-WAN_PICTURE_SHAPE = WAN_SHAPE | {"in_channels": 36, "image_dim": WIDTH, "added_kv_proj_dim": 24}
+WAN_IMAGE_SHAPE = WAN_SHAPE | {"in_channels": 36, "image_dim": WIDTH, "added_kv_proj_dim": 24}
 
 
 def wan_transformer(*, seed: int = 0, **shape: int) -> Any:
@@ -128,18 +128,18 @@ def eyes() -> dict[str, Any]:
     return {"image_encoder": encoder, "image_processor": CLIPImageProcessor(size=32, crop_size=32)}
 
 
-def wan_from_pictures() -> Any:
-    return wan(diffusers.WanImageToVideoPipeline, transformer=wan_transformer(**WAN_PICTURE_SHAPE), **eyes())
+def wan_from_images() -> Any:
+    return wan(diffusers.WanImageToVideoPipeline, transformer=wan_transformer(**WAN_IMAGE_SHAPE), **eyes())
 
 
-def wan_a14b_from_pictures() -> Any:
+def wan_a14b_from_images() -> Any:
     transformers = {name: wan_transformer(in_channels=36, seed=seed) for seed, name in enumerate(("transformer", "transformer_2"))}
     return wan(diffusers.WanImageToVideoPipeline, boundary_ratio=0.9, **transformers)
 
 
-def wan_between_pictures() -> Any:
+def wan_between_images() -> Any:
     """FLF2V has a position for each token that CLIP makes of both pictures."""
-    return wan(diffusers.WanImageToVideoPipeline, transformer=wan_transformer(**WAN_PICTURE_SHAPE, pos_embed_seq_len=10), **eyes())
+    return wan(diffusers.WanImageToVideoPipeline, transformer=wan_transformer(**WAN_IMAGE_SHAPE, pos_embed_seq_len=10), **eyes())
 
 
 def wan_vace() -> Any:
@@ -182,14 +182,14 @@ def hunyuan(pipeline: Any = diffusers.HunyuanVideo15Pipeline, task: str = "t2v",
     )
 
 
-def hunyuan_from_pictures() -> Any:
+def hunyuan_from_images() -> Any:
     size = {"hidden_size": 12, "intermediate_size": 16, "num_hidden_layers": 1, "num_attention_heads": 2}
     eyes = lively(SiglipVisionModel(SiglipVisionConfig(image_size=32, patch_size=16, **size)))
     parts = {"image_encoder": eyes, "feature_extractor": SiglipImageProcessor(size={"height": 32, "width": 32})}
     return hunyuan(diffusers.HunyuanVideo15ImageToVideoPipeline, "i2v", **parts)
 
 
-def vae_of_pictures() -> Any:
+def vae_of_images() -> Any:
     blocks = {"down_block_types": ["DownEncoderBlock2D"] * 4, "up_block_types": ["UpDecoderBlock2D"] * 4, "block_out_channels": [8] * 4}
     scale = {"scaling_factor": 0.3611, "shift_factor": 0.1159}
     return lively(diffusers.AutoencoderKL(latent_channels=16, norm_num_groups=4, **blocks, **scale))
@@ -231,7 +231,7 @@ def z_image(*, shift: float = 6.0) -> Any:
         transformer.cap_pad_token.fill_(1.0)
     return diffusers.ZImagePipeline(
         transformer=lively(transformer),
-        vae=vae_of_pictures(),
+        vae=vae_of_images(),
         scheduler=diffusers.FlowMatchEulerDiscreteScheduler(shift=shift),
         text_encoder=lively(Qwen3Model(Qwen3Config(**QWEN))),
         tokenizer=qwen_tokenizer(),
@@ -246,7 +246,7 @@ def flux(*, guidance_embeds: bool = True) -> Any:
     encoder, tokenizer = clip()
     return diffusers.FluxPipeline(
         transformer=lively(transformer),
-        vae=vae_of_pictures(),
+        vae=vae_of_images(),
         scheduler=diffusers.FlowMatchEulerDiscreteScheduler(use_dynamic_shifting=True),
         text_encoder=encoder,
         tokenizer=tokenizer,
@@ -316,8 +316,8 @@ def skyreels(pipeline: Any = diffusers.SkyReelsV2Pipeline, *, shape: Mapping[str
     return wan(pipeline, transformer=transformer, scheduler=scheduler, **parts)
 
 
-def skyreels_from_pictures() -> Any:
-    return skyreels(diffusers.SkyReelsV2ImageToVideoPipeline, shape=WAN_PICTURE_SHAPE, **eyes())
+def skyreels_from_images() -> Any:
+    return skyreels(diffusers.SkyReelsV2ImageToVideoPipeline, shape=WAN_IMAGE_SHAPE, **eyes())
 
 
 def cogvideox(pipeline: Any = diffusers.CogVideoXPipeline, channels: int = 4, **more: Any) -> Any:
@@ -376,12 +376,12 @@ def kandinsky(pipeline: Any = diffusers.Kandinsky5T2VPipeline) -> Any:
 
 MODELS: dict[str, Callable[[], Any]] = {
     "wan-2.1": wan,
-    "wan-2.1-i2v": wan_from_pictures,
+    "wan-2.1-i2v": wan_from_images,
     "wan-2.2-a14b": wan_a14b,
-    "wan-2.2-a14b-i2v": wan_a14b_from_pictures,
+    "wan-2.2-a14b-i2v": wan_a14b_from_images,
     "wan-2.2-5b": wan_5b,
     "hunyuan-video-1.5": hunyuan,
-    "hunyuan-video-1.5-i2v": hunyuan_from_pictures,
+    "hunyuan-video-1.5-i2v": hunyuan_from_images,
     "qwen-image": qwen_image,
     "z-image": z_image,
     "flux-dev": flux,
@@ -392,7 +392,7 @@ MODELS: dict[str, Callable[[], Any]] = {
     "ltx-video-0.9.0": lambda: ltx_video(denoises=False),
     "ltx-video-0.9.1": ltx_video,
     "skyreels-v2": skyreels,
-    "skyreels-v2-i2v": skyreels_from_pictures,
+    "skyreels-v2-i2v": skyreels_from_images,
     "cogvideox": cogvideox,
     "cogvideox-i2v": lambda: cogvideox(diffusers.CogVideoXImageToVideoPipeline, channels=8),
     "cogvideox-1.5": cogvideox_1_5,
@@ -402,7 +402,7 @@ MODELS: dict[str, Callable[[], Any]] = {
 }
 # These take other arguments than diffusers' pipelines above, or are the same networks with other settings.
 VARIANTS: dict[str, Callable[[], Any]] = {
-    "wan-flf2v": wan_between_pictures,
+    "wan-flf2v": wan_between_images,
     "wan-vace": wan_vace,
     "wan-dmd": wan,
     "z-image-turbo": lambda: z_image(shift=3.0),

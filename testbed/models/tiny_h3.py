@@ -31,7 +31,7 @@ TRANSFORMER = {
     "time_embed_dim": 16,
     "rope_freq_dim": 4,
 }
-SOUND_STATISTICS = {"latents_mean": [0.1] * 32, "latents_std": [1.5] * 32}
+AUDIO_STATISTICS = {"latents_mean": [0.1] * 32, "latents_std": [1.5] * 32}
 TINY: dict[str, dict[str, Any]] = {
     "text_encoder": {
         "text_config": {
@@ -74,7 +74,7 @@ TINY: dict[str, dict[str, Any]] = {
         "decoder_kernel_sizes": (40, 80),
         "resblock_kernel_sizes": (3,),
         "resblock_dilation_sizes": ((1,),),
-        **SOUND_STATISTICS,
+        **AUDIO_STATISTICS,
     },
     "transformer": TRANSFORMER,
     "transformer_ref": TRANSFORMER,
@@ -92,7 +92,7 @@ PUBLISHED: dict[str, dict[str, Any]] = {
         "vision_config": {"out_hidden_size": 5120},
         **{name: TOKENS.index(token) for name, token in MARKS.items()},
     },
-    "audio_vae": SOUND_STATISTICS,
+    "audio_vae": AUDIO_STATISTICS,
 }
 
 
@@ -115,8 +115,8 @@ def write_small_parts(folder: Path, **settings: int) -> None:
     tokenizer.add_tokens(list(MARKS.values()), special_tokens=True)
     for name in ("tokenizer", "processor"):
         tokenizer.save_pretrained(folder / name)
-    pictures: Any = {"patch_size": 16, "size": {"shortest_edge": 32**2, "longest_edge": 4096**2}}
-    Qwen2VLImageProcessorPil(**pictures).save_pretrained(folder / "processor")
+    images: Any = {"patch_size": 16, "size": {"shortest_edge": 32**2, "longest_edge": 4096**2}}
+    Qwen2VLImageProcessorPil(**images).save_pretrained(folder / "processor")
     pixels = {"shortest_edge": 64**2, "longest_edge": settings.get("canvas_max_pixels", 1024**2) * 24}
     videos = {"video_processor_type": "Qwen3VLVideoProcessor", "size": pixels}
     (folder / "processor/video_preprocessor_config.json").write_text(json.dumps(videos))

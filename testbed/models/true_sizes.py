@@ -40,7 +40,7 @@ FLUX_VAE = {"down_block_types": ["DownEncoderBlock2D"] * 4, "up_block_types": ["
 FLUX_VAE |= {"block_out_channels": [128, 256, 512, 512], "latent_channels": 16, "sample_size": 1024, "shift_factor": 0.1159}
 FLUX_VAE |= {"use_quant_conv": False, "use_post_quant_conv": False}
 WAN_SMALL = {"num_attention_heads": 12, "num_layers": 30, "ffn_dim": 8960}
-WAN_PICTURE = {"in_channels": 36, "image_dim": 1280, "added_kv_proj_dim": 5120}
+WAN_IMAGE = {"in_channels": 36, "image_dim": 1280, "added_kv_proj_dim": 5120}
 WAN_5B = {"num_attention_heads": 24, "num_layers": 30, "ffn_dim": 14_336, "in_channels": 48, "out_channels": 48}
 WAN_5B_VAE = {"base_dim": 160, "decoder_base_dim": 256, "z_dim": 48, "is_residual": True, "in_channels": 12, "out_channels": 12}
 WAN_5B_VAE |= {"patch_size": 2, "scale_factor_spatial": 16, "latents_mean": [0.0] * 48, "latents_std": [1.0] * 48}
@@ -54,8 +54,8 @@ Parts = Mapping[str, Sizes]  # those of a model that are not as large as the def
 PUBLISHED: Mapping[str, Parts] = {
     "wan-2.2-5b": {"text_encoder": UMT5, "transformer": WAN_5B, "vae": WAN_5B_VAE},
     "wan-2.2-a14b-i2v": {"text_encoder": UMT5, "transformer": {"in_channels": 36}, "transformer_2": {"in_channels": 36}},
-    "wan-2.1-i2v": {"text_encoder": UMT5, "transformer": WAN_PICTURE, "image_encoder": CLIP_EYES},
-    "wan-flf2v": {"text_encoder": UMT5, "transformer": WAN_PICTURE | {"pos_embed_seq_len": 514}, "image_encoder": CLIP_EYES},
+    "wan-2.1-i2v": {"text_encoder": UMT5, "transformer": WAN_IMAGE, "image_encoder": CLIP_EYES},
+    "wan-flf2v": {"text_encoder": UMT5, "transformer": WAN_IMAGE | {"pos_embed_seq_len": 514}, "image_encoder": CLIP_EYES},
     "wan": {"text_encoder": UMT5},
     "hunyuan-video-1.5-i2v": {"text_encoder": QWEN, "text_encoder_2": BYT5, "image_encoder": SIGLIP},
     "hunyuan-video": {"text_encoder": QWEN, "text_encoder_2": BYT5, "transformer": {"task_type": "t2v"}},
@@ -66,7 +66,7 @@ PUBLISHED: Mapping[str, Parts] = {
     "flux-dev": {"text_encoder": CLIP, "text_encoder_2": T5, "transformer": {"guidance_embeds": True}, "vae": FLUX_VAE},
     "flux": {"text_encoder": CLIP, "text_encoder_2": T5, "vae": FLUX_VAE},
     "ltx-video": {"text_encoder": T5},
-    "skyreels-v2-i2v": {"text_encoder": UMT5, "transformer": SKYREELS | WAN_PICTURE, "image_encoder": CLIP_EYES},
+    "skyreels-v2-i2v": {"text_encoder": UMT5, "transformer": SKYREELS | WAN_IMAGE, "image_encoder": CLIP_EYES},
     "skyreels": {"text_encoder": UMT5, "transformer": SKYREELS},
     "cogvideox-i2v": {"text_encoder": T5, "transformer": COGVIDEOX | {"in_channels": 32, "use_learned_positional_embeddings": True}},
     "cogvideox-1.5": {"text_encoder": T5, "transformer": COGVIDEOX_1_5},

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import numpy as np
 
-MOST_CARDS = 8
+MAX_GPUS = 8
 COUNTS = ("launches", "bad_grids", "convolutions", "fallbacks", "out_of_memory", "bytes_in", "bytes_out")
-PROCESS = np.dtype([("pid", "i8"), *((name, "i8") for name in COUNTS), ("used", "i8", MOST_CARDS)])
-HEAD = np.dtype([("count", "i8"), ("peaks", "i8", MOST_CARDS)])
+PROCESS = np.dtype([("pid", "i8"), *((name, "i8") for name in COUNTS), ("used", "i8", MAX_GPUS)])
+HEAD = np.dtype([("count", "i8"), ("peaks", "i8", MAX_GPUS)])
 
 
 @dataclass(frozen=True)
@@ -38,6 +38,6 @@ def read_ledger(file: Path | None = None) -> Ledger:
     content = (file or Path(os.environ["NULL_CARD_LEDGER"])).read_bytes()
     (head,) = np.frombuffer(content, HEAD, count=1)
     processes = np.frombuffer(content, PROCESS, offset=HEAD.itemsize)[: head["count"]]
-    cards = {int(each["pid"]): np.flatnonzero(each["used"]).tolist() for each in processes if each["used"].any()}
+    gpus = {int(each["pid"]): np.flatnonzero(each["used"]).tolist() for each in processes if each["used"].any()}
     counts = {name: int(processes[name].sum()) for name in COUNTS}
-    return Ledger(**counts, peaks=head["peaks"].tolist(), cards=cards)
+    return Ledger(**counts, peaks=head["peaks"].tolist(), cards=gpus)

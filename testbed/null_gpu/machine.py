@@ -32,12 +32,12 @@ MODELS = {
 }
 
 
-def environment_for(card: str, *, ledger: Path, count: int = 1, is_mig: bool = False) -> dict[str, str]:
+def environment_for(gpu: str, *, ledger: Path, count: int = 1, is_mig: bool = False) -> dict[str, str]:
     """Return the variables for a machine with `count` cards. Processes with the same `ledger` share them.
 
     With `is_mig` the cards word a lack of memory as a MIG slice does.
     """
-    model = MODELS[card]
+    model = MODELS[gpu]
     library = build_library()
     description = (model.name, *model.capability, model.mebibytes << 20, count, int(is_mig))
     paths = (str(SITE), str(REPOSITORY), os.environ.get("PYTHONPATH"))

@@ -19,10 +19,10 @@ from aiprod_components.kernels.fused import Kernel
 
 CPU = torch.device("cpu")
 META = torch.device("meta")
-MOST_COMPUTED = 70_000  # numbers of a tensor on the card
-MOST_FILLED = 8_000_000  # masks are larger, and cheap
-MOST_COPIED = 1 << 20  # bytes; `libraries/runtime.c` gives the host zeros for more
-MOST_ON_HOST = 250_000
+MAX_COMPUTED = 70_000  # numbers of a tensor on the card
+MAX_FILLED = 8_000_000  # masks are larger, and cheap
+MAX_COPIED = 1 << 20  # bytes; `libraries/runtime.c` gives the host zeros for more
+MAX_ON_HOST = 250_000
 NARROW = {torch.bfloat16, torch.float16, torch.float8_e4m3fn}  # those of networks, which steer nothing
 FILLING = {"ones", "ones_like", "zeros", "zeros_like", "full", "fill_", "zero_"}
 WITHOUT_NUMBERS = {"set_", "resize_", "record_stream"}
@@ -57,16 +57,16 @@ class Numbers(TorchDispatchMode):
         given = [each for each in parts if isinstance(each, Tensor)]
         devices = {each.device.type if isinstance(each, Tensor) else each.type for each in parts if isinstance(each, Tensor | torch.device)}
         if "cuda" in devices and "meta" not in devices:
-            return _run_on_card(func, args, named, given)
-        if devices == {"cpu"} and any(each.is_floating_point() and each.numel() > MOST_ON_HOST for each in given):
+            return _run_on_gpu(func, args, named, given)
+        if devices == {"cpu"} and any(each.is_floating_point() and each.numel() > MAX_ON_HOST for each in given):
             return _run_without_numbers(func, args, named)
         return func(*args, **named)
 
 
-def _run_on_card(func: Any, args: Sequence[Any], named: dict[str, Any], given: list[Tensor]) -> Any:
+def _run_on_gpu(func: Any, args: Sequence[Any], named: dict[str, Any], given: list[Tensor]) -> Any:
     name = func.overloadpacket.__name__
-    most = MOST_FILLED if name in FILLING else MOST_COMPUTED
-    is_small = all(each.numel() <= most for each in given)
+    maximum = MAX_FILLED if name in FILLING else MAX_COMPUTED
+    is_small = all(each.numel() <= maximum for each in given)
     is_masked = name == "index" and any(each.dtype == torch.bool for each in given[1:])
     if name == "istft":  # it checks its window, and a sound is short
         return _compute(func, args, named).zero_().cuda()
@@ -79,11 +79,11 @@ def _run_on_card(func: Any, args: Sequence[Any], named: dict[str, Any], given: l
     if not results or "empty" in name or name in WITHOUT_NUMBERS or (not func._schema.is_mutable and _is_view(results[0], given)):
         return made
     has_numbers = is_small and not any(map(_is_narrow, given)) and "conv" not in name
-    if has_numbers and all(each.numel() <= most for each in results) and "_scaled_" not in name:
+    if has_numbers and all(each.numel() <= maximum for each in results) and "_scaled_" not in name:
         _write(results, _compute(func, args, named))
     elif any(each.is_cuda for each in given):
         for result in results:
-            if result.nbytes <= MOST_COPIED and 0 not in result.stride():
+            if result.nbytes <= MAX_COPIED and 0 not in result.stride():
                 _on_host(result).fill_(result.dtype == torch.bool)  # programs ask whether all numbers are finite
     return made
 
@@ -139,7 +139,7 @@ def _on_meta(value: Any) -> Any:
 
 
 def _blank(outline: Any) -> Tensor:
-    if outline.numel() <= MOST_ON_HOST or outline.dtype == torch.bool:
+    if outline.numel() <= MAX_ON_HOST or outline.dtype == torch.bool:
         return torch.full_like(outline, outline.dtype == torch.bool, device=CPU)
     zeros = mmap.mmap(-1, outline.untyped_storage().nbytes(), flags=mmap.MAP_PRIVATE)  # which take no memory
     return torch.frombuffer(zeros, dtype=outline.dtype).as_strided(outline.shape, outline.stride())
@@ -181,10 +181,10 @@ def _narrow_at_once() -> None:
 @cache
 def _trust_kernels() -> None:
     """Let Triton's kernels pass their check once they have been compiled and launched, though they compute nothing here."""
-    find_fault = Kernel.fault
+    find_error = Kernel.fault
 
     def fault(kernel: Kernel[..., Any], device: torch.device, dtype: torch.dtype) -> str | None:
-        found = find_fault(kernel, device, dtype)
+        found = find_error(kernel, device, dtype)
         return None if found is None or "differs" in found else found
 
     Kernel.fault = fault  # pyright: ignore[reportAttributeAccessIssue]

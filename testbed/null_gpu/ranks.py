@@ -9,7 +9,7 @@ import torch.distributed as dist
 from torch import Tensor
 
 from aiprod_components.devices.vae_memory import exchange_bytes
-from testbed.null_gpu.numbers import MOST_COPIED, Numbers
+from testbed.null_gpu.numbers import MAX_COPIED, Numbers
 
 WITH_NVLINK = ("A100", "H100", "B200")
 WORKING = ("__init__", "join", "add", "execute", "take_part")  # the methods of a rank that use its card
@@ -43,7 +43,7 @@ def _connect(group: dist.ProcessGroup | None) -> None:
 def _broadcast_small(tensor: Tensor, **options: Any) -> None:
     if tensor.is_cpu:
         _broadcast(tensor, **options)
-    elif tensor.nbytes <= MOST_COPIED:
+    elif tensor.nbytes <= MAX_COPIED:
         on_host = tensor.cpu()
         _broadcast(on_host, **options)
         tensor.copy_(on_host)

@@ -18,18 +18,18 @@ from unittest.mock import patch
 
 import torch
 
-from aiprod.capacity.sample_requests import grey_picture
+from aiprod.capacity.sample_requests import grey_image
 from aiprod_components.architectures import make_family
 from aiprod_components.families.base import Family
 from deployments.replica import replica
 from deployments.replica.gpu.device import set_up_torch
-from deployments.replica.gpu.residency import Card
+from deployments.replica.gpu.residency import GPU
 from deployments.replica.gpu.weight_groups import count_bytes, find_weights
 from testbed.null_gpu.ledger import read_ledger
 from testbed.servers.one_process import OneProcess, Replicas
 
 
-class WatchedCard(Card):
+class WatchedGPU(GPU):
     """A card without neighbours, as Ray gives a whole one. `peaks` has the most bytes that each stage has needed, with its weights."""
 
     def __init__(self, device: torch.device, **_: Any) -> None:
@@ -57,16 +57,16 @@ class WatchedCard(Card):
 
 
 def make_videos(family: Family, requests: list[dict[str, Any]], folder: Path) -> None:
-    card = WatchedCard(torch.device("cuda", 0))
-    with patch.object(replica, "Card", return_value=card):
+    gpu = WatchedGPU(torch.device("cuda", 0))
+    with patch.object(replica, "GPU", return_value=gpu):
         server = OneProcess(folder, Replicas(family, shared=True))
     for number, request in enumerate(requests):
         body = {"prompt": f"a red ball {number}", "seed": number, **request}
         if body.pop("picture", False):
-            body["input_reference"] = {"image_url": f"data:image/png;base64,{base64.b64encode(grey_picture(family)).decode()}"}
-        card.peaks.clear()
+            body["input_reference"] = {"image_url": f"data:image/png;base64,{base64.b64encode(grey_image(family)).decode()}"}
+        gpu.peaks.clear()
         video = server.make(body)
-        line = {"status": video["status"], "error": video.get("error"), "stages": card.peaks, **asdict(read_ledger())}
+        line = {"status": video["status"], "error": video.get("error"), "stages": gpu.peaks, **asdict(read_ledger())}
         sys.stdout.write(f"{json.dumps(line)}\n")
         sys.stdout.flush()
 

@@ -136,17 +136,17 @@ class Monolith:
 
 
 def _guidance(sampling: Sampling) -> dict[str, Any]:
-    pictures, sound = sampling.guidance, sampling.audio_guidance
-    if pictures == sound == Guidance():
+    images, audio = sampling.guidance, sampling.audio_guidance
+    if images == audio == Guidance():
         return UNGUIDED
     return {
-        "guidance_scale": pictures.scale,
-        "stg_scale": pictures.stg_scale,
-        "modality_scale": pictures.modality_scale,
-        "guidance_rescale": pictures.rescale,
-        "audio_guidance_scale": sound.scale,
-        "audio_stg_scale": sound.stg_scale,
-        "audio_modality_scale": sound.modality_scale,
-        "audio_guidance_rescale": sound.rescale,
-        "spatio_temporal_guidance_blocks": list(pictures.stg_blocks) or None,
+        "guidance_scale": images.scale,
+        "stg_scale": images.stg_scale,
+        "modality_scale": images.modality_scale,
+        "guidance_rescale": images.rescale,
+        "audio_guidance_scale": audio.scale,
+        "audio_stg_scale": audio.stg_scale,
+        "audio_modality_scale": audio.modality_scale,
+        "audio_guidance_rescale": audio.rescale,
+        "spatio_temporal_guidance_blocks": list(images.stg_blocks) or None,
     }

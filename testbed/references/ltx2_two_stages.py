@@ -50,8 +50,8 @@ class TwoStages:
         doubled = self._drafter.doubled(draft.video)
         given = {"latents": doubled, "audio_latents": draft.audio, "noise_scale": refining.sigmas[0]}
         refined = _made(self._refiner, refining, draws, conditions, **asked, **given, height=height, width=width)
-        sound = self._refiner.sound(refined.audio if self._distilled else draft.audio)
-        return Shown(self._refiner.frames(refined.video), sound)
+        audio = self._refiner.sound(refined.audio if self._distilled else draft.audio)
+        return Shown(self._refiner.frames(refined.video), audio)
 
 
 def _made(monolith: Monolith, sampling: Sampling, draws: torch.Generator, conditions: Sequence[LTX2VideoCondition], **request: Any) -> Made:

@@ -15,7 +15,7 @@ from pathlib import Path
 import psycopg
 from psycopg import sql
 
-PATIENCE = 30.0  # seconds to start
+TIMEOUT = 30.0  # seconds to start
 # A server for tests may lose everything with the machine.
 HASTY = {"fsync": "off", "synchronous_commit": "off", "full_page_writes": "off", "listen_addresses": ""}
 
@@ -98,11 +98,11 @@ def _serving(programs: Path, folder: Path, as_owner: list[str], settings: dict[s
             yield
         finally:
             process.send_signal(signal.SIGQUIT)  # at once: nobody will need the data
-            process.wait(PATIENCE)
+            process.wait(TIMEOUT)
 
 
 def _wait_for(folder: Path, process: "subprocess.Popen[str]") -> None:
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + TIMEOUT
     while process.poll() is None and time.monotonic() < deadline:
         try:
             psycopg.connect(f"host={folder} user=postgres dbname=postgres").close()

@@ -22,7 +22,7 @@ from ray.exceptions import ActorDiedError, RayActorError, RayError, RayTaskError
 from ray.serve.exceptions import BackPressureError, DeploymentUnavailableError, RayServeException, RequestCancelledError
 
 STOP_SECONDS = 120.0
-MOST_FAILED_CHECKS = 3  # in a row
+MAX_FAILED_CHECKS = 3  # in a row
 
 
 @dataclass(frozen=True)
@@ -171,7 +171,7 @@ class Process:
         if check.done():
             has_failed = check.exception() or (self.update is not None and self.update.exception())
             self.failed_checks = self.failed_checks + 1 if has_failed else 0
-        return self.failed_checks < MOST_FAILED_CHECKS
+        return self.failed_checks < MAX_FAILED_CHECKS
 
     def kill(self, *, is_preempted: bool = False) -> None:
         """Fail its calls and freeze its event loop, so that no handler cleans up. Work in its other threads still ends."""

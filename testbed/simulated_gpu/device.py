@@ -16,14 +16,14 @@ import torch
 from torch import Tensor, nn
 from torch.nn.modules.module import register_module_module_registration_hook
 
-from aiprod.capacity.gpus import find_card
+from aiprod.capacity.gpus import find_gpu
 from aiprod.capacity.rehearsal.meter import COMPARING, CPU, META, READING, Meter
 from aiprod_components.kernels.fused import count_as_one
 from testbed.simulated_gpu.timeline import Timeline
 
-CARD = find_card("H100")
+CARD = find_gpu("H100")
 # Less work waits for more. Real cards slice their time, so it would not wait for another process.
-LEAST_SECONDS = 0.002
+MIN_SECONDS = 0.002
 STAGING_BYTES = 2**24  # of the buffer through which a driver copies to the device
 PLAIN = (type(None), bool, int, float, str, torch.dtype, torch.device)
 
@@ -58,7 +58,7 @@ class SimulatedDevice(Meter):
             time.sleep(seconds)
 
     def _book(self) -> None:
-        if (seconds := self.count_seconds() - self._booked_seconds) >= LEAST_SECONDS:
+        if (seconds := self.count_seconds() - self._booked_seconds) >= MIN_SECONDS:
             self.busy_until = self._timeline.book(seconds, stage=self.stage)
             self._booked_seconds += seconds
 
@@ -85,9 +85,9 @@ class SimulatedDevice(Meter):
         def simulated(*args: Any, **kwargs: Any) -> Any:
             count_as_one.set(self._count_as_one)  # a replica runs each call in a context of its own
             given = list(_leaves((args, kwargs)))
-            if not all(_is_on_card(each) or isinstance(each, PLAIN) for each in given):
+            if not all(_is_on_gpu(each) or isinstance(each, PLAIN) for each in given):
                 return forward(*args, **kwargs)
-            key = describe(), *((each.shape, each.stride(), each.dtype) if _is_on_card(each) else each for each in given)
+            key = describe(), *((each.shape, each.stride(), each.dtype) if _is_on_gpu(each) else each for each in given)
             # Wan's VAE keeps the last frames of each layer in a list that it is given.
             lists = [each for each in (*args, *kwargs.values()) if isinstance(each, list)]
             if key in self._passes:
@@ -122,9 +122,9 @@ class SimulatedDevice(Meter):
         if name == "copy_" and devices == [CPU, META]:
             return self._copy_to_host(args[0])
         if name == "_to_copy" and devices == [CPU, META]:
-            self._copy_to_card(args[0], dtype or args[0].dtype)
+            self._copy_to_gpu(args[0], dtype or args[0].dtype)
         elif name == "copy_" and devices == [META, CPU]:
-            self._copy_to_card(args[1], args[0].dtype)
+            self._copy_to_gpu(args[1], args[0].dtype)
         elif name in READING or name in COMPARING:
             self.synchronize()
         return super().__torch_dispatch__(func, types, args, kwargs)
@@ -138,10 +138,10 @@ class SimulatedDevice(Meter):
                 frame[:] = footage[self._frames_shown % len(footage)]
                 self._frames_shown += 1
             return target
-        is_sound = target.dtype == torch.float32 and target.shape[:-1] == (1, 2)
-        return target.uniform_(-0.1, 0.1) if is_sound else target.zero_()
+        is_audio = target.dtype == torch.float32 and target.shape[:-1] == (1, 2)
+        return target.uniform_(-0.1, 0.1) if is_audio else target.zero_()
 
-    def _copy_to_card(self, source: Tensor, dtype: torch.dtype) -> None:
+    def _copy_to_gpu(self, source: Tensor, dtype: torch.dtype) -> None:
         """Convert on the host, as PyTorch's blocking copy does, and move as many bytes."""
         size = source.to(dtype).nbytes
         self.synchronize()
@@ -149,7 +149,7 @@ class SimulatedDevice(Meter):
             self._staging[1, :left] = self._staging[0, :left]
 
 
-def _is_on_card(value: Any) -> bool:
+def _is_on_gpu(value: Any) -> bool:
     return isinstance(value, Tensor) and value.is_meta
 
 

@@ -19,7 +19,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.stages import make_stage
 from deployments.replica import replica, weight_swap
 from deployments.replica.execution.stage_thread import StageThread
-from deployments.replica.gpu.residency import Card
+from deployments.replica.gpu.residency import GPU
 from testbed.simulated_gpu.device import CARD, FootageOf, SimulatedDevice
 from testbed.simulated_gpu.timeline import Span, Timeline
 
@@ -30,11 +30,11 @@ _loading = threading.Lock()  # keeps the watcher from slowing a start down
 
 
 @contextmanager
-def on_simulated_card(timeline: Timeline, footage_of: FootageOf) -> Iterator[SimulatedDevice]:
+def on_simulated_gpu(timeline: Timeline, footage_of: FootageOf) -> Iterator[SimulatedDevice]:
     """Give the card to the one replica that runs in this block. It has room for all weights."""
     device = SimulatedDevice(timeline, footage_of)
     work = StageThread._work  # pyright: ignore[reportPrivateUsage]
-    run = Card.run
+    run = GPU.run
 
     def make_simulated(name: str, family: Family, **settings: Any) -> Any:
         with _loading, device.simulating_networks():
@@ -45,9 +45,9 @@ def on_simulated_card(timeline: Timeline, footage_of: FootageOf) -> Iterator[Sim
         with _watching(device, timeline), torch.inference_mode(), device:
             work(thread)
 
-    def run_named(card: Card, place: str, *args: Any, **kwargs: Any) -> Any:
+    def run_named(gpu: GPU, place: str, *args: Any, **kwargs: Any) -> Any:
         device.stage = place.rpartition(".")[2]
-        return run(card, place, *args, **kwargs)
+        return run(gpu, place, *args, **kwargs)
 
     with (
         # `torch.get_device_module` finds it there, as it finds `torch.cuda`.
@@ -57,7 +57,7 @@ def on_simulated_card(timeline: Timeline, footage_of: FootageOf) -> Iterator[Sim
         mock.patch.object(weight_swap, "make_stage", make_simulated),
         mock.patch.object(weight_swap, "warm_up"),  # the first job does that, at its true size
         mock.patch.object(StageThread, "_work", work_simulated),
-        mock.patch.object(Card, "run", run_named),
+        mock.patch.object(GPU, "run", run_named),
     ):
         try:
             yield device

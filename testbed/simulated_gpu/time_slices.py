@@ -15,25 +15,25 @@ def advance(work: Mapping[str, float], seconds: float) -> dict[str, float]:
     """Return what is left of each piece of work after so many seconds of the card."""
     left = dict(work)
     while left:
-        least = min(left.values())
-        if least * len(left) > seconds:
+        minimum = min(left.values())
+        if minimum * len(left) > seconds:
             return {name: own - seconds / len(left) for name, own in left.items()}
-        seconds -= least * len(left)
-        left = {name: own - least for name, own in left.items() if own > least}
+        seconds -= minimum * len(left)
+        left = {name: own - minimum for name, own in left.items() if own > minimum}
     return left
 
 
-def compute(card: Path, seconds: float) -> None:
+def compute(gpu: Path, seconds: float) -> None:
     """Wait until the card has given this thread so many seconds."""
     name = uuid.uuid4().hex
-    work = _update(card, {name: seconds})
+    work = _update(gpu, {name: seconds})
     while name in work:
         time.sleep(sum(min(each, work[name]) for each in work.values()))  # unless more work comes
-        work = _update(card, {})
+        work = _update(gpu, {})
 
 
-def _update(card: Path, added: Mapping[str, float]) -> dict[str, float]:
-    with card.open("a+") as file:
+def _update(gpu: Path, added: Mapping[str, float]) -> dict[str, float]:
+    with gpu.open("a+") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         file.seek(0)
         since, before = json.loads(file.read() or "[0, {}]")

@@ -15,12 +15,12 @@ from PIL import Image
 from aiprod_client import VideoSettings
 from aiprod_client.grpc_client import GrpcClient, ask_for
 from tests.support.cluster import faults
-from tests.support.cluster.network import PATIENCE, Network, until
+from tests.support.cluster.network import TIMEOUT, Network, until
 from tests.support.cluster.nodes import POOLS, Cluster, documented
 from tests.support.cluster.stores import start_stores
 from tests.support.cluster.trickle import SMALL, Trickle
 
-pytestmark = [pytest.mark.hosts, pytest.mark.timeout(4 * PATIENCE)]
+pytestmark = [pytest.mark.hosts, pytest.mark.timeout(4 * TIMEOUT)]
 
 
 @pytest.fixture(scope="module")
@@ -60,15 +60,15 @@ def answers_between(trickle, begin, end):
     return {(each.route, each.status, each.retry_after) for each in trickle.answers if begin < each.at < each.at + each.seconds < end}
 
 
-def test_a_video_from_a_picture_is_made_across_hosts_though_the_head_is_lost_before_the_first_job(cluster, key):
+def test_a_video_from_an_image_is_made_across_hosts_though_the_head_is_lost_before_the_first_job(cluster, key):
     """First of all tests: no process has called another yet, and whatever a first call asks of the head would hang."""
-    picture = io.BytesIO()
-    Image.new("RGB", (64, 64), "red").save(picture, "PNG")
+    image = io.BytesIO()
+    Image.new("RGB", (64, 64), "red").save(image, "PNG")
     with cluster.client(key) as client, cluster.client(key, "api2") as other:
         await_surveys(cluster)
         until(lambda: client.get("/readyz").is_success, "the API is ready")
         cluster["head"].kill()
-        upload = {"input_reference": ("red.png", picture.getvalue(), "image/png")}
+        upload = {"input_reference": ("red.png", image.getvalue(), "image/png")}
         made = other.post("/v1/videos/sync", data={"prompt": "a red ball", **SMALL}, files=upload).raise_for_status()
         ready = until(lambda: "warning" in (answer := client.get("/readyz")).json() and answer, "the API misses the head")
     cluster.start_head()

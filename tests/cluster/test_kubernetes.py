@@ -25,7 +25,7 @@ from testbed.models.true_sizes import write_true_model
 from tests.support.aiprod.kubernetes.manifests import NAMES, OVERLAYS, Document, cluster, groups, manifests, of_kind, rayservice, read
 from tests.support.aiprod.kubernetes.stand_ins import NODE, OTHER_NODE, RUNNING, StandInKubelet, StandInKubeRay, pods_of, stand_in_kubelet
 from tests.support.aiprod.kubernetes.strict import needs_crd
-from tests.support.cluster.apiserver import PATIENCE, ControlPlane, control_plane, until
+from tests.support.cluster.apiserver import TIMEOUT, ControlPlane, control_plane, until
 from tests.support.hub import running_hub
 from tests.support.tiny_models import write_model
 
@@ -181,9 +181,7 @@ def start_training(kuberay: StandInKubeRay) -> None:
 @pytest.fixture
 def installed(tmp_path: Path) -> Path:
     """A folder with what the wheel installs."""
-    subprocess.run(
-        [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", tmp_path], cwd=K8S.parent, check=True, timeout=PATIENCE
-    )
+    subprocess.run([sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", tmp_path], cwd=K8S.parent, check=True, timeout=TIMEOUT)
     with ZipFile(next(tmp_path.glob("*.whl"))) as wheel:
         wheel.extractall(tmp_path / "installed")
     return tmp_path / "installed"
@@ -205,7 +203,7 @@ def test_the_pages_three_commands_lead_from_a_name_to_a_service(plane: ControlPl
             "HF_HOME": str(tmp_path),
             "HF_HUB_OFFLINE": "0",
         }
-        with subprocess.Popen(["timeout", str(PATIENCE), "bash", "-ec", script], cwd=tmp_path, env=environment) as shell:
+        with subprocess.Popen(["timeout", str(TIMEOUT), "bash", "-ec", script], cwd=tmp_path, env=environment) as shell:
             until(lambda: shell.poll() is not None or plane.http.get(kuberay.service).is_success, "the RayService")
             kuberay.start_cluster("aiprod-a")
             kuberay.report(active="aiprod-a", applications=RUNNING)
@@ -380,9 +378,9 @@ def test_a_variable_that_kubectl_changes_starts_a_cluster_and_spares_the_active_
 
 
 def test_a_quota_of_gpus_that_is_used_up_is_named(kuberay: StandInKubeRay) -> None:
-    quotas, cards = f"/api/v1/namespaces/{kuberay.namespace}/resourcequotas", {"requests.nvidia.com/gpu": "3"}
-    kuberay.plane.create(quotas, {"metadata": {"name": "team"}, "spec": {"hard": cards}})
-    kuberay.plane.patch(f"{quotas}/team/status", {"status": {"hard": cards, "used": cards}})
+    quotas, gpus = f"/api/v1/namespaces/{kuberay.namespace}/resourcequotas", {"requests.nvidia.com/gpu": "3"}
+    kuberay.plane.create(quotas, {"metadata": {"name": "team"}, "spec": {"hard": gpus}})
+    kuberay.plane.patch(f"{quotas}/team/status", {"status": {"hard": gpus, "used": gpus}})
     assert "all 3 GPUs of ResourceQuota team" in apply(kuberay, service(), "--dry-run").stderr
 
 
@@ -683,7 +681,7 @@ def test_drain_runs_in_the_head_of_the_active_cluster(serving: StandInKubeRay, k
 @pytest.mark.parametrize(("exit_code", "said"), [(1, "failed: command terminated with non-zero exit code"), (None, "has not ended within")])
 def test_a_drain_that_fails_or_never_ends_is_an_error(serving: StandInKubeRay, kubelet, exit_code: int | None, said: str) -> None:
     kubelet.exit_code = exit_code
-    error = fails(ask(serving, "drain", "--wait", "--timeout", str(PATIENCE if exit_code else 1)))
+    error = fails(ask(serving, "drain", "--wait", "--timeout", str(TIMEOUT if exit_code else 1)))
     assert f"`aiprod drain --wait` in pod aiprod-a-head {said}" in error
 
 
@@ -739,11 +737,11 @@ def test_the_commands_of_the_page_empty_a_node_with_protected_pods(serving: Stan
         if pod["metadata"]["namespace"] != serving.namespace:
             serving.plane.delete("/api/v1/namespaces/{namespace}/pods/{name}".format(**pod["metadata"]), gracePeriodSeconds="0")
     with (tmp_path / "output").open("w") as output:
-        shell = subprocess.Popen(["timeout", str(PATIENCE), "bash", "-ec", script], stdout=output, stderr=output)
+        shell = subprocess.Popen(["timeout", str(TIMEOUT), "bash", "-ec", script], stdout=output, stderr=output)
     try:
         until(lambda: serving.remove_ended_pods() or shell.poll() is not None, "the end of the commands")
     finally:
         shell.terminate()  # `timeout` passes it on to its process group
-        shell.wait(PATIENCE)
+        shell.wait(TIMEOUT)
     assert shell.returncode == 0, (tmp_path / "output").read_text()
     assert [pod["metadata"]["name"] for pod in serving.plane.get(serving.pods)["items"]] == [elsewhere]

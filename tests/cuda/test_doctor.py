@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from aiprod.capacity.gpus import find_card
+from aiprod.capacity.gpus import find_gpu
 from testbed.models.tiny_diffusers import write_model
 from testbed.null_gpu.ledger import read_ledger
 from testbed.null_gpu.machine import environment_for
@@ -14,9 +14,9 @@ from testbed.null_gpu.machine import environment_for
 pytestmark = pytest.mark.timeout(900)
 
 
-def doctor(folder, card, *arguments, is_mig=False):
+def doctor(folder, gpu, *arguments, is_mig=False):
     """Return the checks by name, of which none has raised an error."""
-    environment = environment_for(card, ledger=folder / "ledger", is_mig=is_mig)
+    environment = environment_for(gpu, ledger=folder / "ledger", is_mig=is_mig)
     command = [sys.executable, "-m", "tests.support.client.null_gpu_checker", str(folder / "report.json"), *arguments]
     subprocess.run(command, env=environment, check=True)
     checks = json.loads((folder / "report.json").read_text())["checks"]
@@ -25,18 +25,18 @@ def doctor(folder, card, *arguments, is_mig=False):
     return {check["name"]: check for check in checks}
 
 
-def test_an_old_card_is_measured_without_what_it_lacks_and_the_errors_of_a_slice_are_recognised(tmp_path):
+def test_an_old_gpu_is_measured_without_what_it_lacks_and_the_errors_of_a_slice_are_recognised(tmp_path):
     checks = doctor(tmp_path, "T4", "card", is_mig=True)
-    card = find_card(str(tmp_path / "report.json")).measured
-    assert (card.name, card.has_bfloat16) == ("Tesla T4", False)
-    assert (card.products.keys(), card.attention.keys()) == ({"16 bits", "float32"}, {"default", "efficient"})
+    gpu = find_gpu(str(tmp_path / "report.json")).measured
+    assert (gpu.name, gpu.has_bfloat16) == ("Tesla T4", False)
+    assert (gpu.products.keys(), gpu.attention.keys()) == ({"16 bits", "float32"}, {"default", "efficient"})
     assert {check["verdict"] for check in checks.values()} == {"passed"}
     refusal = checks["full card allocation"]["figures"]["refusal"]
     assert "NVML_SUCCESS" in refusal["words"] and refusal["is_recognised"]
     assert checks["full card convolution with channels first"]["figures"]["refusal"]["is_recognised"]
 
 
-def test_an_engine_that_torch_took_on_a_full_card_is_seen_afterwards(tmp_path):
+def test_an_engine_that_torch_took_on_a_full_gpu_is_seen_afterwards(tmp_path):
     (check,) = doctor(tmp_path, "4080", "channels first").values()
     convolved = check["figures"]
     assert convolved["refusal"] is None and read_ledger(tmp_path / "ledger").fallbacks
@@ -60,9 +60,9 @@ def test_a_models_steps_are_measured_beside_their_computed_costs(tmp_path):
     model = write_model("wan-2.1", tmp_path / "wan")
     request = {"size": "128x128", "num_frames": 5, "num_inference_steps": 3}
     checks = doctor(tmp_path, "H100", "", str(model), json.dumps(request))
-    card = find_card(str(tmp_path / "report.json")).measured
-    assert card.products.keys() == {"16 bits", "float8", "tf32", "float32"}
-    assert card.attention.keys() == {"default", "cudnn", "flash", "efficient"}
+    gpu = find_gpu(str(tmp_path / "report.json")).measured
+    assert gpu.products.keys() == {"16 bits", "float8", "tf32", "float32"}
+    assert gpu.attention.keys() == {"default", "cudnn", "flash", "efficient"}
     video = checks["model warm video"]["figures"]["steps"]["video"]
     assert video["peak_gb"] >= video["working_gb"] and video["out_of_memory"] == 0
     assert video["computed"]["seconds"] > 0 and video["computed"]["sheet_seconds"] > 0

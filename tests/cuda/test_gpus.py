@@ -10,11 +10,11 @@ from testbed.null_gpu.machine import environment_for
 
 LATE_CHOICE = """
 import os, sys, torch
-from deployments.replica.gpu.identity import named_card, own_card
+from deployments.replica.gpu.identity import named_gpu, own_gpu
 if sys.argv[1] == "early":
     torch.cuda.init()
 os.environ["CUDA_VISIBLE_DEVICES"] = "1"
-print(own_card()[-1], named_card()[-1])
+print(own_gpu()[-1], named_gpu()[-1])
 """
 TIGHT_CONVOLUTION = """
 import sys, torch
@@ -59,7 +59,7 @@ def run(program, argument, *, folder, card="4090", **variables):
 
 
 @pytest.mark.parametrize(("start", "own"), [("early", "0"), ("late", "1")])
-def test_a_driver_that_started_before_the_card_was_named_has_another_one(start, own, tmp_path):
+def test_a_driver_that_started_before_the_gpu_was_named_has_another_one(start, own, tmp_path):
     assert run(LATE_CHOICE, start, folder=tmp_path).split() == [own, "1"]
 
 

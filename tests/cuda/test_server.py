@@ -7,7 +7,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.pools import pools_of
 from aiprod.capacity.slo import parse_slo
 from aiprod.cli.serving.generated_config import make_config
@@ -25,8 +25,8 @@ pytestmark = [pytest.mark.timeout(1800), pytest.mark.cluster]
 AIPROD = Path(sys.executable).with_name("aiprod")
 
 
-def kind_of(card):
-    return CardKind(MODELS[card].name, (MODELS[card].mebibytes << 20) / 1e9)
+def kind_of(gpu):
+    return GPUKind(MODELS[gpu].name, (MODELS[gpu].mebibytes << 20) / 1e9)
 
 
 @contextmanager
@@ -45,15 +45,15 @@ def serving(*words, card, count, folder):
             psutil.wait_procs(server.children(recursive=True), timeout=120)
 
 
-def test_pools_take_the_cards_that_they_name_and_do_not_run_out_of_memory(true_models, tmp_path):
+def test_pools_take_the_gpus_that_they_name_and_do_not_run_out_of_memory(true_models, tmp_path):
     with serving(true_model("wan2.2-5b", true_models), "--pools", card="4090", count=3, folder=tmp_path) as client:
         created = [client.create(f"a red ball {number}", VideoSettings(num_inference_steps=3)) for number in range(3)]
         assert [client.wait(video.id).status for video in created] == ["completed"] * 3
         counts = read_ledger(tmp_path / "ledger")
-        replicas = [(psutil.Process(each), cards) for each, cards in counts.cards.items() if psutil.pid_exists(each)]
-        named = [(process.environ()["AIPROD_CARDS"].split(","), cards) for process, cards in replicas]
-        assert all(len(cards) == 1 and str(cards[0]) in allowed for allowed, cards in named)
-        assert {cards[0] for _, cards in named} == {0, 1, 2}
+        replicas = [(psutil.Process(each), gpus) for each, gpus in counts.cards.items() if psutil.pid_exists(each)]
+        named = [(process.environ()["AIPROD_CARDS"].split(","), gpus) for process, gpus in replicas]
+        assert all(len(gpus) == 1 and str(gpus[0]) in allowed for allowed, gpus in named)
+        assert {gpus[0] for _, gpus in named} == {0, 1, 2}
         assert (counts.out_of_memory, counts.fallbacks) == (0, 0)
 
 
@@ -87,16 +87,16 @@ GOALS = {
 @pytest.mark.parametrize("case", GOALS)
 def test_a_shared_group_that_is_planned_for_a_goal_has_room_on_every_rank(case, true_models, tmp_path):
     """A stand-in takes the memory of NCCL's buffers. As above, the layout is that for enough main memory."""
-    model, request, card, count, goal, ranks = GOALS[case]
+    model, request, gpu, count, goal, ranks = GOALS[case]
     args = {"name": "ltx2" if model.startswith("ltx") else model, "weights": str(true_model(model, true_models))}
-    cards = [kind_of(card)] * count
-    costs = find_costs([args], pools_of(cards), request=request, with_ranks=True)
-    made = make_config(costs, cards, goal=parse_slo(goal))
+    gpus = [kind_of(gpu)] * count
+    costs = find_costs([args], pools_of(gpus), request=request, with_ranks=True)
+    made = make_config(costs, gpus, goal=parse_slo(goal))
     sys.stdout.write(f"{made.summary}\n")
     assert [each.ranks for each in made.choice.layout.deployments if each.is_shared] == ranks
     made.write(tmp_path / "layout.yaml")
     fewer = {} if model.endswith("distilled") else {"num_inference_steps": 3}  # further steps need the same memory
-    with serving("--config", tmp_path / "layout.yaml", card=card, count=count, folder=tmp_path) as client:
+    with serving("--config", tmp_path / "layout.yaml", card=gpu, count=count, folder=tmp_path) as client:
         video = client.wait(client.create("a fox runs over crunching snow", VideoSettings(**request | fewer)).id)
         assert video.status == "completed"
         counts = read_ledger(tmp_path / "ledger")

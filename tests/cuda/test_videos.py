@@ -59,17 +59,17 @@ def fitted_peaks(args, request, *, card):
 
 @pytest.mark.parametrize("case", CASES)
 def test_videos_never_run_out_of_memory_and_take_what_fit_says(case, true_models, tmp_path):
-    model, card, options, requests = CASES[case]
+    model, gpu, options, requests = CASES[case]
     weights = "random" if model == "aiprod" else str(true_model(model, true_models))
     args = {"name": "ltx2" if model.startswith("ltx") else model, "weights": weights, **options}
-    videos = make_videos(args, requests, card=card, is_mig=case.endswith("mig"), folder=tmp_path)
+    videos = make_videos(args, requests, card=gpu, is_mig=case.endswith("mig"), folder=tmp_path)
     assert [video["status"] for video in videos] == ["completed"] * len(requests)
     counts = videos[-1]
     assert (counts["out_of_memory"], counts["fallbacks"], counts["bad_grids"]) == (0, 0, 0)
     assert counts["convolutions"] > 0
 
     taken = {stage: peak / 1e9 for stage, peak in videos[0]["stages"].items()}
-    fitted = fitted_peaks(args, requests[0], card=card)
+    fitted = fitted_peaks(args, requests[0], card=gpu)
     sys.stdout.write(f"{ {stage: (round(peak, 2), fitted[stage]) for stage, peak in taken.items()} }\n")
     compared = taken.keys() - {"vae_decoder"}  # which takes smaller tiles beside other stages than on a card of its own
     assert max(taken[stage] for stage in compared) == pytest.approx(max(fitted[stage] for stage in compared), rel=0.1)

@@ -13,7 +13,7 @@ from tests.support.aiprod.kubernetes.containers import StandInRuntime, mounted_i
 from tests.support.aiprod.kubernetes.manifests import cluster, groups, kustomize, of_kind, serve_config
 from tests.support.aiprod.kubernetes.overlays import SMALL_VIDEO, init, publish
 from tests.support.aiprod.kubernetes.stand_ins import ray_pod
-from tests.support.cluster.network import NET, PATIENCE, ROOT, Network, until
+from tests.support.cluster.network import NET, ROOT, TIMEOUT, Network, until
 from tests.support.cluster.nodes import KUBERAY, ONE_MACHINE
 from tests.support.cluster.stores import SECRET, start_stores
 from tests.support.components.architectures.diffusers.wan_runs import write_clips
@@ -108,7 +108,7 @@ def ask_dashboard(head, method, path, **body):
         method,
         url,
         headers=headers,
-        timeout=PATIENCE,
+        timeout=TIMEOUT,
         trust_env=False,
         **body,
     ).raise_for_status()
@@ -143,8 +143,8 @@ def test_the_job_fetches_the_weights_and_the_cluster_makes_a_video_of_them(
     assert pods["h100-0"].execute("aiprod", "keys", "create", "me", check=False).returncode == 2
     key = pods["cpu-0"].execute("aiprod", "keys", "create", "me").stdout.strip()
     client = (f"AIPROD_API_KEY={key}", "AIPROD_SERVER=http://cpu-1:8000")
-    picture = "from PIL import Image; Image.new('RGB', (64, 64), 'red').save('/tmp/red.png')"
-    pods["cpu-0"].execute("python", "-c", picture)
+    image = "from PIL import Image; Image.new('RGB', (64, 64), 'red').save('/tmp/red.png')"
+    pods["cpu-0"].execute("python", "-c", image)
     request = ("a red ball", "--image", "/tmp/red.png", *SMALL_VIDEO)
     pods["cpu-0"].execute(*client, "aiprod", "generate", *request, "-o", "/cache/ball.mp4")
     assert decode_video((runtime.claims["aiprod-cache"] / "ball.mp4").read_bytes()).shape == (
@@ -188,7 +188,7 @@ def test_a_worker_finds_a_driver_where_gke_mounts_it_and_compiles(runtime, docum
     subprocess.run(
         ["gcc", "-shared", "-xc", "/dev/null", "-o", tmp_path / "lib64/libcuda.so.1"],
         check=True,
-        timeout=PATIENCE,
+        timeout=TIMEOUT,
     )
     spec = copy.deepcopy(groups(documents)["h100"]["template"]["spec"])
     spec["containers"][0]["command"] = ["python", "-c", COMPILE]

@@ -23,7 +23,7 @@ from transformers import MT5Config, MT5ForConditionalGeneration
 
 from aiprod_client import Client
 
-PATIENCE = 900  # seconds, to end what hangs
+TIMEOUT = 900  # seconds, to end what hangs
 COLOURS = {"red": (200, 30, 30), "green": (20, 160, 60), "white": (235, 235, 235)}  # of the film's scenes
 CAPTIONS = [f"a square moves on a {colour} background" for colour in COLOURS]
 RATE, SCENE_FRAMES, SAMPLE_RATE = 16, 24, 48_000
@@ -33,7 +33,7 @@ TITLE = b"Caf\xe9"  # in Latin-1, as old editors write it
 def aiprod(command):
     """Run a command, and show its output only if it fails."""
     began = time.monotonic()
-    ended = subprocess.run(["aiprod", *shlex.split(command)], capture_output=True, text=True, timeout=PATIENCE, check=False)
+    ended = subprocess.run(["aiprod", *shlex.split(command)], capture_output=True, text=True, timeout=TIMEOUT, check=False)
     if ended.returncode:
         sys.exit(f"aiprod {command}: exit code {ended.returncode}\n{ended.stdout}{ended.stderr}")
     sys.stderr.write(f"{time.monotonic() - began:4.0f} s  aiprod {command}\n")
@@ -88,7 +88,7 @@ def serving(model):
     with subprocess.Popen(["aiprod", "serve", model, "--port", str(port), "--data", "data"]) as server, Client(url) as client:
         try:
             while not client.ready():
-                if server.poll() is not None or time.monotonic() - began > PATIENCE:
+                if server.poll() is not None or time.monotonic() - began > TIMEOUT:
                     sys.exit("aiprod serve did not get ready")
                 time.sleep(1)
             yield url

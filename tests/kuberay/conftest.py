@@ -9,7 +9,7 @@ import pytest
 from tests.support.aiprod.kubernetes.overlays import publish
 from tests.support.hub import Hub
 from tests.support.kuberay.images import import_aiprod
-from tests.support.kuberay.node import ADDRESS, add_storage_class, kubectl, set_cards, state
+from tests.support.kuberay.node import ADDRESS, add_storage_class, kubectl, set_gpus, state
 from tests.support.kuberay.site import HUB_PORT, IMAGE, MODEL, TAG, Site
 
 
@@ -26,7 +26,7 @@ def node(tmp_path_factory):
 @pytest.fixture(scope="module")
 def site(node, request):
     """A node with three cards and no storage class."""
-    set_cards(3)
+    set_gpus(3)
     made = Site(state() / request.module.__name__.rpartition(".")[2])
     yield made
     made.uninstall()

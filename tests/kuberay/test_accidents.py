@@ -6,7 +6,7 @@ import time
 import pytest
 
 from tests.support.kuberay.clients import LONG, SMALL, Clients, make_video
-from tests.support.kuberay.node import kill, set_cards, until
+from tests.support.kuberay.node import kill, set_gpus, until
 from tests.support.kuberay.site import deployment
 
 pytestmark = [pytest.mark.kuberay, pytest.mark.timeout(3600)]
@@ -102,9 +102,9 @@ def test_a_burst_starts_a_further_pod_also_under_a_new_head(serving):
         until(lambda: serving.names(GPU_PODS) - before, "a further pod")
 
 
-def test_an_upgrade_on_spare_cards_takes_none_and_leaves_nothing_in_redis(serving):
+def test_an_upgrade_on_spare_gpus_takes_none_and_leaves_nothing_in_redis(serving):
     old = serving.await_one_cluster()
-    set_cards(6)
+    set_gpus(6)
     serving.set_tag("next")
     with Clients(serving):
         assert "hands over" not in serving.serve().stderr

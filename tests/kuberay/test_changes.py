@@ -7,7 +7,7 @@ import pytest
 
 from tests.support.kuberay.clients import Clients
 from tests.support.kuberay.images import import_image
-from tests.support.kuberay.node import set_cards, until
+from tests.support.kuberay.node import set_gpus, until
 from tests.support.kuberay.site import IMAGE
 
 pytestmark = [pytest.mark.kuberay, pytest.mark.timeout(3600)]
@@ -25,7 +25,7 @@ def serving(site, storage):
 @pytest.fixture
 def full(serving, tmp_path):
     """The name of a cluster that holds all three cards. Its overlay is copied to `previous`."""
-    cluster = serving.fill_cards()
+    cluster = serving.fill_gpus()
     shutil.copytree(serving.overlay, tmp_path / "previous")
     return cluster
 
@@ -44,7 +44,7 @@ def set_arg(site, **args):
         config["applications"][0]["args"].update(args)  # the API's is the same object
 
 
-def test_an_upgrade_that_needs_every_card_gets_them_and_the_old_cluster_ends(serving, full):
+def test_an_upgrade_that_needs_every_gpu_gets_them_and_the_old_cluster_ends(serving, full):
     serving.set_tag("next")
     with Clients(serving):
         serving.serve()
@@ -79,7 +79,7 @@ def test_a_config_that_cannot_start_stops_nothing(serving, full, tmp_path):
     assert serving.names(WORKERS) == workers
 
 
-def test_a_variable_that_stops_the_new_stages_spares_the_old_cluster_which_gets_its_cards_back(serving, full, tmp_path):
+def test_a_variable_that_stops_the_new_stages_spares_the_old_cluster_which_gets_its_gpus_back(serving, full, tmp_path):
     serving.set_denoisers(1)
     serving.set_variable("AIPROD_DEVICE", "misspelt")
     with Clients(serving):
@@ -103,11 +103,11 @@ def test_a_changed_argument_variable_and_secret_have_reached_the_pods_when_apply
     assert serving.names("ray.io/serve=true") == serving.names("aiprod-api=yes")
 
 
-def test_on_one_card_videos_pause_and_the_api_stays_up_also_when_kubectl_changes_a_variable(serving):
+def test_on_one_gpu_videos_pause_and_the_api_stays_up_also_when_kubectl_changes_a_variable(serving):
     serving.set_denoisers(1)
     serving.serve()
     old = serving.await_one_cluster(holding=1)
-    set_cards(1)
+    set_gpus(1)
     serving.set_variable("GREETING", "again")
     with Clients(serving):
         serving.kubectl("apply", "--server-side", "--force-conflicts", "--kustomize", serving.overlay)

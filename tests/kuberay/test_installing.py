@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.kuberay.clients import make_video
 from tests.support.kuberay.images import ROOT
-from tests.support.kuberay.node import PATIENCE, add_storage_class, create, kubectl
+from tests.support.kuberay.node import TIMEOUT, add_storage_class, create, kubectl
 from tests.support.kuberay.site import IMAGE, TAG
 
 pytestmark = [pytest.mark.kuberay, pytest.mark.timeout(3600)]
@@ -22,7 +22,7 @@ def move_operator(old, new, *options):
         ["uninstall", "kuberay-operator", "--namespace", old],
         ["install", "kuberay-operator", f"{os.environ['KUBERAY_PROGRAMS']}/chart", "--namespace", new, *options],
     ):
-        subprocess.run(["helm", *words, "--wait"], check=True, capture_output=True, timeout=PATIENCE)
+        subprocess.run(["helm", *words, "--wait"], check=True, capture_output=True, timeout=TIMEOUT)
 
 
 @pytest.fixture(scope="module")
@@ -56,7 +56,7 @@ def test_a_start_that_fails_for_a_volume_of_root_says_so_and_succeeds_when_appli
     page = (ROOT / "docs/clusters/kubernetes.md").read_text().partition("### A volume that belongs to root")[2]
     commands = re.search(r"```sh\n(.*?)```", page, re.DOTALL)[1]
     assert f"{IMAGE}:{TAG}" in commands
-    subprocess.run(["sh", "-ec", commands], check=True, stdin=subprocess.DEVNULL, timeout=PATIENCE)
+    subprocess.run(["sh", "-ec", commands], check=True, stdin=subprocess.DEVNULL, timeout=TIMEOUT)
     ordinary.serve()
     assert make_video(ordinary)
     assert {pod["spec"].get("runtimeClassName") for pod in ordinary.pods("aiprod-pool=h100")} == {"nvidia"}

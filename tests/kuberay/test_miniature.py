@@ -9,7 +9,7 @@ import pytest
 from deployments.version import RELEASE
 from tests.support.kuberay.clients import PIPELINES, make_videos_of
 from tests.support.kuberay.images import ROOT, import_aiprod
-from tests.support.kuberay.node import PATIENCE, until
+from tests.support.kuberay.node import TIMEOUT, until
 from tests.support.kuberay.site import SMALL_PODS
 
 pytestmark = [pytest.mark.kuberay, pytest.mark.timeout(3600)]
@@ -42,4 +42,4 @@ def test_it_serves_five_pipelines_and_starts_the_flow_pool_from_zero(miniature):
 def test_no_request_of_locust_fails(miniature, tmp_path):
     server = ["--host", f"http://{miniature.address}:8000", "--grpc", f"{miniature.address}:9000"]
     command = [sys.executable, "-m", "loadtests", *server, "--seconds", "60", "--slo", "errors=0%", "--out", tmp_path]
-    subprocess.run(command, env=os.environ | {"AIPROD_API_KEY": miniature.key}, cwd=ROOT, check=True, timeout=PATIENCE)
+    subprocess.run(command, env=os.environ | {"AIPROD_API_KEY": miniature.key}, cwd=ROOT, check=True, timeout=TIMEOUT)

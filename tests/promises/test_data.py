@@ -21,7 +21,7 @@ from deployments.config.settings import ApiArgs
 from testbed.servers.api import Api, make_api
 from tests.promises.surface import RELEASED
 from tests.support.deployments.stages_here import Stages, ended, working
-from tests.support.graph import CONFIG, PATIENCE
+from tests.support.graph import CONFIG, TIMEOUT
 
 Answers = dict[str, Any]
 
@@ -147,7 +147,7 @@ def make_videos(folder: Path, ids: list[str], monkeypatch: pytest.MonkeyPatch) -
 
     async def statuses() -> list[str]:
         async with working(args, Stages(), monkeypatch) as dispatcher:
-            return [(await ended(dispatcher, video_id, seconds=PATIENCE)).status for video_id in ids]
+            return [(await ended(dispatcher, video_id, seconds=TIMEOUT)).status for video_id in ids]
 
     return asyncio.run(statuses())
 
@@ -179,7 +179,7 @@ def test_an_open_batch_ends_with_a_video_for_each_line(api: Api, answers: Answer
     route = f"/v1/batches/{answers['open batch']}"
 
     async def work() -> None:
-        async with working(api.args, Stages(), monkeypatch), asyncio.timeout(PATIENCE):
+        async with working(api.args, Stages(), monkeypatch), asyncio.timeout(TIMEOUT):
             while (await asyncio.to_thread(http.get, route)).json()["status"] in ("in_progress", "finalizing"):
                 await asyncio.sleep(0.1)
 
@@ -199,16 +199,16 @@ def test_the_killed_servers_videos_are_in_its_log_alone(folder: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.cluster
-@pytest.mark.timeout(4 * PATIENCE)
+@pytest.mark.timeout(4 * TIMEOUT)
 @pytest.mark.parametrize("release", [KILLED])
 def test_a_server_makes_the_videos_that_the_killed_one_had_begun(folder: Path, answers: Answers, tmp_path: Path) -> None:
     key = make_api(folder).key("local")  # its database has keys
     with (
         (tmp_path / "log").open("wb") as log,
-        running_server(CONFIG, port=free_port(), patience=PATIENCE, log=log, data=folder) as server,
+        running_server(CONFIG, port=free_port(), patience=TIMEOUT, log=log, data=folder) as server,
         Client(server.url, api_key=key) as client,
     ):
         for video_id in unfinished(answers):
-            client.download(client.wait(video_id, timeout=2 * PATIENCE), tmp_path / f"{video_id}.mp4")
+            client.download(client.wait(video_id, timeout=2 * TIMEOUT), tmp_path / f"{video_id}.mp4")
     made = [read_made_video(file.read_bytes(), name="miniature").shape for file in tmp_path.glob("*.mp4")]
     assert made == [VideoShape(33, 128, 128, 16.0)] * 2

@@ -8,9 +8,9 @@ from typing import Any
 import torch
 from PIL import Image
 
-from aiprod_components.media.output.encode import encode_mp4, encode_sound
+from aiprod_components.media.output.encode import encode_audio, encode_mp4
 from aiprod_components.tensors import Frames, Waveform
-from aiprod_components.values import Footage, Picture, Sound
+from aiprod_components.values import Footage, InputAudio, Picture
 
 NUM_FRAMES, SIDE = 9, 64
 SPAN = {"from_seconds": 0.0, "to_seconds": 0.25}  # of those frames, which is what a retake makes anew
@@ -36,7 +36,7 @@ def footage(width: int = SIDE, height: int = SIDE, *, num_frames: int = NUM_FRAM
 def sound() -> bytes:
     """A tone as long as the footage, and a little longer."""
     wave = 0.2 * torch.sin(torch.arange(16_000) * 0.2)
-    return encode_sound(Waveform(wave.expand(1, 2, -1), 16_000), container="wav")
+    return encode_audio(Waveform(wave.expand(1, 2, -1), 16_000), container="wav")
 
 
 def image_url(data: bytes) -> dict[str, str]:
@@ -65,7 +65,7 @@ def needed_in_process(pipeline: str) -> dict[str, Any]:
         "ic_lora": {"reference_video": {"footage": Footage(footage())}},
         "retake": {"reference_video": {"footage": Footage(footage())}, **SPAN},
         "optical_flow": {"reference_video": {"footage": Footage(footage())}},
-        "audio_to_video": {"sound": {"sound": Sound(sound(), 1.0)}},
+        "audio_to_video": {"sound": {"sound": InputAudio(sound(), 1.0)}},
         "keyframe_interpolation": {"keyframes": [{"frame": frame, "picture": Picture(picture())} for frame in (0, NUM_FRAMES - 1)]},
     }
     return needed.get(pipeline, {})

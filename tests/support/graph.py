@@ -31,7 +31,7 @@ from tests.support.loopback import LOOPBACK
 ROOT = Path(__file__).parents[2]
 CONFIG = ROOT / "serve_config.yaml"
 THREADS = 1  # the same everywhere: a sum in another order is another video
-PATIENCE = float(os.environ.get("AIPROD_TEST_PATIENCE", "400"))  # seconds, for the cluster to get ready
+TIMEOUT = float(os.environ.get("AIPROD_TEST_PATIENCE", "400"))  # seconds, for the cluster to get ready
 ENVIRONMENT = {
     "PYTHONPATH": str(ROOT),
     "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",
@@ -68,7 +68,7 @@ class Graph:
     config: Mapping[str, Any] = field(default_factory=dict[str, Any])  # as it was deployed
 
     def client(self) -> httpx2.Client:
-        return httpx2.Client(base_url=self.url, timeout=PATIENCE, **LOOPBACK)
+        return httpx2.Client(base_url=self.url, timeout=TIMEOUT, **LOOPBACK)
 
     def deploy(self, config: Mapping[str, Any], *, wait: bool = False) -> None:
         """Runs other applications, as `serve deploy` does; it returns at once, or when they run."""
@@ -76,7 +76,7 @@ class Graph:
         from ray.serve.schema import ServeDeploySchema
 
         serve_client().deploy_apps(ServeDeploySchema.model_validate(config))
-        deadline = time.monotonic() + PATIENCE
+        deadline = time.monotonic() + TIMEOUT
         while wait and {application.status for application in serve.status().applications.values()} != {"RUNNING"}:
             assert time.monotonic() < deadline, serve.status()
             time.sleep(0.5)
@@ -204,7 +204,7 @@ def write_overflowing_lora(folder: Path) -> Path:
 
 def _wait_until_ready(url: str, applications: set[str]) -> None:
     """Wait for all applications, but not for the stages of a family that is offered and not deployed."""
-    deadline, last = time.monotonic() + PATIENCE, "no answer"
+    deadline, last = time.monotonic() + TIMEOUT, "no answer"
     while time.monotonic() < deadline:
         try:
             answer = httpx2.get(f"{url}/readyz", **LOOPBACK, timeout=30)
@@ -214,4 +214,4 @@ def _wait_until_ready(url: str, applications: set[str]) -> None:
         except (httpx2.HTTPError, ValueError, KeyError) as error:
             last = repr(error)
         time.sleep(0.5)
-    raise TimeoutError(f"the graph was not ready after {PATIENCE:.0f} s: {last}")
+    raise TimeoutError(f"the graph was not ready after {TIMEOUT:.0f} s: {last}")

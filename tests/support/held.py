@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from multiprocessing.connection import Connection
 from typing import Any
 
-from tests.support.graph import PATIENCE
+from tests.support.graph import TIMEOUT
 
 # What is said of the cluster once it is there, and what can be asked of it.
 Held = tuple[str, Mapping[str, Callable[..., Any]]]
@@ -41,7 +41,7 @@ def held(hold: Callable[..., AbstractContextManager[Held]], *arguments: Any) -> 
 
 
 def _received(connection: Connection) -> Any:
-    if not connection.poll(PATIENCE + 60):
+    if not connection.poll(TIMEOUT + 60):
         raise RuntimeError("the process that holds the cluster does not answer")
     fault, said = connection.recv()
     if fault is not None:

@@ -10,14 +10,14 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from aiprod.capacity.layouts.layout import MOST_THREADS, Deployment, Layout
+from aiprod.capacity.layouts.layout import MAX_THREADS, Deployment, Layout
 from aiprod.capacity.layouts.sizes import equal_share
 from aiprod.capacity.pools import LABEL
 from aiprod_components.stage_table import SAMPLING, STAGES
 from deployments.config.autoscaling import POLICY
-from deployments.config.defaults import DEFAULTS, FAMILY, FAMILY_BUILDER, MOST_TOGETHER, SHARED, SHARED_BUILDER
+from deployments.config.defaults import DEFAULTS, FAMILY, FAMILY_BUILDER, MAX_TOGETHER, SHARED, SHARED_BUILDER
 from deployments.config.placement import ONE_NODE
-from deployments.replica.gpu.choice import CARDS, KEEP_VISIBLE, ROOM
+from deployments.replica.gpu.choice import GPUS, KEEP_VISIBLE, ROOM
 
 Options = dict[str, Any]
 
@@ -37,26 +37,26 @@ def cpu_application(args: Mapping[str, Any], stages: Sequence[str], *, threads: 
     return _application(args["name"], FAMILY_BUILDER, args, [*deployments, _root(None)])
 
 
-def machine_applications(layout: Layout, cards: Sequence[int], *, threads: int) -> list[Options]:
+def machine_applications(layout: Layout, gpus: Sequence[int], *, threads: int) -> list[Options]:
     """Return applications with fixed replicas. `cards` has the machine's number for each given card."""
     placed = [each for each in layout.deployments if each.replicas]
     are_whole = all(each.gpus == 1 for each in placed)
-    are_alike = len(layout.pools) == 1 and layout.pools[0].cards == len(cards)
-    names_cards = len(cards) > 1 and not (are_whole and are_alike) and not layout.has_groups
-    shares = _booked_shares(placed) if names_cards else {}
+    are_alike = len(layout.pools) == 1 and layout.pools[0].cards == len(gpus)
+    names_gpus = len(gpus) > 1 and not (are_whole and are_alike) and not layout.has_groups
+    shares = _booked_shares(placed) if names_gpus else {}
     options: dict[str, Options] = {}
     for each in layout.deployments:
         own = _options(each, layout, threads=threads, is_single=each.count == 1)
         if each.name in shares:
             own["ray_actor_options"]["num_gpus"] = shares[each.name]
         if each.name in shares or each.positions:
-            _name_cards(own, [cards[number] for number in each.cards])
+            _name_gpus(own, [gpus[number] for number in each.cards])
         options[each.name] = {"num_replicas": each.count or 1, **own}
     return _unshared(_applications(layout, options, cpu_pool=None))
 
 
-def _name_cards(options: Options, numbers: Sequence[int]) -> None:
-    _variables(options).update({CARDS: ",".join(map(str, numbers)), KEEP_VISIBLE: "1"})
+def _name_gpus(options: Options, numbers: Sequence[int]) -> None:
+    _variables(options).update({GPUS: ",".join(map(str, numbers)), KEEP_VISIBLE: "1"})
 
 
 def _booked_shares(placed: Sequence[Deployment]) -> dict[str, float]:
@@ -65,7 +65,7 @@ def _booked_shares(placed: Sequence[Deployment]) -> dict[str, float]:
     As many replicas as there are cards ask for nearly a whole one. All others fit into one rest.
     """
     sharing = sorted((each for each in placed if each.gpus < 1), key=lambda each: -each.count)
-    left = len({card for each in sharing for card in each.cards})
+    left = len({gpu for each in sharing for gpu in each.cards})
     replicas = sum(each.count for each in sharing)
     shares = {each.name: each.gpus for each in placed}
     for each in sharing:
@@ -89,11 +89,11 @@ def cluster_applications(
     What needs no GPU runs in `cpu_pool`, or anywhere.
     """
     scales = scales and not layout.is_fixed
-    exchanged = _exchanged_cards(layout)
+    exchanged = _exchanged_gpus(layout)
     options: dict[str, Options] = {}
     for each in layout.deployments:
         cpus = [pool.cpus or 1 for pool in layout.pools if pool.name in each.replicas]
-        threads = min(*cpus, MOST_THREADS) if cpus else 1
+        threads = min(*cpus, MAX_THREADS) if cpus else 1
         own = _options(each, layout, threads=threads, is_single=not scales and each.count == 1)
         selector = _selector(list(each.replicas) or [cpu_pool])
         if each.ranks > 1:
@@ -101,7 +101,7 @@ def cluster_applications(
         else:
             own["ray_actor_options"] |= selector
         if each.positions:
-            _name_cards(own, each.positions)
+            _name_gpus(own, each.positions)
             own["max_replicas_per_node"] = len(each.positions)
         elif 0 < each.gpus < 1:
             own["max_replicas_per_node"] = 1
@@ -120,7 +120,7 @@ def cluster_applications(
     return _unshared(applications)
 
 
-def _exchanged_cards(layout: Layout) -> dict[str, Options]:
+def _exchanged_gpus(layout: Layout) -> dict[str, Options]:
     """Return the policy's `cards` for each pool in which several models take turns. Pools may have the same."""
     exchanged: dict[str, Options] = {}
     for pool in layout.pools:
@@ -143,13 +143,13 @@ def _scaling(deployment: Deployment, layout: Layout, *, is_held: bool) -> Option
     Each deployment starts with one replica at most. KubeRay serves nobody until all first replicas run.
     """
     count = deployment.count
-    cards = sum(pool.cards for pool in layout.pools if pool.name in deployment.replicas)
+    gpus = sum(pool.cards for pool in layout.pools if pool.name in deployment.replicas)
     if is_held and deployment.takes_turns:
-        return {"min_replicas": 1, "max_replicas": cards, **NO_DELAYS}
-    most = count if deployment.takes_turns else max(cards, 1)
+        return {"min_replicas": 1, "max_replicas": gpus, **NO_DELAYS}
+    maximum = count if deployment.takes_turns else max(gpus, 1)
     if not deployment.busy:  # it starts with its first call
-        return {"min_replicas": 0, "initial_replicas": 0, "max_replicas": most, **DELAYS}
-    return {"min_replicas": 1, "max_replicas": most, **DELAYS}
+        return {"min_replicas": 0, "initial_replicas": 0, "max_replicas": maximum, **DELAYS}
+    return {"min_replicas": 1, "max_replicas": maximum, **DELAYS}
 
 
 def _options(deployment: Deployment, layout: Layout, *, threads: int, is_single: bool) -> Options:
@@ -165,7 +165,7 @@ def _options(deployment: Deployment, layout: Layout, *, threads: int, is_single:
         options["user_config"]["min_ranks"] = MIN_RANKS
     if deployment.room is not None:
         _variables(options)[ROOM] = f"{deployment.room / 1e9:.3f}"
-    if deployment.batch is not None and deployment.batch < MOST_TOGETHER:
+    if deployment.batch is not None and deployment.batch < MAX_TOGETHER:
         options["user_config"]["batch"] = deployment.batch
     defaults = DEFAULTS[_served_as(deployment, layout)[1]]
     accepted = accepted_calls(deployment, layout, is_single=is_single)
@@ -185,7 +185,7 @@ def accepted_calls(deployment: Deployment, layout: Layout, *, is_single: bool) -
     """
     if deployment.is_shared:
         has_rounds = len({place.family for place in deployment.places}) > 1
-        return DEFAULTS[SHARED]["max_ongoing_requests"] if is_single or has_rounds else MOST_TOGETHER
+        return DEFAULTS[SHARED]["max_ongoing_requests"] if is_single or has_rounds else MAX_TOGETHER
     stage = deployment.places[0].stage
     if is_single and stage in SAMPLING:
         return layout.slots

@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from itertools import product
 
-from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.processes import Process, fit_together
-from aiprod.capacity.layouts.throughput import LEAST_SECONDS, Flow, Load, Supply, find_flow
+from aiprod.capacity.layouts.throughput import MIN_SECONDS, Flow, Load, Supply, find_flow
 
 Group = tuple[Process, ...]
 Allows = Callable[[Group, Supply], bool]
@@ -64,8 +64,8 @@ def _beside_samplers(processes: Sequence[Process], supply: Supply, allows: Allow
     loads: list[Load] = []
     for number, load in enumerate(sorted(beside, key=lambda load: -load.count), start=1):
         free = load.count
-        for sampler, cards in left.items():
-            count = min(free, cards)
+        for sampler, gpus in left.items():
+            count = min(free, gpus)
             free -= count
             left[sampler] -= count
             loads.append(Load(supply, count, sampler + load.processes, _pool_name(supply, number)))
@@ -76,28 +76,28 @@ def _pool_name(supply: Supply, number: int) -> str:
     return supply.pool.name + (f"-part{number}" if number > 1 else "")
 
 
-def _divisions(processes: Sequence[Process], card: CardKind) -> Iterator[tuple[Group, tuple[Group, ...]]]:
+def _divisions(processes: Sequence[Process], gpu: GPUKind) -> Iterator[tuple[Group, tuple[Group, ...]]]:
     """Yield riders and groups. Riders are the smallest processes, or the busiest."""
     busiest = sorted(processes, key=lambda each: -each.work)
     smallest = sorted(processes, key=lambda each: each.least)
     orders = (smallest, [each for each in smallest if each.work], busiest)
     chosen = (order[:count] for order in orders for count in range(len(order) + 1))
     for riders in dict.fromkeys(tuple(each for each in busiest if each in some) for some in chosen):
-        if riders and not fit_together(riders, card):
+        if riders and not fit_together(riders, gpu):
             continue
         others = [each for each in busiest if each not in riders]
         for apart in range(sum(each.work > 0 for each in others) + 1):
             alone = [(each,) for each in others[:apart]]
-            yield riders, (*alone, *pack(others[apart:], riders, card))
-        yield riders, tuple(pack(sorted(others, key=lambda each: -each.least), riders, card))
+            yield riders, (*alone, *pack(others[apart:], riders, gpu))
+        yield riders, tuple(pack(sorted(others, key=lambda each: -each.least), riders, gpu))
 
 
-def pack(processes: Sequence[Process], riders: Group, card: CardKind) -> list[Group]:
+def pack(processes: Sequence[Process], riders: Group, gpu: GPUKind) -> list[Group]:
     """Put each process into the first group that has room for it beside the riders."""
     groups: list[Group] = []
     for process in processes:
         for number, group in enumerate(groups):
-            if fit_together((*group, *riders, process), card):
+            if fit_together((*group, *riders, process), gpu):
                 groups[number] = (*group, process)
                 break
         else:
@@ -111,7 +111,7 @@ def apportion(groups: Sequence[Group], supplies: Sequence[Supply], allows: Allow
     for supply, group in product(supplies, groups):
         if allows(group, supply):
             seconds = sum(each.time_on(supply.card, math.inf).total for each in group)
-            gains[supply, group] = 1 / max(seconds, LEAST_SECONDS)
+            gains[supply, group] = 1 / max(seconds, MIN_SECONDS)
     left = {supply: supply.count for supply in supplies}
     rates = dict.fromkeys(groups, 0.0)
     counts = Counter[tuple[Supply, Group]]()

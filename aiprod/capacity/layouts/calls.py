@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.costs import USUAL_BATCH, CallCost
 from aiprod.capacity.rehearsal.runner import Rehearsal, StageNeeds
 from aiprod.capacity.simulation.graph import sampling_of
@@ -16,13 +16,13 @@ from deployments.jobs.work import graph_of
 ENCODING_CORES = 2  # assumed for each file
 
 
-def queued_seconds(family: Family, stage: str, needs: StageNeeds, card: CardKind) -> float:
+def queued_seconds(family: Family, stage: str, needs: StageNeeds, gpu: GPUKind) -> float:
     """Return what a stage takes for each request while others wait: a sampler's batch shares its launches."""
     together = USUAL_BATCH if stage in SAMPLING and family.architecture.stages[stage].batches else 1
-    return max(needs.card_seconds(card), needs.launch_seconds(card) / together)
+    return max(needs.card_seconds(gpu), needs.launch_seconds(gpu) / together)
 
 
-def calls_of(family: Family, rehearsal: Rehearsal, cards: Sequence[CardKind], sharing: Sharing) -> tuple[CallCost, ...]:
+def calls_of(family: Family, rehearsal: Rehearsal, gpus: Sequence[GPUKind], sharing: Sharing) -> tuple[CallCost, ...]:
     """Return the calls of a rehearsed plan on cards of known speed, and on each subgroup that its ranks can have."""
     plan = rehearsal.plan
     sizes = sorted({size for count in sharing.sizes for size in subgroup_sizes(count)} - {1})
@@ -30,21 +30,21 @@ def calls_of(family: Family, rehearsal: Rehearsal, cards: Sequence[CardKind], sh
     for task, step in zip(graph_of(plan).tasks, plan.steps, strict=True):
         needs = rehearsal.steps[step.name]
         on_ranks: dict[str, dict[int, float]] = {}
-        takes_ranks = task.stage in SAMPLING or (type(step.call) is DecodeVideo and family.sharing_fault(task.stage) is None)
-        for card in cards if sizes and takes_ranks else ():
+        takes_ranks = task.stage in SAMPLING or (type(step.call) is DecodeVideo and family.sharing_error(task.stage) is None)
+        for gpu in gpus if sizes and takes_ranks else ():
             if isinstance(step.call, DecodeVideo):
-                seconds = {size: decoding_seconds(step.call.video, needs, card, ranks=size) for size in sizes}
+                seconds = {size: decoding_seconds(step.call.video, needs, gpu, ranks=size) for size in sizes}
             else:
-                seconds = {size: sharing.seconds(step.call, plan.work_of(step), needs, card, ranks=size) for size in sizes}
-            on_ranks[card.sheet] = {size: each / (needs.seconds(card) or each) for size, each in seconds.items()}
+                seconds = {size: sharing.seconds(step.call, plan.work_of(step), needs, gpu, ranks=size) for size in sizes}
+            on_ranks[gpu.sheet] = {size: each / (needs.seconds(gpu) or each) for size, each in seconds.items()}
         cost = CallCost(
             stage=task.stage,
             inputs=task.inputs,
             steps=sampling_of(step.call)[0],
             units=task.units,
             input_bytes=task.input_bytes,
-            seconds={card.sheet: needs.seconds(card) for card in cards},
-            batched={card.sheet: queued_seconds(family, task.stage, needs, card) for card in cards},
+            seconds={gpu.sheet: needs.seconds(gpu) for gpu in gpus},
+            batched={gpu.sheet: queued_seconds(family, task.stage, needs, gpu) for gpu in gpus},
             on_ranks=on_ranks,
             host=needs.host_cpu_seconds / ENCODING_CORES,
         )

@@ -9,14 +9,14 @@ from limits import parse
 from aiprod.capacity.layouts.layout import Layout
 from deployments.api.http.poll_hint import poll_after
 from deployments.config.settings import ApiArgs, QueueArgs
-from deployments.replica.progress import MOST_SECONDS, REPORT_SECONDS, SHARE
+from deployments.replica.progress import MAX_SECONDS, REPORT_SECONDS, SHARE
 from deployments.service.documents.videos import Video
 
 # CPU seconds on a 2 GHz Xeon with PostgreSQL; benchmarks/control-plane.md has the measurements.
 DISPATCHER_JOB, DISPATCHER_REPORT = 0.103, 0.008
 INGRESS_JOB, INGRESS_POLL = 0.069, 0.007
 BUSY = 0.5  # the share of its one core that each process is planned to use
-LEAST_REPLICAS = 2  # so that the API outlives the loss of one
+MIN_REPLICAS = 2  # so that the API outlives the loss of one
 GPUS_A_REPLICA = 2  # at least: a tiny model's computed throughput would ask for dozens of pods beside one GPU
 HEADROOM = 2  # of the limits, over the planned throughput
 QUEUED_SECONDS = 60  # of that throughput, which one tenant may queue
@@ -47,10 +47,10 @@ def plan_control_plane(layout: Layout) -> ControlPlane:
     seconds = gpus / rate
     ingresses = _count_replicas(rate * (INGRESS_JOB + INGRESS_POLL * count_polls(seconds)))
     dispatchers = _count_replicas(rate * (DISPATCHER_JOB + DISPATCHER_REPORT * count_reports(seconds)))
-    most = max(math.ceil(gpus / GPUS_A_REPLICA), LEAST_REPLICAS)
+    maximum = max(math.ceil(gpus / GPUS_A_REPLICA), MIN_REPLICAS)
     return ControlPlane(
-        ingresses=min(ingresses, most),
-        dispatchers=min(dispatchers, most),
+        ingresses=min(ingresses, maximum),
+        dispatchers=min(dispatchers, maximum),
         args=_raised_limits(rate, slots=layout.slots),
         wanted_pods=max(ingresses, dispatchers),
     )
@@ -70,13 +70,13 @@ def count_reports(seconds: float) -> int:
     """Return the most reports of a call that works so long while nobody watches."""
     reports, worked = 0, 0.0
     while worked < seconds:
-        worked += min(max(REPORT_SECONDS, SHARE * worked), MOST_SECONDS)
+        worked += min(max(REPORT_SECONDS, SHARE * worked), MAX_SECONDS)
         reports += 1
     return reports
 
 
 def _count_replicas(cores: float) -> int:
-    return max(math.ceil(cores / BUSY), LEAST_REPLICAS)
+    return max(math.ceil(cores / BUSY), MIN_REPLICAS)
 
 
 def _raised_limits(rate: float, *, slots: int) -> dict[str, Any]:

@@ -7,7 +7,7 @@ a third of the requests counts a third of its own.
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.memory.host_memory import offloaded_bytes
 from aiprod.capacity.timing.times import Overhead
 from aiprod_components.families.options import FLOAT8, GROUP, PRODUCTS
@@ -18,9 +18,9 @@ USUAL_BATCH = 4  # requests that share the host's launches where a full queue le
 COMPUTED = "computed from the GPUs' data sheets, not measured"
 
 
-def computed_from(cards: Iterable[CardKind]) -> str:
+def computed_from(gpus: Iterable[GPUKind]) -> str:
     """Say where the computed seconds of these cards come from."""
-    sources = {f"the speeds in {card.report}" if card.report else "the GPUs' data sheets": None for card in cards}
+    sources = {f"the speeds in {gpu.report}" if gpu.report else "the GPUs' data sheets": None for gpu in gpus}
     return f"computed from {' and '.join(sources)}, not measured"
 
 
@@ -119,9 +119,9 @@ class CallCost(Strict):
     hop: float = 0.0
     spread: float = 0.0
 
-    def seconds_on(self, card: CardKind, *, ranks: int) -> float:
+    def seconds_on(self, gpu: GPUKind, *, ranks: int) -> float:
         """Return its seconds in a group of ranks. A stage that takes none computes on the first."""
-        return self.seconds[card.sheet] * self.on_ranks.get(card.sheet, {}).get(ranks, 1.0)
+        return self.seconds[gpu.sheet] * self.on_ranks.get(gpu.sheet, {}).get(ranks, 1.0)
 
 
 class RequestCost(Strict):

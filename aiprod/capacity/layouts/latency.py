@@ -19,7 +19,7 @@ from aiprod_components.errors import InvalidRequestError
 SHOWN_LOADS = (0.3, 0.6, 0.9)  # shares of the throughput at which latencies are given without a traffic
 TRIED_LOADS = tuple(each / 20 for each in range(1, 20))
 ARRIVALS = 1000  # that are simulated at a load, and at least so many for each card:
-ARRIVALS_A_CARD = 30
+ARRIVALS_A_GPU = 30
 EQUAL = 0.02  # of the throughput; among layouts that differ by less, smaller groups are taken
 
 
@@ -47,7 +47,7 @@ def plan_for_goal(
     traffic: Traffic | None = None,
     form: Form | None = None,
     machine: Machine | None = None,
-    node_cards: int | None = None,
+    node_gpus: int | None = None,
     only_pools: bool = False,
 ) -> Choice:
     """Choose between the layout of `plan_layout` and those with groups of ranks. If none keeps the goal, the fastest is taken.
@@ -60,7 +60,7 @@ def plan_for_goal(
     if plain.source is None or not requests_of(costs):
         way_out = "name the report of `aiprod doctor --gpu` as the card of `aiprod capacity`, or leave --slo out"
         raise InvalidRequestError(f"slo: {slo} needs the seconds of these cards, which are not known; {way_out}", field="slo")
-    groups = plan_groups(costs, pools, machine=machine, node_cards=node_cards)
+    groups = plan_groups(costs, pools, machine=machine, node_gpus=node_gpus)
     layouts = [_fixed(each) for each in (plain.layout, *groups) if not (only_pools and each.has_shared_group)]
     layout, goal = _keeping_most(costs, layouts, slo) if traffic is None else _keeping_traffic(costs, layouts, slo, traffic)
     other = layouts[0] if layout.has_groups else plain.other
@@ -79,7 +79,7 @@ def simulate_traffic(costs: Costs, layout: Layout, traffic: Traffic, slo: Slo | 
 
 def simulate_rate(costs: Costs, layout: Layout, videos_per_hour: float, slo: Slo | None = None) -> Latency:
     """Simulate requests that arrive independently. Every rate stretches the same pattern."""
-    count = min(max(ARRIVALS, ARRIVALS_A_CARD * len(layout.cards)), EXCERPT)
+    count = min(max(ARRIVALS, ARRIVALS_A_GPU * len(layout.cards)), EXCERPT)
     rng = np.random.default_rng(0)
     gaps = rng.exponential(size=count)
     at = np.cumsum(gaps / gaps.mean()) * 3600 / videos_per_hour
@@ -99,11 +99,11 @@ def _fixed(layout: Layout) -> Layout:
     return replace(layout, pools=tuple(pool.model_copy(update={"min": pool.max}) for pool in layout.pools), is_fixed=True)
 
 
-def _faults(layout: Layout, latency: Latency, slo: Slo) -> tuple[str, ...]:
-    faults = slo.faults(latency.seconds)
+def _errors(layout: Layout, latency: Latency, slo: Slo) -> tuple[str, ...]:
+    errors = slo.faults(latency.seconds)
     if latency.videos_per_hour > layout.videos_per_hour:
-        faults.append(f"{latency.videos_per_hour:,.0f} videos an hour arrive, and it makes {layout.videos_per_hour:,.0f}")
-    return tuple(faults)
+        errors.append(f"{latency.videos_per_hour:,.0f} videos an hour arrive, and it makes {layout.videos_per_hour:,.0f}")
+    return tuple(errors)
 
 
 def _fastest(tried: Sequence[tuple[Layout, Latency]], slo: Slo) -> tuple[Layout, Goal]:
@@ -115,7 +115,7 @@ def _fastest(tried: Sequence[tuple[Layout, Latency]], slo: Slo) -> tuple[Layout,
         return load, max(latency.seconds[quantile] / limit for quantile, limit in slo.latency.items())
 
     layout, latency = min(tried, key=miss)
-    return layout, Goal(slo, _faults(layout, latency, slo))
+    return layout, Goal(slo, _errors(layout, latency, slo))
 
 
 def _keeping_traffic(costs: Costs, layouts: Sequence[Layout], slo: Slo, traffic: Traffic) -> tuple[Layout, Goal]:
@@ -128,7 +128,7 @@ def _keeping_traffic(costs: Costs, layouts: Sequence[Layout], slo: Slo, traffic:
     tried: list[tuple[Layout, Latency]] = []
     for layout in sorted(layouts, key=preference):
         latency = simulate_traffic(costs, layout, traffic, slo)
-        if not _faults(layout, latency, slo):
+        if not _errors(layout, latency, slo):
             return layout, Goal(slo, ())
         tried.append((layout, latency))
     return _fastest(tried, slo)
@@ -146,7 +146,7 @@ def _keeping_most(costs: Costs, layouts: Sequence[Layout], slo: Slo) -> tuple[La
             if number == len(rates) or (number and rates[number] > layout.videos_per_hour):
                 return True
             tried.append((layout, simulate_rate(costs, layout, rates[number], slo)))
-            return bool(_faults(*tried[-1], slo))
+            return bool(_errors(*tried[-1], slo))
 
         if not breaks(held):
             best = layout

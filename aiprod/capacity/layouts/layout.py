@@ -5,14 +5,14 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Literal, NamedTuple
 
-from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.pools import Pool
 from aiprod.capacity.slo import Slo
 
 Form = Literal["shared", "pools"]  # all stages in one process, or a deployment for each
 HOST = "host"  # the bottleneck when the cards wait for the encoding of files
 GOAL = 0.95  # of the cards; a layout that uses less says why
-MOST_THREADS = 8  # of a replica beside a card
+MAX_THREADS = 8  # of a replica beside a card
 
 
 @dataclass(frozen=True)
@@ -92,7 +92,7 @@ class Layout:
     options: Mapping[str, Mapping[str, Any]]
     videos: Mapping[str, str]
     pools: tuple[Pool, ...]
-    cards: tuple[CardKind, ...]
+    cards: tuple[GPUKind, ...]
     unused: Mapping[str, int]
     deployments: tuple[Deployment, ...]
     videos_per_hour: float

@@ -16,7 +16,7 @@ from aiprod.capacity.layouts.layout import GOAL, Choice, Form, Layout, Machine, 
 from aiprod.capacity.layouts.processes import Process, shared_process, stage_processes
 from aiprod.capacity.layouts.rank_groups import group_arrangements, shared_groups
 from aiprod.capacity.layouts.sizes import size_layout
-from aiprod.capacity.layouts.throughput import LEAST_SECONDS, Flow, Load, Supply, find_flow
+from aiprod.capacity.layouts.throughput import MIN_SECONDS, Flow, Load, Supply, find_flow
 from aiprod.capacity.pools import Pool, with_gpus
 from aiprod_components.errors import ConfigError
 
@@ -67,23 +67,23 @@ def plan_groups(
     pools: Sequence[Pool],
     *,
     machine: Machine | None = None,
-    node_cards: int | None = None,
+    node_gpus: int | None = None,
 ) -> list[Layout]:
     """Return the layout with the most videos for each size of the groups of ranks, the largest first.
 
     Those in which the heavy stages of a single model share one group follow.
-    A cluster's machines have `node_cards`; by default the `gpus` of their pool. The precision is that of the best pools.
+    A cluster's machines have `node_gpus`; by default the `gpus` of their pool. The precision is that of the best pools.
     """
     supplies = [_supply_of(pool, costs) for pool in with_gpus(pools)]
     if machine is not None and len(supplies) > 1:  # Ray would give a rank any kind of card
         return []
-    cards = node_cards or max(supplies, key=lambda each: each.speed).pool.gpus or 1
+    gpus = node_gpus or max(supplies, key=lambda each: each.speed).pool.gpus or 1
     main_memory = math.inf if machine is None else machine.main_memory
     pooled = _best_within_main_memory(costs.models, supplies, "pools", machine)
-    choices = [] if pooled is None else _pools_with_groups(costs.models, pooled.variants, supplies, machine, node_cards=cards)
+    choices = [] if pooled is None else _pools_with_groups(costs.models, pooled.variants, supplies, machine, node_gpus=gpus)
     if len(costs.models) == 1 and (best := pooled or _best_within_main_memory(costs.models, supplies, "shared", machine)):
         sacrifice = best.variants[0].sacrifice
-        groups = shared_groups(costs.models[0], supplies, sacrifice=sacrifice, node_cards=cards, is_one_machine=machine is not None)
+        groups = shared_groups(costs.models[0], supplies, sacrifice=sacrifice, node_gpus=gpus, is_one_machine=machine is not None)
         choices += [[Candidate([variant], find_flow(loads)) for loads in found] for variant, found in groups]
     held = ([each for each in candidates if _beside(each) <= main_memory] for candidates in choices)
     chosen = [_choose(candidates, shifts=False) for candidates in held if candidates]
@@ -96,7 +96,7 @@ def _pools_with_groups(
     supplies: Sequence[Supply],
     machine: Machine | None,
     *,
-    node_cards: int,
+    node_gpus: int,
 ) -> list[list[Candidate]]:
     """Return the candidates for each size of the groups, the largest first.
 
@@ -107,17 +107,17 @@ def _pools_with_groups(
     by_size = defaultdict[tuple[int, ...], list[Candidate]](list)
     for variants in _first_and_last(tried):
         processes = stage_processes(_stages_of(models, variants))
-        for loads in group_arrangements(processes, models, supplies, node_cards=node_cards, is_one_machine=machine is not None):
+        for loads in group_arrangements(processes, models, supplies, node_gpus=node_gpus, is_one_machine=machine is not None):
             ranks = {each.name: each.ranks for load in loads for each in load.processes if each.samples}
             by_size[tuple(ranks[name] for name in sorted(ranks))].append(Candidate(variants, find_flow(loads)))
     return [by_size[sizes] for sizes in sorted(by_size, key=sum, reverse=True)]
 
 
 def _supply_of(pool: Pool, costs: Costs) -> Supply:
-    card = pool.card
+    gpu = pool.card
     stages = [cost for model in costs.models for cost in model.variants[0].stages.values()]
-    seconds = sum(cost.ways[0].seconds[card.sheet] for cost in stages)
-    return Supply(pool, card, pool.cards, 1 / max(seconds, LEAST_SECONDS))
+    seconds = sum(cost.ways[0].seconds[gpu.sheet] for cost in stages)
+    return Supply(pool, gpu, pool.cards, 1 / max(seconds, MIN_SECONDS))
 
 
 def _better_form(
@@ -266,12 +266,12 @@ def _lack(
     machine: Machine | None,
 ) -> str:
     """Say which memory prevents every layout of a form, and the way out."""
-    card = max((each.card for each in supplies), key=lambda card: card.memory_gb)
+    gpu = max((each.card for each in supplies), key=lambda gpu: gpu.memory_gb)
     processes = stage_processes(_stages_of(models, [model.variants[-1] for model in models]))
     largest = max(processes, key=lambda each: each.least)
     total = format_bytes(sum(each.least for each in processes))
-    size = f"{card.memory_gb:.4g} GB"
-    if not card.fits(largest.least):
+    size = f"{gpu.memory_gb:.4g} GB"
+    if not gpu.fits(largest.least):
         problem = f"{largest.name} needs {format_bytes(largest.least)}, for which a GPU of {size} is too small"
     elif machine is not None and _best_within_main_memory(models, supplies, form, None):
         main_memory = f"{format_bytes(machine.main_memory)} of RAM"

@@ -8,15 +8,15 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
 
-from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.costs import StageCost, Way
 from aiprod.capacity.layouts.layout import Place
 from aiprod_components.devices.vae_memory import room_in_pool, room_in_shared_process
 from aiprod_components.models.tile_choice import WORKSPACE
 from aiprod_components.stage_table import SAMPLING, WITH_VAE
-from deployments.scheduling.policy import PATIENCE_SECONDS
+from deployments.scheduling.policy import TIMEOUT_SECONDS
 
-JOBS_A_CARD = 3  # one computes; with fewer beside it, Serve's random routing leaves cards without work
+JOBS_A_GPU = 3  # one computes; with fewer beside it, Serve's random routing leaves cards without work
 
 
 class Time(NamedTuple):
@@ -92,72 +92,72 @@ class Process:
     def tiles(self) -> bool:
         return any(place.stage in WITH_VAE for place in self.stages)
 
-    def time_on(self, card: CardKind, room: float) -> Time:
+    def time_on(self, gpu: GPUKind, room: float) -> Time:
         """Return what an average video takes while others wait. A shared process finds its own `room` for each stage."""
         computing = 0.0
         waiting = 0.0
         for cost in self.stages.values():
-            seconds = self.way_of(cost, card, room).seconds[card.sheet]
+            seconds = self.way_of(cost, gpu, room).seconds[gpu.sheet]
             computing += seconds
-            waiting += max(card.copy_seconds(cost.streamed) - seconds, 0)  # blocks arrive while others compute
+            waiting += max(gpu.copy_seconds(cost.streamed) - seconds, 0)  # blocks arrive while others compute
         if computing and self.is_shared:
             # Waiting jobs use the loaded weights first, for as long as the scheduler's patience lasts.
-            jobs = min(max(PATIENCE_SECONDS / computing, 1), JOBS_A_CARD)
-            waiting += card.copy_seconds(self.moved_on(card)) / jobs
+            jobs = min(max(TIMEOUT_SECONDS / computing, 1), JOBS_A_GPU)
+            waiting += gpu.copy_seconds(self.moved_on(gpu)) / jobs
         return Time(computing, waiting)
 
-    def way_of(self, cost: StageCost, card: CardKind, room: float) -> Way:
+    def way_of(self, cost: StageCost, gpu: GPUKind, room: float) -> Way:
         """Return the way that one of its stages takes."""
-        return cost.way_in(self._room_of(cost, card) if self.is_shared else room)
+        return cost.way_in(self._room_of(cost, gpu) if self.is_shared else room)
 
-    def peak_on(self, card: CardKind) -> float:
+    def peak_on(self, gpu: GPUKind) -> float:
         """Return the bytes that a shared process needs to keep all of its weights on a card."""
-        return self.exchange + self.weights + max(self._working_of(cost, card) for cost in self.stages.values())
+        return self.exchange + self.weights + max(self._working_of(cost, gpu) for cost in self.stages.values())
 
-    def moves_on(self, card: CardKind) -> bool:
-        return self.is_shared and not card.fits(self.peak_on(card))
+    def moves_on(self, gpu: GPUKind) -> bool:
+        return self.is_shared and not gpu.fits(self.peak_on(gpu))
 
-    def waiting_on(self, card: CardKind) -> float:
+    def waiting_on(self, gpu: GPUKind) -> float:
         """Return the bytes of weights that stay in main memory: offloaded ones, and copies of those that move."""
         whole = _networks(cost for cost in self.stages.values() if not cost.offloaded)
-        return self.offloaded + (sum(whole.values()) if self.moves_on(card) else 0.0)
+        return self.offloaded + (sum(whole.values()) if self.moves_on(gpu) else 0.0)
 
-    def loading_on(self, card: CardKind) -> float:
+    def loading_on(self, gpu: GPUKind) -> float:
         """Return the bytes of main memory that a stage takes beyond those, on its way to the card.
 
         Files are read and not mapped, so each process has a copy of its own.
         """
         sizes = [cost.weights for cost in self.stages.values() if not cost.offloaded]
-        return 0.0 if self.moves_on(card) else max(sizes, default=0.0)
+        return 0.0 if self.moves_on(gpu) else max(sizes, default=0.0)
 
-    def main_memory_on(self, card: CardKind) -> float:
+    def main_memory_on(self, gpu: GPUKind) -> float:
         """Return the most bytes that it holds beside a card. It may load new weights while it serves."""
-        return self.waiting_on(card) + self.loading_on(card) + self.buffers + self.host_loras
+        return self.waiting_on(gpu) + self.loading_on(gpu) + self.buffers + self.host_loras
 
-    def moved_on(self, card: CardKind) -> float:
+    def moved_on(self, gpu: GPUKind) -> float:
         """Return the bytes that must come back to the card in each round of the stages."""
-        return sum(self.leaving(card).values())
+        return sum(self.leaving(gpu).values())
 
-    def leaving(self, card: CardKind) -> dict[str, float]:
+    def leaving(self, gpu: GPUKind) -> dict[str, float]:
         """Return the networks that must leave the card in each round of the stages."""
-        used = [cost for cost in self.stages.values() if cost.ways[0].seconds[card.sheet]]
+        used = [cost for cost in self.stages.values() if cost.ways[0].seconds[gpu.sheet]]
         kept: dict[str, float] = {}
         moved: dict[str, float] = {}
         for name, size in sorted(_networks(used).items(), key=lambda item: -item[1]):
             tried = kept | {name: size}
-            peaks = (sum({**tried, **cost.networks}.values()) + self._working_of(cost, card) for cost in used)
-            if card.fits(self.exchange + max(peaks)):
+            peaks = (sum({**tried, **cost.networks}.values()) + self._working_of(cost, gpu) for cost in used)
+            if gpu.fits(self.exchange + max(peaks)):
                 kept = tried
             else:
                 moved[name] = size
         return moved
 
-    def _room_of(self, cost: StageCost, card: CardKind) -> float:
-        memory = card.memory_gb * 1e9
+    def _room_of(self, cost: StageCost, gpu: GPUKind) -> float:
+        memory = gpu.memory_gb * 1e9
         return room_in_shared_process(memory, weights=self.weights, own=cost.weights).planned
 
-    def _working_of(self, cost: StageCost, card: CardKind) -> float:
-        return cost.way_in(self._room_of(cost, card)).working
+    def _working_of(self, cost: StageCost, gpu: GPUKind) -> float:
+        return cost.way_in(self._room_of(cost, gpu)).working
 
 
 def _networks(costs: Iterable[StageCost]) -> dict[str, float]:
@@ -178,33 +178,33 @@ def shared_process(stages: Mapping[Place, StageCost], families: Sequence[str]) -
     return Process("-".join(families), own, is_shared=True)
 
 
-def fit_together(processes: Sequence[Process], card: CardKind) -> bool:
+def fit_together(processes: Sequence[Process], gpu: GPUKind) -> bool:
     """Return whether processes can compute on a card at once. A shared one needs it whole."""
     if len(processes) > 1 and processes[0].is_shared:
         return False
-    return card.fits(_least_together(processes), processes=len(processes))
+    return gpu.fits(_min_together(processes), processes=len(processes))
 
 
-def _least_together(processes: Sequence[Process]) -> float:
+def _min_together(processes: Sequence[Process]) -> float:
     loras = sum(each.loras for each in processes) if len(processes) > 1 else 0.0
     return sum(each.least for each in processes) + loras
 
 
-def divide_room(processes: Sequence[Process], card: CardKind) -> dict[Process, float]:
+def divide_room(processes: Sequence[Process], gpu: GPUKind) -> dict[Process, float]:
     """Return the bytes beside its weights that each process on a card may take.
 
     VAEs get what their largest tiles need, the busiest first. The rest is divided among those that
     can use it, for larger videos and for batches.
     """
-    least = _least_together(processes)
-    spare = room_in_pool(card.memory_gb * 1e9, weights=least, processes=len(processes)).most
+    minimum = _min_together(processes)
+    spare = room_in_pool(gpu.memory_gb * 1e9, weights=minimum, processes=len(processes)).most
     rooms = {each: each.working for each in processes}
     for each in sorted(processes, key=lambda each: -each.work):
         if each.tiles:
-            most = each.working + spare
-            wanted = WORKSPACE * max(cost.way_in(most).working for cost in each.stages.values())
-            rooms[each] = min(wanted, most)
-            spare = most - rooms[each]
+            maximum = each.working + spare
+            wanted = WORKSPACE * max(cost.way_in(maximum).working for cost in each.stages.values())
+            rooms[each] = min(wanted, maximum)
+            spare = maximum - rooms[each]
     growing = [each for each in processes if each.tiles or each.samples]
     for each in growing:
         rooms[each] += spare / len(growing)

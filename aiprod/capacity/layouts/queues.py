@@ -2,15 +2,15 @@
 
 from collections.abc import Mapping, Sequence
 
-from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.applications import MIN_RANKS, accepted_calls
 from aiprod.capacity.layouts.costs import USUAL_BATCH, CallCost, Costs, ModelCost, RequestCost
 from aiprod.capacity.layouts.layout import Deployment, Layout, Place
 from aiprod.capacity.layouts.processes import Process, divide_room
 from aiprod.capacity.layouts.shared_group import shared_group
-from aiprod.capacity.layouts.throughput import LEAST_SECONDS
+from aiprod.capacity.layouts.throughput import MIN_SECONDS
 from aiprod.capacity.simulation.model import Line, Model, Seat, Visit
-from deployments.config.defaults import MOST_TOGETHER
+from deployments.config.defaults import MAX_TOGETHER
 
 
 def requests_of(costs: Costs) -> list[tuple[ModelCost, RequestCost]]:
@@ -44,44 +44,44 @@ class _Server:
         self.process = Process(deployment.name, stages, is_shared=deployment.is_shared)
         self._deployment = deployment
         self._layout = layout
-        self._card = layout.cards[deployment.cards[0]]
+        self._gpu = layout.cards[deployment.cards[0]]
         self._is_shared_group = self.process.is_shared and deployment.ranks > 1
         if self._is_shared_group:
             (model,) = costs.models
-            self.process = shared_group(model, variants[model.name], self._card, ranks=deployment.ranks, is_whole=layout.form == "shared")
+            self.process = shared_group(model, variants[model.name], self._gpu, ranks=deployment.ranks, is_whole=layout.form == "shared")
 
     @property
     def line(self) -> Line:
         deployment = self._deployment
         ranks = deployment.ranks
         groups = [deployment.cards[first : first + ranks] for first in range(0, len(deployment.cards), ranks)]
-        speeds = {card: self._seconds_on(self._card) / self._seconds_on(card) for card in set(self._layout.cards)}
+        speeds = {gpu: self._seconds_on(self._gpu) / self._seconds_on(gpu) for gpu in set(self._layout.cards)}
         return Line(
             deployment.name,
             deployment.count,
             accepts=accepted_calls(deployment, self._layout, is_single=self._layout.is_fixed and deployment.count == 1),
-            batch=1 if self._is_shared_group else deployment.batch or MOST_TOGETHER,
-            seats=tuple(Seat(cards, speeds[self._layout.cards[cards[0]]]) for cards in groups),
+            batch=1 if self._is_shared_group else deployment.batch or MAX_TOGETHER,
+            seats=tuple(Seat(gpus, speeds[self._layout.cards[gpus[0]]]) for gpus in groups),
             is_shared=self.process.is_shared,
             min_ranks=MIN_RANKS if ranks > 1 and not self._is_shared_group else None,
         )
 
     def visit(self, line: int, place: Place, call: CallCost) -> Visit:
-        card = self._card
+        gpu = self._gpu
         cost = self.process.stages[place]
-        alone = call.seconds[card.sheet]
-        batched = call.batched.get(card.sheet, alone)
-        on_ranks = {1: 1.0, **call.on_ranks.get(card.sheet, {})}
+        alone = call.seconds[gpu.sheet]
+        batched = call.batched.get(gpu.sheet, alone)
+        on_ranks = {1: 1.0, **call.on_ranks.get(gpu.sheet, {})}
         if self._is_shared_group:
-            alone = batched = call.seconds_on(card, ranks=self._deployment.ranks)
-        if mean := cost.ways[0].seconds[card.sheet]:
-            streaming = card.copy_seconds(cost.streamed) * batched / mean
-            slower = self.process.way_of(cost, card, self._room_on(card)).seconds[card.sheet] / mean
+            alone = batched = call.seconds_on(gpu, ranks=self._deployment.ranks)
+        if mean := cost.ways[0].seconds[gpu.sheet]:
+            streaming = gpu.copy_seconds(cost.streamed) * batched / mean
+            slower = self.process.way_of(cost, gpu, self._room_on(gpu)).seconds[gpu.sheet] / mean
             if streaming:  # each rank fetches all offloaded weights
                 on_ranks = {size: max(share * alone, streaming) / max(alone, streaming) for size, share in on_ranks.items()}
             alone = max(slower * alone, streaming)
             batched = max(slower * batched, streaming)
-        leaving = self.process.leaving(card) if self.process.moves_on(card) else {}
+        leaving = self.process.leaving(gpu) if self.process.moves_on(gpu) else {}
         moving = tuple(name for name in cost.networks if name in leaving)
         return Visit(
             line,
@@ -96,15 +96,15 @@ class _Server:
             on_ranks=on_ranks,
             place=str(place),
             moving=moving,
-            load=card.copy_seconds(sum(leaving[name] for name in moving)),
+            load=gpu.copy_seconds(sum(leaving[name] for name in moving)),
         )
 
-    def _room_on(self, card: CardKind) -> float:
+    def _room_on(self, gpu: GPUKind) -> float:
         stated = self._deployment.room
-        return divide_room([self.process], card)[self.process] if stated is None else stated
+        return divide_room([self.process], gpu)[self.process] if stated is None else stated
 
-    def _seconds_on(self, card: CardKind) -> float:
-        return max(self.process.time_on(card, self._room_on(card)).total, LEAST_SECONDS)
+    def _seconds_on(self, gpu: GPUKind) -> float:
+        return max(self.process.time_on(gpu, self._room_on(gpu)).total, MIN_SECONDS)
 
 
 def _split(calls: Sequence[CallCost], second: float) -> list[CallCost]:

@@ -10,13 +10,13 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import groupby
 
-from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.arrangements import apportion, arrangements, pack
 from aiprod.capacity.layouts.costs import ModelCost, Variant
 from aiprod.capacity.layouts.layout import Place
 from aiprod.capacity.layouts.processes import Process, fit_together, stage_processes
 from aiprod.capacity.layouts.shared_group import shared_group
-from aiprod.capacity.layouts.throughput import LEAST_SECONDS, Load, Supply
+from aiprod.capacity.layouts.throughput import MIN_SECONDS, Load, Supply
 from aiprod_components.stage_table import SAMPLING
 from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes
 
@@ -28,37 +28,37 @@ def group_arrangements(
     models: Sequence[ModelCost],
     supplies: Sequence[Supply],
     *,
-    node_cards: int,
+    node_gpus: int,
     is_one_machine: bool,
 ) -> Iterator[list[Load]]:
-    """Yield arrangements for each size of group. Over several machines, it must divide their `node_cards`."""
+    """Yield arrangements for each size of group. Over several machines, it must divide their `node_gpus`."""
     fastest, *slower = sorted(supplies, key=lambda each: -each.speed)
     samplers = [each for each in processes if each.samples]
     others = [each for each in processes if not each.samples]
     if not samplers or not all(fastest.card.fits(each.least) for each in samplers):
         return
     by_name = {model.name: model for model in models}
-    has_any_size = is_one_machine or fastest.count <= node_cards
-    possible = {size for size in range(2, fastest.count + 1) if has_any_size or node_cards % size == 0}
+    has_any_size = is_one_machine or fastest.count <= node_gpus
+    possible = {size for size in range(2, fastest.count + 1) if has_any_size or node_gpus % size == 0}
     sizes = {each: sorted(possible.intersection(_sizes_of(each, by_name, fastest.card))) for each in samplers}
-    share = sum(each.work for each in others) / max(sum(each.work for each in processes), LEAST_SECONDS)
+    share = sum(each.work for each in others) / max(sum(each.work for each in processes), MIN_SECONDS)
     needed = math.ceil(share * fastest.count)
-    for most in sorted({size for own in sizes.values() for size in own}):
+    for maximum in sorted({size for own in sizes.values() for size in own}):
         for kept in sorted({0, 1, 2, needed, needed + 1}):
-            ranks = _choose_ranks(sizes, fastest, cards=fastest.count - kept, most=most)
-            if most not in ranks.values():
+            ranks = _choose_ranks(sizes, fastest, cards=fastest.count - kept, most=maximum)
+            if maximum not in ranks.values():
                 continue
             grouped = [_with_ranks(each, fastest.card, ranks=count) for each, count in ranks.items()]
             sampling = _fill(grouped, fastest, cards=fastest.count - kept)
             left = replace(fastest, count=fastest.count - sum(load.count for load in sampling))
             if beside := _beside_ranks(sampling, others):
                 yield beside
-            for loads in _on_spare_cards(others, [left, *slower], is_one_machine=is_one_machine):
+            for loads in _on_spare_gpus(others, [left, *slower], is_one_machine=is_one_machine):
                 yield [*sampling, *loads]
 
 
 def shared_groups(
-    model: ModelCost, supplies: Sequence[Supply], *, sacrifice: int, node_cards: int, is_one_machine: bool
+    model: ModelCost, supplies: Sequence[Supply], *, sacrifice: int, node_gpus: int, is_one_machine: bool
 ) -> Iterator[tuple[Variant, list[list[Load]]]]:
     """Yield for each size of group, the largest first, the plainest variants that fit a shared process, with their arrangements.
 
@@ -67,11 +67,11 @@ def shared_groups(
     fastest = max(supplies, key=lambda each: each.speed)
     calls = [call for request in model.requests for call in request.calls if call.stage in SAMPLING]
     allowed = [each for each in model.variants if "split" not in each.options and (each.sacrifice <= sacrifice or each.offloads_blocks)]
-    machine_cards = fastest.count if is_one_machine else min(node_cards, fastest.count)
+    machine_gpus = fastest.count if is_one_machine else min(node_gpus, fastest.count)
     for size in sorted(model.ranks, reverse=True):
-        if size > machine_cards or all(call.on_ranks[fastest.card.sheet][size] > WORTH for call in calls):
+        if size > machine_gpus or all(call.on_ranks[fastest.card.sheet][size] > WORTH for call in calls):
             continue
-        groups = _SharedGroups(model, supplies, size, machine_cards, is_one_machine)
+        groups = _SharedGroups(model, supplies, size, machine_gpus, is_one_machine)
         for _, variants in groupby(allowed, key=lambda each: each.sacrifice):
             if found := list(groups.arrange(variants)):
                 yield from found
@@ -80,12 +80,12 @@ def shared_groups(
 
 @dataclass(frozen=True)
 class _SharedGroups:
-    """Shared groups of one `size` on the fastest cards, of which a machine has `machine_cards`."""
+    """Shared groups of one `size` on the fastest cards, of which a machine has `machine_gpus`."""
 
     model: ModelCost
     supplies: Sequence[Supply]
     size: int
-    machine_cards: int
+    machine_gpus: int
     is_one_machine: bool
 
     @property
@@ -93,18 +93,18 @@ class _SharedGroups:
         return max(self.supplies, key=lambda each: each.speed)
 
     @property
-    def _most(self) -> int:
-        machines, rest = divmod(self._fastest.count, self.machine_cards)
-        return machines * (self.machine_cards // self.size) + rest // self.size
+    def _maximum(self) -> int:
+        machines, rest = divmod(self._fastest.count, self.machine_gpus)
+        return machines * (self.machine_gpus // self.size) + rest // self.size
 
     def arrange(self, variants: Iterable[Variant]) -> Iterator[tuple[Variant, list[list[Load]]]]:
         """Yield the variants that fit, until one moves no weights. The light stages get other GPUs where they lack room on the first."""
-        card = self._fastest.card
+        gpu = self._fastest.card
         for variant in variants:
-            whole = shared_group(self.model, variant, card, ranks=self.size)
-            if whole.fits(card):
-                yield variant, [[self._load_of(whole, groups=self._most)]]
-                if not whole.moves_on(card):
+            whole = shared_group(self.model, variant, gpu, ranks=self.size)
+            if whole.fits(gpu):
+                yield variant, [[self._load_of(whole, groups=self._maximum)]]
+                if not whole.moves_on(gpu):
                     return
             if apart := self._apart(variant):
                 yield variant, apart
@@ -117,11 +117,11 @@ class _SharedGroups:
         stages = {Place(self.model.name, stage): cost for stage, cost in variant.stages.items()}
         light = stage_processes({place: cost for place, cost in stages.items() if place not in heavy.stages})
         slower = [each for each in self.supplies if each is not fastest]
-        for groups in range(self._most, 0, -1) if heavy.fits(fastest.card) else ():
+        for groups in range(self._maximum, 0, -1) if heavy.fits(fastest.card) else ():
             left = fastest.count - groups * self.size
-            if groups > 1 and (rest := self.machine_cards % self.size):
+            if groups > 1 and (rest := self.machine_gpus % self.size):
                 left = min(left, rest)  # more pods could land on one machine, and take a group's place
-            if found := _on_spare_cards(light, [replace(fastest, count=left), *slower], is_one_machine=self.is_one_machine):
+            if found := _on_spare_gpus(light, [replace(fastest, count=left), *slower], is_one_machine=self.is_one_machine):
                 return [[self._load_of(heavy, groups=groups), *loads] for loads in found]
         return []
 
@@ -129,18 +129,18 @@ class _SharedGroups:
         return Load(self._fastest, groups * self.size, (group,), f"{self._fastest.pool.name}-x{self.size}", tuple(range(self.size)))
 
 
-def _on_spare_cards(processes: Sequence[Process], supplies: Sequence[Supply], *, is_one_machine: bool) -> list[list[Load]]:
+def _on_spare_gpus(processes: Sequence[Process], supplies: Sequence[Supply], *, is_one_machine: bool) -> list[list[Load]]:
     """Return the arrangements of processes on the cards that groups leave."""
     spare = [each for each in supplies if each.count]
     found = arrangements(processes, spare) if spare else ()
     return [loads for loads in found if not is_one_machine or _is_placed_by_shares(loads)]
 
 
-def _with_ranks(sampler: Process, card: CardKind, *, ranks: int) -> Process:
-    return replace(sampler, ranks=ranks, exchange=card.exchange_bytes(subgroup_sizes(ranks)))
+def _with_ranks(sampler: Process, gpu: GPUKind, *, ranks: int) -> Process:
+    return replace(sampler, ranks=ranks, exchange=gpu.exchange_bytes(subgroup_sizes(ranks)))
 
 
-def _sizes_of(sampler: Process, models: Mapping[str, ModelCost], card: CardKind) -> list[int]:
+def _sizes_of(sampler: Process, models: Mapping[str, ModelCost], gpu: GPUKind) -> list[int]:
     """Return the sizes of groups that speed it up, and whose buffers have room. A pool that models share can have none."""
     if len(sampler.stages) > 1:
         return []
@@ -150,10 +150,10 @@ def _sizes_of(sampler: Process, models: Mapping[str, ModelCost], card: CardKind)
     stages = {place.stage, place.stage.removesuffix("_2")}
     calls = [call for request in model.requests for call in request.calls if call.stage in stages]
     cost = sampler.stages[place]
-    if card.copy_seconds(cost.streamed) > WORTH * cost.ways[0].seconds[card.sheet]:  # each rank would fetch all offloaded weights
+    if gpu.copy_seconds(cost.streamed) > WORTH * cost.ways[0].seconds[gpu.sheet]:  # each rank would fetch all offloaded weights
         return []
-    faster = [size for size in model.ranks if any(call.on_ranks[card.sheet][size] <= WORTH for call in calls)]
-    return [size for size in faster if card.fits(_with_ranks(sampler, card, ranks=size).least)]
+    faster = [size for size in model.ranks if any(call.on_ranks[gpu.sheet][size] <= WORTH for call in calls)]
+    return [size for size in faster if gpu.fits(_with_ranks(sampler, gpu, ranks=size).least)]
 
 
 def _choose_ranks(sizes: Mapping[Process, Sequence[int]], supply: Supply, *, cards: int, most: int) -> dict[Process, int]:
@@ -165,7 +165,7 @@ def _choose_ranks(sizes: Mapping[Process, Sequence[int]], supply: Supply, *, car
 
 def _fill(samplers: Sequence[Process], supply: Supply, *, cards: int) -> list[Load]:
     """Give each sampler a group, and the slowest one more while there are cards for that."""
-    seconds = {each: max(each.time_on(supply.card, math.inf).total, LEAST_SECONDS) for each in samplers}
+    seconds = {each: max(each.time_on(supply.card, math.inf).total, MIN_SECONDS) for each in samplers}
     counts = {each: each.ranks for each in samplers}
     while (slowest := min(samplers, key=lambda each: counts[each] / seconds[each])).ranks <= cards - sum(counts.values()):
         counts[slowest] += slowest.ranks

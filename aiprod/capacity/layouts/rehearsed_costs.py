@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 from itertools import chain, repeat
 from typing import Any
 
-from aiprod.capacity.gpus import CARDS, CardKind
+from aiprod.capacity.gpus import GPUS, GPUKind
 from aiprod.capacity.layouts.calls import calls_of, queued_seconds
 from aiprod.capacity.layouts.costs import Costs, RequestCost, Way, computed_from
 from aiprod.capacity.layouts.variants import ModelWork, StageWork, costs_of, make_family_for_layout, with_options
@@ -14,7 +14,7 @@ from aiprod.capacity.pools import Pool, with_gpus
 from aiprod.capacity.rehearsal.runner import Rehearsal
 from aiprod.capacity.timing.exchanges import Sharing, sharing_of
 from aiprod_components.calls import DecodeTiny, DecodeVideo
-from aiprod_components.devices.vae_memory import LEAST_ROOM, Room
+from aiprod_components.devices.vae_memory import MIN_ROOM, Room
 from aiprod_components.families.base import Family
 from aiprod_components.families.weight_sizes import stored_shares
 from aiprod_components.models.tile_choice import WORKSPACE
@@ -58,8 +58,8 @@ def rehearse_work(
     with_ranks: bool = False,
 ) -> list[ModelWork]:
     """Rehearse each request, and return the work of each model. Raises AiprodError."""
-    cards = [pool.card for pool in with_gpus(pools)]
-    largest = max(cards, key=lambda card: card.memory_gb)
+    gpus = [pool.card for pool in with_gpus(pools)]
+    largest = max(gpus, key=lambda gpu: gpu.memory_gb)
     planned = plan_requests(requests, families)
     bodies = chain((body for body, _ in requests), repeat(dict[str, Any]()))  # the rest are default videos
     named = list(zip(planned, bodies, strict=False))
@@ -67,7 +67,7 @@ def rehearse_work(
     for args, family in zip(models, families, strict=True):
         own = [(each, share, body) for (each, share), body in named if each.family.name == family.name]
         done = [Rehearsed(each.request, Rehearsal(family, each.plan, largest), share, body) for each, share, body in own]
-        works.append(work_of(args, family, done, cards, with_ranks=with_ranks))
+        works.append(work_of(args, family, done, gpus, with_ranks=with_ranks))
     return works
 
 
@@ -75,61 +75,61 @@ def work_of(
     args: Mapping[str, Any],
     family: Family,
     requests: Sequence[Rehearsed],
-    cards: Sequence[CardKind],
+    gpus: Sequence[GPUKind],
     *,
     with_ranks: bool = False,
 ) -> ModelWork:
     """Add up a model's requests: seconds by their shares, and the memory of the largest."""
     stages: dict[str, StageWork] = {}
-    decoded = [*requests, *_with_vae(family, requests, cards)]
+    decoded = [*requests, *_with_vae(family, requests, gpus)]
     for stage in requests[0].rehearsal.stages:
         needs = [(each.rehearsal.stages[stage], each.share) for each in requests]
         stages[stage] = StageWork(
             weights=max(each.weights for each, _ in needs) / stored_shares(family).get(stage, 1),
-            ways=_ways(family, stage, decoded if stage == DecodeVideo.stage else requests, cards),
+            ways=_ways(family, stage, decoded if stage == DecodeVideo.stage else requests, gpus),
             host_seconds=sum(share * each.host_cpu_seconds for each, share in needs),
             passes=sum(each.share * each.rehearsal.passes_of(stage) for each in requests),
         )
     if (encoder := stages.get("vae_encoder")) and not encoder.ways[0].working:
         # Other requests may bring a picture.
-        working = min(stages["vae_decoder"].ways[-1].working, LEAST_ROOM)
+        working = min(stages["vae_decoder"].ways[-1].working, MIN_ROOM)
         way = Way(working=working, seconds=encoder.ways[0].seconds)
         stages["vae_encoder"] = replace(encoder, ways=(way,))
     largest = max((each.request.video for each in requests), key=lambda video: video.pixels)
     video = f"{largest.width}x{largest.height}x{largest.num_frames}"
     sharing = sharing_of(family) if with_ranks else Sharing()
-    timed = [card for card in _timed(cards) if any(card.sheet == each.sheet for each in cards)]
+    timed = [gpu for gpu in _timed(gpus) if any(gpu.sheet == each.sheet for each in gpus)]
     costs = [RequestCost(body=each.body, share=each.share, calls=calls_of(family, each.rehearsal, timed, sharing)) for each in requests]
     return ModelWork(args, family, stages, _second_share(family, requests), video, tuple(costs), sharing.sizes, sharing.halved)
 
 
-def _with_vae(family: Family, requests: Sequence[Rehearsed], cards: Sequence[CardKind]) -> Iterator[Rehearsed]:
+def _with_vae(family: Family, requests: Sequence[Rehearsed], gpus: Sequence[GPUKind]) -> Iterator[Rehearsed]:
     """Yield each request for the tiny decoder with the VAE instead, and no share of the traffic: any client may ask for an exact video."""
     for each in requests if family.tiny_decoder is not None else ():
         plan = each.request.plan(family)
         *earlier, last = plan.steps
         if isinstance(last.call, DecodeTiny):
             exact = replace(plan, steps=(*earlier, replace(last, call=DecodeVideo(**vars(last.call)))))
-            yield Rehearsed(each.request, Rehearsal(family, exact, max(cards, key=lambda card: card.memory_gb)), share=0.0)
+            yield Rehearsed(each.request, Rehearsal(family, exact, max(gpus, key=lambda gpu: gpu.memory_gb)), share=0.0)
 
 
-def _timed(cards: Sequence[CardKind]) -> list[CardKind]:
+def _timed(gpus: Sequence[GPUKind]) -> list[GPUKind]:
     """Return a card for each `sheet` that there can be."""
-    return [*CARDS, *(card for card in cards if card.measured is not None)]
+    return [*GPUS, *(gpu for gpu in gpus if gpu.measured is not None)]
 
 
 def _ways(
     family: Family,
     stage: str,
     requests: Sequence[Rehearsed],
-    cards: Sequence[CardKind],
+    gpus: Sequence[GPUKind],
 ) -> tuple[Way, ...]:
     """Return the way on the largest card, and for a VAE those with half the memory of the one before."""
-    sizes = [card.memory_gb * 1e9 for card in cards]
-    ways = [_way_in(family, room_alone(family, max(sizes)), stage, requests, cards)]
+    sizes = [gpu.memory_gb * 1e9 for gpu in gpus]
+    ways = [_way_in(family, room_alone(family, max(sizes)), stage, requests, gpus)]
     while stage in WITH_VAE and ways[-1].working > SMALL_TILES * min(sizes):
         room = WORKSPACE * ways[-1].working / 2
-        smaller = _way_in(family, Room(room, room), stage, requests, cards)
+        smaller = _way_in(family, Room(room, room), stage, requests, gpus)
         if smaller.working < ways[-1].working:
             ways.append(smaller)
         if smaller.working > room:  # these are its smallest tiles
@@ -137,13 +137,13 @@ def _ways(
     return tuple(ways)
 
 
-def _way_in(family: Family, room: Room, stage: str, requests: Sequence[Rehearsed], cards: Sequence[CardKind]) -> Way:
+def _way_in(family: Family, room: Room, stage: str, requests: Sequence[Rehearsed], gpus: Sequence[GPUKind]) -> Way:
     needs = [(each.rehearsal.needs_in(room, stage), each.share) for each in requests if each.rehearsal.calls(stage)]
 
-    def seconds_on(card: CardKind) -> float:
-        return sum(share * queued_seconds(family, stage, each, card) for each, share in needs)
+    def seconds_on(gpu: GPUKind) -> float:
+        return sum(share * queued_seconds(family, stage, each, gpu) for each, share in needs)
 
-    seconds = {card.sheet: seconds_on(card) for card in _timed(cards)}
+    seconds = {gpu.sheet: seconds_on(gpu) for gpu in _timed(gpus)}
     return Way(working=max((each.working for each, _ in needs), default=0), seconds=seconds)
 
 

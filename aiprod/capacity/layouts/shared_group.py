@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cached_property
 
-from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.costs import ModelCost, StageCost, Variant, Way
 from aiprod.capacity.layouts.layout import Place
 from aiprod.capacity.layouts.processes import Process, Time
@@ -20,40 +20,40 @@ ON_RANKS = (*SAMPLING, "vae_decoder")
 
 @dataclass(frozen=True, eq=False)
 class SharedGroup(Process):
-    """Stands for one of the ranks. Its `stages` have the seconds of the whole group, and `one_card` are those of all without ranks."""
+    """Stands for one of the ranks. Its `stages` have the seconds of the whole group, and `one_gpu` are those of all without ranks."""
 
-    one_card: float = 0.0
+    one_gpu: float = 0.0
 
     @cached_property
     def follower(self) -> Process:
         """What each rank but the first holds."""
         return Process(self.name, {place: cost for place, cost in self.stages.items() if place.stage in ON_RANKS})
 
-    def fits(self, card: CardKind) -> bool:
-        return card.fits(self.least) and card.fits(self.exchange + self.follower.weights + self.follower.working)
+    def fits(self, gpu: GPUKind) -> bool:
+        return gpu.fits(self.least) and gpu.fits(self.exchange + self.follower.weights + self.follower.working)
 
-    def time_on(self, card: CardKind, room: float) -> Time:
+    def time_on(self, gpu: GPUKind, room: float) -> Time:
         """A video holds all ranks. What they take beyond one GPU's work counts as waiting."""
-        held = self.ranks * super().time_on(card, room).total
-        return Time(min(self.one_card, held), max(held - self.one_card, 0.0))
+        held = self.ranks * super().time_on(gpu, room).total
+        return Time(min(self.one_gpu, held), max(held - self.one_gpu, 0.0))
 
-    def waiting_on(self, card: CardKind) -> float:
-        return self._mean(super().waiting_on(card), self.follower.waiting_on(card))
+    def waiting_on(self, gpu: GPUKind) -> float:
+        return self._mean(super().waiting_on(gpu), self.follower.waiting_on(gpu))
 
-    def loading_on(self, card: CardKind) -> float:
-        return self._mean(super().loading_on(card), self.follower.loading_on(card))
+    def loading_on(self, gpu: GPUKind) -> float:
+        return self._mean(super().loading_on(gpu), self.follower.loading_on(gpu))
 
-    def _room_of(self, cost: StageCost, card: CardKind) -> float:
-        memory = card.memory_gb * 1e9 - exchange_bytes(self.ranks)  # as a replica counts, which knows nothing of its link
+    def _room_of(self, cost: StageCost, gpu: GPUKind) -> float:
+        memory = gpu.memory_gb * 1e9 - exchange_bytes(self.ranks)  # as a replica counts, which knows nothing of its link
         return room_in_shared_process(memory, weights=self.weights, own=max(cost.weights, self.follower.weights)).planned
 
     def _mean(self, first: float, other: float) -> float:
         return (first + (self.ranks - 1) * other) / self.ranks
 
 
-def shared_group(model: ModelCost, variant: Variant, card: CardKind, *, ranks: int, is_whole: bool = True) -> SharedGroup:
+def shared_group(model: ModelCost, variant: Variant, gpu: GPUKind, *, ranks: int, is_whole: bool = True) -> SharedGroup:
     """Return the process of a model on so many of these GPUs. Unless it `is_whole`, it has only the stages that use all ranks."""
-    shares = _shares_of_seconds(model, card, ranks=ranks)
+    shares = _shares_of_seconds(model, gpu, ranks=ranks)
     own = {Place(model.name, stage): cost for stage, cost in variant.stages.items() if is_whole or stage in ON_RANKS}
     # Halves of the ranks that take a pass each divide its tokens among fewer, and have NCCL's buffers of their own.
     groups = [ranks, ranks // 2] if ranks in model.halved else [ranks]
@@ -67,20 +67,20 @@ def shared_group(model: ModelCost, variant: Variant, card: CardKind, *, ranks: i
         stages,
         is_shared=True,
         ranks=ranks,
-        exchange=card.exchange_bytes(groups),
-        one_card=sum(cost.ways[0].seconds[card.sheet] for cost in own.values()),
+        exchange=gpu.exchange_bytes(groups),
+        one_gpu=sum(cost.ways[0].seconds[gpu.sheet] for cost in own.values()),
     )
 
 
-def _shares_of_seconds(model: ModelCost, card: CardKind, *, ranks: int) -> Mapping[str, float]:
+def _shares_of_seconds(model: ModelCost, gpu: GPUKind, *, ranks: int) -> Mapping[str, float]:
     """Return each stage's seconds on the ranks, over its seconds on one GPU while a queue lets it batch. Ranks take no batches."""
     alone: dict[str, float] = {}
     together: dict[str, float] = {}
     for request in model.requests:
         for call in request.calls:
-            seconds = call.seconds[card.sheet]
-            alone[call.stage] = alone.get(call.stage, 0.0) + request.share * call.batched.get(card.sheet, seconds)
-            together[call.stage] = together.get(call.stage, 0.0) + request.share * call.seconds_on(card, ranks=ranks)
+            seconds = call.seconds[gpu.sheet]
+            alone[call.stage] = alone.get(call.stage, 0.0) + request.share * call.batched.get(gpu.sheet, seconds)
+            together[call.stage] = together.get(call.stage, 0.0) + request.share * call.seconds_on(gpu, ranks=ranks)
     return {stage: together[stage] / seconds for stage, seconds in alone.items() if seconds}
 
 

@@ -8,17 +8,17 @@ from itertools import accumulate, islice
 from aiprod.capacity.gpus import format_bytes
 from aiprod.capacity.layouts.arrangements import thin_out
 from aiprod.capacity.layouts.costs import ModelCost, Variant
-from aiprod.capacity.layouts.layout import GOAL, HOST, MOST_THREADS, Deployment, Layout, Machine, Place
-from aiprod.capacity.layouts.processes import JOBS_A_CARD, Process
+from aiprod.capacity.layouts.layout import GOAL, HOST, MAX_THREADS, Deployment, Layout, Machine, Place
+from aiprod.capacity.layouts.processes import JOBS_A_GPU, Process
 from aiprod.capacity.layouts.throughput import Flow, Load, Supply
 from aiprod.capacity.memory.host_memory import node_bytes
 from aiprod.capacity.pools import Pool
 from aiprod_components.devices.vae_memory import MARGIN, PROCESS_GB
-from deployments.config.defaults import MOST_TOGETHER
+from deployments.config.defaults import MAX_TOGETHER
 
 RAY_UNITS = 10_000  # into which Ray divides a GPU
 TURN = 0.6  # of a GPU: more than half, so that Ray puts no two of those that take turns on one card
-BATCH_SLOTS = MOST_TOGETHER + 2  # a full batch, while one job is encoded and one decoded
+BATCH_SLOTS = MAX_TOGETHER + 2  # a full batch, while one job is encoded and one decoded
 GROUPS_LIMIT = "the groups of ranks, which divide the cards in larger parts than single replicas"
 SHARED_GROUP_LIMIT = "the ranks' exchanges, and the stages that use no ranks"
 
@@ -35,13 +35,13 @@ def size_layout(
     host_seconds = sum(each.host_seconds for each in flow.seconds)
     cores = _given_cores(flow) if machine is None else machine.cores
     period = max(flow.period, host_seconds / cores)
-    card_use = flow.computing / sum(each.count * each.speed for each in supplies)
-    use = card_use * flow.period / period
+    gpu_use = flow.computing / sum(each.count * each.speed for each in supplies)
+    use = gpu_use * flow.period / period
     needed_cores = host_seconds / flow.period
     has_groups = any(each.ranks > 1 for each in flow.seconds)
     of_groups = SHARED_GROUP_LIMIT if flow.bottleneck.is_shared else GROUPS_LIMIT
-    limits = [of_groups if has_groups else _memory_limit(flow, supplies, machine)] if card_use < GOAL else []
-    if use < min(GOAL, card_use) and period > flow.period:
+    limits = [of_groups if has_groups else _memory_limit(flow, supplies, machine)] if gpu_use < GOAL else []
+    if use < min(GOAL, gpu_use) and period > flow.period:
         limits.append(f"the host: encoding needs {needed_cores:.1f} cores, and has {cores:g}")
 
     pairs = list(zip(models, variants, strict=True))
@@ -52,7 +52,7 @@ def size_layout(
     if not is_shared:
         unloaded = [Place(model.name, stage) for model in models for stage in model.unloaded]
         deployments += [Deployment(str(place), (place,), {}, gpus=0, busy=0) for place in unloaded]
-    cards = sum(load.count for load in flow.loads)
+    gpus = sum(load.count for load in flow.loads)
     return Layout(
         form="shared" if is_shared else "pools",
         families=tuple({**model.args, **variant.options} for model, variant in pairs),
@@ -68,7 +68,7 @@ def size_layout(
         limit="; ".join(limits) or None,
         moves=any(each.moves_on(load.supply.card) for load in flow.loads for each in load.processes),
         cores=needed_cores,
-        slots=max(JOBS_A_CARD * cards + math.ceil(min(needed_cores, cards)), BATCH_SLOTS),
+        slots=max(JOBS_A_GPU * gpus + math.ceil(min(needed_cores, gpus)), BATCH_SLOTS),
         is_fixed=machine is not None,
     )
 
@@ -83,10 +83,10 @@ def _unused(flow: Flow, supplies: Sequence[Supply]) -> dict[str, int]:
 def _given_cores(flow: Flow) -> float:
     """Return the cores beside the cards that decode; infinity where the planner chooses them."""
     loads = [load for load in flow.loads if any(each.host_seconds for each in load.processes)]
-    return sum(load.count * (_cpus_a_card(load.supply.pool) or math.inf) for load in loads) or math.inf
+    return sum(load.count * (_cpus_a_gpu(load.supply.pool) or math.inf) for load in loads) or math.inf
 
 
-def _cpus_a_card(pool: Pool) -> int | None:
+def _cpus_a_gpu(pool: Pool) -> int | None:
     return pool.cpus and max(pool.cpus // (pool.gpus or 1), 1)
 
 
@@ -100,15 +100,15 @@ def _slowest_stage(flow: Flow) -> str:
 
 def _memory_limit(flow: Flow, supplies: Sequence[Supply], machine: Machine | None) -> str:
     """Say what keeps the cards from computing. With room for everything on each, nothing would."""
-    card = min((each.card for each in supplies), key=lambda card: card.memory_gb)
+    gpu = min((each.card for each in supplies), key=lambda gpu: gpu.memory_gb)
     processes = list(flow.seconds)
     idle = sum(_unused(flow, supplies).values())
     is_shared = flow.bottleneck.is_shared
-    peaks = [each.peak_on(card) if is_shared else each.least for each in processes]
+    peaks = [each.peak_on(gpu) if is_shared else each.least for each in processes]
     offloaded = sum(each.offloaded for each in processes)
-    if idle and not all(card.fits(each.least) for each in processes):
+    if idle and not all(gpu.fits(each.least) for each in processes):
         effect = f"so {idle} of the GPUs can take no work"
-    elif idle and machine is not None and (offloaded or flow.bottleneck.moves_on(card)):
+    elif idle and machine is not None and (offloaded or flow.bottleneck.moves_on(gpu)):
         main_memory = format_bytes(machine.main_memory)
         effect = f"and {main_memory} of RAM cannot hold the weights for {idle} of the GPUs"
     elif offloaded:
@@ -120,7 +120,7 @@ def _memory_limit(flow: Flow, supplies: Sequence[Supply], machine: Machine | Non
         roomy = (each.weights + max(cost.ways[0].working for cost in each.stages.values()) for each in processes)
         peaks = list(roomy)
     needed = MARGIN * (sum(peaks) + offloaded) + len(processes) * PROCESS_GB * 1e9
-    sizes = f"all stages together need {format_bytes(needed)}, and a card has {card.memory_gb:.4g} GB"
+    sizes = f"all stages together need {format_bytes(needed)}, and a card has {gpu.memory_gb:.4g} GB"
     return f"GPU memory: {sizes}, {effect}"
 
 
@@ -136,11 +136,11 @@ def _deployment(
     positions = tuple(sorted({each for load in own for each in load.positions}))
     pools = {load.pool for load in flow.loads if not load.positions}
     in_turn = {pool for pool in pools if process in _members(pool, flow, full)[1]}
-    on_cards = Counter(dict.fromkeys(in_turn, 0))
+    on_gpus = Counter(dict.fromkeys(in_turn, 0))
     for load in own:
-        on_cards[load.pool] += load.count
-    replicas = {pool: count // process.ranks for pool, count in on_cards.items()}
-    cards = [card for load, numbers in _number_cards(flow, supplies) if process in load.processes for card in numbers]
+        on_gpus[load.pool] += load.count
+    replicas = {pool: count // process.ranks for pool, count in on_gpus.items()}
+    cards = [gpu for load, numbers in _number_gpus(flow, supplies) if process in load.processes for gpu in numbers]
     gpus = int(process.ranks > 1) if positions else min(_share_of(process, pool, flow, full) for pool in replicas)
     room = flow.rooms[process]
     return Deployment(
@@ -160,14 +160,14 @@ def _deployment(
     )
 
 
-def _number_cards(flow: Flow, supplies: Sequence[Supply]) -> Iterator[tuple[Load, list[int]]]:
+def _number_gpus(flow: Flow, supplies: Sequence[Supply]) -> Iterator[tuple[Load, list[int]]]:
     """Yield each load with the numbers of its cards. Those of a group of ranks follow each other."""
     starts = accumulate((each.count for each in supplies), initial=0)
-    next_card = dict(zip((each.pool.name for each in supplies), starts, strict=False))
+    next_gpu = dict(zip((each.pool.name for each in supplies), starts, strict=False))
 
     def take(load: Load, count: int) -> range:
-        first = next_card[load.supply.pool.name]
-        next_card[load.supply.pool.name] += count
+        first = next_gpu[load.supply.pool.name]
+        next_gpu[load.supply.pool.name] += count
         return range(first, first + count)
 
     of_groups: dict[str, range] = {}
@@ -179,8 +179,8 @@ def _number_cards(flow: Flow, supplies: Sequence[Supply]) -> Iterator[tuple[Load
         if load.pool not in of_groups:
             of_groups[load.pool] = take(load, sum(each.count for each in flow.loads if each.pool == load.pool))
         firsts = of_groups[load.pool][:: _ranks_in(load)]
-        cards = free.setdefault((load.pool, load.positions), iter([first + each for each in load.positions for first in firsts]))
-        yield load, list(islice(cards, load.count))
+        gpus = free.setdefault((load.pool, load.positions), iter([first + each for each in load.positions for first in firsts]))
+        yield load, list(islice(gpus, load.count))
 
 
 def _ranks_in(load: Load) -> int:
@@ -214,7 +214,7 @@ def _largest_batch(process: Process, room: float) -> int:
     A replica admits requests by the memory that is free at the moment. So without a limit a batch
     could take what a neighbour needs meanwhile.
     """
-    batch = MOST_TOGETHER
+    batch = MAX_TOGETHER
     while batch > 1 and batch * process.working > room:
         batch //= 2  # a replica tries powers of two
     return batch
@@ -227,7 +227,9 @@ def _pool(name: str, flow: Flow, full: Flow) -> Pool:
     gpus = _ranks_in(loads[0])
     if gpus > 1:
         positions = {each: len(load.positions) for load in loads for each in load.processes}
-        nodes = [[each for each, most in positions.items() for _ in range(gpus if each.ranks > 1 else min(most, flow.replicas(each)))]]
+        nodes = [
+            [each for each, maximum in positions.items() for _ in range(gpus if each.ranks > 1 else min(maximum, flow.replicas(each)))]
+        ]
     else:
         together, in_turn = _members(name, flow, full)
         nodes = [[*together, each] for each in in_turn] or [list(together)]
@@ -241,8 +243,8 @@ def _pool(name: str, flow: Flow, full: Flow) -> Pool:
         "gpus": gpus,
         "min": max(min(len(nodes), count), kept),
         "max": count,
-        "cpus": gpus * (_cpus_a_card(given) or 0) or cores,
-        "memory": f"{max(math.ceil(size / 2**30), gpus * given.gibibytes_a_card)}Gi",
+        "cpus": gpus * (_cpus_a_gpu(given) or 0) or cores,
+        "memory": f"{max(math.ceil(size / 2**30), gpus * given.gibibytes_a_gpu)}Gi",
         "price_per_hour": given.price or given.price_per_hour,  # a given 0 is a price
         "stages": {},
     }
@@ -252,4 +254,4 @@ def _pool(name: str, flow: Flow, full: Flow) -> Pool:
 def _cores(process: Process, flow: Flow) -> int:
     """Return a core that feeds the card, and twice those that encode on average: files come in bursts."""
     encoding = process.host_seconds / flow.period / flow.replicas(process)
-    return int(process.work > 0) + min(math.ceil(2 * encoding), MOST_THREADS)
+    return int(process.work > 0) + min(math.ceil(2 * encoding), MAX_THREADS)

@@ -10,11 +10,11 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.processes import Process, Time, divide_room
 from aiprod.capacity.pools import Pool
 
-LEAST_SECONDS = 1e-9  # of a stage without work
+MIN_SECONDS = 1e-9  # of a stage without work
 
 
 @dataclass(frozen=True, eq=False)
@@ -22,7 +22,7 @@ class Supply:
     """The cards of a given pool. `speed` is the videos a second of one that never lacks memory."""
 
     pool: Pool
-    card: CardKind
+    card: GPUKind
     count: int
     speed: float
 
@@ -63,13 +63,13 @@ class Flow:
 
 def find_flow(loads: Sequence[Load], rooms: Mapping[Process, float] | None = None) -> Flow:
     """Compute the flow. By default the processes of each card divide its room."""
-    rooms = rooms or _least_rooms(loads)
+    rooms = rooms or _min_rooms(loads)
     times: dict[tuple[Process, Supply], Time] = {}
     rates = defaultdict[Process, list[tuple[Load, float]]](list)
     for load in loads:
         for process in load.processes:
             time = times[process, load.supply] = process.time_on(load.supply.card, rooms[process])
-            rates[process].append((load, load.count / max(time.total, LEAST_SECONDS)))
+            rates[process].append((load, load.count / max(time.total, MIN_SECONDS)))
     seconds = {process: 1 / sum(rate for _, rate in own) for process, own in rates.items()}
 
     periods = defaultdict[Process, float](float)
@@ -85,7 +85,7 @@ def find_flow(loads: Sequence[Load], rooms: Mapping[Process, float] | None = Non
     return Flow(loads, rooms, seconds, period, bottleneck, computed / period)
 
 
-def _least_rooms(loads: Sequence[Load]) -> dict[Process, float]:
+def _min_rooms(loads: Sequence[Load]) -> dict[Process, float]:
     """Return the room of each process on its fullest card, since its replicas have one config."""
     rooms: dict[Process, float] = {}
     for load in loads:

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from aiprod.capacity.gpus import CARDS, CardKind
+from aiprod.capacity.gpus import GPUS, GPUKind
 from aiprod.capacity.layouts.costs import Costs, ModelCost, RequestCost, StageCost, Variant, Way, stage_cost
 from aiprod.capacity.memory.host_memory import waiting_bytes
 from aiprod_components.errors import ConfigError
@@ -16,7 +16,7 @@ from aiprod_components.families.options import CONDITIONING, GROUP
 from aiprod_components.families.weight_sizes import (
     StageNetwork,
     is_streamed,
-    loras_on_card,
+    loras_on_gpu,
     loras_on_host,
     networks_in,
     resident_shares,
@@ -43,7 +43,7 @@ class StageWork:
         """Return the stage with so many times the work."""
         ways = []
         for way in self.ways:
-            seconds = {card: factor * each for card, each in way.seconds.items()}
+            seconds = {gpu: factor * each for gpu, each in way.seconds.items()}
             ways.append(Way(working=way.working, seconds=seconds))
         return StageWork(self.weights, tuple(ways), factor * self.host_seconds, factor * self.passes)
 
@@ -70,23 +70,23 @@ def make_family_for_layout(args: Mapping[str, Any]) -> Family:
 
 
 def _refuse_ranks(family: Family) -> None:
-    if fault := family.unshared_fault:
+    if error := family.unshared_error:
         way_out = "and let --slo plan the ranks; or write a config with placement_group_bundles (docs/tuning/performance.md)"
-        raise ConfigError(f"--arg {fault}, {way_out}")
+        raise ConfigError(f"--arg {error}, {way_out}")
 
 
 def estimate_costs(
     args: Mapping[str, Any],
-    card: CardKind,
+    gpu: GPUKind,
     sizes: Mapping[str, float] | None = None,
 ) -> Costs:
     """Return a model's costs from its headers or these `sizes`. All stages count as equally slow."""
-    return costs_of([estimate_work(args, card, sizes)], source=None)
+    return costs_of([estimate_work(args, gpu, sizes)], source=None)
 
 
 def estimate_work(
     args: Mapping[str, Any],
-    card: CardKind,
+    gpu: GPUKind,
     sizes: Mapping[str, float] | None = None,
 ) -> ModelWork:
     """Return a model's work without a rehearsal: its weights, and a second for each stage."""
@@ -94,8 +94,8 @@ def estimate_work(
     stages: dict[str, StageWork] = {}
     for stage in stages_of(family):
         if stage not in family.missing_weights:
-            working = UNKNOWN_WORKING * card.memory_gb * 1e9 if stage in SAMPLING else 0.0
-            way = Way(working=working, seconds={each.sheet: 1.0 for each in (*CARDS, card)})
+            working = UNKNOWN_WORKING * gpu.memory_gb * 1e9 if stage in SAMPLING else 0.0
+            way = Way(working=working, seconds={each.sheet: 1.0 for each in (*GPUS, gpu)})
             weights = (sizes or {}).get(stage) or weight_bytes(family, stage)
             stages[stage] = StageWork(weights, (way,))
     return ModelWork(args, family, stages)
@@ -194,7 +194,7 @@ def _variant(
             host_seconds=work.host_seconds,
             streamed=streamed_bytes(family, stage, weights=stored, passes=work.passes),
             buffers=waiting_bytes([stage]),
-            loras=loras_on_card(family, stage),
+            loras=loras_on_gpu(family, stage),
             host_loras=loras_on_host(family) if stage in SAMPLING else 0,
         )
     return Variant(options=options, stages=stages)

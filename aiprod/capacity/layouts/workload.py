@@ -6,11 +6,11 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from aiprod.capacity.calibration import COMPLETED, Receipt
-from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.costs import CallCost, Way
 from aiprod.capacity.layouts.layout import Place
 from aiprod.capacity.layouts.variants import ModelWork, StageWork
-from aiprod.capacity.sample_requests import PROMPT, grey_picture
+from aiprod.capacity.sample_requests import PROMPT, grey_image
 from aiprod.capacity.timing.times import Times
 from aiprod.capacity.traffic import Traffic
 from aiprod_components.errors import InvalidRequestError
@@ -57,7 +57,7 @@ def _plan(body: Mapping[str, Any], reader: RequestReader) -> PlannedRequest:
     files: dict[str, bytes] = {}
     if family := reader.families.get(str(body["model"]).partition("/")[0]):
         needed = [RENAMED.get(name, name) for name in family.required_fields]
-        files = {name: grey_picture(family) for name in needed if name not in body}
+        files = {name: grey_image(family) for name in needed if name not in body}
     if "reference_images" in files:
         body = {**body, "reference_images": [{"file": "reference_images"}]}
     return reader.read(Body({"prompt": PROMPT, **body}, files, is_json=True))
@@ -129,7 +129,7 @@ def seconds_of_times(
     return dict(seconds)
 
 
-def with_measured(model: ModelWork, seconds: Mapping[Place, Seconds], card: CardKind) -> ModelWork:
+def with_measured(model: ModelWork, seconds: Mapping[Place, Seconds], gpu: GPUKind) -> ModelWork:
     """Return the model with the seconds that were measured on a card. Other cards keep their proportion."""
     own = {place.stage: each for place, each in seconds.items() if place.family == model.family.name}
     if "denoiser_2" in own and "denoiser_2" not in model.stages:  # measured with `split`
@@ -139,22 +139,22 @@ def with_measured(model: ModelWork, seconds: Mapping[Place, Seconds], card: Card
         model = replace(model, second=second.card / (own["denoiser"].card or 1))
     stages = dict(model.stages)
     for stage in stages.keys() & own.keys():
-        stages[stage] = _corrected(stages[stage], own[stage], card)
+        stages[stage] = _corrected(stages[stage], own[stage], gpu)
     means = defaultdict[str, float](float)
     for request in model.requests:
         for call in request.calls:
-            means[call.stage] += request.share * call.seconds[card.sheet]
+            means[call.stage] += request.share * call.seconds[gpu.sheet]
 
     def scaled(call: CallCost) -> CallCost:
         if call.stage not in own or not means[call.stage]:
             return call
-        part = call.seconds[card.sheet] / means[call.stage]
-        return _timed_call(call, card, seconds=part * own[call.stage].card, host=part * own[call.stage].host)
+        part = call.seconds[gpu.sheet] / means[call.stage]
+        return _timed_call(call, gpu, seconds=part * own[call.stage].card, host=part * own[call.stage].host)
 
     return _with_calls(replace(model, stages=stages), scaled)
 
 
-def with_times(model: ModelWork, times: Times, card: CardKind) -> ModelWork:
+def with_times(model: ModelWork, times: Times, gpu: GPUKind) -> ModelWork:
     """Return the model with the time of each call that a file of times has, since its requests may differ."""
     own = times.stages.get(model.family.name, {})
 
@@ -163,15 +163,15 @@ def with_times(model: ModelWork, times: Times, card: CardKind) -> ModelWork:
         is_split = call.stage == "denoiser" and "denoiser_2" in own.keys() - model.stages.keys()
         if (time := own.get(call.stage)) is None or is_split:
             return call
-        call = _timed_call(call, card, seconds=time.seconds(call.units), host=time.host_seconds(call.units))
+        call = _timed_call(call, gpu, seconds=time.seconds(call.units), host=time.host_seconds(call.units))
         return call.model_copy(update={"spread": time.spread})
 
     return _with_calls(model, timed)
 
 
-def _timed_call(call: CallCost, card: CardKind, *, seconds: float, host: float) -> CallCost:
+def _timed_call(call: CallCost, gpu: GPUKind, *, seconds: float, host: float) -> CallCost:
     """Return a call that takes so many seconds on a card, also in a batch. Other cards keep their proportion."""
-    computed = call.seconds[card.sheet]
+    computed = call.seconds[gpu.sheet]
     scaled = {sheet: seconds * (each / computed if computed else 1) for sheet, each in call.seconds.items()}
     return call.model_copy(update={"seconds": scaled, "batched": {}, "host": host or call.host})
 
@@ -181,9 +181,9 @@ def _with_calls(model: ModelWork, change: Callable[[CallCost], CallCost]) -> Mod
     return replace(model, requests=tuple(requests))
 
 
-def _corrected(work: StageWork, measured: Seconds, card: CardKind) -> StageWork:
+def _corrected(work: StageWork, measured: Seconds, gpu: GPUKind) -> StageWork:
     first = work.ways[0]
-    if computed := first.seconds[card.sheet]:
+    if computed := first.seconds[gpu.sheet]:
         ways = work.scaled(measured.card / computed).ways
     else:
         ways = (Way(working=first.working, seconds=dict.fromkeys(first.seconds, measured.card)),)

@@ -6,7 +6,7 @@ from functools import reduce
 from itertools import combinations
 from typing import Any
 
-from aiprod.capacity.gpus import CARDS, CardKind, format_bytes
+from aiprod.capacity.gpus import GPUS, GPUKind, format_bytes
 from aiprod.capacity.layouts.costs import Way, stage_cost
 from aiprod.capacity.layouts.layout import Place
 from aiprod.capacity.layouts.processes import Process, shared_process
@@ -17,7 +17,7 @@ from aiprod_components.calls import SampleRest
 from aiprod_components.devices.vae_memory import NO_ROOM, room_in_shared_process
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import CONDITIONING, GROUP, Saving
-from aiprod_components.families.weight_sizes import added_by_stage, loras_on_card, resident_shares, stored_shares
+from aiprod_components.families.weight_sizes import added_by_stage, loras_on_gpu, resident_shares, stored_shares
 from aiprod_components.stage_table import OFFLOADED
 from aiprod_components.stages import stages_of
 
@@ -49,9 +49,9 @@ class StageFit:
     loras: float
     streamed: float = 0.0
 
-    def seconds(self, card: CardKind) -> float:
+    def seconds(self, gpu: GPUKind) -> float:
         """Return how long the stage takes. Offloaded blocks arrive while others compute."""
-        return max(self.needs.seconds(card), card.copy_seconds(self.streamed))
+        return max(self.needs.seconds(gpu), gpu.copy_seconds(self.streamed))
 
 
 @dataclass(frozen=True)
@@ -84,52 +84,52 @@ class ProcessFit:
     main_memory: float
 
 
-def fit(rehearsal: Rehearsal, family: Family, card: CardKind) -> list[StageFit]:
+def fit(rehearsal: Rehearsal, family: Family, card: GPUKind) -> list[StageFit]:
     """Return for each stage whether it fits on a card of its own."""
 
     def fitted(stage: str, needs: StageNeeds) -> StageFit:
         peak, main_memory = memory_of(family, stage, needs)
         # On a smaller card a VAE takes smaller tiles.
-        least = peak if CARDS[0].fits(peak) else memory_of(family, stage, rehearsal.needs_in(NO_ROOM, stage))[0]
-        cards = tuple(each.name for each in CARDS if each.fits(least))
+        minimum = peak if GPUS[0].fits(peak) else memory_of(family, stage, rehearsal.needs_in(NO_ROOM, stage))[0]
+        gpus = tuple(each.name for each in GPUS if each.fits(minimum))
         ways_out = () if card.fits(peak) else tuple(_ways_out(stage, needs, rehearsal, family, card))
         streamed = streamed_bytes(family, stage, weights=needs.weights, passes=rehearsal.passes_of(stage))
-        return StageFit(stage, needs, peak, main_memory, card.fits(peak), cards, ways_out, loras_on_card(family, stage), streamed)
+        return StageFit(stage, needs, peak, main_memory, card.fits(peak), gpus, ways_out, loras_on_gpu(family, stage), streamed)
 
     return [fitted(stage, needs) for stage, needs in rehearsal.stages.items()]
 
 
-def fit_together(rehearsal: Rehearsal, family: Family, card: CardKind) -> ProcessFit:
+def fit_together(rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> ProcessFit:
     """Return what a shared process needs on the card, and beside it."""
-    process = _shared_process(rehearsal, family, card)
+    process = _shared_process(rehearsal, family, gpu)
     added = added_by_stage(family, rehearsal.stages)
     return ProcessFit(
         weights=process.weights,
-        peak=process.peak_on(card),
-        moves=process.moves_on(card),
+        peak=process.peak_on(gpu),
+        moves=process.moves_on(gpu),
         loras=sum(added[place.stage] * cost.loras for place, cost in process.stages.items()),
         host_loras=process.host_loras,
         waiting=process.buffers,
-        main_memory=process.main_memory_on(card),
+        main_memory=process.main_memory_on(gpu),
     )
 
 
-def time_lone_video(rehearsal: Rehearsal, family: Family, card: CardKind) -> LoneVideo:
+def time_lone_video(rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> LoneVideo:
     """Return what each video takes after the first, if they come one at a time. The card's speed must be known."""
-    process = _shared_process(rehearsal, family, card)
-    moved = process.moved_on(card) if process.moves_on(card) else 0.0
-    stages = sum(max(cost.ways[0].seconds[card.sheet], card.copy_seconds(cost.streamed)) for cost in process.stages.values())
-    moving = card.copy_seconds(moved)
+    process = _shared_process(rehearsal, family, gpu)
+    moved = process.moved_on(gpu) if process.moves_on(gpu) else 0.0
+    stages = sum(max(cost.ways[0].seconds[gpu.sheet], gpu.copy_seconds(cost.streamed)) for cost in process.stages.values())
+    moving = gpu.copy_seconds(moved)
     return LoneVideo(stages + moving, moving, moved)
 
 
-def _shared_process(rehearsal: Rehearsal, family: Family, card: CardKind) -> Process:
+def _shared_process(rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> Process:
     """Return the process with all stages. Its VAE takes smaller tiles if only the weights have room."""
 
     def process_with(stages: Mapping[str, StageNeeds]) -> Process:
         works: dict[str, StageWork] = {}
         for stage, needs in rehearsal.stages.items():
-            way = Way(working=stages[stage].working, seconds={card.sheet: needs.seconds(card)})
+            way = Way(working=stages[stage].working, seconds={gpu.sheet: needs.seconds(gpu)})
             weights = needs.weights / stored_shares(family).get(stage, 1)
             works[stage] = StageWork(weights, (way,), passes=rehearsal.passes_of(stage))
         costs = own_costs(ModelWork({}, family, works))
@@ -137,9 +137,9 @@ def _shared_process(rehearsal: Rehearsal, family: Family, card: CardKind) -> Pro
 
     process = process_with(rehearsal.stages)
     decoder = rehearsal.stages.get("vae_decoder")
-    if decoder is None or not card.fits(process.weights) or not process.moves_on(card):
+    if decoder is None or not gpu.fits(process.weights) or not process.moves_on(gpu):
         return process
-    room = room_in_shared_process(card.memory_gb * 1e9, weights=process.weights, own=decoder.weights)
+    room = room_in_shared_process(gpu.memory_gb * 1e9, weights=process.weights, own=decoder.weights)
     return process_with({stage: rehearsal.needs_in(room, stage) for stage in rehearsal.stages})
 
 
@@ -160,7 +160,7 @@ def find_enough(savings: Sequence[Saving], fits: Callable[[Sequence[Saving]], bo
                 yield chosen
 
 
-def _ways_out(stage: str, needs: StageNeeds, rehearsal: Rehearsal, family: Family, card: CardKind) -> Iterator[str]:
+def _ways_out(stage: str, needs: StageNeeds, rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> Iterator[str]:
     """Name the options with which a stage fits; then ranks, and a larger card."""
 
     def memory_with(chosen: Sequence[Saving]) -> tuple[float, float]:
@@ -170,15 +170,15 @@ def _ways_out(stage: str, needs: StageNeeds, rehearsal: Rehearsal, family: Famil
         return memory_of(reduce(with_saving, chosen, family), stage, changed)
 
     savings = [each for each in _savings_of(family) if stage in each.stages]
-    for chosen in find_enough(savings, lambda chosen: card.fits(memory_with(chosen)[0])):
+    for chosen in find_enough(savings, lambda chosen: gpu.fits(memory_with(chosen)[0])):
         peak, main_memory = memory_with(chosen)
         beside = f", and {format_bytes(main_memory)} of RAM" if main_memory else ""
         yield f"{' and '.join(map(str, chosen))} ({format_bytes(peak)}{beside})"
     peak = memory_of(family, stage, needs)[0]
     possible = (count for count in RANKS if divides_tokens(family, stage, ranks=count))
-    if ranks := next((count for count in possible if card.fits(peak - needs.working * (1 - 1 / count))), None):
+    if ranks := next((count for count in possible if gpu.fits(peak - needs.working * (1 - 1 / count))), None):
         yield f"{ranks} GPUs for each video"
-    if larger := next((each.name for each in CARDS if each.memory_gb > card.memory_gb and each.fits(peak)), None):
+    if larger := next((each.name for each in GPUS if each.memory_gb > gpu.memory_gb and each.fits(peak)), None):
         yield f"a pool of {larger}"
 
 
@@ -202,11 +202,11 @@ def describe_lone_video(video: LoneVideo) -> dict[str, float]:
     }
 
 
-def describe(fits: list[StageFit], card: CardKind) -> list[dict[str, Any]]:
+def describe(fits: list[StageFit], gpu: GPUKind) -> list[dict[str, Any]]:
     """Return the stages as JSON; seconds are null where the card's speed is not known."""
 
     def known(seconds: float) -> float | None:
-        return None if card.speeds is None else round(seconds, 4)
+        return None if gpu.speeds is None else round(seconds, 4)
 
     return [
         {
@@ -218,10 +218,10 @@ def describe(fits: list[StageFit], card: CardKind) -> list[dict[str, Any]]:
             "tflop": round(each.needs.flops / 1e12, 4),
             "moved_gb": round(each.needs.moved / 1e9, 3),
             "launches": round(each.needs.launches),
-            "seconds": known(each.seconds(card)),
-            "card_seconds": known(each.needs.card_seconds(card)),
-            "launch_seconds": known(each.needs.launch_seconds(card)),
-            "offload_seconds": known(card.copy_seconds(each.streamed)),
+            "seconds": known(each.seconds(gpu)),
+            "card_seconds": known(each.needs.card_seconds(gpu)),
+            "launch_seconds": known(each.needs.launch_seconds(gpu)),
+            "offload_seconds": known(gpu.copy_seconds(each.streamed)),
             "host_cpu_seconds": round(each.needs.host_cpu_seconds, 2),
             "fits": each.fits,
             "cards": list(each.cards),

@@ -6,7 +6,7 @@ A refusal has to be certain, so it counts the least that a video takes. A warnin
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from aiprod.capacity.gpus import CARDS, CardKind, format_bytes
+from aiprod.capacity.gpus import GPUS, GPUKind, format_bytes
 from aiprod.capacity.layouts.processes import Process, fit_together
 from aiprod.capacity.memory.fit import OFFLOAD, find_enough, with_saving
 from aiprod.capacity.memory.placed_stages import Group, PlacedStage, describe_group
@@ -20,39 +20,39 @@ from aiprod_components.pipelines.request.video_request import VideoRequest
 CERTAIN = 0.9  # of the rehearsed memory beside the weights, which is right within 10 %
 
 
-def find_refusals(family: Family, groups: Sequence[Group], card: CardKind) -> Iterator[str]:
+def find_refusals(family: Family, groups: Sequence[Group], gpu: GPUKind) -> Iterator[str]:
     """Describe each group of stages that has no room for the family's smallest video. Raises AiprodError if it cannot be rehearsed."""
     request = smallest_request(family)
-    rehearsal = _rehearse(family, request, groups, card)
+    rehearsal = _rehearse(family, request, groups, gpu)
     for group in groups:
-        needs = _needs_of(group, family, rehearsal, card)
+        needs = _needs_of(group, family, rehearsal, gpu)
         # One stage computes at a time, in one of its replicas.
-        least = sum(each.weights for each in needs.values()) + CERTAIN * max(each.working for each in _processes(needs))
-        if least > card.memory_gb * 1e9:
-            problem = f"{describe_group(group)}: not even the smallest video ({request.video.describe()}) fits on {_title(card)}"
-            yield f"{problem}, it needs at least {format_bytes(least)}; {_way_out(group, family, rehearsal, card)}"
+        minimum = sum(each.weights for each in needs.values()) + CERTAIN * max(each.working for each in _processes(needs))
+        if minimum > gpu.memory_gb * 1e9:
+            problem = f"{describe_group(group)}: not even the smallest video ({request.video.describe()}) fits on {_title(gpu)}"
+            yield f"{problem}, it needs at least {format_bytes(minimum)}; {_way_out(group, family, rehearsal, gpu)}"
 
 
-def find_warnings(family: Family, groups: Sequence[Group], card: CardKind) -> Iterator[str]:
+def find_warnings(family: Family, groups: Sequence[Group], gpu: GPUKind) -> Iterator[str]:
     """Describe each group of stages that has no room for the family's default video. Raises AiprodError if it cannot be rehearsed."""
     request = default_request(family)
-    rehearsal = _rehearse(family, request, groups, card)
+    rehearsal = _rehearse(family, request, groups, gpu)
     for group in groups:
-        needs = _needs_of(group, family, rehearsal, card)
-        if not _fits(needs, card):
-            problem = f"the default video of {family.name} ({request.video.describe()}) may run out of memory on {_title(card)}"
+        needs = _needs_of(group, family, rehearsal, gpu)
+        if not _fits(needs, gpu):
+            problem = f"the default video of {family.name} ({request.video.describe()}) may run out of memory on {_title(gpu)}"
             taken = f"it needs {format_bytes(sum(each.least for each in _processes(needs)))} and a margin"
-            yield f"{describe_group(group)}: {problem}, {taken}; ask for smaller videos, or {_way_out(group, family, rehearsal, card)}"
+            yield f"{describe_group(group)}: {problem}, {taken}; ask for smaller videos, or {_way_out(group, family, rehearsal, gpu)}"
 
 
-def _rehearse(family: Family, request: VideoRequest, groups: Sequence[Group], card: CardKind) -> Rehearsal:
+def _rehearse(family: Family, request: VideoRequest, groups: Sequence[Group], gpu: GPUKind) -> Rehearsal:
     """Rehearse a request up to its last step in one of the groups."""
     stages = {each.stage for group in groups for each in group if each.family == family.name}
-    return Rehearsal(family, cut_after(request.plan(family), stages), card)
+    return Rehearsal(family, cut_after(request.plan(family), stages), gpu)
 
 
 def _needs_of(
-    group: Group, family: Family, rehearsal: Rehearsal, card: CardKind, changed: Mapping[str, Family] | None = None
+    group: Group, family: Family, rehearsal: Rehearsal, gpu: GPUKind, changed: Mapping[str, Family] | None = None
 ) -> dict[PlacedStage, StageNeeds]:
     """Return what each stage needs; one without a step has its weights alone. `changed` has other options for some stages."""
     needs = {each: StageNeeds(int(each.weights), int(each.weights)) for each in group}
@@ -60,7 +60,7 @@ def _needs_of(
     processes = sum(each.replicas for each in group)
     for each in group:
         if each.family == family.name and rehearsal.calls(each.stage):
-            room = room_in_pool(card.memory_gb * 1e9, weights=weights, share=each.gpus, processes=processes)
+            room = room_in_pool(gpu.memory_gb * 1e9, weights=weights, share=each.gpus, processes=processes)
             if each.room is not None:
                 room = Room(each.room, each.room)
             needs[each] = rehearsal.needs_in(room, each.stage, (changed or {}).get(each.stage))
@@ -72,23 +72,23 @@ def _processes(needs: Mapping[PlacedStage, StageNeeds]) -> list[Process]:
     return [placed.process(weights=each.weights, working=each.working) for placed, each in needs.items() for _ in range(placed.replicas)]
 
 
-def _fits(needs: Mapping[PlacedStage, StageNeeds], card: CardKind) -> bool:
-    buffers = sum(card.exchange_bytes(each.groups) for each in needs)
-    return fit_together(_processes(needs), replace(card, memory_gb=card.memory_gb - buffers / 1e9))
+def _fits(needs: Mapping[PlacedStage, StageNeeds], gpu: GPUKind) -> bool:
+    buffers = sum(gpu.exchange_bytes(each.groups) for each in needs)
+    return fit_together(_processes(needs), replace(gpu, memory_gb=gpu.memory_gb - buffers / 1e9))
 
 
-def _way_out(group: Group, family: Family, rehearsal: Rehearsal, card: CardKind) -> str:
+def _way_out(group: Group, family: Family, rehearsal: Rehearsal, gpu: GPUKind) -> str:
     """Name the fewest options with which the rehearsed request fits, and the GPUs on which it does without them."""
-    needs, options = _needs_of(group, family, rehearsal, card), _fitting_options(group, family, rehearsal, card)
+    needs, options = _needs_of(group, family, rehearsal, gpu), _fitting_options(group, family, rehearsal, gpu)
     ways = [f"set {options} in the args of {family.name}"] if options else []
-    if len(group) > 1 and all(_fits({placed: each}, card) for placed, each in needs.items()):
+    if len(group) > 1 and all(_fits({placed: each}, gpu) for placed, each in needs.items()):
         ways.append("spread these stages over more GPUs")
-    larger = next((each for each in CARDS if each.nominal_gb > card.memory_gb and _fits(needs, each)), None)
+    larger = next((each for each in GPUS if each.nominal_gb > gpu.memory_gb and _fits(needs, each)), None)
     ways.append("see `aiprod fit` for what each stage needs" if larger is None else f"use a GPU with {larger.nominal_gb:g} GB")
     return ", or ".join(ways)
 
 
-def _fitting_options(group: Group, family: Family, rehearsal: Rehearsal, card: CardKind) -> str | None:
+def _fitting_options(group: Group, family: Family, rehearsal: Rehearsal, gpu: GPUKind) -> str | None:
     """Return the fewest of the family's options that make room, or None. Offloading is the slowest, and comes last."""
     stages = {each.stage for each in group if each.family == family.name}
     savings = [each for each in family.options.savings() if stages & set(each.stages)]
@@ -97,7 +97,7 @@ def _fitting_options(group: Group, family: Family, rehearsal: Rehearsal, card: C
         changed = {stage: with_saving(family, saving) for saving in chosen if saving is not OFFLOAD for stage in saving.stages}
         shares = family.offload_shares if OFFLOAD in chosen else {}
         placed = [replace(each, resident=shares.get(each.stage, each.resident)) if each.family == family.name else each for each in group]
-        return _fits(_needs_of(placed, family, rehearsal, card, changed), card)
+        return _fits(_needs_of(placed, family, rehearsal, gpu, changed), gpu)
 
     for offered in (savings, [*savings, OFFLOAD]) if family.options.can_offload else (savings,):
         if chosen := next(find_enough(offered, fits), None):
@@ -105,5 +105,5 @@ def _fitting_options(group: Group, family: Family, rehearsal: Rehearsal, card: C
     return None
 
 
-def _title(card: CardKind) -> str:
-    return f"{card.name} with {format_bytes(card.memory_gb * 1e9)}"
+def _title(gpu: GPUKind) -> str:
+    return f"{gpu.name} with {format_bytes(gpu.memory_gb * 1e9)}"

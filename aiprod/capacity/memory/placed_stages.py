@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 from itertools import product
 from typing import NamedTuple
 
-from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.costs import Way, stage_cost
 from aiprod.capacity.layouts.layout import Place
 from aiprod.capacity.layouts.processes import Process
@@ -14,7 +14,7 @@ from aiprod_components.families.weight_sizes import added_shares, resident_share
 from aiprod_components.stages import stages_of, stages_on_ranks
 from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes
 from deployments.config.view import Deployment, ServeConfig
-from deployments.replica.gpu.choice import CARDS, ROOM, read_room
+from deployments.replica.gpu.choice import GPUS, ROOM, read_room
 
 
 @dataclass(frozen=True)
@@ -93,7 +93,7 @@ def _place(family: Family, stages: Sequence[str], deployment: Deployment, *, sha
     ranks = deployment.ranks
     shares = stored_shares(family)
     offloaded = resident_shares(family)
-    cards = deployment.variables.get(CARDS, "")
+    cards = deployment.variables.get(GPUS, "")
     room = read_room(deployment.variables.get(ROOM))
     groups = (ranks,) if deployment.stage_config.min_ranks is None else subgroup_sizes(ranks)
     fewest = deployment.stage_config.min_ranks or ranks
@@ -121,7 +121,7 @@ def _place(family: Family, stages: Sequence[str], deployment: Deployment, *, sha
 
 def divides_tokens(family: Family, stage: str, *, ranks: int) -> bool:
     """Return whether so many ranks would each hold their share of a video. Those that divide tiles or guidance save time alone."""
-    if family.sharing_fault(stage) is not None or not family.architecture.stages[stage].batches:
+    if family.sharing_error(stage) is not None or not family.architecture.stages[stage].batches:
         return False
     return family.division.can_share_tokens(ranks) and not family.division.divides_passes(ranks)
 
@@ -142,11 +142,11 @@ def rank_groups(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
 
 def likely_groups(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
     """Return the stages that share a card: those that name it, and the others as Ray packs them."""
-    on_card: dict[str, list[PlacedStage]] = {}
+    on_gpu: dict[str, list[PlacedStage]] = {}
     for each in placed:
-        for card in filter(None, each.cards.split(",")):
-            on_card.setdefault(card, []).append(each)
-    named = [group for stages in dict.fromkeys(map(tuple, on_card.values())) for group in _at_once(stages)]
+        for gpu in filter(None, each.cards.split(",")):
+            on_gpu.setdefault(gpu, []).append(each)
+    named = [group for stages in dict.fromkeys(map(tuple, on_gpu.values())) for group in _at_once(stages)]
     return named + _packed([each for each in placed if not each.cards])
 
 
@@ -170,27 +170,27 @@ def _by_process(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
     return list(processes.values())
 
 
-def main_memory_of(placed: Sequence[PlacedStage], card: CardKind) -> MainMemory:
+def main_memory_of(placed: Sequence[PlacedStage], gpu: GPUKind) -> MainMemory:
     """Add up the weights of all processes.
 
     The least is that of one card, since replicas share the weights that come from the start cache.
     """
-    least = 0.0
+    minimum = 0.0
     waiting = 0.0
     loading = 0.0
     for stages in _by_process(placed):
         process = _process_of(stages, is_shared=stages[0].shared is not None)
         staying = sum(each.added * each.weights for each in stages if each.resident == 1)
-        least += sum(each.replicas * each.added * each.weights for each in stages if each.resident < 1)
-        least += max(staying - card.memory_gb * 1e9, 0) if process.is_shared else 0
+        minimum += sum(each.replicas * each.added * each.weights for each in stages if each.resident < 1)
+        minimum += max(staying - gpu.memory_gb * 1e9, 0) if process.is_shared else 0
         whole = min(each.processes for each in stages)
-        waiting += max(whole, 1) * process.waiting_on(card)
-        loading += whole * process.loading_on(card)
+        waiting += max(whole, 1) * process.waiting_on(gpu)
+        loading += whole * process.loading_on(gpu)
         if on_ranks := [each for each in stages if each.processes > whole]:
             follower = _process_of(on_ranks, is_shared=False)
-            waiting += (on_ranks[0].processes - whole) * follower.waiting_on(card)
-            loading += (on_ranks[0].processes - whole) * follower.loading_on(card)
-    return MainMemory(least, waiting, loading)
+            waiting += (on_ranks[0].processes - whole) * follower.waiting_on(gpu)
+            loading += (on_ranks[0].processes - whole) * follower.loading_on(gpu)
+    return MainMemory(minimum, waiting, loading)
 
 
 def _process_of(stages: Sequence[PlacedStage], *, is_shared: bool) -> Process:

@@ -8,7 +8,7 @@ import torch
 from torch import Tensor
 from torch.utils.flop_counter import flop_registry
 
-from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.timing.measured_gpu import Numbers
 from aiprod.capacity.timing.speeds import DEFAULT, IN_TRITON, MASKED, Kind
 
@@ -37,17 +37,17 @@ class Operation(NamedTuple):
             return "attention"
         return "convolution" if "conv" in self.name else "product"
 
-    def seconds(self, card: CardKind) -> float:
+    def seconds(self, gpu: GPUKind) -> float:
         """Return how long it takes on a card; nan where the card's speed is not known."""
-        if card.speeds is None:
+        if gpu.speeds is None:
             return math.nan
-        return card.speeds.on_card(self.kind, flops=self.flops, moved=self.moved, numbers=self.numbers, backend=self.backend)
+        return gpu.speeds.on_gpu(self.kind, flops=self.flops, moved=self.moved, numbers=self.numbers, backend=self.backend)
 
-    def launch_seconds(self, card: CardKind) -> float:
+    def launch_seconds(self, gpu: GPUKind) -> float:
         """Return how long the card's host takes to launch it."""
-        if card.speeds is None:
+        if gpu.speeds is None:
             return math.nan
-        return 0.0 if self.is_replayed else card.speeds.on_host(is_fused=self.is_fused)
+        return 0.0 if self.is_replayed else gpu.speeds.on_host(is_fused=self.is_fused)
 
 
 REPLAY = Operation(0, 0, "replay", is_fused=True)  # of a block's CUDA graph, whose Python is priced as that of a fused function

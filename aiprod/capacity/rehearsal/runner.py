@@ -13,11 +13,11 @@ from typing import Any
 
 import torch
 
-from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.rehearsal.meter import CPU, META, Meter
 from aiprod.capacity.rehearsal.operations import Operation
 from aiprod.capacity.timing.speeds import DEFAULT
-from aiprod_components.calls import DecodeVideo, Denoise, DenoiseSound, LoraUse, Pause, Refine, Sample
+from aiprod_components.calls import DecodeVideo, Denoise, DenoiseAudio, LoraUse, Pause, Refine, Sample
 from aiprod_components.calls.skips import Skips
 from aiprod_components.devices.vae_memory import Room
 from aiprod_components.errors import ConfigError
@@ -66,17 +66,17 @@ class StageNeeds:
     def launches(self) -> float:
         return sum(count for each, count in self.operations.items() if not each.is_replayed)
 
-    def card_seconds(self, card: CardKind) -> float:
+    def card_seconds(self, gpu: GPUKind) -> float:
         """Return how long a card computes."""
-        return sum(each.seconds(card) * count for each, count in self.operations.items())
+        return sum(each.seconds(gpu) * count for each, count in self.operations.items())
 
-    def launch_seconds(self, card: CardKind) -> float:
+    def launch_seconds(self, gpu: GPUKind) -> float:
         """Return how long the card's host takes to launch all kernels."""
-        return sum(each.launch_seconds(card) * count for each, count in self.operations.items())
+        return sum(each.launch_seconds(gpu) * count for each, count in self.operations.items())
 
-    def seconds(self, card: CardKind) -> float:
+    def seconds(self, gpu: GPUKind) -> float:
         """Return how long the stage takes with its weights on the card. The host launches while the card computes."""
-        return max(self.card_seconds(card), self.launch_seconds(card))
+        return max(self.card_seconds(gpu), self.launch_seconds(gpu))
 
     def beside(self, other: "StageNeeds") -> "StageNeeds":
         """Return the needs of two calls to one stage, one after the other."""
@@ -93,11 +93,11 @@ class Rehearsal:
     Raises ConfigError for a family that cannot be rehearsed, and for a plan in which another one takes steps.
     """
 
-    def __init__(self, family: Family, plan: Plan, card: CardKind | None = None) -> None:
+    def __init__(self, family: Family, plan: Plan, gpu: GPUKind | None = None) -> None:
         if other := next((step.place for step in plan.steps if step.other is not None), None):
             raise ConfigError(f"{other} is another model's stage, and only one model is rehearsed; leave first_frame_model out")
-        if card is not None:
-            family = replace(family, room=room_alone(family, card.memory_gb * 1e9))
+        if gpu is not None:
+            family = replace(family, room=room_alone(family, gpu.memory_gb * 1e9))
         self._family, self._plan = outlined(family), plan
         self._backend = _backend_of(family)
         self._calls: dict[str, Call[Any]] = {}
@@ -191,7 +191,7 @@ def rehearse(family: Family, call: Call[Any], *, backend: str = DEFAULT) -> tupl
             for _ in stage.frames(short, NoProgress()):  # nothing is encoded
                 pass
             made: Any = Video(b"", short.video, "")
-        elif isinstance(short, Denoise | DenoiseSound | Refine | Sample):
+        elif isinstance(short, Denoise | DenoiseAudio | Refine | Sample):
             made, each_pass = _sample(stage, short, meter)
         else:
             made = stage.run(short, NoProgress())
@@ -246,7 +246,7 @@ def _shortened(call: Call[Any], *, is_cached: bool) -> Call[Any]:
     With LoRAs it is two as well, since the first step places them.
     """
     match call:
-        case Denoise() | DenoiseSound() | Refine():
+        case Denoise() | DenoiseAudio() | Refine():
             sigmas = call.sampling.sigmas[:-1][: 2 if is_cached or call.loras else 1]
             skips = _after(len(sigmas), call.sampling.skips)
             return replace(call, sampling=replace(call.sampling, sigmas=(*sigmas, 0.0), skips=skips), loras=_unchecked(call.loras))

@@ -55,18 +55,18 @@ class Clock:
             self._pace = self._machine.pace(self._wanted)
 
 
-Card = list["CardClock"]  # the work that computes on it
+GPU = list["GPUClock"]  # the work that computes on it
 
 
-class CardClock:
+class GPUClock:
     """The clock of one piece of work on some cards, which has an equal slice of the fullest one.
 
     It has one event at a time, and keeps that in a `base` clock of constant speed.
     """
 
-    def __init__(self, base: Clock, cards: Sequence[Card], *, speed: float) -> None:
+    def __init__(self, base: Clock, gpus: Sequence[GPU], *, speed: float) -> None:
         self._base = base
-        self._cards = cards
+        self._cards = gpus
         self._speed = speed
         self._pace = speed
         self._reading = 0.0
@@ -84,13 +84,13 @@ class CardClock:
 
     def want(self, threads: float, now: float) -> None:
         """Take a slice of each card, or with a negative number give it back."""
-        for card in self._cards:
+        for gpu in self._cards:
             if threads > 0:
-                card.append(self)
+                gpu.append(self)
             else:
-                card.remove(self)
-        for card in self._cards:
-            for clock in card:
+                gpu.remove(self)
+        for gpu in self._cards:
+            for clock in gpu:
                 clock._set_pace(now)
 
     def _set_pace(self, now: float) -> None:

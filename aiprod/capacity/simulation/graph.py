@@ -4,7 +4,7 @@ from collections.abc import Hashable, Mapping
 from typing import Any
 
 from aiprod.capacity.traffic import Arrival, Traffic
-from aiprod_components.calls import Denoise, DenoiseSound, Pause, Refine, Sample
+from aiprod_components.calls import Denoise, DenoiseAudio, Pause, Refine, Sample
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.plan import Call, Plan
@@ -33,7 +33,7 @@ def plans_of(traffic: Traffic, families: Mapping[str, Family]) -> tuple[Plan, ..
 def sampling_of(call: Call[Any]) -> tuple[int, Hashable]:
     """Return the number of a call's sampler steps, and what calls have in common that take them together; 1 and None for a whole call."""
     match call:
-        case Denoise() | DenoiseSound() | Refine():
+        case Denoise() | DenoiseAudio() | Refine():
             return max(call.sampling.num_inference_steps, 1), (type(call), call.video)
         case Sample():
             return max(call.steps, 1), (type(call), call.video)

@@ -10,7 +10,7 @@ from itertools import chain
 from random import Random
 from typing import Any
 
-from aiprod.capacity.simulation.clock import Card, CardClock, Clock, Happen
+from aiprod.capacity.simulation.clock import GPU, Clock, GPUClock, Happen
 from aiprod.capacity.simulation.model import Line, Visit
 from deployments.replica.execution.batch_sizes import BatchSizes
 from deployments.scheduling.job_priority import Standing
@@ -73,7 +73,7 @@ class Turn:
     seconds: float
     began: float
     reading: float
-    clock: Clock | CardClock
+    clock: Clock | GPUClock
 
     def steps_done(self, now: float) -> int:
         done = int((self.clock.read(now) - self.reading) / self.seconds) if self.seconds else 0
@@ -83,7 +83,7 @@ class Turn:
 class Replicas:
     """The replicas of a line. `answer` gets each finished call; `busy` counts their seconds of work."""
 
-    def __init__(self, line: Line, clock: Clock, answer: Happen, *, seed: int, cards: Mapping[int, Card]) -> None:
+    def __init__(self, line: Line, clock: Clock, answer: Happen, *, seed: int, cards: Mapping[int, GPU]) -> None:
         self._cards = cards
         self.clock, self.busy = clock, 0.0
         self._line, self._answer, self._random = line, answer, Random(seed).random
@@ -217,7 +217,7 @@ class Replicas:
         clock = self.clock
         if self._line.seats:
             seat = self._line.seats[replica.number]
-            clock = CardClock(self.clock, [self._cards[seat.cards[each]] for each in ranks], speed=seat.speed)
+            clock = GPUClock(self.clock, [self._cards[seat.cards[each]] for each in ranks], speed=seat.speed)
         clock.want(self._line.threads, now)
         turn = Turn(replica, calls, steps, seconds, now, clock.read(now) + self._prepare(replica, calls, now), clock)
         clock.at(turn.reading + steps * seconds, self._end, turn)

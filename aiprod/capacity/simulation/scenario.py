@@ -16,7 +16,7 @@ from aiprod.capacity.traffic import Columns, Traffic
 from aiprod_components.families.base import Family
 from aiprod_components.plan import Call, Plan
 from aiprod_components.stage_table import STAGES
-from deployments.config.defaults import MOST_TOGETHER
+from deployments.config.defaults import MAX_TOGETHER
 from deployments.jobs.work import Graph, Task, graph_of
 
 Deployment = tuple[str, str]  # family, stage
@@ -58,7 +58,7 @@ class Setting:
         """
         named, families = {stage for pool in self.pools.pools for stage in pool.stages}, dict(self.families)
         if "audio_decoder" not in named:
-            families |= {name: family.without_sound() for name, family in families.items() if family.architecture.sound_is_optional}
+            families |= {name: family.without_audio() for name, family in families.items() if family.architecture.audio_is_optional}
         if "reward" not in named:
             families |= {name: family.without_reward() for name, family in families.items() if family.has_reward and family.reward is None}
         return plans_of(self.traffic, families)
@@ -84,7 +84,7 @@ class Setting:
             pool, share = self.pools.of(deployment[1]), self.pools.share(deployment[1])
             machine = shared.index(pool) if pool in shared else None
             limits = self.limits.get(deployment, ReplicaLimits())
-            accepts, batch = limits.accepts or STAGES[deployment[1]].ongoing, limits.batch or (MOST_TOGETHER if 0 < share.gpus <= 1 else 1)
+            accepts, batch = limits.accepts or STAGES[deployment[1]].ongoing, limits.batch or (MAX_TOGETHER if 0 < share.gpus <= 1 else 1)
             return Line(".".join(deployment), count, machine, float(share.threads), accepts, batch)
 
         lines = tuple(line(deployment, count) for deployment, count in zip(self.deployments, counts, strict=True))

@@ -7,7 +7,7 @@ from math import inf
 
 import numpy as np
 
-from aiprod.capacity.simulation.clock import Card, Clock
+from aiprod.capacity.simulation.clock import GPU, Clock
 from aiprod.capacity.simulation.model import Line, Model, Outcome
 from aiprod.capacity.simulation.rank_groups import RankGroups
 from aiprod.capacity.simulation.replicas import Call, Replicas
@@ -44,9 +44,9 @@ class Simulation:
         self._clocks = [Clock(None), *map(Clock, model.machines)]
         self._api_clock = self._clocks[1 if model.machines else 0]  # the API runs on the first shared machine
         clocks = [self._clocks[0 if line.machine is None else line.machine + 1] for line in model.lines]
-        cards = defaultdict[int, Card](list)
+        gpus = defaultdict[int, GPU](list)
         self._lines = [
-            _kind_of(line)(line, clock, self._answer, seed=model.seed * len(clocks) + number, cards=cards)
+            _kind_of(line)(line, clock, self._answer, seed=model.seed * len(clocks) + number, cards=gpus)
             for number, (line, clock) in enumerate(zip(model.lines, clocks, strict=True))
         ]
         # For each class and visit: the visits that need its result, as often as they use it.

@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Mapping
 
-from aiprod.capacity.gpus import CardKind, find_card
+from aiprod.capacity.gpus import GPUKind, find_gpu
 from aiprod.capacity.layouts.variants import streamed_bytes
 from aiprod.capacity.pools import Pools
 from aiprod.capacity.simulation.graph import plans_of
@@ -28,7 +28,7 @@ def completed(times: Times, traffic: Traffic, families: Mapping[str, Family], po
     on_host = defaultdict[Key, dict[float, float]](dict)
     for plan in plans_of(traffic, families):
         tasks = {task.step: task for task in graph_of(plan).tasks if task.units}  # one of two transformers may have no step
-        missing = {task.step: card for task in tasks.values() if (card := _card_for(task.family, task.stage, times, pools)) is not None}
+        missing = {task.step: gpu for task in tasks.values() if (gpu := _gpu_for(task.family, task.stage, times, pools)) is not None}
         if not missing:
             continue
         from aiprod.capacity.rehearsal.runner import Rehearsal  # torch takes seconds to import
@@ -39,10 +39,10 @@ def completed(times: Times, traffic: Traffic, families: Mapping[str, Family], po
             steps = Rehearsal(family, plan).steps
         except AiprodError:
             continue  # a family cannot be rehearsed
-        for name, card in missing.items():
+        for name, gpu in missing.items():
             task = tasks[name]
             streamed = streamed_bytes(family, task.stage, weights=steps[name].weights, passes=passes[name])
-            seconds = max(steps[name].seconds(card), card.copy_seconds(streamed))
+            seconds = max(steps[name].seconds(gpu), gpu.copy_seconds(streamed))
             # Times are divided by the pool's speed, which is here that of its card already.
             found[task.family, task.stage][task.units] = seconds * pools.of(task.stage).speed
             if cpu_seconds := steps[name].host_cpu_seconds:
@@ -58,7 +58,7 @@ def completed(times: Times, traffic: Traffic, families: Mapping[str, Family], po
     return times.model_copy(update={"stages": stages, "source": f"{times.source}; computed for {names}"})
 
 
-def _card_for(family: str, stage: str, times: Times, pools: Pools) -> CardKind | None:
+def _gpu_for(family: str, stage: str, times: Times, pools: Pools) -> GPUKind | None:
     """Return the card that a stage without a measured time runs on (None: it has a time, or the card is not known)."""
     if stage in times.stages.get(family, {}):
         return None
@@ -66,9 +66,9 @@ def _card_for(family: str, stage: str, times: Times, pools: Pools) -> CardKind |
     if pool is None or pool.accelerator is None:
         return None
     try:
-        card = find_card(pool.accelerator)
+        gpu = find_gpu(pool.accelerator)
     except AiprodError:
         if is_report(pool.accelerator):
             raise
         return None
-    return card if card.tflops else None
+    return gpu if gpu.tflops else None

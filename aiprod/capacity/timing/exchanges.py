@@ -8,7 +8,7 @@ import math
 from dataclasses import dataclass, replace
 from typing import Any
 
-from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.rehearsal.runner import StageNeeds, outlined
 from aiprod.capacity.simulation.graph import sampling_of
 from aiprod_components.calls import Pause, Sample
@@ -18,7 +18,7 @@ from aiprod_components.plan import Call, Work
 from aiprod_components.values import VideoShape
 
 STAGE = "denoiser"  # whose transformer stands for those of all samplers
-MOST_RANKS = 8  # the cards of a usual machine
+MAX_RANKS = 8  # the cards of a usual machine
 TENSORS = 4  # that a self-attention exchanges
 EXCHANGES = 2  # in which it does so; attention from the sound to the video takes as many
 MOVES = 4  # of each exchanged byte in the card's own memory: it is read and written to join it, and again to order it
@@ -64,14 +64,14 @@ class Sharing:
     @property
     def sizes(self) -> tuple[int, ...]:
         """The numbers of ranks that a group can have."""
-        return tuple(count for count in range(2, MOST_RANKS + 1) if self.division is not None and self.division.takes(count))
+        return tuple(count for count in range(2, MAX_RANKS + 1) if self.division is not None and self.division.takes(count))
 
     @property
     def halved(self) -> tuple[int, ...]:
         """Those of the `sizes` whose halves take a pass of guidance each."""
         return tuple(count for count in self.sizes if self.division is not None and self.division.divides_passes(count))
 
-    def seconds(self, call: Call[Any], work: Work, needs: StageNeeds, card: CardKind, *, ranks: int) -> float:
+    def seconds(self, call: Call[Any], work: Work, needs: StageNeeds, gpu: GPUKind, *, ranks: int) -> float:
         """Return how long a sampling takes on so many ranks."""
         assert self.division is not None, "only a family that takes ranks is priced on them"
         has_halves = self.division.divides_passes(ranks)
@@ -80,23 +80,23 @@ class Sharing:
         # The ranks that divide a pass, with the share of all passes that they compute one after the other.
         in_pairs = self.division.ranks_of_pair(ranks), (passes - 1) / passes
         alone = self.division.ranks_of_single(ranks), (2 - passes) / passes
-        on_card = 0.0
+        on_gpu = 0.0
         on_host = steps * (STEP_VOTES + has_halves * HALF_VOTES) * vote_seconds(ranks)
         for tokens, share in (in_pairs, alone):
-            on_card += share * needs.card_seconds(card) / tokens
-            on_host += share * needs.launch_seconds(card)  # a share of the tokens takes as many kernels as all
+            on_gpu += share * needs.card_seconds(gpu) / tokens
+            on_host += share * needs.launch_seconds(gpu)  # a share of the tokens takes as many kernels as all
             if self.transformer is not None and tokens > 1 and share:
                 count = share * work.network_calls
                 own = count * self.transformer.exchanged_bytes * work.tokens / tokens
                 moves = MOVES + self.has_graphs * GRAPH_MOVES
-                on_card += _sending_seconds(own * (1 - 1 / tokens), card) + card.seconds(flops=0, moved=moves * own)
-                on_host += count * (vote_seconds(tokens) + self.transformer.exchanges * self._exchange_seconds(card))
-        return max(on_card, on_host) + steps * ORDER_SECONDS
+                on_gpu += _sending_seconds(own * (1 - 1 / tokens), gpu) + gpu.seconds(flops=0, moved=moves * own)
+                on_host += count * (vote_seconds(tokens) + self.transformer.exchanges * self._exchange_seconds(gpu))
+        return max(on_gpu, on_host) + steps * ORDER_SECONDS
 
-    def _exchange_seconds(self, card: CardKind) -> float:
+    def _exchange_seconds(self, gpu: GPUKind) -> float:
         """An exchange is taken to cost its host as much as a fused function. It cuts a CUDA graph, whose next piece costs that again."""
-        assert card.speeds is not None, "only cards of known speed get ranks"
-        return (1 + self.has_graphs) * card.speeds.on_host(is_fused=True)
+        assert gpu.speeds is not None, "only cards of known speed get ranks"
+        return (1 + self.has_graphs) * gpu.speeds.on_host(is_fused=True)
 
 
 def vote_seconds(ranks: int) -> float:
@@ -104,15 +104,15 @@ def vote_seconds(ranks: int) -> float:
     return VOTE_SECONDS * (1 + math.log2(ranks))
 
 
-def decoding_seconds(video: VideoShape, needs: StageNeeds, card: CardKind, *, ranks: int) -> float:
+def decoding_seconds(video: VideoShape, needs: StageNeeds, gpu: GPUKind, *, ranks: int) -> float:
     """Return how long a decoder's ranks take. Each is taken to launch as many kernels as one GPU, and sends its pixels in 16 bits."""
-    sending = _sending_seconds(TILE_WORK * 3 * 2 * video.pixels * (1 - 1 / ranks), card)
-    return max(TILE_WORK * needs.card_seconds(card) / ranks + sending, needs.launch_seconds(card)) + ORDER_SECONDS
+    sending = _sending_seconds(TILE_WORK * 3 * 2 * video.pixels * (1 - 1 / ranks), gpu)
+    return max(TILE_WORK * needs.card_seconds(gpu) / ranks + sending, needs.launch_seconds(gpu)) + ORDER_SECONDS
 
 
 def sharing_of(family: Family) -> Sharing:
     """Return what the ranks of a family divide; nothing if it takes none."""
-    if family.sharing_fault(STAGE) is not None:
+    if family.sharing_error(STAGE) is not None:
         return Sharing()
     if family.division.parallel == GUIDANCE:
         return Sharing(family.division)
@@ -134,6 +134,6 @@ def _passes_at_once(call: Call[Any], work: Work) -> float:
     return min(max(work.network_calls / max(sampling_of(call)[0], 1), 1), 2)
 
 
-def _sending_seconds(size: float, card: CardKind) -> float:
+def _sending_seconds(size: float, gpu: GPUKind) -> float:
     """Without NVLink, bytes go to main memory and from there to the other card."""
-    return size / (OF_LINK * card.nvlink * 1e9) if card.nvlink else 2 * card.copy_seconds(size)
+    return size / (OF_LINK * gpu.nvlink * 1e9) if gpu.nvlink else 2 * gpu.copy_seconds(size)

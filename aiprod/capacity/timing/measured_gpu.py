@@ -13,7 +13,7 @@ Numbers = Literal["float8", "16 bits", "tf32", "float32"]  # in which a card mul
 MEASURE_AGAIN = "run `aiprod doctor --gpu` on the card to write a new report"
 
 
-class MeasuredCard(BaseModel):
+class MeasuredGPU(BaseModel):
     """The speeds that large kernels reached on one card, and the speeds of its host."""
 
     model_config = ConfigDict(extra="forbid", frozen=True)
@@ -34,7 +34,7 @@ def is_report(text: str) -> bool:
     return text.strip().lower().endswith(".json")
 
 
-def read_report(path: str) -> MeasuredCard:
+def read_report(path: str) -> MeasuredGPU:
     """Return the card of a report of `aiprod doctor --gpu`. Raises InvalidRequestError if it has no usable figures."""
     report = read_json(Path(path).expanduser())
     figures = report.get("card") if isinstance(report, dict) else None
@@ -42,21 +42,21 @@ def read_report(path: str) -> MeasuredCard:
         problem = f"{path} has no speeds of a card: it was made on a CPU, by an older version, or without their check"
         raise InvalidRequestError(f"{problem}; {MEASURE_AGAIN}", field="card")
     try:
-        card = MeasuredCard.model_validate(figures)
+        gpu = MeasuredGPU.model_validate(figures)
     except ValidationError as error:
         fault = error.errors()[0]
         place = ".".join(map(str, ("card", *fault["loc"])))
         raise InvalidRequestError(f"{path}: {place}: {fault['msg']}; {MEASURE_AGAIN}", field="card") from error
-    for place, figure in _needed_figures(card).items():
+    for place, figure in _needed_figures(gpu).items():
         if figure is None or not 0 < figure < math.inf:
             raise InvalidRequestError(f"{path}: card.{place} must be above 0, got {figure}; {MEASURE_AGAIN}", field="card")
-    return card
+    return gpu
 
 
-def _needed_figures(card: MeasuredCard) -> dict[str, float | None]:
-    products = {"16 bits": None, "float32": None, **card.products}
+def _needed_figures(gpu: MeasuredGPU) -> dict[str, float | None]:
+    products = {"16 bits": None, "float32": None, **gpu.products}
     return {
-        **card.model_dump(include={"memory_gb", "convolution", "bandwidth", "copy_speed", "launch_seconds"}),
+        **gpu.model_dump(include={"memory_gb", "convolution", "bandwidth", "copy_speed", "launch_seconds"}),
         **{f"products.{numbers}": speed for numbers, speed in products.items()},
-        **{f"attention.{backend}": speed for backend, speed in card.attention.items()},
+        **{f"attention.{backend}": speed for backend, speed in gpu.attention.items()},
     }

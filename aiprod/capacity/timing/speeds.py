@@ -33,7 +33,7 @@ CONVOLUTION_SHARE = 0.875
 FLOAT8_SHARE = 0.9  # of the share of its peak that a card sustains in 16 bits
 COPY_SHARE = 0.9  # of the data sheet's bandwidth
 
-LEAST_SECONDS = 5e-6  # of a kernel on the card
+MIN_SECONDS = 5e-6  # of a kernel on the card
 COPY_SPEED = 10e9  # bytes a second from main memory that is not pinned; assumed
 
 # The host's time for the smallest operation, and its multiples for one in a network with the Python around it.
@@ -45,7 +45,7 @@ FUSED_LAUNCH = 45
 
 @dataclass(frozen=True)
 class Speeds:
-    """What lone large kernels sustain on a card, in the units of `MeasuredCard`."""
+    """What lone large kernels sustain on a card, in the units of `MeasuredGPU`."""
 
     products: Mapping[Numbers, float]
     attention: Mapping[str, float]
@@ -54,13 +54,13 @@ class Speeds:
     copy_speed: float = COPY_SPEED / 1e9
     launch_seconds: float = LAUNCH_SECONDS
 
-    def on_card(self, kind: Kind, *, flops: float, moved: float, numbers: Numbers, backend: str) -> float:
+    def on_gpu(self, kind: Kind, *, flops: float, moved: float, numbers: Numbers, backend: str) -> float:
         """Return the seconds of a network's kernel: those of its arithmetic or its memory, whichever is slower."""
         moving = moved / (self.bandwidth * 1e9)
         if kind == "memory":
-            return max(moving / OF_BANDWIDTH, LEAST_SECONDS)
+            return max(moving / OF_BANDWIDTH, MIN_SECONDS)
         computing = flops / (self._tflops(kind, numbers, backend) * 1e12 * OF_ARITHMETIC)
-        return max(computing, moving, LEAST_SECONDS)
+        return max(computing, moving, MIN_SECONDS)
 
     def on_host(self, *, is_fused: bool) -> float:
         """Return the seconds that the host takes to launch a network's kernel."""

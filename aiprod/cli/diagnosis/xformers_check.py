@@ -15,14 +15,14 @@ def describe_mismatch() -> str | None:
     spec = find_spec("xformers")
     if spec is None or spec.origin is None:
         return None
-    fault = _check_extension(Path(spec.origin).parent) or _check_attention()
-    if fault is None:
+    error = _check_extension(Path(spec.origin).parent) or _check_attention()
+    if error is None:
         return None
     if torch.version.cuda is None:
         way_out = "uninstall xformers, or install a torch with CUDA"
     else:
         way_out = f"install a matching build with: {install_command('gpu')}"
-    return f"does not work with torch {torch.__version__}: {fault}; {way_out}"
+    return f"does not work with torch {torch.__version__}: {error}; {way_out}"
 
 
 def _check_extension(package: Path) -> str | None:

@@ -18,7 +18,7 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from aiprod.capacity.timing.measured_gpu import MeasuredCard
+from aiprod.capacity.timing.measured_gpu import MeasuredGPU
 from aiprod.cli.gpu_check.processes import Child, ChildError
 from aiprod.cli.gpu_check.results import FAILED, OF_MODEL, PASSED, SKIPPED, SPEEDS, Machine, Result
 from aiprod_components.errors import InvalidRequestError
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from aiprod.cli.gpu_check.named_model import NamedModel
 
 CHECKER = f"{__name__}.checks:Checker"
-PATIENCE = 600.0  # seconds for one check; compiling takes minutes
+TIMEOUT = 600.0  # seconds for one check; compiling takes minutes
 FOR_A_MODEL = 6  # times as long for a check of a named model, which loads its weights and makes a whole video
 SECRET = re.compile("KEY|TOKEN|SECRET|PASSWORD|PEPPER|CREDENTIAL", re.IGNORECASE)  # in the name of a variable
 SHORTEST_SECRET = 6  # characters; a shorter value, such as `false`, is a setting
@@ -42,7 +42,7 @@ class Report:
     fault: str | None = None
     seconds: float = 0.0
     checks: list[Result] = field(default_factory=list[Result])
-    card: MeasuredCard | None = None
+    card: MeasuredGPU | None = None
 
     @property
     def is_well(self) -> bool:
@@ -51,7 +51,7 @@ class Report:
     def add(self, result: Result) -> None:
         self.checks.append(result)
         if self.card is None and (result.name, result.verdict) == (SPEEDS, PASSED):
-            self.card = MeasuredCard.model_validate(result.figures)
+            self.card = MeasuredGPU.model_validate(result.figures)
 
     def summary(self) -> str:
         counts = Counter(check.verdict for check in self.checks)
@@ -87,7 +87,7 @@ def check_gpus(
     show: Callable[[str], None],
     model: "NamedModel | None" = None,
     checker: str = CHECKER,
-    patience: float = PATIENCE,
+    patience: float = TIMEOUT,
 ) -> Report:
     """Run the checks whose names contain `only` on each kind of card. The file is written after each, and `show` gets a line.
 
@@ -119,34 +119,34 @@ def check_gpus(
 
 
 def _run(process: "_Restarted", names: list[str], machine: Machine, *, show: Callable[[str], None]) -> Iterator[Result]:
-    kinds = [card.name for card in machine.cards]
-    for card in sorted({kinds.index(kind) for kind in kinds}):
-        show(f"card {card}: {kinds[card]}")
+    kinds = [gpu.name for gpu in machine.cards]
+    for gpu in sorted({kinds.index(kind) for kind in kinds}):
+        show(f"card {gpu}: {kinds[gpu]}")
         for name in names:
             try:
-                result: Result = process.ask(card, "run", name, longer=FOR_A_MODEL if name.startswith(OF_MODEL) else 1)
+                result: Result = process.ask(gpu, "run", name, longer=FOR_A_MODEL if name.startswith(OF_MODEL) else 1)
             except ChildError as error:
                 result = Result(name, FAILED, reason=str(error), details=error.output)
             if result.details:
                 process.close()  # after an error its context on the card may be broken
-            yield replace(result, card=card)
+            yield replace(result, card=gpu)
 
 
 class _Restarted:
     """The process that checks. It starts when it is asked, and again after its end or for another card."""
 
-    def __init__(self, checker: str, folder: Path, patience: float, model: "NamedModel | None") -> None:
-        self._checker, self._folder, self._patience = checker, folder, patience
+    def __init__(self, checker: str, folder: Path, timeout: float, model: "NamedModel | None") -> None:
+        self._checker, self._folder, self._timeout = checker, folder, timeout
         self._more = () if model is None else (model,)
         self._child: Child | None = None
-        self._card = 0
+        self._gpu = 0
 
-    def ask(self, card: int, method: str, *arguments: Any, longer: float = 1) -> Any:
-        if self._child is None or card != self._card:
+    def ask(self, gpu: int, method: str, *arguments: Any, longer: float = 1) -> Any:
+        if self._child is None or gpu != self._gpu:
             self.close()
-            self._child, self._card = Child(self._checker, self._folder, card, *self._more, log=self._folder / "log"), card
+            self._child, self._gpu = Child(self._checker, self._folder, gpu, *self._more, log=self._folder / "log"), gpu
         self._child.send(method, *arguments)
-        return self._child.wait(longer * self._patience)
+        return self._child.wait(longer * self._timeout)
 
     def close(self) -> None:
         if self._child is not None:

@@ -23,14 +23,14 @@ from torch import Tensor, nn
 
 from aiprod.cli.diagnosis.doctor import PACKAGES, version_of
 from aiprod.cli.gpu_check.context import CannotRunError, Place
-from aiprod.cli.gpu_check.full_gpu import FULL_CARD
+from aiprod.cli.gpu_check.full_gpu import FULL_GPU
 from aiprod.cli.gpu_check.gpu_speeds import check_speeds
 from aiprod.cli.gpu_check.large_kernels import NO_FLOAT8, large_kernel_checks, need_triton
 from aiprod.cli.gpu_check.measurements import Measured, Measurement
 from aiprod.cli.gpu_check.model_checks import ModelChecks
 from aiprod.cli.gpu_check.named_model import NamedModel
 from aiprod.cli.gpu_check.processes import Child
-from aiprod.cli.gpu_check.results import FAILED, PASSED, SKIPPED, SPEEDS, Card, Machine, Result
+from aiprod.cli.gpu_check.results import FAILED, GPU, PASSED, SKIPPED, SPEEDS, Machine, Result
 from aiprod.cli.gpu_check.small_models import small_model
 from aiprod.cli.gpu_check.vae_checks import VAE_SAVINGS, VAESaving
 from aiprod_components.architectures import ARCHITECTURES, make_family
@@ -100,8 +100,8 @@ class Kernel:
 
 def _fused(kernel: fused.Kernel[..., Any], place: Place) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
     need_triton(kernel, place)
-    if fault := kernel.fault(place.device, torch.bfloat16):  # of all its variants and results
-        raise ConfigError(f"replicas fall back to plain PyTorch: {fault}")
+    if error := kernel.fault(place.device, torch.bfloat16):  # of all its variants and results
+        raise ConfigError(f"replicas fall back to plain PyTorch: {error}")
 
     def last_result(form: Callable[..., Any], given: tuple[Any, ...]) -> Tensor:
         made = form(*given)
@@ -182,7 +182,7 @@ MODELS = {
 class Served:
     """A request to a model with the options `own`, beside one without them. Both have the options `both`.
 
-    With `on_cpu` the reference is computed there. `shared` is the stage whose work is shared by ranks, `most_ranks` at most.
+    With `on_cpu` the reference is computed there. `shared` is the stage whose work is shared by ranks, `max_ranks` at most.
     """
 
     model: str
@@ -191,7 +191,7 @@ class Served:
     both: Options = field(default_factory=dict[str, Any])
     on_cpu: bool = False
     shared: str | None = None
-    most_ranks: int = 8
+    max_ranks: int = 8
     fields: Options = field(default_factory=dict[str, Any])  # of the request, beside the model's
     folder: str | None = None  # another small model of its kind
 
@@ -214,7 +214,7 @@ class Served:
         video = model.tiled if "tiling" in self.both else model.large if place.is_large and not self.on_cpu else model.small
         fields = {"prompt": PROMPT, "seed": 0, **model.fields, **self.fields}
         plan = parse_request(fields | dict(zip(("num_frames", "height", "width"), video, strict=True)), family=own).plan(own)
-        count = 2 ** int(math.log2(min(place.cards, heads, self.most_ranks)))
+        count = 2 ** int(math.log2(min(place.cards, heads, self.max_ranks)))
         try:
             work = _load(own, plan, place, ranks={} if self.shared is None else {self.shared: Ranks(count, _start_rank)})
         except UnsupportedOptionError as error:  # any other refusal to start is a fault
@@ -248,8 +248,8 @@ def _replaying(work: Work) -> Results:
     """Do some work, and raise ConfigError unless it has replayed CUDA graphs, and no block has fallen back."""
     before = sum(graphs.replays for graphs in all_graphs())
     yield from work()
-    if faults := [f"{block}: {fault}" for graphs in all_graphs() for block, fault in graphs.faults.items()]:
-        raise ConfigError(f"replicas fall back to eager calls of {faults[0]}")
+    if errors := [f"{block}: {error}" for graphs in all_graphs() for block, error in graphs.faults.items()]:
+        raise ConfigError(f"replicas fall back to eager calls of {errors[0]}")
     if sum(graphs.replays for graphs in all_graphs()) == before:
         raise ConfigError("no CUDA graph was replayed")
 
@@ -273,8 +273,8 @@ def _numbers(result: Any) -> Tensor:
 def _start_rank(factory: Factory, setup: RankSetup) -> Child:
     """Start a rank that sees its own card alone, as one of Ray does. CUDA may read the variable at the rank's first import."""
     before = os.environ.get(VISIBLE)
-    cards = before.split(",") if before else [str(card) for card in range(setup.count)]
-    os.environ[VISIBLE] = cards[setup.rank % len(cards)]
+    gpus = before.split(",") if before else [str(gpu) for gpu in range(setup.count)]
+    os.environ[VISIBLE] = gpus[setup.rank % len(gpus)]
     try:
         return Child(f"{__name__}:follow", factory, setup)
     finally:
@@ -329,16 +329,16 @@ def _checks_of(name: str) -> Iterator[tuple[str, Check]]:
         yield "cuda_graphs on ranks", served(BFLOAT16, {"cuda_graphs": True}, half, shared="denoiser")
         for mode in [each for each in choices.get("parallel", ["sequence"]) if each != AUTO]:
             own = {"parallel": mode} if "parallel" in choices else {}
-            yield f"parallel {mode}", served(BFLOAT16, own, half, shared="denoiser", most_ranks=2 if mode == "guidance" else 8)
+            yield f"parallel {mode}", served(BFLOAT16, own, half, shared="denoiser", max_ranks=2 if mode == "guidance" else 8)
     if architecture.stages["vae_decoder"].shards:
-        yield "parallel tiles", served(FLOAT32, both={"tiling": "always"}, shared="vae_decoder", most_ranks=2)
+        yield "parallel tiles", served(FLOAT32, both={"tiling": "always"}, shared="vae_decoder", max_ranks=2)
 
 
 CHECKS: Mapping[str, Check | Measurement] = {
     SPEEDS: Measurement(check_speeds),
     **{f"kernel {name}": Kernel(partial(_fused, each)) for name, each in fused.all_kernels().items()},
     **dict(large_kernel_checks()),
-    **FULL_CARD,
+    **FULL_GPU,
     "kernel float8 product": Kernel(_product, BFLOAT16),
     "lora merged for a call": Kernel(partial(_lora, is_merged=True)),
     "lora added in place": Kernel(partial(_lora, is_merged=False)),
@@ -354,8 +354,8 @@ class Checker:
 
     checks = CHECKS
 
-    def __init__(self, folder: Path, card: int, model: NamedModel | None = None) -> None:
-        self._folder, self._card = folder, card
+    def __init__(self, folder: Path, gpu: int, model: NamedModel | None = None) -> None:
+        self._folder, self._gpu = folder, gpu
         if model is not None:
             self.checks = {SPEEDS: CHECKS[SPEEDS], **ModelChecks(model).table()}
         set_up_torch()
@@ -372,16 +372,16 @@ class Checker:
             device = usable_gpu()
         except ConfigError as error:
             return replace(machine, fault=f"no GPU can be checked: {error.message}")
-        return replace(machine, cards=tuple(_describe(device, card) for card in range(_count(device))))
+        return replace(machine, cards=tuple(_describe(device, gpu) for gpu in range(_count(device))))
 
     def run(self, name: str) -> Result:
         try:
             with ExitStack() as held:
                 device = usable_gpu()
-                if self._card:
-                    torch.accelerator.set_device_index(self._card)
+                if self._gpu:
+                    torch.accelerator.set_device_index(self._gpu)
                 # Ranks take the cards in their order, so only the first can lead them.
-                place = Place(device, 1 if self._card else _count(device), self._folder, held)
+                place = Place(device, 1 if self._gpu else _count(device), self._folder, held)
                 check = self.checks[name]
                 return _judge(name, check.measure(place)) if isinstance(check, Measurement) else _compare(name, check, place)
         except CannotRunError as error:
@@ -397,13 +397,13 @@ def _count(device: torch.device) -> int:
     return 2 if device.type == "cpu" else torch.accelerator.device_count()  # ranks on a CPU are just processes
 
 
-def _describe(device: torch.device, card: int) -> Card:
+def _describe(device: torch.device, gpu: int) -> GPU:
     if device.type == "cuda":
-        known = torch.cuda.get_device_properties(card)
-        return Card(known.name, round(known.total_memory / 1e9, 1), f"sm_{known.major}{known.minor}")
+        known = torch.cuda.get_device_properties(gpu)
+        return GPU(known.name, round(known.total_memory / 1e9, 1), f"sm_{known.major}{known.minor}")
     if device.type == "mps":
-        return Card(torch.backends.mps.get_name(), round(torch.mps.recommended_max_memory() / 1e9, 1))
-    return Card(device.type)
+        return GPU(torch.backends.mps.get_name(), round(torch.mps.recommended_max_memory() / 1e9, 1))
+    return GPU(device.type)
 
 
 def _judge(name: str, measured: Measured) -> Result:

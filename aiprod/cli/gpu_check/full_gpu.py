@@ -127,7 +127,7 @@ def _time(x: Tensor, weight: Tensor) -> Convolved:
     return Convolved(rounded(seconds / frames), round(workspace / 1e9, 2))
 
 
-FULL_CARD: Mapping[str, Measurement] = {
+FULL_GPU: Mapping[str, Measurement] = {
     "full card allocation": Measurement(_check_allocation),
     "full card convolution with channels first": Measurement(partial(_check_convolution, torch.contiguous_format)),
     "full card convolution with channels last": Measurement(partial(_check_convolution, torch.channels_last_3d)),

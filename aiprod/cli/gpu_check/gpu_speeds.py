@@ -15,7 +15,7 @@ import torch.nn.functional as F
 from torch import Tensor
 from torch.nn.attention import SDPBackend, sdpa_kernel
 
-from aiprod.capacity.timing.measured_gpu import MeasuredCard, Numbers
+from aiprod.capacity.timing.measured_gpu import MeasuredGPU, Numbers
 from aiprod.cli.gpu_check.context import Place
 from aiprod.cli.gpu_check.measurements import Measured, need_cuda, need_room, rounded, seconds_of, sixteen_bits
 from aiprod_components.devices.matmul_precision import FULL, TF32, matmul_precision
@@ -49,7 +49,7 @@ def check_speeds(place: Place) -> Measured:
     need_room(NEEDED)
     known = torch.cuda.get_device_properties(place.device)
     dtype = sixteen_bits()
-    card = MeasuredCard(
+    gpu = MeasuredGPU(
         name=known.name,
         memory_gb=round(known.total_memory / 1e9, 1),
         has_bfloat16=dtype == torch.bfloat16,
@@ -60,15 +60,15 @@ def check_speeds(place: Place) -> Measured:
         copy_speed=_time_copy(),
         launch_seconds=_time_launch(),
     )
-    _file_of(place).write_text(card.model_dump_json(), encoding="utf-8")
-    return Measured(_describe(card), card.model_dump())
+    _file_of(place).write_text(gpu.model_dump_json(), encoding="utf-8")
+    return Measured(_describe(gpu), gpu.model_dump())
 
 
-def recall_speeds(place: Place) -> MeasuredCard | None:
+def recall_speeds(place: Place) -> MeasuredGPU | None:
     """Return what this run has measured on the card, also in an earlier process, or None."""
     if place.device.type != "cuda" or not (file := _file_of(place)).exists():
         return None
-    return MeasuredCard.model_validate_json(file.read_text(encoding="utf-8"))
+    return MeasuredGPU.model_validate_json(file.read_text(encoding="utf-8"))
 
 
 def _file_of(place: Place) -> Path:
@@ -131,8 +131,8 @@ def _time_memory(dtype: torch.dtype) -> float:
 
 def _time_copy() -> float:
     on_host = torch.ones(COPIED, dtype=torch.uint8)  # written, so that its pages exist
-    on_card = torch.empty_like(on_host, device="cuda")
-    return rounded(COPIED / seconds_of(partial(on_card.copy_, on_host), lasting=LASTING) / 1e9)
+    on_gpu = torch.empty_like(on_host, device="cuda")
+    return rounded(COPIED / seconds_of(partial(on_gpu.copy_, on_host), lasting=LASTING) / 1e9)
 
 
 @torch.inference_mode()
@@ -148,14 +148,14 @@ def _time_launch() -> float:
     return rounded(median(rounds))
 
 
-def _describe(card: MeasuredCard) -> str:
-    products = ", ".join(f"{numbers} {speed:g}" for numbers, speed in card.products.items())
-    attention = ", ".join(f"{backend} {speed:g}" for backend, speed in card.attention.items())
+def _describe(gpu: MeasuredGPU) -> str:
+    products = ", ".join(f"{numbers} {speed:g}" for numbers, speed in gpu.products.items())
+    attention = ", ".join(f"{backend} {speed:g}" for backend, speed in gpu.attention.items())
     lines = (
-        f"{card.name} with {card.memory_gb:g} GB, {'with' if card.has_bfloat16 else 'without'} bfloat16",
+        f"{gpu.name} with {gpu.memory_gb:g} GB, {'with' if gpu.has_bfloat16 else 'without'} bfloat16",
         f"products in TFLOP/s: {products}",
         f"attention in TFLOP/s: {attention or 'no fused backend'}",
-        f"convolution {card.convolution:g} TFLOP/s, GPU memory {card.bandwidth:g} GB/s",
-        f"copies to the card {card.copy_speed:g} GB/s, a launch {1e6 * card.launch_seconds:.1f} microseconds",
+        f"convolution {gpu.convolution:g} TFLOP/s, GPU memory {gpu.bandwidth:g} GB/s",
+        f"copies to the card {gpu.copy_speed:g} GB/s, a launch {1e6 * gpu.launch_seconds:.1f} microseconds",
     )
     return "\n".join(lines)

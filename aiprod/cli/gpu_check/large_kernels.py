@@ -139,8 +139,8 @@ def need_triton(kernel: AnyKernel, place: Place) -> None:
         raise CannotRunError(f"Triton's kernels are for CUDA, and the device is {place.device.type}")
     if find_spec("triton") is None:
         raise CannotRunError(f"this needs triton; install it with: {install_command('gpu')}")
-    if torch.cuda.get_device_capability()[0] < fused.OLDEST_CARD:
-        raise CannotRunError(f"Triton needs a card of compute capability {fused.OLDEST_CARD}.0 or later")
+    if torch.cuda.get_device_capability()[0] < fused.OLDEST_GPU:
+        raise CannotRunError(f"Triton needs a card of compute capability {fused.OLDEST_GPU}.0 or later")
     if kernel is float8.narrow and not float8.multiplies(place.device):
         raise CannotRunError(NO_FLOAT8)
 
@@ -157,15 +157,15 @@ def check_cases(kernel: AnyKernel, cases: Mapping[str, Case], place: Place) -> M
     need_triton(kernel, place)
     figures: dict[str, dict[str, float | None]] = {}
     said: list[str] = []
-    faults: list[str] = []
+    errors: list[str] = []
     tolerance = FLOAT8_ROUNDING if kernel is float8.narrow else ROUNDING
     for name, (trial, count) in cases.items():
         error, speed = _run(kernel, trial, count)
         figures[name] = {"error": rounded(error) if math.isfinite(error) else None, "gb_per_second": rounded(speed)}
         said.append(f"{name}: error {error:.1e}, {speed:.0f} GB/s")
         if not error <= tolerance:
-            faults.append(f"compared with plain PyTorch, the result for {name} is off by {error:.2g}; {tolerance:g} is allowed")
-    return Measured("; ".join(said), figures, fault=faults[0] if faults else None)
+            errors.append(f"compared with plain PyTorch, the result for {name} is off by {error:.2g}; {tolerance:g} is allowed")
+    return Measured("; ".join(said), figures, fault=errors[0] if errors else None)
 
 
 def _run(kernel: AnyKernel, trial: Trial, count: int) -> tuple[float, float]:

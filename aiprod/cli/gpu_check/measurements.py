@@ -11,7 +11,7 @@ import torch
 from aiprod.cli.gpu_check.context import CannotRunError, Place
 from aiprod_components.devices.detection import lacks_bfloat16
 
-MOST_REPEATS = 1000
+MAX_REPEATS = 1000
 
 
 @dataclass(frozen=True)
@@ -57,7 +57,7 @@ def seconds_of(work: Callable[[], object], *, lasting: float) -> float:
     """Return the mean seconds of a call that is repeated for about so long. The first call, which compiles, does not count."""
     work()
     once = _mean_seconds(work, repeats=1)
-    repeats = min(round(lasting / once), MOST_REPEATS)
+    repeats = min(round(lasting / once), MAX_REPEATS)
     return _mean_seconds(work, repeats=repeats) if repeats > 1 else once
 
 

@@ -39,8 +39,8 @@ LONGER_PROMPT = f"{OTHER_PROMPT}, while the camera slowly moves closer and the l
 LISTED_KERNELS = 16  # of each step, in the report
 SHOWN_KERNELS = 3
 SHOWN_NAME = 90  # characters
-LEAST_PSNR = 20.0  # dB; a wrong kernel leaves less
-LEAST_DEVIATION = 10.0  # of 255; flatter frames would agree even after a wrong kernel
+MIN_PSNR = 20.0  # dB; a wrong kernel leaves less
+MIN_DEVIATION = 10.0  # of 255; flatter frames would agree even after a wrong kernel
 
 
 class ModelChecks:
@@ -203,8 +203,8 @@ def compare_frames(own: Tensor, plain: Tensor) -> Measured:
     psnr = 10 * math.log10(255**2 / squared) if squared else math.inf
     figures = {"psnr": round(psnr, 1) if squared else None, "deviation": round(deviation, 1)}
     summary = f"PSNR {psnr:.1f} dB against reference: true" if squared else "equal to those of reference: true"
-    if psnr < LEAST_PSNR:
-        return Measured(summary, figures, fault=f"{summary}, less than {LEAST_PSNR:g}; serve the model with that arg")
-    if deviation < LEAST_DEVIATION:
+    if psnr < MIN_PSNR:
+        return Measured(summary, figures, fault=f"{summary}, less than {MIN_PSNR:g}; serve the model with that arg")
+    if deviation < MIN_DEVIATION:
         raise CannotRunError(f"{summary}, but the frames are too flat to tell: they vary by {deviation:.0f} of 255")
     return Measured(summary, figures)

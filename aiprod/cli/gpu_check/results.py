@@ -5,13 +5,13 @@ from dataclasses import dataclass, field
 from typing import Any
 
 PASSED, FAILED, SKIPPED = "passed", "failed", "skipped"
-SPEEDS = "card speeds"  # the check whose figures are a `MeasuredCard`
+SPEEDS = "card speeds"  # the check whose figures are a `MeasuredGPU`
 OF_MODEL = "model "  # how the names of a named model's checks begin
 INDENT = 10 * " "  # of a summary's later lines
 
 
 @dataclass(frozen=True)
-class Card:
+class GPU:
     name: str
     memory_gb: float | None = None
     capability: str | None = None
@@ -24,7 +24,7 @@ class Machine:
     system: str
     versions: Mapping[str, str | None]
     variables: Mapping[str, str]
-    cards: tuple[Card, ...] = ()
+    cards: tuple[GPU, ...] = ()
     fault: str | None = None
 
 

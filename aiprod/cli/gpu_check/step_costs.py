@@ -7,9 +7,9 @@ from time import perf_counter
 
 import torch
 
-from aiprod.capacity.gpus import CardKind, card_of, find_card
+from aiprod.capacity.gpus import GPUKind, card_of, find_gpu
 from aiprod.capacity.rehearsal.runner import StageNeeds
-from aiprod.capacity.timing.measured_gpu import MeasuredCard
+from aiprod.capacity.timing.measured_gpu import MeasuredGPU
 from aiprod_components.errors import InvalidRequestError
 
 
@@ -60,16 +60,16 @@ def _count_refusals() -> int:
     return torch.cuda.memory_stats().get("num_ooms", 0)
 
 
-def compute_costs(steps: Mapping[str, StageNeeds], device: torch.device, measured: MeasuredCard | None) -> dict[str, ComputedCost]:
+def compute_costs(steps: Mapping[str, StageNeeds], device: torch.device, measured: MeasuredGPU | None) -> dict[str, ComputedCost]:
     """Return the costs of rehearsed steps on this device."""
     reached = None if measured is None else card_of(measured)
     sheet = None
     if device.type == "cuda":
         with suppress(InvalidRequestError):
-            sheet = find_card(torch.cuda.get_device_name())
+            sheet = find_gpu(torch.cuda.get_device_name())
 
-    def seconds(needs: StageNeeds, card: CardKind | None) -> float | None:
-        return None if card is None or card.speeds is None else round(needs.seconds(card), 4)
+    def seconds(needs: StageNeeds, gpu: GPUKind | None) -> float | None:
+        return None if gpu is None or gpu.speeds is None else round(needs.seconds(gpu), 4)
 
     return {
         name: ComputedCost(seconds(needs, reached), seconds(needs, sheet), round(needs.working / 1e9, 2)) for name, needs in steps.items()

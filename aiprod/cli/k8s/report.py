@@ -8,7 +8,7 @@ from aiprod.kubernetes.cluster.service import Cluster, Event, Pod, Service
 from aiprod.kubernetes.cluster.verdict import Verdict
 
 HEALTHY = "healthy"
-MOST_PROBLEMS = 6  # on the screen; JSON has all
+MAX_PROBLEMS = 6  # on the screen; JSON has all
 POD_FIELDS = ("name", "pool", "cluster", "phase", "is_ready", "restarts", "node", "waits_for")
 
 
@@ -55,9 +55,9 @@ def print_tables(service: Service, verdict: Verdict) -> None:
     """Describe a service for people."""
     out = Terminal()
     out.say(f"{word_for(service, verdict)}: {verdict.reason}")
-    for problem in verdict.problems[:MOST_PROBLEMS]:
+    for problem in verdict.problems[:MAX_PROBLEMS]:
         out.say(f"warning: {problem}")
-    if more := len(verdict.problems[MOST_PROBLEMS:]):
+    if more := len(verdict.problems[MAX_PROBLEMS:]):
         out.say(f"warning: {more} more, which --json lists")
     out.say("")
     _print("condition status message", [(kind, each.status, each.message) for kind, each in service.conditions.items()])

@@ -12,10 +12,10 @@ from typing import Any
 
 import yaml
 
-from aiprod.capacity.gpus import CardKind, link_of
+from aiprod.capacity.gpus import GPUKind, link_of
 from aiprod.capacity.layouts.applications import cpu_application, machine_applications
 from aiprod.capacity.layouts.costs import Costs, ModelCost
-from aiprod.capacity.layouts.layout import MOST_THREADS, Choice, Machine
+from aiprod.capacity.layouts.layout import MAX_THREADS, Choice, Machine
 from aiprod.capacity.layouts.planner import plan_layout
 from aiprod.capacity.layouts.report import check_goal, summary_of
 from aiprod.capacity.layouts.variants import make_family_for_layout
@@ -36,7 +36,7 @@ CPU_SLOTS = 2
 APPLE = "Apple"  # how the names of GPUs begin that have no memory of their own, no float8 and no offloading
 
 # Asked in a process of its own, since torch and CUDA would stay in this one for as long as the server runs.
-FIND_CARDS = """
+FIND_GPUS = """
 import json, torch
 from aiprod_components.devices.detection import lacks_bfloat16
 from aiprod_components.local import best_device
@@ -72,38 +72,38 @@ class MadeConfig:
         write_editable(path, f"# Made by `aiprod serve --model`: {self.summary}\n#   {serve}\n{text}", way_out=way_out)
 
 
-def find_cards() -> list[CardKind]:
+def find_gpus() -> list[GPUKind]:
     """Return the GPUs that torch can use here."""
-    asked = subprocess.run([sys.executable, "-P", "-c", FIND_CARDS], env=child_environment(), capture_output=True, text=True, check=False)
+    asked = subprocess.run([sys.executable, "-P", "-c", FIND_GPUS], env=child_environment(), capture_output=True, text=True, check=False)
     if asked.returncode:
         raise ServerError(f"torch cannot say which GPUs there are: {(asked.stderr.strip().splitlines() or ['it ended'])[-1]}")
     found = json.loads(asked.stdout.splitlines()[-1])
-    return [CardKind(name, memory / 1e9, has_bfloat16=has_bfloat16, nvlink=link_of(name)) for name, memory, has_bfloat16 in found]
+    return [GPUKind(name, memory / 1e9, has_bfloat16=has_bfloat16, nvlink=link_of(name)) for name, memory, has_bfloat16 in found]
 
 
-def cards_to_use(cards: Sequence[CardKind]) -> list[CardKind]:
+def gpus_to_use(gpus: Sequence[GPUKind]) -> list[GPUKind]:
     """Leave out the cards without bfloat16 beside newer ones: they would force the whole model into float32."""
-    return [card for card in cards if card.has_bfloat16] or list(cards)
+    return [gpu for gpu in gpus if gpu.has_bfloat16] or list(gpus)
 
 
-def check_bfloat16(family: Family, cards: Sequence[CardKind]) -> None:
+def check_bfloat16(family: Family, gpus: Sequence[GPUKind]) -> None:
     """Raise UnsupportedOptionError if a family samples in bfloat16, and none of the cards has that."""
-    if any(card.has_bfloat16 for card in cards):
+    if any(gpu.has_bfloat16 for gpu in gpus):
         return
-    if fault := family.options.fault_without_bfloat16(cards[0].name):
-        raise UnsupportedOptionError(f"{family.name}: {fault}")
+    if error := family.options.error_without_bfloat16(gpus[0].name):
+        raise UnsupportedOptionError(f"{family.name}: {error}")
 
 
-def precision_for(cards: Sequence[CardKind], family: Family, args: Mapping[str, Any]) -> dict[str, str]:
+def precision_for(gpus: Sequence[GPUKind], family: Family, args: Mapping[str, Any]) -> dict[str, str]:
     """Return the arg that a model needs on cards without bfloat16, or none.
 
     Raises UnsupportedOptionError if its own `args` name a precision that they lack.
     """
     if "precision" in args:
-        check_bfloat16(family, cards)
+        check_bfloat16(family, gpus)
         return {}
     is_narrow = getattr(family.options, "precision", "float32") != "float32"
-    has_bfloat16 = any(card.has_bfloat16 for card in cards)
+    has_bfloat16 = any(gpu.has_bfloat16 for gpu in gpus)
     return {"precision": "float32"} if is_narrow and not has_bfloat16 else {}
 
 
@@ -120,7 +120,7 @@ def make_cpu_config(*models: Mapping[str, Any], cpus: int = CORES) -> MadeConfig
 
 def make_config(
     costs: Costs,
-    cards: Sequence[CardKind],
+    cards: Sequence[GPUKind],
     *,
     cpus: float = CORES,
     main_memory: float = math.inf,
@@ -136,7 +136,7 @@ def make_config(
         costs = costs.model_copy(update={"models": tuple(plain)})
         main_memory = 0
     machine = Machine(cpus, main_memory)
-    used = cards_to_use(cards)
+    used = gpus_to_use(cards)
     if not used[0].has_bfloat16:
         costs = costs.model_copy(update={"models": tuple(map(_with_fixed_precision, costs.models))})
     if len(used) < len(cards):  # Ray would give a rank one of the others
@@ -155,10 +155,10 @@ def make_config(
     layout = choice.layout
     # Unused cards come last. Since they are counted, the deployments name their own.
     by_kind = sorted(range(len(cards)), key=lambda number: (cards[number] not in used, cards.index(cards[number])))
-    threads = max(int(min(MOST_THREADS, cpus / 2)), 1)
+    threads = max(int(min(MAX_THREADS, cpus / 2)), 1)
     applications = machine_applications(layout, by_kind, threads=threads)
     config = with_models(_shipped(), applications, layout.families, slots=layout.slots)
-    kinds = ", ".join(f"{count} × {card.name}" for card, count in Counter(used).items())
+    kinds = ", ".join(f"{count} × {gpu.name}" for gpu, count in Counter(used).items())
     return MadeConfig(config, f"{kinds}; {summary_of(layout)}", choice)
 
 

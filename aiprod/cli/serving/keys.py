@@ -98,8 +98,8 @@ def revoke_key(
     ids = [record.id for record in reversed(store.list())]
     key = whole_id(key, ids, kind="key")
     if not store.revoke(key):
-        fault = f"{key} is revoked already" if key in ids else f"there is no key {shown(key)}"
-        raise InvalidRequestError(f"{fault}; `aiprod keys list` shows the keys", field="key")
+        error = f"{key} is revoked already" if key in ids else f"there is no key {shown(key)}"
+        raise InvalidRequestError(f"{error}; `aiprod keys list` shows the keys", field="key")
     print_result(f"{key} is revoked", {"id": key, "revoked": True}, as_json=as_json)
     err.say(f"its jobs and batches go on; this ends them: aiprod operator cancel --key {key}")
 
@@ -220,13 +220,13 @@ def _admit_tenant(storage: "Storage", tenant: str, *, is_returning: bool = False
     if tenant in known:
         if is_returning:
             return None
-        fault = f"TENANT {show_name(tenant)} was erased, and a new one would get its usage records and its webhook secret"
+        error = f"TENANT {show_name(tenant)} was erased, and a new one would get its usage records and its webhook secret"
         way_out = "choose another name, or for the same customer run `aiprod keys create` with --returning"
-        raise InvalidRequestError(f"{fault}; {way_out}", field="tenant")
+        raise InvalidRequestError(f"{error}; {way_out}", field="tenant")
     _refuse_blank(tenant)
     if alike := find_look_alikes(tenant, known):
-        fault = f"TENANT {show_name(tenant)} looks like the tenant {show_name(alike[0])}"
-        raise InvalidRequestError(f"{fault}; name that one exactly, or choose another name", field="tenant")
+        error = f"TENANT {show_name(tenant)} looks like the tenant {show_name(alike[0])}"
+        raise InvalidRequestError(f"{error}; name that one exactly, or choose another name", field="tenant")
     if flaw := find_flaw(tenant):
         way_out = "use letters of one alphabet, digits, ASCII punctuation and single spaces"
         raise InvalidRequestError(f"TENANT {show_name(tenant)} {flaw}; {way_out}", field="tenant")

@@ -268,8 +268,8 @@ def _checking_memory(
         return nullcontext()
     from aiprod.cli.serving.memory_check import check_memory, warning_of_memory  # imports the planner, which takes seconds
 
-    card = check_memory(settings, families)
-    return nullcontext() if card is None or warn is None else warning_of_memory(settings, families, card, warn)
+    gpu = check_memory(settings, families)
+    return nullcontext() if gpu is None or warn is None else warning_of_memory(settings, families, gpu, warn)
 
 
 def _describe(family: "Family") -> Iterator[str]:

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from dataclasses import asdict
 from typing import Any
 
-from aiprod.capacity.gpus import CardKind, format_bytes
+from aiprod.capacity.gpus import GPUKind, format_bytes
 from aiprod.capacity.memory import host_memory
 from aiprod.capacity.memory.placed_stages import (
     Group,
@@ -30,7 +30,7 @@ from deployments.config.view import ServeConfig
 ROOM = 4e9  # bytes beside the weights that are enough for a smallest video: twice what that of LTX-2 takes
 
 
-def check_memory(config: ServeConfig, families: Sequence[Family]) -> CardKind | None:
+def check_memory(config: ServeConfig, families: Sequence[Family]) -> GPUKind | None:
     """Return the largest GPU of this machine, or None where the config uses none. Raises ServerError where no video can fit on it.
 
     That is certain for a stage that exceeds the largest card, and on a single card for all of its processes together. Offloaded weights
@@ -38,42 +38,42 @@ def check_memory(config: ServeConfig, families: Sequence[Family]) -> CardKind | 
     precision that no card has.
     """
     placed = find_placed_stages(config, families)
-    cards = generated_config.find_cards() if placed else ()
-    if not cards:
+    gpus = generated_config.find_gpus() if placed else ()
+    if not gpus:
         return None
     sampling = {each.family for each in placed if each.stage in SAMPLING}
     for family in families:
         if family.name in sampling:
-            generated_config.check_bfloat16(family, cards)
-    card, groups = max(cards, key=lambda card: card.memory_gb), certain_groups(placed, cards=len(cards))
+            generated_config.check_bfloat16(family, gpus)
+    gpu, groups = max(gpus, key=lambda gpu: gpu.memory_gb), certain_groups(placed, cards=len(gpus))
     resident = [group for group in rank_groups(placed) if all(each.is_certain for each in group)]
     fullest = max([*groups, *resident], key=lambda group: sum(each.weights for each in group), default=())
-    if (size := sum(each.weights for each in fullest)) > card.memory_gb * 1e9:
+    if (size := sum(each.weights for each in fullest)) > gpu.memory_gb * 1e9:
         raise ServerError(
-            f"{describe_group(fullest)}: {size / 1e9:.0f} GB of weights do not fit on {card.name} with {card.memory_gb:.0f} GB; "
+            f"{describe_group(fullest)}: {size / 1e9:.0f} GB of weights do not fit on {gpu.name} with {gpu.memory_gb:.0f} GB; "
             "see `aiprod fit` for the options and the cards with which they do"
         )
-    if (least := main_memory_of(placed, card).least) > host_memory.total_bytes():
-        raise ServerError(_lack_of_main_memory(f"at least {format_bytes(least)}", families))
-    if tight := [group for group in groups if _most_weights(group, families) + ROOM > card.memory_gb * 1e9]:
-        with asking(REFUSALS, _question(config, tight, card), is_urgent=True) as answers:
+    if (minimum := main_memory_of(placed, gpu).least) > host_memory.total_bytes():
+        raise ServerError(_lack_of_main_memory(f"at least {format_bytes(minimum)}", families))
+    if tight := [group for group in groups if _max_weights(group, families) + ROOM > gpu.memory_gb * 1e9]:
+        with asking(REFUSALS, _question(config, tight, gpu), is_urgent=True) as answers:
             refusals = answers()
         # A family that has room is served, though another one has none.
         if refusals and all(refusals.get(family.name) for family in families):
             raise ServerError("; ".join(dict.fromkeys(each for family in families for each in refusals[family.name])))
-    return card
+    return gpu
 
 
 @contextmanager
-def warning_of_memory(config: ServeConfig, families: Sequence[Family], card: CardKind, warn: Callable[[str], None]) -> Iterator[None]:
+def warning_of_memory(config: ServeConfig, families: Sequence[Family], gpu: GPUKind, warn: Callable[[str], None]) -> Iterator[None]:
     """Rehearse each family's default video beside the block, and call `warn` from a thread for each card that it does not fit on."""
     placed = find_placed_stages(config, families)
-    _, waiting, loading = main_memory_of(placed, card)
+    _, waiting, loading = main_memory_of(placed, gpu)
     if waiting > host_memory.room_for_weights():
         warn(f"warning: {_lack_of_main_memory(f'up to {format_bytes(waiting)}', families)}")
     elif waiting + loading > host_memory.room_for_weights():
         warn(f"warning: {_lack_while_loading(waiting + loading)}")
-    with asking(WARNINGS, _question(config, likely_groups(placed), card), is_urgent=False) as answers:
+    with asking(WARNINGS, _question(config, likely_groups(placed), gpu), is_urgent=False) as answers:
 
         def tell() -> None:
             for warnings in answers().values():
@@ -102,12 +102,12 @@ def _lack_while_loading(size: float) -> str:
     return f"{problem}; if one is killed, start fewer, or use a machine with more of it (docs/tuning/starting.md)"
 
 
-def _most_weights(group: Group, families: Sequence[Family]) -> float:
+def _max_weights(group: Group, families: Sequence[Family]) -> float:
     """Add up the weights of a group, twice for the families that may keep them in float32."""
     wide = {family.name for family in families if family.options.dtype_name == "float32"}
     return sum(each.weights * (2 if each.family in wide else 1) for each in group)
 
 
-def _question(config: ServeConfig, groups: Sequence[Group], card: CardKind) -> dict[str, Any]:
+def _question(config: ServeConfig, groups: Sequence[Group], gpu: GPUKind) -> dict[str, Any]:
     placed = [[asdict(each) for each in group] for group in groups]
-    return {"families": list(config.served_args.values()), "groups": placed, "card": asdict(card)}
+    return {"families": list(config.served_args.values()), "groups": placed, "card": asdict(gpu)}

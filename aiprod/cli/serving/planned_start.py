@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.costs import Costs
 from aiprod.capacity.layouts.report import figures_of, lines_of
 from aiprod.capacity.layouts.variants import costs_of, estimate_work, make_family_for_layout
@@ -47,11 +47,11 @@ def planned_config(
         plan_requests(typical_requests(models, request), families)  # a mistake in it is reported here, not by the child
     remote = [family.name for family in families if family.architecture.outline is None]
     is_remote = len(remote) == len(families)
-    cards = [] if is_remote else generated_config.find_cards()
-    if not cards and goal is not None:
+    gpus = [] if is_remote else generated_config.find_gpus()
+    if not gpus and goal is not None:
         reason = "runs on another server" if is_remote else "finds no GPU here"
         raise InvalidRequestError(f"--slo {slo} plans GPUs, and {names} {reason}; leave it out", field="slo")
-    if not cards:
+    if not gpus:
         made = generated_config.make_cpu_config(*models)
         made.with_api_args(api_args).write(path)
         say(made.summary)
@@ -61,18 +61,18 @@ def planned_config(
     if remote:
         problem = f"{remote[0]} runs on another server, and has no place in a layout of GPUs"
         raise InvalidRequestError(f"{problem}; --save a config for the others, and add it there", field="model")
-    used = generated_config.cards_to_use(cards)
+    used = generated_config.gpus_to_use(gpus)
     models = list(models)
     for number, family in enumerate(families):
         if precision := generated_config.precision_for(used, family, models[number]):
             say(f"the {used[0].name} has no bfloat16, so {family.name} gets precision: float32")
             models[number] = {**models[number], **precision}
-    smallest = min(used, key=lambda card: card.memory_gb)
+    smallest = min(used, key=lambda gpu: gpu.memory_gb)
     estimate = costs_of([estimate_work(args, smallest) for args in models], source=None)
     is_wide = any(args.get("precision") == "float32" for args in models)  # the estimate counts two bytes for a weight
     waits = pools or bool(request) or goal is not None or is_wide or needs_rehearsal(estimate, used)
-    make = partial(generated_config.make_config, cards=cards, main_memory=room_for_weights(), pools=pools, goal=goal)
-    question = {"families": models, "cards": [asdict(card) for card in used], "request": request, "with_ranks": goal is not None}
+    make = partial(generated_config.make_config, cards=gpus, main_memory=room_for_weights(), pools=pools, goal=goal)
+    question = {"families": models, "cards": [asdict(gpu) for gpu in used], "request": request, "with_ranks": goal is not None}
     ended = threading.Event()
     with asking(COSTS, question, is_urgent=waits) as answers:
 
@@ -108,15 +108,15 @@ def planned_config(
             ended.set()
 
 
-def needs_rehearsal(estimate: Costs, cards: Sequence[CardKind]) -> bool:
+def needs_rehearsal(estimate: Costs, gpus: Sequence[GPUKind]) -> bool:
     """Return whether the layout depends on seconds, or on the memory of the default video.
 
     Equal cards that each hold the whole model get shared processes anyway. So does a single card
     that holds each stage.
     """
-    if len(set(cards)) > 1 or len(estimate.models) != 1:
+    if len(set(gpus)) > 1 or len(estimate.models) != 1:
         return True
     plain, *savings = estimate.models[0].variants
     weights = [cost.weights for cost in plain.stages.values()]
-    held = sum(weights) if len(cards) > 1 else max(weights)
-    return not cards[0].fits(held + (AMPLE if savings else 0))
+    held = sum(weights) if len(gpus) > 1 else max(weights)
+    return not gpus[0].fits(held + (AMPLE if savings else 0))

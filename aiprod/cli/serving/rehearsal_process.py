@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from tempfile import TemporaryFile
 from typing import Any
 
-from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.gpus import GPUKind
 from aiprod.cli.serving.server_setup import child_environment
 from aiprod_components.errors import AiprodError
 
@@ -56,14 +56,14 @@ def typical_requests(models: Sequence[Mapping[str, Any]], request: Mapping[str, 
 
 def answer(question: Mapping[str, Any]) -> dict[str, Any]:
     """Rehearse in this process, and return the findings."""
-    return _find_costs(question) if question["subject"] == COSTS else _find_faults(question)
+    return _find_costs(question) if question["subject"] == COSTS else _find_errors(question)
 
 
 def _find_costs(question: Mapping[str, Any]) -> dict[str, Any]:
     from aiprod.capacity.layouts.rehearsed_costs import rehearse_models
     from aiprod.capacity.pools import pools_of
 
-    pools = pools_of([CardKind(**each) for each in question["cards"]])
+    pools = pools_of([GPUKind(**each) for each in question["cards"]])
     try:
         requests = typical_requests(question["families"], question["request"])
         return rehearse_models(question["families"], pools, requests, with_ranks=question.get("with_ranks", False)).model_dump()
@@ -71,7 +71,7 @@ def _find_costs(question: Mapping[str, Any]) -> dict[str, Any]:
         return {FAILURE: error.message}
 
 
-def _find_faults(question: Mapping[str, Any]) -> dict[str, Any]:
+def _find_errors(question: Mapping[str, Any]) -> dict[str, Any]:
     """Return the refusals or the warnings by family. One that cannot be rehearsed is left out."""
     from aiprod.capacity.memory.gpu_loads import find_refusals, find_warnings
     from aiprod.capacity.memory.placed_stages import PlacedStage
@@ -79,12 +79,12 @@ def _find_faults(question: Mapping[str, Any]) -> dict[str, Any]:
 
     find = find_refusals if question["subject"] == REFUSALS else find_warnings
     groups = [[PlacedStage(**each) for each in group] for group in question["groups"]]
-    card = CardKind(**question["card"])
+    gpu = GPUKind(**question["card"])
     found: dict[str, list[str]] = {}
     for args in question["families"]:
         if own := [group for group in groups if any(each.family == args["name"] for each in group)]:
             with suppress(AiprodError):
-                found[args["name"]] = list(find(FamilyArgs.model_validate(args).make(), own, card))
+                found[args["name"]] = list(find(FamilyArgs.model_validate(args).make(), own, gpu))
     return found
 
 

@@ -47,8 +47,8 @@ def prune(
 
     opened = open_storage(config)
     if opened.database.read_identity() is None:
-        fault = f"no server has started with the job database {opened.database.name}, so it knows no file"
-        raise InvalidRequestError(f"{fault}; run this with the server's --config and AIPROD_DATA", field="config")
+        error = f"no server has started with the job database {opened.database.name}, so it knows no file"
+        raise InvalidRequestError(f"{error}; run this with the server's --config and AIPROD_DATA", field="config")
     Pairing(opened.database, opened.artifacts).check()
     found = find_unknown(opened)
     counts = {"videos": len(found.videos), "files": len(found.files), "results": len(found.results)}

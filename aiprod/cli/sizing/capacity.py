@@ -12,7 +12,7 @@ from aiprod.capacity.shipped_configs import shipped_configs
 from aiprod.cli.exits import AsJson, ServerUrl, err, print_json, warn
 from aiprod.cli.groups import group
 from aiprod.cli.models.named_models import ModelsArg, args_of_models, checked
-from aiprod.cli.sizing.options import MOST_JOBS, TypicalField, typical_request
+from aiprod.cli.sizing.options import MAX_JOBS, TypicalField, typical_request
 from aiprod.cli.terminal import Terminal, make_table
 from aiprod.cli.videos.outputs import check_output
 from aiprod.default_config import CONFIG
@@ -224,7 +224,7 @@ def calibrate(
             )
     else:
         with Client(server) as client:
-            jobs = [job.record for job, _ in zip(client.iterate(), range(MOST_JOBS), strict=False)]
+            jobs = [job.record for job, _ in zip(client.iterate(), range(MAX_JOBS), strict=False)]
         found = calibrate_from_jobs(jobs, served, source=f"{len(jobs)} videos of {client.base_url}")
     write_times(found.times, output)
     if as_json:

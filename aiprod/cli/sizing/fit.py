@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from aiprod.capacity.gpus import OLDER_CARDS, CardKind, find_card, format_bytes
+from aiprod.capacity.gpus import OLDER_GPUS, GPUKind, find_gpu, format_bytes
 from aiprod.capacity.shipped_configs import shipped_configs
 from aiprod.cli.exits import AsJson, err, print_json, warn
 from aiprod.cli.models.named_models import FamilyArg, checked, family_args, make_with, split_model
@@ -52,7 +52,7 @@ def fit(
         check_unedited(save, field="save")
         if "weights" not in args and args["name"] != "miniature":
             raise InvalidRequestError("--save needs the folder of weights that will be served; name it with --weights", field="weights")
-    kind = find_card(card, also=OLDER_CARDS)
+    kind = find_gpu(card, also=OLDER_GPUS)
     if pipeline in WITH_MEDIA:
         way_out = f"leave /{pipeline} out"
         raise InvalidRequestError(f"pipeline {pipeline} needs {WITH_MEDIA[pipeline]}, and a rehearsal has none; {way_out}", field="model")
@@ -62,16 +62,16 @@ def fit(
         from aiprod.capacity.memory.fit import describe, describe_lone_video, describe_together, fit_together, time_lone_video
         from aiprod.capacity.memory.fit import fit as fit_stages
         from aiprod.capacity.rehearsal.runner import Rehearsal
-        from aiprod.capacity.sample_requests import PROMPT, grey_picture
-        from aiprod.cli.serving.generated_config import find_cards, precision_for
+        from aiprod.capacity.sample_requests import PROMPT, grey_image
+        from aiprod.cli.serving.generated_config import find_gpus, precision_for
         from aiprod.cli.videos.inprocess import understand
 
-        here = [] if save is None else find_cards()
+        here = [] if save is None else find_gpus()
         family = _family(args, pipeline)
         if precision := precision_for(here or [kind], family, args):
             args |= precision
             family = _family(args, pipeline)
-        given: dict[str, Any] = {name: grey_picture(family) for name in (*family.required_fields, *["image"] * picture)}
+        given: dict[str, Any] = {name: grey_image(family) for name in (*family.required_fields, *["image"] * picture)}
         if "reference_images" in given:
             given["reference_images"] = [given["reference_images"]]
         given |= {"size": size, "num_frames": num_frames, "num_inference_steps": steps, "acceleration": acceleration}
@@ -88,7 +88,7 @@ def fit(
     report: dict[str, Any] = {
         "family": family.title,
         "pipeline": asked.request.pipeline,
-        "video": asked.request.video.describe() if asked.request.has_pictures else "sound alone",
+        "video": asked.request.video.describe() if asked.request.has_images else "sound alone",
         "card": {"name": kind.name, "memory_gb": kind.memory_gb, "report": kind.report},
         "stages": describe(fits, kind),
         "shared_process": describe_together(together),
@@ -141,26 +141,26 @@ def _make_config(
     args: dict[str, Any],
     family: "Family",
     typical: "Rehearsed",
-    cards: list[CardKind],
+    gpus: list[GPUKind],
     *,
     pools: bool,
-    here: list[CardKind],
+    here: list[GPUKind],
 ) -> "MadeConfig":
     """Make a config for the cards `here`, or where there are none for the given `cards`."""
     from aiprod.capacity.layouts.costs import computed_from
     from aiprod.capacity.layouts.rehearsed_costs import work_of
     from aiprod.capacity.layouts.variants import costs_of
     from aiprod.capacity.memory.host_memory import room_for_weights
-    from aiprod.cli.serving.generated_config import cards_to_use, make_config
+    from aiprod.cli.serving.generated_config import gpus_to_use, make_config
 
-    costs = costs_of([work_of(args, family, [typical], cards_to_use(here or cards))], source=computed_from(here or cards))
+    costs = costs_of([work_of(args, family, [typical], gpus_to_use(here or gpus))], source=computed_from(here or gpus))
     if here:
         return make_config(costs, here, main_memory=room_for_weights(), pools=pools)
-    return make_config(costs, cards, cpus=math.inf, pools=pools)
+    return make_config(costs, gpus, cpus=math.inf, pools=pools)
 
 
 def _print(report: dict[str, Any], layout: list[str]) -> None:
-    card = report["card"]
+    gpu = report["card"]
     numbers = ("weights", "at most", "work", "time")
     rows = (
         (
@@ -178,7 +178,7 @@ def _print(report: dict[str, Any], layout: list[str]) -> None:
     for stage in report["stages"]:
         if not stage["fits"]:
             ways = "; ".join(stage["ways_out"]) or "nothing helps; ask for a smaller video"
-            console.say(f"{stage['stage']} does not fit on {card['name']}: {ways}")
+            console.say(f"{stage['stage']} does not fit on {gpu['name']}: {ways}")
         _print_wait(stage, console)
     if main_memory := sum(stage["main_memory_gb"] for stage in report["stages"]):
         console.say(f"offloading takes {format_bytes(1e9 * main_memory)} of RAM")
@@ -194,7 +194,7 @@ def _print(report: dict[str, Any], layout: list[str]) -> None:
     for line in layout:
         console.say(line)
     if report["stages"][0]["seconds"] is not None and not layout:
-        source = f"the speeds in {card['report']}" if card["report"] else f"the data sheet of {card['name']}"
+        source = f"the speeds in {gpu['report']}" if gpu["report"] else f"the data sheet of {gpu['name']}"
         console.say(f"times are computed from {source}, not measured")
     if "saved" in report:
         console.say(f"written: {report['saved']}")

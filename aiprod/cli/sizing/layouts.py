@@ -14,11 +14,11 @@ from aiprod.capacity.layouts.rehearsed_costs import rehearse_work
 from aiprod.capacity.layouts.variants import costs_of, make_family_for_layout
 from aiprod.capacity.pools import Pool, with_gpus
 from aiprod.capacity.slo import Slo
-from aiprod.capacity.timing.exchanges import MOST_RANKS
+from aiprod.capacity.timing.exchanges import MAX_RANKS
 from aiprod.capacity.timing.times import Times
 from aiprod.capacity.traffic import Traffic
 from aiprod.cli.serving.generated_config import check_bfloat16
-from aiprod.cli.sizing.options import MOST_JOBS
+from aiprod.cli.sizing.options import MAX_JOBS
 from aiprod_client.client import Client
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
@@ -42,7 +42,7 @@ def find_costs(
     """
     _refuse_both(request=request, traffic=traffic, server=server)
     _refuse_both(server=server, times=times)
-    card = with_gpus(pools)[0].card
+    gpu = with_gpus(pools)[0].card
     families = families or [make_family_for_layout(args) for args in models]
     for family in families:
         check_bfloat16(family, [pool.card for pool in with_gpus(pools)])
@@ -54,20 +54,20 @@ def find_costs(
         requests = workload.requests_of_traffic(read_model(traffic, Traffic))
     if server is not None:
         with Client(server) as client:
-            jobs = [job.record for job in islice(client.iterate(), MOST_JOBS)]
+            jobs = [job.record for job in islice(client.iterate(), MAX_JOBS)]
         jobs = workload.finished_jobs(jobs, names)
         requests = workload.requests_of_jobs(jobs)
         measured = workload.seconds_of_jobs(jobs)
-        source = f"the receipts of {len(jobs)} videos, taken to be from {card.name}"
+        source = f"the receipts of {len(jobs)} videos, taken to be from {gpu.name}"
     known = None if times is None else read_model(times, Times)
     if known is not None:
         measured = workload.seconds_of_times(known, requests, families)
-        source = f"{known.source}, taken to be from {card.name}" if measured else source
+        source = f"{known.source}, taken to be from {gpu.name}" if measured else source
     works = rehearse_work(models, families, pools, requests, with_ranks=with_ranks)
-    works = [workload.with_measured(each, measured, card) for each in works]
+    works = [workload.with_measured(each, measured, gpu) for each in works]
     if known is None or not measured:
         return costs_of(works, source=source, is_measured=bool(measured))
-    works = [workload.with_times(each, known, card) for each in works]
+    works = [workload.with_times(each, known, gpu) for each in works]
     return costs_of(works, source=source, is_measured=True).model_copy(update={"overhead": known.overhead})
 
 
@@ -79,7 +79,7 @@ def plan_cluster(costs: Costs, pools: Sequence[Pool], *, goal: Slo | None, traff
     arrivals = None if traffic is None else read_model(traffic, Traffic)
     if goal is None:
         return with_latencies(plan_layout(costs, pools, form="pools"), costs, arrivals)
-    return plan_for_goal(costs, pools, goal, traffic=arrivals, form="pools", node_cards=None if knows_nodes else MOST_RANKS)
+    return plan_for_goal(costs, pools, goal, traffic=arrivals, form="pools", node_gpus=None if knows_nodes else MAX_RANKS)
 
 
 def _refuse_both(**options: object) -> None:

@@ -27,7 +27,7 @@ class ServerCaptioner:
 
     def describe(self, pictures: Sequence[Image.Image], instruction: str) -> str:
         """Raises UnavailableError with the server's words when it does not answer as it should."""
-        shown = [{"type": "image_url", "image_url": {"url": _as_url(picture)}} for picture in pictures]
+        shown = [{"type": "image_url", "image_url": {"url": _as_url(image)}} for image in pictures]
         content: list[Any] = [*shown, {"type": "text", "text": instruction}]
         try:
             answer = self._client.post(self._url, json={"model": self._model, "messages": [{"role": "user", "content": content}]})
@@ -43,7 +43,7 @@ class ServerCaptioner:
             raise UnavailableError(f"{self._url} gave no caption ({type(error).__name__}: {error})") from error
 
 
-def _as_url(picture: Image.Image) -> str:
+def _as_url(image: Image.Image) -> str:
     file = io.BytesIO()
-    picture.save(file, "JPEG", quality=90)
+    image.save(file, "JPEG", quality=90)
     return f"data:image/jpeg;base64,{base64.b64encode(file.getvalue()).decode()}"

@@ -74,7 +74,7 @@ def check(
     with err.status("looking at the files"):
         from aiprod.cli.videos.inprocess import family_named
         from aiprod.training.data.buckets import make_buckets
-        from aiprod.training.data.check import check_clips, trains_sound
+        from aiprod.training.data.check import check_clips, trains_audio
         from aiprod.training.data.files import readable
         from aiprod.training.data.prompts import with_prompts
         from aiprod.training.data.rows import read_rows
@@ -84,7 +84,7 @@ def check(
         rows = [with_prompts(row, family) for row in read_rows(clips, encoding=encoding)]
         place = choose_sheet(clips, rows, named=sheet)
     with counted("checking", len(rows)) as watch:
-        checked = check_clips(rows, make_buckets(family), sound=trains_sound(family), watch=watch)
+        checked = check_clips(rows, make_buckets(family), sound=trains_audio(family), watch=watch)
     used = sum(clip.bucket is not None for clip in checked)
     if as_json:
         print_json({"given": len(rows), "used": used, "left_out": len(checked) - used, "clips": [describe_clip(clip) for clip in checked]})
@@ -94,8 +94,8 @@ def check(
     if any(clip.film is not None and not clip.row.caption for clip in checked):
         command = shlex.join(["aiprod", "data", "caption", str(clips), *(["--encoding", encoding] if encoding else [])])
         warn(f"training needs a caption for each clip: run `{command}`, or train with --caption")
-    if (picture := make_sheet(checked)) is not None:
-        save_sheet(picture, place)
+    if (image := make_sheet(checked)) is not None:
+        save_sheet(image, place)
         err.say(f"{readable(place)} shows what the model will see")
     if len(checked) != len(rows):
         raise InvalidRequestError(f"{len(rows) - len(checked)} clips were lost while checking; this is a bug", field="data")
@@ -120,16 +120,14 @@ def cache(
         from aiprod.cli.models.named_models import family_args, make_with
         from aiprod.training.data.buckets import make_buckets
         from aiprod.training.data.cache import Cache, default_cache, default_facts
-        from aiprod.training.data.check import check_clips, trains_sound
+        from aiprod.training.data.check import check_clips, trains_audio
         from aiprod.training.data.rows import read_rows
         from aiprod_components.local import best_device
 
         family, rows, folder = make_with(family_args(model, weights)), read_rows(clips, encoding=encoding), default_cache()
         kept = Cache(folder, family, device=best_device())
     with counted("checking", len(rows)) as watch:
-        checked = check_clips(
-            rows, make_buckets(family), facts=default_facts(), sound=trains_sound(family), with_pictures=False, watch=watch
-        )
+        checked = check_clips(rows, make_buckets(family), facts=default_facts(), sound=trains_audio(family), with_images=False, watch=watch)
     used = [clip for clip in checked if clip.bucket is not None]
 
     def encode(share: "Sequence[Clip]") -> "list[Example]":
@@ -193,21 +191,21 @@ def caption(
         captioner = open_captioner()
         with counted("describing", len(wordless)) as watch:
             remarks = write_captions(wordless, captioner, hint=hint, watch=watch)
-    faults = {row.name: row.fault for row in rows if row.fault} | remarks.faults
+    errors = {row.name: row.fault for row in rows if row.fault} | remarks.faults
     had, written = sum(bool(row.caption) for row in rows), len(wordless) - len(remarks.faults)
     missing = len(rows) - had - written
-    record = {"had": had, "written": written, "missing": missing, "faults": faults}
+    record = {"had": had, "written": written, "missing": missing, "faults": errors}
     summary = f"{had} had captions, {written} were written, {missing} are missing"
     if wanted:
         lacking = untranslated(read_rows(clips, encoding=encoding) if written else rows, wanted)
         failed = _translate(lacking, wanted, open_captioner, workers=workers, runs_model=url is None)
-        faults.update(failed)
+        errors.update(failed)
         record["translated"] = len(lacking) - len(failed)
         summary += f"; {record['translated']} were translated, {len(failed)} lack a language"
-    for line in together(remarks.unheeded | faults):
+    for line in together(remarks.unheeded | errors):
         warn(line)
     print_result(summary, record, as_json=as_json)
-    if set(faults.values()) - ON_PURPOSE:
+    if set(errors.values()) - ON_PURPOSE:
         raise typer.Exit(FAILED)
 
 

@@ -17,7 +17,7 @@ from aiprod_components.errors import InvalidRequestError
 if TYPE_CHECKING:
     from aiprod.training.data.split import Outcome
 
-MOST_TIMES = 12  # of scenes that were left out, in one warning
+MAX_TIMES = 12  # of scenes that were left out, in one warning
 
 
 def split(
@@ -55,7 +55,7 @@ def split(
                 for remark in [result.fault.message] if result.fault is not None else remarks:
                     warn(readable(f"{result.film.relative_to(below)}: {remark}") if film.is_dir() else remark)
     clips = [clip for result in sorted(results, key=lambda result: result.film) for clip in result.clips]
-    faults = {readable(result.film): readable(result.fault.message) for result in results if result.fault is not None}
+    errors = {readable(result.film): readable(result.fault.message) for result in results if result.fault is not None}
     if not clips:
         raise InvalidRequestError(f"{film} has no part of {SHORTEST:g} s or more that shows something; name another film", field="film")
     scenes = sum(result.outcome.scenes for result in results if result.outcome is not None)
@@ -63,8 +63,8 @@ def split(
     made = f"{len(clips)} clip{'s' * (len(clips) > 1)} of {scenes} scene{'s' * (scenes > 1)}"
     there = f", of which {earlier} were there" if earlier else ""
     err.say(f"{output}: {made}{there}; next: aiprod data caption {shlex.quote(str(output))}")
-    print_result(output, {"output": str(output), "scenes": scenes, "clips": list(map(str, clips)), "faults": faults}, as_json=as_json)
-    if faults:
+    print_result(output, {"output": str(output), "scenes": scenes, "clips": list(map(str, clips)), "faults": errors}, as_json=as_json)
+    if errors:
         raise typer.Exit(FAILED)
 
 
@@ -79,5 +79,5 @@ def _remarks_on(outcome: "Outcome", *, shortest: float) -> Iterator[str]:
 
 
 def _scenes_at(times: Sequence[float]) -> str:
-    more = f" and {len(times) - MOST_TIMES} more" if len(times) > MOST_TIMES else ""
-    return f"the scene{'s' * (len(times) > 1)} at {', '.join(f'{at:.2f} s' for at in times[:MOST_TIMES])}{more}"
+    more = f" and {len(times) - MAX_TIMES} more" if len(times) > MAX_TIMES else ""
+    return f"the scene{'s' * (len(times) > 1)} at {', '.join(f'{at:.2f} s' for at in times[:MAX_TIMES])}{more}"

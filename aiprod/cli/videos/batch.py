@@ -18,7 +18,7 @@ from aiprod.cli.videos.batch_requests import Medium, Row
 from aiprod.cli.videos.ids import HINT, whole_batch_id
 from aiprod.cli.videos.options import with_settings
 from aiprod.cli.videos.outputs import ENDINGS, command_inputs, refuse_dash
-from aiprod_client.batches import MOST_LINES, Batch, BatchResult
+from aiprod_client.batches import MAX_LINES, Batch, BatchResult
 from aiprod_client.client import Client
 from aiprod_client.errors import AiprodClientError
 from aiprod_client.retries import Retries
@@ -27,8 +27,8 @@ from aiprod_client.settings import VideoSettings
 QUICK, PATIENT = Retries(most=1), Retries(most=round(RETURN_SECONDS / Retries.longest_delay))
 SHOWN_MESSAGES = 5
 # The media of one batch: half of what a tenant may store by default.
-MOST_MEDIA = 5000
-MOST_MEDIA_BYTES = 1_000_000_000
+MAX_MEDIA = 5000
+MAX_MEDIA_BYTES = 1_000_000_000
 UPLOAD_SECONDS = 30 * 86_400  # else the uploads of an abandoned run would take from the tenant's limit for good
 
 batches = group("batches", help="List and cancel the batches of a server.")
@@ -143,7 +143,7 @@ def _parts(rows: Iterable[Row]) -> Iterator[list[Row]]:
     media: set[Medium] = set()
     size = 0
     for row in rows:
-        if len(part) >= MOST_LINES or len(media) >= MOST_MEDIA or size >= MOST_MEDIA_BYTES:
+        if len(part) >= MAX_LINES or len(media) >= MAX_MEDIA or size >= MAX_MEDIA_BYTES:
             yield part
             part = []
             media = set()

@@ -74,11 +74,11 @@ FRACTIONS = {
     ),
 }
 RATIO_AS_TIME = re.compile(r"(?:PT)?0?(\d+)[:H]0?(\d+)[:M]00S?")  # what spreadsheets make of 16:9
-PICTURE_ENDING = r"\.(?:png|jpe?g|jfif|webp|avif|hei[cf]|bmp|tiff?)"
-MEDIUM_ENDING = rf"(?:{PICTURE_ENDING}|\.(?:mp4|mov|webm|mkv|wav|mp3))"
+IMAGE_ENDING = r"\.(?:png|jpe?g|jfif|webp|avif|hei[cf]|bmp|tiff?)"
+MEDIUM_ENDING = rf"(?:{IMAGE_ENDING}|\.(?:mp4|mov|webm|mkv|wav|mp3))"
 # At the end of a cell, or of an element of its list.
-PICTURE_FILE = re.compile(rf"""(?<=\S){PICTURE_ENDING}(?:\s*$|['",;|?])|data:image/""", re.IGNORECASE)
-OF_PICTURES = re.compile(r"image|img|photo|picture|frame")
+IMAGE_FILE = re.compile(rf"""(?<=\S){IMAGE_ENDING}(?:\s*$|['",;|?])|data:image/""", re.IGNORECASE)
+OF_IMAGES = re.compile(r"image|img|photo|picture|frame")
 LIKE_A_TYPO = 0.75  # one wrong letter in four
 
 
@@ -104,10 +104,10 @@ def _similar_fields(name: str) -> list[str]:
     return [field for field in meant if field in FIELDS and field != "custom_id"]
 
 
-def names_picture(column: str, cell: Any) -> bool:
+def names_image(column: str, cell: Any) -> bool:
     """Return whether a cell has the file or the URL of a picture, or a list of them."""
     text = str(cell)
-    return bool(PICTURE_FILE.search(text) or (URL.match(text) and OF_PICTURES.search(field_of(column))))
+    return bool(IMAGE_FILE.search(text) or (URL.match(text) and OF_IMAGES.search(field_of(column))))
 
 
 def is_blank(field: str, cell: Any) -> bool:

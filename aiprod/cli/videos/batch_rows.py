@@ -14,15 +14,15 @@ from aiprod.cli.videos.batch_columns import (
     PROMPT_COLUMNS,
     field_of,
     is_blank,
-    names_picture,
+    names_image,
     read_cell,
     resembled_field,
 )
 from aiprod.cli.videos.batch_requests import Medium, Row, digest_of
 from aiprod.cli.videos.inline_options import split_prompt
-from aiprod.cli.videos.outputs import PICTURES, for_a_picture
+from aiprod.cli.videos.outputs import IMAGES, for_an_image
 from aiprod.cli.videos.prompt_files import NAME_THE_COLUMN, Say, read_prompt_file
-from aiprod_client.batches import MOST_LINES
+from aiprod_client.batches import MAX_LINES
 from aiprod_client.settings import VideoSettings
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.files.tables.records import Record
@@ -71,9 +71,9 @@ def read_rows(
     With `plain_prompts`, no settings are looked for in prompts. Raises InvalidRequestError for a file that cannot be a batch.
     """
     records = read_prompt_file(path, say, column=prompt_column, encoding=encoding, ignored=ignored)
-    if not 1 <= len(records) <= MOST_LINES:
+    if not 1 <= len(records) <= MAX_LINES:
         way_out = "split it" if records else "write a prompt on each line"
-        message = f"{path} has {len(records)} rows, and a batch 1 to {MOST_LINES}; {way_out}"
+        message = f"{path} has {len(records)} rows, and a batch 1 to {MAX_LINES}; {way_out}"
         raise InvalidRequestError(message, field="file")
     left_out = {column.casefold() for column in ignored}
     columns = dict.fromkeys(column for record in records for column in record.fields if column.casefold() not in left_out)
@@ -137,7 +137,7 @@ class _RowReader:
         self._plain_prompts = plain_prompts
         self._files: dict[str, Medium] = {}
         self._lines_by_id: dict[str, int] = {}
-        self._options = _hold_media(for_a_picture(settings).body(""))
+        self._options = _hold_media(for_an_image(settings).body(""))
         del self._options["prompt"]
 
     def read(self, record: Record, position: int) -> Iterator[Row]:
@@ -216,8 +216,8 @@ class _RowReader:
         if url != IMAGES_ENDPOINT:
             raise InvalidRequestError(f"has the url {shown(url)}; write {ENDPOINT} or {IMAGES_ENDPOINT}")
         fields = {name: value for name, value in body.items() if name in own or name not in LENGTHS}
-        _, pictures = read_images(Body(fields, is_json=True))
-        return [picture.fields for picture in pictures]
+        _, images = read_images(Body(fields, is_json=True))
+        return [image.fields for image in images]
 
     def _complete(self, own: Fields) -> Fields:
         """Return a row's body, with the files that it names and the options that it leaves open."""
@@ -227,7 +227,7 @@ class _RowReader:
         for field in own.keys() & LISTS.keys():
             listed = own[field] if isinstance(own[field], list) else [own[field]]
             body[field] = [self._medium(each, LISTS[field]) for each in listed]
-        if own.get("output_format") in PICTURES and LENGTHS.isdisjoint(own):
+        if own.get("output_format") in IMAGES and LENGTHS.isdisjoint(own):
             body["num_frames"] = 1
         replaced = _replaced_options(body)
         return {name: value for name, value in self._options.items() if name not in replaced} | body
@@ -250,7 +250,7 @@ class _RowReader:
 def _check_own_column(column: str, cell: Any, *, beside: Fields) -> None:
     """Raise InvalidRequestError if a column that is no field may be meant as one."""
     otherwise = _how_to_ignore(column)
-    if names_picture(column, cell):
+    if names_image(column, cell):
         way_out = f"if it is the first frame, add --image-column {shown(column)}. If not, rename the column to its field, or {otherwise}"
         raise InvalidRequestError(f"names a picture in {shown(column)}: {way_out}")
     if not LIKE_PROMPT.fullmatch(column) and (meant := resembled_field(field_of(column), beside=beside)):

@@ -29,7 +29,7 @@ from aiprod.cli.terminal import (
 )
 from aiprod.cli.videos.backend_choice import choose_server, confirming_downloads
 from aiprod.cli.videos.options import warner, with_settings
-from aiprod.cli.videos.outputs import as_named, check_media_output, for_a_picture, is_stdout, write_named_by, write_output
+from aiprod.cli.videos.outputs import as_named, check_media_output, for_an_image, is_stdout, write_named_by, write_output
 from aiprod_client.client import Client
 from aiprod_client.connection import DEFAULT_SERVER
 from aiprod_client.settings import VideoSettings
@@ -78,7 +78,7 @@ def generate(
     check_media_output(output, as_json=as_json)
     if output is not None:
         settings = as_named(settings, output)
-    settings = for_a_picture(settings)
+    settings = for_an_image(settings)
     here = "--local" if local else "--weights" if weights else "--arg" if arg else None
     if settings.model and named_models.is_path(settings.model):
         here = "a folder as --model"
@@ -120,7 +120,7 @@ def plan(prompt: Prompt, as_json: AsJson = False, *, settings: VideoSettings) ->
     from aiprod_components.plan import cost_of
     from deployments.service.catalogue import describe_plan
 
-    settings = for_a_picture(settings)
+    settings = for_an_image(settings)
     asked = understand_for(prompt, settings, make=family_named)
     described = describe_plan(asked)
     if as_json:

@@ -36,8 +36,8 @@ def whole_job_id(client: Client, typed: str, where: JobFilter = ALL_JOBS) -> str
     """Return the id of any tenant's job; `last` is the newest that matches `where`. Raises InvalidRequestError."""
     found = _as_whole(typed, kind="video") or find_id(typed, _all_video_ids(client, typed, where), kind="video")
     if found is None:
-        fault = "there is no job to be the `last`" if typed == LAST else f"no job's id begins with {shown(typed)}"
-        raise InvalidRequestError(f"{fault}; `aiprod operator jobs` shows those there are", field="id")
+        error = "there is no job to be the `last`" if typed == LAST else f"no job's id begins with {shown(typed)}"
+        raise InvalidRequestError(f"{error}; `aiprod operator jobs` shows those there are", field="id")
     return found
 
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from aiprod.cli.videos.batch_columns import FIELDS, MEDIUM_ENDING, PICTURE_ENDING, field_of, read_cell
+from aiprod.cli.videos.batch_columns import FIELDS, IMAGE_ENDING, MEDIUM_ENDING, field_of, read_cell
 from aiprod_components.errors import InvalidRequestError, shown
 
 Setting = tuple[str, Any]  # a field and its value
@@ -36,7 +36,7 @@ VALUES = {
     **dict.fromkeys(("seconds", "fps", "guidance_scale", "flow_shift"), NUMBER),
     **dict.fromkeys(("prompt", "negative_prompt"), ANY_TEXT),
     "size": re.compile(r"\d+x\d+"),
-    "input_reference": re.compile(rf"https?://\S+|.+{PICTURE_ENDING}", re.IGNORECASE),
+    "input_reference": re.compile(rf"https?://\S+|.+{IMAGE_ENDING}", re.IGNORECASE),
 }
 # An option, and its value if that is in quotes. Dashes within these quotes begin no option.
 OPTION = re.compile(r"""(?<![^\s,;])--(?P<name>[A-Za-z][\w-]*+)(?<!-)(?:[\s=]+(?P<quoted>"[^"]*"|'[^']*')(?!\S)|(?![^\s=]))""")
@@ -45,7 +45,7 @@ ASIDE = re.compile(r"[^-\d]{0,200}[^\W\d]--(?!\w)")
 TWO_WORDS = re.compile(r"\s+[^\W\d_]+,?\s+[^\W\d_]")
 TAKE_WORDS = {"n", "i", "no", "neg", "style", *FIELDS}  # options whose values may be several words
 LORA = re.compile(r"<lora:([^:<>]+)(?::(-?\d*\.?\d+))?>", re.IGNORECASE)
-PICTURE_MARK = "@@"
+IMAGE_MARK = "@@"
 NOT_TAKEN = re.compile(
     "|".join(
         (
@@ -85,10 +85,10 @@ def split_prompt(written: str) -> tuple[str, list[Setting]]:
             raise _refusal(f"--prompt {named[-1]}")
         text = named[0]
         settings.remove(("prompt", text))
-    before, mark, picture = text.rpartition(PICTURE_MARK)
-    if mark and VALUES["input_reference"].fullmatch(picture.strip()):
+    before, mark, image = text.rpartition(IMAGE_MARK)
+    if mark and VALUES["input_reference"].fullmatch(image.strip()):
         text = before.strip()
-        settings.append(("input_reference", picture.strip()))
+        settings.append(("input_reference", image.strip()))
     if loras := [{"name": name.strip(), "scale": float(scale or 1)} for name, scale in LORA.findall(text)]:
         text = " ".join(LORA.sub(" ", text).split()).strip(", ")
         settings.append(("loras", loras))

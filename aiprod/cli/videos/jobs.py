@@ -22,7 +22,7 @@ from aiprod.cli.videos.outputs import (
     STDOUT,
     as_named,
     check_media_output,
-    for_a_picture,
+    for_an_image,
     is_stdout,
     write_named_by,
     write_output,
@@ -236,7 +236,7 @@ def create(
         settings = as_named(settings, output)
     options = _job_options(user, metadata)
     once([*settings.more.items(), *options.items()], option="the command")
-    _create(server, lambda client: client.create(prompt, for_a_picture(settings), **options), output, as_json=as_json)
+    _create(server, lambda client: client.create(prompt, for_an_image(settings), **options), output, as_json=as_json)
 
 
 @app.command()

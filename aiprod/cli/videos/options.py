@@ -132,9 +132,9 @@ def _keyframe(text: str) -> Keyframe:
     frame, _, file = text.partition("=")
     if not re.fullmatch(r"\d{1,9}", frame, re.ASCII) or not file:
         raise InvalidRequestError(f"keyframe must be FRAME=FILE, such as 16=middle.png, got {text!r}", field="keyframes")
-    picture = _read(Path(file), field="keyframe")
-    assert picture is not None
-    return Keyframe(picture, int(frame))
+    image = _read(Path(file), field="keyframe")
+    assert image is not None
+    return Keyframe(image, int(frame))
 
 
 def _track(text: str) -> list[tuple[int, float, float]]:

@@ -28,8 +28,8 @@ GIF = ".gif"
 STDOUT = "-"
 # The end of a file's name -> the output format that it is made from.
 FORMATS = {GIF: "mp4", ".jpg": "jpeg"} | {f".{name}": name for name in ("mp4", "png", "jpeg", "webp", "m4a", "wav")}
-PICTURES = ("png", "jpeg", "webp")
-MOST_WORDS, LONGEST_NAME = 8, 60  # of a file's name
+IMAGES = ("png", "jpeg", "webp")
+MAX_WORDS, LONGEST_NAME = 8, 60  # of a file's name
 GIF_MAX_RATE = 50  # browsers show a frame that lasts under 20 ms for 100 ms
 # The parameters of commands that name what is written, or are only text. Any other may name an input.
 NOT_INPUTS = {"output", "out", "save", "prompt", "prompts", "negative_prompt", "video", "user", "metadata"}
@@ -77,7 +77,7 @@ def command_inputs() -> Iterator[Path]:
 
 def write_named_by(prompt: str, data: bytes, media_type: str) -> Path:
     """Write a new file of the current folder that is named by the prompt, and return it."""
-    name = "-".join(words_in(prompt.lower())[:MOST_WORDS])[:LONGEST_NAME].strip("-") or "video"
+    name = "-".join(words_in(prompt.lower())[:MAX_WORDS])[:LONGEST_NAME].strip("-") or "video"
     path = user_files.write_new(Path(name + ENDINGS.get(media_type, ".mp4")), data)
     mark_as_generated(path)
     return path
@@ -137,11 +137,11 @@ def as_named(settings: VideoSettings, output: Path) -> VideoSettings:
     return replace(settings, output_format=FORMATS[ending])
 
 
-def for_a_picture(settings: VideoSettings) -> VideoSettings:
+def for_an_image(settings: VideoSettings) -> VideoSettings:
     """Ask for one frame where the format has no more."""
     if settings.output_format == "jpg":
         settings = replace(settings, output_format="jpeg")
-    if settings.output_format not in PICTURES or "seconds" in settings.more:
+    if settings.output_format not in IMAGES or "seconds" in settings.more:
         return settings
     if settings.num_frames not in (None, 1):
         kind = settings.output_format

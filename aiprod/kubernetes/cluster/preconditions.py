@@ -42,9 +42,9 @@ def quota_warnings(server: ApiServer, manifests: Sequence[Manifest]) -> Iterator
     for namespace in {each.namespace for each in manifests if each.kind == "RayService"}:
         for quota in server.visible_items(f"/api/v1/namespaces/{quote(namespace)}/resourcequotas") or ():
             status = quota.get("status", {})
-            most, used = (status.get(part, {}).get(f"requests.{GPU}") for part in ("hard", "used"))
-            if most is not None and most == used:
-                problem = f"all {most} GPUs of ResourceQuota {quota['metadata']['name']} are in use, so a new cluster cannot start"
+            maximum, used = (status.get(part, {}).get(f"requests.{GPU}") for part in ("hard", "used"))
+            if maximum is not None and maximum == used:
+                problem = f"all {maximum} GPUs of ResourceQuota {quota['metadata']['name']} are in use, so a new cluster cannot start"
                 yield f"{problem}; have it doubled while a change lasts, since it also counts pods that wait"
 
 

@@ -78,7 +78,7 @@ class Pod:
         return self.phase == "Terminating"
 
     @property
-    def holds_cards(self) -> bool:
+    def holds_gpus(self) -> bool:
         return bool(self.cards and self.node) and self.phase not in ("Succeeded", "Failed") and not self.is_overdue
 
     @property

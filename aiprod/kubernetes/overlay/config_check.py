@@ -86,15 +86,15 @@ def check_on_pools(path: Path, worker_groups: Sequence[Object], *, warn: Warn) -
     config = load_config(path, in_cluster=True)
     groups = [_read_group(group) for group in worker_groups]
     demands = list(_demands(config, groups))
-    faults = [*_proxy_faults(config, groups), *_api_faults(config, groups)]
-    faults += list(_placement_faults(demands, groups)) or _crowding_faults(demands)
-    faults += _cache_faults(config, groups)
-    if not faults:
+    errors = [*_proxy_errors(config, groups), *_api_errors(config, groups)]
+    errors += list(_placement_errors(demands, groups)) or _crowding_errors(demands)
+    errors += _cache_errors(config, groups)
+    if not errors:
         elsewhere = set(_unreadable(config, warn=warn))
         _, families = read_config(path, elsewhere=elsewhere, in_cluster=True)
-        faults += _forgotten_stages(config, families, groups)
-    if faults:
-        raise ConfigError(f"{path}: {'; '.join(faults)}")
+        errors += _forgotten_stages(config, families, groups)
+    if errors:
+        raise ConfigError(f"{path}: {'; '.join(errors)}")
     unknown = _unknown_pools(demands, groups)
     for warning in (*unknown, *_without_keys(config), *_unmounted(config, groups)):
         warn(warning)
@@ -143,7 +143,7 @@ def _selected(deployment: Deployment, groups: Sequence[Group]) -> list[Group]:
     return [group for group in groups if group.is_selected(deployment.label_selector)]
 
 
-def _placement_faults(demands: Sequence[Demand], groups: Sequence[Group]) -> Iterator[str]:
+def _placement_errors(demands: Sequence[Demand], groups: Sequence[Group]) -> Iterator[str]:
     for demand in demands:
         room = sum(map(demand.room_in, demand.groups))
         if not demand.groups:
@@ -167,7 +167,7 @@ def _unknown_pools(demands: Sequence[Demand], groups: Sequence[Group]) -> Iterat
                 yield f"{demand.at} names the unknown pool {name}; the pools are {_names(groups)}"
 
 
-def _crowding_faults(demands: Sequence[Demand]) -> Iterator[str]:
+def _crowding_errors(demands: Sequence[Demand]) -> Iterator[str]:
     """Compare each selection of pools with all first replicas that can go nowhere else."""
     selections = {_names(demand.groups): demand.groups for demand in demands}
     for names, groups in selections.items():
@@ -186,7 +186,7 @@ def _crowding_faults(demands: Sequence[Demand]) -> Iterator[str]:
                 yield f"{problem}, and there are {there:g} in {names}; raise max in pools.yaml"
 
 
-def _proxy_faults(config: ServeConfig, groups: Sequence[Group]) -> Iterator[str]:
+def _proxy_errors(config: ServeConfig, groups: Sequence[Group]) -> Iterator[str]:
     proxies = config.proxies
     if is_local_host(host := proxies.http_options.host or ""):
         yield f"http_options.host is {host}, which neither probes nor the Service reach; set 0.0.0.0"
@@ -201,10 +201,10 @@ def _proxy_faults(config: ServeConfig, groups: Sequence[Group]) -> Iterator[str]
             yield f"{block}.port is {port}, and the pods offer {min(others)}; set that"
 
 
-def _api_faults(config: ServeConfig, groups: Sequence[Group]) -> Iterator[str]:
+def _api_errors(config: ServeConfig, groups: Sequence[Group]) -> Iterator[str]:
     for api in config.apis:
-        if fault := api.args.fits_one_machine_only:
-            yield f"api.args: {fault}"
+        if error := api.args.fits_one_machine_only:
+            yield f"api.args: {error}"
         for name in (INGRESS, DISPATCHER):
             if barred := [group for group in _selected(api.deployment(name), groups) if not group.has_database]:
                 problem = f"api.{name} may run in {_names(barred)}, without access to the database"
@@ -216,7 +216,7 @@ def _without_keys(config: ServeConfig) -> Iterator[str]:
         yield "api.args.keys is off, so only clients in its own pods are answered; set keys: true"
 
 
-def _cache_faults(config: ServeConfig, groups: Sequence[Group]) -> Iterator[str]:
+def _cache_errors(config: ServeConfig, groups: Sequence[Group]) -> Iterator[str]:
     """Find models whose download would get a pod evicted."""
     mounts = [mount for group in groups for mount in _mounts(group) if not mount.get("readOnly")]
     if any(mount["mountPath"] not in ("/tmp", "/start-cache") for mount in mounts):

@@ -64,10 +64,10 @@ def check_paths(families: Sequence[Args]) -> None:
 
 def memory_warnings(layout: Layout, given: Pools) -> Iterator[str]:
     """Name the pools whose pods need more main memory than the operator has given them."""
-    sizes = {pool.name: pool.gibibytes_a_card for pool in given.pools}
+    sizes = {pool.name: pool.gibibytes_a_gpu for pool in given.pools}
     for pool in layout.pools:
         size = sizes.get(pool.name) or sizes.get(pool.part_of or "")
-        if size and size < pool.gibibytes_a_card:
+        if size and size < pool.gibibytes_a_gpu:
             problem = f"pool {pool.name} has memory {size}Gi a card, too little for its stages"
             yield f"{problem}; its pods ask for {pool.memory}, so check that the nodes have that"
 

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from aiprod.capacity.gpus import BARE_SIZE, SIZE, find_card
+from aiprod.capacity.gpus import BARE_SIZE, SIZE, find_gpu
 
 DISCOVERY = "nvidia.com/gpu.product"  # of NVIDIA's GPU feature discovery
 MEMORY = "nvidia.com/gpu.memory"  # of the same, in MiB
@@ -47,13 +47,13 @@ LABELS: dict[str, dict[str, list[str]]] = {
 
 def node_affinity(accelerator: str) -> dict[str, Any]:
     """Require any provider's label for a known card, and enough memory for any other."""
-    card = find_card(accelerator)
+    gpu = find_gpu(accelerator)
     is_size = SIZE.fullmatch(accelerator) or BARE_SIZE.fullmatch(accelerator)
-    if card.name in LABELS and not is_size:
-        labels = LABELS[card.name]
+    if gpu.name in LABELS and not is_size:
+        labels = LABELS[gpu.name]
         choices = [{"key": key, "operator": "In", "values": labels[key]} for key in labels]
     else:
-        least = int(card.nominal_gb * 1e9 * REPORTED / 2**20)
-        choices = [{"key": MEMORY, "operator": "Gt", "values": [str(least)]}]
+        minimum = int(gpu.nominal_gb * 1e9 * REPORTED / 2**20)
+        choices = [{"key": MEMORY, "operator": "Gt", "values": [str(minimum)]}]
     terms = {"nodeSelectorTerms": [{"matchExpressions": [choice]} for choice in choices]}
     return {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}}

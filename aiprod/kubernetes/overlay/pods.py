@@ -30,7 +30,7 @@ OPTIONAL_KEYS = (
     "HF_TOKEN",
 )
 # Where NVIDIA's runtime is the default, a pod that asks for no card would see all of its node's.
-NO_CARDS = {"name": "NVIDIA_VISIBLE_DEVICES", "value": "void"}
+NO_GPUS = {"name": "NVIDIA_VISIBLE_DEVICES", "value": "void"}
 FETCH_RESOURCES = {"cpu": "1", "memory": "8Gi"}
 
 Object = dict[str, Any]
@@ -76,7 +76,7 @@ class Pods:
         spec.pop("terminationGracePeriodSeconds", None)
         # A cluster may have no other nodes than those with GPUs.
         _tolerate(spec, key=GPU, operator="Exists")
-        _add_variables(spec, [_secret("HF_TOKEN", optional=True), NO_CARDS])
+        _add_variables(spec, [_secret("HF_TOKEN", optional=True), NO_GPUS])
         self._mount_weights(spec)
         container = spec["containers"][0] | {"resources": _resources(FETCH_RESOURCES)}
         container["terminationMessagePolicy"] = "FallbackToLogsOnError"  # `status` reads the cause there
@@ -104,7 +104,7 @@ class Pods:
             if self.pools.runtime_class:
                 spec["runtimeClassName"] = self.pools.runtime_class
         else:
-            _add_variables(spec, [NO_CARDS])
+            _add_variables(spec, [NO_GPUS])
         container["resources"] = _resources(amounts)
         for name in filter(None, (pool.name, pool.part_of)):
             _tolerate(spec, key=LABEL, operator="Equal", value=name)

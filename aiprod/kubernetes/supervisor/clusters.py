@@ -77,7 +77,7 @@ def hurry(server: ApiServer, service: Service, cluster: Cluster, replicas: Seque
     """Let the replicas of pods that give up their cards finish their calls, and take no more."""
     working = {replica.address for replica in replicas if replica.state != "STOPPING"}
     for pod in service.pods_in(cluster):
-        if pod.holds_cards and pod.is_ending and pod.has_started and pod.address in working:
+        if pod.holds_gpus and pod.is_ending and pod.has_started and pod.address in working:
             run_in_pod(server, service, pod, ["sh", "-c", HURRY])
 
 
@@ -112,10 +112,10 @@ def delete(server: ApiServer, service: Service, cluster: Cluster) -> None:
     A kubelet keeps the first grace period that it hears of, which may be KubeRay's long one. So the pods with cards go before the cluster.
     """
     pods = service.pods_in(cluster)
-    for pod in (each for each in pods if each.holds_cards):
+    for pod in (each for each in pods if each.holds_gpus):
         server.delete(pod_path(service, pod), gracePeriodSeconds="1")
     server.delete(ray_path(service.namespace, "rayclusters", cluster.name))
-    for pod in (each for each in pods if not each.holds_cards):
+    for pod in (each for each in pods if not each.holds_gpus):
         server.delete(pod_path(service, pod), gracePeriodSeconds="1")
 
 

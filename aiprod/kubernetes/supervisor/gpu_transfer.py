@@ -76,7 +76,7 @@ class Yielding:
         milestones = count_milestones(pending, service.pods_in(pending))
         has_advanced = not milestones <= self._reached
         self._reached |= milestones
-        is_freeing = active.is_gated and any(pod.holds_cards and pod.is_ending for pod in service.pods_in(active))
+        is_freeing = active.is_gated and any(pod.holds_gpus and pod.is_ending for pod in service.pods_in(active))
         seconds = self._idle.seconds(not (has_advanced or is_freeing or is_downloading))
         return seconds >= service.deadline * (JOB_DEADLINES if self._jobs and active.is_drained else 1)
 
@@ -142,7 +142,7 @@ class Yielding:
                 )
                 return
             self._release(
-                service, cluster, [pod for pod in pods if pod.holds_cards and not (pod.is_ending or pod.has_api)], "returns its cards"
+                service, cluster, [pod for pod in pods if pod.holds_gpus and not (pod.is_ending or pod.has_api)], "returns its cards"
             )
             if moved_seconds < MOVING_SECONDS or count_open_calls(self._server, service, cluster):
                 return
@@ -158,7 +158,7 @@ class Yielding:
 
     def _has_settled(self, service: Service) -> bool:
         """Return whether all cards that were given up are free, and waiting pods have had their chance."""
-        return self._settled.seconds(not any(pod.holds_cards and pod.is_ending for pod in service.pods)) >= SETTLE_SECONDS
+        return self._settled.seconds(not any(pod.holds_gpus and pod.is_ending for pod in service.pods)) >= SETTLE_SECONDS
 
     def _replicas(self, service: Service, cluster: Cluster) -> list[Replica]:
         return [] if self._is_mute or cluster.is_lost else self._replicas_of(service, cluster)

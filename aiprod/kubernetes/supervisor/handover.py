@@ -13,7 +13,7 @@ from aiprod.kubernetes.overlay.pods import GPU
 from deployments.config.defaults import DISPATCHER, INGRESS
 
 STUCK_SECONDS = 30.0  # before videos are paused; a replica takes a while to appear in a pod that has started
-MOST_MISSES = 1  # beyond this, further room would go the same way
+MAX_MISSES = 1  # beyond this, further room would go the same way
 
 
 @dataclass(frozen=True)
@@ -64,7 +64,7 @@ def decide(seen: Situation) -> Decision:
     is_enough = sum(len(offer.takers) for offer in everything) == len(seen.takers)
     if not (is_enough or seen.is_running):  # a cluster that lacks one of its first pods never runs
         return Decision()
-    if spare and seen.misses <= MOST_MISSES:
+    if spare and seen.misses <= MAX_MISSES:
         return Decision(spare)
     if everything and not seen.misses and seen.stuck_seconds >= STUCK_SECONDS:
         return Decision(everything, pauses=True)
@@ -113,7 +113,7 @@ def make_offers(
 
     What a node has free cannot be seen from a namespace. So an offer frees all that its takers lack, or else empties its node.
     """
-    held = [pod for pod in pods if pod.holds_cards and not pod.is_ending]
+    held = [pod for pod in pods if pod.holds_gpus and not pod.is_ending]
     held.sort(key=lambda pod: (sum(replica.address == pod.address for replica in replicas), pod.name))
     gone = {pod.address for pod in pods if pod.is_ending}  # their replicas are no reserve
     offers: dict[str, Offer] = {}
@@ -126,7 +126,7 @@ def make_offers(
             is_emptied = len(offer.givers) == len(on_node)
             fits = node not in nodes or _total(pod.resources for pod in offer.takers) <= nodes[node]
             if fits and (not offer.missing or (is_emptied and _may_suffice(offer, takers))):
-                choices.append((offer.missing[GPU], cards_of(offer.givers) - cards_of(before.givers), offer))
+                choices.append((offer.missing[GPU], gpus_of(offer.givers) - gpus_of(before.givers), offer))
         if choices:
             *_, best = min(choices, key=lambda choice: choice[:2])
             offers[best.node] = best
@@ -134,8 +134,8 @@ def make_offers(
     return list(offers.values())
 
 
-def cards_of(pods: Sequence[Pod]) -> int:
-    return sum(pod.cards for pod in pods if pod.holds_cards)
+def gpus_of(pods: Sequence[Pod]) -> int:
+    return sum(pod.cards for pod in pods if pod.holds_gpus)
 
 
 def _make_room(offer: Offer, pods: Sequence[Pod], replicas: Sequence[Replica], *, gone: set[str | None], may_stop: bool) -> Offer:

@@ -39,7 +39,7 @@ class Supervisor:
     def __init__(self, server: ApiServer, *, namespace: str, name: str, say: Callable[[str], None]) -> None:
         self._server, self._namespace, self._name = server, namespace, name
         self._say = say
-        self._faults: dict[str, str] = {}
+        self._errors: dict[str, str] = {}
         self._changed_variables = Spell()
         self._unobserved = Spell()
         self._state_watches: dict[str, StateWatch] = {}  # of the active cluster
@@ -168,11 +168,11 @@ class Supervisor:
             yield
         except KubernetesError as error:
             self.is_idle = False
-            if self._faults.get(subject) != str(error):
+            if self._errors.get(subject) != str(error):
                 self._say(f"warning: {subject}: {error}")
-            self._faults[subject] = str(error)
+            self._errors[subject] = str(error)
         else:
-            self._faults.pop(subject, None)
+            self._errors.pop(subject, None)
 
 
 def _is_settled(service: Service) -> bool:

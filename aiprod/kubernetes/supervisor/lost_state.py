@@ -19,7 +19,7 @@ DOUBT_SECONDS = 20.0  # the same, while its state is in doubt
 LOST_SECONDS = 120.0  # a head that recovers has its applications well within this time
 RETRY_SECONDS = 120.0  # for KubeRay to take up a replacement, before another one is started
 REPLACED = "aiprod-replaced"  # an annotation of the head's template, with the times of the last replacements
-MOST_REPLACEMENTS = 3
+MAX_REPLACEMENTS = 3
 PERIOD = timedelta(days=1)
 
 
@@ -82,7 +82,7 @@ def start_replacement(server: ApiServer, service: Service) -> bool:
     now = datetime.now(UTC)
     noted = annotations_of(head_of(server.find(path) or {})).get(REPLACED, "")
     recent = [each for each in noted.split() if each > _stamp(now - PERIOD)]
-    if len(recent) >= MOST_REPLACEMENTS:
+    if len(recent) >= MAX_REPLACEMENTS:
         return False
     server.patch(path, in_head({REPLACED: " ".join([*recent, _stamp(now)])}), content_type=MERGE_PATCH, fieldManager=REPLACED)
     return True

@@ -26,7 +26,7 @@ from aiprod_components.errors import CancelledError, InvalidMediaError, InvalidR
 from aiprod_components.families.fingerprint import sample_of_file
 from aiprod_components.files.user_files import write_file
 from aiprod_components.files.written_values import Strict
-from aiprod_components.media.films import is_picture
+from aiprod_components.media.films import is_image
 from aiprod_components.media.readers.film_formats import FILM_ENDINGS
 
 RECORDS = ".aiprod-split"
@@ -73,7 +73,7 @@ def list_films(source: Path, output: Path) -> list[Path]:
 
 def _may_be_film(file: Path, stems: set[Path]) -> bool:
     """Return whether a file of an unknown ending is tried, so that one in a format which is not read is reported."""
-    is_other = file.suffix.lower() in OTHER_ENDINGS or is_picture(file)
+    is_other = file.suffix.lower() in OTHER_ENDINGS or is_image(file)
     return not is_other and not is_side_file(file, has_namesake=file.with_suffix("") in stems)
 
 

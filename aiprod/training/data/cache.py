@@ -24,7 +24,7 @@ from aiprod.training.data.files import free_output, mark_as_output
 from aiprod.training.data.inspection import checked_again_on_failure
 from aiprod.training.data.prefetcher import prefetching
 from aiprod.training.hooks import hooks_of
-from aiprod_components.calls import DecodeAudio, DecodeVideo, EncodeFrames, EncodePrompt, EncodeSound
+from aiprod_components.calls import DecodeAudio, DecodeVideo, EncodeAudio, EncodeFrames, EncodePrompt
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.fingerprint import files_below, files_in, fingerprint_of
@@ -32,10 +32,10 @@ from aiprod_components.families.training import LATENTS, Codec
 from aiprod_components.files.user_files import write_file
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.media.controls import CONTROLS
-from aiprod_components.media.films import SAMPLE_RATE, read_film, read_film_mask, read_film_sound
-from aiprod_components.media.output.encode import encode_sound
+from aiprod_components.media.films import SAMPLE_RATE, read_film, read_film_audio, read_film_mask
+from aiprod_components.media.output.encode import encode_audio
 from aiprod_components.tensors import Frames, Latents, PromptEmbeds, Waveform
-from aiprod_components.values import LatentGrid, Sound, VideoShape
+from aiprod_components.values import InputAudio, LatentGrid, VideoShape
 
 logger = logging.getLogger(__name__)
 
@@ -139,7 +139,7 @@ class Cache:
 
     def __init__(self, folder: Path, family: Family, *, device: torch.device) -> None:
         self._folder, self._family, self._device = folder, family, device
-        self._sound_tokens = hooks_of(family).sound
+        self._audio_tokens = hooks_of(family).sound
 
     def _open(self) -> tuple[LocalStages, Codec]:
         """Return stages and a codec that have loaded nothing yet, and free their networks when they are dropped."""
@@ -175,22 +175,22 @@ class Cache:
         own, followed = _views_of(clip, control)
         reference, follows = (None, None) if followed is None else (self._latents(followed), followed.path)
         mask = None if row.mask is None else self._mask(row.mask, clip.beside["mask"], own.shape)
-        sound = self._sound(clip, own.shape, stages) if clip.with_sound else None
-        return Example(row.name, row.caption, own.shape, self._latents(own), reference, mask, follows, sound, row.video, row.other_captions)
+        audio = self._audio(clip, own.shape, stages) if clip.with_sound else None
+        return Example(row.name, row.caption, own.shape, self._latents(own), reference, mask, follows, audio, row.video, row.other_captions)
 
     def _latents(self, view: _View) -> Path:
         return self._file("latents", [view.digest, asdict(view.shape), view.control, self._fingerprints["vae_encoder"]])
 
-    def _sound(self, clip: Clip, video: VideoShape, stages: LocalStages) -> Path:
+    def _audio(self, clip: Clip, video: VideoShape, stages: LocalStages) -> Path:
         """Keep the sound of the clip's span as the denoiser sees it."""
         file = self._file("sound", [clip.digest, video.num_frames, video.frame_rate, self._fingerprints["audio_encoder"]])
         if not is_cached(file):
-            assert self._sound_tokens is not None
+            assert self._audio_tokens is not None
             # The stage gets the span alone, since the clip may be longer and larger than an upload.
-            samples = torch.from_numpy(read_film_sound(clip.row.video, seconds=clip.seconds))
-            span = Sound(encode_sound(Waveform(samples[None], SAMPLE_RATE), container="wav"))
-            latents = stages["audio_encoder"].run(EncodeSound(span, 0.0, video), NoProgress()).audio
-            tokens = self._sound_tokens.of_latents(self._family, latents)
+            samples = torch.from_numpy(read_film_audio(clip.row.video, seconds=clip.seconds))
+            span = InputAudio(encode_audio(Waveform(samples[None], SAMPLE_RATE), container="wav"))
+            latents = stages["audio_encoder"].run(EncodeAudio(span, 0.0, video), NoProgress()).audio
+            tokens = self._audio_tokens.of_latents(self._family, latents)
             if not tokens.isfinite().all():
                 raise InvalidRequestError(f"the latents of the sound of {clip.row.name} are not finite; leave the clip out", field="data")
             save_whole({LATENTS: tokens.contiguous()}, file)
@@ -224,12 +224,12 @@ class Cache:
         folder.mkdir(parents=True, exist_ok=True)
         for done, example in enumerate(examples, 1):
             latents = codec.for_decoder(read_latents(example.latents, name=example.name))
-            sound = None
-            if example.sound is not None and self._sound_tokens is not None:
+            audio = None
+            if example.sound is not None and self._audio_tokens is not None:
                 tokens = read_latents(example.sound, name=f"the sound of {example.name}")
-                latents = Latents(latents.video, self._sound_tokens.to_latents(self._family, tokens))
-                sound = stages["audio_decoder"].run(DecodeAudio((latents,), example.video), NoProgress())
-            video = stages["vae_decoder"].run(DecodeVideo((latents,), example.video, sound=sound), NoProgress())
+                latents = Latents(latents.video, self._audio_tokens.to_latents(self._family, tokens))
+                audio = stages["audio_decoder"].run(DecodeAudio((latents,), example.video), NoProgress())
+            video = stages["vae_decoder"].run(DecodeVideo((latents,), example.video, sound=audio), NoProgress())
             write_file(file := free_output(folder / f"{done:04}-{Path(example.name).stem}.mp4"), video.data)
             mark_as_output([file], folder)
             watch(done)

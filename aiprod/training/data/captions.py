@@ -24,16 +24,16 @@ from aiprod_components.media.films import watch_film
 from aiprod_components.models.pretrained import first_sentence, load_unmapped
 from aiprod_components.models.text.tokenizer_files import check_vocabulary
 
-PICTURES = 8  # of a clip, evenly spaced
+IMAGES = 8  # of a clip, evenly spaced
 SIDE = 448  # pixels
-MOST_TOKENS, MOST_SENTENCES = 300, 5  # of a caption
-MOST_TRANSLATED_TOKENS = 1200  # other scripts take several times those of English
+MAX_TOKENS, MAX_SENTENCES = 300, 5  # of a caption
+MAX_TRANSLATED_TOKENS = 1200  # other scripts take several times those of English
 # Options of image processors that cut a picture into enlarged parts, to read small print. Eight pictures would then fill a context.
 CUTTING = ("do_image_splitting", "crop_to_patches", "split_image")
 # Both are under Apache-2.0. The first is made for sequences of frames and follows instructions, but takes minutes for a clip on a CPU.
 LARGE, SMALL = "Qwen/Qwen3-VL-4B-Instruct", "HuggingFaceTB/SmolVLM-256M-Instruct"
 LARGE_WEIGHTS = 9e9  # bytes, in bfloat16
-PICTURES_NEED = 2e9  # bytes of a GPU beside the weights
+IMAGES_NEED = 2e9  # bytes of a GPU beside the weights
 WAY_OUT = f"name another one, such as {SMALL}"
 # Small models answer to a longer list of what to tell with one word, or with the list.
 INSTRUCTION = (
@@ -86,7 +86,7 @@ def default_model(device: torch.device) -> str:
     if device.type != "cuda":
         return SMALL
     weights = 2 * LARGE_WEIGHTS if lacks_bfloat16(device) else LARGE_WEIGHTS
-    return LARGE if torch.cuda.mem_get_info(device)[0] >= weights + PICTURES_NEED else SMALL
+    return LARGE if torch.cuda.mem_get_info(device)[0] >= weights + IMAGES_NEED else SMALL
 
 
 def write_captions(rows: Sequence[Row], captioner: Captioner, *, hint: str = "", watch: Callable[[int], None]) -> Remarks:
@@ -119,9 +119,9 @@ def caption_into(targets: Sequence[tuple[Row, Path]], captioner: Captioner, *, h
         if _has_text(file):  # by the user meanwhile, or by a worker that was lost
             return
         try:
-            pictures = frames.result()
-            instruction = VIDEO if len(pictures) > 1 else PICTURE
-            description = clean_caption(captioner.describe(pictures, f"{instruction} {hint}".strip()))
+            images = frames.result()
+            instruction = VIDEO if len(images) > 1 else PICTURE
+            description = clean_caption(captioner.describe(images, f"{instruction} {hint}".strip()))
             if not description or REFUSAL.match(description):
                 remarks.faults[row.name] = (
                     f"the model gave no description: {shown(description)}" if description else "the model said nothing"
@@ -136,7 +136,7 @@ def caption_into(targets: Sequence[tuple[Row, Path]], captioner: Captioner, *, h
             remarks.faults[row.name] = readable(str(error))
 
     with (
-        prefetching(lambda target: pictures_of(target[0].video), targets, threads=usable_cores()) as decoded,
+        prefetching(lambda target: images_of(target[0].video), targets, threads=usable_cores()) as decoded,
         prefetching(write, decoded, threads=captioner.at_once) as coming,
     ):
         for done, (_, written) in enumerate(coming, 1):
@@ -162,24 +162,24 @@ def clean_caption(text: str) -> str:
     while found := PREAMBLES.match(text):
         text = text[found.end() :].strip()
     sentences = re.split(r"(?<=[.!?]) ", text[:1].upper() + text[1:])
-    return " ".join(sentences[:MOST_SENTENCES])
+    return " ".join(sentences[:MAX_SENTENCES])
 
 
-def pictures_of(video: Path) -> list[Image.Image]:
+def images_of(video: Path) -> list[Image.Image]:
     """Return evenly spaced frames of a clip, however long it is."""
     kept, every, number = list[UInt8[np.ndarray, "h w 3"]](), 1, 0
 
-    def see(at: float, picture: UInt8[np.ndarray, "h w 3"]) -> None:
+    def see(at: float, image: UInt8[np.ndarray, "h w 3"]) -> None:
         nonlocal every, number
         if number % every == 0:
-            kept.append(picture)
-        if len(kept) > 8 * PICTURES:
+            kept.append(image)
+        if len(kept) > 8 * IMAGES:
             del kept[1::2]
             every *= 2
         number += 1
 
     watch_film(video, side=SIDE, see=see)
-    chosen = dict.fromkeys(np.linspace(0, len(kept) - 1, PICTURES).round().astype(int).tolist())
+    chosen = dict.fromkeys(np.linspace(0, len(kept) - 1, IMAGES).round().astype(int).tolist())
     return [Image.fromarray(kept[index]) for index in chosen]
 
 
@@ -193,12 +193,12 @@ def _load_processor(folder: Path, **options: Any) -> Any:
     except ImportError:
         whole: Any = PROCESSOR_MAPPING[type(AutoConfig.from_pretrained(folder, **options))]
 
-    class ForPictures(whole):
+    class ForImages(whole):
         def check_argument_for_proper_class(self, argument_name: str, argument: Any) -> Any:
             """Even the check of that part needs torchvision."""
             return None if argument_name == "video_processor" else super().check_argument_for_proper_class(argument_name, argument)
 
-    return ForPictures.from_pretrained(folder, **options, video_processor=VideoProcessorMixin())
+    return ForImages.from_pretrained(folder, **options, video_processor=VideoProcessorMixin())
 
 
 class LocalCaptioner:
@@ -223,24 +223,24 @@ class LocalCaptioner:
             raise CheckpointError(f"{folder} is no vision-language model with its processor ({reason}); {WAY_OUT}") from error
         if getattr(self._processor, "chat_template", None) is None:
             raise CheckpointError(f"{folder} has no chat template, so it cannot be asked; {WAY_OUT}")
-        pictures = getattr(self._processor, "image_processor", None)
+        images = getattr(self._processor, "image_processor", None)
         for option in CUTTING:
-            if hasattr(pictures, option):
-                setattr(pictures, option, False)
+            if hasattr(images, option):
+                setattr(images, option, False)
         self._model = model.eval().requires_grad_(False).to(device)
 
     def describe(self, pictures: Sequence[Image.Image], instruction: str) -> str:
-        content = [*({"type": "image", "image": picture} for picture in pictures), {"type": "text", "text": instruction}]
+        content = [*({"type": "image", "image": image} for image in pictures), {"type": "text", "text": instruction}]
         asked = self._processor.apply_chat_template(
             [{"role": "user", "content": content}], add_generation_prompt=True, tokenize=True, return_dict=True, return_tensors="pt"
         ).to(self._model.device, self._model.dtype)
-        most = MOST_TOKENS if pictures else MOST_TRANSLATED_TOKENS
+        maximum = MAX_TOKENS if pictures else MAX_TRANSLATED_TOKENS
         with attention_for_any_length(self._model.device):
             # Without the penalty small models end up in a circle.
-            answer = self._model.generate(**asked, max_new_tokens=most, do_sample=False, repetition_penalty=1.1)
+            answer = self._model.generate(**asked, max_new_tokens=maximum, do_sample=False, repetition_penalty=1.1)
         ids = answer[0, asked["input_ids"].shape[1] :]
         text = self._processor.decode(ids, skip_special_tokens=True)
         is_thinking = self._processor.decode(asked["input_ids"][0, -4:]).rstrip().endswith(THINKING)
         if is_thinking and THOUGHT not in text:
             return ""
-        return text if len(ids) < most else text[: text.rfind(".") + 1] or text  # without the sentence that was cut off
+        return text if len(ids) < maximum else text[: text.rfind(".") + 1] or text  # without the sentence that was cut off

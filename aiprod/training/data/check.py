@@ -71,7 +71,7 @@ def has_note(clip: Clip, *, beginning: str) -> bool:
     return any(note.startswith(beginning) for note in clip.notes)
 
 
-def trains_sound(family: Family) -> bool:
+def trains_audio(family: Family) -> bool:
     """Return whether the family learns the sound of clips together with their video. Raises InvalidRequestError if it learns nothing."""
     return hooks_of(family).sound is not None
 
@@ -83,7 +83,7 @@ def check_clips(
     facts: Path | None = None,
     needs_reference: bool = False,
     sound: bool = False,
-    with_pictures: bool = True,
+    with_images: bool = True,
     watch: Callable[[int], None] = lambda done: None,
 ) -> list[Clip]:
     """Check all rows. `watch` is told how many are done.
@@ -94,12 +94,12 @@ def check_clips(
 
     videos = [row.video for row in rows if not row.fault]
     beside = [file for row in rows if not row.fault for file in (row.reference, row.mask) if file is not None]
-    if not with_pictures:
+    if not with_images:
         videos, beside = [], [*videos, *beside]
     seen = look_at(videos, beside, buckets=buckets, facts=facts, watch=lambda share: watch(int(share * len(rows))))
     clips = [_check(row, seen, buckets, needs_reference=needs_reference) for row in rows]
     watch(len(rows))
-    return list(_without_doubles(_check_sound(clips, facts=facts) if sound else clips))
+    return list(_without_doubles(_check_audio(clips, facts=facts) if sound else clips))
 
 
 def _check(row: Row, seen: Seen, buckets: Sequence[VideoShape], *, needs_reference: bool) -> Clip:
@@ -131,7 +131,7 @@ def _check(row: Row, seen: Seen, buckets: Sequence[VideoShape], *, needs_referen
     return replace(clip, notes=(*row.notes, *_name_mask(row), *_notes(looked, clip)))
 
 
-def _check_sound(clips: Sequence[Clip], *, facts: Path | None) -> list[Clip]:
+def _check_audio(clips: Sequence[Clip], *, facts: Path | None) -> list[Clip]:
     """Mark the clips whose span has sound, and note of the others why their video is trained alone."""
 
     def mark_of(clip: Clip) -> Path | None:

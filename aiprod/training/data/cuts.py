@@ -13,11 +13,11 @@ from PIL import Image
 
 WIDTH, HEIGHT = 64, 32  # at which frames are compared, whatever their aspect is
 BLOCK, REACH = 8, 4  # pixels of the squares that move, and how far they may
-LEAST = 4.0  # mean difference in levels; noise and compression stay below
+MINIMUM = 4.0  # mean difference in levels; noise and compression stay below
 RATIO = 1.75  # to the differences nearby, which are high too where a light flashes
 NEARBY = 4  # frames on each side: animation and slow cameras show each picture up to four times
 NEARBY_SECONDS = 1 / 6  # where that is more: the same pictures at 60 frames a second
-MOST_NEARBY = 40  # whatever times a file claims
+MAX_NEARBY = 40  # whatever times a file claims
 
 
 class CutFinder:
@@ -28,29 +28,29 @@ class CutFinder:
         self._times = list[float]()
         self._changes = list[float]()
 
-    def see(self, at: float, picture: UInt8[np.ndarray, "h w 3"]) -> None:
+    def see(self, at: float, image: UInt8[np.ndarray, "h w 3"]) -> None:
         """Compare a small picture of the frame at this time with the one before."""
-        seen = np.asarray(Image.fromarray(picture).resize((WIDTH, HEIGHT), Image.Resampling.BOX), np.int16)
+        seen = np.asarray(Image.fromarray(image).resize((WIDTH, HEIGHT), Image.Resampling.BOX), np.int16)
         if self._last is not None:
             change = float(np.abs(seen - self._last).mean())
             self._times.append(at)
-            self._changes.append(_unexplained(self._last, seen) if change > LEAST / RATIO else change)  # less decides nothing
+            self._changes.append(_unexplained(self._last, seen) if change > MINIMUM / RATIO else change)  # less decides nothing
         self._last = seen
 
     def forget(self, *, before: float) -> None:
         """Drop the frames that no cut from this time on depends on."""
-        first = max(bisect_left(self._times, before) - MOST_NEARBY, 0)
+        first = max(bisect_left(self._times, before) - MAX_NEARBY, 0)
         del self._times[:first], self._changes[:first]
 
     @property
     def cuts(self) -> list[float]:
         """The times of the first frames after a cut."""
         period = float(np.median(np.diff(self._times))) if len(self._times) > 1 else 0.0
-        reach = max(NEARBY, round(NEARBY_SECONDS / max(period, NEARBY_SECONDS / MOST_NEARBY)))
+        reach = max(NEARBY, round(NEARBY_SECONDS / max(period, NEARBY_SECONDS / MAX_NEARBY)))
         changes = np.pad(np.array(self._changes), reach)
         nearby = [offset for offset in range(2 * reach + 1) if offset != reach]
         highest = np.max([changes[offset : offset + len(self._changes)] for offset in nearby], axis=0)
-        return [at for at, change, near in zip(self._times, self._changes, highest, strict=True) if change > max(LEAST, RATIO * near)]
+        return [at for at, change, near in zip(self._times, self._changes, highest, strict=True) if change > max(MINIMUM, RATIO * near)]
 
 
 def _unexplained(before: Int16[np.ndarray, "H W 3"], after: Int16[np.ndarray, "H W 3"]) -> float:

@@ -9,7 +9,7 @@ BLACK = 18  # levels of 255 above black, up to which noise and compression lift 
 BAR_SHARE = 0.98  # of a line's pixels that are black in every frame
 EDGE_SHARE = 0.5  # of the picture's first line that is brighter in some frame; around a subject on a black ground it is less
 THINNEST = 0.02  # of a side, for both bars together
-LEAST_LEFT = 0.3  # of a side; an upright video in a wide frame has 0.32
+MIN_LEFT = 0.3  # of a side; an upright video in a wide frame has 0.32
 BLANK = 12  # levels between the darkest and the brightest place of a frame that shows nothing
 
 
@@ -29,9 +29,9 @@ class DefectFinder:
         self.is_blank = True
         self._brightest: np.ndarray | None = None
 
-    def see(self, picture: UInt8[np.ndarray, "h w 3"]) -> None:
-        self.is_blank = self.is_blank and is_blank(picture)
-        self._brightest = picture if self._brightest is None else np.maximum(self._brightest, picture)
+    def see(self, image: UInt8[np.ndarray, "h w 3"]) -> None:
+        self.is_blank = self.is_blank and is_blank(image)
+        self._brightest = image if self._brightest is None else np.maximum(self._brightest, image)
 
     @property
     def has_bars(self) -> bool:
@@ -53,9 +53,9 @@ def find_bars(brightest: UInt8[np.ndarray, "H W"], *, black: int = 0) -> Bars:
     return Bars(left=left, right=right) if _are_bars(left, right, is_lit[:, columns].T) else Bars()
 
 
-def is_blank(picture: UInt8[np.ndarray, "h w 3"]) -> bool:
+def is_blank(image: UInt8[np.ndarray, "h w 3"]) -> bool:
     """Return whether a small picture of a frame has one colour."""
-    return bool(np.ptp(picture.reshape(-1, 3), axis=0).max() <= BLANK)
+    return bool(np.ptp(image.reshape(-1, 3), axis=0).max() <= BLANK)
 
 
 def _black_borders(is_lit: np.ndarray) -> tuple[int, int]:
@@ -66,6 +66,6 @@ def _black_borders(is_lit: np.ndarray) -> tuple[int, int]:
 def _are_bars(first: int, last: int, inside: np.ndarray) -> bool:
     side = first + len(inside) + last
     is_pair = min(first, last) > 0 and abs(first - last) <= 2 + (first + last) / 8
-    if not is_pair or first + last < THINNEST * side or len(inside) < max(LEAST_LEFT * side, 4) or not inside.size:
+    if not is_pair or first + last < THINNEST * side or len(inside) < max(MIN_LEFT * side, 4) or not inside.size:
         return False
     return bool(min(inside[1].mean(), inside[-2].mean()) >= EDGE_SHARE)  # the outermost lines may be blurred into the bars

@@ -10,10 +10,10 @@ from pathlib import Path
 
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.user_files import numbered, write_file
-from aiprod_components.media.films import PICTURE_ENDINGS, is_picture
+from aiprod_components.media.films import IMAGE_ENDINGS, is_image
 from aiprod_components.media.readers.film_formats import FILM_ENDINGS
 
-MEDIA_ENDINGS = (*FILM_ENDINGS, ".gif", *PICTURE_ENDINGS)
+MEDIA_ENDINGS = (*FILM_ENDINGS, ".gif", *IMAGE_ENDINGS)
 SYSTEM_FILES = {"thumbs.db", "desktop.ini", "__macosx", "@eadir", "$recycle.bin", "system volume information", "lost+found"}
 CACHES = ("_controls",)  # the depth maps and masks that ai-toolkit computes
 RUN_FILES = ("recipe.yaml", "data.jsonl")  # by which the folder of a run is known
@@ -84,7 +84,7 @@ def is_side_file(file: Path, *, has_namesake: bool) -> bool:
 
 def is_sheet(file: Path) -> bool:
     """Return whether a file without a caption is a contact sheet: by its usual name, or by its header."""
-    return is_picture(file) and (file.name.endswith(SHEET_ENDING) or has_sheet_mark(file))
+    return is_image(file) and (file.name.endswith(SHEET_ENDING) or has_sheet_mark(file))
 
 
 def has_sheet_mark(file: Path) -> bool:

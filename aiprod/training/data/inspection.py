@@ -22,7 +22,7 @@ from aiprod_components.media.films import Film, See, watch_films
 from aiprod_components.values import VideoShape
 
 SIDE = 160  # of the small pictures that are looked at
-SHEET_PICTURES = 4  # of each clip
+SHEET_IMAGES = 4  # of each clip
 
 Pixels = UInt8[np.ndarray, "h w 3"]
 
@@ -58,17 +58,17 @@ def look_at(
     def look(file: Path, decode: Callable[[See], Film]) -> Looked:
         finder, frames, defects = CutFinder(), list[tuple[float, Pixels]](), DefectFinder()
 
-        def see(at: float, picture: Pixels) -> None:
-            finder.see(at, picture)
+        def see(at: float, image: Pixels) -> None:
+            finder.see(at, image)
             if at <= longest:
-                defects.see(picture)
+                defects.see(image)
             if file in pictured and at <= longest:
-                frames.append((at, picture))
+                frames.append((at, image))
 
         film = decode(see)
         span = _seconds(choose_bucket(film, buckets)) if frames else 0.0
         found = {"has_bars": defects.has_bars, "is_blank": defects.is_blank}
-        looked = Looked(new[file], film, tuple(finder.cuts), _evenly([picture for at, picture in frames if at <= span]), **found)
+        looked = Looked(new[file], film, tuple(finder.cuts), _evenly([image for at, image in frames if at <= span]), **found)
         if facts is not None:
             facts.mkdir(parents=True, exist_ok=True)
             (facts / f"{looked.digest}.json").write_text(json.dumps({"film": asdict(film), "cuts": looked.cuts, "defects": found}))
@@ -112,6 +112,6 @@ def _recall(digest: str, facts: Path | None) -> Looked | None:
     return Looked(digest, Film(**record["film"]), tuple(record["cuts"]), **record.get("defects", {}))
 
 
-def _evenly(pictures: Sequence[Pixels]) -> tuple[Pixels, ...]:
-    chosen = dict.fromkeys(np.linspace(0, len(pictures) - 1, SHEET_PICTURES).round().astype(int).tolist()) if pictures else ()
-    return tuple(pictures[index] for index in chosen)
+def _evenly(images: Sequence[Pixels]) -> tuple[Pixels, ...]:
+    chosen = dict.fromkeys(np.linspace(0, len(images) - 1, SHEET_IMAGES).round().astype(int).tolist()) if images else ()
+    return tuple(images[index] for index in chosen)

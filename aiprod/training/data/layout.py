@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path, PureWindowsPath
 
 from aiprod.training.data.files import MEDIA_ENDINGS, Folders
-from aiprod_components.media.films import is_picture
+from aiprod_components.media.films import is_image
 
 CAPTION_ENDINGS = (".txt", ".caption")
 TABLE_ENDINGS = (".csv", ".tsv", ".jsonl", ".json")
@@ -44,7 +44,7 @@ COMPANIONS = (
 def find_namesake(folder: Path, stem: str, folders: Folders) -> Path | None:
     """Return the video of this name in a folder, whatever its ending is; else the picture, which may be a video's thumbnail."""
     files = (file for file in folders.namesakes(folder, stem) if file.suffix.lower() not in OTHER_ENDINGS)
-    return min(files, key=lambda file: (file.suffix.lower() not in MEDIA_ENDINGS, is_picture(file)), default=None)
+    return min(files, key=lambda file: (file.suffix.lower() not in MEDIA_ENDINGS, is_image(file)), default=None)
 
 
 def find_set_aside(files: Iterable[Path], root: Path) -> dict[Path, str]:
@@ -135,7 +135,7 @@ def find_companions(kind: Companion, files: Sequence[Path], captioned: Set[Path]
     matches = Counter(other.parent for other in {other for others in namesakes.values() for other in others})
     of_kind = {folder for folder, count in matches.items() if 2 * count > sizes[folder]} - with_captions
     twins = {file: twin for file in media if (twin := find_namesake(file.parent, f"{file.stem}_{kind.name}", folders))}
-    alike = [file for file, twin in twins.items() if is_picture(twin) == is_picture(file) and may_belong(twin, file, mirrors=True)]
+    alike = [file for file, twin in twins.items() if is_image(twin) == is_image(file) and may_belong(twin, file, mirrors=True)]
 
     def companions_of(file: Path) -> Iterator[Path]:
         if labelled := find_namesake(file.parent, file.stem + kind.label, folders):

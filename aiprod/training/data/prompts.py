@@ -22,18 +22,18 @@ def with_prompts(row: Row, family: Family, *, trigger: str | None = None, common
 
 def as_prompt(caption: str, family: Family, *, trigger: str | None) -> str:
     """Return one caption as it is trained."""
-    caption, most = plain_caption(caption), family.limits.max_prompt_bytes
+    caption, maximum = plain_caption(caption), family.limits.max_prompt_bytes
     if not trigger:
-        return _shorten(caption, most)
+        return _shorten(caption, maximum)
     # Twice, since the trigger may have stood in the part that is cut off.
-    return _shorten(with_trigger(_shorten(with_trigger(caption, trigger), most), trigger), most)
+    return _shorten(with_trigger(_shorten(with_trigger(caption, trigger), maximum), trigger), maximum)
 
 
-def _shorten(text: str, most: int) -> str:
+def _shorten(text: str, maximum: int) -> str:
     """Return at most so many bytes of a text: whole sentences where they fill half of that, else whole words."""
-    if len(text.encode()) <= most:
+    if len(text.encode()) <= maximum:
         return text
-    begin = text.encode()[:most].decode(errors="ignore")
+    begin = text.encode()[:maximum].decode(errors="ignore")
     for edge in (r"[.!?](?= )|[。！？]", r"\S(?= )"):
         ends = [found.end() for found in re.finditer(edge, text[: len(begin) + 1]) if len(begin) // 2 <= found.end() <= len(begin)]
         if ends:
@@ -43,8 +43,8 @@ def _shorten(text: str, most: int) -> str:
 
 def _notes(caption: str, prompt: str, family: Family) -> Iterator[str]:
     if caption != prompt:
-        size, kept, most = len(caption.encode()), len(prompt.encode()), family.limits.max_prompt_bytes
-        yield f"its caption is too long: {size} bytes, and {family.name} takes {most}; the first {kept} are trained"
+        size, kept, maximum = len(caption.encode()), len(prompt.encode()), family.limits.max_prompt_bytes
+        yield f"its caption is too long: {size} bytes, and {family.name} takes {maximum}; the first {kept} are trained"
     if unread := family.truncation(prompt):
         yield f"the end of its caption is not read: {unread}"
     if PLACEHOLDER.search(prompt):

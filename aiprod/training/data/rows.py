@@ -439,8 +439,8 @@ def _caption_cells(record: Record) -> list[object]:
 def _row_of(record: Record, table: Path, files: Mapping[str, Path], folders: Folders) -> Row:
     place, names = f"{readable(table.name)}: line {record.line}", _file_cells(record)
     if "video" not in names:
-        fault = record.fault or f"names no video; add it as `video`, beside {', '.join(record.fields) or 'its caption'}"
-        return Row(place, table, fault=fault)
+        error = record.fault or f"names no video; add it as `video`, beside {', '.join(record.fields) or 'its caption'}"
+        return Row(place, table, fault=error)
     reference, mask, first_frame = (files[names[kind]] if kind in names else None for kind in (*BESIDE, "first_frame"))
     row = Row(plain_caption(readable(names["video"])), files[names["video"]])
     if record.fault:  # its cells may be shifted

@@ -59,7 +59,7 @@ class Scenes:
         """Take a frame, and yield the pieces that are complete."""
         if self._waiting and frame.at - self._waiting[-1].at > PAUSE:
             yield from self.end()
-        small = _small_picture(frame.planes)
+        small = _small_image(frame.planes)
         self._finder.see(frame.at, small)
         self._waiting.append(Waiting(frame.at, self._store(frame.planes), is_blank(small)))
         while len(self._waiting) > AHEAD_FRAMES and self._is_known(self._waiting[0].at + self._longest):
@@ -105,7 +105,7 @@ class Scenes:
         self._finder.forget(before=frames[-1].at)
 
 
-def _small_picture(planes: Planes) -> UInt8[np.ndarray, "h w 3"]:
+def _small_image(planes: Planes) -> UInt8[np.ndarray, "h w 3"]:
     """Shrink as `data check` does. With a sharper filter, a coarse encoding's keyframes look like cuts."""
     small = [Image.fromarray(plane).resize((WIDTH, HEIGHT), Image.Resampling.BILINEAR, reducing_gap=3.0) for plane in planes]
     return ((np.stack(list(map(np.asarray, small)), axis=2) - OFFSETS) @ TO_RGB).clip(0, 255).astype(np.uint8)

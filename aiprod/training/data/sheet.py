@@ -10,16 +10,16 @@ from PIL import Image, ImageDraw, PngImagePlugin
 
 from aiprod.training.data.check import Clip
 from aiprod.training.data.files import SHEET_ENDING, SHEET_MARK, has_sheet_mark
-from aiprod.training.data.inspection import SHEET_PICTURES
+from aiprod.training.data.inspection import SHEET_IMAGES
 from aiprod.training.data.rows import Row
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.user_files import check_output, writing
-from aiprod_components.media.readers.image_decoder import fit_picture
+from aiprod_components.media.readers.image_decoder import fit_image
 
 ROW = 120  # pixels of a frame's height
 TEXT = 28
 WIDEST = 640  # of a clip's frames together
-MOST_CLIPS = 300  # of a larger set, evenly chosen ones
+MAX_CLIPS = 300  # of a larger set, evenly chosen ones
 SHAPE = 1.6  # width to height
 
 
@@ -28,8 +28,8 @@ def make_sheet(clips: Sequence[Clip]) -> Image.Image | None:
     used = [clip for clip in clips if clip.bucket is not None]
     if not used:
         return None
-    shown = used if len(used) <= MOST_CLIPS else [used[index * len(used) // MOST_CLIPS] for index in range(MOST_CLIPS)]
-    width = max(_width(clip) * SHEET_PICTURES for clip in shown)
+    shown = used if len(used) <= MAX_CLIPS else [used[index * len(used) // MAX_CLIPS] for index in range(MAX_CLIPS)]
+    width = max(_width(clip) * SHEET_IMAGES for clip in shown)
     columns = max(round((len(shown) * (ROW + TEXT) * SHAPE / width) ** 0.5), 1)
     sheet = Image.new("RGB", (columns * width, ceil(len(shown) / columns) * (ROW + TEXT)), "white")
     for number, clip in enumerate(shown):
@@ -63,7 +63,7 @@ def save_sheet(sheet: Image.Image, file: Path) -> None:
 def _width(clip: Clip) -> int:
     """Return the width of a frame on the sheet."""
     assert clip.bucket is not None
-    return min(round(ROW * clip.bucket.width / clip.bucket.height), WIDEST // SHEET_PICTURES)
+    return min(round(ROW * clip.bucket.width / clip.bucket.height), WIDEST // SHEET_IMAGES)
 
 
 def _strip(clip: Clip, column: int) -> Image.Image:
@@ -73,7 +73,7 @@ def _strip(clip: Clip, column: int) -> Image.Image:
     strip = Image.new("RGB", (column, ROW + TEXT), "white")
     height = round(width * bucket.height / bucket.width)
     for place, pixels in enumerate(clip.pictures):
-        trained = fit_picture(Image.fromarray(pixels), height=min(height, bucket.height), width=min(width, bucket.width))
+        trained = fit_image(Image.fromarray(pixels), height=min(height, bucket.height), width=min(width, bucket.width))
         strip.paste(trained.resize((width, height), Image.Resampling.NEAREST), (place * width, 0))
     draw = ImageDraw.Draw(strip)
     draw.text((2, ROW + 1), f"{clip.row.name}: {bucket.width}x{bucket.height}, {bucket.num_frames} frames", fill="#555555")

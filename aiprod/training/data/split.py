@@ -123,17 +123,17 @@ class _Writer:
         shown = (piece.frames[bisect_right(times, times[0] + (number + 0.49) / rate) - 1] for number in range(count))
         frames = (_without_bars(self._scenes.read(frame), bars) for frame in shown)
         with replacing(file) as partial:
-            write_planes(frames, partial, rate=rate, sound=self._sound(start=times[0], seconds=float(count / rate)))
+            write_planes(frames, partial, rate=rate, sound=self._audio(start=times[0], seconds=float(count / rate)))
 
     def _bars_of(self, piece: Piece) -> Bars:
         frames = piece.frames[:: ceil(len(piece.frames) / LOOKED_AT)]
         bars = find_bars(np.max([self._scenes.read(frame)[0] for frame in frames], axis=0), black=BLACK)
         return Bars(*(lines + lines % 2 for lines in bars))  # colour has half the lines
 
-    def _sound(self, *, start: float, seconds: float) -> Waveform | None:
+    def _audio(self, *, start: float, seconds: float) -> Waveform | None:
         blocks = [block for block in self._blocks if block.start < start + seconds and block.start + block.seconds > start]
         try:
-            samples = self._archive.cut_sound(blocks, start=start, seconds=seconds) if blocks else None
+            samples = self._archive.cut_audio(blocks, start=start, seconds=seconds) if blocks else None
         except InvalidMediaError:
             self._note(f"the clip at {start:.2f} s is silent, as its channels or its sample rate change")
             return None

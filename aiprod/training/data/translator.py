@@ -43,20 +43,20 @@ def untranslated(rows: Sequence[Row], wanted: Sequence[str]) -> list[Row]:
 
 def translate_captions(rows: Sequence[Row], captioner: Captioner, *, wanted: Sequence[str], watch: Callable[[int], None]) -> dict[str, str]:
     """Add the languages that each clip lacks. Return, by the names of clips, why some still lack one."""
-    faults: dict[str, str] = {}
+    errors: dict[str, str] = {}
 
     def translate(row: Row) -> None:
         for language in wanted:
             try:
                 _add_language(row, language, captioner)
             except (AiprodError, OSError) as error:
-                faults[row.name] = readable(str(error))
+                errors[row.name] = readable(str(error))
 
     with prefetching(translate, rows, threads=captioner.at_once) as coming:
         for done, (_, translated) in enumerate(coming, 1):
             translated.result()
             watch(done)
-    return faults
+    return errors
 
 
 def _add_language(row: Row, language: str, captioner: Captioner) -> None:

@@ -10,7 +10,7 @@ from aiprod_components.devices.cores import usable_cores
 from aiprod_components.errors import InvalidRequestError
 
 
-def device_fault(name: object, *, gpu_is_elsewhere: bool = False) -> str | None:
+def device_error(name: object, *, gpu_is_elsewhere: bool = False) -> str | None:
     """Return why nothing can be trained on this device here, or None. With `gpu_is_elsewhere`, a machine without GPUs may name one."""
     try:
         device = torch.device(name) if isinstance(name, str) else None
@@ -29,11 +29,11 @@ def device_fault(name: object, *, gpu_is_elsewhere: bool = False) -> str | None:
 
 
 def check_device(name: object, *, gpu_is_elsewhere: bool = False) -> None:
-    """Raise InvalidRequestError, naming the devices that there are, where `device_fault` finds a fault."""
-    if fault := device_fault(name, gpu_is_elsewhere=gpu_is_elsewhere):
+    """Raise InvalidRequestError, naming the devices that there are, where `device_error` finds a fault."""
+    if error := device_error(name, gpu_is_elsewhere=gpu_is_elsewhere):
         found = torch.accelerator.current_accelerator(check_available=True)
         other = "use device=cuda where torch finds a GPU" if found is None else f"device={found.type}"
-        raise InvalidRequestError(f"{fault}; add device=cpu, or {other}", field="device")
+        raise InvalidRequestError(f"{error}; add device=cpu, or {other}", field="device")
 
 
 def machine_defaults(wishes: Mapping[str, Any]) -> dict[str, Any]:

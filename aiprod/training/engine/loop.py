@@ -45,7 +45,7 @@ from aiprod.training.engine.ranks import (
     wait_for_all,
     without_shards,
 )
-from aiprod.training.engine.skipped_steps import Fault, SkippedSteps
+from aiprod.training.engine.skipped_steps import SkippedSteps, SkipReason
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.files.user_files import write_file
 from aiprod_components.files.written_values import Strict
@@ -153,7 +153,7 @@ class Loop:
             began = time.monotonic()
             outcome = self._take_step()
             self.step += 1
-            if isinstance(outcome, Fault):
+            if isinstance(outcome, SkipReason):
                 self._append({"skipped": outcome.reason, "clips": outcome.clips})
                 self.observer.warn(skipped.add(self.step, outcome))
             else:
@@ -168,7 +168,7 @@ class Loop:
                 saved, self.saved_step = time.monotonic(), self.step
             watch(self.step, figures)
 
-    def _take_step(self) -> Figures | Fault:
+    def _take_step(self) -> Figures | SkipReason:
         batches = from_all_ranks(self._accumulate())
         if self.masters is not None:
             self.masters.collect()
@@ -176,9 +176,9 @@ class Loop:
             if parameter.requires_grad and parameter.grad is None:
                 parameter.grad = torch.zeros_like(parameter)
         norm = gathered(nn.utils.get_total_norm([parameter.grad for parameter in self._optimized if parameter.grad is not None]))
-        if (fault := _find_fault(batches, norm)) is not None:
+        if (error := _find_error(batches, norm)) is not None:
             self.optimizer.zero_grad()
-            return fault
+            return error
         nn.utils.clip_grads_with_norm_(self._optimized, self.schedule.gradient_clip, norm)
         rate = self.schedule.rate_at(self.step)
         for group in self.optimizer.param_groups:
@@ -322,13 +322,13 @@ def _read_batch(loss: Loss) -> _Batch:
     return _Batch(figures, loss.clips, None if loss.value.isfinite() else "its loss is not finite")
 
 
-def _find_fault(batches: Sequence[_Batch], norm: Tensor) -> Fault | None:
+def _find_error(batches: Sequence[_Batch], norm: Tensor) -> SkipReason | None:
     faulty = [batch for batch in batches if batch.fault is not None]
     if not faulty and norm.isfinite():
         return None
     clips = tuple(dict.fromkeys(clip for batch in faulty or batches for clip in batch.clips))
     reason = next((batch.fault for batch in faulty), None) or "its gradient is not finite"
-    return Fault(reason, clips, is_unread=any(batch.is_unread for batch in faulty))
+    return SkipReason(reason, clips, is_unread=any(batch.is_unread for batch in faulty))
 
 
 def _means(figures: Sequence[Figures]) -> Figures:

@@ -22,8 +22,8 @@ def fastest_dtype(device: str) -> torch.dtype:
 def check_precision(precision: str, *, device: str, way_out: str = "leave it out, or write precision=float32") -> None:
     """Raise InvalidRequestError for bfloat16 on a card that lacks it."""
     if precision == "bfloat16" and lacks_bfloat16(device):
-        card = torch.cuda.get_device_name(device)
-        raise InvalidRequestError(f"precision is bfloat16, which the {card} lacks; {way_out}", field="precision")
+        gpu = torch.cuda.get_device_name(device)
+        raise InvalidRequestError(f"precision is bfloat16, which the {gpu} lacks; {way_out}", field="precision")
 
 
 @cache

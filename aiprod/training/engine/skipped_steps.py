@@ -7,11 +7,11 @@ from typing import NamedTuple
 from aiprod_components.errors import InvalidMediaError, NumericalError
 
 WINDOW = 100  # steps
-MOST_SHARE = 0.2  # of them that may be skipped
-MOST_NAMED = 16  # clips
+MAX_SHARE = 0.2  # of them that may be skipped
+MAX_NAMED = 16  # clips
 
 
-class Fault(NamedTuple):
+class SkipReason(NamedTuple):
     """Why a step changes no weights, and the clips that may be the cause. `is_unread`: one could not be decoded."""
 
     reason: str
@@ -23,22 +23,22 @@ class SkippedSteps:
     """Counts the skipped steps of a run of so many `steps`."""
 
     def __init__(self, steps: int) -> None:
-        self._most = min(max(int(MOST_SHARE * min(steps, WINDOW)), 1), steps - 1)
-        self._recent = deque[tuple[int, Fault]]()
+        self._maximum = min(max(int(MAX_SHARE * min(steps, WINDOW)), 1), steps - 1)
+        self._recent = deque[tuple[int, SkipReason]]()
 
-    def add(self, step: int, fault: Fault) -> str:
+    def add(self, step: int, error: SkipReason) -> str:
         """Return the warning about a skipped step. When there were too many, raises InvalidMediaError or NumericalError."""
-        self._recent.append((step, fault))
+        self._recent.append((step, error))
         while self._recent[0][0] <= step - WINDOW:
             self._recent.popleft()
-        if len(self._recent) <= self._most:
-            return f"step {step} is skipped, since {fault.reason}{_listed('; its clips are', fault.clips)}"
-        if fault.is_unread:  # many batches are cut from one clip, so the run must go on without it
-            raise InvalidMediaError(fault.reason, field="data")
+        if len(self._recent) <= self._maximum:
+            return f"step {step} is skipped, since {error.reason}{_listed('; its clips are', error.clips)}"
+        if error.is_unread:  # many batches are cut from one clip, so the run must go on without it
+            raise InvalidMediaError(error.reason, field="data")
         counts = Counter(clip for _, each in self._recent for clip in each.clips)
         clips = _listed("; their clips, the most frequent first, are", (clip for clip, _ in counts.most_common()))
         raise NumericalError(
-            f"{len(self._recent)} of the steps {self._recent[0][0]} to {step} were skipped, the last since {fault.reason}{clips}. "
+            f"{len(self._recent)} of the steps {self._recent[0][0]} to {step} were skipped, the last since {error.reason}{clips}. "
             "Take away clips that recur, or lower the learning_rate, and repeat the command: it resumes from the last checkpoint",
             field="data",
         )
@@ -46,5 +46,5 @@ class SkippedSteps:
 
 def _listed(beginning: str, clips: Iterable[str]) -> str:
     names = list(clips)
-    more = f" and {len(names) - MOST_NAMED} more" if len(names) > MOST_NAMED else ""
-    return f"{beginning} {', '.join(names[:MOST_NAMED])}{more}" if names else ""
+    more = f" and {len(names) - MAX_NAMED} more" if len(names) > MAX_NAMED else ""
+    return f"{beginning} {', '.join(names[:MAX_NAMED])}{more}" if names else ""

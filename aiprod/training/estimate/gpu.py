@@ -6,7 +6,7 @@ from math import nan
 
 import torch
 
-from aiprod.capacity.gpus import OLDER_CARDS, CardKind, find_card
+from aiprod.capacity.gpus import OLDER_GPUS, GPUKind, find_gpu
 from aiprod.training.engine.precision import lacks_bfloat16
 from aiprod.training.finetune.estimate import REACHED, free_memory, measured_speed
 from aiprod.training.pretrain.recipe import ModelRecipe
@@ -23,7 +23,7 @@ class Target:
 
     name: str
     room: float | None
-    sheet: CardKind | None = None
+    sheet: GPUKind | None = None
     measured: str | None = None
     has_bfloat16: bool = True
     workers: int = 1  # each with such a device
@@ -48,9 +48,9 @@ def target_of(recipe: ModelRecipe, *, workers: int = 1) -> Target:
 def _device_of(recipe: ModelRecipe) -> Target:
     wished = None if recipe.memory is None else _room(recipe.memory)
     if recipe.card is not None:
-        card = find_card(recipe.card, also=OLDER_CARDS)
-        sheet = card if card.tflops and card.measured is None else None
-        return Target(card.name, _room(recipe.memory or card.nominal_gb), sheet, has_bfloat16=card.has_bfloat16)
+        gpu = find_gpu(recipe.card, also=OLDER_GPUS)
+        sheet = gpu if gpu.tflops and gpu.measured is None else None
+        return Target(gpu.name, _room(recipe.memory or gpu.nominal_gb), sheet, has_bfloat16=gpu.has_bfloat16)
     kind = torch.device(recipe.device).type
     if kind == "cpu" and wished is None:
         return Target("this CPU", None, measured="cpu")
@@ -62,8 +62,8 @@ def _device_of(recipe: ModelRecipe) -> Target:
     room = free / MARGIN if wished is None else min(free / MARGIN, wished)  # CUDA has taken its own share by now
     here = Target(name, room, measured=recipe.device, has_bfloat16=not lacks_bfloat16(recipe.device))
     with suppress(InvalidRequestError):
-        if (card := find_card(name, also=OLDER_CARDS)).tflops:
-            return replace(here, sheet=card)
+        if (gpu := find_gpu(name, also=OLDER_GPUS)).tflops:
+            return replace(here, sheet=gpu)
     return here
 
 

@@ -16,7 +16,7 @@ from aiprod.training.data.cache import default_facts
 from aiprod.training.data.entries import read_entry, save_whole
 from aiprod.training.data.inspection import look_at
 from aiprod.training.objectives.backbones import GRID
-from aiprod.training.pretrain.audio import SoundStore
+from aiprod.training.pretrain.audio import AudioStore
 from aiprod.training.pretrain.encoded import HALF, seen_as
 from aiprod.training.pretrain.footage import Footage, Span
 from aiprod.training.pretrain.pixels import FrameReader
@@ -94,7 +94,7 @@ def _time_clip(recipe: ModelRecipe, spans: Sequence[Span], meter: "_Meter", *, s
             seen_as(view, frames)
     if first.has_sound:
         with meter.timing("sound", spans):
-            SoundStore(scratch, recipe.sized.audio_vae.sample_rate).add(spans, watch=lambda done: None, warn=lambda text: None)
+            AudioStore(scratch, recipe.sized.audio_vae.sample_rate).add(spans, watch=lambda done: None, warn=lambda text: None)
     _, length, height, width = GRID.shape_of(first.video)
     latents = torch.zeros(recipe.sized.vae.latent_channels, length, height // 2, width // 2, dtype=torch.float16)
     with meter.timing("storing", [first]):

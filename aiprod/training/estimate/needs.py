@@ -175,11 +175,11 @@ class RunNeeds:
         with_stills = amount.spans + 4 * self._subset("refiner", size.full_spans)
         controls = sum(self._subset(part, size.spans_of(part)) for part in WITH_OWN_VIEW if part in recipe.parts)
         lessons = self._trajectories * len(size.model.distilled_sigmas)
-        sounds = amount.heard * recipe.video.seconds * size.audio_vae.sample_rate * 2 * HALF_NUMBER
+        audios = amount.heard * recipe.video.seconds * size.audio_vae.sample_rate * 2 * HALF_NUMBER
         denoiser = FLOAT * self.steps["simple"].trained
         return {
             "latents": frame * (with_stills * (frames + KEYFRAMES) + (controls + lessons) * frames),
-            "captions and sounds": amount.captions * CAPTION_TOKENS * TEXT_ENCODER.hidden * FLOAT + sounds,
+            "captions and sounds": amount.captions * CAPTION_TOKENS * TEXT_ENCODER.hidden * FLOAT + audios,
             "checkpoints": KEPT * max(step.checkpoint for step in self.steps.values()),
             # Each part keeps its own, and the model's folder has the last ones.
             "weights": FLOAT * sum(step.trained for step in self.steps.values()) + 1.5 * denoiser + 3 * TEXT_BYTES,
@@ -270,7 +270,7 @@ class RunNeeds:
     def _preparing(self, part: str) -> Time:
         size, settings = self.recipe.sized, self.recipe.parts[part]
         if part == "vae":  # two passes fit its linear code, and one finds its statistics
-            fitted, measured = (min(most, settings.steps * settings.batch) for most in (FITTED_WINDOWS, STATISTICS_WINDOWS))
+            fitted, measured = (min(maximum, settings.steps * settings.batch) for maximum in (FITTED_WINDOWS, STATISTICS_WINDOWS))
             windows = (fitted, fitted, STATISTICS_STRIDE * measured)
             once = self.amount.spans if self._all_stay_decoded else 0
             return self._decoding(once + sum(self._decoded(each, FITTED_WINDOWS_A_SPAN) for each in windows))

@@ -11,9 +11,9 @@ from aiprod_components.models.aiprod_v2.audio_stream import RASTER
 from aiprod_components.models.aiprod_v2.linear_code import AROUND
 from aiprod_components.models.aiprod_v2.video_vae import PixelFilter
 from aiprod_components.models.configs import (
+    AudioStreamConfig,
     AudioVAEConfig,
     BackboneConfig,
-    SoundStreamConfig,
     UpsamplerConfig,
     VideoVAEConfig,
     VocoderConfig,
@@ -170,9 +170,9 @@ def lora_weights(config: BackboneConfig, *, rank: int, with_convolutions: bool) 
     return rank * config.width * sides
 
 
-def bridge_weights(config: SoundStreamConfig) -> tuple[int, int]:
+def bridge_weights(config: AudioStreamConfig) -> tuple[int, int]:
     """Count the weights by which the sound looks, and those by which the pictures listen."""
-    pictures, sound, inner = config.video_width, config.sound.width, config.bridge_width
-    look = inner // 4 * (pictures + 3 * RASTER**2 * inner) + 2 * inner * (inner + sound)
-    listen = inner * (7 * sound + pictures)
+    images, audio, inner = config.video_width, config.sound.width, config.bridge_width
+    look = inner // 4 * (images + 3 * RASTER**2 * inner) + 2 * inner * (inner + audio)
+    listen = inner * (7 * audio + images)
     return config.sound.attention_blocks * look, config.sound.attention_blocks * listen

@@ -34,7 +34,7 @@ LONGEST_UNSAVED = 4 * 3600  # seconds
 SCALES = (1e-6, 1e6)  # between which the factor of the default steps is sought
 HALVINGS = 16
 UNSCALED = ("preview",)  # more batches than the default do not improve its least squares
-ABOUT_THE_CARD = {"card", "memory", "time", "device"}  # wishes for which memory settings are chosen anew, and not only tightened
+ABOUT_THE_GPU = {"card", "memory", "time", "device"}  # wishes for which memory settings are chosen anew, and not only tightened
 
 
 def fit_recipe(recipe: ModelRecipe, footage: Footage | None, wishes: Mapping[str, Any], *, workers: int = 1) -> ModelRecipe:
@@ -88,7 +88,7 @@ class _Planner:
     def with_saving(self, recipe: ModelRecipe) -> ModelRecipe:
         """Save more rarely where a checkpoint takes long. A run that goes on keeps its own pause."""
         is_chosen = recipe.save_every_seconds != ModelRecipe.model_fields["save_every_seconds"].default
-        if "save_every_seconds" in self.wishes or (is_chosen and not ABOUT_THE_CARD & self.wishes.keys()):
+        if "save_every_seconds" in self.wishes or (is_chosen and not ABOUT_THE_GPU & self.wishes.keys()):
             return recipe
         needs = self._needs(recipe) if self.target.is_timed else RunNeeds.of(recipe, self.footage, speed=inf)
         minutes = ceil(needs.checkpoint_seconds("simple") / SAVING_SHARE / 60)
@@ -141,7 +141,7 @@ class _Planner:
         room = self.target.room
         if room is None:
             return recipe
-        is_anew = bool(ABOUT_THE_CARD & self.wishes.keys())
+        is_anew = bool(ABOUT_THE_GPU & self.wishes.keys())
 
         def values(name: str) -> list[bool]:
             own = getattr(recipe, name)

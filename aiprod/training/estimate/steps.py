@@ -19,10 +19,10 @@ from aiprod.training.estimate.networks import (
     vae_layers,
     vocoder_layers,
 )
-from aiprod.training.objectives.audio_stream import SOUNDS_PER_CLIP
+from aiprod.training.objectives.audio_stream import AUDIOS_PER_CLIP
 from aiprod.training.objectives.backbones import GRID
-from aiprod.training.objectives.flow import MOST_STILLS
-from aiprod.training.pretrain.part_objectives import FULL_TOKENS, SOUND_LATENTS
+from aiprod.training.objectives.flow import MAX_STILLS
+from aiprod.training.pretrain.part_objectives import AUDIO_LATENTS, FULL_TOKENS
 from aiprod.training.pretrain.part_recipes import GIVEN, tiny_decoder_config
 from aiprod.training.pretrain.parts import CAMERAS, OPTIONAL_CONTROLS, PHASES
 from aiprod.training.pretrain.recipe import ModelRecipe
@@ -197,11 +197,11 @@ def _numbers(layers: Layers) -> float:
 
 
 def _audio_vae(recipe: ModelRecipe, part: str) -> Work:
-    return _plain(recipe, part, audio_vae_layers(recipe.sized.audio_vae, latents=SOUND_LATENTS, number=_number(recipe)))
+    return _plain(recipe, part, audio_vae_layers(recipe.sized.audio_vae, latents=AUDIO_LATENTS, number=_number(recipe)))
 
 
 def _vocoder(recipe: ModelRecipe, part: str) -> Work:
-    frames = SOUND_LATENTS * 2**recipe.sized.audio_vae.halvings
+    frames = AUDIO_LATENTS * 2**recipe.sized.audio_vae.halvings
     return _plain(recipe, part, vocoder_layers(recipe.sized.vocoder, frames=frames, number=_number(recipe)))
 
 
@@ -238,8 +238,8 @@ def _backbone(
 def _with_stills(recipe: ModelRecipe, *, is_half: bool, rows: int, lora: int | None = None) -> Batch:
     """Count a batch of the denoiser, to some of which keyframes are appended."""
     config, latents = recipe.sized.backbone, latents_of(recipe, is_half=is_half)
-    usual = _backbone(recipe, config, latents, rows=rows, guides=GIVEN.stills * (1 + MOST_STILLS) / 2, lora=lora)
-    return usual.mixed(_backbone(recipe, config, latents, rows=rows, guides=MOST_STILLS, lora=lora), share=0)
+    usual = _backbone(recipe, config, latents, rows=rows, guides=GIVEN.stills * (1 + MAX_STILLS) / 2, lora=lora)
+    return usual.mixed(_backbone(recipe, config, latents, rows=rows, guides=MAX_STILLS, lora=lora), share=0)
 
 
 def _denoiser_weights(recipe: ModelRecipe) -> float:
@@ -282,7 +282,7 @@ def _camera(recipe: ModelRecipe, part: str) -> Work:
     return Work(_with_stills(recipe, is_half=True, rows=recipe.parts[part].rows, lora=lora), lora, _denoiser_weights(recipe))
 
 
-def _sound(recipe: ModelRecipe, part: str) -> Work:
+def _audio(recipe: ModelRecipe, part: str) -> Work:
     """The sound learns beside a pass of the pictures without gradients. Listening needs gradients through both."""
     size, rows, stream = recipe.sized, recipe.parts[part].rows, recipe.sized.sound_stream
     latents, heard = latents_of(recipe, is_half=True), (round(recipe.video.seconds * size.audio_vae.latent_rate), 1, 1)
@@ -293,20 +293,20 @@ def _sound(recipe: ModelRecipe, part: str) -> Work:
     bridges = stream.sound.attention_blocks
     if part == "listening":
         # Gradients end at the first bridge for the pictures, and at the second for the sound.
-        pictures = _backbone(recipe, replace(size.backbone, attention_blocks=bridges - 1), latents, rows=rows, lora=0)
-        sound = _backbone(recipe, replace(stream.sound, attention_blocks=max(bridges - 2, 0)), heard, rows=rows, lora=0)
-        kept = pictures.kept + sound.kept + unit * bridges * FLOAT + _narrowed(recipe, look + listen)
-        batch = replace(pictures, flops=pictures.flops + sound.flops, layers=pictures.layers + sound.layers, kept=kept)
+        images = _backbone(recipe, replace(size.backbone, attention_blocks=bridges - 1), latents, rows=rows, lora=0)
+        audio = _backbone(recipe, replace(stream.sound, attention_blocks=max(bridges - 2, 0)), heard, rows=rows, lora=0)
+        kept = images.kept + audio.kept + unit * bridges * FLOAT + _narrowed(recipe, look + listen)
+        batch = replace(images, flops=images.flops + audio.flops, layers=images.layers + audio.layers, kept=kept)
         return Work(batch, listen, frozen + own)
-    sound = _backbone(recipe, stream.sound, heard, rows=rows)
+    audio = _backbone(recipe, stream.sound, heard, rows=rows)
     watched = replace(size.backbone, convolution_blocks=0)
     tokens = _tokens(watched, latents)
     layers = backbone_layers(watched, tokens=tokens)
-    flops = rows * (layers.flops + attention_flops(watched, tokens=tokens)) + SOUNDS_PER_CLIP * sound.flops
+    flops = rows * (layers.flops + attention_flops(watched, tokens=tokens)) + AUDIOS_PER_CLIP * audio.flops
     seen = unit * bridges * FLOAT
-    following = SOUNDS_PER_CLIP * (sound.kept + unit * bridges * _number(recipe) + _narrowed(recipe, look))
+    following = AUDIOS_PER_CLIP * (audio.kept + unit * bridges * _number(recipe) + _narrowed(recipe, look))
     kept = seen + max(following, unit * WITHOUT_GRADIENTS)
-    return Work(Batch(rows, flops, layers.count + SOUNDS_PER_CLIP * sound.layers, kept, working=kept / 3), own, frozen + listen)
+    return Work(Batch(rows, flops, layers.count + AUDIOS_PER_CLIP * audio.layers, kept, working=kept / 3), own, frozen + listen)
 
 
 WORK: Mapping[str, Callable[[ModelRecipe, str], Work]] = {
@@ -320,8 +320,8 @@ WORK: Mapping[str, Callable[[ModelRecipe, str], Work]] = {
     "preview": _preview,
     "audio_vae": _audio_vae,
     "vocoder": _vocoder,
-    "sound": _sound,
-    "listening": _sound,
+    "sound": _audio,
+    "listening": _audio,
     "tiny_decoder": _tiny_decoder,
     **dict.fromkeys(OPTIONAL_CONTROLS, _control),
     **dict.fromkeys(CAMERAS, _camera),

@@ -25,7 +25,7 @@ from aiprod_components.lora.files import Lora, save_lora
 
 COMPONENT = "denoiser"
 PREFIX = "diffusion_model."  # ComfyUI and diffusers know the network by this name
-LEAST_EFFECT = 1e-4  # of what the network computes; below it nobody would see a difference
+MIN_EFFECT = 1e-4  # of what the network computes; below it nobody would see a difference
 
 Predict = Callable[[], Tensor]
 
@@ -42,7 +42,7 @@ def export_lora(adapters: Adapters, file: Path, *, expert: Expert[Family], refer
         save_lora(Lora(lora.name, renamed), partial, metadata=_metadata(expert, reference), prefix=PREFIX)
         _check_file(partial, lora, family=family)
         effect = _effect_of(family.load_lora(partial), adapters, predict)
-        if effect < LEAST_EFFECT:
+        if effect < MIN_EFFECT:
             raise NumericalError(
                 f"the LoRA changes nothing that could be seen (by {effect:.1e}); raise learning_rate or steps", field="learning_rate"
             )

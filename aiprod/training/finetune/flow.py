@@ -106,7 +106,7 @@ class Flow:
         generator = torch.Generator().manual_seed(rng.getrandbits(62))
         levels = self._levels(shape, examples, rng, generator)
         noise = torch.randn(shape, generator=generator)
-        sound_noise = self._sound_noise(examples, generator)
+        audio_noise = self._audio_noise(examples, generator)
         prompts = [self._prompt_for(example, rng) for example in examples]
         preserved = tuple(row for row, prompt in enumerate(prompts) if prompt.preserved)
         own = own_share(range(len(examples)))
@@ -116,12 +116,12 @@ class Flow:
             [prompts[row] for row in rows],
             levels=levels[rows],
             noise=noise[rows],
-            sound_noise=None if sound_noise is None else sound_noise[rows],
+            audio_noise=None if audio_noise is None else audio_noise[rows],
             compares=bool(preserved),
         )
         return Errors(tuple(example.name for example in examples), tuple(rows), each if own else each * 0, preserved)
 
-    def _sound_noise(self, examples: Sequence[Example], generator: torch.Generator) -> Float[Tensor, "B L C"] | None:
+    def _audio_noise(self, examples: Sequence[Example], generator: torch.Generator) -> Float[Tensor, "B L C"] | None:
         if examples[0].sound is None:
             return None
         return torch.randn(len(examples), self._grid.audio_tokens_of(examples[0].video), self._grid.channels, generator=generator)
@@ -144,46 +144,46 @@ class Flow:
         *,
         levels: Float[Tensor, "R 1 T H W"],
         noise: Float[Tensor, "R C T H W"],
-        sound_noise: Float[Tensor, "R L C"] | None,
+        audio_noise: Float[Tensor, "R L C"] | None,
         compares: bool,
     ) -> Float[Tensor, "R"]:
         """Return the error of each clip. If `compares`, some rank has a clip that is compared with the network without the LoRA."""
         clean = torch.cat([read_latents(example.latents, name=example.name) for example in examples]).float()
         noisy, texts = add_noise(clean, noise=noise, sigma=levels), [prompt.text for prompt in prompts]
-        target, sound = rearrange(noise - clean, "b c t h w -> b (t h w) c"), None
-        if sound_noise is not None:
-            clean_sound = _sounds(examples)
-            sound = clean_sound.lerp(sound_noise, reduce(levels, "b c t h w -> b 1 1", "max"))
-            target = torch.cat([target, sound_noise - clean_sound], dim=1)
-        velocity = self._predict(noisy, sound, levels, examples, texts)
+        target, audio = rearrange(noise - clean, "b c t h w -> b (t h w) c"), None
+        if audio_noise is not None:
+            clean_audio = _audios(examples)
+            audio = clean_audio.lerp(audio_noise, reduce(levels, "b c t h w -> b 1 1", "max"))
+            target = torch.cat([target, audio_noise - clean_audio], dim=1)
+        velocity = self._predict(noisy, audio, levels, examples, texts)
         target = target.to(velocity.device)
         weights = (levels > 0) * _masks(examples, like=levels) * weigh_changes(clean, self._recipe.stress)
         if compares and self._adapters is not None:
             preserved = [row for row, prompt in enumerate(prompts) if prompt.preserved]
             rows = preserved or [0]  # a network that is sharded is asked by all of them
             with torch.no_grad(), self._adapters.switched_off():
-                heard = None if sound is None else sound[rows]
+                heard = None if audio is None else audio[rows]
                 answers = self._predict(noisy[rows], heard, levels[rows], [examples[row] for row in rows], [texts[row] for row in rows])
             target[preserved] = answers[: len(preserved)].float()
             weights[preserved] = (levels[preserved] > 0).float()
         counted = rearrange(weights, "b 1 t h w -> b (t h w)").to(velocity.device)
-        of_video, of_sound = (velocity.float() - target).square().mean(dim=-1).tensor_split([counted.shape[1]], dim=1)
+        of_video, of_audio = (velocity.float() - target).square().mean(dim=-1).tensor_split([counted.shape[1]], dim=1)
         error = (of_video * counted).sum(dim=1) / counted.sum(dim=1).clamp(min=1e-6)
-        return error if sound is None else error + of_sound.mean(dim=1)
+        return error if audio is None else error + of_audio.mean(dim=1)
 
     def velocity_of(self, examples: Sequence[Example]) -> Float[Tensor, "B N C"]:
         """Return what the network answers halfway between these clips and noise: the same question every time."""
         clean = torch.cat([read_latents(example.latents, name=example.name) for example in examples]).float()
         generator = torch.Generator().manual_seed(0)
         noise, levels = torch.randn(clean.shape, generator=generator), torch.full_like(clean[:, :1], 0.5)
-        sound_noise = self._sound_noise(examples, generator)
-        sound = None if sound_noise is None else _sounds(examples).lerp(sound_noise, 0.5)
+        audio_noise = self._audio_noise(examples, generator)
+        audio = None if audio_noise is None else _audios(examples).lerp(audio_noise, 0.5)
         return self._predict(
-            add_noise(clean, noise=noise, sigma=levels), sound, levels, examples, [example.caption for example in examples]
+            add_noise(clean, noise=noise, sigma=levels), audio, levels, examples, [example.caption for example in examples]
         )
 
     def _predict(
-        self, noisy: Tensor, sound: Tensor | None, levels: Tensor, examples: Sequence[Example], captions: Sequence[str]
+        self, noisy: Tensor, audio: Tensor | None, levels: Tensor, examples: Sequence[Example], captions: Sequence[str]
     ) -> Float[Tensor, "B N C"]:
         return self._network.predict(
             noisy,
@@ -191,7 +191,7 @@ class Flow:
             prompts=[read_embeds(self._prompts[caption]) for caption in captions],
             video=examples[0].video,
             reference=_references(examples),
-            sound=sound,
+            sound=audio,
             given=_given(examples),
         )
 
@@ -220,8 +220,8 @@ def _logit_normal(normal: Tensor, *, mean: float, spread: float, bounds: tuple[f
     """Convert standard normal numbers to levels with normal log-odds. Within `bounds` the distribution keeps its shape."""
     if bounds == ALL_LEVELS:
         return torch.sigmoid(mean + spread * normal)
-    least, most = torch.special.ndtr((torch.tensor(bounds).double().logit() - mean) / spread)
-    within = torch.special.ndtri(least.lerp(most, torch.special.ndtr(normal.double())))
+    minimum, maximum = torch.special.ndtr((torch.tensor(bounds).double().logit() - mean) / spread)
+    within = torch.special.ndtri(minimum.lerp(maximum, torch.special.ndtr(normal.double())))
     return torch.sigmoid(mean + spread * within).float().clamp(*bounds)
 
 
@@ -235,7 +235,7 @@ def _references(examples: Sequence[Example]) -> Tensor | None:
     return torch.cat([read_latents(file, name=f"the reference of {name}") for file, name in files]).float() if files else None
 
 
-def _sounds(examples: Sequence[Example]) -> Float[Tensor, "B L C"]:
+def _audios(examples: Sequence[Example]) -> Float[Tensor, "B L C"]:
     return torch.cat([read_latents(each.sound, name=f"the sound of {each.name}") for each in examples if each.sound is not None]).float()
 
 

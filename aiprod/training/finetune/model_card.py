@@ -20,7 +20,7 @@ from aiprod_components.hub.catalogue import CATALOGUE
 from aiprod_components.hub.repositories import is_named
 
 NAMES = ("miniature", "aiprod", "ltx2", *CATALOGUE)  # of models, which say nothing about their user
-PICTURES = {"image": "--image first.png", "last_frame": "--last-frame last.png"}
+IMAGES = {"image": "--image first.png", "last_frame": "--last-frame last.png"}
 # The fields of the recipe that the model card shows. Others may name the user's folders.
 SHOWN = ("steps", "batch", "rank", "layers", "learning_rate", "caption_dropout", "seed")
 
@@ -47,12 +47,12 @@ def files_to_publish(run: Path, *, repository: str) -> dict[str, Path | bytes]:
     if not has_ended(recipe, family, folder=run):
         raise InvalidRequestError(f"{run} has not ended; go on with: aiprod train {run}", field="run")
     samples = list(_public_samples(recipe, family, run))
-    card = write_card(recipe, family, clips=len(used_in(run)), samples=samples, repository=repository)
+    card = write_model_card(recipe, family, clips=len(used_in(run)), samples=samples, repository=repository)
     shown = {f"{FOLDER}/{sample.video.name}": sample.video for sample in samples}
     return {CARD: card.encode(), **{file.name: file for file in files}, **shown}
 
 
-def write_card(recipe: TuningRecipe, family: Family, *, clips: int, samples: list[Sample], repository: str) -> str:
+def write_model_card(recipe: TuningRecipe, family: Family, *, clips: int, samples: list[Sample], repository: str) -> str:
     """Return the model card of a LoRA."""
     base, task = hooks_of(family).repository(family), "image-to-video" if family.required_fields else "text-to-video"
     names = {expert.lora_name(recipe.name): expert.noise for expert in experts_of(recipe, family)}
@@ -90,8 +90,8 @@ def options_for(recipe: TuningRecipe, family: Family) -> str:
         chosen = [f"--lora {recipe.name if others else first.lora_name(recipe.name)}"]
     else:
         chosen = [f"--pipeline ic_lora --control {recipe.name} --reference-video clip.mp4"]
-    pictures = [option for field, option in PICTURES.items() if field in family.required_fields]
-    return " ".join([*chosen, *pictures, f"--model {shlex.quote(recipe.model)}"])
+    images = [option for field, option in IMAGES.items() if field in family.required_fields]
+    return " ".join([*chosen, *images, f"--model {shlex.quote(recipe.model)}"])
 
 
 def _load_arguments(name: str, noise: str | None) -> str:

@@ -11,7 +11,7 @@ from torch import Tensor
 
 from aiprod_components.tensors import PromptEmbeds
 
-LEAST = 1e-3  # of the average energy: directions with less of it in known prompts are not told from those with none
+MINIMUM = 1e-3  # of the average energy: directions with less of it in known prompts are not told from those with none
 OF_THE_WORD = 1 / 12  # of the tokens, about as many as a short word has in a sentence
 REACH = 100.0  # how far the word's tokens lie along the direction; the further, the faster the word gets a meaning
 
@@ -23,7 +23,7 @@ def word_direction(told: Iterable[PromptEmbeds], known: Iterable[PromptEmbeds]) 
     """
     new, old = _tokens(told), _tokens(known)
     energy = old.T @ old / len(old)
-    whitened = torch.linalg.inv(torch.linalg.cholesky(energy + LEAST * energy.diagonal().mean() * torch.eye(len(energy)).double()))
+    whitened = torch.linalg.inv(torch.linalg.cholesky(energy + MINIMUM * energy.diagonal().mean() * torch.eye(len(energy)).double()))
     _, vectors = torch.linalg.eigh(whitened @ (new.T @ new / len(new)) @ whitened.T)
     direction = vectors[:, -1:].T @ whitened
     of_the_word = (new @ direction.T).abs().flatten().topk(max(round(OF_THE_WORD * len(new)), 1)).values

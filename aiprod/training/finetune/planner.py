@@ -9,11 +9,11 @@ from pathlib import Path
 from typing import Any
 
 from aiprod.training.data.buckets import frames_at, trained_shape
-from aiprod.training.data.check import Clip, trains_sound, warn_of
+from aiprod.training.data.check import Clip, trains_audio, warn_of
 from aiprod.training.data.split import SHORTEST
 from aiprod.training.engine import checkpoints, starts
 from aiprod.training.engine.checkpoints import saved_step
-from aiprod.training.engine.devices import check_device, device_fault, machine_defaults
+from aiprod.training.engine.devices import check_device, device_error, machine_defaults
 from aiprod.training.engine.loop import LOG
 from aiprod.training.engine.precision import check_precision
 from aiprod.training.engine.starts import check_own_folder, check_same_dataset, is_run
@@ -55,7 +55,7 @@ SAMPLINGS = 4  # of a run, beside the one before it begins
 PRESERVED, FIRST_FRAMES = 0.2, 0.1
 LOOKED_AT, GLANCE = 3, VideoShape(1, 64, 64, 16.0)  # clips, and the size at which their first frames are
 SPLIT_SECONDS = 5.5  # a clip of `aiprod data split` is shorter, unless --longest is raised
-SOUND_LAYERS = {"sound", "both"}  # groups with layers that learn from sound alone
+AUDIO_LAYERS = {"sound", "both"}  # groups with layers that learn from sound alone
 
 
 @dataclass(frozen=True)
@@ -141,7 +141,7 @@ def plan_run(
         )
     check_folder(folder, names=_names_written(recipe, family), field="folder")
     clips = check_dataset(recipe, family, watcher, folder=folder)
-    recipe = _with_sound(recipe, wishes, clips)
+    recipe = _with_audio(recipe, wishes, clips)
     if recipe.from_lora:
         recipe = with_room(recipe, family, wished=wishes)
     if "num_frames" not in wishes.get("size", {}) and (shorter := _shortened(recipe, family, clips, workers=workers)):
@@ -230,7 +230,7 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
         "learning_rate": suited.learning_rate * (FULL_RATE if wishes.get("kind") == "full" else 1),
         "rank": suited.rank,
         "layers": list(hooks.layers)[:3],
-        "sound": trains_sound(family),  # until the clips are heard
+        "sound": trains_audio(family),  # until the clips are heard
         "checkpointing": suited.checkpointing,
         "optimizer": "muon" if suited.uses_muon and kind != "full" else "adamw8bit" if has_small_optimizer else "adamw",
         "directory": str(Path.cwd()),
@@ -268,7 +268,7 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
 def _check_options(recipe: TuningRecipe, family: Family) -> None:
     """Raise InvalidRequestError for options that the family lacks, or that contradict each other."""
     hooks = hooks_of(family)
-    offered = {"sound": trains_sound(family), "stored_as": hooks.offloads, "trained_as": hooks.offloads}
+    offered = {"sound": trains_audio(family), "stored_as": hooks.offloads, "trained_as": hooks.offloads}
     offered["offloaded"] = hooks.offloads or recipe.kind == "full"
     for name, is_offered in offered.items():
         if getattr(recipe, name) and not is_offered:
@@ -296,7 +296,7 @@ def _check_options(recipe: TuningRecipe, family: Family) -> None:
         usable = ", ".join(name for name in known if name not in NOT_FROM_TEXT)
         message = f"samples.pipeline {recipe.samples.pipeline!r} is none of {family.name}; there are {usable}"
         raise InvalidRequestError(message, field="samples.pipeline")
-    if trains_sound(family) and not recipe.sound and SOUND_LAYERS & set(recipe.layers):
+    if trains_audio(family) and not recipe.sound and AUDIO_LAYERS & set(recipe.layers):
         raise InvalidRequestError("the layers of the sound learn nothing with sound=false; choose layers=video", field="layers")
 
 
@@ -305,8 +305,8 @@ def _check_machine(recipe: TuningRecipe, *, workers: int, begun_in: Path | None 
     elsewhere = recipe.memory is not None or workers > 1  # a plan for another machine's GPU, or for those of a cluster
     if begun_in is None:
         check_device(recipe.device, gpu_is_elsewhere=elsewhere)
-    elif fault := device_fault(recipe.device, gpu_is_elsewhere=elsewhere):
-        raise InvalidRequestError(f"{fault}, with which {begun_in} was begun; add another, such as device=cpu", field="device")
+    elif error := device_error(recipe.device, gpu_is_elsewhere=elsewhere):
+        raise InvalidRequestError(f"{error}, with which {begun_in} was begun; add another, such as device=cpu", field="device")
     if begun_in is None and workers == 1:  # a begun run may go on in an emulated type, and workers have GPUs of their own
         check_precision(recipe.precision, device=recipe.device)
     if recipe.optimizer == "adamw8bit" and find_spec("bitsandbytes") is None:
@@ -316,11 +316,11 @@ def _check_machine(recipe: TuningRecipe, *, workers: int, begun_in: Path | None 
         )
 
 
-def _with_sound(recipe: TuningRecipe, wishes: Mapping[str, Any], clips: Sequence[Clip]) -> TuningRecipe:
+def _with_audio(recipe: TuningRecipe, wishes: Mapping[str, Any], clips: Sequence[Clip]) -> TuningRecipe:
     """Train sound and its layers where clips have some. Raises InvalidRequestError when that was wished, and none has."""
     if any(clip.with_sound for clip in clips):
         return recipe if "layers" in wishes else recipe.model_copy(update={"layers": ("both",)})
-    if recipe.sound and ("sound" in wishes or SOUND_LAYERS & set(recipe.layers)):
+    if recipe.sound and ("sound" in wishes or AUDIO_LAYERS & set(recipe.layers)):
         raise InvalidRequestError(
             f"{recipe.data}: no clip has sound to train; leave out sound and layers, or see why with "
             f"`aiprod data check --model {recipe.model}`",
@@ -407,12 +407,12 @@ def fit_memory(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, w
     for way, need in zip(ways, needs, strict=True):
         if not limits or need.memory <= min(limits):
             return way, need
-    least = min(need.memory for need in needs)
+    minimum = min(need.memory for need in needs)
     of_weights = "share the weights among more --workers, leave --full out, or " if recipe.kind == "full" else ""
     if recipe.kind == "full" and not recipe.offloaded:
         of_weights = f"keep the optimizer in RAM with offloaded=true, {of_weights}"
     raise InvalidRequestError(
-        f"the run needs about {least / 1e9:.3g} GB on {recipe.device}, and may use {min(limits) / 1e9:.3g} GB; {of_weights}lower "
+        f"the run needs about {minimum / 1e9:.3g} GB on {recipe.device}, and may use {min(limits) / 1e9:.3g} GB; {of_weights}lower "
         "size.num_frames, size.width and size.height, or batch (accumulation makes up for that)",
         field="size",
     )

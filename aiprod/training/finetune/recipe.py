@@ -224,8 +224,8 @@ def is_same_place(one: str | None, other: str | None) -> bool:
 
 def validate_recipe(content: dict[str, Any]) -> TuningRecipe:
     """Return the recipe with these fields. Raises InvalidRequestError naming field, value and way out."""
-    if faults := correct(content, TuningRecipe):
-        field, message = describe(content, faults[0], TuningRecipe)
+    if errors := correct(content, TuningRecipe):
+        field, message = describe(content, errors[0], TuningRecipe)
         raise InvalidRequestError(message, field=field)
     return TuningRecipe.model_validate(content)
 

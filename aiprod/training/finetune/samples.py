@@ -128,14 +128,14 @@ class Sampler:
             assert example.follows is not None
             shown = {"footage": Footage(example.follows.read_bytes())}
             return record | {"height": 2 * video.height, "width": 2 * video.width, "reference_video": shown, "control": loras[0]}
-        record |= {"height": video.height, "width": video.width, "pipeline": self._pipeline, **self._pictures(example)}
+        record |= {"height": video.height, "width": video.width, "pipeline": self._pipeline, **self._images(example)}
         if video.num_frames == 1:
             record["output_format"] = "mp4"  # as the report shows it
         if self._steps is not None:
             record["num_inference_steps"] = self._steps
         return record | {"loras": [{"name": name, "scale": 1.0} for name in loras]} if loras else record
 
-    def _pictures(self, example: Example) -> dict[str, Any]:
+    def _images(self, example: Example) -> dict[str, Any]:
         """Return the frames of a clip without which the model makes nothing, as fields of a request."""
         if not (needed := self._family.required_fields):
             return {}

@@ -22,8 +22,8 @@ def track_of(clip: Clip, thing: int = 0) -> Track:
 
 def _flow(clip: Clip, frame_rate: float) -> UInt8[Tensor, "1 T H W 3"]:
     """Like pipeline `optical_flow`: the last frame repeats the one before."""
-    pictures = draw_flow(clip.flow, frame_rate=frame_rate)
-    return CONTROLS["flow"](torch.cat([pictures, pictures[:, -1:]], dim=1))
+    images = draw_flow(clip.flow, frame_rate=frame_rate)
+    return CONTROLS["flow"](torch.cat([images, images[:, -1:]], dim=1))
 
 
 def _tracks(clip: Clip, frame_rate: float) -> UInt8[Tensor, "1 T H W 3"]:

@@ -4,7 +4,7 @@ import json
 from dataclasses import replace
 from typing import NotRequired, TypedDict
 
-from aiprod.training.miniature.world.audio import render_sound
+from aiprod.training.miniature.world.audio import render_audio
 from aiprod.training.miniature.world.render import render_frames, render_stills
 from aiprod.training.miniature.world.scenes import Scene, Thing
 from aiprod_components.media.output.encode import encode_chunks, encode_still
@@ -13,7 +13,7 @@ from deployments.api.playground import STATIC
 
 FOLDER = STATIC / "samples"
 FRAMES, RATE, SAMPLE_RATE = 33, 16.0, 48_000
-PICTURE_SIDE, CLIP_SIDE = 512, 256
+IMAGE_SIDE, CLIP_SIDE = 512, 256
 RETAKE_SIDE = 96  # a retake has its clip's size, and the miniature's outlines are cleanest at this one
 
 
@@ -43,7 +43,7 @@ def make_files() -> dict[str, bytes]:
     ball = Thing("ball", "orange", "big", "moves right", "slowly", start=(-0.15, 0.0))
     moving = Scene((ball,), "navy")
     pink = Scene((replace(ball, colour="pink"),), "teal")
-    left, right = render_stills([moving], seconds=[0, (FRAMES - 1) / RATE], height=PICTURE_SIDE, width=PICTURE_SIDE)[0]
+    left, right = render_stills([moving], seconds=[0, (FRAMES - 1) / RATE], height=IMAGE_SIDE, width=IMAGE_SIDE)[0]
     return {
         "tasks.js": TABLE.encode(),
         "ball-left.png": encode_still(left, format="png"),
@@ -58,8 +58,8 @@ def _film(scene: Scene, *, side: int, has_audio: bool = True) -> bytes:
     frames = render_frames([scene], num_frames=FRAMES, height=side, width=side, frame_rate=RATE)
     if not has_audio:
         return encode_chunks([frames], frame_rate=RATE)
-    sound = render_sound(scene, num_samples=round(FRAMES / RATE * SAMPLE_RATE), sample_rate=SAMPLE_RATE)
-    return encode_chunks([frames], frame_rate=RATE, sound=Waveform(sound[None], SAMPLE_RATE))
+    audio = render_audio(scene, num_samples=round(FRAMES / RATE * SAMPLE_RATE), sample_rate=SAMPLE_RATE)
+    return encode_chunks([frames], frame_rate=RATE, sound=Waveform(audio[None], SAMPLE_RATE))
 
 
 if __name__ == "__main__":

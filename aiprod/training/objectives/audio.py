@@ -16,7 +16,7 @@ from aiprod_components.models.aiprod_v2.vocoder import FAINTEST, Vocoder
 from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.configs import AudioVAEConfig, VocoderConfig
 
-LEAST_DEVIATION = 1e-3  # of a channel that the sounds never use
+MIN_DEVIATION = 1e-3  # of a channel that the sounds never use
 
 
 class AudioVAERecipe(BaseRecipe):
@@ -52,7 +52,7 @@ class AudioVAEObjective(Objective[AudioVAERecipe, AudioVAE]):
         return self._errors(self._spectrogram(self.source.draw(step, self.rng(step))), seed=step)
 
     def held_out(self) -> dict[str, Tensor]:
-        errors = mean_figures(self._errors(self._spectrogram(sounds), seed=0) for sounds in self.source.held_out())
+        errors = mean_figures(self._errors(self._spectrogram(audios), seed=0) for audios in self.source.held_out())
         return {"held_out": errors["loss"]} if errors else {}
 
     def finish(self) -> None:
@@ -62,7 +62,7 @@ class AudioVAEObjective(Objective[AudioVAERecipe, AudioVAE]):
             batches = (self._spectrogram(self.source.draw(number, self.rng(number))) for number in numbers)
             latents = torch.cat([self.model.posterior(batch)[0] for batch in batches])
             self.model.mean.copy_(latents.mean(dim=(0, 2)))
-            self.model.std.copy_(latents.std(dim=(0, 2)).clamp(min=LEAST_DEVIATION))
+            self.model.std.copy_(latents.std(dim=(0, 2)).clamp(min=MIN_DEVIATION))
         super().finish()
 
     def _errors(self, spectrogram: Float[Tensor, "B 2 T bands"], *, seed: int) -> dict[str, Tensor]:
@@ -79,8 +79,8 @@ class AudioVAEObjective(Objective[AudioVAERecipe, AudioVAE]):
         moved = ((mu[self.known_rows] - wanted) / self.known.std[:, None]).square().mean()
         return {"loss": loss + self.recipe.kept * moved, "l1": l1, "mse": mse, "kl": kl, "moved": moved}
 
-    def _spectrogram(self, sounds: Samples) -> Float[Tensor, "B 2 T bands"]:
-        return self.model.spectrogram(sounds).to(self.device)
+    def _spectrogram(self, audios: Samples) -> Float[Tensor, "B 2 T bands"]:
+        return self.model.spectrogram(audios).to(self.device)
 
 
 class VocoderObjective(Objective[VocoderRecipe, Vocoder]):
@@ -93,15 +93,15 @@ class VocoderObjective(Objective[VocoderRecipe, Vocoder]):
         return self._errors(self.source.draw(step, self.rng(step)), seed=step)
 
     def held_out(self) -> dict[str, Tensor]:
-        errors = mean_figures(self._errors(sounds, seed=0) for sounds in self.source.held_out())
+        errors = mean_figures(self._errors(audios, seed=0) for audios in self.source.held_out())
         return {"held_out": errors["loss"]} if errors else {}
 
     def _errors(self, samples: Samples, *, seed: int) -> dict[str, Tensor]:
-        config, sounds = self.recipe.model, samples.flatten(0, 1)
+        config, audios = self.recipe.model, samples.flatten(0, 1)
         filters = mel_filters(rate=config.sample_rate, window=config.window, bands=config.bands)
-        spectrogram = log_mel(sounds, window=config.window, hop=config.hop, filters=filters)
+        spectrogram = log_mel(audios, window=config.window, hop=config.hop, filters=filters)
         window = torch.hann_window(config.window)
-        wanted = torch.stft(sounds, config.window, config.hop, window=window, pad_mode="reflect", return_complex=True).abs()
+        wanted = torch.stft(audios, config.window, config.hop, window=window, pad_mode="reflect", return_complex=True).abs()
         noise = torch.randn(spectrogram.shape, generator=torch.Generator().manual_seed(seed))
         found = self.model.magnitudes((spectrogram + self.recipe.blur * noise).to(self.device))
         wanted = wanted.to(self.device).clamp(min=1e-7).log().clamp(min=FAINTEST)

@@ -27,19 +27,19 @@ from aiprod.training.objectives.base import BaseRecipe, Objective, Place, mean_f
 from aiprod.training.objectives.prompts import Prompts
 from aiprod.training.objectives.sources import Clips, Samples, Source
 from aiprod_components.diffusion.conditioning import add_noise
-from aiprod_components.models.aiprod_v2.audio_stream import SoundStream, sound_tokens_of
+from aiprod_components.models.aiprod_v2.audio_stream import SoundStream, audio_tokens_of
 from aiprod_components.models.aiprod_v2.audio_vae import AudioVAE
 from aiprod_components.models.aiprod_v2.backbone import Tokens
 from aiprod_components.models.aiprod_v2.recomputation import recompute_blocks
 from aiprod_components.models.checkpoint import load_model
-from aiprod_components.models.configs import AudioVAEConfig, SoundStreamConfig
+from aiprod_components.models.configs import AudioStreamConfig, AudioVAEConfig
 
-SOUNDS_PER_CLIP = 3  # from different noise, while the sound follows: the pictures cost more than it
+AUDIOS_PER_CLIP = 3  # from different noise, while the sound follows: the pictures cost more than it
 
 
-class SoundStreamRecipe(BaseRecipe):
+class AudioStreamRecipe(BaseRecipe):
     component: Literal["sound_stream"]
-    model: SoundStreamConfig
+    model: AudioStreamConfig
     start_from: Literal["sound_stream"] | None
     listening: bool
     sigmas: NoiseLevels
@@ -55,12 +55,12 @@ class HeardClips(NamedTuple):
     samples: Samples
     noise: Latents
     levels: Float[Tensor, " B"]
-    sound_levels: Float[Tensor, " B"]
+    audio_levels: Float[Tensor, " B"]
     generator: torch.Generator
 
 
-class SoundStreamObjective(Objective[SoundStreamRecipe, SoundStream]):
-    def __init__(self, recipe: SoundStreamRecipe, place: Place, source: Source[Clips], prompts: Prompts) -> None:
+class AudioStreamObjective(Objective[AudioStreamRecipe, SoundStream]):
+    def __init__(self, recipe: AudioStreamRecipe, place: Place, source: Source[Clips], prompts: Prompts) -> None:
         super().__init__(recipe, place)
         self.source = source
         self.prompts = prompts
@@ -88,14 +88,14 @@ class SoundStreamObjective(Objective[SoundStreamRecipe, SoundStream]):
     def _with_noise(self, batch: Clips, rng: random.Random) -> HeardClips:
         recipe, config, generator = self.recipe, self.vae.config, generator_of(rng.getrandbits(62))
         levels = torch.sigmoid(recipe.sigmas.mean + recipe.sigmas.std * torch.randn(len(batch.latents), generator=generator))
-        sound_levels = torch.zeros_like(levels) if recipe.listening else recipe.model.lagging(levels)
+        audio_levels = torch.zeros_like(levels) if recipe.listening else recipe.model.lagging(levels)
         if not recipe.listening:
             levels = torch.where(torch.rand(len(levels), generator=generator) < recipe.given, 0.0, levels)
         captions = batch.captions(rng)
         noise = torch.randn(batch.latents.shape, generator=generator)
         seconds = max(round(batch.video.seconds * config.latent_rate), 1) / config.latent_rate  # of whole audio latents
         samples = batch.sounds(rng, seconds=seconds, rate=config.sample_rate)
-        return HeardClips(batch, captions, samples, noise, levels, sound_levels, generator)
+        return HeardClips(batch, captions, samples, noise, levels, audio_levels, generator)
 
     def velocity_error(self, batch: Clips, *, rng: random.Random) -> Float[Tensor, ""]:
         """Return the mean squared error of the velocity that is learned: the sound's, or with `listening` the pictures'."""
@@ -103,22 +103,22 @@ class SoundStreamObjective(Objective[SoundStreamRecipe, SoundStream]):
 
     def _error(self, drawn: HeardClips) -> Float[Tensor, ""]:
         model, recipe = self.model, self.recipe
-        batch, captions, samples, noise, levels, sound_levels, generator = drawn
+        batch, captions, samples, noise, levels, audio_levels, generator = drawn
         context = self.prompts.encode(captions, video=batch.video)
         clean = batch.latents.to(self.device)
         noise = noise.to(self.device)
         of_latents = rearrange(levels, "b -> b 1 1 1 1").to(self.device).expand_as(noise[:, :1])
-        pictures = tokens_in(add_noise(clean, noise=noise, sigma=of_latents), of_latents, video=batch.video)
-        sounds = self._encode(samples)
+        images = tokens_in(add_noise(clean, noise=noise, sigma=of_latents), of_latents, video=batch.video)
+        audios = self._encode(samples)
         if recipe.listening:
-            sound, _ = self._noisy(sounds, sound_levels, generator)
-            velocity = as_latents(model(self.backbone, pictures, sound, context).pictures, like=noise)
+            audio, _ = self._noisy(audios, audio_levels, generator)
+            velocity = as_latents(model(self.backbone, images, audio, context).pictures, like=noise)
             return F.mse_loss(velocity, noise - clean)
-        seen = model.watch(self.backbone, pictures, context)
+        seen = model.watch(self.backbone, images, context)
         joined = (torch.rand(len(levels), generator=generator) >= recipe.apart).float().to(self.device)
         errors = [
-            F.mse_loss(model.follow(seen, pictures, sound, context, joined, patch=self.backbone.config.patch).float(), wanted)
-            for sound, wanted in (self._noisy(sounds, sound_levels, generator) for _ in range(SOUNDS_PER_CLIP))
+            F.mse_loss(model.follow(seen, images, audio, context, joined, patch=self.backbone.config.patch).float(), wanted)
+            for audio, wanted in (self._noisy(audios, audio_levels, generator) for _ in range(AUDIOS_PER_CLIP))
         ]
         return torch.stack(errors).mean()
 
@@ -127,9 +127,9 @@ class SoundStreamObjective(Objective[SoundStreamRecipe, SoundStream]):
         spectrogram = self.vae.spectrogram(samples)
         return rearrange(self.vae.encode(spectrogram.to(self.device)).float().to(spectrogram.device), "b a l 1 -> b l a")
 
-    def _noisy(self, sounds: Float[Tensor, "B L A"], levels: Float[Tensor, " B"], generator: torch.Generator) -> tuple[Tokens, Tensor]:
+    def _noisy(self, audios: Float[Tensor, "B L A"], levels: Float[Tensor, " B"], generator: torch.Generator) -> tuple[Tokens, Tensor]:
         """Return the sounds with new noise, and their velocity."""
-        noise = torch.randn(sounds.shape, generator=generator)
-        noisy = add_noise(sounds, noise=noise, sigma=levels[:, None, None])
-        tokens = sound_tokens_of(noisy, levels=levels[:, None].expand(-1, sounds.shape[1]), rate=self.vae.config.latent_rate)
-        return tokens.to(self.device), (noise - sounds).to(self.device)
+        noise = torch.randn(audios.shape, generator=generator)
+        noisy = add_noise(audios, noise=noise, sigma=levels[:, None, None])
+        tokens = audio_tokens_of(noisy, levels=levels[:, None].expand(-1, audios.shape[1]), rate=self.vae.config.latent_rate)
+        return tokens.to(self.device), (noise - audios).to(self.device)

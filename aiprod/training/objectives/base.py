@@ -248,8 +248,8 @@ class Objective(Generic[R, M]):
     def _make_optimizer(self, model: nn.Module, dtype: torch.dtype, masters: MasterWeights | None) -> torch.optim.Optimizer:
         decay = self.recipe.schedule.weight_decay
         if self.recipe.optimizer == "muon":
-            is_beside_card = masters is not None and self.device.type != "cpu"  # whose processor may only emulate the card's type
-            return MatrixOptimizer(model, weight_decay=decay, dtype=torch.float32 if is_beside_card else dtype, masters=masters)
+            is_beside_gpu = masters is not None and self.device.type != "cpu"  # whose processor may only emulate the card's type
+            return MatrixOptimizer(model, weight_decay=decay, dtype=torch.float32 if is_beside_gpu else dtype, masters=masters)
         trained = [(masters or {}).get(parameter, parameter) for parameter in model.parameters() if parameter.requires_grad]
         return torch.optim.AdamW(trained, betas=(0.9, 0.98), weight_decay=decay, fused=True)
 

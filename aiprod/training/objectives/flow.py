@@ -46,7 +46,7 @@ from aiprod_components.models.aiprod_v2.upsampler import LatentUpsampler, Upsamp
 from aiprod_components.models.checkpoint import load_model, save_model
 
 LONGEST_BEGINNING = 4  # latent frames
-MOST_STILLS = 3
+MAX_STILLS = 3
 EVEN = Stress()
 HELD_OUT_LEVELS = (0.6, 0.85)  # for a refiner, times its highest first sigma
 
@@ -288,7 +288,7 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         if rng.random() >= self.recipe.given.stills or batch.video.num_frames == 1:
             return None
         still, parts = replace(batch.video, num_frames=1), list[GuideTokens]()
-        for frame, latents in batch.keyframes(rng.randint(1, MOST_STILLS), rng).items():
+        for frame, latents in batch.keyframes(rng.randint(1, MAX_STILLS), rng).items():
             positions = guide_positions(still, video=batch.video, frame=frame, grid=GRID)
             parts.append(guide_tokens(latents, positions, patch=self.recipe.model.patch))
         stills = join_guides(parts)

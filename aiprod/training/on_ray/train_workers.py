@@ -29,7 +29,7 @@ from aiprod_components.extras import install_command
 if TYPE_CHECKING:
     from ray.train.torch import TorchTrainer
 
-PATIENCE = 2 * 3600  # seconds that workers wait for each other: the first also makes the samples
+TIMEOUT = 2 * 3600  # seconds that workers wait for each other: the first also makes the samples
 STORY = "workers.jsonl"
 
 
@@ -70,7 +70,7 @@ def train_together(training: Training, *, workers: int, watcher: Watcher) -> Non
                 partial(_train, training, folder, Path.cwd()),
                 scaling_config=ScalingConfig(num_workers=wanted, use_gpu=uses_gpu),
                 run_config=RunConfig(name="run", storage_path=notes),
-                torch_config=joining(timeout_s=PATIENCE),
+                torch_config=joining(timeout_s=TIMEOUT),
             )
             try:
                 return _fit(trainer, story)

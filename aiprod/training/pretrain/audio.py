@@ -22,7 +22,7 @@ from aiprod.training.objectives.sources import Samples
 from aiprod.training.pretrain.footage import Span, names_of, spread
 from aiprod.training.pretrain.pixels import HELD_OUT_SPANS
 from aiprod_components.errors import InvalidMediaError
-from aiprod_components.media.films import SAMPLE_RATE, stream_film_sound
+from aiprod_components.media.films import SAMPLE_RATE, stream_film_audio
 
 logger = logging.getLogger(__name__)
 
@@ -30,7 +30,7 @@ GAINS = (0.25, 2.0)  # between which a piece is made quieter or louder, so that 
 
 
 @dataclass(frozen=True)
-class SoundStore:
+class AudioStore:
     folder: Path
     rate: int
 
@@ -63,7 +63,7 @@ class SoundStore:
 
     def _add_clip(self, spans: Sequence[Span], *, warn: Callable[[str], None]) -> None:
         times = [(span.start / span.video.frame_rate, span.start / span.video.frame_rate + span.video.seconds) for span in spans]
-        for span, samples in zip(spans, _sound_until_damage(spans[0].file, times, warn), strict=True):
+        for span, samples in zip(spans, _audio_until_damage(spans[0].file, times, warn), strict=True):
             resampled = torch.as_tensor(resample_poly(samples, self.rate, SAMPLE_RATE, axis=1) if samples.size else samples)
             save_whole({"samples": resampled.half().contiguous()}, self._file(span))
 
@@ -71,11 +71,11 @@ class SoundStore:
         return self.folder / span.digest[:2] / f"{span.name}.safetensors"
 
 
-def _sound_until_damage(file: Path, times: Sequence[tuple[float, float]], warn: Callable[[str], None]) -> Iterator[np.ndarray]:
+def _audio_until_damage(file: Path, times: Sequence[tuple[float, float]], warn: Callable[[str], None]) -> Iterator[np.ndarray]:
     """Yield the sound of each span, and no samples from a damage on: the check has heard only the first."""
     done = 0
     try:
-        for done, samples in enumerate(stream_film_sound(file, times), 1):  # noqa: B007 - the count is read below
+        for done, samples in enumerate(stream_film_audio(file, times), 1):  # noqa: B007 - the count is read below
             yield samples
     except InvalidMediaError as error:
         if not file.is_file():
@@ -85,10 +85,10 @@ def _sound_until_damage(file: Path, times: Sequence[tuple[float, float]], warn: 
 
 
 @dataclass(frozen=True)
-class SoundSource:
+class AudioSource:
     """Draws `rows` pieces of so many `seconds`."""
 
-    store: SoundStore
+    store: AudioStore
     trained: Sequence[Span]
     unseen: Sequence[Span]
     seconds: float

@@ -188,8 +188,8 @@ class _Encoder:
     def _motion(self, frames: Frames, video: VideoShape) -> Frames:
         """Draw the optical flow as pipeline `ic_lora` does. The last frame repeats the one before."""
         flow = self._flow_stage.flow_of(frames[None], both_ways=False, progress=NoProgress())
-        pictures = draw_flow(flow.forward.to(self._device), frame_rate=video.frame_rate)[0].cpu()
-        return resized(torch.cat([pictures, pictures[-1:]]), height=video.height // 2, width=video.width // 2)
+        images = draw_flow(flow.forward.to(self._device), frame_rate=video.frame_rate)[0].cpu()
+        return resized(torch.cat([images, images[-1:]]), height=video.height // 2, width=video.width // 2)
 
     @cached_property
     def _estimating(self) -> Family:

@@ -27,9 +27,9 @@ from aiprod_components.models.text.languages import find_language
 from aiprod_components.values import VideoShape
 
 LEFT_OVER = 0.25  # of a span; for fewer frames at a clip's end, another span would only repeat the one before
-LEAST_KEPT = 2 / 3  # of a frame after cropping, below which there is a warning
+MIN_KEPT = 2 / 3  # of a frame after cropping, below which there is a warning
 HELD_OUT_SHARE = 0.1
-MOST_HELD_OUT = 64  # clips
+MAX_HELD_OUT = 64  # clips
 LANGUAGE_SHARE = 0.1
 LANGUAGE_SAMPLE = 1000  # clips
 NUMBERED = re.compile(r"^\d+[-_ .]*")
@@ -116,7 +116,7 @@ def check_footage(recipe: ModelRecipe, watcher: Watcher, *, noted: Sequence[Mapp
     trained = spans_of((clip for clip in used if clip.digest not in digests), max_spans=recipe.max_spans)
     if all(span.video.num_frames == 1 for span in trained):
         raise InvalidRequestError(f"{recipe.data} has no video that is not held out, and pictures teach no motion; add clips", field="data")
-    measured = spans_of(unseen[:MOST_HELD_OUT], max_spans=recipe.max_spans)
+    measured = spans_of(unseen[:MAX_HELD_OUT], max_spans=recipe.max_spans)
     return Footage([*given, *apart], trained, measured, _phase_folders(given, Path(recipe.data)), digests, recipe.max_spans)
 
 
@@ -153,7 +153,7 @@ def warnings_of(footage: Footage) -> list[str]:
 def _is_cropped(clip: Clip) -> bool:
     assert clip.film is not None and clip.bucket is not None
     ratio = clip.film.width / clip.film.height / (clip.bucket.width / clip.bucket.height)
-    return min(ratio, 1 / ratio) < LEAST_KEPT
+    return min(ratio, 1 / ratio) < MIN_KEPT
 
 
 def spans_of(clips: Iterable[Clip], *, max_spans: int | None = None) -> list[Span]:
@@ -169,13 +169,13 @@ def spans_of(clips: Iterable[Clip], *, max_spans: int | None = None) -> list[Spa
     return spans
 
 
-def spread(spans: Sequence[Span], most: int) -> list[Span]:
+def spread(spans: Sequence[Span], maximum: int) -> list[Span]:
     """Return at most so many spans, in their order. Each caption gets a second one only when all have their first."""
     seen, turns = Counter[tuple[str, ...]](), list[int]()
     for span in spans:
         turns.append(seen[span.captions])
         seen[span.captions] += 1
-    return [spans[index] for index in sorted(sorted(range(len(spans)), key=turns.__getitem__)[:most])]
+    return [spans[index] for index in sorted(sorted(range(len(spans)), key=turns.__getitem__)[:maximum])]
 
 
 def _frames_of(clip: Clip) -> int:
@@ -198,7 +198,7 @@ def _check(place: Path, recipe: ModelRecipe, watcher: Watcher, *, noted: Sequenc
     check_decoded(rows, noted=noted)
     buckets = [each for each in make_buckets(family, largest=video) if (each.width, each.height) == (video.width, video.height)]
     with watcher.counted("checking clips", len(rows)) as watch:
-        clips = check_clips(rows, buckets, facts=default_facts(), sound=recipe.sound, with_pictures=False, watch=watch)
+        clips = check_clips(rows, buckets, facts=default_facts(), sound=recipe.sound, with_images=False, watch=watch)
     if unfilled := next((row.name for row in rows if any(map(PLACEHOLDER.search, row.captions))), None):
         raise InvalidRequestError(f"the caption of {unfilled} has [trigger], which is for a LoRA; write the word instead", field="caption")
     check_captions(clips)
@@ -221,7 +221,7 @@ def _set_apart(clips: Sequence[Clip], place: str) -> list[Clip]:
             "`aiprod data split`, a short one with --longest 2",
             field="data",
         )
-    count = min(max(round(HELD_OUT_SHARE * len(videos)), 1), MOST_HELD_OUT)
+    count = min(max(round(HELD_OUT_SHARE * len(videos)), 1), MAX_HELD_OUT)
     heard = [clip for clip in videos if clip.with_sound]
     candidates = [*(heard[:1] if len(heard) > 1 else ()), *(clip for clip in videos if clip not in (*heard[:1], *heard[-1:]))]
     return candidates[:count]

@@ -12,7 +12,7 @@ from aiprod.training.engine.loop import Figures, Observer
 from aiprod.training.engine.ranks import count_ranks, from_all_ranks, own_rank, own_share, wait_for_all
 from aiprod.training.finetune.dataset import Watcher
 from aiprod.training.objectives.audio import AudioVAEObjective, VocoderObjective
-from aiprod.training.objectives.audio_stream import SoundStreamObjective
+from aiprod.training.objectives.audio_stream import AudioStreamObjective
 from aiprod.training.objectives.base import Objective, Place
 from aiprod.training.objectives.distillation import DistillationObjective
 from aiprod.training.objectives.flow import FlowObjective
@@ -20,7 +20,7 @@ from aiprod.training.objectives.preview import PreviewObjective
 from aiprod.training.objectives.tiny_decoder import TinyDecoderObjective
 from aiprod.training.objectives.upsampler import UpsamplerObjective
 from aiprod.training.objectives.vae import VAEObjective
-from aiprod.training.pretrain.audio import SoundSource, SoundStore
+from aiprod.training.pretrain.audio import AudioSource, AudioStore
 from aiprod.training.pretrain.camera_moves import still_spans
 from aiprod.training.pretrain.curriculum import spans_of_phase
 from aiprod.training.pretrain.encoded import CAMERA_MOTION, FULL, HALF, LatentStore
@@ -41,7 +41,7 @@ CAPTION_DROPOUT = 0.1
 CONTROL_DROPOUT = 0.5  # of captions: where they tell the whole scene, a control would learn to ignore its reference
 FILLING_SHARE = 0.5  # of the upsampler's windows, which may be whole frames, as the drafts are that it gets in service
 FULL_TOKENS = 4  # times those at half the sides
-SOUND_LATENTS = 32  # of a piece for the audio VAE and the vocoder
+AUDIO_LATENTS = 32  # of a piece for the audio VAE and the vocoder
 ENCODED_TOGETHER = 1000  # spans, after which ranks meet: a fast one would give up waiting for hours at the end
 PREFETCHED = 4  # batches, at most
 
@@ -68,7 +68,7 @@ class PartObjectives:
         self._unseen = spread(footage.held_out, HELD_OUT_SPANS)
         # A trial encodes no more than its steps will see.
         self._seen = spread(footage.trained, sum(recipe.parts[phase].steps * recipe.parts[phase].batch for phase in PHASES))
-        self._sounds = SoundStore(cache / "sounds", self._size.audio_vae.sample_rate)
+        self._audios = AudioStore(cache / "sounds", self._size.audio_vae.sample_rate)
 
     def count_steps(self, left: Round) -> int:
         """Return the steps of a round. The previews are always fitted whole."""
@@ -87,8 +87,8 @@ class PartObjectives:
             "preview": self._preview,
             "audio_vae": self._audio_vae,
             "vocoder": self._vocoder,
-            "sound": self._sound,
-            "listening": self._sound,
+            "sound": self._audio,
+            "listening": self._audio,
             "tiny_decoder": self._tiny_decoder,
             **dict.fromkeys(OPTIONAL_CONTROLS, self._control),
             **dict.fromkeys(CAMERAS, self._camera),
@@ -171,10 +171,10 @@ class PartObjectives:
     def _vocoder(self, part: str, made: Any, place: Place) -> Trainable:
         return VocoderObjective(made, place, self._pieces(part))
 
-    def _sound(self, part: str, made: Any, place: Place) -> Trainable:
+    def _audio(self, part: str, made: Any, place: Place) -> Trainable:
         trained, unseen = self._heard(part)
         source = self._source(part, place, HALF, trained, unseen)
-        return SoundStreamObjective(made, place, source, self._prompts(place, [*trained, *unseen]))
+        return AudioStreamObjective(made, place, source, self._prompts(place, [*trained, *unseen]))
 
     def _subset(self, *, part: str, most: int, moving: bool = False) -> list[Span]:
         """Return the spans that are encoded for a part: no more than it will see."""
@@ -192,19 +192,19 @@ class PartObjectives:
         stores = self._encoded(place, view, [*spans, *unseen])
         return SpanSource(stores, [(Pool(view, spans, rows=self.recipe.parts[part].rows), 1.0)], unseen, dropout)
 
-    def _pieces(self, part: str) -> SoundSource:
-        return SoundSource(self._sounds, *self._heard(part), SOUND_LATENTS / self._size.audio_vae.latent_rate, self.recipe.parts[part].rows)
+    def _pieces(self, part: str) -> AudioSource:
+        return AudioSource(self._audios, *self._heard(part), AUDIO_LATENTS / self._size.audio_vae.latent_rate, self.recipe.parts[part].rows)
 
     def _heard(self, part: str) -> tuple[list[Span], list[Span]]:
         """Return the trained and the held-out spans that have sound."""
         trained, unseen = ([span for span in spans if span.has_sound] for spans in (self.footage.trained, self.footage.held_out))
         trained = spread(trained, self.recipe.parts[part].steps * self.recipe.parts[part].batch)
         unseen = spread(unseen, HELD_OUT_SPANS)
-        if missing := self._sounds.missing(_own_clips([*trained, *unseen])):
+        if missing := self._audios.missing(_own_clips([*trained, *unseen])):
             with self._watcher.counted("reading sounds", len(missing)) as watch:
-                self._sounds.add(missing, watch=watch, warn=self._watcher.say, threads=torch.get_num_threads())
+                self._audios.add(missing, watch=watch, warn=self._watcher.say, threads=torch.get_num_threads())
         wait_for_all()
-        trained, unseen = ([span for span in spans if not self._sounds.is_damaged(span)] for spans in (trained, unseen))
+        trained, unseen = ([span for span in spans if not self._audios.is_damaged(span)] for spans in (trained, unseen))
         if not trained:
             raise InvalidRequestError("the sound of no trained clip can be decoded; add a clip with sound", field="data")
         return trained, unseen
@@ -219,12 +219,12 @@ class PartObjectives:
             estimators=self.recipe.estimators,
         )
         missing = store.missing(view, _own_clips(spans))
-        if most := max(from_all_ranks([len(missing)])):
+        if maximum := max(from_all_ranks([len(missing)])):
             with self._watcher.counted(f"encoding clips ({view})", len(missing)) as watch:
-                for first in range(0, most, ENCODED_TOGETHER):
+                for first in range(0, maximum, ENCODED_TOGETHER):
                     store.add(view, missing[first : first + ENCODED_TOGETHER], watch=lambda done, first=first: watch(first + done))
                     wait_for_all()
-        return Stores(store, self._sounds)
+        return Stores(store, self._audios)
 
     def _prompts(self, place: Place, spans: Sequence[Span], *, learns: bool = False) -> StoredPrompts:
         store = StateStore(self._cache / "captions")

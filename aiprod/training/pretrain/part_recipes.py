@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import Any, cast
 
 from aiprod.training.objectives.audio import AudioVAERecipe, VocoderRecipe
-from aiprod.training.objectives.audio_stream import SoundStreamRecipe
+from aiprod.training.objectives.audio_stream import AudioStreamRecipe
 from aiprod.training.objectives.backbones import GRID, Factors, NoiseLevels
 from aiprod.training.objectives.base import BaseRecipe, RecipeSchedule
 from aiprod.training.objectives.distillation import DistillationRecipe
@@ -138,9 +138,9 @@ def vocoder_recipe(recipe: ModelRecipe, part: str) -> VocoderRecipe:
     return VocoderRecipe(component="vocoder", model=recipe.sized.vocoder, blur=0.05, **_common(recipe, part))
 
 
-def sound_recipe(recipe: ModelRecipe, part: str) -> SoundStreamRecipe:
+def audio_recipe(recipe: ModelRecipe, part: str) -> AudioStreamRecipe:
     listening = part == "listening"
-    return SoundStreamRecipe(
+    return AudioStreamRecipe(
         component="sound_stream",
         model=recipe.sized.sound_stream,
         start_from="sound_stream" if listening else None,
@@ -163,8 +163,8 @@ RECIPES: Mapping[str, Callable[[ModelRecipe, str], Any]] = {
     "preview": preview_recipe,
     "audio_vae": audio_vae_recipe,
     "vocoder": vocoder_recipe,
-    "sound": sound_recipe,
-    "listening": sound_recipe,
+    "sound": audio_recipe,
+    "listening": audio_recipe,
     "tiny_decoder": tiny_decoder_recipe,
     **dict.fromkeys(OPTIONAL_CONTROLS, control_recipe),
     **dict.fromkeys(CAMERAS, camera_recipe),

@@ -25,7 +25,7 @@ class Part:
     batch: int
     learning_rate: float
     runs_with: tuple[str, ...] = ()
-    is_sound: bool = False
+    is_audio: bool = False
     is_optional: bool = False
 
 
@@ -48,10 +48,10 @@ PARTS: Mapping[str, Part] = {
     "canny": Part("the control for edges", "loras/canny", ("refinement",), 8, 1e-4, runs_with=DENOISER),
     "flow": Part("the control for motion", "loras/flow", ("refinement",), 8, 1e-4, runs_with=DENOISER),
     "preview": Part("the previews", "preview", ("vae",), 4, 1e-4, runs_with=("vae",)),
-    "audio_vae": Part("the audio VAE", "audio_vae", (), 16, 1e-4, is_sound=True),
-    "vocoder": Part("the vocoder", "vocoder", (), 8, 1e-4, is_sound=True),
-    "sound": Part("the sound", "sound_stream", ("refinement", "audio_vae"), 8, 1e-4, runs_with=(*DENOISER, "audio_vae"), is_sound=True),
-    "listening": Part("following a given sound", "sound_stream", ("sound",), 8, 5e-5, runs_with=("sound",), is_sound=True),
+    "audio_vae": Part("the audio VAE", "audio_vae", (), 16, 1e-4, is_audio=True),
+    "vocoder": Part("the vocoder", "vocoder", (), 8, 1e-4, is_audio=True),
+    "sound": Part("the sound", "sound_stream", ("refinement", "audio_vae"), 8, 1e-4, runs_with=(*DENOISER, "audio_vae"), is_audio=True),
+    "listening": Part("following a given sound", "sound_stream", ("sound",), 8, 5e-5, runs_with=("sound",), is_audio=True),
     "tiny_decoder": Part("the tiny decoder", "tiny_decoder", ("vae",), 8, 3e-4, runs_with=("vae",), is_optional=True),
     **{name: _optional_lora(name, f"the control for {name}") for name in OPTIONAL_CONTROLS},
     **{name: _optional_lora(name, f"the camera LoRA for {move.replace('_', ' ')}") for name, move in CAMERAS.items()},

@@ -217,8 +217,8 @@ def named_parts(parts: Sequence[str]) -> list[str]:
     """Return the parts that `--part` names. Raises InvalidRequestError for one that is unknown, or needs labels."""
     named = list[str]()
     for part in (part.lower().replace("-", "_") for part in parts):
-        if fault := lack_of_labels(part):
-            raise InvalidRequestError(fault, field="part")
+        if error := lack_of_labels(part):
+            raise InvalidRequestError(error, field="part")
         if part not in (known := (*PARTS, *GROUPS)):
             raise InvalidRequestError(f"--part {part} is unknown; {meant_or_all(part, known, others='there are')}", field="part")
         named += GROUPS.get(part, (part,))
@@ -238,8 +238,8 @@ def with_workers(recipe: ModelRecipe, workers: int) -> ModelRecipe:
     """Compute so few clips at once that each worker has some of every step."""
     parts: dict[str, PartSettings] = {}
     for part, settings in recipe.parts.items():
-        most = max(settings.batch // workers, 1)
-        parts[part] = settings.model_copy(update={"at_once": most}) if settings.rows > most else settings
+        maximum = max(settings.batch // workers, 1)
+        parts[part] = settings.model_copy(update={"at_once": maximum}) if settings.rows > maximum else settings
     return recipe.model_copy(update={"parts": parts})
 
 
@@ -288,20 +288,20 @@ def _with_footage(
     recipe: ModelRecipe, wishes: Mapping[str, Any], *, named: Sequence[str], noted: Sequence[Row], watcher: Watcher, fit: Fit
 ) -> tuple[ModelRecipe, Footage]:
     """Check the clips, and suit the recipe to them and to the card."""
-    is_asked = wishes.get("sound") is True or any(PARTS[part].is_sound for part in named)
+    is_asked = wishes.get("sound") is True or any(PARTS[part].is_audio for part in named)
     size = recipe.size
     if "time" in wishes and "size" not in wishes:  # the time chooses the size, and smaller clips may do for that
         size = size.model_copy(update={"width": SHORTEST_SIDE, "height": SHORTEST_SIDE})
     footage = check_footage(recipe.model_copy(update={"size": size}), watcher, noted=noted)
-    fitted = fit(_with_sound(recipe, footage, is_asked=is_asked), footage, wishes)
+    fitted = fit(_with_audio(recipe, footage, is_asked=is_asked), footage, wishes)
     if fitted.size != size:
         footage = check_footage(recipe.model_copy(update={"size": fitted.size}), watcher, noted=noted)
     for warning in warnings_of(footage):
         watcher.say(f"warning: {warning}")
-    return _with_sound(fitted, footage, is_asked=is_asked), footage
+    return _with_audio(fitted, footage, is_asked=is_asked), footage
 
 
-def _with_sound(recipe: ModelRecipe, footage: Footage, *, is_asked: bool) -> ModelRecipe:
+def _with_audio(recipe: ModelRecipe, footage: Footage, *, is_asked: bool) -> ModelRecipe:
     if is_asked and not footage.has_sound:
         cause = "no trained clip has sound" if recipe.sound else "the run has sound=false"
         raise InvalidRequestError(f"sound cannot be trained: {cause}; leave sound and its parts out", field="sound")

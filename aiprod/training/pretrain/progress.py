@@ -28,12 +28,12 @@ SET_ASIDE = "set-aside"
 CACHE = "cache"
 CACHED = ("latents", "captions", "sounds")  # its folders
 TRAJECTORIES = "trajectories"  # the folder beside a part's weights
-NEW_CARD = "card"  # the folder for the model card while the model's own has been edited
+NEW_MODEL_CARD = "card"  # the folder for the model card while the model's own has been edited
 INSTALLED = "installed.json"  # the digest of each file that the run has written into the model's folder
 PLACE = ".place"  # has the path of the run's folder at its last start, by which a copy is recognized
 ANEW = "anew.txt"  # names the parts for which others were last set aside
 UNTRAINED = "text"  # the folder with the weights that the run begins with: the text encoder, or a whole model
-NAMES = (*PARTS, UNTRAINED, MODEL, CACHE, SET_ASIDE, ANEW, NEW_CARD, INSTALLED, PLACE)  # of all that is written here
+NAMES = (*PARTS, UNTRAINED, MODEL, CACHE, SET_ASIDE, ANEW, NEW_MODEL_CARD, INSTALLED, PLACE)  # of all that is written here
 ADAPTING_SHARE = 0.1  # of its steps, which a part takes when a network that it runs with has changed
 
 

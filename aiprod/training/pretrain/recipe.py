@@ -118,7 +118,7 @@ class ModelRecipe(Strict):
 
     @property
     def trained_parts(self) -> list[str]:
-        return [name for name, part in PARTS.items() if name in self.parts and (self.sound or not part.is_sound)]
+        return [name for name, part in PARTS.items() if name in self.parts and (self.sound or not part.is_audio)]
 
 
 def _sized(name: SizeName, video: VideoSize, patch: int, design: Design, sigmas: tuple[float, ...] | None) -> Size:
@@ -171,9 +171,9 @@ def with_wishes(fields: Mapping[str, Any], wishes: Mapping[str, Any], *, chosen:
     if "steps" in wishes:
         content = _merged(content, {"parts": {name: {"steps": wishes["steps"]} for name in chosen or _parts_in(content)}})
     content = _merged(content, {"parts": {name: wish for name, wish in wishes.items() if _is_part(name, wish)}})
-    if faults := correct(content, ModelRecipe):
-        field, message = describe(content, faults[0], ModelRecipe)
-        if not faults[0]["loc"] and (refusal := faults[0].get("ctx", {}).get("error")):  # of the whole recipe, which is no file
+    if errors := correct(content, ModelRecipe):
+        field, message = describe(content, errors[0], ModelRecipe)
+        if not errors[0]["loc"] and (refusal := errors[0].get("ctx", {}).get("error")):  # of the whole recipe, which is no file
             raise InvalidRequestError(str(refusal), field=field)
         option = field.removeprefix("parts.")  # users name a part without this
         raise InvalidRequestError(message.replace(field, option, 1), field=option)

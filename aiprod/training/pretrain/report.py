@@ -13,7 +13,7 @@ from aiprod.training.pretrain.quality import Quality
 from aiprod.training.pretrain.tables import Table, parts_table, quality_table, vae_table
 
 VIDEOS = {"true": "the held-out clip", "decoded": "through the VAE", "made": "made for its caption"}
-MOST_SHOWN = 8
+MAX_SHOWN = 8
 
 
 def write_report(run: ModelRun, quality: Quality | None = None) -> None:
@@ -68,7 +68,7 @@ def _name_of(samples: str) -> str:
 
 def _final_samples(run: ModelRun) -> str:
     rows = list[str]()
-    for caption in sorted((run.folder / SAMPLES / "made").glob("*.txt"))[:MOST_SHOWN]:
+    for caption in sorted((run.folder / SAMPLES / "made").glob("*.txt"))[:MAX_SHOWN]:
         videos = "".join(video(Path(SAMPLES, kind, f"{caption.stem}.mp4"), title) for kind, title in VIDEOS.items())
         rows.append(f"<h2>{escape(caption.read_text(encoding='utf-8'))}</h2>\n{videos}")
     return "\n".join(rows)

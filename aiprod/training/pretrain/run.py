@@ -28,7 +28,7 @@ from aiprod.training.pretrain.model_folder import ModelFolder, files_in, link_al
 from aiprod.training.pretrain.part_objectives import PartObjectives
 from aiprod.training.pretrain.parts import PARTS, PHASES
 from aiprod.training.pretrain.planner import ModelRun, note_run
-from aiprod.training.pretrain.progress import CACHE, CACHED, NEW_CARD, RESULT, SAMPLES, UNTRAINED, WEIGHTS, Result, Round
+from aiprod.training.pretrain.progress import CACHE, CACHED, NEW_MODEL_CARD, RESULT, SAMPLES, UNTRAINED, WEIGHTS, Result, Round
 from aiprod.training.pretrain.quality import Quality, make_samples, measure_quality
 from aiprod.training.pretrain.report import write_report
 from aiprod.training.pretrain.samples import PhaseSampler, measure_vae
@@ -90,17 +90,17 @@ def _parts(run: ModelRun, watcher: Watcher) -> Generator[PartToTrain]:
             ModelFolder(run.output, progress).install()
             quality = measure_quality(run, objectives.reader, watcher)
             write_report(run, quality)
-            _write_card(run, quality, watcher)
+            _write_model_card(run, quality, watcher)
 
 
-def _write_card(run: ModelRun, quality: Quality, watcher: Watcher) -> None:
+def _write_model_card(run: ModelRun, quality: Quality, watcher: Watcher) -> None:
     """Write the model card and its samples. If the model's card has been edited, they go into the run's folder instead."""
     videos = make_samples(run)
     if not is_foreign(run.output / CARD):
         samples = ModelFolder(run.output, run.progress).replace_samples(videos)
         write_editable(run.output / CARD, card_of(run, quality, samples))
         return
-    folder = run.folder / NEW_CARD
+    folder = run.folder / NEW_MODEL_CARD
     (folder / SAMPLES).mkdir(parents=True, exist_ok=True)
     samples = [f"{SAMPLES}/{number}.mp4" for number in range(len(run.recipe.prompts))]
     for name, video in zip(samples, videos, strict=True):

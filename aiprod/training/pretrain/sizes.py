@@ -11,9 +11,9 @@ from aiprod_components.diffusion.schedulers import shifted_flow
 from aiprod_components.families.model_file import ModelFile, VideoSize
 from aiprod_components.models.aiprod_v2 import specified
 from aiprod_components.models.configs import (
+    AudioStreamConfig,
     AudioVAEConfig,
     BackboneConfig,
-    SoundStreamConfig,
     UpsamplerConfig,
     VideoVAEConfig,
     VocoderConfig,
@@ -47,7 +47,7 @@ class Size:
     upsampler: UpsamplerConfig
     audio_vae: AudioVAEConfig
     vocoder: VocoderConfig
-    sound_stream: SoundStreamConfig
+    sound_stream: AudioStreamConfig
     optimizer: Literal["muon", "adamw"]
     rate_factor: float
     steps: Mapping[str, int]
@@ -83,7 +83,7 @@ TINY = Size(
     upsampler=UpsamplerConfig(latent_channels=64, width=96, blocks=1, linear_map=True),
     audio_vae=AudioVAEConfig(sample_rate=16_000, window=512, hop=125, bands=64, latent_channels=32, width=128, halvings=3),
     vocoder=VocoderConfig(sample_rate=16_000, window=512, hop=125, bands=64, width=160, blocks=2),
-    sound_stream=SoundStreamConfig(
+    sound_stream=AudioStreamConfig(
         sound=BackboneConfig(latent_channels=32, width=96, heads=2, attention_blocks=2, convolution_blocks=0, periods=(0.125, 20.0)),
         video_width=192,
         bridge_width=64,
@@ -140,7 +140,7 @@ SPECIFIED = Size(
     upsampler=specified.UPSAMPLER,
     audio_vae=specified.AUDIO_VAE,
     vocoder=specified.VOCODER,
-    sound_stream=specified.SOUND_STREAM,
+    sound_stream=specified.AUDIO_STREAM,
     optimizer="adamw",  # which the specification's rates are for
     rate_factor=1.0,
     steps={
@@ -193,7 +193,7 @@ SMALL = replace(
     backbone=replace(specified.BACKBONE, latent_channels=128, width=384, heads=6, attention_blocks=10, convolution_blocks=6),
     upsampler=UpsamplerConfig(latent_channels=128, width=256, blocks=2, linear_map=True),
     sound_stream=replace(
-        specified.SOUND_STREAM, sound=replace(specified.SOUND_STREAM.sound, width=192, heads=3, attention_blocks=8), video_width=384
+        specified.AUDIO_STREAM, sound=replace(specified.AUDIO_STREAM.sound, width=192, heads=3, attention_blocks=8), video_width=384
     ),
     optimizer="muon",
     rate_factor=8.0,

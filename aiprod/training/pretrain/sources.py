@@ -12,7 +12,7 @@ from jaxtyping import Float
 from torch import Tensor
 
 from aiprod.training.objectives.sources import Pair, Pixels, Samples
-from aiprod.training.pretrain.audio import SoundStore
+from aiprod.training.pretrain.audio import AudioStore
 from aiprod.training.pretrain.encoded import FULL, HALF, Encoded, LatentStore, keyframe_numbers
 from aiprod.training.pretrain.footage import Span, names_of
 from aiprod.training.pretrain.pixels import CropSource, halved
@@ -24,7 +24,7 @@ from aiprod_components.values import VideoShape
 @dataclass(frozen=True)
 class Stores:
     latents: LatentStore
-    sounds: SoundStore
+    sounds: AudioStore
 
 
 @dataclass(frozen=True)

@@ -3,13 +3,13 @@
 from jaxtyping import Float
 from torch import Tensor
 
-from aiprod_components.stages.audio_decoder import SoundDecoder
-from aiprod_components.stages.audio_encoder import SoundEncoder
+from aiprod_components.stages.audio_decoder import BaseAudioDecoder
+from aiprod_components.stages.audio_encoder import BaseAudioEncoder
 from aiprod_components.tensors import Waveform
 from aiprod_components.values import VideoShape
 
 
-class AudioEncoder(SoundEncoder):
+class AudioEncoder(BaseAudioEncoder):
     def _seconds_of(self, video: VideoShape) -> float:
         return self._grid.audio_tokens_of(video) / self._vae.config.latent_rate
 
@@ -17,6 +17,6 @@ class AudioEncoder(SoundEncoder):
         return self._vae.encode(self._vae.spectrogram(samples[None])).cpu()
 
 
-class AudioDecoder(SoundDecoder):
+class AudioDecoder(BaseAudioDecoder):
     def _decode(self, audio: Float[Tensor, "1 A L F"]) -> Waveform:
         return Waveform(self._vocoder(self._vae.decode(audio.to(self._device))).cpu(), self._vocoder.config.sample_rate)

@@ -16,10 +16,10 @@ from jaxtyping import Float, UInt8
 from torch import Tensor
 
 from aiprod_components.architectures.aiprod.family import AiprodFamily
-from aiprod_components.architectures.aiprod.network import FlowNetwork, Row, load_backbone, load_sound_stream
+from aiprod_components.architectures.aiprod.network import FlowNetwork, Row, load_audio_stream, load_backbone
 from aiprod_components.architectures.aiprod.state import FlowState, first_noise, start_flow
 from aiprod_components.architectures.aiprod.step import RunningStep
-from aiprod_components.calls import ChooseDraft, Denoise, DenoiseSound, LoraUse, Pause, Refine
+from aiprod_components.calls import ChooseDraft, Denoise, DenoiseAudio, LoraUse, Pause, Refine
 from aiprod_components.devices.matmul_precision import TF32, matmul_precision
 from aiprod_components.errors import NumericalError
 from aiprod_components.families.options import FLOAT8
@@ -47,17 +47,17 @@ class FlowStage(PreparesSampling):
     def __init__(self, family: AiprodFamily, *, component: str, sound: str | None = None, device: torch.device) -> None:
         fuser = load_backbone(family, component, device=device)
         self._family, self._device = family, device
-        self._sound = None if sound is None or not family.makes_sound else load_sound_stream(family, sound, device=device)
+        self._audio = None if sound is None or not family.makes_audio else load_audio_stream(family, sound, device=device)
         backbone = cast(HybridBackbone, fuser.model)
         self._patch = backbone.config.patch
         self._token_bytes = count_token_bytes([backbone])
-        self._network = FlowNetwork(backbone, self._sound, grid=family.grid, device=device)
+        self._network = FlowNetwork(backbone, self._audio, grid=family.grid, device=device)
         self._loras = StageLoras(family, fuser)
         self._tiny = load_tiny_decoder(family, device=device)
         self._preview = load_shared(family, component, "preview", device=device) if family.has("preview") else None
 
     def run(
-        self, call: Denoise | DenoiseSound | Refine | Pause | ChooseDraft | PreparedSampling, progress: Progress
+        self, call: Denoise | DenoiseAudio | Refine | Pause | ChooseDraft | PreparedSampling, progress: Progress
     ) -> Latents | AudioLatents:
         asked = PreparedSampling.of(call).call
         return choose_draft(self, asked, progress) if isinstance(asked, ChooseDraft) else run_steps(self, call, progress)
@@ -65,15 +65,15 @@ class FlowStage(PreparesSampling):
     def _draw(self, call: Denoise | Refine) -> Tensor:
         return first_noise(call, grid=self._family.grid)
 
-    def start(self, call: Denoise | DenoiseSound | Refine | PreparedSampling) -> FlowState:
+    def start(self, call: Denoise | DenoiseAudio | Refine | PreparedSampling) -> FlowState:
         prepared = PreparedSampling.of(call)
-        sound = None if self._sound is None or isinstance(prepared.call, Refine) else self._sound.config
-        state = start_flow(prepared.call, grid=self._family.grid, sound=sound, noise=prepared.drawn, patch=self._patch, device=self._device)
+        audio = None if self._audio is None or isinstance(prepared.call, Refine) else self._audio.config
+        state = start_flow(prepared.call, grid=self._family.grid, sound=audio, noise=prepared.drawn, patch=self._patch, device=self._device)
         return replace(state, group=1) if self._family.options.reference else state
 
     def kind(self, state: FlowState) -> Hashable:
         loras = state.loras if self._family.options.compile else ()  # compiled blocks do not see LoRAs beside the weights
-        return state.video, state.pictures is None, state.follows_sound, state.guides.values.shape, loras
+        return state.video, state.pictures is None, state.follows_audio, state.guides.values.shape, loras
 
     @torch.inference_mode()
     def step(self, states: Sequence[FlowState]) -> list[FlowState]:
@@ -114,11 +114,11 @@ class FlowStage(PreparesSampling):
             raise NumericalError(
                 "the latents are not finite after the last step; lower guidance_scale or the scales of loras and skip_guidance"
             )
-        sound = state.made_sound if state.sound is None else state.sound.x.cpu()
+        audio = state.made_audio if state.sound is None else state.sound.x.cpu()
         if state.pictures is not None:
-            return Latents(state.pictures.x.cpu(), sound)
-        assert sound is not None, "a request without pictures is for sound"
-        return AudioLatents(sound)
+            return Latents(state.pictures.x.cpu(), audio)
+        assert audio is not None, "a request without pictures is for sound"
+        return AudioLatents(audio)
 
     def foresee(self, before: FlowState, after: FlowState) -> Latents | AudioLatents:
         assert after.pictures is not None, "a sound has no draft"

@@ -20,7 +20,7 @@ from aiprod_components.diffusion.positions import grid_positions
 from aiprod_components.diffusion.samplers import Query
 from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.lora.fuser import LoraFuser
-from aiprod_components.models.aiprod_v2.audio_stream import Moments, SoundStream, sound_tokens_of
+from aiprod_components.models.aiprod_v2.audio_stream import Moments, SoundStream, audio_tokens_of
 from aiprod_components.models.aiprod_v2.backbone import Context, HybridBackbone, Shared, Tokens, tokens_of
 from aiprod_components.stages.block_cache import BlockRunner, Computed, Streams
 from aiprod_components.stages.guided_step import Predicted
@@ -51,28 +51,28 @@ class Row(NamedTuple):
 class FlowNetwork:
     """A backbone for the pictures, and a network for their sound (None: silent)."""
 
-    def __init__(self, backbone: HybridBackbone, sound: SoundStream | None, *, grid: LatentGrid, device: torch.device) -> None:
-        self._backbone, self._sound, self._grid, self._device = backbone, sound, grid, device
+    def __init__(self, backbone: HybridBackbone, audio: SoundStream | None, *, grid: LatentGrid, device: torch.device) -> None:
+        self._backbone, self._audio, self._grid, self._device = backbone, audio, grid, device
 
     def predict(self, rows: Sequence[Row], *, video: VideoShape) -> list[Predicted]:
         """Predict all rows together. Either all of them have pictures or none, and the same holds for sound."""
-        pictures, sound = self._picture_tokens(rows, video=video), self._sound_tokens(rows)
+        images, audio = self._image_tokens(rows, video=video), self._audio_tokens(rows)
         context, kept = self._context(rows, video=video), self._kept(rows)
-        if pictures is None:
-            assert self._sound is not None and sound is not None, "a row has pictures or sound"
-            return [Predicted(None, part) for part in _sounds(self._sound.sound(sound, context))]
-        if self._sound is None or sound is None:
-            return [Predicted(part, None) for part in _clips(self._backbone(pictures, context, kept), pictures.grid)]
-        velocities = self._sound(self._backbone, pictures, sound, context, kept, self._joined(rows), _hears(rows))
-        return [Predicted(*parts) for parts in zip(_clips(velocities.pictures, pictures.grid), _sounds(velocities.sound), strict=True)]
+        if images is None:
+            assert self._audio is not None and audio is not None, "a row has pictures or sound"
+            return [Predicted(None, part) for part in _audios(self._audio.sound(audio, context))]
+        if self._audio is None or audio is None:
+            return [Predicted(part, None) for part in _clips(self._backbone(images, context, kept), images.grid)]
+        velocities = self._audio(self._backbone, images, audio, context, kept, self._joined(rows), _hears(rows))
+        return [Predicted(*parts) for parts in zip(_clips(velocities.pictures, images.grid), _audios(velocities.sound), strict=True)]
 
     def predict_cached(self, rows: Sequence[Row], runner: BlockRunner, *, video: VideoShape, loras_of: LorasOf) -> list[Predicted]:
         """Predict rows that skip blocks or are remembered. Each row decides for itself, and only those that cannot skip are computed."""
-        pictures, sound = self._picture_tokens(rows, video=video), self._sound_tokens(rows)
+        images, audio = self._image_tokens(rows, video=video), self._audio_tokens(rows)
         context = self._context(rows, video=video)
-        parts = [] if pictures is None else [(self._backbone, pictures)]
-        if self._sound is not None and sound is not None:
-            parts.append((self._sound.sound, sound))
+        parts = [] if images is None else [(self._backbone, images)]
+        if self._audio is not None and audio is not None:
+            parts.append((self._audio.sound, audio))
         with loras_of(range(len(rows))):
             entered, shared = zip(*(network.begin(tokens, context) for network, tokens in parts), strict=True)
             start = self._first_block(rows, entered, shared) if runner.threshold else entered
@@ -83,35 +83,35 @@ class FlowNetwork:
             made = tuple(x[chosen] for x in start)
             with loras_of(chosen):
                 made = made if runner.threshold else self._first_block(own_rows, made, own_shared)
-                made = self._after_first(own_rows, made, own_shared, pictures, sound)
+                made = self._after_first(own_rows, made, own_shared, images, audio)
         streams = runner.finish(made)
         with loras_of(range(len(rows))):
             velocities = [network.end(x, own) for (network, _), x, own in zip(parts, streams, shared, strict=True)]
-        clips = [None] * len(rows) if pictures is None else _clips(velocities[0], pictures.grid)
-        sounds = [None] * len(rows) if sound is None else _sounds(velocities[-1])
-        return [Predicted(*each) for each in zip(clips, sounds, runner.computed, strict=True)]
+        clips = [None] * len(rows) if images is None else _clips(velocities[0], images.grid)
+        audios = [None] * len(rows) if audio is None else _audios(velocities[-1])
+        return [Predicted(*each) for each in zip(clips, audios, runner.computed, strict=True)]
 
     def _first_block(self, rows: Sequence[Row], entered: Streams, shared: Sequence[Shared]) -> Streams:
         """Apply the first block to the pictures and the sound of these rows."""
-        has_pictures = rows[0].pictures is not None
-        kept = self._kept(rows) if has_pictures else None
-        made = [self._backbone.relate(0, entered[0], shared[0], kept)] if has_pictures else []
-        if self._sound is not None and rows[0].sound is not None:
-            made.append(self._sound.sound.relate(0, entered[-1], shared[-1], self._sound.kept_of(kept)))
+        has_images = rows[0].pictures is not None
+        kept = self._kept(rows) if has_images else None
+        made = [self._backbone.relate(0, entered[0], shared[0], kept)] if has_images else []
+        if self._audio is not None and rows[0].sound is not None:
+            made.append(self._audio.sound.relate(0, entered[-1], shared[-1], self._audio.kept_of(kept)))
         return tuple(made)
 
     def _after_first(
-        self, rows: Sequence[Row], first: Streams, shared: Sequence[Shared], pictures: Tokens | None, sound: Tokens | None
+        self, rows: Sequence[Row], first: Streams, shared: Sequence[Shared], images: Tokens | None, audio: Tokens | None
     ) -> Streams:
         """Apply all blocks after the first to its result for these rows."""
-        if self._sound is None or sound is None:
+        if self._audio is None or audio is None:
             return (self._backbone.after_first(first[0], shared[0], self._kept(rows)),)
-        if pictures is None:
-            return (self._sound.sound.after_first(first[0], shared[0]),)
-        moments = Moments.of(pictures, sound)
-        return self._sound.after_first(self._backbone, first, shared, moments, self._kept(rows), self._joined(rows), _hears(rows))
+        if images is None:
+            return (self._audio.sound.after_first(first[0], shared[0]),)
+        moments = Moments.of(images, audio)
+        return self._audio.after_first(self._backbone, first, shared, moments, self._kept(rows), self._joined(rows), _hears(rows))
 
-    def _picture_tokens(self, rows: Sequence[Row], *, video: VideoShape) -> Tokens | None:
+    def _image_tokens(self, rows: Sequence[Row], *, video: VideoShape) -> Tokens | None:
         queries = [row.pictures for row in rows if row.pictures is not None]
         if not queries:
             return None
@@ -127,13 +127,13 @@ class FlowNetwork:
         )
         return replace(tokens, group=math.gcd(*(row.group for row in rows)))
 
-    def _sound_tokens(self, rows: Sequence[Row]) -> Tokens | None:
+    def _audio_tokens(self, rows: Sequence[Row]) -> Tokens | None:
         queries = [row.sound for row in rows if row.sound is not None]
         if not queries:
             return None
         values = rearrange(torch.cat([query.x for query in queries]), "b a l 1 -> b l a")
         levels = rearrange(torch.cat([query.sigma for query in queries]), "b 1 l 1 -> b l")
-        return sound_tokens_of(values, levels=levels, rate=self._grid.audio_rate)
+        return audio_tokens_of(values, levels=levels, rate=self._grid.audio_rate)
 
     def _context(self, rows: Sequence[Row], *, video: VideoShape) -> Context:
         longest = max(row.mask.shape[1] for row in rows)
@@ -168,7 +168,7 @@ def load_backbone(family: AiprodFamily, stage: str, *, device: torch.device) -> 
     return load_once(StageNetwork(family, stage, stage), load, device=device)
 
 
-def load_sound_stream(family: AiprodFamily, name: str, *, device: torch.device) -> SoundStream:
+def load_audio_stream(family: AiprodFamily, name: str, *, device: torch.device) -> SoundStream:
     def load() -> SoundStream:
         stream = cast(SoundStream, family.load(name))
         prepare_backbone(stream.sound, family.options, device=device)
@@ -187,5 +187,5 @@ def _clips(velocity: Float[Tensor, "B G C"], grid: tuple[int, int, int]) -> tupl
     return rearrange(velocity, "b (t h w) c -> b c t h w", t=t, h=h, w=w).split(1)
 
 
-def _sounds(velocity: Float[Tensor, "B L A"]) -> tuple[Float[Tensor, "1 A L 1"], ...]:
+def _audios(velocity: Float[Tensor, "B L A"]) -> tuple[Float[Tensor, "1 A L 1"], ...]:
     return rearrange(velocity, "b l a -> b a l 1").split(1)

@@ -54,7 +54,7 @@ class BackboneOptions(Options):
             return []
         return [Saving("precision", FLOAT8, ("denoiser", "refiner"))]
 
-    def fault_without_bfloat16(self, card: str) -> str | None:
+    def error_without_bfloat16(self, gpu: str) -> str | None:
         if self.precision != "bfloat16":
             return None
-        return word_lack_of_bfloat16(self.precision, card, way_out="leave precision out")
+        return word_lack_of_bfloat16(self.precision, gpu, way_out="leave precision out")

@@ -17,15 +17,15 @@ from aiprod_components.families.model_file import FAMILY, MODEL_FILE
 from aiprod_components.families.options import AUTO
 from aiprod_components.hub.repositories import fetch_folder
 from aiprod_components.miniature import SHIPPED_WEIGHTS
-from aiprod_components.models.aiprod_v2.specified import AUDIO_VAE, BACKBONE, SOUND_STREAM, TEXT_ENCODER, UPSAMPLER, VAE, VOCODER
+from aiprod_components.models.aiprod_v2.specified import AUDIO_STREAM, AUDIO_VAE, BACKBONE, TEXT_ENCODER, UPSAMPLER, VAE, VOCODER
 from aiprod_components.models.configs import (
     RAFT_LARGE,
+    AudioStreamConfig,
     AudioVAEConfig,
     BackboneConfig,
     PreviewConfig,
     RAFTConfig,
     RewardConfig,
-    SoundStreamConfig,
     TextEncoderConfig,
     UpsamplerConfig,
     VideoVAEConfig,
@@ -34,7 +34,7 @@ from aiprod_components.models.configs import (
 )
 from aiprod_components.values import LatentGrid, VideoShape
 
-SOUND = ("audio_vae", "sound_stream", "vocoder")  # weights without one of these are served silent
+AUDIO = ("audio_vae", "sound_stream", "vocoder")  # weights without one of these are served silent
 
 DECODED_BYTES = 64 * 2**20  # of a video's frames: they travel, and are all in the decoder's memory at the end
 COMPONENTS = {
@@ -51,7 +51,7 @@ COMPONENTS = {
     "reward": Component(RewardConfig),
     "raft": Component(RAFTConfig, RAFT_LARGE),
     "audio_vae": Component(AudioVAEConfig, AUDIO_VAE),
-    "sound_stream": Component(SoundStreamConfig, SOUND_STREAM),
+    "sound_stream": Component(AudioStreamConfig, AUDIO_STREAM),
     "vocoder": Component(VocoderConfig, VOCODER),
 }
 
@@ -66,12 +66,12 @@ def make(name: str, weights: str | None, options: BackboneOptions) -> Family:
     describe = _miniature if is_miniature else _full_size
     family = replace(describe(weights, options), name=name)
     _check_optional(family)
-    return _with_sound(family)
+    return _with_audio(family)
 
 
 def _check_optional(family: Family) -> None:
     """Raise CheckpointError for the config of a network without its weights, where videos would be made without that network."""
-    for network in (*SOUND, "reward"):
+    for network in (*AUDIO, "reward"):
         if family.weights is not None and (config := family.weights / f"{network}.json").is_file() and not family.has(network):
             raise CheckpointError(f"{config} has no {network}.safetensors beside it; fetch that file, or delete the config to do without")
 
@@ -96,9 +96,9 @@ def _denoiser_config(folder: Path) -> BackboneConfig:
         return read_config(BackboneConfig, folder / DENOISER_CONFIG)
 
 
-def _with_sound(family: Family) -> Family:
+def _with_audio(family: Family) -> Family:
     """Let a family make sound when it has all networks for that."""
-    if not all(family.has(network) for network in SOUND):
+    if not all(family.has(network) for network in AUDIO):
         return family
     config = AudioVAEConfig(**family.describe("audio_vae", family.folder_of("audio_vae")).config)
     return replace(family, grid=replace(family.grid, audio_rate=config.latent_rate))

@@ -10,12 +10,12 @@ from einops import rearrange
 from jaxtyping import Float
 from torch import Tensor
 
-from aiprod_components.calls import Denoise, DenoiseSound, Guide, LoraUse, Pass, Pin, Refine, Sampling, SoundPin
+from aiprod_components.calls import AudioPin, Denoise, DenoiseAudio, Guide, LoraUse, Pass, Pin, Refine, Sampling
 from aiprod_components.diffusion.conditioning import Conditioning, GuideTokens, add_noise, guide_tokens, join_guides, pin_latents
 from aiprod_components.diffusion.noise import draw_noise
 from aiprod_components.diffusion.positions import guide_positions
 from aiprod_components.diffusion.samplers import SAMPLERS, Memory, Step
-from aiprod_components.models.configs import SoundStreamConfig
+from aiprod_components.models.configs import AudioStreamConfig
 from aiprod_components.stages.block_cache import Computed
 from aiprod_components.tensors import AudioLatents, Latents, PromptEmbeds
 from aiprod_components.values import LatentGrid, VideoShape
@@ -54,8 +54,8 @@ class Stream:
 class FlowState:
     """A request between two steps: its pictures, its sound, or both.
 
-    `done` counts finished steps. `guide_noise` is added to guides below strength 1. `made_sound` is sound that was made before, and stays.
-    `follows_sound`: all of the sound was given, so the pictures listen to it, which the network does for a whole batch.
+    `done` counts finished steps. `guide_noise` is added to guides below strength 1. `made_audio` is sound that was made before, and stays.
+    `follows_audio`: all of the sound was given, so the pictures listen to it, which the network does for a whole batch.
     `block_cache` has the last pass of each kind through all blocks, with the family's option `cache` or before a skipped pass.
     `group` is how many consecutive tokens of pictures and guides share a noise level in every step.
     """
@@ -69,8 +69,8 @@ class FlowState:
     guide_noise: Float[Tensor, "1 N C"]
     video: VideoShape
     loras: tuple[LoraUse, ...]
-    made_sound: Float[Tensor, "1 A L 1"] | None = None
-    follows_sound: bool = False
+    made_audio: Float[Tensor, "1 A L 1"] | None = None
+    follows_audio: bool = False
     block_cache: Mapping[Pass, Computed] = field(default_factory=dict[Pass, Computed])
     group: int = 1
 
@@ -102,10 +102,10 @@ class FlowState:
 
 
 def start_flow(
-    call: Denoise | DenoiseSound | Refine,
+    call: Denoise | DenoiseAudio | Refine,
     *,
     grid: LatentGrid,
-    sound: SoundStreamConfig | None = None,
+    sound: AudioStreamConfig | None = None,
     noise: Tensor | None = None,
     patch: int = 1,
     device: torch.device,
@@ -117,18 +117,18 @@ def start_flow(
     """
     sampling = call.sampling
     purpose = _purpose_of(call)
-    guides = _to_tokens(() if isinstance(call, DenoiseSound) else call.guides, video=call.video, grid=grid, patch=patch)
+    guides = _to_tokens(() if isinstance(call, DenoiseAudio) else call.guides, video=call.video, grid=grid, patch=patch)
     guide_noise = draw_noise(tuple(guides.values.shape), seed=sampling.seed, purpose=f"{purpose} guides")
-    pinned = None if isinstance(call, DenoiseSound) else _pin_pictures(call, grid=grid)
-    pictures = None if pinned is None else _start(pinned, sampling, purpose=purpose, noise=noise, device=device)
-    heard, follows_sound = None, False
+    pinned = None if isinstance(call, DenoiseAudio) else _pin_images(call, grid=grid)
+    images = None if pinned is None else _start(pinned, sampling, purpose=purpose, noise=noise, device=device)
+    heard, follows_audio = None, False
     if sound is not None:
         sigmas = tuple(sound.lagging(sigma) for sigma in sampling.sigmas)
-        given = _pin_sound(call, sound, grid=grid)
-        follows_sound = not given.denoise_mask.any()
+        given = _pin_audio(call, sound, grid=grid)
+        follows_audio = not given.denoise_mask.any()
         heard = _start(given, replace(sampling, sigmas=sigmas), purpose=f"{purpose} sound", device=device)
     return FlowState(
-        pictures=pictures,
+        pictures=images,
         sound=heard,
         done=0,
         sampling=sampling,
@@ -137,8 +137,8 @@ def start_flow(
         guide_noise=guide_noise.to(device),
         video=call.video,
         loras=call.loras,
-        made_sound=cast(Latents, call.latents).audio if isinstance(call, Refine) else None,
-        follows_sound=follows_sound,
+        made_audio=cast(Latents, call.latents).audio if isinstance(call, Refine) else None,
+        follows_audio=follows_audio,
         group=1 if pinned is None else math.gcd(*_run_lengths(pinned.denoise_mask), *_run_lengths(guides.levels)),
     )
 
@@ -148,7 +148,7 @@ def first_noise(call: Denoise | Refine, *, grid: LatentGrid) -> Float[Tensor, "1
     return draw_noise((1, *grid.shape_of(call.video)), seed=call.sampling.seed, purpose=_purpose_of(call))
 
 
-def _purpose_of(call: Denoise | DenoiseSound | Refine) -> str:
+def _purpose_of(call: Denoise | DenoiseAudio | Refine) -> str:
     return "refine" if isinstance(call, Refine) else "denoise"
 
 
@@ -157,18 +157,18 @@ def _run_lengths(levels: Tensor) -> list[int]:
     return levels.flatten().unique_consecutive(return_counts=True)[1].tolist()
 
 
-def _pin_pictures(call: Denoise | Refine, *, grid: LatentGrid) -> Conditioning:
+def _pin_images(call: Denoise | Refine, *, grid: LatentGrid) -> Conditioning:
     draft = cast(Latents, call.latents).video if isinstance(call, Refine) else torch.zeros(1, *grid.shape_of(call.video))
     return pin_latents(draft, [_locate(pin, grid=grid) for pin in call.pins])
 
 
-def _pin_sound(call: Denoise | DenoiseSound | Refine, sound: SoundStreamConfig, *, grid: LatentGrid) -> Conditioning:
-    free = torch.zeros(1, sound.sound.latent_channels, grid.audio_tokens_of(call.video), 1)
-    pins = () if isinstance(call, DenoiseSound) else call.sound_pins
+def _pin_audio(call: Denoise | DenoiseAudio | Refine, audio: AudioStreamConfig, *, grid: LatentGrid) -> Conditioning:
+    free = torch.zeros(1, audio.sound.latent_channels, grid.audio_tokens_of(call.video), 1)
+    pins = () if isinstance(call, DenoiseAudio) else call.audio_pins
     return pin_latents(free, [(_audio_of(pin), pin.at, pin.strength) for pin in pins])
 
 
-def _audio_of(pin: SoundPin) -> Float[Tensor, "1 A l 1"]:
+def _audio_of(pin: AudioPin) -> Float[Tensor, "1 A l 1"]:
     audio = cast(Latents | AudioLatents, pin.sound).audio
     assert audio is not None, "pinned latents have sound"
     return audio[:, :, slice(*pin.part)]

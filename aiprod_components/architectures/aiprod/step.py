@@ -18,8 +18,8 @@ class RunningStep(GuidedStep):
             return stream and StreamStep(stream, stream.start_step(state.done, sampling=sampling), guidance, _guide)
 
         sampling = state.sampling
-        sound_guidance = sampling.guidance if state.pictures is None else sampling.audio_guidance
-        streams = start(state.pictures, sampling.guidance), start(state.sound, sound_guidance)
+        audio_guidance = sampling.guidance if state.pictures is None else sampling.audio_guidance
+        streams = start(state.pictures, sampling.guidance), start(state.sound, audio_guidance)
         super().__init__(streams, sampling, state.done, state.block_cache, is_cached=is_cached)
         self._state = state
 
@@ -29,12 +29,12 @@ class RunningStep(GuidedStep):
 
     def rows(self) -> list[Row]:
         state = self._state
-        pictures, sound = (step and self._query(step) for step in self._streams)
-        guides = state.guides if pictures is None else state.noisy_guides(pictures.sigma)
+        images, audio = (step and self._query(step) for step in self._streams)
+        guides = state.guides if images is None else state.noisy_guides(images.sigma)
         return [
             Row(
-                pictures,
-                sound,
+                images,
+                audio,
                 guides,
                 *self._prompt(kind),
                 skipped_blocks=state.sampling.guidance.stg_blocks if kind == "perturbed" else (),
@@ -55,8 +55,8 @@ class RunningStep(GuidedStep):
         return prompt.negative_embeds, prompt.negative_mask
 
     def result(self) -> FlowState:
-        pictures, sound = (step and step.result(velocity=step.answers[0]) for step in self._streams)
-        return replace(self._state, pictures=pictures, sound=sound, done=self._state.done + 1, block_cache=self.block_cache)
+        images, audio = (step and step.result(velocity=step.answers[0]) for step in self._streams)
+        return replace(self._state, pictures=images, sound=audio, done=self._state.done + 1, block_cache=self.block_cache)
 
 
 def _guide(stream: StreamStep, velocities: Velocities) -> Tensor:

@@ -85,8 +85,8 @@ def _defaults(family: AiprodFamily, teaches_word: bool) -> Defaults:
     return replace(NEW_WORD, ordinary_prompts=tuple(ORDINARY_PROMPTS.read_text("utf-8").splitlines())) if teaches_word else MINIATURE
 
 
-def _warning(family: AiprodFamily, pictures: Iterable[UInt8[np.ndarray, "H W 3"]]) -> str | None:
-    if family.weights != SHIPPED_WEIGHTS or all(map(shows_world, pictures)):
+def _warning(family: AiprodFamily, images: Iterable[UInt8[np.ndarray, "H W 3"]]) -> str | None:
+    if family.weights != SHIPPED_WEIGHTS or all(map(shows_world, images)):
         return None
     return "the miniature is a demo that draws coloured shapes on a plain ground, and cannot learn other footage, such as these clips"
 

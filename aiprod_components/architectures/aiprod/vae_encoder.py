@@ -15,16 +15,16 @@ from torch import Tensor
 from aiprod_components.architectures.aiprod.options import BackboneOptions
 from aiprod_components.calls import (
     EncodeDecodedTail,
-    EncodePicture,
+    EncodeImage,
     EncodeTail,
 )
 from aiprod_components.devices.vae_memory import NO_ROOM
 from aiprod_components.families.base import Family
 from aiprod_components.media.frames import to_unit
-from aiprod_components.media.image_cache import PictureMemory
-from aiprod_components.media.images import as_picture, guess_pixels, read_whole_picture
+from aiprod_components.media.image_cache import ImageMemory
+from aiprod_components.media.images import as_image, guess_pixels, read_whole_picture
 from aiprod_components.media.output.technical_check import cells_of
-from aiprod_components.media.readers.image_decoder import fit_picture
+from aiprod_components.media.readers.image_decoder import fit_image
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE
 from aiprod_components.models.tiling import decode_last, encode_stream, tiling_in, working_bytes
 from aiprod_components.stages.base import Progress
@@ -35,12 +35,12 @@ from aiprod_components.tensors import DecodedClip, Latents
 
 
 @dataclass(frozen=True)
-class PreparedPicture:
+class PreparedImage:
     pixels: UInt8[Tensor, "1 1 H W 3"]
 
 
-_Prepared = PreparedPicture | PreparedFrames | EncodeTail | EncodeDecodedTail
-_Call = EncodePicture | FramesCall | _Prepared
+_Prepared = PreparedImage | PreparedFrames | EncodeTail | EncodeDecodedTail
+_Call = EncodeImage | FramesCall | _Prepared
 
 
 class VAEEncoder:
@@ -48,10 +48,10 @@ class VAEEncoder:
         self._vae = cast(VideoVAE, load_shared(family, "vae_encoder", "vae", device=device))
         self._room = NO_ROOM if cast(BackboneOptions, family.options).reference else room_of(family, device)
         self._family, self._grid, self._device = family, family.grid, device
-        self._pictures = PictureMemory()
+        self._images = ImageMemory()
 
     def prepared_bytes(self, call: _Call) -> int:
-        if isinstance(call, EncodePicture):
+        if isinstance(call, EncodeImage):
             return 3 * (guess_pixels(call.picture) + call.height * call.width)
         return count_frame_bytes(call) if isinstance(call, FramesCall) else 0
 
@@ -59,18 +59,18 @@ class VAEEncoder:
         return working_bytes(self._room, self._vae, self._grid.shape_of(video_of(call))[1:])
 
     def prepare(self, call: _Call, progress: Progress) -> _Prepared:
-        if isinstance(call, EncodePicture):
-            picture = as_picture(call.picture)
-            whole = self._pictures.get(picture.digest, partial(read_whole_picture, picture))
-            fitted = fit_picture(Image.fromarray(whole), height=call.height, width=call.width)
-            return PreparedPicture(torch.from_numpy(np.array(fitted)[None, None]))
+        if isinstance(call, EncodeImage):
+            image = as_image(call.picture)
+            whole = self._images.get(image.digest, partial(read_whole_picture, image))
+            fitted = fit_image(Image.fromarray(whole), height=call.height, width=call.width)
+            return PreparedImage(torch.from_numpy(np.array(fitted)[None, None]))
         return prepare_frames(call, progress, family=self._family) if isinstance(call, FramesCall) else call
 
     @torch.inference_mode()
     def run(self, call: _Call, progress: Progress) -> Latents:
         seen = None
         match prepared := self.prepare(call, progress):
-            case PreparedPicture():
+            case PreparedImage():
                 latents = self._encode(prepared.pixels, watch=lambda: None)
                 seen = cells_of(prepared.pixels[0])[0]
             case PreparedFrames():

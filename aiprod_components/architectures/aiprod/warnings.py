@@ -1,11 +1,11 @@
 """Tell a client what the shipped miniature cannot make of a request. Decodes the request's pictures, and the beginning of its video."""
 
-from aiprod_components.calls import EncodePicture, EncodePrompt
+from aiprod_components.calls import EncodeImage, EncodePrompt
 from aiprod_components.families.base import Family
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.miniature.advice import warn_of_camera, warn_of_prompts
 from aiprod_components.miniature.draft_sizes import warn_of_draft
-from aiprod_components.miniature.input_images import is_plain, warn_of_footage, warn_of_pictures
+from aiprod_components.miniature.input_images import is_plain, warn_of_footage, warn_of_images
 from aiprod_components.pipelines.features.drafts import without_pause
 from aiprod_components.pipelines.ic_lora import ICLora
 from aiprod_components.pipelines.request.mixins import WithLoras
@@ -18,16 +18,16 @@ from aiprod_components.values import Footage, Picture
 def warn_of_request(family: Family, request: VideoRequest, plan: Plan) -> list[str]:
     if family.weights != SHIPPED_WEIGHTS:
         return []
-    encoded = [step.call.picture for step in plan.steps if isinstance(step.call, EncodePicture)]
-    pictures, scene = [picture for picture in encoded if isinstance(picture, Picture)], _scene_of(request)
+    encoded = [step.call.picture for step in plan.steps if isinstance(step.call, EncodeImage)]
+    images, scene = [image for image in encoded if isinstance(image, Picture)], _scene_of(request)
     prompts = list(request.prompts) if any(isinstance(step.call, EncodePrompt) for step in plan.steps) else []
-    is_filmed = request.has_pictures and scene is None and _moves_camera(request, family)
-    has_media = bool(pictures) or isinstance(request, Retake | ICLora)
+    is_filmed = request.has_images and scene is None and _moves_camera(request, family)
+    has_media = bool(images) or isinstance(request, Retake | ICLora)
     warnings = (
         warn_of_prompts(prompts, loras=[lora.name for lora in request.loras] if isinstance(request, WithLoras) else []),
-        warn_of_pictures(pictures),
+        warn_of_images(images),
         None if scene is None else warn_of_footage(scene),
-        warn_of_camera(request.prompt, is_given_plain=is_plain(pictures[0]) if pictures else None) if is_filmed else None,
+        warn_of_camera(request.prompt, is_given_plain=is_plain(images[0]) if images else None) if is_filmed else None,
         warn_of_draft(without_pause(plan), video=request.video, sides=request.sides(family), has_media=has_media),
     )
     return list(filter(None, warnings))

@@ -86,8 +86,8 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
 
     def kind(self, state: LoopState) -> Hashable:
         call = state.call
-        pictures = call.first_frame is None, call.has_last_frame, call.references, call.control_strength
-        return call.video, state.rows, call.loras, pictures
+        images = call.first_frame is None, call.has_last_frame, call.references, call.control_strength
+        return call.video, state.rows, call.loras, images
 
     @torch.inference_mode()
     def step(self, states: Sequence[LoopState]) -> list[LoopState]:

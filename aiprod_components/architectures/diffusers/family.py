@@ -16,7 +16,7 @@ from aiprod_components.architectures.diffusers.kinds import (
     PARTIAL_GUIDANCE,
     RARE_FIELDS,
     WAN,
-    WAN_PICTURE,
+    WAN_IMAGE,
     WAN_VACE,
     Kind,
     find_kind,
@@ -86,7 +86,7 @@ NOISES = {TRANSFORMER: "high", TRANSFORMER_2: "low"}
 POOLS = {Sample.stage: TRANSFORMER, SampleRest.stage: TRANSFORMER_2}  # with the option `split`
 VAE_SPACE = 8  # pixels of a latent of CogVideoX, whose learned positions are for one size
 UMT5_EMBEDDINGS = 0.185  # of its weights; they are one layer
-BLOCKS_ON_CARD = 2  # of an offloaded transformer: one computes while the next arrives
+BLOCKS_ON_GPU = 2  # of an offloaded transformer: one computes while the next arrives
 AROUND_BLOCKS = 0.017  # of a Wan's weights: the layers before and after its blocks, which are on the card for the whole pass
 FEW_STEPS_SHIFT = 5.0  # at which lightx2v distilled Wan's LoRAs, with Euler's sampler
 # Pixels along a token of Wan, which has 2 x 2 latents -> these latents. Wan 2.2 A14B and SkyReels have those of Wan 2.1.
@@ -125,7 +125,7 @@ class DiffusersFamily(FolderFamily):
         """Count two blocks of a Wan, one transformer of two in a stage, since only one computes at a time, and UMT5's large embeddings."""
         shares = dict(super().offload_shares)
         if self.blocks and self.build.shares_tokens:
-            shares |= {stage: min(BLOCKS_ON_CARD / self.blocks + AROUND_BLOCKS, shares[stage]) for stage in POOLS}
+            shares |= {stage: min(BLOCKS_ON_GPU / self.blocks + AROUND_BLOCKS, shares[stage]) for stage in POOLS}
         shares["denoiser"] /= max(len(self.networks_of("denoiser")), 1)
         if self.parts["text_encoder"][1] == "UMT5EncoderModel":
             shares["text_encoder"] = UMT5_EMBEDDINGS
@@ -204,14 +204,14 @@ class DiffusersFamily(FolderFamily):
         return Division(GUIDANCE if has_only_passes else self.options.parallel, self.heads)
 
     @property
-    def unshared_fault(self) -> str | None:
+    def unshared_error(self) -> str | None:
         if self.options.parallel == AUTO:
             return None
         return f"parallel: {self.options.parallel} says what the ranks of a denoiser divide, and none has ranks; leave parallel out"
 
-    def sharing_fault(self, stage: str) -> str | None:
+    def sharing_error(self, stage: str) -> str | None:
         if stage not in POOLS:
-            return super().sharing_fault(stage)
+            return super().sharing_error(stage)
         if self.options.cache:
             return "cache and ranks do not go together; leave out cache or placement_group_bundles"
         parallel = self.division.parallel
@@ -392,7 +392,7 @@ def _parts_of(index: Config, folder: Path) -> dict[str, Part]:
 
 def _check_parts(family: DiffusersFamily) -> None:
     """Raise CheckpointError that names all parts which are missing or damaged."""
-    folder, faults = family.folder, list[str]()
+    folder, errors = family.folder, list[str]()
     if not family.networks_of("denoiser"):
         raise CheckpointError(f"{folder / INDEX} names no transformer", hint=repair_hint(folder / INDEX))
     if unknown := {family.parts[name][1] for name in NOISES if name in family.parts} - BUILDS.keys():
@@ -405,10 +405,10 @@ def _check_parts(family: DiffusersFamily) -> None:
             if config.name == WEIGHTED and not family.is_deferred(name):
                 check_weights(folder / name)
         except CheckpointError as error:
-            faults.append(error.message)
-    if faults:
+            errors.append(error.message)
+    if errors:
         way_out = "of a gated model you get all files after accepting its terms on its page, and `hf auth login`"
-        raise CheckpointError(f"{'; '.join(faults)} ({way_out})")
+        raise CheckpointError(f"{'; '.join(errors)} ({way_out})")
 
 
 def _refuse_code(file: Path) -> None:
@@ -440,7 +440,7 @@ def _sparse_attention(family: DiffusersFamily, transformer: Config) -> Sparse | 
     """Return the attention of a family with this transformer's config. Raises ConfigError and CheckpointError."""
     published, chosen = family.kind.sparse, family.options.sparsity
     if published is None:
-        if chosen and family.kind.pipeline not in (WAN, WAN_PICTURE):
+        if chosen and family.kind.pipeline not in (WAN, WAN_IMAGE):
             raise ConfigError(f"sparsity is for Wans that are trained for it, and {family.name} is {family.kind.title}; leave it out")
         return Sparse(VSA, chosen) if chosen else None  # nothing in the configs of such a model tells of its gates
     if chosen is not None:
@@ -467,14 +467,14 @@ def describe_model(
         licence=kind.licence,
         grid=kind.grid,
         limits=Limits(
-            max_frames=kind.most_frames,
+            max_frames=kind.max_frames,
             min_side=2 * kind.grid.space,
             max_side=2 * math.isqrt(kind.most_pixels) // kind.grid.space * kind.grid.space,
             max_pixels=kind.most_pixels,
             max_steps=100,
             max_prompt_bytes=4000,
-            min_frames=kind.least_frames,
-            min_steps=kind.least_steps,
+            min_frames=kind.min_frames,
+            min_steps=kind.min_steps,
         ),
         sampling=SamplingDefaults(
             num_inference_steps=call["num_inference_steps"],
@@ -483,7 +483,7 @@ def describe_model(
         ),
         video=video,
         weights=folder,
-        frame_rates=(kind.frame_rate,) if kind.most_frames > 1 else (),
+        frame_rates=(kind.frame_rate,) if kind.max_frames > 1 else (),
         kind=kind,
         options=options,
         parts=parts,

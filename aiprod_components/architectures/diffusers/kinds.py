@@ -43,9 +43,9 @@ class Kind:
     grid: LatentGrid  # frames and pixels of a token of the transformer
     most_pixels: int  # of a frame, by the largest size that the model is published for
     in_float8: tuple[float, float]  # the share of their bytes in bfloat16 that text encoders and transformers keep: some layers stay wide
-    most_frames: int = 1
-    least_frames: int = 1
-    least_steps: int = 1
+    max_frames: int = 1
+    min_frames: int = 1
+    min_steps: int = 1
     frame_rate: float = 24.0  # of the training videos
     source: str = "the defaults of its pipeline in diffusers"  # of its settings
     defaults: Values = field(default_factory=dict[str, Any])  # instead of the call's
@@ -89,18 +89,18 @@ def _call(steps: int, *, tokens: int = 512, **more: float) -> Values:
 
 
 WAN = Pipeline("WanPipeline", "WanLoraLoaderMixin", _call(50, guidance_scale=5.0, height=480, width=832, num_frames=81))
-WAN_PICTURE = replace(WAN, name="WanImageToVideoPipeline")
+WAN_IMAGE = replace(WAN, name="WanImageToVideoPipeline")
 WAN_VACE = replace(WAN, name="WanVACEPipeline")
 HUNYUAN = Pipeline("HunyuanVideo15Pipeline", None, {"num_inference_steps": 50, "num_frames": 121})  # its folder's guider has the scale
-HUNYUAN_PICTURE = replace(HUNYUAN, name="HunyuanVideo15ImageToVideoPipeline")
+HUNYUAN_IMAGE = replace(HUNYUAN, name="HunyuanVideo15ImageToVideoPipeline")
 SKYREELS = Pipeline("SkyReelsV2Pipeline", "SkyReelsV2LoraLoaderMixin", _call(50, guidance_scale=6.0, height=544, width=960, num_frames=97))
-SKYREELS_PICTURE = replace(SKYREELS, name="SkyReelsV2ImageToVideoPipeline", call={**SKYREELS.call, "guidance_scale": 5.0})
+SKYREELS_IMAGE = replace(SKYREELS, name="SkyReelsV2ImageToVideoPipeline", call={**SKYREELS.call, "guidance_scale": 5.0})
 COGVIDEOX = Pipeline("CogVideoXPipeline", "CogVideoXLoraLoaderMixin", _call(50, tokens=226, guidance_scale=6))
-COGVIDEOX_PICTURE = replace(COGVIDEOX, name="CogVideoXImageToVideoPipeline")
+COGVIDEOX_IMAGE = replace(COGVIDEOX, name="CogVideoXImageToVideoPipeline")
 KANDINSKY = Pipeline(
     "Kandinsky5T2VPipeline", "KandinskyLoraLoaderMixin", _call(50, guidance_scale=5.0, height=512, width=768, num_frames=121)
 )
-KANDINSKY_PICTURE = replace(KANDINSKY, name="Kandinsky5I2VPipeline")
+KANDINSKY_IMAGE = replace(KANDINSKY, name="Kandinsky5I2VPipeline")
 LTX = Pipeline("LTXPipeline", "LTXVideoLoraLoaderMixin", _call(50, tokens=128, guidance_scale=3, height=512, width=704, num_frames=161))
 ZIMAGE = Pipeline("ZImagePipeline", "ZImageLoraLoaderMixin", _call(50, guidance_scale=5.0), template_tokens=3)
 FLUX = Pipeline("FluxPipeline", "FluxLoraLoaderMixin", _call(28, guidance_scale=3.5))
@@ -137,7 +137,7 @@ WAN_21 = Kind(
     frame_rate=16.0,
     most_pixels=1280 * 720,
     in_float8=(0.68, 0.51),
-    most_frames=81,
+    max_frames=81,
     source=EXAMPLE,
     settings={"negative_prompt": WAN_NEGATIVE},
     shifts=(3.0, 5.0, 3.0),
@@ -150,12 +150,12 @@ WAN_5B = replace(
     grid=LatentGrid(time=4, space=32, channels=192),
     frame_rate=24.0,
     most_pixels=1280 * 704,
-    most_frames=121,
+    max_frames=121,
     source=WAN_CONFIGS,
     defaults={"height": 704, "width": 1280, "num_frames": 121},
     shifts=(5.0, 5.0, 3.0),
     where={"expand_timesteps": True},
-    with_picture=WAN_PICTURE,
+    with_picture=WAN_IMAGE,
 )
 # Distilled with DMD: three steps without guidance, each of which begins with fresh noise.
 FAST_WAN: Values = {
@@ -226,7 +226,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         frame_rate=24.0,
         most_pixels=848 * 480,
         in_float8=(0.54, 0.67),
-        most_frames=121,
+        max_frames=121,
         defaults={"height": 480, "width": 848, "max_sequence_length": 1000},
         where={"transformer.target_size": 640},
     ),
@@ -238,7 +238,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         frame_rate=24.0,
         most_pixels=1280 * 720,
         in_float8=(0.54, 0.67),
-        most_frames=121,
+        max_frames=121,
         defaults={"height": 720, "width": 1280, "max_sequence_length": 1000},
     ),
     Kind(
@@ -305,7 +305,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         frame_rate=25.0,
         most_pixels=1280 * 704,
         in_float8=(0.62, 0.5),
-        most_frames=257,
+        max_frames=257,
         defaults={"decode_timestep": 0.05, "decode_noise_scale": 0.025},  # of VAEs that denoise a little themselves
         source=EXAMPLE,
         settings={"negative_prompt": LTX_NEGATIVE},
@@ -318,7 +318,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         grid=LatentGrid(time=4, space=16, channels=64),
         most_pixels=1280 * 720,
         in_float8=(0.68, 0.51),
-        most_frames=121,
+        max_frames=121,
         source=EXAMPLE,
         shifts=(8.0, 8.0, 1.0),
         takes=WAN_FIELDS,
@@ -333,7 +333,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         frame_rate=16.0,
         most_pixels=1360 * 768,
         in_float8=(0.62, 0.57),
-        most_frames=161,
+        max_frames=161,
         defaults={"height": 768, "width": 1360, "num_frames": 81},
         where={"transformer.patch_size_t": 2},
         is_flow=False,
@@ -347,7 +347,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         frame_rate=8.0,
         most_pixels=720 * 480,
         in_float8=(0.62, 0.57),
-        most_frames=49,
+        max_frames=49,
         defaults={"height": 480, "width": 720, "num_frames": 49},
         is_flow=False,
         latents="b t c h w",
@@ -360,8 +360,8 @@ FROM_TEXT: tuple[Kind, ...] = (
         frame_rate=30.0,
         most_pixels=848 * 480,
         in_float8=(0.62, 0.64),
-        most_frames=163,
-        least_steps=2,  # its schedule is of two parts
+        max_frames=163,
+        min_steps=2,  # its schedule is of two parts
         defaults={"height": 480, "width": 848, "num_frames": 85},
     ),
     # Others of the family have sparse attention, which needs a compiled transformer.
@@ -372,7 +372,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         grid=LatentGrid(time=4, space=16, channels=64),
         most_pixels=768 * 512,
         in_float8=(0.57, 0.71),
-        most_frames=121,
+        max_frames=121,
         source=EXAMPLE,
         settings={"negative_prompt": KANDINSKY_NEGATIVE},
         where={"transformer.attention_type": "regular"},
@@ -381,7 +381,7 @@ FROM_TEXT: tuple[Kind, ...] = (
 )
 
 
-def _from_pictures(title: str, pipeline: Pipeline, **other: Any) -> Kind:
+def _from_images(title: str, pipeline: Pipeline, **other: Any) -> Kind:
     """Return the row of a model that is also published for image-to-video alone, with the fields that differ."""
     kind = next(kind for kind in FROM_TEXT if kind.title == title)
     own: Values = {"pipeline": pipeline, "title": f"{title}, from pictures", "with_picture": pipeline, "needs": ("image",)}
@@ -392,16 +392,16 @@ TO_LAST: Values = {"text": WAN, "takes": (*WAN_FIELDS, "last_frame")}
 # The first row that fits a folder describes it.
 KINDS = (
     *FROM_TEXT,
-    _from_pictures(
+    _from_images(
         "Wan 2.2 A14B",
-        WAN_PICTURE,
+        WAN_IMAGE,
         defaults={"num_inference_steps": 40, "guidance_scale": 3.5},
         settings=WAN_21.settings,
         shifts=(5.0, 5.0, 3.0),
         **TO_LAST,
     ),
     replace(
-        _from_pictures("Wan 2.2 A14B", WAN_PICTURE, **TO_LAST),
+        _from_images("Wan 2.2 A14B", WAN_IMAGE, **TO_LAST),
         title="TurboWan 2.2 A14B, from pictures",
         class_name="WanImageToVideoDmdPipeline",
         defaults={"height": 720, "width": 1280},
@@ -409,28 +409,28 @@ KINDS = (
         **TURBO_WAN,
     ),
     replace(
-        _from_pictures("Wan 2.1", WAN_PICTURE, **TO_LAST),
+        _from_images("Wan 2.1", WAN_IMAGE, **TO_LAST),
         title="Wan 2.1 FLF2V",
         source="generate.py of Wan-Video/Wan2.1",
         defaults={"height": 720, "width": 1280},
         shifts=(16.0, 16.0, 3.0),
         where={"transformer.pos_embed_seq_len": SET},
         needs=("image", "last_frame"),
-        least_frames=5,
+        min_frames=5,
     ),
-    _from_pictures("Wan 2.1", WAN_PICTURE, **TO_LAST),
-    _from_pictures("HunyuanVideo 1.5, 480p", HUNYUAN_PICTURE, text=HUNYUAN),
-    _from_pictures("HunyuanVideo 1.5, 720p", HUNYUAN_PICTURE, text=HUNYUAN),
-    _from_pictures("SkyReels V2", SKYREELS_PICTURE, shifts=(5.0, 5.0, 1.0)),
-    _from_pictures("CogVideoX 1.5", COGVIDEOX_PICTURE),
-    _from_pictures(
+    _from_images("Wan 2.1", WAN_IMAGE, **TO_LAST),
+    _from_images("HunyuanVideo 1.5, 480p", HUNYUAN_IMAGE, text=HUNYUAN),
+    _from_images("HunyuanVideo 1.5, 720p", HUNYUAN_IMAGE, text=HUNYUAN),
+    _from_images("SkyReels V2", SKYREELS_IMAGE, shifts=(5.0, 5.0, 1.0)),
+    _from_images("CogVideoX 1.5", COGVIDEOX_IMAGE),
+    _from_images(
         "CogVideoX",
-        COGVIDEOX_PICTURE,
+        COGVIDEOX_IMAGE,
         source=EXAMPLE,
         defaults={"height": 480, "width": 720, "num_frames": 49, "use_dynamic_cfg": True},
         in_float8=(0.62, 0.58),
     ),
-    _from_pictures("Kandinsky 5 Lite", KANDINSKY_PICTURE, least_frames=17),  # its first four latent frames get the contrast of the next
+    _from_images("Kandinsky 5 Lite", KANDINSKY_IMAGE, min_frames=17),  # its first four latent frames get the contrast of the next
 )
 
 

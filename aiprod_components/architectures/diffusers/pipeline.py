@@ -44,7 +44,7 @@ class Reached(BaseException):
         self.value = value
 
 
-class EncodedPicture(NamedTuple):
+class EncodedImage(NamedTuple):
     """What methods of a pipeline returned, by their names, and the distributions of `vae.encode`, in the order of their calls."""
 
     results: dict[str, list[Any]]
@@ -83,22 +83,22 @@ class PartialPipeline:
         run(pipeline, self._arguments(self._family.video, scale=scale, prompt=prompt, negative_prompt=negative_prompt))
         return made
 
-    def encode_picture(
+    def encode_image(
         self, video: VideoShape, prompt: list[Any], given: Arguments, processed: Mapping[str, Iterable[Tensor]]
-    ) -> EncodedPicture:
+    ) -> EncodedImage:
         """Return what the pipeline reads in the pictures that are `given` as its arguments, before its first step.
 
         `processed` has the results of methods of its video processor, which then do not run.
         """
         assert self._family.kind.with_picture is not None, "requests with a picture are refused"
-        pipeline, made = self._make(self._family.kind.with_picture.name, scale=UNGUIDED), EncodedPicture({}, [])
+        pipeline, made = self._make(self._family.kind.with_picture.name, scale=UNGUIDED), EncodedImage({}, [])
         _play(pipeline, "encode_prompt", prompt)
         for method, results in processed.items():
             _play(pipeline.video_processor, method, results)
         if "last_image" in given and "last_frame" not in self._family.required_fields:
             # Only FLF2V has room for what CLIP sees in two pictures. The others know the last one by its latents.
             see = pipeline.encode_image
-            take_over(pipeline, "encode_image", lambda pictures, device: see(pictures[0], device))
+            take_over(pipeline, "encode_image", lambda images, device: see(images[0], device))
         for name in ("encode_image", *VACE_METHODS):
             if hasattr(pipeline, name):
                 _record(pipeline, name, made.results.setdefault(name, []))
@@ -123,11 +123,11 @@ class PartialPipeline:
         pipeline = self._make(name, scale=call.guidance_scale, schedule=call.schedule, steps=call.num_inference_steps, **transformers)
         _play(pipeline, "encode_prompt", cast(TensorTree, call.prompt_embeds).open(self._device))
         if first_frame is not None:
-            picture = EncodedPicture(*first_frame.open(self._device))
-            for method, results in picture.results.items():
+            image = EncodedImage(*first_frame.open(self._device))
+            for method, results in image.results.items():
                 _play(pipeline, method, results)
             _play(pipeline, "preprocess_conditions", [(None, None, [[None] * call.references])])  # VACE only counts them here
-            _play(pipeline.vae, "encode", [as_encoded(parameters) for parameters in picture.latents])
+            _play(pipeline.vae, "encode", [as_encoded(parameters) for parameters in image.latents])
         return pipeline, self._arguments(
             call.video,
             scale=call.guidance_scale,

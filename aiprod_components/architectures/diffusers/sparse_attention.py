@@ -15,7 +15,7 @@ from aiprod_components.architectures.hf.tiled_attention import Means, TiledAtten
 from aiprod_components.kernels.block_attention import KEYS, Heads, attend_blocks
 
 SLA_QUERIES = 128  # in a block
-LEAST_WEIGHT = 1e-5  # that SLA adds to the divisor of its linear attention
+MIN_WEIGHT = 1e-5  # that SLA adds to the divisor of its linear attention
 
 
 class SparseLinearAttention:
@@ -77,4 +77,4 @@ def _average_blocks(x: Heads, size: int, counts: Int[Tensor, " _"]) -> Means:
 def _attend_linearly(q: Heads, k: Heads, v: Heads) -> Heads:
     q, k = q.softmax(dim=-1).transpose(1, 2), k.softmax(dim=-1).transpose(1, 2)
     weights = q @ k.sum(dim=2)[..., None]
-    return (q @ (k.mT @ v.transpose(1, 2)) / (weights + LEAST_WEIGHT)).transpose(1, 2)
+    return (q @ (k.mT @ v.transpose(1, 2)) / (weights + MIN_WEIGHT)).transpose(1, 2)

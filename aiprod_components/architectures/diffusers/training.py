@@ -18,7 +18,7 @@ from jaxtyping import Float
 from torch import Tensor, nn
 
 from aiprod_components.architectures.diffusers.family import NOISES, DiffusersFamily
-from aiprod_components.architectures.diffusers.kinds import WAN, WAN_PICTURE, WAN_VACE
+from aiprod_components.architectures.diffusers.kinds import WAN, WAN_IMAGE, WAN_VACE
 from aiprod_components.architectures.diffusers.loras import wan_name
 from aiprod_components.architectures.diffusers.wan_codec import CONDITION, SEEN, WanCodec, as_latents, as_tokens
 from aiprod_components.architectures.hf.prepare import prepare_transformer
@@ -30,7 +30,7 @@ from aiprod_components.values import VideoShape
 
 TIMESTEPS = 1000
 # DiffSynth-Studio trains every Wan at this shift. At the 12 or 16 with which some are sampled, low noise would hardly ever be drawn.
-MOST_SHIFT = 5.0
+MAX_SHIFT = 5.0
 SAMPLE_STEPS = 20  # of the samples, in place of 40 or 50: they are made several times
 KEPT, KEPT_WITH_TOKEN_LEVELS = 40, 70  # what autograd saves of a block, and half as much again for gradients
 PROJECTIONS = r"to_(q|k|v|out\.0)"
@@ -84,13 +84,13 @@ class WanNetwork:
         return rearrange(as_tokens(velocity), "b c t h w -> b (t h w) c")
 
 
-def _fault(family: DiffusersFamily) -> str | None:
+def _error(family: DiffusersFamily) -> str | None:
     kind = family.kind
     if kind.class_name is not None:
         return f"training would undo the distillation of {kind.title}, and it takes the LoRAs of the Wan that it was made of"
     if kind.pipeline == WAN_VACE:
         return f"{kind.title} takes the LoRAs of the Wan 2.1 of its size"
-    return None if kind.pipeline in (WAN, WAN_PICTURE) else f"it is {kind.title}, and of diffusers' models only Wan is trained"
+    return None if kind.pipeline in (WAN, WAN_IMAGE) else f"it is {kind.title}, and of diffusers' models only Wan is trained"
 
 
 def _experts(family: DiffusersFamily) -> Sequence[Expert[DiffusersFamily]]:
@@ -103,8 +103,8 @@ def _experts(family: DiffusersFamily) -> Sequence[Expert[DiffusersFamily]]:
 
 
 def _shift(family: DiffusersFamily, video: VideoShape) -> float:
-    sampled = family.kind.shift_at(video.height * video.width, own=family.own_shift) or family.own_shift or MOST_SHIFT
-    return math.log(min(sampled, MOST_SHIFT))
+    sampled = family.kind.shift_at(video.height * video.width, own=family.own_shift) or family.own_shift or MAX_SHIFT
+    return math.log(min(sampled, MAX_SHIFT))
 
 
 def _check_lora(family: DiffusersFamily, file: Path) -> None:
@@ -121,7 +121,7 @@ TRAINING = Training[DiffusersFamily](
     network=WanNetwork,
     save=save_transformer,
     defaults=lambda family, teaches_word: Defaults(sample_steps=SAMPLE_STEPS),
-    fault=_fault,
+    fault=_error,
     experts=_experts,
     codec=WanCodec,
     shift=_shift,

@@ -20,7 +20,7 @@ from aiprod_components.architectures.diffusers.wan_layers import WAN_VAE
 from aiprod_components.calls import FLOAT, EncodeFirstFrame
 from aiprod_components.media.footage import read_footage
 from aiprod_components.media.frames import widen
-from aiprod_components.media.images import as_picture, guess_pixels, read_picture, read_whole_picture
+from aiprod_components.media.images import as_image, guess_pixels, read_image, read_whole_picture
 from aiprod_components.media.mask_meaning import HALF
 from aiprod_components.media.masks import read_mask
 from aiprod_components.media.output.technical_check import cells_of
@@ -77,13 +77,13 @@ class DiffusersVAEEncoder:
         return encoding_bytes(self._vae, video, frames=self._family.grid.shape_of(video)[1])
 
     def prepare(self, call: EncodeFirstFrame, progress: Progress) -> PreparedMedia:
-        first, last = (None if each is None else _frame(as_picture(each), call.video) for each in (call.picture, call.last))
+        first, last = (None if each is None else _frame(as_image(each), call.video) for each in (call.picture, call.last))
         if not self._family.always_encodes:
             return PreparedMedia(call, first, last)
         references: list[Tensor] = []
-        for picture in call.references:
+        for image in call.references:
             progress.advance(0, 1)
-            references.append(self._processor.preprocess(_reference(picture, call.video)))
+            references.append(self._processor.preprocess(_reference(image, call.video)))
         frames, masks = _read_for_vace(call, first, last, progress)
         return PreparedMedia(call, first, last, frames, masks, references)
 
@@ -95,12 +95,12 @@ class DiffusersVAEEncoder:
             processed["preprocess_video"] = map(self._send, (media.frames, media.masks))
             processed["preprocess"] = media.references
         else:
-            pictures = {"image": media.first, "last_image": media.last}
-            given = {name: each for name, each in pictures.items() if each is not None}
+            images = {"image": media.first, "last_image": media.last}
+            given = {name: each for name, each in images.items() if each is not None}
         if self._wan is not None:
             self._wan.presumed = _certain_repeats(media.call)
         prompt = cast(TensorTree, media.call.prompt_embeds).open(self._device)
-        encoded = self._pipeline.encode_picture(media.call.video, prompt, given, processed)
+        encoded = self._pipeline.encode_image(media.call.video, prompt, given, processed)
         progress.advance(1, 1)
         seen = None if media.first is None else cells_of(_as_tensor(media.first)[None])[0]
         return TensorTree.of(list(encoded), picture=seen)
@@ -161,21 +161,21 @@ def _placeholders_for_vace(media: PreparedMedia) -> dict[str, Any]:
     return {"video": video, "mask": video, "reference_images": blank * len(media.references) or None}
 
 
-def _as_tensor(picture: Image.Image) -> UInt8[Tensor, "H W C"]:
-    return torch.from_numpy(np.atleast_3d(np.array(picture)))
+def _as_tensor(image: Image.Image) -> UInt8[Tensor, "H W C"]:
+    return torch.from_numpy(np.atleast_3d(np.array(image)))
 
 
-def _frame(picture: Picture, video: VideoShape) -> Image.Image:
-    return Image.fromarray(read_picture(picture, height=video.height, width=video.width)[0, 0])
+def _frame(image: Picture, video: VideoShape) -> Image.Image:
+    return Image.fromarray(read_image(image, height=video.height, width=video.width)[0, 0])
 
 
 def _frames(footage: Footage, video: VideoShape, progress: Progress) -> UInt8[np.ndarray, "T H W 3"]:
     return read_footage(footage, **asdict(video), holds_last=True, watch=lambda: progress.advance(0, 1))[0]
 
 
-def _reference(picture: Picture, video: VideoShape) -> Image.Image:
+def _reference(image: Picture, video: VideoShape) -> Image.Image:
     """Return the whole picture, which VACE fits into a white frame. One that would vanish there is put into it here."""
-    whole = Image.fromarray(read_whole_picture(picture, field="reference_images"))
+    whole = Image.fromarray(read_whole_picture(image, field="reference_images"))
     scale = min(video.width / whole.width, video.height / whole.height)
     if min(whole.size) * min(scale, 1) >= SMALLEST:
         return whole

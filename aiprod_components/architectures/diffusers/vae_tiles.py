@@ -30,13 +30,13 @@ class VAEKind:
     overlap: int = 64
 
 
-PICTURES = VAEKind(Footprint(770), small=1024, overlap=256)
+IMAGES = VAEKind(Footprint(770), small=1024, overlap=256)
 # By class and by the pixels along a latent's side.
 VAES = {
     (WAN_VAE, 8): VAEKind(Footprint(2900, 1250, at_once=2)),
     (WAN_VAE, 16): VAEKind(Footprint(2150, 1250, at_once=2)),
-    ("AutoencoderKL", 8): PICTURES,
-    ("AutoencoderKLFlux2", 8): PICTURES,
+    ("AutoencoderKL", 8): IMAGES,
+    ("AutoencoderKLFlux2", 8): IMAGES,
     ("AutoencoderKLQwenImage", 8): VAEKind(Footprint(1750)),
     ("AutoencoderKLHunyuanVideo", 8): VAEKind(Footprint(1500, 4600, at_once=5, pairs=4)),
     ("AutoencoderKLHunyuanVideo15", 16): VAEKind(Footprint(900, 3600)),

@@ -129,9 +129,9 @@ class WanAttention:
 
         if attn.add_k_proj is None:
             return attend_to(seen, attn.to_k, attn.norm_k, attn.to_v, repeats=self.repeats)
-        picture, text = seen.tensor_split([self.repeats - TEXT_TOKENS], dim=1)
-        of_picture = attend_to(picture, attn.add_k_proj, attn.norm_added_k, attn.add_v_proj, repeats=0)
-        return of_picture + attend_to(text, attn.to_k, attn.norm_k, attn.to_v, repeats=self.repeats)
+        image, text = seen.tensor_split([self.repeats - TEXT_TOKENS], dim=1)
+        of_image = attend_to(image, attn.add_k_proj, attn.norm_added_k, attn.add_v_proj, repeats=0)
+        return of_image + attend_to(text, attn.to_k, attn.norm_k, attn.to_v, repeats=self.repeats)
 
     def over_all_tokens(self, attend: Callable[..., Tensor], *parts: Tensor) -> Tensor:
         """Call an attention with queries, keys, values and what else it takes by token and head. Ranks exchange these first."""

@@ -87,10 +87,10 @@ class FolderFamily(Family):
     def hub_of(self, network: str) -> HubName | None:
         return super().hub_of(network) if network in self.replaced else self.hub
 
-    def sharing_fault(self, stage: str) -> str | None:
+    def sharing_error(self, stage: str) -> str | None:
         if stage == "vae_decoder" and self.options.tiling == "never":
             return f"the ranks of vae_decoder share tiles, and {self.name} has tiling: never; leave out tiling or placement_group_bundles"
-        return super().sharing_fault(stage)
+        return super().sharing_error(stage)
 
     def single_file(self, name: str) -> str | None:
         """Return the file that replaces a part's weights, as the options name it."""

@@ -60,11 +60,11 @@ def load_network(
         network, report = made.from_pretrained(
             None if given else path, dtype=dtype, local_files_only=True, output_loading_info=True, **options
         )
-    for key, fault in FAULTS.items():
+    for key, error in FAULTS.items():
         if names := _relevant(report[key], used=used):
             more = f" and {len(names) - 1} more" if len(names) > 1 else ""
             raise CheckpointError(
-                f"{path} {fault.format(name=names[0] + more)}; fetch its weights and its config.json again, from one checkpoint"
+                f"{path} {error.format(name=names[0] + more)}; fetch its weights and its config.json again, from one checkpoint"
             )
     return network.eval().requires_grad_(False)
 

@@ -120,11 +120,11 @@ class ComputeOptions(Options):
             found.append(Saving("tiling", "always", ("vae_encoder", "vae_decoder")))
         return found
 
-    def fault_without_bfloat16(self, card: str) -> str | None:
+    def error_without_bfloat16(self, gpu: str) -> str | None:
         if self.dtype_name != "bfloat16":
             return None
         way_out = "set precision: float32 (`aiprod fit` says whether that needs offload: group)"
-        return word_lack_of_bfloat16(self.precision, card, way_out=way_out)
+        return word_lack_of_bfloat16(self.precision, gpu, way_out=way_out)
 
     def outlined(self) -> "ComputeOptions":
         """Return the options on the meta device. Only a GPU can offload."""

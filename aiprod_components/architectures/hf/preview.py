@@ -25,10 +25,10 @@ from aiprod_components.kernels.freed_memory import return_freed_memory
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.start_cache import start_cache
 
-PICTURES, SIDE = 8, 128
+IMAGES, SIDE = 8, 128
 FOR_CHECK = 2  # of the pictures, to which the map is not fitted
-LEAST_EXPLAINED = 0.5  # share of their colours' variance
-MOST_FRAMES = 9
+MIN_EXPLAINED = 0.5  # share of their colours' variance
+MAX_FRAMES = 9
 MOST_BYTES = 1 << 15  # of a map as JSON
 
 
@@ -45,7 +45,7 @@ class ColourMap:
     def frames(self, latents: Float[Tensor, "B C T h w"]) -> UInt8[Tensor, "T h w 3"]:
         """Return small frames, evenly spaced from the first to the last."""
         count = latents.shape[2]
-        chosen = torch.linspace(0, count - 1, min(count, MOST_FRAMES)).round().long().to(latents.device)
+        chosen = torch.linspace(0, count - 1, min(count, MAX_FRAMES)).round().long().to(latents.device)
         colours = _with_one(rearrange(latents[0, :, chosen].float().cpu(), "c t h w -> t h w c")) @ self.weights
         return to_bytes(rearrange(colours, "t h w c -> 1 c t h w"))[0]
 
@@ -79,19 +79,19 @@ def load_colours(family: FolderFamily, fit: Callable[[Any], ColourMap | None]) -
 @torch.no_grad()
 def fit_colours(vae: Any, *, side: int = SIDE, scale: Callable[[Tensor], Tensor] = lambda pixels: pixels * 2 - 1) -> ColourMap | None:
     """Fit the map for a VAE in float32 (None: its latents are no colours). The pictures need more latents than these have channels."""
-    pictures = photographic_noise(PICTURES, side)
+    images = photographic_noise(IMAGES, side)
     kernel = next(weight for weight in vae.parameters() if weight.ndim > 3)
-    is_of_videos, given = kernel.ndim == 5, scale(pictures.to(kernel.device))
+    is_of_videos, given = kernel.ndim == 5, scale(images.to(kernel.device))
     # One by one, since not every VAE takes several.
-    encoded = [vae.encode(picture if is_of_videos else picture[:, :, 0]).latent_dist.mode() for picture in given.split(1)]
+    encoded = [vae.encode(image if is_of_videos else image[:, :, 0]).latent_dist.mode() for image in given.split(1)]
     latents = normalize(vae, torch.cat(encoded).cpu())
     if not latents.isfinite().all():  # LAPACK would raise
         return None
     known = _with_one(rearrange(latents, "b c 1 h w -> b h w c" if is_of_videos else "b c h w -> b h w c"))
-    colours = reduce(pictures, "b c 1 (h p) (w q) -> b h w c", "mean", h=known.shape[1], w=known.shape[2])
+    colours = reduce(images, "b c 1 (h p) (w q) -> b h w c", "mean", h=known.shape[1], w=known.shape[2])
     weights = torch.linalg.lstsq(known[FOR_CHECK:].flatten(0, 2), colours[FOR_CHECK:].flatten(0, 2)).solution
     missed = (known[:FOR_CHECK] @ weights - colours[:FOR_CHECK]).square().mean()
-    return ColourMap(weights) if 1 - missed / colours[:FOR_CHECK].var() >= LEAST_EXPLAINED else None
+    return ColourMap(weights) if 1 - missed / colours[:FOR_CHECK].var() >= MIN_EXPLAINED else None
 
 
 def photographic_noise(count: int, side: int) -> Float[Tensor, "B 3 1 H W"]:

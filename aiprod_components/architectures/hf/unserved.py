@@ -10,14 +10,14 @@ MODULAR_INDEX = "modular_model_index.json"
 BLOCKS = "_blocks_class_name"
 ELSEWHERE = "run it on another server behind AIPROD (docs/models/other-engines.md)"
 GUIDE = '(ARCHITECTURE.md, "What to edit")'
-MOST_QUOTED = 80  # characters of a name
+MAX_QUOTED = 80  # characters of a name
 
 
 def unserved_error(file: Path, index: Config, *, served: Iterable[str]) -> CheckpointError:
     """Return the error for a model_index.json whose pipeline has no row."""
     name = str(index.get("_class_name"))
     return CheckpointError(
-        f"{file} is of a {name[:MOST_QUOTED]}, which is not served; {ELSEWHERE}, "
+        f"{file} is of a {name[:MAX_QUOTED]}, which is not served; {ELSEWHERE}, "
         f"or add its rows to kinds.py and builds.py {GUIDE}; the served pipelines are: {', '.join(served)}"
     )
 
@@ -30,7 +30,7 @@ def names_modular(file: Path, index: Config) -> bool:
 def name_modular(index: Config) -> str:
     """Name a modular pipeline: one without a class of its own by its blocks."""
     names = [index.get("_class_name"), index.get(BLOCKS)]
-    return next((str(each)[:MOST_QUOTED] for each in names if each and each != "ModularPipeline"), "ModularPipeline")
+    return next((str(each)[:MAX_QUOTED] for each in names if each and each != "ModularPipeline"), "ModularPipeline")
 
 
 def modular_error(source: Path | str, index: Config, *, served: Iterable[str]) -> CheckpointError:

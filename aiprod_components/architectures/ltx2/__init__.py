@@ -27,13 +27,13 @@ ARCHITECTURE = Architecture[Family](
         "prompt_enhancer": PROMPT_ENHANCER,
         "text_encoder": StageCode(f"{__name__}.text_encoder:LTX2PromptEncoder", ("text_encoder", "connectors")),
         "vae_encoder": StageCode(f"{__name__}.vae_encoder:LTX2VAEEncoder", ("vae",)),
-        "audio_encoder": StageCode(f"{__name__}.audio:LTX2AudioEncoder", ("audio_vae",), exists=lambda family: family.makes_sound),
+        "audio_encoder": StageCode(f"{__name__}.audio:LTX2AudioEncoder", ("audio_vae",), exists=lambda family: family.makes_audio),
         "denoiser": StageCode(f"{__name__}.denoiser:LTX2Denoiser", batches=True, shards=True),  # its folder depends on the variant
         "reward": REWARD,
         "upsampler": StageCode(f"{__name__}.upsampler:LTX2Upsampler", ("latent_upsampler", "temporal_latent_upsampler")),
         "refiner": StageCode(f"{__name__}.denoiser:LTX2Refiner", ("transformer",), batches=True, shards=True, form=_fused_lora),
         "audio_decoder": StageCode(
-            f"{__name__}.audio:LTX2AudioDecoder", ("audio_vae", "vocoder"), exists=lambda family: family.makes_sound
+            f"{__name__}.audio:LTX2AudioDecoder", ("audio_vae", "vocoder"), exists=lambda family: family.makes_audio
         ),
         "vae_decoder": StageCode(f"{__name__}.vae_decoder:LTX2VAEDecoder", ("vae",), shards=True),
         "optical_flow": OPTICAL_FLOW,

@@ -10,15 +10,15 @@ from torch import Tensor
 
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.media.mel import log_mel, mel_filters
-from aiprod_components.stages.audio_decoder import SoundDecoder
-from aiprod_components.stages.audio_encoder import SoundEncoder
+from aiprod_components.stages.audio_decoder import BaseAudioDecoder
+from aiprod_components.stages.audio_encoder import BaseAudioEncoder
 from aiprod_components.tensors import Waveform
 from aiprod_components.values import VideoShape
 
 WINDOW = 1024
 
 
-class LTX2AudioEncoder(SoundEncoder):
+class LTX2AudioEncoder(BaseAudioEncoder):
     def __init__(self, family: LTX2Family, *, device: torch.device) -> None:
         super().__init__(family, device=device)
         self._hop = int(self._vae.config.mel_hop_length)
@@ -39,7 +39,7 @@ class LTX2AudioEncoder(SoundEncoder):
         return (self._grid.audio_tokens_of(video) - 1) * compression + 1
 
 
-class LTX2AudioDecoder(SoundDecoder):
+class LTX2AudioDecoder(BaseAudioDecoder):
     def _decode(self, audio: Float[Tensor, "1 A L F"]) -> Waveform:
         spectrogram = self._vae.decode(audio.to(self._device, self._vae.dtype), return_dict=False)[0]
         samples = self._vocoder(spectrogram.float()).float().cpu()

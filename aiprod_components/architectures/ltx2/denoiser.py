@@ -23,11 +23,11 @@ from aiprod_components.architectures.ltx2.state import (
     Stream,
     draw_start,
     placeholder_video,
+    start_audio,
     start_joint,
-    start_sound,
 )
 from aiprod_components.architectures.ltx2.step import RunningStep, row_of
-from aiprod_components.calls import ChooseDraft, Denoise, DenoiseSound, Pass, Pause, Refine
+from aiprod_components.calls import ChooseDraft, Denoise, DenoiseAudio, Pass, Pause, Refine
 from aiprod_components.errors import NumericalError
 from aiprod_components.families.weight_sizes import arriving_bytes
 from aiprod_components.stages.base import Progress, run_steps
@@ -76,7 +76,7 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
         self._normalization = Normalization.of_audio(family, device=torch.device("cpu"))  # states start and finish there
 
     def run(
-        self, call: Denoise | DenoiseSound | Refine | Pause | ChooseDraft | PreparedSampling, progress: Progress
+        self, call: Denoise | DenoiseAudio | Refine | Pause | ChooseDraft | PreparedSampling, progress: Progress
     ) -> Latents | AudioLatents:
         asked = PreparedSampling.of(call).call
         return choose_draft(self, asked, progress) if isinstance(asked, ChooseDraft) else run_steps(self, call, progress)
@@ -85,13 +85,13 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
         return draw_start(call, grid=self._family.grid, normalization=self._normalization)
 
     @torch.inference_mode()
-    def start(self, call: Denoise | DenoiseSound | Refine | PreparedSampling) -> JointState:
+    def start(self, call: Denoise | DenoiseAudio | Refine | PreparedSampling) -> JointState:
         prepared = PreparedSampling.of(call)
         asked = prepared.call
         grid, tokens = self._family.grid, self._placeholders
-        if isinstance(asked, DenoiseSound):
+        if isinstance(asked, DenoiseAudio):
             positions, audio_positions = self._network.positions(placeholder_video(asked.video, grid=grid, tokens=tokens))
-            return start_sound(asked, grid=grid, positions=positions, audio_positions=audio_positions, tokens=tokens)
+            return start_audio(asked, grid=grid, positions=positions, audio_positions=audio_positions, tokens=tokens)
         positions, audio_positions = self._network.positions(asked.video)
         drawn = prepared.drawn or self._draw(asked)
         return start_joint(asked, drawn, grid=grid, positions=positions, audio_positions=audio_positions)
@@ -99,7 +99,7 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
     def kind(self, state: JointState) -> Hashable:
         loras = state.loras if self._family.options.compile else ()  # each set of rows would compile the blocks anew
         lengths = state.positions.shape, state.sound.x.shape
-        return state.video, *lengths, state.is_sound_alone, state.pinned is None, state.pinned_sound is None, loras
+        return state.video, *lengths, state.is_audio_alone, state.pinned is None, state.pinned_audio is None, loras
 
     @torch.inference_mode()
     def step(self, states: Sequence[JointState]) -> list[JointState]:
@@ -113,14 +113,14 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
     @torch.inference_mode()
     def finish(self, state: JointState) -> Latents | AudioLatents:
         """Return the latents. Raises NumericalError when numbers overflowed, which would show as a black video."""
-        wanted = (state.sound,) if state.is_sound_alone else (state.pictures, state.sound)
+        wanted = (state.sound,) if state.is_audio_alone else (state.pictures, state.sound)
         if not all(stream.x.isfinite().all() for stream in wanted):
             raise NumericalError("the latents are not finite after the last step; lower guidance_scale or the scales of loras")
-        sound = audio_grid_of(self._normalization.denormalize(state.sound.x.cpu()), channels=AUDIO_CHANNELS)
-        if state.is_sound_alone:
-            return AudioLatents(sound)
+        audio = audio_grid_of(self._normalization.denormalize(state.sound.x.cpu()), channels=AUDIO_CHANNELS)
+        if state.is_audio_alone:
+            return AudioLatents(audio)
         _, *shape = self._family.grid.shape_of(state.video)
-        return Latents(grid_of(state.pictures.x, shape=(shape[0], shape[1], shape[2])).cpu(), sound, state.noise_state)
+        return Latents(grid_of(state.pictures.x, shape=(shape[0], shape[1], shape[2])).cpu(), audio, state.noise_state)
 
     def foresee(self, before: JointState, after: JointState) -> Latents | AudioLatents:
         assert after.heading is not None, "a step was taken"
@@ -147,7 +147,7 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
     @torch.inference_mode()
     def preview(self, before: JointState, after: JointState) -> UInt8[Tensor, "T h w 3"] | None:
         """Return small frames of the latents that the step heads for: the tiny decoder's, or else a pixel for each."""
-        if after.is_sound_alone or after.heading is None:
+        if after.is_audio_alone or after.heading is None:
             return None
         _, frames, height, width = self._family.grid.shape_of(after.video)
         latents = grid_of(after.heading, shape=(frames, height, width))

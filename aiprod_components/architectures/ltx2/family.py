@@ -56,7 +56,7 @@ MAX_TOKENS = 1024  # every prompt is padded or cut to this length
 AUDIO_RATE = 25.0  # audio latents per second
 CONNECTORS = 0.21  # of the weights of the stage text_encoder
 CONNECTORS_20 = 0.11
-BLOCKS_ON_CARD = 0.065  # of an offloaded transformer: two blocks, and the layers around all blocks
+BLOCKS_ON_GPU = 0.065  # of an offloaded transformer: two blocks, and the layers around all blocks
 
 USED_HALF = "language_model"  # of the text encoder, whose other parts read images and sound
 
@@ -123,9 +123,9 @@ class LTX2Family(FolderFamily):
             missing["refiner"] = f"the distilled LoRA, which this checkpoint lacks; {way_out}"
         return missing
 
-    def sharing_fault(self, stage: str) -> str | None:
-        if fault := super().sharing_fault(stage):
-            return fault
+    def sharing_error(self, stage: str) -> str | None:
+        if error := super().sharing_error(stage):
+            return error
         # Each rank would decide by its own tokens whether to skip blocks, and wait for ranks that decided otherwise.
         is_cached = self.options.cache and stage != "vae_decoder"
         return "cache and ranks do not go together; leave out cache or placement_group_bundles" if is_cached else None
@@ -201,7 +201,7 @@ class LTX2Family(FolderFamily):
     def offload_shares(self) -> Mapping[str, float]:
         """Count the text encoder's connectors whole, since they stay on the card."""
         connectors = CONNECTORS_20 if self.version.name == "2.0" else CONNECTORS
-        return {"text_encoder": connectors, "denoiser": BLOCKS_ON_CARD, "refiner": BLOCKS_ON_CARD}
+        return {"text_encoder": connectors, "denoiser": BLOCKS_ON_GPU, "refiner": BLOCKS_ON_GPU}
 
     def tokenizer(self) -> Any:
         """Load the tokenizer. Raises CheckpointError when it is missing or damaged."""

@@ -40,7 +40,7 @@ REFINING = {"latent_upsampler": "", "loras/distilled.safetensors": " (for a guid
 class Version:
     """What differs between versions of LTX-2.
 
-    `skipped_block` is the one that skip guidance leaves out, `picture_crf` how images were compressed in training, and `cross_timestep`
+    `skipped_block` is the one that skip guidance leaves out, `image_crf` how images were compressed in training, and `cross_timestep`
     whether attention between video and audio gets the other's noise level. `upsampler` and `distilled_lora` say where parts are published
     that a folder may lack.
     """
@@ -48,7 +48,7 @@ class Version:
     name: str
     num_inference_steps: int
     skipped_block: int
-    picture_crf: int
+    image_crf: int
     cross_timestep: bool
     upsampler: str
     distilled_lora: str
@@ -60,7 +60,7 @@ VERSIONS: dict[str, Version] = {
         "2.0",
         num_inference_steps=40,
         skipped_block=29,
-        picture_crf=33,
+        image_crf=33,
         cross_timestep=False,
         upsampler="Lightricks/LTX-2",
         distilled_lora=DISTILLED_20,
@@ -70,7 +70,7 @@ VERSIONS: dict[str, Version] = {
         "2.3",
         num_inference_steps=30,
         skipped_block=28,
-        picture_crf=33,
+        image_crf=33,
         cross_timestep=True,
         upsampler=UPSAMPLER_23,
         distilled_lora=DISTILLED_23,
@@ -80,7 +80,7 @@ VERSIONS: dict[str, Version] = {
         "2.5",
         num_inference_steps=30,
         skipped_block=28,
-        picture_crf=18,
+        image_crf=18,
         cross_timestep=True,
         upsampler="Lightricks/LTX-2.5-Diffusers",
         distilled_lora="its file in Lightricks/LTX-2.5",
@@ -113,20 +113,20 @@ def check_folder(folder: Path, *, is_deferred: Callable[[str], bool] = lambda pa
     index = read_json(folder / "model_index.json")
     if not str(kind := index.get("_class_name")).startswith("LTX2"):
         raise CheckpointError(f"{folder / 'model_index.json'} is of a {kind}, not of LTX-2; name a folder of LTX-2 2.0, 2.3 or 2.5")
-    faults: list[str] = []
+    errors: list[str] = []
     there = [part for part in (*PARTS, FULL, TEMPORAL) if (folder / part).is_dir()]
     if missing := [part for part in PARTS if part not in (*there, *OPTIONAL_PARTS)]:
         what = f"folder {missing[0]}; fetch that part" if len(missing) == 1 else f"folders {', '.join(missing)}; fetch those parts"
-        faults.append(f"{folder} has no {what} of the checkpoint as well")
+        errors.append(f"{folder} has no {what} of the checkpoint as well")
         if extras := [f"{name}{when}" for name, when in REFINING.items() if not (folder / name).exists()]:
-            faults.append(f"pipelines that refine also need {' and '.join(extras)}")
+            errors.append(f"pipelines that refine also need {' and '.join(extras)}")
     for part in there:
         try:
             _check_part(folder, part, has_weights=not is_deferred(part))
         except CheckpointError as error:
-            faults.append(error.message)
-    if faults:
-        raise CheckpointError("; ".join(dict.fromkeys(faults)))  # a damaged index is the fault of every part
+            errors.append(error.message)
+    if errors:
+        raise CheckpointError("; ".join(dict.fromkeys(errors)))  # a damaged index is the fault of every part
     _check_parts_match(folder)
 
 

@@ -49,13 +49,13 @@ class Row:
     sound: Float[Tensor, "1 L D"]
     sigma: Float[Tensor, ""]
     pinned: Pinned | None
-    pinned_sound: Pinned | None
+    pinned_audio: Pinned | None
     prompt_embeds: PromptEmbeds
     positions: Float[Tensor, "1 3 S 2"]
     audio_positions: Float[Tensor, "1 1 L 2"]
     skipped_blocks: tuple[int, ...]
     computed: Computed | None
-    is_sound_alone: bool
+    is_audio_alone: bool
     loras: tuple[LoraUse, ...]
     isolated: str = "both"
     request: int = 0  # the same for the rows of one state
@@ -112,10 +112,10 @@ class JointNetwork:
     def positions(self, video: VideoShape) -> tuple[Float[Tensor, "1 3 S 2"], Float[Tensor, "1 1 L 2"]]:
         """Return the start and end of each video and audio token in seconds and pixels."""
         _, frames, height, width = self._family.grid.shape_of(video)
-        own, sound = self._transformer.rope, self._transformer.audio_rope
+        own, audio = self._transformer.rope, self._transformer.audio_rope
         return (
             own.prepare_video_coords(1, frames, height, width, self._device, fps=video.frame_rate),
-            sound.prepare_audio_coords(1, self._family.grid.audio_tokens_of(video), self._device),
+            audio.prepare_audio_coords(1, self._family.grid.audio_tokens_of(video), self._device),
         )
 
     def predict(self, rows: Sequence[Row], *, video: VideoShape) -> list[Predicted]:
@@ -148,9 +148,9 @@ class JointNetwork:
             encoder_hidden_states=torch.cat([embeds for embeds, _, _ in prompts]),
             audio_encoder_hidden_states=torch.cat([embeds for _, embeds, _ in prompts]),
             timestep=_token_timesteps(timestep, [row.pinned for row in rows]),
-            audio_timestep=_token_timesteps(timestep, [row.pinned_sound for row in rows]),
+            audio_timestep=_token_timesteps(timestep, [row.pinned_audio for row in rows]),
             sigma=timestep,
-            audio_sigma=_highest_timestep(timestep, [row.pinned_sound for row in rows]),
+            audio_sigma=_highest_timestep(timestep, [row.pinned_audio for row in rows]),
             encoder_attention_mask=mask,
             audio_encoder_attention_mask=mask,
             num_frames=frames,
@@ -160,7 +160,7 @@ class JointNetwork:
             audio_num_frames=rows[0].sound.shape[1],
             video_coords=torch.cat([row.positions for row in rows]),
             audio_coords=torch.cat([row.audio_positions for row in rows]),
-            isolate_modalities=kind == "isolated" or rows[0].is_sound_alone,
+            isolate_modalities=kind == "isolated" or rows[0].is_audio_alone,
             spatio_temporal_guidance_blocks=list(rows[0].skipped_blocks) or None,
             use_cross_timestep=self._family.version.cross_timestep,
             return_dict=False,
@@ -174,8 +174,8 @@ class JointNetwork:
             plain_forms(options.reference),
             self._sharing(rows, shared) if runner.is_plain else running(runner, [blocks], returns=(VIDEO, AUDIO)),
         ):
-            pictures, sound = self._transformer(**arguments)
-        return [Predicted(*each) for each in zip(pictures.float().split(1), sound.float().split(1), runner.computed, strict=True)]
+            images, audio = self._transformer(**arguments)
+        return [Predicted(*each) for each in zip(images.float().split(1), audio.float().split(1), runner.computed, strict=True)]
 
     def _sharing(self, rows: list[Row], shared: SharedBlocks) -> AbstractContextManager[None]:
         """Share blocks between passes, unless they are remembered: a resumed request computes those alone, and must get the same bits."""

@@ -15,7 +15,7 @@ from jaxtyping import Float, UInt8
 from torch import Tensor
 
 from aiprod_components.architectures.ltx2.latents import Normalization, audio_tokens_of, tokens_of
-from aiprod_components.calls import Denoise, DenoiseSound, Guide, LoraUse, Pass, Refine, Sampling, SoundPin
+from aiprod_components.calls import AudioPin, Denoise, DenoiseAudio, Guide, LoraUse, Pass, Refine, Sampling
 from aiprod_components.diffusion.samplers import SAMPLERS, STOCHASTIC, Memory, Query, Step, advance
 from aiprod_components.stages.block_cache import Computed
 from aiprod_components.tensors import AudioLatents, Latents, PromptEmbeds
@@ -72,7 +72,7 @@ class Stream:
 class JointState:
     """A request between two steps.
 
-    Guides are tokens after those of the video. `positions` are each token's start and end in seconds and pixels. With `is_sound_alone`
+    Guides are tokens after those of the video. `positions` are each token's start and end in seconds and pixels. With `is_audio_alone`
     only the audio is wanted, and no pass lets it attend to the video. `heading` are the clean video tokens that the last step predicted.
     `block_cache` has the last full pass of each kind, with the option `cache` or before a skipped pass. `asked` has what each was
     computed from, which is small enough to be kept.
@@ -84,7 +84,7 @@ class JointState:
     sampling: Sampling
     prompt_embeds: PromptEmbeds
     pinned: Pinned | None
-    pinned_sound: Pinned | None
+    pinned_audio: Pinned | None
     positions: Float[Tensor, "1 3 S 2"]
     audio_positions: Float[Tensor, "1 1 L 2"]
     video: VideoShape
@@ -92,7 +92,7 @@ class JointState:
     noise_state: UInt8[Tensor, "N"]
     block_cache: Mapping[Pass, Computed] = field(default_factory=dict[Pass, Computed])
     asked: Mapping[Pass, Asked] = field(default_factory=dict[Pass, Asked])
-    is_sound_alone: bool = False
+    is_audio_alone: bool = False
     heading: Float[Tensor, "1 S C"] | None = None
 
     @property
@@ -127,7 +127,7 @@ class Drawn:
     pictures: Float[Tensor, "1 S C"]
     sound: Float[Tensor, "1 L D"]
     pinned: Pinned | None
-    pinned_sound: Pinned | None
+    pinned_audio: Pinned | None
     noise_state: UInt8[Tensor, "N"]
 
 
@@ -138,15 +138,15 @@ def draw_start(call: Denoise | Refine, *, grid: LatentGrid, normalization: Norma
     tokens, pinned = _pin_tokens(call, grid=grid, draft=draft)
     sigma = call.sampling.sigmas[0]
     x = _add_noise(tokens, pinned, sigma, generator=generator, on_grid=grid.shape_of(call.video) if _draws_on_grid(call) else None)
-    pinned_sound = _pin_sound(call.sound_pins, length=grid.audio_tokens_of(call.video), normalization=normalization)
+    pinned_audio = _pin_audio(call.audio_pins, length=grid.audio_tokens_of(call.video), normalization=normalization)
     if draft is None or draft.audio is None:
-        sound = _draw_sound(grid.audio_tokens_of(call.video), generator=generator, on_grid=_draws_on_grid(call))
+        audio = _draw_audio(grid.audio_tokens_of(call.video), generator=generator, on_grid=_draws_on_grid(call))
     else:
         clean = normalization.normalize(audio_tokens_of(draft.audio))
-        sound = (sigma * _draw(clean.shape, generator, dtype=clean.dtype) + (1 - sigma) * clean).float()
-    if pinned_sound is not None:
-        sound = pinned_sound.clean * pinned_sound.strength + sound * (1 - pinned_sound.strength)
-    return Drawn(x, sound, pinned, pinned_sound, generator.get_state())
+        audio = (sigma * _draw(clean.shape, generator, dtype=clean.dtype) + (1 - sigma) * clean).float()
+    if pinned_audio is not None:
+        audio = pinned_audio.clean * pinned_audio.strength + audio * (1 - pinned_audio.strength)
+    return Drawn(x, audio, pinned, pinned_audio, generator.get_state())
 
 
 def start_joint(
@@ -167,7 +167,7 @@ def start_joint(
         sampling=call.sampling,
         prompt_embeds=cast(PromptEmbeds, call.prompt_embeds).to(device),
         pinned=None if drawn.pinned is None else drawn.pinned.to(device),
-        pinned_sound=None if drawn.pinned_sound is None else drawn.pinned_sound.to(device),
+        pinned_audio=None if drawn.pinned_audio is None else drawn.pinned_audio.to(device),
         positions=coordinates,
         audio_positions=audio_positions,
         video=call.video,
@@ -181,8 +181,8 @@ def placeholder_video(video: VideoShape, *, grid: LatentGrid, tokens: int) -> Vi
     return replace(video, height=grid.space, width=grid.space * tokens)
 
 
-def start_sound(
-    call: DenoiseSound,
+def start_audio(
+    call: DenoiseAudio,
     *,
     grid: LatentGrid,
     positions: Float[Tensor, "1 3 S 2"],
@@ -192,22 +192,22 @@ def start_sound(
     """Start a sound without video. `positions` are those of `placeholder_video`, of which one frame with `tokens` tokens is used."""
     generator = torch.Generator().manual_seed(call.sampling.seed)
     # Drawn first, so that the sound depends only on the seed and not on the number of video tokens.
-    sound = torch.randn((1, AUDIO_CHANNELS, grid.audio_tokens_of(call.video), AUDIO_BINS), generator=generator)
-    pictures = torch.randn((1, tokens, grid.channels), generator=generator)
+    audio = torch.randn((1, AUDIO_CHANNELS, grid.audio_tokens_of(call.video), AUDIO_BINS), generator=generator)
+    images = torch.randn((1, tokens, grid.channels), generator=generator)
     return JointState(
-        pictures=Stream(pictures.to(positions.device)),
-        sound=Stream(audio_tokens_of(sound).to(positions.device)),
+        pictures=Stream(images.to(positions.device)),
+        sound=Stream(audio_tokens_of(audio).to(positions.device)),
         done=0,
         sampling=replace(call.sampling, audio_guidance=call.sampling.guidance),
         prompt_embeds=cast(PromptEmbeds, call.prompt_embeds).to(positions.device),
         pinned=None,
-        pinned_sound=None,
+        pinned_audio=None,
         positions=positions[:, :, :tokens],
         audio_positions=audio_positions,
         video=replace(placeholder_video(call.video, grid=grid, tokens=tokens), num_frames=1),
         loras=call.loras,
         noise_state=generator.get_state(),
-        is_sound_alone=True,
+        is_audio_alone=True,
     )
 
 
@@ -246,7 +246,7 @@ def _pin_tokens(call: Denoise | Refine, *, grid: LatentGrid, draft: Latents | No
     return tokens, Pinned(strength, clean)
 
 
-def _pin_sound(pins: tuple[SoundPin, ...], *, length: int, normalization: Normalization) -> Pinned | None:
+def _pin_audio(pins: tuple[AudioPin, ...], *, length: int, normalization: Normalization) -> Pinned | None:
     if not pins:
         return None
     strength, clean = torch.zeros(1, length, 1), torch.zeros(1, length, AUDIO_CHANNELS * AUDIO_BINS)
@@ -278,7 +278,7 @@ def _add_noise(
     return (noise * level + tokens * (1 - level)).float()
 
 
-def _draw_sound(length: int, *, generator: torch.Generator, on_grid: bool) -> Float[Tensor, "1 L D"]:
+def _draw_audio(length: int, *, generator: torch.Generator, on_grid: bool) -> Float[Tensor, "1 L D"]:
     if on_grid:
         return audio_tokens_of(_draw((1, AUDIO_CHANNELS, length, AUDIO_BINS), generator, dtype=torch.float32))
     return _draw((1, length, AUDIO_CHANNELS * AUDIO_BINS), generator, dtype=torch.float32)

@@ -22,13 +22,13 @@ class RunningStep(GuidedStep):
         self._state = state
         self._asked: dict[Pass, Asked] = dict(state.asked)
         self._generator = state.generator
-        self._pictures = start(state.pictures, state.pinned, sampling.guidance)
-        self._sound = start(state.sound, state.pinned_sound, sampling.audio_guidance)
-        super().__init__((self._pictures, self._sound), sampling, state.done, state.block_cache, is_cached=is_cached)
+        self._images = start(state.pictures, state.pinned, sampling.guidance)
+        self._audio = start(state.sound, state.pinned_audio, sampling.audio_guidance)
+        super().__init__((self._images, self._audio), sampling, state.done, state.block_cache, is_cached=is_cached)
 
     @property
     def _question(self) -> tuple[Tensor, Tensor, Tensor]:
-        return self._pictures.query.x, self._sound.query.x, self._pictures.query.sigma
+        return self._images.query.x, self._audio.query.x, self._images.query.sigma
 
     def rows(self) -> list[Row]:
         rows = [row_of(self._state, kind, *self._question) for kind in self.passes]
@@ -41,16 +41,16 @@ class RunningStep(GuidedStep):
         super().answer(predicted)
 
     def result(self) -> JointState:
-        x, sigma = self._pictures.query
+        x, sigma = self._images.query
         return replace(
             self._state,
-            pictures=self._pictures.result(),
-            sound=self._sound.result(),
+            pictures=self._images.result(),
+            sound=self._audio.result(),
             done=self._state.done + 1,
             noise_state=self._generator.get_state(),
             block_cache=self.block_cache,
             asked={kind: each for kind, each in self._asked.items() if kind in self.block_cache},
-            heading=x - sigma * self._pictures.answers[-1],
+            heading=x - sigma * self._images.answers[-1],
         )
 
 
@@ -63,21 +63,21 @@ def _guide(pinned: Pinned | None, stream: StreamStep, velocities: Velocities) ->
     return (x - clean) / sigma
 
 
-def row_of(state: JointState, kind: Pass, pictures: Tensor, sound: Tensor, sigma: Tensor) -> Row:
+def row_of(state: JointState, kind: Pass, images: Tensor, audio: Tensor, sigma: Tensor) -> Row:
     guidance = state.sampling.guidance
     return Row(
         kind=kind,
-        pictures=pictures,
-        sound=sound,
+        pictures=images,
+        sound=audio,
         sigma=sigma,
         pinned=state.pinned,
-        pinned_sound=state.pinned_sound,
+        pinned_audio=state.pinned_audio,
         prompt_embeds=state.prompt_embeds,
         positions=state.positions,
         audio_positions=state.audio_positions,
         skipped_blocks=guidance.stg_blocks if kind == "perturbed" else (),
         computed=None,
-        is_sound_alone=state.is_sound_alone,
+        is_audio_alone=state.is_audio_alone,
         loras=state.loras,
         isolated=guidance.isolated if kind == "isolated" else "both",
         request=id(state),

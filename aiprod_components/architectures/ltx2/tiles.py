@@ -48,7 +48,7 @@ CHANNELS = {LATENTS: 128, PIXELS: 3}
 TILE = TileSize(frames=9, side=24, shared_frames=4, shared_side=4)  # 65 frames of 768 x 768
 WHOLE = TileSize(frames=10**6, side=10**6, shared_frames=0, shared_side=0)
 LARGE = 16 * 22 * 40  # latents above which fixed tiling begins: 121 frames of 1280 x 704
-MOST_PADDED = 2**31  # numbers: LTX-2.0 pads by reflection, for which CUDA has only indices of 32 bits
+MAX_PADDED = 2**31  # numbers: LTX-2.0 pads by reflection, for which CUDA has only indices of 32 bits
 FOOTPRINT = Footprint(100, 345)  # of the encoder and of the decoder
 
 
@@ -99,7 +99,7 @@ def fit_tile(x: Tensor, unit: Unit, *, tiling: str, room: Room | None, ranks: in
         return choose_tile(tiling, math.prod(whole))
 
     def need(tile: Size) -> float:
-        return math.inf if _count_padded(tile) >= MOST_PADDED else _count_bytes(tile, x, unit)
+        return math.inf if _count_padded(tile) >= MAX_PADDED else _count_bytes(tile, x, unit)
 
     cuts = [find_cuts(frames, small=TILE.frames, overlap=TILE.shared_frames)]
     cuts += [find_cuts(side, small=TILE.side, overlap=TILE.shared_side) for side in sides]

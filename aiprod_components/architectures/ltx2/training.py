@@ -21,13 +21,13 @@ from aiprod_components.architectures.ltx2.latents import Normalization, audio_gr
 from aiprod_components.architectures.ltx2.network import TIMESTEPS
 from aiprod_components.architectures.ltx2.state import AUDIO_CHANNELS, guide_positions
 from aiprod_components.calls import Guide
-from aiprod_components.families.training import NOTHING_GIVEN, Placement, SoundTokens, Training
+from aiprod_components.families.training import NOTHING_GIVEN, AudioTokens, Placement, Training
 from aiprod_components.tensors import Latents, PromptEmbeds
 from aiprod_components.values import VideoShape
 
 PROJECTIONS, FEED_FORWARD = r"to_(q|k|v|out\.0)", r"ff\.net\.(0\.proj|2)"
 VIDEO = rf"(attn[12]\.{PROJECTIONS}|{FEED_FORWARD})"
-SOUND = f"audio_{VIDEO}"
+AUDIO = f"audio_{VIDEO}"
 BETWEEN = rf"(audio_to_video|video_to_audio)_attn\.{PROJECTIONS}"
 # Group -> its layers in each block.
 GROUPS = {
@@ -35,8 +35,8 @@ GROUPS = {
     "text": rf"attn2\.{PROJECTIONS}",
     "feed_forward": FEED_FORWARD,
     "video": VIDEO,
-    "sound": SOUND,
-    "both": f"{VIDEO}|{SOUND}|{BETWEEN}",
+    "sound": AUDIO,
+    "both": f"{VIDEO}|{AUDIO}|{BETWEEN}",
 }
 
 
@@ -106,11 +106,11 @@ class LTX2Network:
         return own if sound is None else torch.cat([own, audio_velocity], dim=1)
 
 
-def _sound_tokens(family: LTX2Family, latents: Tensor) -> Tensor:
+def _audio_tokens(family: LTX2Family, latents: Tensor) -> Tensor:
     return Normalization.of_audio(family, device=latents.device).normalize(audio_tokens_of(latents))
 
 
-def _sound_latents(family: LTX2Family, tokens: Tensor) -> Tensor:
+def _audio_latents(family: LTX2Family, tokens: Tensor) -> Tensor:
     return audio_grid_of(Normalization.of_audio(family, device=tokens.device).denormalize(tokens), channels=AUDIO_CHANNELS)
 
 
@@ -128,7 +128,7 @@ TRAINING = Training[LTX2Family](
     network=LTX2Network,
     save=save_transformer,
     offloads=True,
-    sound=SoundTokens(_sound_tokens, _sound_latents),
+    sound=AudioTokens(_audio_tokens, _audio_latents),
     frozen=".to_gate_logits",  # trained, the gates turn to NaN
     check_lora=_check_in_diffusers,
     repository=lambda family: family.version.repository,

@@ -67,7 +67,7 @@ def load_vae(family: LTX2Family, stage: str, *, device: torch.device) -> Any:
 
     def load() -> nn.Module:
         vae = family.load("vae").to(device)
-        is_on_card = device.type in ("cuda", "meta")
-        return put_channels_last(vae) if is_on_card and not family.options.reference else vae
+        is_on_gpu = device.type in ("cuda", "meta")
+        return put_channels_last(vae) if is_on_gpu and not family.options.reference else vae
 
     return load_once(StageNetwork(family, stage, "vae"), load, device=device)

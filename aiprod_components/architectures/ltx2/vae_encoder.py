@@ -17,10 +17,10 @@ from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.latents import Normalization
 from aiprod_components.architectures.ltx2.tiles import LATENTS, PIXELS, decode_each, decode_tiled, encode_tiled, working_bytes
 from aiprod_components.architectures.ltx2.vae import load_vae
-from aiprod_components.calls import FLOAT, EncodePicture, EncodeTail
+from aiprod_components.calls import FLOAT, EncodeImage, EncodeTail
 from aiprod_components.media.frames import to_bytes
-from aiprod_components.media.image_cache import PictureMemory
-from aiprod_components.media.images import as_picture, guess_pixels, read_whole_picture
+from aiprod_components.media.image_cache import ImageMemory
+from aiprod_components.media.images import as_image, guess_pixels, read_whole_picture
 from aiprod_components.media.output.technical_check import cells_of
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.reference import FramesCall, PreparedFrames, apply_estimators, count_frame_bytes, prepare_frames, video_of
@@ -29,14 +29,14 @@ from aiprod_components.tensors import Latents
 
 
 @dataclass(frozen=True)
-class PreparedPicture:
+class PreparedImage:
     """A compressed picture in the size of its call."""
 
     pixels: UInt8[Tensor, "1 H W 3"]
 
 
 @dataclass(frozen=True)
-class WholePicture:
+class WholeImage:
     """A compressed picture, from 0 to 255, that is still to be resized without antialiasing.
 
     That is quick, and left to the computing thread: how torch rounds it depends on the number of threads.
@@ -47,8 +47,8 @@ class WholePicture:
     width: int
 
 
-_Prepared = PreparedPicture | WholePicture | PreparedFrames | EncodeTail
-_Call = EncodePicture | FramesCall | _Prepared
+_Prepared = PreparedImage | WholeImage | PreparedFrames | EncodeTail
+_Call = EncodeImage | FramesCall | _Prepared
 
 
 class LTX2VAEEncoder:
@@ -61,10 +61,10 @@ class LTX2VAEEncoder:
         self._family, self._device = family, device
         self._tiling = family.options.tiling
         self._room = None if family.options.reference else room_of(family, device)
-        self._pictures = PictureMemory()
+        self._images = ImageMemory()
 
     def prepared_bytes(self, call: _Call) -> int:
-        if isinstance(call, EncodePicture):
+        if isinstance(call, EncodeImage):
             return 3 * (FLOAT * guess_pixels(call.picture) + call.height * call.width)
         return count_frame_bytes(call) if isinstance(call, FramesCall) else 0
 
@@ -74,18 +74,18 @@ class LTX2VAEEncoder:
         return working_bytes((frames, height, width), unit, dtype=self._vae.dtype, tiling=self._tiling, room=self._room)
 
     def prepare(self, call: _Call, progress: Progress) -> _Prepared:
-        if isinstance(call, EncodePicture):
-            return self._prepare_picture(call)
+        if isinstance(call, EncodeImage):
+            return self._prepare_image(call)
         return prepare_frames(call, progress, family=self._family) if isinstance(call, FramesCall) else call
 
     @torch.inference_mode()
     def run(self, call: _Call, progress: Progress) -> Latents:
         seen = None
         match prepared := self.prepare(call, progress):
-            case PreparedPicture():
+            case PreparedImage():
                 frames = rearrange(prepared.pixels, "t h w c -> 1 c t h w")
                 seen = cells_of(prepared.pixels)[0]
-            case WholePicture():
+            case WholeImage():
                 resized = _resize_and_crop(prepared.levels, height=prepared.height, width=prepared.width)
                 frames = resized.to(self._device, self._vae.dtype)
                 seen = cells_of(to_bytes(resized * 0.5 + 0.5)[0])[0]
@@ -98,25 +98,25 @@ class LTX2VAEEncoder:
         progress.advance(1, 1)
         return Latents(self._normalization.normalize(latents.float()).cpu(), picture=seen)
 
-    def _prepare_picture(self, call: EncodePicture) -> PreparedPicture | WholePicture:
+    def _prepare_image(self, call: EncodeImage) -> PreparedImage | WholeImage:
         aspect = Fraction(call.width, call.height) if call.antialias else None
-        pixels = self._pictures.get((as_picture(call.picture).digest, aspect), partial(self._compress, call))
+        pixels = self._images.get((as_image(call.picture).digest, aspect), partial(self._compress, call))
         if not call.antialias:
-            return WholePicture(torch.from_numpy(np.ascontiguousarray(pixels)).float(), call.height, call.width)
+            return WholeImage(torch.from_numpy(np.ascontiguousarray(pixels)).float(), call.height, call.width)
         resized = Image.fromarray(pixels).resize((call.width, call.height), Image.Resampling.BILINEAR)
-        return PreparedPicture(torch.from_numpy(np.array(resized))[None])
+        return PreparedImage(torch.from_numpy(np.array(resized))[None])
 
-    def _compress(self, call: EncodePicture) -> UInt8[np.ndarray, "h w 3"]:
+    def _compress(self, call: EncodeImage) -> UInt8[np.ndarray, "h w 3"]:
         """Read an image and compress it like those in training. One with a side of one pixel cannot be.
 
         One of another aspect is cropped before, so that it gives what its crop would.
         """
-        pixels = read_whole_picture(as_picture(call.picture))
+        pixels = read_whole_picture(as_image(call.picture))
         if call.antialias:
             pixels = _crop(pixels, height=call.height, width=call.width)
         if min(pixels.shape[:2]) == 1:
             return pixels
-        return self._apply_crf(pixels, self._family.version.picture_crf)
+        return self._apply_crf(pixels, self._family.version.image_crf)
 
     def _tail(self, call: EncodeTail) -> Float[Tensor, "1 3 T H W"]:
         """Decode the whole clip, because the decoder is causal, and return its last frames."""

@@ -22,7 +22,7 @@ ARCHITECTURE = Architecture[Family](
         "text_encoder": StageCode(f"{__name__}.encoders:ModularPromptEncoder"),
         "vae_encoder": StageCode(f"{__name__}.encoders:ModularVAEEncoder"),
         "denoiser": StageCode(f"{__name__}.denoiser:ModularDenoiser", shards=True),
-        "audio_decoder": StageCode(f"{__name__}.decoders:ModularAudioDecoder", exists=lambda family: family.makes_sound),
+        "audio_decoder": StageCode(f"{__name__}.decoders:ModularAudioDecoder", exists=lambda family: family.makes_audio),
         "vae_decoder": StageCode(f"{__name__}.decoders:ModularVAEDecoder", shards=True),
     },
     pipelines=("native",),

@@ -9,7 +9,7 @@ from diffusers.modular_pipelines.echo.denoise import DEFAULT_ECHO_SIGMAS
 from torch import Tensor
 
 from aiprod_components.architectures.hf.networks import load_tokenizer
-from aiprod_components.architectures.modular.inputs import Inputs, ReadPictures, Values
+from aiprod_components.architectures.modular.inputs import Inputs, ReadImages, Values
 from aiprod_components.calls import Sample
 
 
@@ -20,8 +20,8 @@ class EchoInputs(Inputs):
     def of_prompt(self, prompt: str) -> Values:
         return {"prompt": prompt}
 
-    def of_pictures(self, pictures: ReadPictures) -> Values:
-        return {"image": pictures.first, "memory_images": list(pictures.references)}
+    def of_images(self, images: ReadImages) -> Values:
+        return {"image": images.first, "memory_images": list(images.references)}
 
     def of_sampling(self, call: Sample, encoded: Values) -> Values:
         return {"sigmas": DEFAULT_ECHO_SIGMAS, "frame_rate": call.video.frame_rate}

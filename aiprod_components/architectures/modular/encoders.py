@@ -15,26 +15,26 @@ from torch import Tensor
 
 from aiprod_components.architectures.modular.blocks import StageBlocks, shape_inputs
 from aiprod_components.architectures.modular.family import ModularFamily
-from aiprod_components.architectures.modular.inputs import ReadPictures, ReadVideo, Values
+from aiprod_components.architectures.modular.inputs import ReadImages, ReadVideo, Values
 from aiprod_components.architectures.modular.kinds import PREPARING
 from aiprod_components.architectures.modular.networks import load_networks
-from aiprod_components.architectures.modular.references import IMAGES, SOUNDS, VIDEOS, References
+from aiprod_components.architectures.modular.references import AUDIOS, IMAGES, VIDEOS, References
 from aiprod_components.calls import FLOAT, EncodePrompt
-from aiprod_components.calls.images import EncodePictures, EncodePromptWithPictures, Pictures
+from aiprod_components.calls.images import EncodeImages, EncodePromptWithImages, Images
 from aiprod_components.media.audio import STEREO, read_sound
 from aiprod_components.media.footage import read_footage
-from aiprod_components.media.images import as_picture, guess_pixels, read_picture, read_whole_picture
+from aiprod_components.media.images import as_image, guess_pixels, read_image, read_whole_picture
 from aiprod_components.media.output.technical_check import cells_of
 from aiprod_components.stages.base import Progress
 from aiprod_components.tensors import TensorTree
-from aiprod_components.values import Footage, Sound
+from aiprod_components.values import Footage, InputAudio
 
-Encode = EncodePrompt | EncodePictures
+Encode = EncodePrompt | EncodeImages
 Watch = Callable[[], None]
 
 
 @dataclass(frozen=True)
-class PreparedPictures:
+class PreparedImages:
     """A call's inputs, what the preparing blocks have `made` of them, and the cells of its first frame."""
 
     given: Values
@@ -52,50 +52,50 @@ class _Encoder:
         self._preparing = StageBlocks(family, PREPARING, {}) if PREPARING in family.kind.blocks else None
 
     def prepared_bytes(self, call: Encode) -> int:
-        if (pictures := _pictures_of(call)) is None:
+        if (images := _images_of(call)) is None:
             return 0
-        pixels = pictures.frame_count * pictures.video.height * pictures.video.width
-        if (references := self._family.references_of(pictures)) is None:
-            return 3 * (pixels + len(pictures.references) * pictures.video.height * pictures.video.width)
-        scaled = references.picture_tokens * references.grid.space**2
-        pixels += scaled + sum(map(guess_pixels, pictures.references))
+        pixels = images.frame_count * images.video.height * images.video.width
+        if (references := self._family.references_of(images)) is None:
+            return 3 * (pixels + len(images.references) * images.video.height * images.video.width)
+        scaled = references.image_tokens * references.grid.space**2
+        pixels += scaled + sum(map(guess_pixels, images.references))
         return 3 * pixels + self._timed_bytes(references)
 
-    def prepare(self, call: Encode, progress: Progress) -> PreparedPictures:
+    def prepare(self, call: Encode, progress: Progress) -> PreparedImages:
         given = self._inputs.of_prompt(cast(str, call.prompt)) if isinstance(call, EncodePrompt) else {}
-        if (pictures := _pictures_of(call)) is None:
-            return PreparedPictures(given | self._inputs.of_pictures(ReadPictures()), {}, None)
-        read = self._read(pictures, partial(progress.advance, 0, 1))
-        given |= self._inputs.of_pictures(read) | shape_inputs(pictures.video)
+        if (images := _images_of(call)) is None:
+            return PreparedImages(given | self._inputs.of_images(ReadImages()), {}, None)
+        read = self._read(images, partial(progress.advance, 0, 1))
+        given |= self._inputs.of_images(read) | shape_inputs(images.video)
         made = {} if self._preparing is None else self._inputs.prepare_media(self._preparing, given)
         first = None if read.first is None else cells_of(torch.from_numpy(np.array(read.first))[None])[0]
-        return PreparedPictures(given, made, first)
+        return PreparedImages(given, made, first)
 
-    def run(self, call: Encode | PreparedPictures, progress: Progress) -> TensorTree:
-        prepared = call if isinstance(call, PreparedPictures) else self.prepare(call, progress)
+    def run(self, call: Encode | PreparedImages, progress: Progress) -> TensorTree:
+        prepared = call if isinstance(call, PreparedImages) else self.prepare(call, progress)
         made = prepared.made | self._encode(prepared.given | prepared.made, partial(progress.advance, 0, 1))
         progress.advance(1, 1)
         outputs = {name: value for name, value in made.items() if name not in self._family.kind.unsent and _can_travel(value)}
         return TensorTree.of((list(prepared.given), outputs), picture=prepared.first)
 
-    def _read(self, pictures: Pictures, watch: Watch) -> ReadPictures:
+    def _read(self, images: Images, watch: Watch) -> ReadImages:
         def frame(given: Any) -> Image.Image:
             watch()
-            return Image.fromarray(read_picture(as_picture(given), height=pictures.video.height, width=pictures.video.width)[0, 0])
+            return Image.fromarray(read_image(as_image(given), height=images.video.height, width=images.video.width)[0, 0])
 
-        first, last = (None if each is None else frame(each) for each in (pictures.first, pictures.last))
-        if (references := self._family.references_of(pictures)) is None:
-            return ReadPictures(first, last, tuple(map(frame, pictures.references)))
+        first, last = (None if each is None else frame(each) for each in (images.first, images.last))
+        if (references := self._family.references_of(images)) is None:
+            return ReadImages(first, last, tuple(map(frame, images.references)))
         stills: list[Image.Image] = []
-        for picture in pictures.references:
+        for image in images.references:
             watch()
-            stills.append(Image.fromarray(read_whole_picture(picture, field=IMAGES)))
+            stills.append(Image.fromarray(read_whole_picture(image, field=IMAGES)))
         videos: list[ReadVideo] = []
         for footage in references.videos:
-            sound = self._read_sound(references, footage, watch) if references.seconds_of(footage) else None
-            videos.append(ReadVideo(self._read_frames(references, footage, watch), sound))
-        sounds = [self._read_sound(references, sound, watch) for sound in references.sounds]
-        return ReadPictures(first, last, tuple(stills), tuple(videos), tuple(sounds))
+            audio = self._read_audio(references, footage, watch) if references.seconds_of(footage) else None
+            videos.append(ReadVideo(self._read_frames(references, footage, watch), audio))
+        audios = [self._read_audio(references, audio, watch) for audio in references.sounds]
+        return ReadImages(first, last, tuple(stills), tuple(videos), tuple(audios))
 
     def _timed_bytes(self, references: References) -> int:
         """Count the bytes that are read of videos and sounds."""
@@ -104,7 +104,7 @@ class _Encoder:
     def _read_frames(self, references: References, footage: Footage, watch: Watch) -> np.ndarray:
         raise NotImplementedError
 
-    def _read_sound(self, references: References, medium: Footage | Sound, watch: Watch) -> Tensor:
+    def _read_audio(self, references: References, medium: Footage | InputAudio, watch: Watch) -> Tensor:
         raise NotImplementedError
 
     def _encode(self, values: Values, watch: Watch) -> Values:
@@ -129,7 +129,7 @@ class ModularPromptEncoder(_Encoder):
         frames[:: references.rules.seen_every] = seen[0]
         return frames
 
-    def _read_sound(self, references: References, medium: Footage | Sound, watch: Watch) -> Tensor:
+    def _read_audio(self, references: References, medium: Footage | InputAudio, watch: Watch) -> Tensor:
         return torch.zeros(STEREO, 0)
 
     def _encode(self, values: Values, watch: Watch) -> Values:
@@ -141,24 +141,24 @@ class ModularVAEEncoder(_Encoder):
         super().__init__(family, "vae_encoder", load_networks(family, "vae_encoder", device=device))
 
     def _timed_bytes(self, references: References) -> int:
-        samples = round(STEREO * references.sound_seconds * references.rules.sample_rate)
+        samples = round(STEREO * references.audio_seconds * references.rules.sample_rate)
         return 3 * sum(references.shape_of(each).pixels for each in references.videos) + FLOAT * samples
 
     def _read_frames(self, references: References, footage: Footage, watch: Watch) -> np.ndarray:
         return read_footage(footage, **vars(references.shape_of(footage)), watch=watch, field=VIDEOS)[0]
 
-    def _read_sound(self, references: References, medium: Footage | Sound, watch: Watch) -> Tensor:
+    def _read_audio(self, references: References, medium: Footage | InputAudio, watch: Watch) -> Tensor:
         rate = references.rules.sample_rate
         seconds = max(references.seconds_of(medium), 1 / rate)
-        field = VIDEOS if isinstance(medium, Footage) else SOUNDS
+        field = VIDEOS if isinstance(medium, Footage) else AUDIOS
         return torch.from_numpy(read_sound(medium, sample_rate=rate, start=0.0, seconds=seconds, watch=watch, field=field))
 
     def _encode(self, values: Values, watch: Watch) -> Values:
         return self._inputs.encode_media(self._blocks, values, watch)
 
 
-def _pictures_of(call: Encode) -> Pictures | None:
-    return call.pictures if isinstance(call, EncodePictures | EncodePromptWithPictures) else None
+def _images_of(call: Encode) -> Images | None:
+    return call.pictures if isinstance(call, EncodeImages | EncodePromptWithImages) else None
 
 
 def _can_travel(value: Any) -> bool:

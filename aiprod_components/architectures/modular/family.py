@@ -16,8 +16,8 @@ from aiprod_components.architectures.modular import ARCHITECTURE
 from aiprod_components.architectures.modular.distillation import UNDISTILLED, Distillation
 from aiprod_components.architectures.modular.kinds import Kind, Workflow
 from aiprod_components.architectures.modular.options import INTERLEAVED, ModularOptions
-from aiprod_components.architectures.modular.references import IMAGES, SOUNDS, VIDEOS, References
-from aiprod_components.calls.images import Pictures
+from aiprod_components.architectures.modular.references import AUDIOS, IMAGES, VIDEOS, References
+from aiprod_components.calls.images import Images
 from aiprod_components.errors import CheckpointError, InvalidRequestError
 from aiprod_components.families.components import Description
 from aiprod_components.families.division import Division
@@ -101,7 +101,7 @@ class ModularFamily(FolderFamily):
             for field in workflow.takes
             if field not in self.workflow.takes
         }
-        untaken = (field for field in (IMAGES, VIDEOS, SOUNDS) if field not in self.most_references)
+        untaken = (field for field in (IMAGES, VIDEOS, AUDIOS) if field not in self.max_references)
         of_none = dict.fromkeys(untaken, "takes no such references; leave them out")
         return {field: f"{self.name} {reason}" for field, reason in (ABSENT | dict(self.kind.absent) | of_none | of_others).items()}
 
@@ -110,43 +110,43 @@ class ModularFamily(FolderFamily):
         return frozenset(self.workflow.needs)
 
     @property
-    def most_references(self) -> Mapping[str, int]:
+    def max_references(self) -> Mapping[str, int]:
         if self.kind.references is not None:
             return self.kind.references.most
-        return {IMAGES: self.kind.memory_pictures} if self.kind.memory_pictures else {}
+        return {IMAGES: self.kind.memory_images} if self.kind.memory_images else {}
 
     @property
     def crops_references(self) -> bool:
         return self.kind.references is None
 
-    def references_of(self, pictures: Pictures) -> References | None:
+    def references_of(self, images: Images) -> References | None:
         """Return a request's references as the model reads them, or None if it takes none."""
         rules = self.kind.references
-        return None if rules is None else References(pictures, rules.with_settings(self.settings), self.grid)
+        return None if rules is None else References(images, rules.with_settings(self.settings), self.grid)
 
-    def check_pictures(self, pictures: Pictures) -> None:
-        if IMAGES in self.required_fields and not pictures.references and not pictures.videos:
-            lack = "sounds alone are not enough" if pictures.sounds else "there is none"
+    def check_images(self, images: Images) -> None:
+        if IMAGES in self.required_fields and not images.references and not images.videos:
+            lack = "sounds alone are not enough" if images.sounds else "there is none"
             raise InvalidRequestError(f"{self.name} needs a picture or a video, and {lack}; send {IMAGES} or {VIDEOS}", field=IMAGES)
-        if references := self.references_of(pictures):
-            references.check(most_tokens=self.options.max_reference_tokens)
+        if references := self.references_of(images):
+            references.check(max_tokens=self.options.max_reference_tokens)
 
-    def warn_of_pictures(self, pictures: Pictures) -> list[str]:
-        references = self.references_of(pictures)
+    def warn_of_images(self, images: Images) -> list[str]:
+        references = self.references_of(images)
         return [] if references is None else list(references.warnings())
 
-    def picture_tokens(self, pictures: Pictures) -> int:
-        references = self.references_of(pictures)
+    def image_tokens(self, images: Images) -> int:
+        references = self.references_of(images)
         if references is None:
-            return self._frame_tokens(pictures, pictures.frame_count + len(pictures.references))
-        return self._frame_tokens(pictures, pictures.frame_count) + references.latent_tokens
+            return self._frame_tokens(images, images.frame_count + len(images.references))
+        return self._frame_tokens(images, images.frame_count) + references.latent_tokens
 
-    def seen_tokens(self, pictures: Pictures) -> int:
-        references = self.references_of(pictures)
-        return 0 if references is None else self._frame_tokens(pictures, pictures.frame_count) + references.seen_tokens
+    def seen_tokens(self, images: Images) -> int:
+        references = self.references_of(images)
+        return 0 if references is None else self._frame_tokens(images, images.frame_count) + references.seen_tokens
 
-    def _frame_tokens(self, pictures: Pictures, count: int) -> int:
-        _, _, height, width = self.grid.shape_of(pictures.video)
+    def _frame_tokens(self, images: Images, count: int) -> int:
+        _, _, height, width = self.grid.shape_of(images.video)
         return count * height * width
 
     @property
@@ -162,13 +162,13 @@ class ModularFamily(FolderFamily):
         (transformer,) = self.networks_of("denoiser")
         return Division(heads=describe_config(self.part(transformer)).get("num_attention_heads", 0))
 
-    def sharing_fault(self, stage: str) -> str | None:
+    def sharing_error(self, stage: str) -> str | None:
         if stage in ("denoiser", "vae_decoder") and self.kind.tuning is None:
             work = "tokens" if stage == "denoiser" else "tiles"
             return f"ranks cannot divide the {work} of {self.kind.title}; leave placement_group_bundles out"
         if stage == "denoiser" and self.options.cache:  # ranks that round differently could decide differently
             return "cache and ranks do not go together; leave out cache or placement_group_bundles"
-        return super().sharing_fault(stage)
+        return super().sharing_error(stage)
 
     @property
     def float8_shares(self) -> Mapping[str, float]:
@@ -279,8 +279,8 @@ class ModularFamily(FolderFamily):
 
     def read_lora(self, file: Path) -> Layout:
         layout = self._lora_reader.layout(file)
-        if self.options.transformer is not None and (fault := misfit(layout.shapes, self._lora_reader.known)):
-            raise CheckpointError(f"{fault}; if the file in the option transformer is pruned, this LoRA may need an unpruned one")
+        if self.options.transformer is not None and (error := misfit(layout.shapes, self._lora_reader.known)):
+            raise CheckpointError(f"{error}; if the file in the option transformer is pruned, this LoRA may need an unpruned one")
         return layout
 
     def load_lora(self, file: Path) -> "Lora":

@@ -12,7 +12,7 @@ from transformers.utils.constants import IMAGENET_DEFAULT_MEAN, IMAGENET_DEFAULT
 
 from aiprod_components.architectures.hf.networks import load_errors, load_tokenizer
 from aiprod_components.architectures.modular.h3_clips import encode_reference
-from aiprod_components.architectures.modular.inputs import Blocks, Inputs, ReadPictures, Values
+from aiprod_components.architectures.modular.inputs import Blocks, Inputs, ReadImages, Values
 from aiprod_components.architectures.modular.qwen_vision import IMAGE_TOKEN, VIDEO_TOKEN, VisionProcessor
 from aiprod_components.calls import Sample
 from aiprod_components.errors import InvalidRequestError
@@ -35,15 +35,15 @@ class H3Inputs(Inputs):
             raise InvalidRequestError(f"prompt has {token}, which the model reserves; {way_out}", field="prompt")
         return {"prompt": prompt}
 
-    def of_pictures(self, pictures: ReadPictures) -> Values:
+    def of_images(self, images: ReadImages) -> Values:
         references = [
-            *map(MiniMaxH3ImageReference, pictures.references),
-            *(MiniMaxH3VideoReference(each.frames, audio=each.sound) for each in pictures.videos),
-            *map(MiniMaxH3AudioReference, pictures.sounds),
+            *map(MiniMaxH3ImageReference, images.references),
+            *(MiniMaxH3VideoReference(each.frames, audio=each.sound) for each in images.videos),
+            *map(MiniMaxH3AudioReference, images.sounds),
         ]
         if references:
             return {"references": references}
-        frames = {"image": pictures.first, "last_image": pictures.last}
+        frames = {"image": images.first, "last_image": images.last}
         return {name: frame for name, frame in frames.items() if frame is not None}
 
     def prepare_media(self, blocks: Blocks, given: Values) -> Values:
@@ -80,12 +80,12 @@ class H3Inputs(Inputs):
         return (pixels - mean) / deviation
 
 
-def _empty_reference(kind: str, has_sound: bool) -> object:
+def _empty_reference(kind: str, has_audio: bool) -> object:
     """Return what the layout reads of a reference, so that its pixels and samples need not travel."""
     nothing = torch.empty(0)
     if kind == "video":
-        return MiniMaxH3VideoReference(nothing, audio=nothing if has_sound else None)
-    return MiniMaxH3AudioReference(nothing) if has_sound else MiniMaxH3ImageReference(nothing)
+        return MiniMaxH3VideoReference(nothing, audio=nothing if has_audio else None)
+    return MiniMaxH3AudioReference(nothing) if has_audio else MiniMaxH3ImageReference(nothing)
 
 
 def _keep_one_state(_: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:

@@ -34,18 +34,18 @@ def lay_tiles(vae: Any, *, height: int, width: int) -> tuple[Axis, Axis]:
     """Return the rows and the columns of tiles for frames of this size."""
     unit = vae.spatial_compression_ratio
     return (
-        _lay_axis(height, size=vae.tile_sample_min_height, least_overlap=vae.tile_sample_min_overlap_height, unit=unit),
-        _lay_axis(width, size=vae.tile_sample_min_width, least_overlap=vae.tile_sample_min_overlap_width, unit=unit),
+        _lay_axis(height, size=vae.tile_sample_min_height, min_overlap=vae.tile_sample_min_overlap_height, unit=unit),
+        _lay_axis(width, size=vae.tile_sample_min_width, min_overlap=vae.tile_sample_min_overlap_width, unit=unit),
     )
 
 
-def _lay_axis(length: int, *, size: int, least_overlap: int, unit: int) -> Axis:
+def _lay_axis(length: int, *, size: int, min_overlap: int, unit: int) -> Axis:
     """Take the fewest tiles. What they cover beyond the length widens their overlaps by whole latents, the first ones first."""
     if length <= size:
         return Axis(length, [])
-    seams = math.ceil((length - size) / (size - least_overlap))
-    each, wider = divmod((size + seams * (size - least_overlap) - length) // unit, seams)
-    return Axis(size, [least_overlap + unit * (each + (seam < wider)) for seam in range(seams)])
+    seams = math.ceil((length - size) / (size - min_overlap))
+    each, wider = divmod((size + seams * (size - min_overlap) - length) // unit, seams)
+    return Axis(size, [min_overlap + unit * (each + (seam < wider)) for seam in range(seams)])
 
 
 def decode_in_batches(vae: Any, tiles: Float[Tensor, "N C T h w"], *, at_once: int) -> list[Clip]:

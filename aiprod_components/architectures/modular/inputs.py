@@ -23,7 +23,7 @@ class ReadVideo:
 
 
 @dataclass(frozen=True)
-class ReadPictures:
+class ReadImages:
     """A request's media. The frames have the video's size, pictures their own, and videos and sounds that of `References`.
 
     For the text encoder, the frames that it does not see are black, and sounds are empty.
@@ -57,7 +57,7 @@ class Inputs(Protocol):
         """Return the inputs for a prompt. Raises InvalidRequestError."""
         ...
 
-    def of_pictures(self, pictures: ReadPictures) -> Values:
+    def of_images(self, images: ReadImages) -> Values:
         """Return the inputs of both encoders. Their names choose the blocks of the denoiser too."""
         ...
 

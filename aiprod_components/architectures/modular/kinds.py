@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from aiprod_components.architectures.hf.original_names import NO_OTHER_NAMES, OriginalNames
 from aiprod_components.architectures.modular.loops import EulerLoop, Loop, RenoisingLoop
-from aiprod_components.architectures.modular.references import IMAGES, SOUNDS, VIDEOS, ReferenceRules
+from aiprod_components.architectures.modular.references import AUDIOS, IMAGES, VIDEOS, ReferenceRules
 from aiprod_components.families.architecture import Lazy
 from aiprod_components.families.limits import Limits
 from aiprod_components.hub.licences import JOYAI_ECHO, MINIMAX_H3, Licence
@@ -52,7 +52,7 @@ class Kind:
     configs           what the parts' configs must say, such as the geometry that blocks assume of other stages' networks
     unused            network -> a pattern of its modules that no result depends on
     references        how it takes reference pictures, videos and sounds, if it does
-    memory_pictures   how many reference pictures it takes otherwise: cropped like frames, and unseen by the text encoder
+    memory_images   how many reference pictures it takes otherwise: cropped like frames, and unseen by the text encoder
     unsent            the outputs of encoders that no later stage reads
     absent            the fields that it refuses beside those that all rows do, each with the reason
     text_tokens       how many tokens of a prompt it reads, if not all
@@ -84,7 +84,7 @@ class Kind:
     video: VideoShape
     steps: int
     references: ReferenceRules | None = None
-    memory_pictures: int = 0
+    memory_images: int = 0
     unsent: tuple[str, ...] = ()
     absent: Mapping[str, str] = field(default_factory=dict[str, str])
     text_tokens: int | None = None
@@ -156,7 +156,7 @@ H3 = Kind(
         ),
         "ref2va": Workflow(
             H3_STAGES | {"vae_encoder": ("vae", "audio_vae"), "denoiser": ("transformer_ref",)},
-            takes=(IMAGES, VIDEOS, SOUNDS),
+            takes=(IMAGES, VIDEOS, AUDIOS),
             needs=(IMAGES,),  # or videos
             named=r"ref2va?|omni[ _-]?ref",
         ),
@@ -190,10 +190,10 @@ H3 = Kind(
     video=VideoShape(124, 768, 1344, 24.0),
     steps=49,
     references=ReferenceRules(
-        most={IMAGES: 9, VIDEOS: 3, SOUNDS: 3},
-        most_in_all=12,
+        most={IMAGES: 9, VIDEOS: 3, AUDIOS: 3},
+        max_in_all=12,
         widest=4,
-        picture_tokens=64 * 114,  # 16:9 at a short side of 2048
+        image_tokens=64 * 114,  # 16:9 at a short side of 2048
         canvas_short_edge=768,
         canvas_max_pixels=768 * 1344,
         seen_every=12,
@@ -265,7 +265,7 @@ ECHO = Kind(
     ),
     video=VideoShape(241, 736, 1280, 25.0),
     steps=8,
-    memory_pictures=7,
+    memory_images=7,
     unsent=("prompt_embeds", "prompt_attention_mask"),  # 385 MB, of which the connectors make 13
     absent={"flow_shift": "has its own schedule; leave it out", "last_frame": "takes only a first frame; leave it out"},
     text_tokens=1024,

@@ -40,8 +40,8 @@ class ModularOptions(ComputeOptions):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        if type(most := self.max_reference_tokens) is not int or most < 1:
-            raise ConfigError(f"max_reference_tokens must be a whole number from 1 on, got {most!r}")
+        if type(maximum := self.max_reference_tokens) is not int or maximum < 1:
+            raise ConfigError(f"max_reference_tokens must be a whole number from 1 on, got {maximum!r}")
         if self.sparsity is not None and not 0 <= self.sparsity < 1:
             raise ConfigError(f"sparsity {self.sparsity!r} is no share of keys to skip; take one from 0 to below 1, such as 0.8")
         if self.qkv_layout != STACKED and self.transformer is None:

@@ -12,14 +12,14 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.outlined import OutlinedLoras
 from aiprod_components.lora.files import Lora
 
-OF_PICTURES = ("pixel_values", "image_grid_thw", "pixel_values_videos", "video_grid_thw", "mm_token_type_ids")
+OF_IMAGES = ("pixel_values", "image_grid_thw", "pixel_values_videos", "video_grid_thw", "mm_token_type_ids")
 
 
 class OutlinedModular(OutlinedLoras, ModularFamily):
     def load(self, name: str, *, used: str | None = None, conversion: Conversion | None = None) -> nn.Module:
         network: Any = as_quantized(self.outline(name), self.quantized_bytes(name))
         if name == "text_encoder":
-            network.base_model.register_forward_pre_hook(_read_pictures_as_words, with_kwargs=True)
+            network.base_model.register_forward_pre_hook(_read_images_as_words, with_kwargs=True)
         return network
 
     def load_lora(self, file: Path) -> Lora:
@@ -30,6 +30,6 @@ def outline(family: ModularFamily) -> Family:
     return family.recast(OutlinedModular, options=family.options.outlined())
 
 
-def _read_pictures_as_words(_: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
+def _read_images_as_words(_: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
     """Leave out the small network for vision, which reads its sizes from numbers on the device. Its tokens still count."""
-    return args, {name: value for name, value in kwargs.items() if name not in OF_PICTURES}
+    return args, {name: value for name, value in kwargs.items() if name not in OF_IMAGES}

@@ -82,7 +82,7 @@ class _Patcher:
         return rearrange(pixels, "t c (h a y) (w b x) -> (h w a b) (c t y x)", **sizes)
 
 
-class PicturePatcher(_Patcher):
+class ImagePatcher(_Patcher):
     def __call__(self, images: Sequence[Image], **_: object) -> dict[str, Tensor]:
         patches, grids = self._patch_all([np.array(each)[None] for each in images], counted=[1] * len(images))
         return {"pixel_values": patches, "image_grid_thw": grids}
@@ -103,9 +103,9 @@ class VisionProcessor(ProcessorMixin):
         self.image_token_id, self.video_token_id = tokenizer.convert_tokens_to_ids([IMAGE_TOKEN, VIDEO_TOKEN])
 
     def read_settings(self, folder: Path, *, device: torch.device, dtype: torch.dtype) -> None:
-        of_pictures = Qwen2VLImageProcessorPil.from_pretrained(folder, local_files_only=True).to_dict()
+        of_images = Qwen2VLImageProcessorPil.from_pretrained(folder, local_files_only=True).to_dict()
         of_videos = {**VIDEO_DEFAULTS, **{name: value for name, value in _video_config(folder).items() if value is not None}}
-        self.image_processor = PicturePatcher(**{name: of_pictures[name] for name in VIDEO_DEFAULTS}, device=device, dtype=dtype)
+        self.image_processor = ImagePatcher(**{name: of_images[name] for name in VIDEO_DEFAULTS}, device=device, dtype=dtype)
         self.video_processor = VideoPatcher(**{name: of_videos[name] for name in VIDEO_DEFAULTS}, device=device, dtype=dtype)
 
 

@@ -7,13 +7,13 @@ import math
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
-from aiprod_components.calls.images import Pictures
+from aiprod_components.calls.images import Images
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.media.audio import probe_sound
+from aiprod_components.media.audio import probe_audio
 from aiprod_components.media.footage import probe_footage
-from aiprod_components.values import Footage, LatentGrid, Sound, VideoShape
+from aiprod_components.values import Footage, InputAudio, LatentGrid, VideoShape
 
-IMAGES, VIDEOS, SOUNDS = "reference_images", "reference_videos", "reference_sounds"
+IMAGES, VIDEOS, AUDIOS = "reference_images", "reference_videos", "reference_sounds"
 USUAL_ASPECT = 114 / 64  # 16:9 in whole tokens
 SEEN_TOGETHER = 2  # frames that the text encoder makes one set of tokens of
 
@@ -22,18 +22,18 @@ SEEN_TOGETHER = 2  # frames that the text encoder makes one set of tokens of
 class ReferenceRules:
     """How a model takes references. The index of its folder may set the two numbers of the canvas.
 
-    most, most_in_all  how many a request may have, by field and together
+    most, max_in_all  how many a request may have, by field and together
     widest             the most that one side of a picture or a video may be of the other
-    picture_tokens     how many tokens each encoder makes of a picture of 16:9. Narrower ones count as many, and wider ones more
+    image_tokens     how many tokens each encoder makes of a picture of 16:9. Narrower ones count as many, and wider ones more
     canvas_short_edge  a video is scaled to this short side, or to `canvas_max_pixels` if that is smaller
     seen_every         the text encoder sees one of so many frames
     trained_seconds    the shortest video or sound that its makers support, and the most of each kind together
     """
 
     most: Mapping[str, int]
-    most_in_all: int
+    max_in_all: int
     widest: int
-    picture_tokens: int
+    image_tokens: int
     canvas_short_edge: int
     canvas_max_pixels: int
     seen_every: int
@@ -48,7 +48,7 @@ class ReferenceRules:
 class References:
     """The references of one request. Videos and sounds count only as far as its video lasts."""
 
-    pictures: Pictures
+    pictures: Images
     rules: ReferenceRules
     grid: LatentGrid
 
@@ -57,7 +57,7 @@ class References:
         return self.pictures.videos or ()
 
     @property
-    def sounds(self) -> tuple[Sound, ...]:
+    def sounds(self) -> tuple[InputAudio, ...]:
         return self.pictures.sounds or ()
 
     def shape_of(self, footage: Footage) -> VideoShape:
@@ -77,19 +77,19 @@ class References:
         shape, every = self.shape_of(footage), self.rules.seen_every
         return replace(shape, num_frames=math.ceil(shape.num_frames / every), frame_rate=shape.frame_rate / every)
 
-    def seconds_of(self, medium: Footage | Sound) -> float:
+    def seconds_of(self, medium: Footage | InputAudio) -> float:
         """Return the seconds of sound that are read; 0 for a silent video."""
-        return min(probe_sound(medium), self.pictures.video.seconds)
+        return min(probe_audio(medium), self.pictures.video.seconds)
 
     @property
-    def sound_seconds(self) -> float:
+    def audio_seconds(self) -> float:
         return sum(map(self.seconds_of, (*self.videos, *self.sounds)))
 
     @property
     def latent_tokens(self) -> int:
         """Estimate the tokens that the VAEs make."""
         of_videos = sum(self.grid.tokens_of(self._whole_clips(self.shape_of(each))) for each in self.videos)
-        return self.picture_tokens + of_videos + math.ceil(self.sound_seconds * self.grid.audio_rate)
+        return self.image_tokens + of_videos + math.ceil(self.audio_seconds * self.grid.audio_rate)
 
     def _whole_clips(self, shape: VideoShape) -> VideoShape:
         """Cut a video down to a length of the grid, but not below one clip."""
@@ -102,46 +102,46 @@ class References:
         """Estimate the tokens that the text encoder makes. It hears no sound."""
         shapes = map(self.seen_shape_of, self.videos)
         pixels = sum(math.ceil(each.num_frames / SEEN_TOGETHER) * each.height * each.width for each in shapes)
-        return self.picture_tokens + pixels // self.grid.space**2
+        return self.image_tokens + pixels // self.grid.space**2
 
     @property
-    def picture_tokens(self) -> int:
+    def image_tokens(self) -> int:
         """Estimate the tokens that each encoder makes of the pictures. All get the same short side."""
         aspects = (each.aspect or 1.0 for each in self.pictures.references)
         widths = (max(aspect, 1 / aspect, USUAL_ASPECT) / USUAL_ASPECT for aspect in aspects)
-        return sum(round(width * self.rules.picture_tokens) for width in widths)
+        return sum(round(width * self.rules.image_tokens) for width in widths)
 
-    def check(self, *, most_tokens: int) -> None:
+    def check(self, *, max_tokens: int) -> None:
         """Raise InvalidRequestError for references that the model cannot read, or that are too many."""
-        counts = {IMAGES: len(self.pictures.references), VIDEOS: len(self.videos), SOUNDS: len(self.sounds)}
-        if (count := sum(counts.values())) > self.rules.most_in_all:
-            message = f"{IMAGES}, {VIDEOS} and {SOUNDS} must be at most {self.rules.most_in_all} together, got {count}; leave some out"
+        counts = {IMAGES: len(self.pictures.references), VIDEOS: len(self.videos), AUDIOS: len(self.sounds)}
+        if (count := sum(counts.values())) > self.rules.max_in_all:
+            message = f"{IMAGES}, {VIDEOS} and {AUDIOS} must be at most {self.rules.max_in_all} together, got {count}; leave some out"
             raise InvalidRequestError(message, field=IMAGES)
-        for index, picture in enumerate(self.pictures.references):
-            self._check_aspect(picture.aspect, field=IMAGES, index=index)
+        for index, image in enumerate(self.pictures.references):
+            self._check_aspect(image.aspect, field=IMAGES, index=index)
         for index, footage in enumerate(self.videos):
             own = probe_footage(footage)
             self._check_aspect(own.width / own.height, field=VIDEOS, index=index)
             if self.seen_shape_of(footage).num_frames < SEEN_TOGETHER:
-                least = (self.rules.seen_every + 1) / self.pictures.video.frame_rate
+                minimum = (self.rules.seen_every + 1) / self.pictures.video.frame_rate
                 way_out = f"send a longer video, or one of its frames in {IMAGES}"
-                raise InvalidRequestError(f"{VIDEOS}.{index} must last {least:.2f} s, got {own.seconds:.2f} s; {way_out}", field=VIDEOS)
-        if (tokens := self.latent_tokens + self.seen_tokens) > most_tokens:
+                raise InvalidRequestError(f"{VIDEOS}.{index} must last {minimum:.2f} s, got {own.seconds:.2f} s; {way_out}", field=VIDEOS)
+        if (tokens := self.latent_tokens + self.seen_tokens) > max_tokens:
             field = VIDEOS if self.videos else IMAGES
             way_out = "leave some out, shorten the videos, or ask for fewer seconds" if self.videos else "leave some out"
-            message = f"{field}: the references have {tokens} tokens, and this model's max_reference_tokens is {most_tokens}; {way_out}"
+            message = f"{field}: the references have {tokens} tokens, and this model's max_reference_tokens is {max_tokens}; {way_out}"
             raise InvalidRequestError(message, field=field)
 
     def warnings(self) -> Iterator[str]:
         """Say which videos and sounds are shorter, or together longer, than the model's makers support."""
-        shortest, most = self.rules.trained_seconds
-        lengths = {VIDEOS: [probe_footage(each).seconds for each in self.videos], SOUNDS: [*map(probe_sound, self.sounds)]}
+        shortest, maximum = self.rules.trained_seconds
+        lengths = {VIDEOS: [probe_footage(each).seconds for each in self.videos], AUDIOS: [*map(probe_audio, self.sounds)]}
         for field, seconds in lengths.items():
             for index, own in enumerate(seconds):
                 if round(own, 1) < shortest:
                     yield f"{field}.{index} lasts {own:.2f} s, and the model is made for {shortest:g} s or more; send a longer one"
-            if (total := sum(min(own, self.pictures.video.seconds) for own in seconds)) > most:
-                yield f"{field}: {total:.1f} s are used in all, and the model is made for {most:g} s at most; shorten them"
+            if (total := sum(min(own, self.pictures.video.seconds) for own in seconds)) > maximum:
+                yield f"{field}: {total:.1f} s are used in all, and the model is made for {maximum:g} s at most; shorten them"
 
     def _check_aspect(self, aspect: float | None, *, field: str, index: int) -> None:
         widest = self.rules.widest

@@ -15,7 +15,7 @@ from aiprod_components.architectures.remote.dialect import write_form, write_jso
 from aiprod_components.architectures.remote.family import RemoteFamily
 from aiprod_components.calls import RequestVideo
 from aiprod_components.errors import ConfigError, EngineError
-from aiprod_components.media.images import as_picture, read_picture
+from aiprod_components.media.images import as_image, read_image
 from aiprod_components.retry_after import is_transient_status, read_retry_after
 from aiprod_components.values import Picture, VideoShape
 
@@ -25,8 +25,8 @@ NOT_TAKEN = (429, 503)  # the server is full or still loading, and has begun not
 NOT_DELETED_YET = 409
 KEY_REFUSED = (401, 403)
 ENDED_BADLY = ("failed", "cancelled", "canceled", "deleted", "expired")
-MOST_QUOTED = 500  # characters of another server's message
-MOST_LISTED = 100  # jobs; FastVideo refuses a higher limit
+MAX_QUOTED = 500  # characters of another server's message
+MAX_LISTED = 100  # jobs; FastVideo refuses a higher limit
 
 
 @dataclass(frozen=True)
@@ -144,7 +144,7 @@ class EngineClient:
 
     def list_newest(self, server: str) -> list[ListedJob] | None:
         """Return the server's newest jobs in the order of their creation; None: there is no answer now. Raises EngineError."""
-        answer = self._get(server, f"videos?limit={MOST_LISTED}")
+        answer = self._get(server, f"videos?limit={MAX_LISTED}")
         if answer is None or is_transient_status(answer.status_code):
             return None
         self._check(answer)
@@ -203,7 +203,7 @@ class EngineClient:
     def _body(self, call: RequestVideo) -> dict[str, Any]:
         """Return a request's body, as the argument of `post` for its encoding."""
         family = self._family
-        png = None if call.picture is None else _as_png(as_picture(call.picture), call.video)
+        png = None if call.picture is None else _as_png(as_image(call.picture), call.video)
         argument, write = ("json", write_json) if family.dialect.body == "json" else ("files", write_form)
         return {argument: write(call, png, model=family.options.model, dialect=family.dialect, engine=family.engine)}
 
@@ -226,10 +226,10 @@ def answer_lost(name: str) -> EngineError:
     )
 
 
-def _as_png(picture: Picture, video: VideoShape) -> bytes:
+def _as_png(image: Picture, video: VideoShape) -> bytes:
     """Crop and resize a picture to the video, as for models that are served here, and convert it to a format that all servers read."""
     file = io.BytesIO()
-    Image.fromarray(read_picture(picture, height=video.height, width=video.width)[0, 0]).save(file, "PNG")
+    Image.fromarray(read_image(image, height=video.height, width=video.width)[0, 0]).save(file, "PNG")
     return file.getvalue()
 
 
@@ -248,5 +248,5 @@ def _quote(said: Any) -> str:
         place = [str(part) for part in record.get("loc", ()) if part != "body"]
         return f"{'.'.join(place)}: {_quote(inner)}" if place else _quote(inner)
     if isinstance(said, list):
-        return "; ".join(_quote(item) for item in cast(list[Any], said))[:MOST_QUOTED]
-    return "" if said is None else str(said)[:MOST_QUOTED]
+        return "; ".join(_quote(item) for item in cast(list[Any], said))[:MAX_QUOTED]
+    return "" if said is None else str(said)[:MAX_QUOTED]

@@ -14,7 +14,7 @@ from aiprod_components.errors import EngineError
 
 log = logging.getLogger(__name__)
 
-FIRST_PAUSE, LONGEST_PAUSE, MOST_TRIES = 0.25, 30.0, 240  # two hours in all
+FIRST_PAUSE, LONGEST_PAUSE, MAX_TRIES = 0.25, 30.0, 240  # two hours in all
 
 
 class Deleter:
@@ -29,7 +29,7 @@ class Deleter:
 
     def _go_on(self, job: Job, when: Callable[[], bool]) -> None:
         is_due = False
-        for tries in range(MOST_TRIES):
+        for tries in range(MAX_TRIES):
             time.sleep(min(FIRST_PAUSE * 2**tries, LONGEST_PAUSE))
             if (is_due := is_due or when()) and self._try(job):
                 return

@@ -21,7 +21,7 @@ from aiprod_components.architectures.remote.overlaps import Overlaps
 from aiprod_components.architectures.remote.places import Places
 from aiprod_components.calls import RequestVideo
 from aiprod_components.errors import EngineError, UnavailableError
-from aiprod_components.media.images import as_picture
+from aiprod_components.media.images import as_image
 from aiprod_components.stages.base import Notes, Progress
 from aiprod_components.values import Video
 
@@ -30,8 +30,8 @@ log = logging.getLogger(__name__)
 POLL_SECONDS = 1.0
 SILENT_SECONDS = 900.0  # that a server may be away while it has a job, or keep back a finished file
 ASKING_SECONDS = ANSWER_SECONDS + 10.0  # after which another process that asked has noted the id, or has ended
-MOST_BEGUN = 5  # times that one call begins its video
-MOST_ENDINGS = 2  # of a server that ends on errors, during one video: then that video is taken for the cause
+MAX_BEGUN = 5  # times that one call begins its video
+MAX_ENDINGS = 2  # of a server that ends on errors, during one video: then that video is taken for the cause
 
 
 class Spoilt(Enum):
@@ -73,7 +73,7 @@ class RemoteEngine:
     def run_noted(self, call: RequestVideo, progress: Progress, *, notes: Notes) -> Video:
         """Return the video. Raises EngineError with the server's reason when there is none."""
         losses = 0
-        for _ in range(MOST_BEGUN):
+        for _ in range(MAX_BEGUN):
             noted = self._resume(progress, notes)
             job = noted or self._begin(call, progress, notes)
             try:
@@ -82,17 +82,17 @@ class RemoteEngine:
                 self._places.give_back(job.server)
                 self._deleter.delete(job, when=notes.is_over)
             if isinstance(data, bytes):
-                picture = None if call.picture is None else as_picture(call.picture)
-                return read_made_video(data, name=self._name, picture=picture, mute=bool(call.mute))
+                image = None if call.picture is None else as_image(call.picture)
+                return read_made_video(data, name=self._name, picture=image, mute=bool(call.mute))
             losses += data is Spoilt.LOST
-            if self._engine.ends_on_error and losses == MOST_ENDINGS:
+            if self._engine.ends_on_error and losses == MAX_ENDINGS:
                 raise EngineError(
-                    f"{self._name}'s server ended {MOST_ENDINGS} times while it made this video, as {self._engine.title} does when its "
+                    f"{self._name}'s server ended {MAX_ENDINGS} times while it made this video, as {self._engine.title} does when its "
                     "model fails; ask for a smaller video, or its operator can read its log and check size_multiple"
                 )
             notes.write("")
         raise EngineError(
-            f"{self._name}'s server lost this video, or made it beside another, {MOST_BEGUN} times; "
+            f"{self._name}'s server lost this video, or made it beside another, {MAX_BEGUN} times; "
             "its operator can see that it stays up and has no other clients"
         )
 

@@ -47,7 +47,7 @@ class RemoteFamily(Family):
         model = self.options.model
         return model if model and not model.startswith("/") else None
 
-    def replicas_fault(self, stage: str) -> str | None:
+    def replicas_error(self, stage: str) -> str | None:
         return f"{self.engine.title} swaps videos that overlap" if stage == "engine" and self.engine.swaps_results else None
 
     @property

@@ -10,7 +10,7 @@ import torch
 from av.error import FFmpegError
 
 from aiprod_components.errors import EngineError
-from aiprod_components.media.images import read_picture
+from aiprod_components.media.images import read_image
 from aiprod_components.media.output.technical_check import TechnicalCheck, cells_of
 from aiprod_components.media.readers.colours import as_rgb
 from aiprod_components.media.readers.video_probe import ANY_METADATA
@@ -39,7 +39,7 @@ def read_made_video(data: bytes, *, name: str, picture: Picture | None = None, m
             data = _without_audio(data)
     except (FFmpegError, IndexError) as error:
         raise EngineError(f"{name}'s server sent {len(data)} bytes that are no video; see that its url leads to its API") from error
-    first = None if picture is None else cells_of(torch.from_numpy(read_picture(picture, height=shape.height, width=shape.width))[0])[0]
+    first = None if picture is None else cells_of(torch.from_numpy(read_image(picture, height=shape.height, width=shape.width))[0])[0]
     return Video(data, shape, digest.hexdigest(), findings=check.findings(picture=first))
 
 

@@ -10,7 +10,7 @@ import random
 import time
 from collections import deque
 
-from aiprod_components.architectures.remote.client import MOST_LISTED, EngineClient
+from aiprod_components.architectures.remote.client import MAX_LISTED, EngineClient
 
 CLOCK_SECONDS = 1.0  # the list has its times in whole seconds
 NO_JOB = "-"  # stands before the oldest job
@@ -22,7 +22,7 @@ class Overlaps:
     def __init__(self, client: EngineClient) -> None:
         self._client = client
         self._checked: dict[str, set[str]] = {}  # server -> the newest job that was found to have run alone, and those before it
-        self._alone = deque[tuple[str, str]](maxlen=MOST_LISTED)  # server and id
+        self._alone = deque[tuple[str, str]](maxlen=MAX_LISTED)  # server and id
 
     def idle_after(self, server: str) -> str | None:
         """Return the ids that an idle server lists, joined by commas. None: it is busy or away.
@@ -35,7 +35,7 @@ class Overlaps:
             # Whoever waits for that job would take one that begins in the second of its end for an overlap. The random part keeps two
             # replicas from asking at the same moment.
             time.sleep(CLOCK_SECONDS * random.uniform(1, 2))
-        return ",".join(ids[-MOST_LISTED:])
+        return ",".join(ids[-MAX_LISTED:])
 
     def is_still_idle(self, server: str, *, after: str) -> bool:
         """Return whether no job has begun since `idle_after`. Ask the server at once after it."""

@@ -137,8 +137,8 @@ def _csv_records(lines: Sequence[str], at: int, separator: str, names: Sequence[
         if cells is None:
             yield Record(line, {}, "has a quotation mark that is not closed; close it, and write one inside of a text twice")
         elif any(cells) and cells != names:  # files that were joined repeat their names
-            fault = f"has {len(cells)} fields, and {named} are named; put texts in quotes" if any(cells[named:]) else ""
-            yield Record(line, _name_cells(zip(names, cells, strict=False)), fault)
+            error = f"has {len(cells)} fields, and {named} are named; put texts in quotes" if any(cells[named:]) else ""
+            yield Record(line, _name_cells(zip(names, cells, strict=False)), error)
 
 
 def _cells(lines: Sequence[str], numbers: range, separator: str) -> tuple[list[str] | None, int]:

@@ -4,8 +4,8 @@
 def media_type_of(header: bytes) -> str:
     """Return the media type of one of our streams."""
     video = _name_h264(header) if b"avcC" in header else _name_h265(header)
-    sound = ", mp4a.40.2" if b"mp4a" in header else ""
-    return f'video/mp4; codecs="{video}{sound}"'
+    audio = ", mp4a.40.2" if b"mp4a" in header else ""
+    return f'video/mp4; codecs="{video}{audio}"'
 
 
 def _name_h264(header: bytes) -> str:

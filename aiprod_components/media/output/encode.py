@@ -105,9 +105,9 @@ def peek_size(chunks: Iterable[Tensor]) -> tuple[Iterable[Tensor], int, int]:
 class _Track:
     """The audio track of a file, written along with the frames, so that players find both close together."""
 
-    def __init__(self, container: OutputContainer, sound: Waveform) -> None:
-        self._container, self._rate = container, sound.sample_rate
-        self._samples = sound.samples[0].clamp(-1, 1).contiguous().numpy()
+    def __init__(self, container: OutputContainer, audio: Waveform) -> None:
+        self._container, self._rate = container, audio.sample_rate
+        self._samples = audio.samples[0].clamp(-1, 1).contiguous().numpy()
         self._layout = LAYOUTS[len(self._samples)]
         self._stream = container.add_stream("aac", rate=self._rate, options={"b": AUDIO_BITS_PER_SECOND})
         self._stream.layout = self._layout
@@ -127,30 +127,30 @@ class _Track:
         self._container.mux(self._stream.encode(None))
 
 
-def encode_sound(sound: Waveform, *, container: str) -> bytes:
+def encode_audio(audio: Waveform, *, container: str) -> bytes:
     """Encode the first sound of the batch in its exact length: as AAC (m4a) or 16-bit PCM (wav)."""
-    return {"m4a": _m4a, "wav": _wav}[container](sound)
+    return {"m4a": _m4a, "wav": _wav}[container](audio)
 
 
-def _m4a(sound: Waveform) -> bytes:
+def _m4a(audio: Waveform) -> bytes:
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder) / "sound.m4a"
         # The file states its length in this unit; in milliseconds, the default, it would be rounded.
-        unit = {"movie_timescale": str(sound.sample_rate)}
+        unit = {"movie_timescale": str(audio.sample_rate)}
         with av.open(str(path), "w", options={"movflags": "+faststart", **unit}) as container:
-            track = _Track(container, sound)
-            track.write(until=sound.samples.shape[2] / sound.sample_rate)
+            track = _Track(container, audio)
+            track.write(until=audio.samples.shape[2] / audio.sample_rate)
             track.close()
         return path.read_bytes()
 
 
-def _wav(sound: Waveform) -> bytes:
-    samples = sound.samples[0].clamp(-1, 1).T.numpy()
+def _wav(audio: Waveform) -> bytes:
+    samples = audio.samples[0].clamp(-1, 1).T.numpy()
     file = io.BytesIO()
     with wave.open(file, "wb") as written:
         written.setnchannels(samples.shape[1])
         written.setsampwidth(2)
-        written.setframerate(sound.sample_rate)
+        written.setframerate(audio.sample_rate)
         written.writeframes((samples * (2**15 - 1)).round().astype("<i2").tobytes())
     return file.getvalue()
 

@@ -26,8 +26,8 @@ BT709_MATRIX = 1  # FFmpeg's AVCOL_SPC_BT709
 # The number of threads changes a file's bytes, so it follows from the frame and not from the
 # machine. Threads beyond the cores sleep.
 LINES_PER_THREAD = 64
-MOST_THREADS = 8
-MOST_SESSIONS = 2  # of NVENC at once: each has a CUDA context, and so takes GPU memory
+MAX_THREADS = 8
+MAX_SESSIONS = 2  # of NVENC at once: each has a CUDA context, and so takes GPU memory
 
 CRF = 14.0  # visually lossless
 SMALL_PIXELS = 256 * 256  # up to here `auto` means `medium`, which costs little for such frames
@@ -42,7 +42,7 @@ X264_AUTO = {
     "thread_type": "frame",
 }
 # `info` would write the processor's features into the header.
-X265 = f"info=0:log-level=error:frame-threads=2:pools={MOST_THREADS}"
+X265 = f"info=0:log-level=error:frame-threads=2:pools={MAX_THREADS}"
 X265_DELAY = 2  # a video of at most so many frames gets arbitrary decoding times from x265
 
 
@@ -87,7 +87,7 @@ class Encoder:
         self.encoding = encoding
         self._codec = CODECS[encoding.video_codec]
         self._gpu: int | None = None
-        self._sessions = Semaphore(MOST_SESSIONS)
+        self._sessions = Semaphore(MAX_SESSIONS)
         if self._codec.on_cpu not in av.codecs_available:
             raise ConfigError(
                 f"video_codec {encoding.video_codec} needs {self._codec.on_cpu}, which this FFmpeg lacks; "
@@ -150,7 +150,7 @@ class Encoder:
             **self._codec.cpu_options,
             "preset": "medium" if preset == AUTO else preset,
             "crf": str(CRF),
-            "threads": str(min(max(target.height // LINES_PER_THREAD, 1), MOST_THREADS)),
+            "threads": str(min(max(target.height // LINES_PER_THREAD, 1), MAX_THREADS)),
         }
         if preset == AUTO and target.width * target.height > SMALL_PIXELS:
             options.update(self._codec.auto_options)

@@ -33,10 +33,10 @@ def encode_fragment(
     start: int,
     is_last: bool,
     sound: Waveform | None,
-    sound_start: float,
+    audio_start: float,
     encoder: Encoder,
 ) -> bytes:
-    """Return a header and the fragment `number`, whose frames are the video's from `start` on. `sound` begins at second `sound_start`."""
+    """Return a header and the fragment `number`, whose frames are the video's from `start` on. `sound` begins at second `audio_start`."""
     file, rate, end = io.BytesIO(), exact_rate(frame_rate), start
     chunks, height, width = peek_size(chunks)
     threads = threads_for(height=height, width=width)
@@ -55,20 +55,20 @@ def encode_fragment(
         if track is not None and sound is not None:
             per_second = sound.sample_rate / BLOCK
             first, held = (max(floor((frame / rate - HELD_SECONDS) * per_second), 0) for frame in (start, end))
-            packets += _sound_packets(track, sound, range(first, ceil(end / rate * per_second) if is_last else held), begin=sound_start)
+            packets += _audio_packets(track, sound, range(first, ceil(end / rate * per_second) if is_last else held), begin=audio_start)
         container.mux(packets)
     return file.getvalue()
 
 
-def _sound_packets(track: AudioStream, sound: Waveform, blocks: range, *, begin: float) -> Iterator[Any]:
+def _audio_packets(track: AudioStream, audio: Waveform, blocks: range, *, begin: float) -> Iterator[Any]:
     """Yield these packets of the whole video's sound. Their neighbours are encoded too, so that no packet is the encoder's first."""
-    samples = sound.samples[0].clamp(-1, 1).numpy()
+    samples = audio.samples[0].clamp(-1, 1).numpy()
     origin, count = (blocks.start - OVERLAP) * BLOCK, (len(blocks) + 2 * OVERLAP) * BLOCK
-    places = np.arange(count) + origin - round(begin * sound.sample_rate)
+    places = np.arange(count) + origin - round(begin * audio.sample_rate)
     span = np.where((places >= 0) & (places < samples.shape[1]), samples.take(places, axis=1, mode="clip"), 0).astype(np.float32)
     track.layout = LAYOUTS[len(samples)]
     frame = av.AudioFrame.from_ndarray(np.ascontiguousarray(span), format="fltp", layout=LAYOUTS[len(samples)])
-    frame.sample_rate, frame.pts, frame.time_base = sound.sample_rate, 0, Fraction(1, sound.sample_rate)
+    frame.sample_rate, frame.pts, frame.time_base = audio.sample_rate, 0, Fraction(1, audio.sample_rate)
     for packet in (*track.encode(frame), *track.encode(None)):
         packet.pts = packet.dts = at = origin + (packet.pts or 0)
         if at // BLOCK in blocks:

@@ -7,7 +7,7 @@ from typing import ParamSpec, TypeVar
 
 from aiprod_components.devices.cores import usable_cores
 from aiprod_components.devices.plain_threads import take_one_core
-from aiprod_components.media.output.encoders import MOST_THREADS, SMALL_PIXELS
+from aiprod_components.media.output.encoders import MAX_THREADS, SMALL_PIXELS
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -28,4 +28,4 @@ def threads_for(*, height: int, width: int) -> Executor:
 @cache
 def _shared_threads() -> Executor:
     """All videos of a process share them, so no task may wait for another."""
-    return ThreadPoolExecutor(min(usable_cores(), MOST_THREADS), "frames", initializer=take_one_core)
+    return ThreadPoolExecutor(min(usable_cores(), MAX_THREADS), "frames", initializer=take_one_core)

@@ -11,7 +11,7 @@ FRAME_MILLISECONDS = 120
 
 def encode_preview(frames: UInt8[Tensor, "T h w 3"]) -> bytes:
     """Return an animated WebP; a single frame gives a still."""
-    pictures = [Image.fromarray(frame.numpy()) for frame in frames]
+    images = [Image.fromarray(frame.numpy()) for frame in frames]
     file = io.BytesIO()
-    pictures[0].save(file, "WEBP", save_all=True, append_images=pictures[1:], duration=FRAME_MILLISECONDS, loop=0, quality=70, method=0)
+    images[0].save(file, "WEBP", save_all=True, append_images=images[1:], duration=FRAME_MILLISECONDS, loop=0, quality=70, method=0)
     return file.getvalue()

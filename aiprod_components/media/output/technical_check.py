@@ -27,7 +27,7 @@ STILL_SECONDS = 1.0  # what turns round at the top of its path rests for less
 FLICKER_LEVEL = 4.0  # the whole frame turns brighter by so much, and back at once: eyes notice 1.5 % at ten times a second
 CUT_LEVEL, CUT_RATIO = 4.0, 4.0  # a change so large, and so many times those beside it: motion goes on, a cut is over
 SILENCE_LEVEL = 0.001  # root mean square of the samples, from 0 to 1: -60 dB, below the noise of a quiet room
-OTHER_PICTURE_LEVEL = 25.0  # difference between picture and first frame: encoding and decoding alone cause less than 10
+OTHER_IMAGE_LEVEL = 25.0  # difference between picture and first frame: encoding and decoding alone cause less than 10
 
 Cells = Float[Tensor, "h w 3"]
 Span = tuple[int, int]  # the first frame, and the one after the last
@@ -69,7 +69,7 @@ class TechnicalCheck:
         found = [self._describe(kind, what, spans) for kind, (find, what) in LOOKS.items() if (spans := find(self._frames, self._rate))]
         if sound is not None and sound.samples.square().mean().sqrt() < SILENCE_LEVEL:
             found.append(Finding("silence", 0.0, "no sound can be heard"))
-        if picture is not None and self._first is not None and _difference(self._first, picture) > OTHER_PICTURE_LEVEL:
+        if picture is not None and self._first is not None and _difference(self._first, picture) > OTHER_IMAGE_LEVEL:
             found.append(Finding("first_frame", 0.0, "the first frame looks different from the given picture"))
         return tuple(found)
 

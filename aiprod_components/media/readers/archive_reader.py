@@ -21,12 +21,12 @@ from av.video.reformatter import ColorRange, Colorspace, VideoReformatter
 from av.video.stream import VideoStream
 
 from aiprod_components.errors import InvalidMediaError
-from aiprod_components.media.readers.audio_probe import check_frame, find_sound
+from aiprod_components.media.readers.audio_probe import check_frame, find_audio
 from aiprod_components.media.readers.colour_tags import profile_of
 from aiprod_components.media.readers.colours import EXACT, as_shown, matrix_of
-from aiprod_components.media.readers.film_formats import FILM_SOUND_CODECS
+from aiprod_components.media.readers.film_formats import FILM_AUDIO_CODECS
 from aiprod_components.media.readers.film_reader import open_film
-from aiprod_components.media.readers.frame_picker import as_picture
+from aiprod_components.media.readers.frame_picker import as_image
 from aiprod_components.media.readers.video_probe import check_whole, damaged, decoder_of, display_matrix
 from aiprod_components.media.sandbox.image_tasks import Answer
 
@@ -117,8 +117,8 @@ class _Clock(Generic[F]):
 def _decode(container: InputContainer, stream: VideoStream, *, field: str) -> Iterator[Shown | Heard | Trouble]:
     start = float((stream.start_time or 0) * (stream.time_base or 0))
     video = _Video(stream, start=start)
-    sound, sound_clock = find_sound(container, codecs=FILM_SOUND_CODECS), _Clock[AudioFrame](start)
-    if sound is None and container.streams.audio:
+    audio, audio_clock = find_audio(container, codecs=FILM_AUDIO_CODECS), _Clock[AudioFrame](start)
+    if audio is None and container.streams.audio:
         yield Trouble("sound", "its codec is not read")
     whole, end = 0, Fraction(0)
     is_whole = True
@@ -129,17 +129,17 @@ def _decode(container: InputContainer, stream: VideoStream, *, field: str) -> It
             if packet.stream.index == stream.index:
                 whole += packet.size > 0 and not packet.is_corrupt
                 yield from video.decode(packet)
-            elif sound is not None and packet.stream.index == sound.index:
+            elif audio is not None and packet.stream.index == audio.index:
                 try:
-                    for frame in sound.decode(packet):
+                    for frame in audio.decode(packet):
                         check_frame(frame, field=field)
-                        yield from starmap(Heard, sound_clock.push(frame, frame.pts, period=frame.samples / frame.sample_rate))
+                        yield from starmap(Heard, audio_clock.push(frame, frame.pts, period=frame.samples / frame.sample_rate))
                 except (FFmpegError, InvalidMediaError):
                     yield Trouble("sound", "some of it cannot be decoded")
         check_whole(container, stream, whole=whole, end=float(end), field=field)
     except (FFmpegError, InvalidMediaError):
         is_whole = False
-    yield from starmap(Heard, sound_clock.release())
+    yield from starmap(Heard, audio_clock.release())
     yield from video.release()
     if not is_whole:
         yield Trouble("video", "the file is cut off or unreadable")
@@ -251,7 +251,7 @@ class _Converter:
     def convert(self, frame: VideoFrame) -> VideoFrame:
         has_alpha = any(component.is_alpha for component in frame.format.components)
         if has_alpha or profile_of(int(frame.color_primaries), int(frame.color_trc)) is not None:
-            frame = VideoFrame.from_image(as_shown(as_picture(frame, size=self.size), frame))
+            frame = VideoFrame.from_image(as_shown(as_image(frame, size=self.size), frame))
         return self._reformatter.reformat(
             frame,
             *self.size,

@@ -27,10 +27,10 @@ from aiprod_components.media.readers.video_probe import (
     open_container,
 )
 
-ACCEPTED_SOUND = "a wav, mp3, aac, flac, m4a, ogg, aiff, caf, mp4, mov or webm"
+ACCEPTED_AUDIO = "a wav, mp3, aac, flac, m4a, ogg, aiff, caf, mp4, mov or webm"
 # Accepted codecs. Uncompressed sound has many names.
 CODEC_NAMES = "AAC, MP3, MP2, Opus, Vorbis, FLAC, ALAC, AC-3, E-AC-3, DTS, AMR or PCM"
-SOUND_CODECS = (
+AUDIO_CODECS = (
     *("aac", "mp3", "mp3float", "mp2", "mp2float", "opus", "libopus", "vorbis", "flac", "alac"),
     *("ac3", "eac3", "dca", "amrnb", "amrwb"),
 )
@@ -58,9 +58,9 @@ STARTS: tuple[tuple[re.Pattern[bytes], str], ...] = (
 SAMPLE_BYTES: dict[str, int] = {"u8": 1, "s16": 2, "s32": 4, "flt": 4, "dbl": 8}
 
 
-def measure_sound(data: bytes, *, field: str) -> tuple[float, int]:
+def measure_audio(data: bytes, *, field: str) -> tuple[float, int]:
     """Return the seconds of sound by its packets, and the number of tracks. Decodes the first packet. Raises InvalidMediaError."""
-    with _open_sound(data, field=field) as (container, stream):
+    with _open_audio(data, field=field) as (container, stream):
         seconds = _measure_seconds(container, stream, field=field)
         if seconds > MAX_SECONDS:
             raise InvalidMediaError.about(field, f"must be at most {MAX_SECONDS} s long, got {seconds:.0f} s", hint="cut it")
@@ -69,7 +69,7 @@ def measure_sound(data: bytes, *, field: str) -> tuple[float, int]:
         return seconds, _count_tracks(container)
 
 
-def measure_sound_of_video(data: bytes, *, field: str) -> tuple[float, int, int]:
+def measure_audio_of_video(data: bytes, *, field: str) -> tuple[float, int, int]:
     """Return the seconds of a video's sound, the number of its tracks, and the channels of the one that is read.
 
     The seconds are 0 when it has none that can be read, since a video needs no sound.
@@ -77,18 +77,18 @@ def measure_sound_of_video(data: bytes, *, field: str) -> tuple[float, int, int]
     tracks = 0
     with suppress(InvalidMediaError), _open_file(data, field=field) as container:
         tracks = _count_tracks(container)
-        if (stream := find_sound(container)) is not None:
+        if (stream := find_audio(container)) is not None:
             return _measure_seconds(container, stream, field=field), tracks, stream.channels
     return 0.0, tracks, 0
 
 
-def decode_sound(data: bytes, *, field: str) -> Iterator[tuple[AudioFrame, float]]:
+def decode_audio(data: bytes, *, field: str) -> Iterator[tuple[AudioFrame, float]]:
     """Yield decoded frames with their start in seconds, counted from the first video frame, or from the first sound if there is none.
 
     Raises InvalidMediaError when the file is damaged or has too many samples.
     """
     left = MAX_SAMPLES
-    with _open_sound(data, field=field) as (container, stream):
+    with _open_audio(data, field=field) as (container, stream):
         for frame, at in timed_frames(container, stream, field=field):
             left -= frame.samples * frame.layout.nb_channels
             if left < 0:
@@ -97,7 +97,7 @@ def decode_sound(data: bytes, *, field: str) -> Iterator[tuple[AudioFrame, float
 
 
 def timed_frames(container: InputContainer, stream: AudioStream, *, field: str) -> Iterator[tuple[AudioFrame, float]]:
-    """Do what `decode_sound` does with an open file of any length."""
+    """Do what `decode_audio` does with an open file of any length."""
     start = _start(container)
     for frame in container.decode(stream):
         check_frame(frame, field=field)
@@ -115,28 +115,28 @@ def _start(container: InputContainer) -> Fraction | None:
 
 
 @contextmanager
-def _open_sound(data: bytes, *, field: str) -> Iterator[tuple[InputContainer, AudioStream]]:
+def _open_audio(data: bytes, *, field: str) -> Iterator[tuple[InputContainer, AudioStream]]:
     """Open the container and find the first sound stream with an accepted codec."""
     with _open_file(data, field=field) as container:
-        stream = find_sound(container)
+        stream = find_audio(container)
         if stream is None and container.streams.audio:
             raise InvalidMediaError.about(field, f"has no sound in {CODEC_NAMES}", hint="save it as a wav")
         if stream is None:
-            raise InvalidMediaError.about(field, "has no sound in it", hint=f"use {ACCEPTED_SOUND} with some")
+            raise InvalidMediaError.about(field, "has no sound in it", hint=f"use {ACCEPTED_AUDIO} with some")
         yield container, stream
 
 
 def _open_file(data: bytes, *, field: str) -> AbstractContextManager[InputContainer]:
-    check_bytes(data, field=field, accepted=ACCEPTED_SOUND)
+    check_bytes(data, field=field, accepted=ACCEPTED_AUDIO)
     reader = next((name for start, name in STARTS if start.match(data)), None)
     if reader is None:
-        raise InvalidMediaError.about(field, "is not a sound", hint=f"use {ACCEPTED_SOUND}")
+        raise InvalidMediaError.about(field, "is not a sound", hint=f"use {ACCEPTED_AUDIO}")
     check_index(data, field=field)
     readers = [name for _, name in STARTS]
-    return open_container(io.BytesIO(data), field=field, reader=reader, readers=readers, codecs=[*SOUND_CODECS, *PCM_CODECS])
+    return open_container(io.BytesIO(data), field=field, reader=reader, readers=readers, codecs=[*AUDIO_CODECS, *PCM_CODECS])
 
 
-def find_sound(container: InputContainer, *, codecs: Collection[str] = (*SOUND_CODECS, *PCM_CODECS)) -> AudioStream | None:
+def find_audio(container: InputContainer, *, codecs: Collection[str] = (*AUDIO_CODECS, *PCM_CODECS)) -> AudioStream | None:
     """Return the first sound stream with an accepted codec, ready to be decoded, or None."""
     stream = next((each for each in container.streams.audio if _is_known(each, codecs)), None)
     if stream is not None:

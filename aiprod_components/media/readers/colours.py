@@ -28,7 +28,7 @@ def as_rgb(frame: VideoFrame, *, size: tuple[int | None, int | None] = (None, No
     return frame.reformat(width, height, format=format, src_colorspace=matrix_of(frame), interpolation=EXACT, threads=1)
 
 
-def as_shown(picture: Image.Image, frame: VideoFrame) -> Image.Image:
+def as_shown(image: Image.Image, frame: VideoFrame) -> Image.Image:
     """Convert a picture made from the RGB of `frame` to sRGB. Most videos are close enough to it and stay as they are."""
     profile = profile_of(int(frame.color_primaries), int(frame.color_trc))
-    return picture if profile is None else to_srgb(picture, profile)
+    return image if profile is None else to_srgb(image, profile)

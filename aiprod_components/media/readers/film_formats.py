@@ -1,6 +1,6 @@
 """What is read of a user's own films, beyond what is accepted of uploads: the formats of cameras, broadcasters and editors."""
 
-from aiprod_components.media.readers.audio_probe import PCM_CODECS, SOUND_CODECS
+from aiprod_components.media.readers.audio_probe import AUDIO_CODECS, PCM_CODECS
 from aiprod_components.media.readers.video_probe import CODECS, DECODERS, READERS
 
 FILM_ENDINGS = (
@@ -36,4 +36,4 @@ FILM_CODECS = {
     "theora": "Theora",
 }
 FILM_DECODERS = (*FILM_CODECS, *DECODERS, "msmpeg4", "flv")  # the last two have other names than their codecs
-FILM_SOUND_CODECS = (*SOUND_CODECS, *PCM_CODECS, "pcm_bluray", "pcm_dvd", "s302m", "adpcm_ima_wav", "adpcm_ms", "wmav2")
+FILM_AUDIO_CODECS = (*AUDIO_CODECS, *PCM_CODECS, "pcm_bluray", "pcm_dvd", "s302m", "adpcm_ima_wav", "adpcm_ms", "wmav2")

@@ -18,12 +18,12 @@ from av.video.stream import VideoStream
 from PIL import Image
 
 from aiprod_components.errors import InvalidMediaError, UndecodableError
-from aiprod_components.media.readers.audio_probe import CODEC_NAMES, find_sound, timed_frames
+from aiprod_components.media.readers.audio_probe import CODEC_NAMES, find_audio, timed_frames
 from aiprod_components.media.readers.boxes import find_boxes
 from aiprod_components.media.readers.colour_tags import HDR_LIGHT
 from aiprod_components.media.readers.colours import as_shown
-from aiprod_components.media.readers.film_formats import FILM_CODECS, FILM_DECODERS, FILM_READERS, FILM_SOUND_CODECS
-from aiprod_components.media.readers.frame_picker import Fit, as_picture, fit_frame, pick_nearest, turn_upright
+from aiprod_components.media.readers.film_formats import FILM_AUDIO_CODECS, FILM_CODECS, FILM_DECODERS, FILM_READERS
+from aiprod_components.media.readers.frame_picker import Fit, as_image, fit_frame, pick_nearest, turn_upright
 from aiprod_components.media.readers.video_probe import (
     END_SLACK,
     MATROSKA_START,
@@ -105,10 +105,10 @@ def _frames_from(container: InputContainer, stream: VideoStream, *, seconds: Fra
     yield from frames
 
 
-def decode_film_sound(descriptor: int, *, field: str) -> Iterator[tuple[AudioFrame, float]]:
-    """Do what `decode_sound` does with an upload."""
+def decode_film_audio(descriptor: int, *, field: str) -> Iterator[tuple[AudioFrame, float]]:
+    """Do what `decode_audio` does with an upload."""
     with open_film(descriptor, field=field, with_sound=True) as (container, _):
-        if (stream := find_sound(container, codecs=FILM_SOUND_CODECS)) is None:
+        if (stream := find_audio(container, codecs=FILM_AUDIO_CODECS)) is None:
             raise InvalidMediaError.about(field, f"has no sound in {CODEC_NAMES}", hint="save it with AAC")
         yield from timed_frames(container, stream, field=field)
 
@@ -121,7 +121,7 @@ def open_film(descriptor: int, *, field: str, with_sound: bool = False) -> Itera
         raise InvalidMediaError.about(field, "is empty")
     is_usual = MP4_START.match(beginning) or beginning.startswith(MATROSKA_START)
     reader = reader_of(beginning, field=field) if is_usual else None
-    codecs = (*FILM_DECODERS, *(FILM_SOUND_CODECS if with_sound else ()))
+    codecs = (*FILM_DECODERS, *(FILM_AUDIO_CODECS if with_sound else ()))
     with ExitStack() as opened:
         try:
             container = opened.enter_context(open_container(file, field=field, reader=reader, readers=FILM_READERS, codecs=codecs))
@@ -172,4 +172,4 @@ def _facts_of(container: InputContainer, stream: VideoStream, frame: VideoFrame,
 def _small(frame: VideoFrame, size: tuple[int, int]) -> Image.Image:
     """Return the frame upright, in sRGB and in this size."""
     width, height = reversed(size) if is_turned(frame) else size
-    return turn_upright(as_shown(as_picture(frame, size=(width, height)), frame), frame)
+    return turn_upright(as_shown(as_image(frame, size=(width, height)), frame), frame)

@@ -13,7 +13,7 @@ from av.video.stream import VideoStream
 from PIL import Image
 
 from aiprod_components.media.readers.colours import as_rgb, as_shown
-from aiprod_components.media.readers.image_decoder import fit_mask, fit_picture, on_white
+from aiprod_components.media.readers.image_decoder import fit_image, fit_mask, on_white
 from aiprod_components.media.readers.video_probe import MAX_DECODED, damaged, decoder_of, display_matrix, is_turned, open_video, too_large
 
 Picked = Iterator[tuple[Image.Image, int]]
@@ -27,8 +27,8 @@ def fit_frame(frame: VideoFrame, size: tuple[int, int], stretch: float) -> Image
     It is resized before all else, since few pixels are quicker to convert and to turn.
     """
     width, height = reversed(size) if is_turned(frame) else size
-    picture = fit_picture(as_picture(frame), height=height, width=width, stretch=stretch)
-    return turn_upright(as_shown(picture, frame), frame)
+    image = fit_image(as_image(frame), height=height, width=width, stretch=stretch)
+    return turn_upright(as_shown(image, frame), frame)
 
 
 def fit_mask_frame(frame: VideoFrame, size: tuple[int, int], stretch: float) -> Image.Image:
@@ -103,7 +103,7 @@ def decode_frames(container: InputContainer, stream: VideoStream, *, field: str)
                 yield frame
 
 
-def as_picture(frame: VideoFrame, *, size: tuple[int | None, int | None] = (None, None)) -> Image.Image:
+def as_image(frame: VideoFrame, *, size: tuple[int | None, int | None] = (None, None)) -> Image.Image:
     """Convert a frame to RGB, with transparency on white. `size` is width and height."""
     if not any(component.is_alpha for component in frame.format.components):
         (plane,) = as_rgb(frame, size=size).planes  # `to_image` would copy it three times
@@ -116,12 +116,12 @@ def _with_alpha(frame: VideoFrame, *, size: tuple[int | None, int | None] = (Non
     return Image.frombuffer("RGBA", (plane.width, plane.height), bytes(plane), "raw", "RGBA", plane.line_size, 1)
 
 
-def turn_upright(picture: Image.Image, frame: VideoFrame) -> Image.Image:
+def turn_upright(image: Image.Image, frame: VideoFrame) -> Image.Image:
     """Rotate and mirror a picture as the frame's display matrix says."""
     (a, b), (c, d) = display_matrix(frame)
     across, down = a, d
     if is_turned(frame):
-        picture, across, down = picture.transpose(Image.Transpose.TRANSPOSE), c, b
+        image, across, down = image.transpose(Image.Transpose.TRANSPOSE), c, b
     if across < 0:
-        picture = picture.transpose(Image.Transpose.FLIP_LEFT_RIGHT)
-    return picture.transpose(Image.Transpose.FLIP_TOP_BOTTOM) if down < 0 else picture
+        image = image.transpose(Image.Transpose.FLIP_LEFT_RIGHT)
+    return image.transpose(Image.Transpose.FLIP_TOP_BOTTOM) if down < 0 else image

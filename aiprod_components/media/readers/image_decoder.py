@@ -61,7 +61,7 @@ def load_heic() -> None:
     register_heif_opener(decode_threads=0, thumbnails=False, depth_images=False, aux_images=False)
 
 
-def decode_picture(data: bytes, *, field: str, most: int = MAX_PIXELS) -> Image.Image:
+def decode_image(data: bytes, *, field: str, most: int = MAX_PIXELS) -> Image.Image:
     """Decode a picture of at most `most` pixels; a larger one is refused unread. Raises InvalidMediaError, or MemoryError at the limit."""
     with _refusing_damage(field):
         image, metadata = _decode_upright(data, field=field, most=most)
@@ -71,7 +71,7 @@ def decode_picture(data: bytes, *, field: str, most: int = MAX_PIXELS) -> Image.
 
 
 def decode_mask(data: bytes, *, field: str, height: int, width: int) -> tuple[Image.Image, bool]:
-    """Return a picture as `fit_mask` does, and whether further frames follow it. Raises what `decode_picture` raises."""
+    """Return a picture as `fit_mask` does, and whether further frames follow it. Raises what `decode_image` raises."""
     with _refusing_damage(field):
         image, metadata = _decode_upright(data, field=field, most=MAX_PIXELS)
         mask = fit_mask(image, height=height, width=width)
@@ -81,7 +81,7 @@ def decode_mask(data: bytes, *, field: str, height: int, width: int) -> tuple[Im
 
 
 def is_animated(data: bytes) -> bool:
-    """Return whether further frames follow the first of a PNG, WebP, AVIF or GIF that `decode_picture` has read."""
+    """Return whether further frames follow the first of a PNG, WebP, AVIF or GIF that `decode_image` has read."""
     bare, metadata = split_metadata(data)
     with suppress(Exception):  # the second picture of a JPEG or a HEIC is a preview or a depth map
         formats = ("PNG", "WEBP", "AVIF", "GIF")
@@ -141,7 +141,7 @@ def _refusing_damage(field: str) -> Iterator[None]:
         raise UndecodableError.about(field, f"is a damaged picture ({error})", hint="save it again as PNG or JPEG") from error
 
 
-def fit_picture(image: Image.Image, *, height: int, width: int, stretch: float = 1.0) -> Image.Image:
+def fit_image(image: Image.Image, *, height: int, width: int, stretch: float = 1.0) -> Image.Image:
     """Crop a picture or a frame of a video to its middle and resize it. `stretch`: how much wider than high its pixels are.
 
     All uploads are resized alike: bilinear, antialiased when they shrink, which is how LTX-2's own pipelines prepare them.
@@ -151,7 +151,7 @@ def fit_picture(image: Image.Image, *, height: int, width: int, stretch: float =
 
 
 def fit_mask(image: Image.Image, *, height: int, width: int, stretch: float = 1.0) -> Image.Image:
-    """Crop and resize like `fit_picture`, but mix no pixels. Returns mode LA: the brightest channel as it is stored, and alpha."""
+    """Crop and resize like `fit_image`, but mix no pixels. Returns mode LA: the brightest channel as it is stored, and alpha."""
     small = image.resize((width, height), Image.Resampling.NEAREST, box=_middle(image, ratio=width / height / stretch))
     if small.mode.startswith("I"):  # 16 bits, rounded up: 1 must not become 0
         return small.convert("I").point(lambda level: level * (1 / 257) + 0.998).convert("L").convert("LA")

@@ -196,8 +196,8 @@ def check_index(data: bytes, *, field: str) -> None:
     entries = sum(int.from_bytes(match["all"] or match["run"] or b"") for match in found)
     if entries > MAX_ENTRIES or any(match["hidden"] for match in found):
         claim = f"{entries} entries" if entries > MAX_ENTRIES else "a compressed one"
-        fault = f"must have an index of at most {MAX_ENTRIES} entries, got {claim}"
-        raise InvalidMediaError.about(field, fault, hint="save it again, with compressed sound such as AAC")
+        error = f"must have an index of at most {MAX_ENTRIES} entries, got {claim}"
+        raise InvalidMediaError.about(field, error, hint="save it again, with compressed sound such as AAC")
 
 
 def _headers(data: bytes) -> Iterator[bytes]:

@@ -10,13 +10,13 @@ from typing import Any
 from aiprod_components.errors import InvalidMediaError, UndecodableError
 from aiprod_components.media.readers.image_decoder import load_heic
 from aiprod_components.media.sandbox.confinement import confine
-from aiprod_components.media.sandbox.image_tasks import Answer, PictureReaders, Upload
+from aiprod_components.media.sandbox.image_tasks import Answer, ImageReaders, Upload
 from aiprod_components.media.sandbox.messages import MAX_ERROR, receive, send
 
 
 def serve(*, cpu_seconds: int, memory_bytes: int, only_pictures: bool = False, has_heic: bool = False) -> None:
     """Run all tasks, then exit the process at once: a confined interpreter cannot shut down normally."""
-    readers = PictureReaders() if only_pictures else _all_readers()
+    readers = ImageReaders() if only_pictures else _all_readers()
     if has_heic:
         load_heic()
     source, sink = os.fdopen(0, "rb"), os.fdopen(1, "wb")
@@ -35,7 +35,7 @@ def serve(*, cpu_seconds: int, memory_bytes: int, only_pictures: bool = False, h
     os._exit(0)
 
 
-def _all_readers() -> PictureReaders:
+def _all_readers() -> ImageReaders:
     from aiprod_components.media.sandbox.video_tasks import Readers  # loads FFmpeg, which takes most of the child's start
 
     return Readers()

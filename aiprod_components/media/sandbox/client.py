@@ -29,10 +29,10 @@ START_SECONDS = 60.0  # starting takes a tenth of a second, but the machine may 
 END_SECONDS = 5.0  # for the child to exit after it closed its pipe
 # At most this many children at a time, since each may use a whole processor. Further requests wait.
 CHILD_SLOTS = BoundedSemaphore(usable_cores())
-PICTURE_TASKS = ("check_picture", "read_picture", "read_whole_picture", "read_mask", "watch_picture")
+IMAGE_TASKS = ("check_image", "read_image", "read_whole_picture", "read_mask", "watch_image")
 # The first box of a HEIC file. Its brand may also be the general one, mif1.
 HEIC_START = re.compile(rb".{4}ftyp(?:he[iv][cxms]|mif1|msf1)", re.DOTALL)
-INTACT_PICTURE = Path(__file__).with_name("intact.png")
+INTACT_IMAGE = Path(__file__).with_name("intact.png")
 INTACT_VIDEO = Path(__file__).with_name("intact.mp4")  # H.264 and AAC, so that it serves the readers of audio too
 # By which native code dies of what it reads. Any other signal was sent from outside.
 CRASH_SIGNALS = (signal.SIGSEGV, signal.SIGBUS, signal.SIGFPE, signal.SIGABRT, signal.SIGILL, signal.SIGTRAP)
@@ -163,7 +163,7 @@ def try_reader(kind: str, arguments: Mapping[str, Any]) -> None:
 
     It takes no slot, since its caller may hold the last.
     """
-    path = INTACT_PICTURE if kind in PICTURE_TASKS else INTACT_VIDEO
+    path = INTACT_IMAGE if kind in IMAGE_TASKS else INTACT_VIDEO
     with path.open("rb") as file:
         own = {"descriptor": file.fileno(), "start": 0}
         trial = Task(kind, path.name, path.read_bytes(), "", {name: own.get(name, value) for name, value in arguments.items()}, True)
@@ -174,10 +174,10 @@ def try_reader(kind: str, arguments: Mapping[str, Any]) -> None:
 
 @contextmanager
 def _converse(tasks: Sequence[Task], *, limits: Limits, descriptors: Sequence[int]) -> Iterator[Answers]:
-    only_pictures = all(task.kind in PICTURE_TASKS for task in tasks)
-    has_heic = any(task.kind in PICTURE_TASKS and HEIC_START.match(task.data) for task in tasks)
+    only_images = all(task.kind in IMAGE_TASKS for task in tasks)
+    has_heic = any(task.kind in IMAGE_TASKS and HEIC_START.match(task.data) for task in tasks)
     with_files = replace(limits, memory_bytes=limits.memory_bytes + sum(len(task.data) for task in tasks))
-    with start_child(with_files, only_pictures=only_pictures, has_heic=has_heic, descriptors=descriptors) as process:
+    with start_child(with_files, only_pictures=only_images, has_heic=has_heic, descriptors=descriptors) as process:
         with _kill_after(process, START_SECONDS):
             await_ready(process)
         with _kill_after(process, limits.wall_seconds) as late:

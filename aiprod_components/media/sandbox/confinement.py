@@ -84,11 +84,11 @@ def confine(*, cpu_seconds: int, memory_bytes: int, threads: bool = False) -> No
         _limit(resource.RLIMIT_NPROC, 0)
 
 
-def _limit(kind: int, most: int, *, grace: int = 0) -> None:
+def _limit(kind: int, maximum: int, *, grace: int = 0) -> None:
     """Set a limit, but never above the one that the process already has."""
     _, hard = resource.getrlimit(kind)
-    highest = most + grace if hard == resource.RLIM_INFINITY else min(most + grace, hard)
-    resource.setrlimit(kind, (min(most, highest), highest))
+    highest = maximum + grace if hard == resource.RLIM_INFINITY else min(maximum + grace, hard)
+    resource.setrlimit(kind, (min(maximum, highest), highest))
 
 
 def _filter_system_calls(*, threads: bool) -> bool:

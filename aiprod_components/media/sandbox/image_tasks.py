@@ -4,7 +4,7 @@ import io
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from aiprod_components.media.readers.image_decoder import MAX_PIXELS_TOGETHER, decode_mask, decode_picture, fit_picture, is_animated
+from aiprod_components.media.readers.image_decoder import MAX_PIXELS_TOGETHER, decode_image, decode_mask, fit_image, is_animated
 
 Answer = tuple[dict[str, Any], bytes]
 
@@ -16,29 +16,29 @@ class Upload(NamedTuple):  # no dataclass: their module takes a third of the chi
     field: str
 
 
-class PictureReaders:
+class ImageReaders:
     """One method for each kind of task. They raise InvalidMediaError, or MemoryError at the limit."""
 
     def __init__(self) -> None:
         self._pixels = 0  # of all pictures checked so far
 
-    def check_picture(self, upload: Upload) -> Iterator[Answer]:
-        image = decode_picture(upload.data, field=upload.field, most=MAX_PIXELS_TOGETHER - self._pixels)
+    def check_image(self, upload: Upload) -> Iterator[Answer]:
+        image = decode_image(upload.data, field=upload.field, most=MAX_PIXELS_TOGETHER - self._pixels)
         self._pixels += image.width * image.height
         yield {"width": image.width, "height": image.height, "is_animated": is_animated(upload.data)}, b""
 
-    def read_picture(self, upload: Upload, *, height: int, width: int) -> Iterator[Answer]:
-        image = decode_picture(upload.data, field=upload.field)
-        yield {}, fit_picture(image, height=height, width=width).tobytes()
+    def read_image(self, upload: Upload, *, height: int, width: int) -> Iterator[Answer]:
+        image = decode_image(upload.data, field=upload.field)
+        yield {}, fit_image(image, height=height, width=width).tobytes()
 
     def read_mask(self, upload: Upload, *, height: int, width: int) -> Iterator[Answer]:
         mask, has_more = decode_mask(upload.data, field=upload.field, height=height, width=width)
         yield {"is_animated": has_more}, mask.tobytes()
 
-    def watch_picture(self, upload: Upload, *, descriptor: int, side: int) -> Iterator[Answer]:
+    def watch_image(self, upload: Upload, *, descriptor: int, side: int) -> Iterator[Answer]:
         """Answer as for a film of one frame."""
         data = io.FileIO(descriptor, closefd=False).readall()
-        image = decode_picture(data, field=upload.field)
+        image = decode_image(data, field=upload.field)
         facts = {"width": image.width, "height": image.height, "is_animated": is_animated(data)}
         image.thumbnail((side, side))
         yield facts | {"small": image.size}, b""
@@ -46,5 +46,5 @@ class PictureReaders:
         yield {"end": 0.0}, b""
 
     def read_whole_picture(self, upload: Upload) -> Iterator[Answer]:
-        image = decode_picture(upload.data, field=upload.field)
+        image = decode_image(upload.data, field=upload.field)
         yield {"height": image.height, "width": image.width}, image.tobytes()

@@ -9,27 +9,27 @@ from itertools import takewhile
 from av.audio.frame import AudioFrame
 
 from aiprod_components.media.readers.archive_reader import Heard, read_archive
-from aiprod_components.media.readers.audio_probe import SAMPLE_BYTES, decode_sound, measure_sound, measure_sound_of_video
-from aiprod_components.media.readers.film_reader import decode_film_sound, pick_film_frames, watch_film
+from aiprod_components.media.readers.audio_probe import SAMPLE_BYTES, decode_audio, measure_audio, measure_audio_of_video
+from aiprod_components.media.readers.film_reader import decode_film_audio, pick_film_frames, watch_film
 from aiprod_components.media.readers.frame_picker import fit_mask_frame, pick_frames
 from aiprod_components.media.readers.video_probe import measure_video
-from aiprod_components.media.sandbox.image_tasks import Answer, PictureReaders, Upload
+from aiprod_components.media.sandbox.image_tasks import Answer, ImageReaders, Upload
 
 
-class Readers(PictureReaders):
+class Readers(ImageReaders):
     """One method for each kind of task."""
 
     def check_footage(self, upload: Upload) -> Iterator[Answer]:
         shape = measure_video(upload.data, field=upload.field)
-        heard, tracks, channels = measure_sound_of_video(upload.data, field=upload.field)
-        yield asdict(replace(shape, sound_seconds=heard, sound_tracks=tracks, sound_channels=channels)), b""
+        heard, tracks, channels = measure_audio_of_video(upload.data, field=upload.field)
+        yield asdict(replace(shape, audio_seconds=heard, audio_tracks=tracks, audio_channels=channels)), b""
 
     def read_footage(self, upload: Upload, *, num_frames: int, height: int, width: int, period: str, start: int = 0) -> Iterator[Answer]:
         shown = pick_frames(
             upload.data, field=upload.field, num_frames=num_frames, period=Fraction(period), size=(width, height), start=start
         )
-        for picture, times in shown:
-            yield {"times": times}, picture.tobytes()
+        for image, times in shown:
+            yield {"times": times}, image.tobytes()
 
     def read_mask_video(
         self, upload: Upload, *, num_frames: int, height: int, width: int, period: str, descriptor: int | None = None
@@ -37,8 +37,8 @@ class Readers(PictureReaders):
         """Read an upload, or the open file `descriptor`."""
         pick = partial(pick_frames, upload.data) if descriptor is None else partial(pick_film_frames, descriptor)
         shown = pick(field=upload.field, num_frames=num_frames, period=Fraction(period), size=(width, height), fit=fit_mask_frame)
-        for picture, times in shown:
-            yield {"times": times}, picture.tobytes()
+        for image, times in shown:
+            yield {"times": times}, image.tobytes()
 
     def watch_film(self, upload: Upload, *, descriptor: int, side: int) -> Iterator[Answer]:
         yield from watch_film(descriptor, field=upload.field, side=side)
@@ -48,26 +48,26 @@ class Readers(PictureReaders):
     ) -> Iterator[Answer]:
         end, size = start + num_frames, (width, height)
         done = 0
-        for picture, times in pick_film_frames(
+        for image, times in pick_film_frames(
             descriptor, field=upload.field, num_frames=end, period=Fraction(period), size=size, start=start
         ):
             done += times
             if done > start:
-                yield {"times": min(times, done - start)}, picture.tobytes()
+                yield {"times": min(times, done - start)}, image.tobytes()
 
     def read_archive(self, upload: Upload, *, descriptor: int, side: int) -> Iterator[Answer]:
         for answer in read_archive(descriptor, field=upload.field, side=side):
             yield _as_block(*answer) if isinstance(answer, Heard) else answer
 
-    def check_sound(self, upload: Upload) -> Iterator[Answer]:
-        seconds, tracks = measure_sound(upload.data, field=upload.field)
+    def check_audio(self, upload: Upload) -> Iterator[Answer]:
+        seconds, tracks = measure_audio(upload.data, field=upload.field)
         yield {"seconds": seconds, "tracks": tracks}, b""
 
     def read_sound(self, upload: Upload) -> Iterator[Answer]:
-        yield from _as_blocks(decode_sound(upload.data, field=upload.field))
+        yield from _as_blocks(decode_audio(upload.data, field=upload.field))
 
-    def read_film_sound(self, upload: Upload, *, descriptor: int, until: float | None = None) -> Iterator[Answer]:
-        frames = decode_film_sound(descriptor, field=upload.field)
+    def read_film_audio(self, upload: Upload, *, descriptor: int, until: float | None = None) -> Iterator[Answer]:
+        frames = decode_film_audio(descriptor, field=upload.field)
         yield from _as_blocks(takewhile(lambda timed: until is None or timed[1] < until, frames))
 
 

@@ -20,10 +20,10 @@ from einops import rearrange
 from jaxtyping import Float, Int
 from torch import Tensor, nn
 
-from aiprod_components.diffusion.positions import sound_positions
+from aiprod_components.diffusion.positions import audio_positions
 from aiprod_components.kernels.blocks import plain_norm
 from aiprod_components.models.aiprod_v2.backbone import Context, HybridBackbone, Shared, Tokens, patch_grid
-from aiprod_components.models.configs import SoundStreamConfig
+from aiprod_components.models.configs import AudioStreamConfig
 
 RASTER = 4  # cells along a side, in which the sound sees a frame of any size
 WAVES = 4  # by which it knows how far its time is from that of a latent frame
@@ -43,10 +43,10 @@ class Moments(NamedTuple):
     sounds: Int[Tensor, " T"]
 
     @classmethod
-    def of(cls, tokens: Tokens, sound: Tokens) -> "Moments":
+    def of(cls, tokens: Tokens, audio: Tokens) -> "Moments":
         """All samples of a batch have the same times."""
         t, h, w = tokens.grid
-        seen, heard = tokens.positions[0, : t * h * w : h * w, 0], sound.positions[0, :, 0]
+        seen, heard = tokens.positions[0, : t * h * w : h * w, 0], audio.positions[0, :, 0]
         apart = heard[:, None] - seen
         frames = apart.abs().argmin(dim=1)
         angles = math.pi / SPAN * apart.gather(1, frames[:, None]) * 2.0 ** torch.arange(WAVES, device=heard.device)
@@ -76,9 +76,9 @@ class Look(nn.Module):
 class Listen(nn.Module):
     """What the pictures take from the sounds around their time. Nothing before training."""
 
-    def __init__(self, width: int, sound_width: int, *, inner: int) -> None:
+    def __init__(self, width: int, audio_width: int, *, inner: int) -> None:
         super().__init__()
-        self.sounds = nn.Conv1d(sound_width, inner, 7, padding=3)
+        self.sounds = nn.Conv1d(audio_width, inner, 7, padding=3)
         self.out = nn.Linear(inner, width)
         nn.init.zeros_(self.out.weight)
         nn.init.zeros_(self.out.bias)
@@ -93,20 +93,20 @@ class Listen(nn.Module):
 class SoundStream(nn.Module):
     """`sound` alone makes a sound without pictures."""
 
-    def __init__(self, config: SoundStreamConfig) -> None:
+    def __init__(self, config: AudioStreamConfig) -> None:
         super().__init__()
         self.config = config
-        pictures, sound, inner = config.video_width, config.sound.width, config.bridge_width
+        images, audio, inner = config.video_width, config.sound.width, config.bridge_width
         blocks = range(config.sound.attention_blocks)
         self.sound = HybridBackbone(config.sound)
-        self.look = nn.ModuleList([Look(sound, pictures, inner=inner) for _ in blocks])
-        self.listen = nn.ModuleList([Listen(pictures, sound, inner=inner) for _ in blocks])
+        self.look = nn.ModuleList([Look(audio, images, inner=inner) for _ in blocks])
+        self.listen = nn.ModuleList([Listen(images, audio, inner=inner) for _ in blocks])
 
     def forward(
         self,
         backbone: HybridBackbone,
         tokens: Tokens,
-        sound: Tokens,
+        audio: Tokens,
         context: Context,
         kept_self_attention: Float[Tensor, "B K"] | None = None,
         joined: Float[Tensor, " B"] | None = None,
@@ -117,9 +117,9 @@ class SoundStream(nn.Module):
         `joined` weights what the streams take from each other, by sample (None: all of it). `hears` is whether the pictures listen.
         """
         x, shared = backbone.begin(tokens, context)
-        s, own = self.sound.begin(sound, context)
+        s, own = self.sound.begin(audio, context)
         x, s = backbone.relate(0, x, shared, kept_self_attention), self.sound.relate(0, s, own, self.kept_of(kept_self_attention))
-        x, s = self.after_first(backbone, (x, s), (shared, own), Moments.of(tokens, sound), kept_self_attention, joined, hears)
+        x, s = self.after_first(backbone, (x, s), (shared, own), Moments.of(tokens, audio), kept_self_attention, joined, hears)
         return Velocities(backbone.end(x, shared), self.sound.end(s, own))
 
     def kept_of(self, kept_self_attention: Float[Tensor, "B K"] | None) -> Float[Tensor, "B k"] | None:
@@ -163,22 +163,22 @@ class SoundStream(nn.Module):
         self,
         seen: list[Float[Tensor, "B N V"]],
         tokens: Tokens,
-        sound: Tokens,
+        audio: Tokens,
         context: Context,
         joined: Float[Tensor, " B"] | None = None,
         *,
         patch: int = 1,
     ) -> Float[Tensor, "B L A"]:
         """Predict the sound for what `watch` returned of a backbone with this `patch`."""
-        s, own = self.sound.begin(sound, context)
-        moments, weight = Moments.of(tokens, sound), 1.0 if joined is None else joined[:, None, None]
+        s, own = self.sound.begin(audio, context)
+        moments, weight = Moments.of(tokens, audio), 1.0 if joined is None else joined[:, None, None]
         for index, x in enumerate(seen):
             s = self.sound.relate(index, s, own)
             s = s + weight * self.look[index](x, patch_grid(tokens.grid, patch), moments)
         return self.sound.end(self.sound.convolve(s, own), own)
 
 
-def sound_tokens_of(values: Float[Tensor, "B L A"], *, levels: Float[Tensor, "B L"], rate: float) -> Tokens:
+def audio_tokens_of(values: Float[Tensor, "B L A"], *, levels: Float[Tensor, "B L"], rate: float) -> Tokens:
     """Turn audio latents, of which there are `rate` in a second, into tokens."""
-    positions = sound_positions(values.shape[1], rate=rate).to(values.device)
+    positions = audio_positions(values.shape[1], rate=rate).to(values.device)
     return Tokens(values, levels, positions.expand(len(values), -1, -1), (values.shape[1], 1, 1))

@@ -1,9 +1,9 @@
 """The networks of AIPROD v2 at the size of its specification, as new models have them."""
 
 from aiprod_components.models.configs import (
+    AudioStreamConfig,
     AudioVAEConfig,
     BackboneConfig,
-    SoundStreamConfig,
     TextEncoderConfig,
     UpsamplerConfig,
     VideoVAEConfig,
@@ -30,7 +30,7 @@ VAE = VideoVAEConfig(
 UPSAMPLER = UpsamplerConfig(latent_channels=256, width=512, blocks=4, linear_map=True)
 AUDIO_VAE = AudioVAEConfig(sample_rate=24_000, window=1024, hop=240, bands=80, latent_channels=64, width=512, halvings=2)
 VOCODER = VocoderConfig(sample_rate=24_000, window=1024, hop=240, bands=80, width=512, blocks=4)
-SOUND_STREAM = SoundStreamConfig(
+AUDIO_STREAM = AudioStreamConfig(
     sound=BackboneConfig(latent_channels=64, width=384, heads=6, attention_blocks=30, convolution_blocks=0, periods=(0.08, 20.0)),
     video_width=BACKBONE.width,
     bridge_width=192,

@@ -36,18 +36,18 @@ class Vocoder(nn.Module):
         """Return `hop` samples for each frame of the spectrogram."""
         logarithms = self.magnitudes(rearrange(spectrogram, "b ears t bands -> (b ears) t bands").float())
         logarithms = F.pad(logarithms, (0, 1), mode="replicate")  # the frame at the very end
-        sound = self._sound(torch.where(logarithms > FAINTEST, logarithms.exp(), 0.0))
-        return rearrange(sound, "(b ears) n -> b ears n", ears=spectrogram.shape[1]).clamp(-1, 1)
+        audio = self._audio(torch.where(logarithms > FAINTEST, logarithms.exp(), 0.0))
+        return rearrange(audio, "(b ears) n -> b ears n", ears=spectrogram.shape[1]).clamp(-1, 1)
 
-    def _sound(self, magnitudes: Float[Tensor, "C bins T"]) -> Float[Tensor, "C N"]:
+    def _audio(self, magnitudes: Float[Tensor, "C bins T"]) -> Float[Tensor, "C N"]:
         hop, window = self.config.hop, self.config.window
         shape = torch.hann_window(window, device=magnitudes.device)
         length = hop * (magnitudes.shape[2] - 1)
         waves = torch.polar(magnitudes, phases(magnitudes, turn=2 * math.pi * hop / window))
         before = torch.zeros_like(waves)
         for _ in range(ROUNDS):
-            sound = torch.istft(waves, window, hop, window=shape, length=length)
-            again = torch.stft(sound, window, hop, window=shape, pad_mode="reflect", return_complex=True)
+            audio = torch.istft(waves, window, hop, window=shape, length=length)
+            again = torch.stft(audio, window, hop, window=shape, pad_mode="reflect", return_complex=True)
             ahead = again + MOMENTUM * (again - before)
             waves, before = magnitudes * ahead / ahead.abs().clamp(min=1e-8), again
         return torch.istft(waves, window, hop, window=shape, length=length)

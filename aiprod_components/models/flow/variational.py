@@ -65,13 +65,13 @@ def _channels(frames: Frames) -> Float[Tensor, "B 5 H W"]:
     return torch.cat([frames, *_gradient(frames.mean(dim=1, keepdim=True))], dim=1)
 
 
-def _gradient(pictures: Tensor) -> tuple[Tensor, Tensor]:
-    padded = F.pad(pictures, (1, 1, 1, 1), mode="replicate")
+def _gradient(images: Tensor) -> tuple[Tensor, Tensor]:
+    padded = F.pad(images, (1, 1, 1, 1), mode="replicate")
     return (padded[..., 1:-1, 2:] - padded[..., 1:-1, :-2]) / 2, (padded[..., 2:, 1:-1] - padded[..., :-2, 1:-1]) / 2
 
 
-def _inverse_length(vectors: Flow, least: float) -> Float[Tensor, "B 1 H W"]:
-    return (vectors.square().sum(dim=1, keepdim=True) + least**2).rsqrt()
+def _inverse_length(vectors: Flow, minimum: float) -> Float[Tensor, "B 1 H W"]:
+    return (vectors.square().sum(dim=1, keepdim=True) + minimum**2).rsqrt()
 
 
 def _data_term(own: Tensor, warped: Tensor, is_inside: Tensor) -> tuple[Float[Tensor, "B 3 H W"], Flow]:

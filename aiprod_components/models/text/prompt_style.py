@@ -22,7 +22,7 @@ SENTENCE = re.compile(r".+?(?:[.!?।؟][\"”]?(?:\s+|$)|[。！？]\s*|$)")
 LABEL = re.compile(r"^(?:\d+[.)]\s|[-•#]+\s|(?:\w+ ){0,2}prompt\W*:)[\s*_\"“]*", re.IGNORECASE)  # of a list's item, or of the answer
 # What a model says to its reader, or copies from the instruction, in the instruction's language.
 ASIDE = re.compile(r"\b(?:I|[Aa]s an AI|Hope|[Pp]rompts?|[Ss]orry|Sure|[Ll]et me)\b|<\w+>|^Style\b|[:：]$")
-LEAST_KEPT = 0.5  # share of a prompt's words without which an answer is about something else
+MIN_KEPT = 0.5  # share of a prompt's words without which an answer is about something else
 SAFETY = 0.9  # share of the allowed bytes that is asked for, since a language model does not count its letters
 
 
@@ -75,7 +75,7 @@ def repair_answer(answer: str, *, prompt: str) -> str:
     text = " ".join(dict.fromkeys(sentence for sentence in sentences if sentence and {*ASIDE.findall(sentence)} <= own))
     is_spaced = find_script(prompt) in SPACED
     wanted, written = (_beginnings(each) if is_spaced else set(filter(str.isalpha, each)) for each in (prompt, text))
-    if not wanted or written <= wanted or len(wanted & written) < LEAST_KEPT * len(wanted):
+    if not wanted or written <= wanted or len(wanted & written) < MIN_KEPT * len(wanted):
         return ""
     return text if wanted <= written else f"{_one_line(prompt).rstrip('.。')}. {text}"
 
@@ -97,7 +97,7 @@ def _is_about(prompt: str, line: str) -> bool:
     return not wanted or not wanted.isdisjoint(written)
 
 
-def fault_in(enhanced: str, *, prompt: str, max_bytes: int) -> str | None:
+def error_in(enhanced: str, *, prompt: str, max_bytes: int) -> str | None:
     """Explain why an enhanced prompt cannot replace the original; None when it can."""
     if not enhanced:
         return f"it has no line of the form {_style()['form']}, nor anything else that adds to the prompt"

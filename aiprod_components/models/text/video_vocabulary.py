@@ -33,13 +33,13 @@ class TermMatch:
 
 def match_terms(text: str) -> list[TermMatch]:
     """Return the terms in a text from left to right. Of overlapping terms the longest wins, then the first."""
-    ids, first_words, most_words = _index()
+    ids, first_words, max_words = _index()
     words = [word.span() for word in _WORD.finditer(text)]
     found: list[TermMatch] = []
     for number, (start, end) in enumerate(words):
         if text[start:end].casefold() not in first_words:
             continue
-        for _, stop in reversed(words[number : number + most_words]):
+        for _, stop in reversed(words[number : number + max_words]):
             if (term := ids.get(_key(text[start:stop]))) is not None:
                 found.append(TermMatch(start, stop, term))
     taken: list[TermMatch] = []

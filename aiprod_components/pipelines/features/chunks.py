@@ -9,6 +9,7 @@ from dataclasses import dataclass, fields, replace
 from typing import TYPE_CHECKING, Any
 
 from aiprod_components.calls import (
+    AudioPin,
     ChooseByReward,
     ChooseDraft,
     DecodeAudio,
@@ -17,7 +18,7 @@ from aiprod_components.calls import (
     Denoise,
     DenoiseAgain,
     EncodeDecodedTail,
-    EncodePicture,
+    EncodeImage,
     EncodeTail,
     Guidance,
     Guide,
@@ -25,7 +26,6 @@ from aiprod_components.calls import (
     Pin,
     Refine,
     Sampling,
-    SoundPin,
     Upsample,
 )
 from aiprod_components.calls.preserved import KeptAudio, KeptFrames
@@ -33,7 +33,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.lora.description import DISTILLED
 from aiprod_components.pipelines.request.field_types import UPSCALES
-from aiprod_components.pipelines.request.mixins import MOST_DRAFTS, TEMPORAL, Chunked, at_double_rate
+from aiprod_components.pipelines.request.mixins import MAX_DRAFTS, TEMPORAL, Chunked, at_double_rate
 from aiprod_components.pipelines.request.video_request import MAX_SEED
 from aiprod_components.plan import Input, PlanBuilder, Ref
 from aiprod_components.values import Footage, VideoShape
@@ -41,7 +41,7 @@ from aiprod_components.values import Footage, VideoShape
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import DecodedClip, Latents, PromptEmbeds, Waveform
 
-LETTERS = "abcdefgh"[:MOST_DRAFTS]  # of the drafts of a chunk
+LETTERS = "abcdefgh"[:MAX_DRAFTS]  # of the drafts of a chunk
 
 
 @dataclass(frozen=True)
@@ -75,29 +75,29 @@ class Conditioning:
 
     pins: tuple[Pin, ...] = ()
     guides: tuple[Guide, ...] = ()
-    sound_pins: tuple[SoundPin, ...] = ()
+    audio_pins: tuple[AudioPin, ...] = ()
 
     @property
-    def first_picture(self) -> "Input[Latents] | None":
+    def first_image(self) -> "Input[Latents] | None":
         """The picture that a chunk begins with, where it should stay as it is."""
         return next((pin.latents for pin in self.pins if (pin.frame, pin.strength, pin.part) == (0, 1.0, None)), None)
 
 
 Conditioner = Callable[[PlanBuilder, StageChunk], Conditioning]
-SoundSource = Callable[[PlanBuilder], Ref["Waveform"] | Footage | None]
+AudioSource = Callable[[PlanBuilder], Ref["Waveform"] | Footage | None]
 
 
 @dataclass(frozen=True)
 class Stage1:
     """How stage 1 makes drafts: sampling for a shape and a seed, LoRAs, and conditioning.
 
-    `makes_final_sound`: the video gets the drafts' sound. Otherwise it gets that of the refined latents.
+    `makes_final_audio`: the video gets the drafts' sound. Otherwise it gets that of the refined latents.
     """
 
     sampling: Callable[[VideoShape, int], Sampling]
     loras: tuple[LoraUse, ...]
     condition: Conditioner
-    makes_final_sound: bool = True
+    makes_final_audio: bool = True
 
 
 def distilled_stage1(request: Chunked, family: Family, *, condition: Conditioner) -> Stage1:
@@ -118,7 +118,7 @@ def distilled_stage1(request: Chunked, family: Family, *, condition: Conditioner
     own = () if family.is_distilled else (family.lora(DISTILLED).use(),)
     sigmas = family.sampling.distilled_sigmas
     loras = tuple(dict.fromkeys(own + request.loras_of("denoiser", family)))
-    return Stage1(lambda video, seed: Sampling(sigmas, Guidance(), seed), loras, condition, makes_final_sound=False)
+    return Stage1(lambda video, seed: Sampling(sigmas, Guidance(), seed), loras, condition, makes_final_audio=False)
 
 
 def chunks_of(request: Chunked, family: Family) -> list[Chunk]:
@@ -133,7 +133,7 @@ def first_frame(request: Chunked, *, antialias: bool = True) -> Conditioner:
     def condition(steps: PlanBuilder, target: StageChunk) -> Conditioning:
         if request.image is None or target.chunk.index > 0:
             return Conditioning()
-        encode = EncodePicture(request.image.picture, target.video.height, target.video.width, antialias)
+        encode = EncodeImage(request.image.picture, target.video.height, target.video.width, antialias)
         return Conditioning(pins=(Pin(steps.add(f"first_frame{target.suffix}", encode), 0, request.image.strength),))
 
     return condition
@@ -157,23 +157,23 @@ class ChunkRecorder:
         self._chunks = chunks_of(request, family)
         self._texts = request.texts(steps, family)
         self._prompts = request.encode_texts(steps, self._texts)
-        self._picture: Input[Latents] | None = None  # that the video begins with
+        self._image: Input[Latents] | None = None  # that the video begins with
         self._chosen: list[Ref[Latents]] = []  # drafts, by their scores
         self._decoded: list[Ref[DecodedClip]] = []  # the first chunks
         self._decoded_bytes = 0
 
-    def one_stage(self, stage1: Stage1, *, sound: SoundSource | None = None) -> None:
+    def one_stage(self, stage1: Stage1, *, sound: AudioSource | None = None) -> None:
         """Add stage 1 at full size and the video. `sound` replaces the sound that is decoded from the latents."""
         drafts: list[Ref[Latents]] = []
         for chunk in self._chunks:
             target = StageChunk(chunk, chunk.video)
             given = self._with_tail(target, drafts, stage1.condition(self._steps, target), name="draft_tail", is_shown=True)
             if chunk.index == 0:
-                self._picture = given.first_picture
+                self._image = given.first_image
             drafts.append(self._denoise(target, stage1, given))
-        self._finish(drafts, sound=sound or self._decode_sound(drafts))
+        self._finish(drafts, sound=sound or self._decode_audio(drafts))
 
-    def two_stages(self, stage1: Stage1, *, upscale: float, condition_refiner: Conditioner, sound: SoundSource | None = None) -> None:
+    def two_stages(self, stage1: Stage1, *, upscale: float, condition_refiner: Conditioner, sound: AudioSource | None = None) -> None:
         """Add drafts at 1 / `upscale` of the size, their upsampling, their refinement in a few unguided steps, and the video.
 
         `condition_refiner` is the conditioning of stage 2. `sound` replaces the sound that is decoded from the latents.
@@ -189,11 +189,11 @@ class ChunkRecorder:
             given = self._with_tail(small, drafts, stage1.condition(self._steps, small), name="draft_tail", is_shown=False)
             given_again = self._with_tail(full, refined, condition_refiner(self._steps, full), name="refined_tail", is_shown=True)
             if chunk.index == 0:
-                self._picture = given_again.first_picture
+                self._image = given_again.first_image
             drafts.append(self._denoise(small, stage1, given))
             doubled = self._steps.add(chunk.name("doubled"), Upsample(drafts[-1], chunk.video, network))
             refined.append(self._refine(chunk, unguided[chunk.index], doubled, given_again))
-        self._finish(refined, sound=sound or self._decode_sound(drafts if stage1.makes_final_sound else refined))
+        self._finish(refined, sound=sound or self._decode_audio(drafts if stage1.makes_final_audio else refined))
 
     def _unguided_prompts(self) -> list[Ref["PromptEmbeds"]]:
         """The prompts for stage 2, which has no negative prompt."""
@@ -217,7 +217,7 @@ class ChunkRecorder:
         chunk = target.chunk
         sampling = stage1.sampling(target.video, self._seed(chunk))
         loras = self._with_own_camera(stage1.loras, chunk)
-        call = Denoise(self._prompts[chunk.index], target.video, sampling, given.pins, given.guides, loras, given.sound_pins)
+        call = Denoise(self._prompts[chunk.index], target.video, sampling, given.pins, given.guides, loras, given.audio_pins)
         draft = self._steps.add(chunk.name("draft"), call)
         if self._request.best_of > 1 or self._request.quality_threshold is not None:
             self._chosen.append(draft := self._choose(chunk, draft, call))
@@ -252,7 +252,7 @@ class ChunkRecorder:
     def _refine(self, chunk: Chunk, prompt: Ref["PromptEmbeds"], doubled: Ref["Latents"], given: Conditioning) -> Ref["Latents"]:
         sampling = Sampling(self._family.sampling.refinement_sigmas, Guidance(), self._seed(chunk))
         loras = self._by_chunk[chunk.index].loras_of("refiner", self._family)
-        call = Refine(prompt, doubled, chunk.video, sampling, given.pins, given.guides, loras, given.sound_pins)
+        call = Refine(prompt, doubled, chunk.video, sampling, given.pins, given.guides, loras, given.audio_pins)
         return self._steps.add(chunk.name("refined"), call)
 
     def _with_tail(
@@ -266,14 +266,14 @@ class ChunkRecorder:
         if not before:
             return given
         length, again = self._audio_lengths[target.chunk.index - 1][0], self._audio_lengths[target.chunk.index][1]
-        sound = (SoundPin(before[-1], 0, (length - again, length)),) if again else ()
+        audio = (AudioPin(before[-1], 0, (length - again, length)),) if again else ()
         previous, overlap = self._chunks[target.chunk.index - 1], self._family.chaining.overlap
         if is_shown and (decoded := self._decode(previous, before[-1])) is not None:
             encode = EncodeDecodedTail(decoded, replace(target.video, num_frames=self._family.grid.frames_in(overlap)))
         else:
             encode = EncodeTail(before[-1], replace(target.video, num_frames=previous.video.num_frames), overlap)
         tail = self._steps.add(target.chunk.name(name), encode)
-        return replace(given, pins=(Pin(tail, 0, 1.0), *given.pins), sound_pins=(*sound, *given.sound_pins))
+        return replace(given, pins=(Pin(tail, 0, 1.0), *given.pins), audio_pins=(*audio, *given.audio_pins))
 
     def _decode(self, chunk: Chunk, clip: Ref["Latents"]) -> Ref["DecodedClip"] | None:
         """Decode a chunk both for its tail and for the video. None: the video's frames would take too much room.
@@ -312,13 +312,13 @@ class ChunkRecorder:
         digest = hashlib.sha256(f"{self._request.seed}:{chunk.index}{letter}".encode()).digest()
         return int.from_bytes(digest[:8], "little") % (MAX_SEED + 1)
 
-    def _decode_sound(self, clips: list[Ref["Latents"]]) -> SoundSource:
-        if not self._family.makes_sound:
+    def _decode_audio(self, clips: list[Ref["Latents"]]) -> AudioSource:
+        if not self._family.makes_audio:
             return lambda steps: None
         heard = tuple(again for _, again in self._audio_lengths)
         return lambda steps: steps.add("sound", DecodeAudio(tuple(clips), self._request.video, heard))
 
-    def _finish(self, clips: list[Ref["Latents"]], *, sound: SoundSource) -> None:
+    def _finish(self, clips: list[Ref["Latents"]], *, sound: AudioSource) -> None:
         family, video = self._family, self._request.video
         overlap = family.grid.frames_in(family.chaining.overlap) if len(clips) > 1 else 0
         heard = sound(self._steps) if self._request.has_audio_track else None
@@ -326,7 +326,7 @@ class ChunkRecorder:
         if self._request.double_frame_rate:
             clips = [self._double_frames(chunk, clip) for chunk, clip in zip(self._chunks, clips, strict=True)]
             video, overlap = at_double_rate(video), max(2 * overlap - 1, 0)
-        noticed = (self._picture, tuple(self._chosen), self._request.quality_threshold or 0.0)
+        noticed = (self._image, tuple(self._chosen), self._request.quality_threshold or 0.0)
         shown = self._chunks[len(decoded)].start + overlap if decoded else 0
         call = DecodeVideo(tuple(clips), video, overlap, self._request.output_format, heard, *noticed, decoded, shown)
         self._steps.add("video", replace(call, kept_frames=self._kept_frames, kept_audio=None if heard is None else self._kept_audio))

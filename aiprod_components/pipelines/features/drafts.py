@@ -7,30 +7,30 @@ import math
 from dataclasses import replace
 from typing import Any, cast
 
-from aiprod_components.calls import DecodeVideo, Denoise, Pause, ReadSound, Sample
+from aiprod_components.calls import DecodeVideo, Denoise, Pause, ReadAudio, Sample
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.features.tiny_decoder import with_tiny_decoder
 from aiprod_components.plan import Input, Plan, Ref, Step, cost_of, uses_uploads
 from aiprod_components.values import Footage, VideoShape
 
-MOST_COST = 1 / 3  # of the video's, by the plans
-MOST_COST_WITH_UPLOADS = 0.3  # plans do not price the process that decodes an upload, which the draft has to start
+MAX_COST = 1 / 3  # of the video's, by the plans
+MAX_COST_WITH_UPLOADS = 0.3  # plans do not price the process that decodes an upload, which the draft has to start
 FEWEST_STEPS = 1 / 5  # of the sampler's, whatever they cost
 STILL = "still"  # the step that makes a first frame; the names of those before it begin so too
 
 
 def as_draft(plan: Plan, family: Family) -> Plan:
-    """Return the draft with the most sampler steps that MOST_COST allows. Of a long video it has the first chunk."""
+    """Return the draft with the most sampler steps that MAX_COST allows. Of a long video it has the first chunk."""
     step = sampled_step(plan)
     call = cast(Denoise | Sample, step.call)
-    share = MOST_COST_WITH_UPLOADS if uses_uploads(plan)[step.name] else MOST_COST
-    fewest, most_cost = math.ceil(FEWEST_STEPS * call.steps), share * cost_of(plan)
+    share = MAX_COST_WITH_UPLOADS if uses_uploads(plan)[step.name] else MAX_COST
+    fewest, max_cost = math.ceil(FEWEST_STEPS * call.steps), share * cost_of(plan)
 
     def draft_of(steps: int) -> Plan:
         return with_tiny_decoder(_cut(plan, step, steps=steps), family)
 
     shorter = map(draft_of, range(call.steps, fewest, -1))
-    return next((draft for draft in shorter if cost_of(draft) <= most_cost), None) or draft_of(fewest)
+    return next((draft for draft in shorter if cost_of(draft) <= max_cost), None) or draft_of(fewest)
 
 
 def sampled_step(plan: Plan) -> Step:
@@ -60,8 +60,8 @@ def without_pause(plan: Plan) -> Plan:
 def _cut(plan: Plan, sampled: Step, *, steps: int) -> Plan:
     call, video = cast(Denoise | Sample, sampled.call), cast(DecodeVideo, plan.steps[-1].call)
     is_whole = steps == call.steps and not (isinstance(call, Sample) and call.high_steps is not None)  # which would yield no latents
-    sound = _given_sound(plan, video) if call.video.num_frames == video.video.num_frames else None
-    shown = DecodeVideo((Ref(sampled.name),), call.video, container=video.container, sound=sound)
+    audio = _given_audio(plan, video) if call.video.num_frames == video.video.num_frames else None
+    shown = DecodeVideo((Ref(sampled.name),), call.video, container=video.container, sound=audio)
     changed = {sampled.name: call if is_whole else Pause(call, steps), plan.output: shown}
     kept, needed = list[Step](), {plan.output}
     for step in reversed(plan.steps):
@@ -71,8 +71,8 @@ def _cut(plan: Plan, sampled: Step, *, steps: int) -> Plan:
     return replace(plan, steps=tuple(reversed(kept)))
 
 
-def _given_sound(plan: Plan, video: DecodeVideo) -> Input[Any] | None:
+def _given_audio(plan: Plan, video: DecodeVideo) -> Input[Any] | None:
     """Return the video's sound if it was uploaded. A draft decodes none."""
     if isinstance(video.sound, Footage):
         return video.sound
-    return next((video.sound for step in plan.steps if Ref(step.name) == video.sound and isinstance(step.call, ReadSound)), None)
+    return next((video.sound for step in plan.steps if Ref(step.name) == video.sound and isinstance(step.call, ReadAudio)), None)

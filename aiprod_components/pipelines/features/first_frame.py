@@ -8,7 +8,7 @@ from aiprod_components.pipelines import PIPELINES, default_pipeline, parse_reque
 from aiprod_components.pipelines.features.camera import cameras_of
 from aiprod_components.pipelines.features.drafts import STILL
 from aiprod_components.pipelines.request.field_types import FirstFrame
-from aiprod_components.pipelines.request.mixins import FromPicture, Prompted, WithCamera, WithFormat
+from aiprod_components.pipelines.request.mixins import FromImage, Prompted, WithCamera, WithFormat
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import Plan, begin_with
 from aiprod_components.values import Picture
@@ -20,7 +20,7 @@ LATER = Picture(b"made by " + FIELD.encode())  # in the place of the picture whi
 @listing_loras_once()
 def plan_video(request: VideoRequest, *, family: Family, families: Mapping[str, Family]) -> Plan:
     """Plan a request. `families` are those that can make its first frame. Raises InvalidRequestError when a model cannot make its part."""
-    if not isinstance(request, FromPicture) or (name := request.first_frame_model) is None:
+    if not isinstance(request, FromImage) or (name := request.first_frame_model) is None:
         return request.plan(family)
     if request.image is not None:
         raise InvalidRequestError(f"{FIELD} makes the picture that is given already; leave one of them out", field=FIELD)
@@ -43,7 +43,7 @@ def makes_stills(family: Family) -> bool:
     return has_single_frames and not family.required_fields and issubclass(PIPELINES[default_pipeline(family)], WithFormat)
 
 
-def _still(request: FromPicture, family: Family) -> VideoRequest:
+def _still(request: FromImage, family: Family) -> VideoRequest:
     """Return the request for a picture with the video's prompt and seed, as near to its size as the family makes one."""
     fields = {"prompt": request.prompt, "seed": request.seed, "num_frames": 1, "width": request.width, "height": request.height}
     still = parse_request(fields, family=family)

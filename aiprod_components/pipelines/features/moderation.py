@@ -13,15 +13,15 @@ from aiprod_components.values import Footage, Picture
 REQUEST_CHECK, VIDEO_CHECK = "check_request", "check_video"
 
 
-def with_checks(plan: Plan, request: VideoRequest, *, of_text: bool, of_pictures: bool) -> Plan:
+def with_checks(plan: Plan, request: VideoRequest, *, of_text: bool, of_images: bool) -> Plan:
     """Add the checks. A negative prompt is not checked, since it names what should not be shown."""
     prompts = tuple(dict.fromkeys(request.prompts)) if of_text else ()
     found = (part for step in plan.steps for part in parts_of(step.call) if isinstance(part, Picture | Footage))
-    uploads = tuple(dict.fromkeys(found)) if of_pictures else ()
+    uploads = tuple(dict.fromkeys(found)) if of_images else ()
     steps: list[Step] = []
     for step in plan.steps:
         steps.append(step)
-        if of_pictures and request.has_pictures and (step.is_aside or step.name == plan.output):
+        if of_images and request.has_images and (step.is_aside or step.name == plan.output):
             steps.append(Step(f"check_{step.name}" if step.is_aside else VIDEO_CHECK, CheckFrames(Ref(step.name)), is_aside=True))
     if prompts or uploads:
         first = Step(REQUEST_CHECK, CheckRequest(prompts, uploads, request.video.seconds), is_aside=True)

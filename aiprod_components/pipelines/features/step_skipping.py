@@ -20,7 +20,7 @@ def with_skips(plan: Plan, family: Family) -> Plan:
 
 
 def _with_table(call: Call[Any], family: Family) -> Call[Any]:
-    if not isinstance(call, Denoise | Sample) or skipping_fault(call, family):
+    if not isinstance(call, Denoise | Sample) or skipping_error(call, family):
         return call
     guided = guided_steps(call, family)
     table = find_table(_tables_for(call, family), steps=len(guided), is_guided=any(guided))
@@ -55,7 +55,7 @@ def guided_steps(call: Denoise | Sample, family: Family) -> list[bool]:
     return [min(each, call.passes) > 1 for each in passes]
 
 
-def skipping_fault(call: Denoise | Sample, family: Family) -> str | None:
+def skipping_error(call: Denoise | Sample, family: Family) -> str | None:
     """Return why a call can skip no pass whatever the tables say, or None."""
     if not family.can_skip_passes:
         return f"{family.name} computes all of its passes"
@@ -80,8 +80,8 @@ def warn_of_acceleration(plan: Plan, family: Family) -> list[str]:
 
 
 def _why_exact(call: Denoise | Sample, family: Family) -> str:
-    if fault := skipping_fault(call, family):
-        return fault
+    if error := skipping_error(call, family):
+        return error
     guided = guided_steps(call, family)
     sampling = f"{len(guided)} steps {'with' if any(guided) else 'without'} guidance"
     if find_table(_tables_for(call, family), steps=len(guided), is_guided=any(guided)) is not None:

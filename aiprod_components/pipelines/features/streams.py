@@ -17,24 +17,24 @@ def with_parts(plan: Plan) -> Plan:
     video = calls[plan.output]
     if not isinstance(video, DecodeVideo) or len(video.clips) == 1:
         return plan
-    whole_sound = calls[video.sound.step] if isinstance(video.sound, Ref) else None
+    whole_audio = calls[video.sound.step] if isinstance(video.sound, Ref) else None
     encode = EncodeTinyPart if isinstance(video, DecodeTiny) else EncodePart
     steps, begins = list(plan.steps), [0]  # of each chunk its first frame in the video
     for number, clip in enumerate(video.clips):
         shape = cast(Refine, calls[cast(Ref[Any], clip).step]).video  # every call that yields a chunk says its shape
-        name, sound, sound_start = f"part_{number + 1}", video.sound, 0.0
-        if isinstance(whole_sound, DecodeAudio):
+        name, audio, audio_start = f"part_{number + 1}", video.sound, 0.0
+        if isinstance(whole_audio, DecodeAudio):
             # With the chunk before: decoded alone, its sound would begin with a click.
             first = max(number - 1, 0)
             heard = replace(shape, num_frames=begins[number] + shape.num_frames - begins[first])
-            decode = DecodeAudio(whole_sound.clips[first : number + 1], heard, (0, *whole_sound.heard[first + 1 : number + 1]))
-            steps.append(Step(f"{name}_sound", decode))
-            sound = Ref[Any](f"{name}_sound")
-            sound_start = plan.grid.audio_latent(begins[first], frame_rate=shape.frame_rate) / plan.grid.audio_rate
-        chunk = type(video)((clip,), shape, sound=sound, decoded=video.decoded[number : number + 1])
+            decode = DecodeAudio(whole_audio.clips[first : number + 1], heard, (0, *whole_audio.heard[first + 1 : number + 1]))
+            steps.append(Step(f"{name}_audio", decode))
+            audio = Ref[Any](f"{name}_audio")
+            audio_start = plan.grid.audio_latent(begins[first], frame_rate=shape.frame_rate) / plan.grid.audio_rate
+        chunk = type(video)((clip,), shape, sound=audio, decoded=video.decoded[number : number + 1])
         chunk = replace(chunk, kept_frames=video.kept_frames, kept_audio=video.kept_audio)
         repeated = video.overlap if number else 0
-        part = encode(number, chunk, begins[number] + repeated, 0 if chunk.decoded else repeated, sound_start, clip == video.clips[-1])
+        part = encode(number, chunk, begins[number] + repeated, 0 if chunk.decoded else repeated, audio_start, clip == video.clips[-1])
         steps.append(Step(name, part, is_aside=True))
         begins.append(begins[number] + shape.num_frames - video.overlap)
     # The video stays the last step that is not aside.

@@ -23,7 +23,7 @@ def extend_request(request: VideoRequest, *, prompt: str, num_frames: int, famil
     `num_frames` is rounded down to the family's grid, and counts frames before `double_frame_rate`. Raises InvalidRequestError when that is
     none, when the family makes no video of that length, or for an invalid prompt.
     """
-    if not request.has_pictures:
+    if not request.has_images:
         raise InvalidRequestError("extends: a sound file cannot be extended; ask for a longer one with the same seed", field="extends")
     if not isinstance(request, Chunked):
         raise InvalidRequestError(f"extends: a video of {request.pipeline} cannot be extended; ask for a longer one", field="extends")
@@ -31,12 +31,12 @@ def extend_request(request: VideoRequest, *, prompt: str, num_frames: int, famil
     check_text(prompt, family=family, field="prompt")
     more, room = num_frames - num_frames % family.grid.time, family.limits.max_frames - request.num_frames
     if not family.grid.time <= more <= room:
-        raise InvalidRequestError(_fault_of(num_frames, room=room, request=request, family=family), field="num_frames")
+        raise InvalidRequestError(_error_of(num_frames, room=room, request=request, family=family), field="num_frames")
     longer = {"num_frames": request.num_frames + more, "extends": (*request.extends, request.num_frames), "output_format": "mp4"}
     return request.model_copy(update=longer | {"next_prompts": (*request.chunk_prompts(family)[1:], prompt)})
 
 
-def _fault_of(num_frames: int, *, room: int, request: VideoRequest, family: Family) -> str:
+def _error_of(num_frames: int, *, room: int, request: VideoRequest, family: Family) -> str:
     if room < family.grid.time:
         return f"num_frames: a video of {request.num_frames} frames is as long as {family.name} makes one, so none can be added"
     return f"num_frames must be {family.grid.time} to {room} more for a video of {request.num_frames} frames, got {num_frames}"

@@ -30,7 +30,7 @@ OTHER_NAMES: dict[str, str] = {
     "webhook_url": "webhook callback callback_url",
 }
 NOTHING: Mapping[str, str] = {}
-MOST_LISTED = 8  # fields in an error; the way to longer lists is `GET /v1/models`
+MAX_LISTED = 8  # fields in an error; the way to longer lists is `GET /v1/models`
 WAYS_OUT: dict[str, str] = {
     "n": "a request makes one video; leave it out, and send a request for each",
     "draft": "only a video that this server denoises itself can stop early and go on later; leave it out",
@@ -58,22 +58,22 @@ def explain(
     `absent` are fields that the model has not, with the way out; `missing` are fields that it needs and that the error may not name. An
     unknown field comes before a missing one, since it often is that one under another name.
     """
-    faults = error.errors(include_url=False)
-    first = min(faults, key=lambda fault: fault["type"] != "extra_forbidden")
+    errors = error.errors(include_url=False)
+    first = min(errors, key=lambda fault: fault["type"] != "extra_forbidden")
     field = _name_of(first)
     if first["type"] == "missing":
-        return missing_fields([*missing, *(_name_of(fault) for fault in faults if fault["type"] == "missing")])
+        return missing_fields([*missing, *(_name_of(fault) for fault in errors if fault["type"] == "missing")])
     if first["type"] == "extra_forbidden":
         return no_field(field, known=known if len(first["loc"]) == 1 else [], absent=absent)
     if first["type"] == "too_long" and "ctx" in first:
-        most, items = first["ctx"]["max_length"], first["input"]
-        return InvalidRequestError(f"{field} must have at most {most} items, got {len(items)}; leave some out", field=field)
+        maximum, items = first["ctx"]["max_length"], first["input"]
+        return InvalidRequestError(f"{field} must have at most {maximum} items, got {len(items)}; leave some out", field=field)
     message = first["msg"].removeprefix("Value error, ")
     return InvalidRequestError(f"{field}: {message}, got {shown(first['input'])}", field=field)
 
 
-def _name_of(fault: ErrorDetails) -> str:
-    return ".".join(map(str, fault["loc"]))
+def _name_of(error: ErrorDetails) -> str:
+    return ".".join(map(str, error["loc"]))
 
 
 def missing_fields(names: Iterable[str]) -> InvalidRequestError:
@@ -93,7 +93,7 @@ def no_field(field: str, *, known: list[str], absent: Mapping[str, str] = NOTHIN
         return InvalidRequestError(f"{field} is not a field of this pipeline; leave it out", field=field)
     near = near_fields(field, known)
     problem = f"{field}: did you mean {near}? It is not a field of this pipeline" if near else f"{field} is not a field of this pipeline"
-    if len(known) <= MOST_LISTED:
+    if len(known) <= MAX_LISTED:
         return InvalidRequestError(problem, field=field, hint=f"the fields are {', '.join(known)}")
     return InvalidRequestError(problem, field=field, hint="the fields are listed by GET /v1/models", subcode=Subcode.FIELD_UNKNOWN)
 

@@ -21,7 +21,7 @@ from pydantic_core import CoreSchema
 from pydantic_core.core_schema import no_info_after_validator_function
 
 from aiprod_components.calls import Guidance
-from aiprod_components.values import Footage, Picture, Sound
+from aiprod_components.values import Footage, InputAudio, Picture
 
 
 def _as(kind: type, what: str) -> Callable[[Any], Any]:
@@ -58,12 +58,14 @@ class OneOf:
         return value
 
 
-PICTURE_SCHEMA = {"type": "string", "contentEncoding": "base64", "contentMediaType": "image/png"}
+IMAGE_SCHEMA = {"type": "string", "contentEncoding": "base64", "contentMediaType": "image/png"}
 FOOTAGE_SCHEMA = {"type": "string", "contentEncoding": "base64", "contentMediaType": "video/mp4"}
-SOUND_SCHEMA = {"type": "string", "contentEncoding": "base64", "contentMediaType": "audio/wav"}
-PictureField = Annotated[Picture, BeforeValidator(_as(Picture, "a picture: PNG, JPEG or WebP bytes")), WithJsonSchema(PICTURE_SCHEMA)]
+AUDIO_SCHEMA = {"type": "string", "contentEncoding": "base64", "contentMediaType": "audio/wav"}
+ImageField = Annotated[Picture, BeforeValidator(_as(Picture, "a picture: PNG, JPEG or WebP bytes")), WithJsonSchema(IMAGE_SCHEMA)]
 FootageField = Annotated[Footage, BeforeValidator(_as(Footage, "a video: mp4, mov or webm bytes")), WithJsonSchema(FOOTAGE_SCHEMA)]
-SoundField = Annotated[Sound, BeforeValidator(_as(Sound, "a sound: wav, mp3, aac, flac, mp4 or webm bytes")), WithJsonSchema(SOUND_SCHEMA)]
+AudioField = Annotated[
+    InputAudio, BeforeValidator(_as(InputAudio, "a sound: wav, mp3, aac, flac, mp4 or webm bytes")), WithJsonSchema(AUDIO_SCHEMA)
+]
 Prompt = Annotated[str, Field(min_length=1), AfterValidator(_check_prompt)]
 FrameRate = Annotated[float, Field(ge=1, le=120, allow_inf_nan=False)]
 Strength = Annotated[float, Field(gt=0, le=1, allow_inf_nan=False)]
@@ -96,14 +98,14 @@ class Part(BaseModel):
 class FirstFrame(Part):
     """A picture for the first frame. At strength 1 the frame equals it."""
 
-    picture: PictureField
+    picture: ImageField
     strength: Strength = 1.0
 
 
 class Keyframe(Part):
     """A picture for the frame number `frame`, counted from 0. At strength 1 the frame matches it as closely as the model can."""
 
-    picture: PictureField
+    picture: ImageField
     frame: int = Field(ge=0)
     strength: Strength = 1.0
 
@@ -115,10 +117,10 @@ class Reference(Part):
     strength: Strength = 1.0
 
 
-class GivenSound(Part):
+class GivenAudio(Part):
     """A sound that the video goes with."""
 
-    sound: SoundField
+    sound: AudioField
 
 
 class LoraChoice(Part):

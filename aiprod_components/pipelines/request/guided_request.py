@@ -100,7 +100,7 @@ class GuidedRequest(Prompted, frozen=True):
 
     def sampling_of(self, family: Family, *, is_draft: bool) -> Callable[[VideoShape, int], Sampling]:
         """Return how stage 1 samples latents of a given shape and seed: from pure noise, with the request's steps and guidance."""
-        audio = self._audio_guidance if family.makes_sound else Guidance()
+        audio = self._audio_guidance if family.makes_audio else Guidance()
 
         def sampling(video: VideoShape, seed: int) -> Sampling:
             fixed = family.sampling.draft_shift if is_draft else None
@@ -146,7 +146,7 @@ class GuidedVideo(GuidedRequest, Chunked, frozen=True):
     def check(self, family: Family) -> None:
         super().check(family)
         silent = {"modality_guidance_scale": self.modality_guidance_scale != 1, "audio_guidance": self.audio_guidance != AudioGuidance()}
-        if not family.makes_sound and (field := next((field for field, used in silent.items() if used), None)):
+        if not family.makes_audio and (field := next((field for field, used in silent.items() if used), None)):
             raise InvalidRequestError(f"{field} is for sound, and {family.name} makes none; leave it out", field=field)
         if self.modality_direction != "both" and self.modality_guidance_scale == self.audio_guidance.modality_scale == 1:
             message = "modality_direction needs modality_guidance_scale above 1; raise it or leave modality_direction out"
@@ -163,12 +163,12 @@ class GuidedVideo(GuidedRequest, Chunked, frozen=True):
 
     @property
     def _audio_guidance(self) -> Guidance:
-        asked, pictures = self.audio_guidance, self.guidance
+        asked, images = self.audio_guidance, self.guidance
         return Guidance(
             scale=asked.scale,
             rescale=asked.rescale,
             stg_scale=asked.skip_scale,
-            stg_blocks=pictures.stg_blocks if asked.skip_scale else (),
+            stg_blocks=images.stg_blocks if asked.skip_scale else (),
             modality_scale=asked.modality_scale,
-            interval=pictures.interval,
+            interval=images.interval,
         )

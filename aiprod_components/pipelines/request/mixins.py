@@ -29,13 +29,13 @@ from aiprod_components.values import VideoShape
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import PromptEmbeds
 
-MOST_LORAS = 8
-MOST_DRAFTS = 8
+MAX_LORAS = 8
+MAX_DRAFTS = 8
 RATE_SLACK = 0.02  # 23.976 counts as 24
 TEMPORAL = "temporal_upsampler"  # the network that puts frames between frames
 
 CONTAINERS = ("mp4", "png", "webp", "jpeg")
-SOUND_ALONE = " (m4a and wav are made by pipeline text_to_audio)"
+AUDIO_ALONE = " (m4a and wav are made by pipeline text_to_audio)"
 
 
 class Sized(VideoRequest, frozen=True):
@@ -81,7 +81,7 @@ class Prompted(VideoRequest, frozen=True):
         for field, text in self.own_texts(family):
             said += [*unread_end(text, field=field, family=family), *warn_of_syntax(text, field=field)]
         trained = family.frame_rates
-        is_moving = self.has_pictures and self.num_frames > 1
+        is_moving = self.has_images and self.num_frames > 1
         if is_moving and trained and not any(abs(self.frame_rate / rate - 1) < RATE_SLACK for rate in trained):
             rates = ", ".join(f"{rate:g}" for rate in trained)
             said.append(f"{family.name} was trained at {rates} frames per second; at {self.frame_rate:g} {self.effect_of_rate(trained[0])}")
@@ -121,7 +121,7 @@ class Prompted(VideoRequest, frozen=True):
         return enhanced
 
 
-class FromPicture(Sized, frozen=True):
+class FromImage(Sized, frozen=True):
     """The video can begin with a picture."""
 
     image: FirstFrame | None = Field(default=None, description="Image to use as the first frame.")
@@ -143,7 +143,7 @@ class FromPicture(Sized, frozen=True):
 class WithLoras(VideoRequest, frozen=True):
     """LoRAs change the pipeline's networks."""
 
-    loras: tuple[LoraChoice, ...] = Field(default=(), max_length=MOST_LORAS, description="LoRAs to apply, each with its scale.")
+    loras: tuple[LoraChoice, ...] = Field(default=(), max_length=MAX_LORAS, description="LoRAs to apply, each with its scale.")
 
     def check(self, family: Family) -> None:
         super().check(family)
@@ -212,7 +212,7 @@ class AsMp4(Sized, frozen=True):
 class WithFormat(Sized, frozen=True):
     """A single frame can be a picture file."""
 
-    output_format: Annotated[str, OneOf(CONTAINERS, SOUND_ALONE)] = Field(
+    output_format: Annotated[str, OneOf(CONTAINERS, AUDIO_ALONE)] = Field(
         default_factory=lambda fields: "png" if fields.get("num_frames") == 1 else "mp4",
         description="mp4; for a single frame png (the default) or webp, both lossless, or jpeg.",
     )
@@ -240,7 +240,7 @@ class WithDraft(Sized, frozen=True):
         return as_draft(plan, family) if self.draft else plan
 
 
-class Chunked(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=True):
+class Chunked(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True):
     """`ChunkRecorder` plans the video: it has any length, and the best of several drafts."""
 
     double_frame_rate: bool = Field(default=False, description="Insert a frame between every two: same duration, twice the frame rate.")
@@ -254,7 +254,7 @@ class Chunked(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=T
     best_of: int = Field(
         default=1,
         ge=1,
-        le=MOST_DRAFTS,
+        le=MAX_DRAFTS,
         description="Number of candidates, each from other noise. The model judges them, and finishes only the best.",
     )
     quality_threshold: float | None = Field(
@@ -296,12 +296,12 @@ class Chunked(WithDraft, WithFormat, WithCamera, FromPicture, Prompted, frozen=T
             raise InvalidRequestError("double_frame_rate needs frames to put one between, and num_frames is 1", field="double_frame_rate")
 
     def _check_extends(self, family: Family) -> None:
-        least = family.grid.frames_in(family.chaining.overlap)
+        minimum = family.grid.frames_in(family.chaining.overlap)
         for length, longer in pairwise((*self.extends, self.num_frames)):
-            if length < least:
+            if length < minimum:
                 raise InvalidRequestError(
-                    f"extends: an extension needs the last {least} frames of its source, which has only {length}; "
-                    f"choose one of {least} frames or more",
+                    f"extends: an extension needs the last {minimum} frames of its source, which has only {length}; "
+                    f"choose one of {minimum} frames or more",
                     field="extends",
                 )
             if length >= longer or (length - 1) % family.grid.time:

@@ -12,8 +12,8 @@ SMALL_CUT = 0.1  # seconds by which encoders pad a sound; to cut them loses noth
 
 def covering_length(frames: int, grid: LatentGrid) -> int:
     """Return the shortest length of a model's grid that has so many frames."""
-    least = grid.frames_in(1)
-    return least + max(math.ceil((frames - least) / grid.time), 0) * grid.time
+    minimum = grid.frames_in(1)
+    return minimum + max(math.ceil((frames - minimum) / grid.time), 0) * grid.time
 
 
 def longest_for(footage: Footage, *, frame_rate: float, grid: LatentGrid) -> int:
@@ -24,27 +24,27 @@ def longest_for(footage: Footage, *, frame_rate: float, grid: LatentGrid) -> int
 
 def check_covers(footage: Footage, *, num_frames: int, frame_rate: float, grid: LatentGrid, field: str) -> None:
     """Raise InvalidMediaError for a clip that is too short for a video."""
-    if num_frames > (most := longest_for(footage, frame_rate=frame_rate, grid=grid)):
+    if num_frames > (maximum := longest_for(footage, frame_rate=frame_rate, grid=grid)):
         raise InvalidMediaError(
             f"{field} must last {num_frames / frame_rate:.2f} s for num_frames {num_frames} at frame_rate {frame_rate:g}, "
-            f"got {probe_footage(footage).seconds:.2f} s; ask for num_frames at most {most}, or send a longer video",
+            f"got {probe_footage(footage).seconds:.2f} s; ask for num_frames at most {maximum}, or send a longer video",
             field=field,
         )
 
 
-def has_readable_sound(footage: Footage) -> bool:
-    return probe_footage(footage).sound_seconds > 0
+def has_readable_audio(footage: Footage) -> bool:
+    return probe_footage(footage).audio_seconds > 0
 
 
-def sound_warnings(footage: Footage, *, field: str = "reference_video") -> list[str]:
+def audio_warnings(footage: Footage, *, field: str = "reference_video") -> list[str]:
     """Say what a video that keeps or follows a clip's sound loses of it."""
     shape, name = probe_footage(footage), field.partition(".")[0]
-    if shape.sound_tracks and not shape.sound_seconds:
+    if shape.audio_tracks and not shape.audio_seconds:
         return [Loss(f"{field}: its sound cannot be decoded, so it counts as silent; save the clip with AAC sound", field=name)]
     said: list[str] = []
-    if shape.sound_tracks > 1:
-        tracks = f"only one of its {shape.sound_tracks} sound tracks is kept, the first that can be decoded; remove the others"
+    if shape.audio_tracks > 1:
+        tracks = f"only one of its {shape.audio_tracks} sound tracks is kept, the first that can be decoded; remove the others"
         said.append(Loss(f"{field}: {tracks}", field=name))
-    if shape.sound_channels > STEREO:
-        said.append(f"{field}: the {shape.sound_channels} channels of its sound are mixed down to stereo")
+    if shape.audio_channels > STEREO:
+        said.append(f"{field}: the {shape.audio_channels} channels of its sound are mixed down to stereo")
     return said

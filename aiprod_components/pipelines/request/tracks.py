@@ -13,12 +13,10 @@ from aiprod_components.plan import PlanBuilder
 from aiprod_components.values import Picture, Track, VideoShape
 
 MOVED = 4  # pictures in a chunk that show where things have moved
-MOST_TRACKS, MOST_POINTS = 16, 1000
+MAX_TRACKS, MAX_POINTS = 16, 1000
 
 Place = Annotated[float, Field(allow_inf_nan=False)]
-Points = Annotated[
-    tuple[tuple[Annotated[int, Field(ge=0)], Place, Place], ...], Field(min_length=1, max_length=MOST_POINTS, fail_fast=True)
-]
+Points = Annotated[tuple[tuple[Annotated[int, Field(ge=0)], Place, Place], ...], Field(min_length=1, max_length=MAX_POINTS, fail_fast=True)]
 
 
 def check_tracks(tracks: tuple[Track, ...], video: VideoShape) -> None:
@@ -26,9 +24,9 @@ def check_tracks(tracks: tuple[Track, ...], video: VideoShape) -> None:
     bounds = {"frame": video.num_frames - 1, "x": video.width, "y": video.height}
     for number, track in enumerate(tracks):
         for point in track:
-            for (name, most), value in zip(bounds.items(), point, strict=True):
-                if not 0 <= value <= most:
-                    message = f"tracks.{number} leaves the video: {name} must be 0 to {most}, got {value:g}"
+            for (name, maximum), value in zip(bounds.items(), point, strict=True):
+                if not 0 <= value <= maximum:
+                    message = f"tracks.{number} leaves the video: {name} must be 0 to {maximum}, got {value:g}"
                     raise InvalidRequestError(message, field="tracks")
         if twice := [frame for frame, times in Counter(frame for frame, _, _ in track).items() if times > 1]:
             raise InvalidRequestError(f"tracks.{number} is in two places at frame {twice[0]}; give it one", field="tracks")
@@ -39,7 +37,7 @@ def guide_by_lines(steps: PlanBuilder, tracks: tuple[Track, ...], chunk: Chunk, 
     return Guide(steps.add(chunk.name("reference"), EncodeTracks(_within(tracks, chunk, size), size)), size, 0, strength)
 
 
-def guide_by_pictures(
+def guide_by_images(
     steps: PlanBuilder, tracks: tuple[Track, ...], chunk: Chunk, size: VideoShape, *, picture: Picture, strength: float
 ) -> tuple[Guide, ...]:
     """Guide a chunk by the first frame, in which things have moved along their tracks. Needs no LoRA."""

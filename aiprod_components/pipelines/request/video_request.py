@@ -13,7 +13,7 @@ from aiprod_components.families.base import REFINING, Family, listing_loras_once
 from aiprod_components.pipelines.request.field_types import FrameRate, Prompt
 from aiprod_components.pipelines.request.nearest_sizes import OPENAI_SIZES, Size, Sizes, nearest
 from aiprod_components.plan import Plan, PlanBuilder
-from aiprod_components.values import Footage, Picture, Sound, VideoShape
+from aiprod_components.values import Footage, InputAudio, Picture, VideoShape
 
 MAX_SEED = 2**63 - 1
 
@@ -27,8 +27,8 @@ class VideoRequest(BaseModel, frozen=True):
     """
 
     model_config = ConfigDict(extra="forbid", hide_input_in_errors=True)  # a logged error must not quote the prompt
-    needs_sound: ClassVar[bool] = False  # whether only families with sound have it
-    has_pictures: ClassVar[bool] = True  # False: the result is a sound file
+    needs_audio: ClassVar[bool] = False  # whether only families with sound have it
+    has_images: ClassVar[bool] = True  # False: the result is a sound file
     refines: ClassVar[bool] = True  # whether a draft is upsampled and refined
 
     pipeline: str
@@ -86,11 +86,11 @@ class VideoRequest(BaseModel, frozen=True):
         return self
 
     @classmethod
-    def family_fault(cls, family: Family) -> InvalidRequestError | None:
+    def family_error(cls, family: Family) -> InvalidRequestError | None:
         """Return the error that says why a family does not have this pipeline, or None."""
         if cls.model_fields["pipeline"].default not in family.architecture.pipelines:
             return cls._pipeline_error(f"is not for {family.name}", hint="leave pipeline out, or name another model")
-        if cls.needs_sound and not family.makes_sound:
+        if cls.needs_audio and not family.makes_audio:
             return cls._pipeline_error(f"is for families with sound, and {family.name} has none", hint="name another model")
         if cls.refines and (missing := family.missing_for(REFINING)):
             return cls._pipeline_error(f"needs {missing}", hint="ti2vid_one_stage works without")
@@ -103,7 +103,7 @@ class VideoRequest(BaseModel, frozen=True):
     @classmethod
     def check_family(cls, family: Family) -> None:
         """Raises InvalidRequestError for a family that does not have this pipeline."""
-        if (error := cls.family_fault(family)) is not None:
+        if (error := cls.family_error(family)) is not None:
             raise error
 
     @listing_loras_once()
@@ -118,8 +118,8 @@ class VideoRequest(BaseModel, frozen=True):
 
     def lengths(self, family: Family) -> range:
         """The numbers of frames that a video of this frame rate can have."""
-        least, most = family.limits.min_frames, min(family.limits.max_frames, int(family.limits.max_seconds * self.frame_rate + 1e-6))
-        return range(least, max(most, least) + 1, family.grid.time)
+        minimum, maximum = family.limits.min_frames, min(family.limits.max_frames, int(family.limits.max_seconds * self.frame_rate + 1e-6))
+        return range(minimum, max(maximum, minimum) + 1, family.grid.time)
 
     def sides(self, family: Family) -> range:
         """The heights and widths that this pipeline can make."""
@@ -133,7 +133,7 @@ class VideoRequest(BaseModel, frozen=True):
             return Sizes([own.width], [own.height], own.width * own.height)
         sides = self.sides(family)
         largest = family.largest_size or (sides[-1], sides[-1])
-        widths, heights = ([side for side in sides if side <= most] for most in largest)
+        widths, heights = ([side for side in sides if side <= maximum] for maximum in largest)
         return Sizes(widths, heights, family.limits.max_pixels)
 
     def framed_media(self) -> MediaByField:
@@ -150,7 +150,7 @@ class VideoRequest(BaseModel, frozen=True):
             return None
         return self.sizes(family).shaped(medium.aspect, area=usual.width * usual.height)
 
-    def timed_media(self) -> dict[str, Footage | Sound]:
+    def timed_media(self) -> dict[str, Footage | InputAudio]:
         """Return the media that are read only as far as the video lasts."""
         return {}
 
@@ -164,13 +164,13 @@ class VideoRequest(BaseModel, frozen=True):
         What is beyond its limits stays as it is, except for OpenAI's sizes.
         `frames` is the exact length where `num_frames` is rounded.
         """
-        lengths, (fewest, most) = self.lengths(family), self.given_frames(family)
+        lengths, (fewest, maximum) = self.lengths(family), self.given_frames(family)
         fields: dict[str, int] = {}
         if 0 < self.num_frames < lengths.stop and self.num_frames not in lengths:
             fields["num_frames"] = nearest(
-                self.num_frames if frames is None else frames, [length for length in lengths if fewest <= length <= most] or lengths
+                self.num_frames if frames is None else frames, [length for length in lengths if fewest <= length <= maximum] or lengths
             )
-        if self.has_pictures:
+        if self.has_images:
             fields["width"], fields["height"] = self._fitted_size(family)
         return self.model_copy(update=fields)
 
@@ -259,6 +259,6 @@ def warn_of_untrained_levels(sigmas: Sequence[float] | None, *, trained: Sequenc
 
 def check_steps(steps: int, *, family: Family, field: str = "num_inference_steps") -> None:
     """Raises InvalidRequestError for more steps than the family takes, or fewer."""
-    if not (least := family.limits.min_steps) <= steps <= family.limits.max_steps:
-        allowed = least if least == family.limits.max_steps else f"{least} to {family.limits.max_steps}"
+    if not (minimum := family.limits.min_steps) <= steps <= family.limits.max_steps:
+        allowed = minimum if minimum == family.limits.max_steps else f"{minimum} to {family.limits.max_steps}"
         raise InvalidRequestError(f"{field} must be {allowed} steps, got {steps}", field=field)

@@ -14,10 +14,10 @@ from functools import partial
 
 from aiprod_components.errors import OverloadedError
 
-MOST_TURNS = 16  # enough to keep an ingress busy, and few enough that it answers soon
-MOST_TURNS_OF_TENANT = 8
-MOST_WAITING = 3000  # of one tenant
-MOST_WAITING_BYTES = 2 * 10**9  # of one tenant
+MAX_TURNS = 16  # enough to keep an ingress busy, and few enough that it answers soon
+MAX_TURNS_OF_TENANT = 8
+MAX_WAITING = 3000  # of one tenant
+MAX_WAITING_BYTES = 2 * 10**9  # of one tenant
 TURN_SECONDS = 1.0  # after which a request is taken to wait for something else than the ingress's CPU
 # A request that is known to wait, as for its video, keeps its turn twice as long as quick answers take now, within these seconds.
 SHORTEST_WAITING_TURN, LONGEST_WAITING_TURN = 0.03, 0.25
@@ -63,7 +63,7 @@ class _Backlog:
         """Return how many requests may wait."""
         while self.admitted and self.admitted[0] < now - KEPT_SECONDS:
             self.admitted.popleft()
-        return max(len(self.admitted), MOST_TURNS) if self.is_flood else MOST_WAITING
+        return max(len(self.admitted), MAX_TURNS) if self.is_flood else MAX_WAITING
 
 
 class Turn:
@@ -122,7 +122,7 @@ class Admission:
 
     @contextmanager
     def _holding(self, tenant: str, nbytes: int) -> Iterator[None]:
-        if self._waiting_bytes[tenant] + nbytes > MOST_WAITING_BYTES:
+        if self._waiting_bytes[tenant] + nbytes > MAX_WAITING_BYTES:
             raise OverloadedError(REFUSAL)
         self._waiting_bytes[tenant] += nbytes
         try:
@@ -174,7 +174,7 @@ class Admission:
             self._backlogs[tenant] = backlog
 
     def _may_enter(self, tenant: str) -> bool:
-        return self._inside.get(tenant, 0) < MOST_TURNS_OF_TENANT and sum(self._inside.values()) < MOST_TURNS
+        return self._inside.get(tenant, 0) < MAX_TURNS_OF_TENANT and sum(self._inside.values()) < MAX_TURNS
 
     def _count(self, tenant: str, change: int) -> None:
         if inside := self._inside.pop(tenant, 0) + change:

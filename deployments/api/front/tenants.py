@@ -17,7 +17,7 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-MOST_KEYS = 100_000
+MAX_KEYS = 100_000
 LONGEST_KEY = 100
 KEYS_AT_ONCE = 500
 FRESH_SECONDS = 60.0  # after which a key is looked up again, since it may have been revoked
@@ -80,7 +80,7 @@ class Tenants:
             self._found.pop(_hash(key), None)
             if tenant is not None:
                 self._found[_hash(key)] = _Found(tenant, time.monotonic())
-        while len(self._found) > MOST_KEYS:
+        while len(self._found) > MAX_KEYS:
             del self._found[next(iter(self._found))]
 
 

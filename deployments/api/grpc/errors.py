@@ -14,7 +14,7 @@ from deployments.api.proto.aiprod.v1.video_pb2 import Refusal
 from deployments.service.problems import Problem
 
 # Characters of a status message. The trailers have it twice, once in Base64, and clients take 8 KiB of them.
-MOST_DETAILS = 2700
+MAX_DETAILS = 2700
 STATUS_TRAILER = "grpc-status-details-bin"
 ERROR_DOMAIN = "aiprod"
 LONGEST_NAME = 80  # of a field, and of a request's id
@@ -62,7 +62,7 @@ def details_of(problem: Problem, *, request_id: str | None) -> str:
     }
     given = {name: value for name, value in headers.items() if value is not None}
     text = json.dumps({**problem.document(), **given})
-    if len(text) + 2 * text.count("%") <= MOST_DETAILS:  # a % takes three characters on the wire
+    if len(text) + 2 * text.count("%") <= MAX_DETAILS:  # a % takes three characters on the wire
         return text
     half = problem.message[: len(problem.message) // 2]
     shorter = replace(problem, message=f"{half}…", param=_shorten(problem.param), hint=None, suggestion=None)
@@ -93,7 +93,7 @@ def refusal_of(problem: Problem) -> Refusal:
     return Refusal(
         status=problem.status,
         code=problem.code,
-        message=problem.message[:MOST_DETAILS],
+        message=problem.message[:MAX_DETAILS],
         param=_shorten(problem.param),
         retry_after=problem.retry_after,
     )

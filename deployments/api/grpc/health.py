@@ -14,7 +14,7 @@ HEALTH_RPCS = health_pb2.DESCRIPTOR.services_by_name["Health"].methods
 POLL_SECONDS = 1.0
 # An endless call would keep its replica from draining. The protocol lets clients call again.
 POLLS_PER_WATCH = 60
-MOST_WATCHES = 32  # they need no key, and each takes one of the ingress's concurrent requests
+MAX_WATCHES = 32  # they need no key, and each takes one of the ingress's concurrent requests
 
 
 class HealthService:
@@ -33,8 +33,8 @@ class HealthService:
         return answer
 
     async def watch(self, request: HealthCheckRequest, context: RayServegRPCContext) -> AsyncGenerator[HealthCheckResponse, None]:
-        if self._watches >= MOST_WATCHES:
-            raise RateLimitedError(f"{MOST_WATCHES} clients watch the health already; call Check")
+        if self._watches >= MAX_WATCHES:
+            raise RateLimitedError(f"{MAX_WATCHES} clients watch the health already; call Check")
         self._watches += 1
         try:
             last = None

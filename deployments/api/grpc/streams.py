@@ -16,7 +16,7 @@ from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.api.proto.messages import video_message
 from deployments.api.request_metrics import count_streamed
 from deployments.failures import Failure, failure_of
-from deployments.service.follower import MOST_IN_FLIGHT, Followed, count_results
+from deployments.service.follower import MAX_IN_FLIGHT, Followed, count_results
 from deployments.service.problems import problem_of
 
 FIRST_PAUSE = 0.1  # seconds before a request that met a limit is tried again; each further pause is twice as long
@@ -104,12 +104,12 @@ async def _wait_for_either(event: asyncio.Event, task: asyncio.Task[Any] | None)
 
 
 def _check_window(*, results: int, read: int, sent: int) -> None:
-    """Raises InvalidRequestError if the client has asked for more than MOST_IN_FLIGHT results that it has not read."""
+    """Raises InvalidRequestError if the client has asked for more than MAX_IN_FLIGHT results that it has not read."""
     if not 0 <= read <= sent:
         raise errors.InvalidRequestError(f"results_read must be 0 to {sent}, the results of this stream, got {read}", field="results_read")
-    if results - read > MOST_IN_FLIGHT:
+    if results - read > MAX_IN_FLIGHT:
         raise errors.InvalidRequestError(
-            f"a stream may have {MOST_IN_FLIGHT} videos in flight, got {results} with results_read {read}; "
+            f"a stream may have {MAX_IN_FLIGHT} videos in flight, got {results} with results_read {read}; "
             "read results before you send more, and say in results_read how many",
             field="results_read",
         )

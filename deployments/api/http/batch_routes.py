@@ -15,12 +15,12 @@ from deployments.api.http.bodies import read_body, time_limited
 from deployments.api.http.documents import BINARY, JSON, OF_BODIES, answers, ref, takes
 from deployments.api.http.downloads import ContentResponse
 from deployments.api.http.routing import Authorized, Route
-from deployments.jobs.files import MOST_FILES
+from deployments.jobs.files import MAX_FILES
 from deployments.service.auth import READ, WRITE
-from deployments.service.batch_input import MOST_BYTES, MOST_LINES
+from deployments.service.batch_input import MAX_LINES, MOST_BYTES
 from deployments.service.batches import BYTES, JSON_LINES, BatchService
 from deployments.service.idempotency import LONGEST_KEY
-from deployments.service.pages import MOST_LISTED, USUAL_LIMIT
+from deployments.service.pages import MAX_LISTED, USUAL_LIMIT
 from deployments.service.parsing.body import parse_form
 from deployments.service.temporary_space import temporary_space
 from deployments.service.upload_budget import CountBytes
@@ -84,7 +84,7 @@ class BatchRoutes:
         self,
         caller: Authorized,
         after: After = None,
-        limit: Annotated[int, Query(ge=1, le=MOST_FILES, description="Files per page.")] = MOST_FILES,
+        limit: Annotated[int, Query(ge=1, le=MAX_FILES, description="Files per page.")] = MAX_FILES,
         order: Annotated[Literal["asc", "desc"], Query(description="Sort order, by creation time.")] = "desc",
         purpose: Annotated[str | None, Query(description="Return only those of this purpose.")] = None,
     ) -> Response:
@@ -113,7 +113,7 @@ class BatchRoutes:
         self,
         caller: Authorized,
         after: After = None,
-        limit: Annotated[int, Query(ge=1, le=MOST_LISTED, description="Per page.")] = USUAL_LIMIT,
+        limit: Annotated[int, Query(ge=1, le=MAX_LISTED, description="Per page.")] = USUAL_LIMIT,
     ) -> Response:
         """List your batches, the newest first."""
         return JSONResponse(await self._service.list(caller=caller, after=after, limit=limit))
@@ -130,7 +130,7 @@ class BatchRoutes:
         self,
         caller: Authorized,
         batch_id: BatchId,
-        after: Annotated[int, Query(ge=0, le=MOST_LINES, description="How many results you have already.")] = 0,
+        after: Annotated[int, Query(ge=0, le=MAX_LINES, description="How many results you have already.")] = 0,
     ) -> Response:
         """Get the next 100 results of a batch that runs. Once it has ended, this is empty, and its files have all. Not in OpenAI's API."""
         return JSONResponse(await self._service.results(batch_id, caller=caller, after=after))

@@ -35,8 +35,8 @@ async def read_body(request: Request, *, may_be_empty: bool = False, count: Coun
     if charset not in ("utf-8", "us-ascii"):
         raise HTTPException(415, f"the body must be in UTF-8, got {charset!r}")
     is_multipart = kind == "multipart/form-data"
-    most = MAX_WITH_FILES if is_multipart and count is not None else MAX_BYTES
-    bounded = Request(request.scope, _bounded(time_limited(request.receive), most=most, count=count))
+    maximum = MAX_WITH_FILES if is_multipart and count is not None else MAX_BYTES
+    bounded = Request(request.scope, _bounded(time_limited(request.receive), most=maximum, count=count))
     if is_multipart:
         return parse_form(await _multipart_items(bounded))
     data = await bounded.body()

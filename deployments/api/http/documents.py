@@ -8,14 +8,14 @@ from fastapi.openapi.utils import get_openapi
 from pydantic import BaseModel, Field, TypeAdapter
 from typing_extensions import TypedDict
 
-from aiprod_components.values import SOUND_TYPES
+from aiprod_components.values import AUDIO_TYPES
 from deployments.jobs.analytics import Analytics
 from deployments.service.documents.batches import Batch, BatchFields, BatchResults, DeletedFile, File, FileForm
 from deployments.service.documents.catalogue import ModelInfo, ModelList, VideoPlan
 from deployments.service.documents.images import Images
 from deployments.service.documents.operator import BulkFields, BulkResult, OperatorAct, OperatorJob, OperatorStatus
 from deployments.service.documents.videos import DeletedVideo, OpenRouterVideo, Video
-from deployments.service.follower import LONGEST_ID, MOST_IN_FLIGHT, EndedVideos
+from deployments.service.follower import LONGEST_ID, MAX_IN_FLIGHT, EndedVideos
 from deployments.service.links import LinkedVideo, LinkFields, VideoLinks
 from deployments.service.names import Names
 from deployments.service.pages import Page
@@ -34,7 +34,7 @@ PROBLEM = "application/problem+json"
 REF = "#/components/schemas/"
 TEXT = {"type": "string", "minLength": 1}
 BINARY = {"type": "string", "format": "binary"}
-FILE_TYPES = ("video/mp4", "image/png", "image/webp", "image/jpeg", *SOUND_TYPES.values())
+FILE_TYPES = ("video/mp4", "image/png", "image/webp", "image/jpeg", *AUDIO_TYPES.values())
 FILES = dict.fromkeys(FILE_TYPES, BINARY)
 
 
@@ -42,7 +42,7 @@ class VideoIds(BaseModel, extra="forbid"):
     """The video jobs to wait for."""
 
     ids: list[Annotated[str, Field(max_length=LONGEST_ID)]] = Field(
-        min_length=1, max_length=MOST_IN_FLIGHT, description=f"1 to {MOST_IN_FLIGHT} ids."
+        min_length=1, max_length=MAX_IN_FLIGHT, description=f"1 to {MAX_IN_FLIGHT} ids."
     )
 
 

@@ -29,11 +29,11 @@ CODES = {
     415: "unsupported_media_type",
 }
 LORAS = "each request names its own LoRAs in `loras`, and GET /v1/models lists them"
-PICTURES = "no served model changes a given picture; POST /v1/images/generations makes new ones"
+IMAGES = "no served model changes a given picture; POST /v1/images/generations makes new ones"
 # Routes of OpenAI, SGLang and vLLM-Omni that this server lacks -> the way out.
 UNSUPPORTED = {
-    "/v1/images/edits": PICTURES,
-    "/v1/images/variations": PICTURES,
+    "/v1/images/edits": IMAGES,
+    "/v1/images/variations": IMAGES,
     "/v1/chat/completions": "ask POST /v1/images/generations or POST /v1/videos",
     "/models": "ask GET /v1/models",
     "/model_info": "ask GET /v1/model_info",

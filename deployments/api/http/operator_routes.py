@@ -16,7 +16,7 @@ from deployments.jobs.audit_log import Action
 from deployments.service.auth import OPERATOR
 from deployments.service.documents.operator import BulkFields, ListFields
 from deployments.service.operator import OperatorService
-from deployments.service.pages import MOST_LISTED, USUAL_LIMIT
+from deployments.service.pages import MAX_LISTED, USUAL_LIMIT
 from deployments.service.parsing.body import Body
 
 ROOT = "/v1/operator"
@@ -101,7 +101,7 @@ class OperatorRoutes:
     async def list_acts(
         self,
         after: Annotated[str | None, Query(description="The previous page's `last_id`.")] = None,
-        limit: Annotated[int, Query(ge=1, le=MOST_LISTED, description="Per page.")] = USUAL_LIMIT,
+        limit: Annotated[int, Query(ge=1, le=MAX_LISTED, description="Per page.")] = USUAL_LIMIT,
         action: Annotated[Action | None, Query(description="Return only such acts.")] = None,
         reads: Annotated[bool, Query(description="Return the acts `list` and `show` too.")] = True,
     ) -> Response:

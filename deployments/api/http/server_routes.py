@@ -12,7 +12,7 @@ from aiprod_components.errors import InvalidRequestError
 from deployments.api.http.documents import ANALYTICS, JSON, answers, ref
 from deployments.api.http.routing import Authorized, Route, VideoId
 from deployments.api.metrics_page import CONTENT_TYPE_LATEST
-from deployments.config.settings import MOST_DAYS
+from deployments.config.settings import MAX_DAYS
 from deployments.jobs.analytics import EPOCH
 from deployments.service.auth import METRICS, READ
 from deployments.service.reports.live_graph import Graph, TenantGraph
@@ -88,7 +88,7 @@ class ServerRoutes:
         self,
         caller: Authorized,
         request: Request,
-        days: Annotated[int, Query(ge=1, le=MOST_DAYS, description="Days to look back, the last one included.")] = USUAL_DAYS,
+        days: Annotated[int, Query(ge=1, le=MAX_DAYS, description="Days to look back, the last one included.")] = USUAL_DAYS,
         since: Annotated[date | None, Query(description="The first day (UTC), in place of `days`.")] = None,
         until: Annotated[date | None, Query(description="The last day (UTC); today if absent.")] = None,
     ) -> Response:
@@ -126,8 +126,8 @@ def _count_days(days: int | None, since: date | None, until: date | None) -> int
         message = f"days ({days}) and since ({since}) both set the first day; leave one out"
         raise InvalidRequestError(message, field="days")
     length = (until - since).days + 1
-    if not 1 <= length <= MOST_DAYS:
-        message = f"since must be one of the {MOST_DAYS} days up to {until}, got {since}"
+    if not 1 <= length <= MAX_DAYS:
+        message = f"since must be one of the {MAX_DAYS} days up to {until}, got {since}"
         raise InvalidRequestError(message, field="since")
     return length
 

@@ -64,5 +64,5 @@ def _format_event(event: Event | None, *, is_linked: bool) -> bytes:
 def _as_json(event: Event, *, is_linked: bool) -> str:
     if isinstance(event, VideoEvent):
         return json.dumps(linked_video(event.data) if is_linked else event.data, ensure_ascii=False)
-    picture = base64.b64encode(event.data).decode()
-    return json.dumps({"image": f"data:{event.media_type};base64,{picture}"})
+    image = base64.b64encode(event.data).decode()
+    return json.dumps({"image": f"data:{event.media_type};base64,{image}"})

@@ -18,7 +18,7 @@ FILE_HEADERS = {
     "x-inference-time-s": "Seconds that the whole request took.",
     "x-stage-durations": "Seconds of work by stage, as a JSON object.",
 }
-MOST_WARNINGS = 2000  # characters: proxies refuse an answer whose headers exceed some kilobytes
+MAX_WARNINGS = 2000  # characters: proxies refuse an answer whose headers exceed some kilobytes
 
 
 def video_headers(video: Video, *, seconds: float) -> dict[str, str]:
@@ -40,8 +40,8 @@ def video_headers(video: Video, *, seconds: float) -> dict[str, str]:
 def _as_header(texts: Sequence[str]) -> str:
     """Return texts as JSON, whose escapes are ASCII; the longest are cut until it fits."""
     header = json.dumps(texts)
-    length = MOST_WARNINGS
-    while len(header) > MOST_WARNINGS and length:
+    length = MAX_WARNINGS
+    while len(header) > MAX_WARNINGS and length:
         length //= 2
         header = json.dumps([text if len(text) <= length else f"{text[:length]}…" for text in texts])
     return header

@@ -19,13 +19,13 @@ from deployments.jobs.records import COMPLETED, FAILED
 from deployments.service.auth import READ, WRITE, Caller
 from deployments.service.documents.videos import Status, Video, cancelled_as_failed, video_object
 from deployments.service.filters import Name
-from deployments.service.pages import MOST_LISTED, USUAL_LIMIT
+from deployments.service.pages import MAX_LISTED, USUAL_LIMIT
 from deployments.service.problems import Problem
 from deployments.service.sync_requests import created_for_waiting
 from deployments.service.videos import Created, VideoService
 from deployments.storage.file_names import describe_name
 
-MOST_WAIT = 300.0  # seconds that a GET may wait
+MAX_WAIT = 300.0  # seconds that a GET may wait
 NO_CHARACTERS = Problem(404, "characters are not supported; describe them in the prompt, or use a LoRA", code="not_supported")
 
 
@@ -118,7 +118,7 @@ class VideoRoutes:
         self,
         caller: Authorized,
         after: Annotated[str | None, Query(description="Return the videos after this id: the previous page's `last_id`.")] = None,
-        limit: Annotated[int, Query(ge=1, le=MOST_LISTED, description="Videos per page.")] = USUAL_LIMIT,
+        limit: Annotated[int, Query(ge=1, le=MAX_LISTED, description="Videos per page.")] = USUAL_LIMIT,
         order: Annotated[Literal["asc", "desc"], Query(description="Sort order, by creation time.")] = "desc",
         status: Annotated[Status | None, Query(description="Return only videos with this status.")] = None,
         model: Annotated[Name | None, Query(description="Return only videos of this model.")] = None,
@@ -130,7 +130,7 @@ class VideoRoutes:
         self,
         caller: Authorized,
         video_id: VideoId,
-        wait: Annotated[float, Query(ge=0, le=MOST_WAIT, description="Answer when the job has ended, or after so many seconds.")] = 0,
+        wait: Annotated[float, Query(ge=0, le=MAX_WAIT, description="Answer when the job has ended, or after so many seconds.")] = 0,
     ) -> Response:
         """Get a video job's status. Failed jobs answer 200 with `error` set.
 
@@ -149,7 +149,7 @@ class VideoRoutes:
         self,
         request: Request,
         caller: Authorized,
-        wait: Annotated[float, Query(ge=0, le=MOST_WAIT, description="Answer when a job has ended, or after so many seconds.")] = 0,
+        wait: Annotated[float, Query(ge=0, le=MAX_WAIT, description="Answer when a job has ended, or after so many seconds.")] = 0,
     ) -> Response:
         """Get those of many video jobs that have ended. Ask again with the other ids, and with new ones."""
         ids = read_ids(await read_body(request))

@@ -35,8 +35,8 @@ POSTGRESQL_OUTAGES = (
 POSTGRESQL_REFUSALS = re.compile(r"FATAL|no password|pg_hba\.conf|invalid |certificate|does not support SSL")
 POSTGRESQL_NOT_YET = re.compile(r"the database system is|too many|connection slots|no more connections|terminating connection")
 SQLITE_LOCKS = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE_PROTOCOL)
-SQLITE_DISK_FAULTS = (sqlite3.SQLITE_IOERR, sqlite3.SQLITE_CANTOPEN)
-SQLITE_OUTAGES = (*SQLITE_LOCKS, *SQLITE_DISK_FAULTS, sqlite3.SQLITE_READONLY)
+SQLITE_DISK_ERRORS = (sqlite3.SQLITE_IOERR, sqlite3.SQLITE_CANTOPEN)
+SQLITE_OUTAGES = (*SQLITE_LOCKS, *SQLITE_DISK_ERRORS, sqlite3.SQLITE_READONLY)
 POSTGRESQL_MISSING = ("42P01", "42703")  # a table; a column
 SQLITE_MISSING = re.compile("no such (table|column)")
 POSTGRESQL_DROPPED = re.compile(r'database ".*" does not exist')
@@ -48,7 +48,7 @@ def is_full(error: DBAPIError, space: SqliteSpace | None) -> bool:
     if space is None:
         return getattr(error.orig, "sqlstate", None) == POSTGRESQL_FULL
     code = sqlite_code(error.orig)
-    return code == sqlite3.SQLITE_FULL or (code in SQLITE_DISK_FAULTS and space.is_full())
+    return code == sqlite3.SQLITE_FULL or (code in SQLITE_DISK_ERRORS and space.is_full())
 
 
 def is_outage(error: DBAPIError) -> bool:

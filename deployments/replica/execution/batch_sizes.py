@@ -5,7 +5,7 @@ from collections import Counter, deque
 from collections.abc import Hashable
 
 GAIN = 1.1  # how many times the requests' steps a second a larger batch must bring
-MOST_KINDS = 1000
+MAX_KINDS = 1000
 SAMPLES = 4  # the last steps of a size, of which the shortest counts: others may have shared the processor or the card
 AGAIN = 16  # steps, of which one tries the size that did not pay
 LIMIT_SECONDS = 300.0  # for which a batch stays smaller: another stage on the card may have needed the memory for a moment
@@ -22,7 +22,7 @@ class StepTimes:
         return min(self._steps.get(kind, ()), default=0.0)
 
     def note(self, kind: Hashable, seconds: float) -> None:
-        if len(self._steps) >= MOST_KINDS:
+        if len(self._steps) >= MAX_KINDS:
             self._steps.clear()
         if kind in self._steps:
             self._steps[kind].append(seconds)
@@ -31,13 +31,13 @@ class StepTimes:
 
 
 class BatchSizes:
-    """Learns from what steps take by the device's clock (`Card.clock`).
+    """Learns from what steps take by the device's clock (`GPU.clock`).
 
     Small videos leave a GPU idle, and on a CPU spend their time between operations; large ones would only wait for each other.
     """
 
-    def __init__(self, most: int = 1) -> None:
-        self.most = most
+    def __init__(self, maximum: int = 1) -> None:
+        self.most = maximum
         self._steps = StepTimes()  # by kind and size
         self._refusals = Counter[Hashable]()
         self._limits: dict[Hashable, tuple[int, float]] = {}  # the largest size, and until when
@@ -59,7 +59,7 @@ class BatchSizes:
         return best
 
     def note(self, kind: Hashable, size: int, seconds: float) -> None:
-        if len(self._refusals) >= MOST_KINDS:
+        if len(self._refusals) >= MAX_KINDS:
             self._refusals.clear()
         self._steps.note((kind, size), seconds)
 

@@ -40,7 +40,7 @@ from deployments.storage.artifacts import note_key
 from deployments.telemetry.span_names import FETCH, FINISH, PREPARE, PUBLISH, RUN
 from deployments.telemetry.step_spans import StepSpans
 
-MOST_WAITING = 64  # calls of a stage that waits for other servers
+MAX_WAITING = 64  # calls of a stage that waits for other servers
 
 T = TypeVar("T")
 Inputs = Mapping[str, Sealed | KeptStep]
@@ -57,7 +57,7 @@ class Resources:
     presets: Mapping[SwappableStage, PresetPrompts]
     count: Callable[[], None]
     cache: StepCache = field(default_factory=StepCache)
-    waiting: ThreadPoolExecutor = field(default_factory=partial(ThreadPoolExecutor, MOST_WAITING, "waiting"))
+    waiting: ThreadPoolExecutor = field(default_factory=partial(ThreadPoolExecutor, MAX_WAITING, "waiting"))
 
 
 class CallRun:

@@ -16,7 +16,7 @@ from deployments.scheduling.job_priority import JobClass, Standing
 
 SMALL_BYTES = 2_000_000
 LIGHT_SHARE = 1 / 16  # of `host_bytes`: a call up to this size does not wait behind larger ones
-MOST_THREADS = 64  # that prepare, fetch and store; they start when they are needed
+MAX_THREADS = 64  # that prepare, fetch and store; they start when they are needed
 # An encoder fills every core just when the card's thread must launch the next frames.
 NICENESS = 10
 
@@ -26,20 +26,20 @@ class Host:
 
     def __init__(self, *, is_cpu: bool) -> None:
         niceness = 0 if is_cpu else NICENESS
-        self.threads = HostThreads("host", MOST_THREADS, niceness=niceness)
+        self.threads = HostThreads("host", MAX_THREADS, niceness=niceness)
         self.finishers = Finishers(niceness=niceness)
         self._is_cpu = is_cpu
-        self._most_bytes = HOST_BYTES
+        self._max_bytes = HOST_BYTES
         # Apart, so that a long upload holds up neither another stage nor a photo, and a batch's call,
         # which may wait for the device for hours, no interactive one.
-        self._gates = defaultdict[tuple[str, JobClass, bool], Gate](lambda: Gate(self._most_bytes))
+        self._gates = defaultdict[tuple[str, JobClass, bool], Gate](lambda: Gate(self._max_bytes))
 
-    def limit(self, most_bytes: int) -> None:
+    def limit(self, max_bytes: int) -> None:
         """Apply `host_bytes`. Call it in the event loop."""
-        self._most_bytes = most_bytes
-        self.finishers.most_bytes = most_bytes
+        self._max_bytes = max_bytes
+        self.finishers.max_bytes = max_bytes
         for gate in self._gates.values():
-            gate.resize(most_bytes)
+            gate.resize(max_bytes)
 
     def takes(self, nbytes: int) -> bool:
         """Return whether work on so many bytes goes to a host thread. On a CPU, that would only slow down small work."""
@@ -47,9 +47,9 @@ class Host:
 
     async def reserve(self, nbytes: int, *, place: str, standing: Standing) -> Callable[[], None]:
         """Wait until a call may be prepared, in the order of the policy. Return the function that frees its memory."""
-        is_light = nbytes <= LIGHT_SHARE * self._most_bytes
+        is_light = nbytes <= LIGHT_SHARE * self._max_bytes
         gate = self._gates[place, standing.job_class, is_light]
-        size = max(nbytes, self._most_bytes // HOST_CALLS)
+        size = max(nbytes, self._max_bytes // HOST_CALLS)
         await gate.enter(standing, cost=nbytes, size=size)
         return partial(gate.leave, size)
 

@@ -34,10 +34,10 @@ class _Backlog:
 
 
 class Finishers:
-    """Finishes the answers of one thread that computes. At most `most_bytes` of their pieces wait."""
+    """Finishes the answers of one thread that computes. At most `max_bytes` of their pieces wait."""
 
     def __init__(self, *, niceness: int = 0) -> None:
-        self.most_bytes = HOST_BYTES
+        self.max_bytes = HOST_BYTES
         self.threads = HostThreads("finish", HOST_CALLS, niceness=niceness)
         self._held_bytes = 0
         self._receiving: Future[Any] | None = None  # the answer whose pieces are being computed
@@ -46,7 +46,7 @@ class Finishers:
     @property
     def is_behind(self) -> bool:
         """Whether another call would probably have to wait for room."""
-        return self._held_bytes > self.most_bytes / 2
+        return self._held_bytes > self.max_bytes / 2
 
     @property
     def is_newest_hung(self) -> bool:
@@ -94,7 +94,7 @@ class Finishers:
         """Add a piece, unless nobody wants it. False: there is no room yet."""
 
         def has_room() -> bool:
-            return not self._held_bytes or self._held_bytes + piece.nbytes <= self.most_bytes
+            return not self._held_bytes or self._held_bytes + piece.nbytes <= self.max_bytes
 
         with self._changed:
             if not self._changed.wait_for(lambda: backlog.is_dropped or has_room(), LOOK_SECONDS):

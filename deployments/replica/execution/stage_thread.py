@@ -29,7 +29,7 @@ from deployments.replica.execution.task import Turn
 from deployments.replica.execution.task_order import TurnOrder
 from deployments.replica.execution.watchdog import Watchdog
 from deployments.replica.gpu.lost_device import describe_loss, is_device_lost
-from deployments.replica.gpu.residency import Card
+from deployments.replica.gpu.residency import GPU
 from deployments.replica.gpu.step_memory import StepMemory
 from deployments.replica.health import Health
 from deployments.telemetry.logs import logger
@@ -51,7 +51,7 @@ class _Task:
 class StageThread:
     """Runs a replica's networks in one thread: each thread would start its own OpenMP pool, and these would compete for the cores."""
 
-    def __init__(self, name: str, card: Card | None = None, *, ranks: int = 1) -> None:
+    def __init__(self, name: str, gpu: GPU | None = None, *, ranks: int = 1) -> None:
         self._pool = ThreadPoolExecutor(max_workers=1, thread_name_prefix=name)
         self._lock = threading.Lock()
         self._arrived = deque[Turn | _Task]()
@@ -59,17 +59,17 @@ class StageThread:
         self._stepped: list[Turn] = []
         self._is_working = False
         self._woken = threading.Event()  # by an arrival, or the end of a subgroup's step
-        self._card = card or Card(torch.device("cpu"))
-        self._memory = StepMemory(self._card)
+        self._gpu = gpu or GPU(torch.device("cpu"))
+        self._memory = StepMemory(self._gpu)
         self._cores = CoreShare()
         self._computing: list[Turn] = []
         self._task: _Task | None = None  # that is running
         self._refusal: str | None = None
         self.sizes = BatchSizes()
-        self.order = TurnOrder(self._card)
-        self.subgroups = SubgroupTurns(self._card, self.order, count=ranks, wake=self._woken.set)
-        self.watchdog = Watchdog(self._card)
-        self.host = Host(is_cpu=self._card.is_cpu)
+        self.order = TurnOrder(self._gpu)
+        self.subgroups = SubgroupTurns(self._gpu, self.order, count=ranks, wake=self._woken.set)
+        self.watchdog = Watchdog(self._gpu)
+        self.host = Host(is_cpu=self._gpu.is_cpu)
         self.health = Health(name, look_for_hang=self.look_for_hang, refuse_work=self._refuse_all)
 
     def submit(self, function: Callable[..., T], *arguments: Any) -> Future[T]:
@@ -141,7 +141,7 @@ class StageThread:
                 self._go_on()
                 self._drop_answered()
                 if not self._stepped and not self._arrived and self._refusal is None:
-                    self._card.rest()
+                    self._gpu.rest()
             except Exception as error:  # else these calls would wait for ever, and all that follow
                 failed = [turn for turn in self._stepped if not turn.answer.done()] or list(filter(self._take, self._waiting_calls()))
                 log.exception("%d calls of a stage fail", len(failed))
@@ -206,7 +206,7 @@ class StageThread:
             return turns
         first_class = min(turn.standing.job_class for turn in turns)
         others = [turn for turn in turns if turn.host is None and turn.standing.job_class == first_class]
-        return [turn for turn in others if self._card.is_ready(turn.place)] or turns
+        return [turn for turn in others if self._gpu.is_ready(turn.place)] or turns
 
     def _run_between_steps(self) -> None:
         with self._lock:
@@ -255,7 +255,7 @@ class StageThread:
                 other.park()
         with self._working_for([turn]):
             # A card that is full drops its LoRAs, which a subgroup's step may be using.
-            turn.begin(None if self.subgroups.uses_first_rank else self._card, between=self._between_parts)
+            turn.begin(None if self.subgroups.uses_first_rank else self._gpu, between=self._between_parts)
 
     def _between_parts(self) -> None:
         self.watchdog.beat()
@@ -265,7 +265,7 @@ class StageThread:
         """Take a step for the first of these calls, together with others of its kind."""
         first = chosen[0]
         # Others join once the weights are there, and the memory that is free beside them is known.
-        alike = self._gather_alike(chosen) if self._card.is_ready(first.place) else [first]
+        alike = self._gather_alike(chosen) if self._gpu.is_ready(first.place) else [first]
         admitted = self._memory.admit(first.kind, [turn.state.rows for turn in alike])
         turns = alike[: self.sizes.choose(self._measured_as(first), admitted)]
         with self._working_for(turns):
@@ -292,7 +292,7 @@ class StageThread:
 
     def _measured_as(self, turn: Turn) -> Hashable:
         """Return what steps have in common whose times can be compared: on a CPU, more threads take more time for the same work."""
-        return turn.workload, self._cores.threads if self._card.is_cpu else 0
+        return turn.workload, self._cores.threads if self._gpu.is_cpu else 0
 
     def _advance(self, turns: list[Turn]) -> None:
         first = turns[0]
@@ -305,17 +305,17 @@ class StageThread:
 
         def step() -> tuple[list[Any], float, float]:
             started = time.perf_counter()
-            used = self._card.clock()
+            used = self._gpu.clock()
             with self._memory.measure(first.kind, rows=rows) if is_whole else nullcontext():
                 states = first.stage.step([turn.unpark() for turn in turns])
-            self._card.synchronize()  # else steps would count that have only been sent to the device
-            return states, time.perf_counter() - started, (self._card.clock() - used) / rows
+            self._gpu.synchronize()  # else steps would count that have only been sent to the device
+            return states, time.perf_counter() - started, (self._gpu.clock() - used) / rows
 
         made = None
         is_full = False
         try:
             # A batch takes the memory that is free, and moves no weights.
-            made = self._card.run(first.place, step, call=first.call, is_step=True) if len(turns) == 1 else step()
+            made = self._gpu.run(first.place, step, call=first.call, is_step=True) if len(turns) == 1 else step()
         except Exception as error:  # noqa: BLE001 - the others' requests go on
             if len(turns) == 1 or is_device_lost(error):
                 for turn in turns:
@@ -326,7 +326,7 @@ class StageThread:
         if made is None:  # outside of the `except`: until its end the error holds what the step had on the device
             if is_full:
                 self.sizes.limit(self._measured_as(first), len(turns) // 2)
-                self._card.recover()
+                self._gpu.recover()
             for turn in turns:  # their states are as before the step: only a faulty one fails
                 self._advance([turn])
             return
@@ -347,8 +347,8 @@ class StageThread:
         errors = [turn.answer.exception() for turn in answered]
         for error in filter(is_device_lost, errors):  # before another call meets it, and is blamed
             self.health.break_down(describe_loss(error))
-        if self.health.find_fault() is not None:
+        if self.health.find_error() is not None:
             return
         self.subgroups.release_answered()
         if any(map(is_out_of_memory, errors)) and not self.subgroups.uses_first_rank:
-            self._card.recover()
+            self._gpu.recover()

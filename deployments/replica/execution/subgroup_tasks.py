@@ -22,7 +22,7 @@ from deployments.replica.execution.batch_sizes import LIMIT_SECONDS
 from deployments.replica.execution.task import Turn
 from deployments.replica.execution.task_order import TurnOrder
 from deployments.replica.execution.watchdog import Watchdog
-from deployments.replica.gpu.residency import Card
+from deployments.replica.gpu.residency import GPU
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
@@ -58,13 +58,13 @@ class SubgroupTurns:
     `min_ranks` are the fewest that take a step.
     """
 
-    def __init__(self, card: Card, order: TurnOrder, *, count: int, wake: Callable[[], None]) -> None:
+    def __init__(self, gpu: GPU, order: TurnOrder, *, count: int, wake: Callable[[], None]) -> None:
         self.count = count
         self.min_ranks = count
-        self._card = card
+        self._gpu = gpu
         self._order = order
         self._wake = wake
-        self._threads = [_RankThread(Watchdog(card)) for _ in range(count)]
+        self._threads = [_RankThread(Watchdog(gpu)) for _ in range(count)]
         self._steps: dict[Turn, Future[Timed | None]] = {}
         self._held: dict[Turn, _Held] = {}
         self._too_few: dict[Hashable, _Lack] = {}  # by workload
@@ -150,7 +150,7 @@ class SubgroupTurns:
         finally:
             watchdog.rest()
         if 0 in ranks:  # outside of the `except`: until its end the error holds what the step had on the device
-            self._card.recover()
+            self._gpu.recover()
         return None
 
     def _book(self, turn: Turn, timed: Timed | None) -> None:

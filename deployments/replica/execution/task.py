@@ -36,7 +36,7 @@ from aiprod_components.tensors import TensorTree
 from deployments.messages.threads import refuse
 from deployments.replica.execution.host import Host
 from deployments.replica.execution.host_threads import is_host_thread, note_advance
-from deployments.replica.gpu.residency import Card
+from deployments.replica.gpu.residency import GPU
 from deployments.replica.progress import CallProgress
 from deployments.replica.sampler_checkpoints import KeptState
 from deployments.scheduling.job_priority import Standing
@@ -152,14 +152,14 @@ class Turn:
     def _known_answer(self) -> Any:
         return self.call.answer() if isinstance(self.call, DenoiseAgain) else None
 
-    def begin(self, card: Card | None = None, *, between: Callable[[], None] = lambda: None) -> None:
+    def begin(self, gpu: GPU | None = None, *, between: Callable[[], None] = lambda: None) -> None:
         """Start the call of a stepped stage, and answer that of any other, with `between` after each of its parts.
 
         The card makes room for the stage first.
         """
-        self._work(partial(self._start, card, _Pausing(self.progress, between)))
+        self._work(partial(self._start, gpu, _Pausing(self.progress, between)))
 
-    def _start(self, card: Card | None, progress: _Pausing) -> Any:
+    def _start(self, gpu: GPU | None, progress: _Pausing) -> Any:
         self.progress.check()
         if self._must_leave:
             raise NotReadyError(GAVE_WAY)
@@ -167,16 +167,16 @@ class Turn:
         if (known := self._known_answer()) is not None:
             return known
         try:
-            return self._compute(progress) if card is None else self._compute_on(card, progress)
+            return self._compute(progress) if gpu is None else self._compute_on(gpu, progress)
         finally:
             self.on_begun()
 
-    def _compute_on(self, card: Card, progress: _Pausing) -> Any:
-        moving = card.moving_seconds
+    def _compute_on(self, gpu: GPU, progress: _Pausing) -> Any:
+        moving = gpu.moving_seconds
         try:
-            return card.run(self.place, partial(self._compute, progress), call=self.call)
+            return gpu.run(self.place, partial(self._compute, progress), call=self.call)
         finally:
-            self.seconds -= card.moving_seconds - moving  # that is waiting, not work
+            self.seconds -= gpu.moving_seconds - moving  # that is waiting, not work
 
     def _compute(self, progress: _Pausing) -> Any:
         call = self.call if self._prepared is None else self._prepared

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 from deployments.replica.execution.batch_sizes import StepTimes
 from deployments.replica.execution.task import Turn
-from deployments.replica.gpu.residency import Card
+from deployments.replica.gpu.residency import GPU
 from deployments.scheduling.policy import charge, choose, family_of
 from deployments.scheduling.ranks import assign_ranks
 from deployments.scheduling.state import JOBS_PER_ROUND, Device, History, WholeJob
@@ -18,9 +18,9 @@ UNTIMED_RATE = 0.001  # seconds per unit of cost; low, so that a new kind of cal
 class TurnOrder:
     """Keeps the policy's history for one thread, and times calls and steps to rank them together."""
 
-    def __init__(self, card: Card) -> None:
+    def __init__(self, gpu: GPU) -> None:
         self.jobs_per_round = JOBS_PER_ROUND
-        self._card = card
+        self._gpu = gpu
         self._history = History()
         self._move_seconds = 0.0
         self._preparing = list[Hashable]()
@@ -34,15 +34,15 @@ class TurnOrder:
         for turn in turns:
             turn.expected = self._estimate(turn)
         places = {turn.place for turn in turns}
-        self._card.order.waiting = places
+        self._gpu.order.waiting = places
         device = Device(
-            is_shared=self._card.is_shared,
-            unloaded=frozenset(place for place in places if not self._card.is_ready(place)),
-            moved_at=self._card.moved_at,
+            is_shared=self._gpu.is_shared,
+            unloaded=frozenset(place for place in places if not self._gpu.is_ready(place)),
+            moved_at=self._gpu.moved_at,
             move_seconds=self._move_seconds,
             jobs_per_round=self.jobs_per_round,
             preparing=tuple(self._preparing),
-            jobs=self._estimate_jobs(turns) if self._card.is_shared else {},
+            jobs=self._estimate_jobs(turns) if self._gpu.is_shared else {},
         )
         chosen, self._history = choose(turns, self._history, device, now=time.monotonic())
         return chosen
@@ -69,10 +69,10 @@ class TurnOrder:
     def charging(self, turns: Sequence[Turn]) -> Iterator[None]:
         """Surround work for turns, and charge each tenant its part."""
         before = [(turn, turn.seconds) for turn in turns]
-        moving = self._card.moving_seconds
+        moving = self._gpu.moving_seconds
         yield
         now = time.monotonic()
-        self._move_seconds = (self._card.moving_seconds - moving) or self._move_seconds
+        self._move_seconds = (self._gpu.moving_seconds - moving) or self._move_seconds
         for turn, seconds in reversed(before):  # so that the first counts as served last
             self._history = charge(self._history, turn, seconds=turn.seconds - seconds, now=now)
             if turn.answer.done() and turn.answer.exception() is None:

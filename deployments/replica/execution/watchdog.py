@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from aiprod_components.stages.activity import Activity, watch_this_thread
 from deployments.config.settings import StageConfig
-from deployments.replica.gpu.residency import Card
+from deployments.replica.gpu.residency import GPU
 
 BUSY_SHARE = 0.02  # of a core; a thread that only polls takes less
 # Of `hung_seconds`, before activity is read at all: that takes the lock of the GPU's allocator.
@@ -34,9 +34,9 @@ class _Reading:
 class Watchdog:
     """Watches the thread that calls `beat` and `rest`, with the limits of `config`. A host thread has no `card`."""
 
-    def __init__(self, card: Card | None = None) -> None:
+    def __init__(self, gpu: GPU | None = None) -> None:
         self.config = StageConfig()
-        self._count_operations: Callable[[], int | None] = card.count_operations if card else lambda: None
+        self._count_operations: Callable[[], int | None] = gpu.count_operations if gpu else lambda: None
         self._beat: _Beat | None = None
         self._reading: _Reading | None = None
         self._active_at = 0.0

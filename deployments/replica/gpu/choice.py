@@ -25,57 +25,57 @@ from aiprod_components.devices.vae_memory import Room
 from aiprod_components.errors import ConfigError
 from aiprod_components.stage_table import STAGES
 
-CARDS = "AIPROD_CARDS"  # such as 0,1,2: positions among the GPUs that the node was started with
+GPUS = "AIPROD_CARDS"  # such as 0,1,2: positions among the GPUs that the node was started with
 ROOM = "AIPROD_VAE_ROOM_GB"
 KEEP_VISIBLE = "RAY_EXPERIMENTAL_NOSET_CUDA_VISIBLE_DEVICES"  # or Ray hides all but its own choice
-PATIENCE = 2 * max(stage.drain for stage in STAGES.values())  # for a replaced replica to end
+TIMEOUT = 2 * max(stage.drain for stage in STAGES.values())  # for a replaced replica to end
 
 
-def take_card() -> str | None:
+def take_gpu() -> str | None:
     """Return CUDA's name for this replica's card, or None where Ray chooses. Raises ConfigError."""
-    return _taken_card()[0] if os.environ.get(CARDS) else None
+    return _taken_gpu()[0] if os.environ.get(GPUS) else None
 
 
 @cache
-def _taken_card() -> tuple[str, BaseFileLock]:
+def _taken_gpu() -> tuple[str, BaseFileLock]:
     context = ray.get_runtime_context()
     if context.get_placement_group_id() is not None:
-        raise ConfigError(f"{CARDS} does not go with placement_group_bundles; leave it out of the config")
+        raise ConfigError(f"{GPUS} does not go with placement_group_bundles; leave it out of the config")
     replica = serve.get_replica_context()
     name = quote(f"{replica.app_name}.{replica.deployment}", safe="")
     folder = Path(tempfile.gettempdir(), f"aiprod-cards-{context.get_node_id()}", name)
-    return lock_card(named_cards(), folder, patience=PATIENCE)
+    return lock_gpu(named_gpus(), folder, patience=TIMEOUT)
 
 
-def named_cards() -> list[str]:
+def named_gpus() -> list[str]:
     """Return CUDA's names for the cards of this deployment. Raises ConfigError."""
-    text = os.environ[CARDS]
+    text = os.environ[GPUS]
     if not re.fullmatch(r"\d+(,\d+)*", text, re.ASCII):
-        raise ConfigError(f"{CARDS} is {text!r}; write the numbers of cards, such as 0,1,2")
+        raise ConfigError(f"{GPUS} is {text!r}; write the numbers of cards, such as 0,1,2")
     if not os.environ.get(KEEP_VISIBLE):
-        raise ConfigError(f"{CARDS} needs {KEEP_VISIBLE}; set that to '1' beside it")
+        raise ConfigError(f"{GPUS} needs {KEEP_VISIBLE}; set that to '1' beside it")
     numbers = [int(each) for each in text.split(",")]
     if not (visible := os.environ.get("CUDA_VISIBLE_DEVICES")):
         return [str(number) for number in numbers]
     names = visible.split(",")
     if max(numbers) >= len(names):
-        problem = f"{CARDS} is {text}, and CUDA_VISIBLE_DEVICES has {len(names)} cards"
+        problem = f"{GPUS} is {text}, and CUDA_VISIBLE_DEVICES has {len(names)} cards"
         raise ConfigError(f"{problem}; make the config anew for this machine")
     return [names[number] for number in numbers]
 
 
-def lock_card(cards: Sequence[str], folder: Path, *, patience: float) -> tuple[str, BaseFileLock]:
+def lock_gpu(gpus: Sequence[str], folder: Path, *, patience: float) -> tuple[str, BaseFileLock]:
     """Return the first free card with its lock. Raises ConfigError if none becomes free in time."""
     folder.mkdir(parents=True, exist_ok=True)
     deadline = time.monotonic() + patience
     while True:
-        for card in cards:
-            lock = FileLock(folder / quote(card, safe=""), thread_local=False)
+        for gpu in gpus:
+            lock = FileLock(folder / quote(gpu, safe=""), thread_local=False)
             with suppress(Timeout):
                 lock.acquire(blocking=False)
-                return card, lock
+                return gpu, lock
         if time.monotonic() >= deadline:
-            problem = f"each of the {len(cards)} cards in {CARDS} has a replica of this deployment"
+            problem = f"each of the {len(gpus)} cards in {GPUS} has a replica of this deployment"
             raise ConfigError(f"{problem}; name more cards, or lower num_replicas")
         time.sleep(1)
 

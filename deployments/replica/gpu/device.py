@@ -17,8 +17,8 @@ from aiprod_components.stage_table import WITH_VAE
 from aiprod_components.stages import stages_on_ranks
 from aiprod_components.stages.vae_memory import room_in_group, room_of_replica, total_memory
 from deployments.machine import has_gpu
-from deployments.replica.gpu.choice import ROOM, read_room, take_card
-from deployments.replica.gpu.identity import named_card, own_card
+from deployments.replica.gpu.choice import ROOM, read_room, take_gpu
+from deployments.replica.gpu.identity import named_gpu, own_gpu
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
@@ -35,8 +35,8 @@ def granted_device() -> torch.device:
     if not ray.is_initialized() or ray.get_runtime_context().get_actor_id() is None:
         return best_device()
     gpus = [str(each) for each in ray.get_gpu_ids()]
-    if (card := take_card()) is not None:
-        gpus = [card]
+    if (gpu := take_gpu()) is not None:
+        gpus = [gpu]
     if not gpus and has_gpu():
         log.warning("this replica computes on the CPU: its node has a GPU, but its ray_actor_options have no num_gpus")
     # Ray shows all GPUs to an actor that has none, and libraries open a context on any that they see.
@@ -50,14 +50,14 @@ def granted_device() -> torch.device:
         on_cpu = f"To compute on the CPU, leave num_gpus out or set {CHOICE}=cpu"
         raise ConfigError(f"this stage was given GPU {', '.join(gpus)}, but {error.message}. {on_cpu}") from error
     if device.type == "cuda":
-        check_given_card()
+        check_given_gpu()
     return device
 
 
-def check_given_card() -> None:
+def check_given_gpu() -> None:
     """Raise ConfigError if this process computes on another card than CUDA_VISIBLE_DEVICES names. If that cannot be told, it passes."""
-    own = own_card()
-    named = own and named_card()
+    own = own_gpu()
+    named = own and named_gpu()
     if named is None or named == own:
         return
     raise ConfigError(
@@ -75,16 +75,16 @@ def granted_room(family: Family, stage: str, *, process: Sequence[tuple[Family, 
         return stated
     if ranks > 1 and len(process) > 1 and stages_on_ranks(family, [stage]):
         return room_in_group(process, memory=total_memory(device), ranks=ranks)
-    share, cards = _granted_cards()
-    return room_of_replica(family, stage, process=process, memory=total_memory(device), share=share, cards=cards)
+    share, gpus = _granted_gpus()
+    return room_of_replica(family, stage, process=process, memory=total_memory(device), share=share, cards=gpus)
 
 
 def granted_host_share(device: torch.device) -> float:
     """Return the part of its machine's main memory that goes with this process's part of the GPUs."""
     if device.type == "cpu":
         return 1.0
-    share, cards = _granted_cards()
-    return share / cards
+    share, gpus = _granted_gpus()
+    return share / gpus
 
 
 def has_neighbours() -> bool:
@@ -94,7 +94,7 @@ def has_neighbours() -> bool:
     return ray.get_runtime_context().get_assigned_resources().get("GPU", 0) < 1  # a stage beside ranks has none
 
 
-def _granted_cards() -> tuple[float, float]:
+def _granted_gpus() -> tuple[float, float]:
     """Return how many GPUs this process has, and how many its machine."""
     if not ray.is_initialized() or (context := ray.get_runtime_context()).get_actor_id() is None:
         return 1.0, 1.0

@@ -10,10 +10,10 @@ import subprocess
 import sys
 from uuid import UUID
 
-PATIENCE = 30  # seconds for the new process
+TIMEOUT = 30  # seconds for the new process
 
 
-def own_card() -> str | None:
+def own_gpu() -> str | None:
     """Return the UUID of this process's first card or MIG slice. None: the driver does not say."""
     device = ctypes.c_int()
     uuid = ctypes.create_string_buffer(16)
@@ -25,14 +25,14 @@ def own_card() -> str | None:
     return None if has_failed else str(UUID(bytes=uuid.raw))
 
 
-def named_card() -> str | None:
+def named_gpu() -> str | None:
     """Return the UUID of the first card in CUDA_VISIBLE_DEVICES as it is now. None: the driver does not say."""
     try:
-        asked = subprocess.run([sys.executable, "-I", "-S", __file__], capture_output=True, text=True, timeout=PATIENCE, check=True)
+        asked = subprocess.run([sys.executable, "-I", "-S", __file__], capture_output=True, text=True, timeout=TIMEOUT, check=True)
         return str(UUID(asked.stdout.strip()))
     except (OSError, subprocess.SubprocessError, ValueError):
         return None
 
 
 if __name__ == "__main__":
-    sys.stdout.write(own_card() or "")
+    sys.stdout.write(own_gpu() or "")

@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 import torch
 
 from aiprod_components.devices.out_of_memory import is_out_of_memory
-from aiprod_components.devices.vae_memory import LEAST_ROOM, total_bytes
+from aiprod_components.devices.vae_memory import MIN_ROOM, total_bytes
 from aiprod_components.kernels.graphs import drop_graphs, pause_graphs, pooled_bytes
 from aiprod_components.lora.placement import drop_loras, spare_lora_bytes
 from aiprod_components.stages.activity import count_allocations
@@ -29,7 +29,7 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-SPARE = 0.1  # of the card, up to LEAST_ROOM, for work of which nothing is known
+SPARE = 0.1  # of the card, up to MIN_ROOM, for work of which nothing is known
 FOR_COPIES = 0.8  # of the process's main memory; LoRAs, uploads and frames need the rest
 
 T = TypeVar("T")
@@ -44,7 +44,7 @@ class _Away:
     nbytes: int
 
 
-class Card:
+class GPU:
     """A device and the stages on it, each named FAMILY.STAGE. Use it in the thread that computes.
 
     `has_neighbours`: other processes use the device too. `memory` is torch's module for the device, or None where the device has no memory
@@ -212,7 +212,7 @@ class Card:
         return any(place not in users for users in self._present)
 
     def _spare_bytes(self) -> float:
-        return min(SPARE * self.memory.mem_get_info()[1], LEAST_ROOM)
+        return min(SPARE * self.memory.mem_get_info()[1], MIN_ROOM)
 
     def _free(self, nbytes: float, *, place: str) -> None:
         """Take what a stage does not use off the device, until so many bytes are free."""

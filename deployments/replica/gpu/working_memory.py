@@ -15,7 +15,7 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 MARGIN = 1.1  # for the gaps between the allocator's blocks
-MOST_SIZES = 1000
+MAX_SIZES = 1000
 
 
 @dataclass(frozen=True)
@@ -44,7 +44,7 @@ class WorkingMemory:
         self._latest = defaultdict[str, dict[bool, int]](dict)  # of each place: its last step, and its last other work
 
     def note(self, need: Need, nbytes: int) -> None:
-        if len(self._measured) >= MOST_SIZES:
+        if len(self._measured) >= MAX_SIZES:
             self._measured.clear()
         if need.estimate is not None and nbytes > need.estimate and need not in self._measured:
             log.info("stage %s needed %.2f GB, and had estimated %.2f", need.place, nbytes / 1e9, need.estimate / 1e9)

@@ -12,7 +12,7 @@ from deployments.jobs.files import MONTH
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, IN_PROGRESS, Holds
 from deployments.service.documents.videos import whole_seconds
 
-MOST_HOURS = 168
+MAX_HOURS = 168
 NO_HOLDS = Holds()
 LOST = {"code": "batch_failed", "message": "the server has lost the input file; send the lines without a result again"}
 
@@ -39,8 +39,8 @@ class FileForm(BaseModel, extra="forbid"):
 
 
 def _check_window(text: str) -> str:
-    if text not in {f"{hours}h" for hours in range(1, MOST_HOURS + 1)}:
-        raise ValueError(f'must be "1h" to "{MOST_HOURS}h", such as "24h"')
+    if text not in {f"{hours}h" for hours in range(1, MAX_HOURS + 1)}:
+        raise ValueError(f'must be "1h" to "{MAX_HOURS}h", such as "24h"')
     return text
 
 
@@ -53,7 +53,7 @@ class BatchFields(BaseModel, extra="forbid"):
     input_file_id: str = Field(description="A file of requests.")
     endpoint: Literal["/v1/videos", "/v1/images/generations"]
     completion_window: Annotated[str, AfterValidator(_check_window)] = Field(
-        default="24h", description=f"`1h` to `{MOST_HOURS}h`. Lines that are not finished by then expire."
+        default="24h", description=f"`1h` to `{MAX_HOURS}h`. Lines that are not finished by then expire."
     )
     metadata: Labels | None = Field(default=None, description="Up to 16 texts of your own.")
     output_expires_after: Lifetime = None

@@ -12,7 +12,7 @@ from deployments.jobs.records import Hold, Job
 from deployments.scheduling.job_priority import JobClass
 from deployments.service.documents.videos import Status, Video, video_object, whole_seconds
 from deployments.service.filters import FORMS, KeyId, Name
-from deployments.service.pages import MOST_LISTED, USUAL_LIMIT
+from deployments.service.pages import MAX_LISTED, USUAL_LIMIT
 
 Id = Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{1,80}$")]
 
@@ -48,7 +48,7 @@ class ListFields(Filters, extra="ignore"):
     """The query of a list of jobs."""
 
     after: Id | None = Field(default=None, description="The previous page's `last_id`.")
-    limit: int = Field(default=USUAL_LIMIT, ge=1, le=MOST_LISTED, description="Jobs per page.")
+    limit: int = Field(default=USUAL_LIMIT, ge=1, le=MAX_LISTED, description="Jobs per page.")
 
 
 class BulkFields(Filters, strict=True):

@@ -12,13 +12,13 @@ from pydantic_core import from_json
 
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.media.readers import video_probe
-from aiprod_components.pipelines.request.tracks import MOST_POINTS, MOST_TRACKS
+from aiprod_components.pipelines.request.tracks import MAX_POINTS, MAX_TRACKS
 
 MAX_BYTES = 35_000_000  # of JSON, a gRPC message or a form's texts, which are copied many times
 MAX_WITH_FILES = MAX_BYTES + video_probe.MAX_BYTES
 MAX_VALUES = 2000  # in a body beside its tracks, at any depth; real requests have far fewer
-TRACKS, MAX_TRACK_VALUES = "tracks", MOST_TRACKS * (1 + 4 * MOST_POINTS)  # a point is a list of three numbers
-MOST_MARKS = 3 * MAX_VALUES + MAX_TRACK_VALUES + 1  # texts, commas, lists and objects that JSON of so many values can have
+TRACKS, MAX_TRACK_VALUES = "tracks", MAX_TRACKS * (1 + 4 * MAX_POINTS)  # a point is a list of three numbers
+MAX_MARKS = 3 * MAX_VALUES + MAX_TRACK_VALUES + 1  # texts, commas, lists and objects that JSON of so many values can have
 MARK = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"?|[,\[{]', re.DOTALL)
 EXACT = 2**53  # larger doubles do not hold every integer
 BRACKETED = re.compile(r"[^\[\]]+(\[[^\[\]]*\]){1,4}")
@@ -146,10 +146,10 @@ def check_marks(*texts: bytes) -> None:
     Parsing ten million values takes seconds and a gigabyte. Commas and brackets inside of strings do not count.
     """
     # Enough for most bodies, at a millisecond per MB.
-    if sum(text.count(mark) for text in texts for mark in (b",", b"[", b"{")) <= MOST_MARKS:
+    if sum(text.count(mark) for text in texts for mark in (b",", b"[", b"{")) <= MAX_MARKS:
         return
     marks = chain.from_iterable(map(MARK.finditer, texts))
-    if any(islice(marks, MOST_MARKS, None)):
+    if any(islice(marks, MAX_MARKS, None)):
         raise _too_many()
 
 
@@ -165,7 +165,7 @@ def check_count(fields: Any) -> None:
         raise _too_many()
 
 
-def _has_more(whole: Any, most: int) -> bool:
+def _has_more(whole: Any, maximum: int) -> bool:
     count, waiting = 0, [whole]
     while waiting:
         value = waiting.pop()
@@ -173,14 +173,14 @@ def _has_more(whole: Any, most: int) -> bool:
         if isinstance(value, str) and "\0" in value:
             raise InvalidRequestError("a text contains the character NUL; leave it out")
         count += len(inner)
-        if count > most:
+        if count > maximum:
             return True
         waiting.extend(inner)
     return False
 
 
 def too_many_points() -> InvalidRequestError:
-    return InvalidRequestError(f"tracks must be at most {MOST_TRACKS} of at most {MOST_POINTS} points each; leave some out", field=TRACKS)
+    return InvalidRequestError(f"tracks must be at most {MAX_TRACKS} of at most {MAX_POINTS} points each; leave some out", field=TRACKS)
 
 
 def _too_many() -> InvalidRequestError:

@@ -136,7 +136,7 @@ class DerivedRequests:
         return replace(body, fields=defaults | body.fields, files={**body.files, REFERENCE: self._video(source)}, is_edit=True)
 
     def _plan(self, source: Job, fields: JobFields, change: Callable[[VideoRequest, Family], Changed]) -> PlannedRequest:
-        self._reader.check_fault(source.family)
+        self._reader.check_error(source.family)
         given = fields.model_dump(exclude_unset=True)
         fields = fields.model_copy(update=inherited_options(source) | given)
         if source.family not in self._reader.families:

@@ -76,7 +76,7 @@ def _job_fields(body: Body, asked: ImageFields) -> dict[str, Any]:
 
 
 @contextmanager
-def picture_errors() -> Iterator[None]:
+def image_errors() -> Iterator[None]:
     """Let errors about the fields that `read_images` has set name the model instead."""
     try:
         yield

@@ -9,21 +9,21 @@ from typing import Any
 
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.media.readers import image_decoder, video_probe
-from aiprod_components.pipelines.keyframe_interpolation import MOST_KEYFRAMES
+from aiprod_components.pipelines.keyframe_interpolation import MAX_KEYFRAMES
 from deployments.outgoing import Outgoing
 from deployments.service.parsing.body import Body
 from deployments.service.parsing.uploads import LISTS, URL_KEYS, large_media, placed_media, with_large_files
 from deployments.service.upload_budget import CountBytes
 
 WEB_URL = re.compile("https?://", re.IGNORECASE)
-MOST_DOWNLOADS, AT_ONCE = 3 + MOST_KEYFRAMES, 4  # for one body
+MAX_DOWNLOADS, AT_ONCE = 3 + MAX_KEYFRAMES, 4  # for one body
 
 
 async def download_media(body: Body, outgoing: Outgoing, count: CountBytes) -> Body:
     """Return the body with files and data URLs in place of web URLs. Raises InvalidRequestError where the server may not fetch them."""
     urls = {url: field for field, url in web_urls(body.fields)}
-    if len(urls) > MOST_DOWNLOADS:
-        raise InvalidRequestError(f"the body names {len(urls)} addresses, and at most {MOST_DOWNLOADS} are fetched; send files")
+    if len(urls) > MAX_DOWNLOADS:
+        raise InvalidRequestError(f"the body names {len(urls)} addresses, and at most {MAX_DOWNLOADS} are fetched; send files")
     if not urls:
         return body
     large = {name: url for name, url in large_media(body.fields).items() if isinstance(url, str) and url in urls}
@@ -31,9 +31,9 @@ async def download_media(body: Body, outgoing: Outgoing, count: CountBytes) -> B
     slots = asyncio.Semaphore(AT_ONCE)
 
     async def download(url: str, field: str) -> bytes:
-        most = image_decoder.MAX_BYTES if url in small else video_probe.MAX_BYTES
+        maximum = image_decoder.MAX_BYTES if url in small else video_probe.MAX_BYTES
         async with slots:
-            return await outgoing.fetch(url, field=field, max_bytes=most, count=count)
+            return await outgoing.fetch(url, field=field, max_bytes=maximum, count=count)
 
     downloads = [asyncio.create_task(download(url, field)) for url, field in urls.items()]
     try:

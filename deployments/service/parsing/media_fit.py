@@ -5,7 +5,7 @@ from typing import Any
 
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
-from aiprod_components.media.audio import probe_sound
+from aiprod_components.media.audio import probe_audio
 from aiprod_components.media.footage import probe_footage
 from aiprod_components.pipelines.keyframe_interpolation import KeyframeInterpolation
 from aiprod_components.pipelines.native import Native
@@ -13,7 +13,7 @@ from aiprod_components.pipelines.request.nearest_sizes import LARGE_CROP
 from aiprod_components.pipelines.request.source_clip import SMALL_CUT
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.pipelines.retake import Retake, possible_rate
-from aiprod_components.values import Footage, Loss, Picture, Sound
+from aiprod_components.values import Footage, InputAudio, Loss, Picture
 from deployments.service.parsing.body import Body
 from deployments.service.parsing.shapes import Change
 
@@ -43,7 +43,7 @@ def unread_parts(request: VideoRequest) -> Iterator[tuple[str, str]]:
     for field, medium in {**request.framed_media(), **_reference_images(request), **request.timed_media()}.items():
         if isinstance(medium, Picture) and medium.is_animated and field != "mask":  # which is judged when it is read
             yield field, "it is animated, and only its first frame is used; send a still image"
-        if isinstance(medium, Sound) and medium.tracks > 1:
+        if isinstance(medium, InputAudio) and medium.tracks > 1:
             yield field, f"only one of its {medium.tracks} sound tracks is used, the first that can be decoded; remove the others"
 
 
@@ -106,7 +106,7 @@ def cut_media(request: VideoRequest, *, family: Family, has_length: bool, strict
     """Say which other media last longer than the video. With `has_length` the client has chosen where it ends."""
     seconds = request.video.seconds
     for field, medium in request.timed_media().items():
-        own = probe_footage(medium).seconds if isinstance(medium, Footage) else probe_sound(medium)
+        own = probe_footage(medium).seconds if isinstance(medium, Footage) else probe_audio(medium)
         if field == "reference_video" or own <= seconds + SMALL_CUT:
             continue
         name, is_listed, _ = field.partition(".")

@@ -24,11 +24,11 @@ LORA_PATHS = ("path", "local_path", "lora_path", "lora_local_path")
 LORA_SCALES = ("scale", "lora_scale")
 LORA_KEYS = (*LORA_NAMES, *LORA_PATHS, *LORA_SCALES, "target", "int_id", "lora_int_id")
 LORA_TARGETS = {"high": "transformer", "low": "transformer_2"}
-PICTURES = ("input_reference", "first_frame_model", "last_frame", "keyframes", "reference_images")
+IMAGES = ("input_reference", "first_frame_model", "last_frame", "keyframes", "reference_images")
 # A `task_type` -> the fields of which it needs one, and those that contradict it.
 TASKS: Mapping[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
     "T2V": ((), ("input_reference", "reference_video", "sound")),
-    "I2V": (PICTURES, ()),
+    "I2V": (IMAGES, ()),
     "TI2V": ((), ()),
     "S2V": (("sound", "reference_sounds"), ()),
     "V2V": (("reference_video", "reference_videos"), ()),
@@ -94,8 +94,8 @@ class References(Synonym):
 
     def apply(self, name: str, value: Any, rest: Body) -> Body:
         media = _listed(value, field=name)
-        is_one_picture = len(media) == 1 and _reference_field(media[0]) is None
-        if is_one_picture and "frame_images" not in rest.fields:
+        is_one_image = len(media) == 1 and _reference_field(media[0]) is None
+        if is_one_image and "frame_images" not in rest.fields:
             return super().apply(name, value, rest)
         return _read_references(name, media, rest)
 
@@ -143,8 +143,8 @@ def _read_references(name: str, media: list[Any], rest: Body) -> Body:
             rest = _rename(rest, one, found[0], source=name)
         elif found:
             rest = _rename(rest, several, found, source=name)
-    pictures = [medium for medium in media if _reference_field(medium) is None]
-    return _rename(rest, "reference_images", pictures, source=name) if pictures else rest
+    images = [medium for medium in media if _reference_field(medium) is None]
+    return _rename(rest, "reference_images", images, source=name) if images else rest
 
 
 def _reference_field(medium: Any) -> str | None:
@@ -156,22 +156,22 @@ def _read_frames(name: str, value: Any, rest: Body, family: Family) -> Body:
     """Read OpenRouter's pictures for the first and the last frame."""
     unused = ["first_frame", "last_frame"]
     for each in _listed(value, field=name):
-        picture = dict(_read_object(each, field=name))
-        frame = picture.pop("frame_type", None)
+        image = dict(_read_object(each, field=name))
+        frame = image.pop("frame_type", None)
         if frame not in unused:
             message = f"{name}: frame_type must be first_frame or last_frame, each at most once, got {shown(frame)}"
             raise InvalidRequestError(message, field=name)
         unused.remove(frame)
-        if picture.keys() <= {"type"}:
+        if image.keys() <= {"type"}:
             raise InvalidRequestError(f"{name}: the {frame} has no picture; send its image_url", field=name)
         if frame == "first_frame":
-            rest = _rename(rest, "input_reference", picture, source=name)
+            rest = _rename(rest, "input_reference", image, source=name)
         elif "keyframe_interpolation" in pipelines_of(family):
             # The reader moves it to the end, once the length is fitted.
-            rest = _rename(rest, "keyframes", [{**picture, "frame": 1}], source=name)
+            rest = _rename(rest, "keyframes", [{**image, "frame": 1}], source=name)
             rest = replace(rest, ends_with_keyframe=True)
         else:
-            rest = _rename(rest, "last_frame", picture, source=name)
+            rest = _rename(rest, "last_frame", image, source=name)
     return rest
 
 
@@ -223,9 +223,9 @@ def _read_text_length(name: str, value: Any, rest: Body, family: Family) -> Body
 def _read_audio(name: str, value: Any, rest: Body, family: Family) -> Body:
     """Mute a video whose model would make audio. Uploaded audio is not generated, so it stays."""
     wants_audio = parse_text(value, field=name)
-    if wants_audio not in (False, family.makes_sound):
-        raise _unsupported(name, value, f"send true or false; {family.name} makes {'' if family.makes_sound else 'no '}sound")
-    may_make_audio = family.makes_sound or "remote" in family.architecture.pipelines
+    if wants_audio not in (False, family.makes_audio):
+        raise _unsupported(name, value, f"send true or false; {family.name} makes {'' if family.makes_audio else 'no '}sound")
+    may_make_audio = family.makes_audio or "remote" in family.architecture.pipelines
     if not may_make_audio or "sound" in (*rest.fields, *rest.files):
         return rest
     if wants_audio and "mute" not in rest.fields:
@@ -378,7 +378,7 @@ def list_references(family: Family, body: Body) -> Body:
     if is_listed and "reference_images" in family.required_fields:
         body = _rename(_without(body, "input_reference"), "reference_images", [body.fields["input_reference"]], source="input_references")
     for one, several in SEVERAL.items():
-        if several not in family.most_references or body.is_edit:
+        if several not in family.max_references or body.is_edit:
             continue
         source = body.sent_as.get(one, one)
         if one in body.files:

@@ -41,7 +41,7 @@ from aiprod_components.pipelines.features.streams import with_parts
 from aiprod_components.pipelines.native import Native
 from aiprod_components.pipelines.request.field_errors import explain
 from aiprod_components.pipelines.request.guided_request import GuidedRequest
-from aiprod_components.pipelines.request.mixins import FromPicture, Prompted
+from aiprod_components.pipelines.request.mixins import FromImage, Prompted
 from aiprod_components.pipelines.request.prompt_warnings import unread_end
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import Plan
@@ -158,7 +158,7 @@ def plan_request(
     parts = ((RENAMED.get(field, field), loss) for field, loss in unread_parts(request))
     unread = [Loss(f"{field}: {loss}", field=field.partition(".")[0]) for field, loss in parts]
     said = [*warnings, *crops, *unread, *request.warnings_for(family)]
-    if isinstance(request, FromPicture) and request.first_frame_model not in (None, family.name):
+    if isinstance(request, FromImage) and request.first_frame_model not in (None, family.name):
         said += unread_end(request.prompt, field="prompt", family=families[request.first_frame_model])
     if isinstance(request, Prompted) and request.is_accelerated:
         said += warn_of_acceleration(plan, family)
@@ -209,9 +209,9 @@ def body_model(family: Family, pipeline: str) -> type[VideoFields]:
     for name in MEDIA:
         if name in known:
             fields |= {field: kind for field, kind in MEDIA[name].items() if field not in PIPELINES[pipeline].absent_fields(family)}
-    for name, most in family.most_references.items():
+    for name, maximum in family.max_references.items():
         if name in fields:
-            fields[name] = Annotated[fields[name], Field(max_length=most)]
+            fields[name] = Annotated[fields[name], Field(max_length=maximum)]
     if "width" in known:
         size = Field(f"{defaults['width']}x{defaults['height']}", description=SIZE_HELP)
         fields = {"size": Annotated[Size, size], **fields}
@@ -357,7 +357,7 @@ class RequestReader:
     def find_family(self, model: str) -> Family:
         """Return a family by any of its names. Raises UnknownModelError or UnavailableError."""
         name = self.names.resolve(model).partition("/")[0]
-        self.check_fault(name)
+        self.check_error(name)
         if name not in self.families:
             message = f"model {shown(model)} is not served; {self._name_models()}"
             raise UnknownModelError(message, field="model")
@@ -366,7 +366,7 @@ class RequestReader:
     def _name_models(self) -> str:
         return f"the models are {', '.join(self.families)}"
 
-    def check_fault(self, name: str) -> None:
+    def check_error(self, name: str) -> None:
         """Raises UnavailableError for a configured family that could not be loaded."""
         if name in self.faults:
             raise UnavailableError(f"model {name} cannot be served now: {self.faults[name]}", field="model")

@@ -14,10 +14,10 @@ from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Fie
 
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.media.uploads import check_media
-from aiprod_components.pipelines.keyframe_interpolation import MOST_KEYFRAMES
-from aiprod_components.pipelines.native import MOST_REFERENCES
+from aiprod_components.pipelines.keyframe_interpolation import MAX_KEYFRAMES
+from aiprod_components.pipelines.native import MAX_REFERENCES
 from aiprod_components.pipelines.request.field_errors import near_fields
-from aiprod_components.pipelines.request.field_types import FirstFrame, GivenSound, Keyframe, Reference, Strength
+from aiprod_components.pipelines.request.field_types import FirstFrame, GivenAudio, Keyframe, Reference, Strength
 from deployments.service.parsing.body import Body
 
 # A client's field for a medium -> the key of its URL.
@@ -109,7 +109,7 @@ class _Sent(BaseModel):
     model_config = ConfigDict(extra="forbid", frozen=True)
 
 
-class PictureReference(_Sent):
+class ImageReference(_Sent):
     """A picture as a data URL."""
 
     image_url: DataUrl = Field(description="data:image/png;base64,… (or JPEG, HEIC, WebP, AVIF, GIF)")
@@ -121,13 +121,13 @@ class FootageReference(_Sent):
     video_url: DataUrl = Field(description="data:video/mp4;base64,… (or mov, webm)")
 
 
-class SoundReference(_Sent):
+class AudioReference(_Sent):
     """A sound as a data URL."""
 
     audio_url: DataUrl = Field(description="data:audio/wav;base64,… (or mp3, aac, flac, m4a, ogg, aiff, caf, mp4, webm)")
 
 
-class SentPicture(_Sent):
+class SentImage(_Sent):
     """A picture: as a data URL, or as a file of the same multipart body."""
 
     image_url: DataUrl | None = Field(default=None, description="data:image/png;base64,… (or JPEG, HEIC, WebP, AVIF, GIF)")
@@ -141,14 +141,14 @@ class SentFootage(_Sent):
     file: str | None = Field(default=None, description="Name of a file in the same multipart body.")
 
 
-class SentSound(_Sent):
+class SentAudio(_Sent):
     """A sound: as a data URL, or as a file of the same multipart body."""
 
-    audio_url: DataUrl | None = Field(default=None, description=SoundReference.model_fields["audio_url"].description)
+    audio_url: DataUrl | None = Field(default=None, description=AudioReference.model_fields["audio_url"].description)
     file: str | None = Field(default=None, description="Name of a file in the same multipart body.")
 
 
-class SentKeyframe(SentPicture):
+class SentKeyframe(SentImage):
     """An image for one frame of the video: as a data URL, or as a file of the same multipart body."""
 
     frame: int = Field(ge=0, description="Number of the frame, counted from 0.")
@@ -172,34 +172,32 @@ def _medium(reference: type[_Sent], kind: str, description: str) -> Any:
 
 
 def _references(name: str, sent: type[_Sent], description: str) -> dict[str, Any]:
-    return {name: Annotated[tuple[sent, ...] | None, Field(None, max_length=MOST_REFERENCES[name], description=description)]}
+    return {name: Annotated[tuple[sent, ...] | None, Field(None, max_length=MAX_REFERENCES[name], description=description)]}
 
 
 # A request's media field -> the client's fields for it.
 MEDIA: dict[str, dict[str, Any]] = {
     "image": {
-        "input_reference": _medium(PictureReference, "image/png", "Image to use as the first frame."),
+        "input_reference": _medium(ImageReference, "image/png", "Image to use as the first frame."),
         "image_strength": Annotated[Strength, Field(1.0, description="How closely the first frame matches the image; 1 is closest.")],
     },
     "keyframes": {
         "keyframes": Annotated[
             tuple[SentKeyframe, ...] | None,
-            Field(None, min_length=1, max_length=MOST_KEYFRAMES, description="Images for single frames, each with the frame's number."),
+            Field(None, min_length=1, max_length=MAX_KEYFRAMES, description="Images for single frames, each with the frame's number."),
         ],
     },
     "reference_video": {
         "reference_video": _medium(FootageReference, "video/mp4", "Video to follow."),
         "reference_strength": Annotated[Strength, Field(1.0, description="How closely to follow the video; 1 is closest.")],
     },
-    "sound": {"sound": _medium(SoundReference, "audio/wav", "Audio to make the video for.")},
-    "last_frame": {"last_frame": _medium(PictureReference, "image/png", "Picture to use as the last frame.")},
-    "reference_images": _references("reference_images", SentPicture, "Images of people or things that the video shows."),
+    "sound": {"sound": _medium(AudioReference, "audio/wav", "Audio to make the video for.")},
+    "last_frame": {"last_frame": _medium(ImageReference, "image/png", "Picture to use as the last frame.")},
+    "reference_images": _references("reference_images", SentImage, "Images of people or things that the video shows."),
     "reference_videos": _references("reference_videos", SentFootage, "Videos whose subjects, motion or sound the video takes up."),
-    "reference_sounds": _references("reference_sounds", SentSound, "Voices or music that the video's audio takes up."),
+    "reference_sounds": _references("reference_sounds", SentAudio, "Voices or music that the video's audio takes up."),
     "mask": {
-        "mask": _medium(
-            PictureReference, "image/png", "Where reference_video is made anew: white on black, strokes, or a transparent hole."
-        )
+        "mask": _medium(ImageReference, "image/png", "Where reference_video is made anew: white on black, strokes, or a transparent hole.")
     },
     "mask_video": {"mask_video": _medium(FootageReference, "video/mp4", "The same for each frame, instead of mask.")},
 }
@@ -210,7 +208,7 @@ MEDIA_NAMES = frozenset(name for fields in MEDIA.values() for name in fields)
 
 def _way_to_send(name: str) -> str:
     """Return the way out for a file that no field names."""
-    if name in MOST_REFERENCES:
+    if name in MAX_REFERENCES:
         return f'it is a list, which names its files; call the file "first", and send {name}=[{{"file": "first"}}]'
     if near := near_fields(name, list(URL_KEYS)):
         return f"did you mean {near}?"
@@ -233,17 +231,17 @@ class Uploads:
         lists = {name: self._listed(name) for name in LISTS}
         videos = self._find("reference_video", strength="reference_strength", what="a video") | self._find("mask_video")
         videos |= lists["reference_videos"]
-        pictures = first | lists["keyframes"] | lists["reference_images"] | self._find("last_frame") | self._find("mask")
-        sounds = self._find("sound") | lists["reference_sounds"]
+        images = first | lists["keyframes"] | lists["reference_images"] | self._find("last_frame") | self._find("mask")
+        audios = self._find("sound") | lists["reference_sounds"]
         if self._unused:
             name = next(iter(self._unused))
             raise InvalidRequestError(f"{name} is not a file of a request: {_way_to_send(name)}", field=name)
-        media = check_media(pictures=pictures, footage=videos, sounds=sounds)
+        media = check_media(pictures=images, footage=videos, sounds=audios)
         checked = {**media.pictures, **media.footage, **media.sounds}
         fields: dict[str, Any] = {name: checked[name] for name in ("last_frame", "mask", "mask_video") if name in checked}
-        fields |= {name: tuple(checked[at] for at in lists[name]) for name in MOST_REFERENCES if lists[name]}
-        if (picture := media.pictures.get("input_reference")) is not None:
-            fields["image"] = FirstFrame(picture=picture, strength=self._given.get("image_strength", 1.0))
+        fields |= {name: tuple(checked[at] for at in lists[name]) for name in MAX_REFERENCES if lists[name]}
+        if (image := media.pictures.get("input_reference")) is not None:
+            fields["image"] = FirstFrame(picture=image, strength=self._given.get("image_strength", 1.0))
         if lists["keyframes"]:
             keyframes = zip(lists["keyframes"], self._given["keyframes"], strict=True)
             frames = (Keyframe(picture=media.pictures[at], frame=sent.frame, strength=sent.strength) for at, sent in keyframes)
@@ -251,7 +249,7 @@ class Uploads:
         if (footage := media.footage.get("reference_video")) is not None:
             fields["reference_video"] = Reference(footage=footage, strength=self._given.get("reference_strength", 1.0))
         if (heard := media.sounds.get("sound")) is not None:
-            fields["sound"] = GivenSound(sound=heard)
+            fields["sound"] = GivenAudio(sound=heard)
         return fields
 
     def _find(self, name: str, *, strength: str = "", what: str = "") -> dict[str, bytes]:
@@ -267,7 +265,7 @@ class Uploads:
         sent = {f"{name}.{index}": each for index, each in enumerate(self._given.get(name) or ())}
         return {at: self._listed_bytes(each, LISTS[name], at=at) for at, each in sent.items()}
 
-    def _listed_bytes(self, sent: SentPicture | SentFootage | SentSound, key: str, *, at: str) -> bytes:
+    def _listed_bytes(self, sent: SentImage | SentFootage | SentAudio, key: str, *, at: str) -> bytes:
         url = getattr(sent, key)
         if url is not None and sent.file is None:
             return _decode(url, field=f"{at}.{key}")

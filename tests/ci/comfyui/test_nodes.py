@@ -62,7 +62,7 @@ def test_one_side_alone_gets_the_models_other_side(comfy: Any, api: Server) -> N
     assert [(body["width"], body["height"]) for body in created(api)] == [(64, 128), (128, 64)]
 
 
-def test_one_side_beside_a_picture_keeps_the_planned_proportions(comfy: Any, api: Server) -> None:
+def test_one_side_beside_an_image_keeps_the_planned_proportions(comfy: Any, api: Server) -> None:
     run(comfy, width=64, picture=torch.ones(1, 32, 32, 3))
     assert [(body["width"], body["height"]) for body in created(api)] == [(64, 64)]
 

@@ -200,7 +200,7 @@ def test_a_workflow_that_fails_elsewhere_leaves_no_job_running(comfy: ComfyUI, a
     assert kind == "execution_error" and statuses(api, "wait in vain") == ["cancelled"]
 
 
-def test_the_miniature_draws_a_video_with_sound_and_a_still(comfy: ComfyUI, graph: Graph) -> None:
+def test_the_miniature_draws_a_video_with_audio_and_a_still(comfy: ComfyUI, graph: Graph) -> None:
     use(graph.url, home=comfy.folder)
     parts = {"made": video("a big red ball bounces", picture=["red", 0]), "parts": node("GetVideoComponents", video=["made", 0])}
     made = comfy.make({"red": RED, **parts, "out": node("CreateVideo", images=["parts", 0], audio=["parts", 1], fps=["parts", 2])})

@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 import torch
 
-from aiprod_components.media.audio import probe_sound, read_sound
+from aiprod_components.media.audio import probe_audio, read_sound
 from aiprod_components.media.footage import read_footage
 from aiprod_components.media.readers import video_probe
 from aiprod_components.media.readers.colour_tags import BT2020, HLG
@@ -89,7 +89,7 @@ def test_a_video_beyond_a_minute_is_refused_unless_it_may_be_cut(pack: Any) -> N
         from_images(pack, CLIP.drawn(), 0.25)
     assert_shows(from_images(pack, CLIP.drawn(), 0.25, may_cut=True), CLIP.drawn()[:15], 0.25)
     minute = from_images(pack, CLIP.drawn()[:15], 0.25, audio={"waveform": torch.zeros(1, 1, 70 * 8000), "sample_rate": 8000})
-    assert probe_sound(Footage(minute)) == pytest.approx(60, abs=0.03)
+    assert probe_audio(Footage(minute)) == pytest.approx(60, abs=0.03)
 
 
 def loud_span(data: bytes) -> tuple[float, float]:
@@ -110,7 +110,7 @@ def test_the_audio_of_images_and_of_a_trimmed_file_arrives_in_time(channels: int
 def test_an_encoded_file_has_audio_if_its_source_has(name: str, pack: Any, tmp_path: Path) -> None:
     data = from_file(pack, CLIPS[name].write(tmp_path / name))
     assert_shows(data, CLIPS[name].shown())
-    assert probe_sound(Footage(data)) == pytest.approx(COUNT / RATE if CLIPS[name].sound else 0, abs=0.03)
+    assert probe_audio(Footage(data)) == pytest.approx(COUNT / RATE if CLIPS[name].sound else 0, abs=0.03)
 
 
 def test_the_same_video_gives_the_same_bytes_so_that_its_job_is_found_again(pack: Any) -> None:

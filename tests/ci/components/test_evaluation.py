@@ -147,7 +147,7 @@ def test_the_published_dinov2_finds_a_moved_face_near_and_a_uniform_far(filmed: 
     )
     for distance in ("dinov2_frechet", "dinov2_paired"):
         assert same[distance] < 1e-3 < near[distance] < far[distance] / 3
-    picture = photograph().resize((224, 224))
-    given = AutoImageProcessor.from_pretrained(folder)(picture, do_resize=False, return_tensors="pt")
-    ours = DINOv2(folder, device=torch.device("cpu")).features(torch.from_numpy(np.array(picture))[None])
+    image = photograph().resize((224, 224))
+    given = AutoImageProcessor.from_pretrained(folder)(image, do_resize=False, return_tensors="pt")
+    ours = DINOv2(folder, device=torch.device("cpu")).features(torch.from_numpy(np.array(image))[None])
     torch.testing.assert_close(ours, AutoModel.from_pretrained(folder)(**given).pooler_output.detach(), atol=1e-3, rtol=1e-3)

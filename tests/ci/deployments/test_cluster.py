@@ -15,9 +15,9 @@ from deployments.head.stages import find_stages
 from testbed.servers.big_tensors import APPLICATION, deploy, make_plan
 from tests.support.bodies import image_url, picture
 from tests.support.deployments.small_plans import FAMILY, SMALL, small_plan
-from tests.support.graph import PATIENCE, Graph, serve_client
+from tests.support.graph import TIMEOUT, Graph, serve_client
 
-pytestmark = pytest.mark.timeout(PATIENCE + 60)
+pytestmark = pytest.mark.timeout(TIMEOUT + 60)
 
 
 @pytest.fixture(scope="module")

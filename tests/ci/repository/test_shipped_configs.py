@@ -17,7 +17,7 @@ import pytest
 import torch
 import yaml
 
-from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.memory.placed_stages import weight_bytes
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.aiprod.sizes import COMPONENTS
@@ -67,7 +67,7 @@ TINY = {
     "/models/Wan2.2-I2V-A14B": "wan-2.2-a14b-i2v",
     "/models/FLUX.1-schnell": "flux-schnell",
 }
-CARDS = {24: CardKind("RTX 4090", 25.3), 48: CardKind("L40S", 47.7), 80: CardKind("H100", 85.0)}  # with the memory that torch reports
+GPUS = {24: GPUKind("RTX 4090", 25.3), 48: GPUKind("L40S", 47.7), 80: GPUKind("H100", 85.0)}  # with the memory that torch reports
 FURTHER = ("pairs.yaml", "l4-h100.yaml")  # CI makes videos with other configs of their models
 QUICK = ("miniature", "aiprod", "ltx2-distilled", "wan-2.2-5b", "wan-2.2-a14b", "flux-dev")
 # What is tiny of the family `aiprod`: widths and depths. Its latents and its sound are as at full size.
@@ -212,8 +212,8 @@ def true_bytes(model: str, family: Family) -> dict[str, float]:
 def test_the_configs_that_are_made_for_24_48_and_80_gb_make_videos(model: str, folder_of: FolderOf, tmp_path: Path) -> None:
     name, weights = model.removesuffix("-distilled"), None if model == "miniature" else str(folder_of(model))
     sizes = true_bytes(model, make_family(name, weights=weights))
-    for memory, card in CARDS.items():
-        made = made_for([card], name, sizes=sizes, **({"weights": weights} if weights else {}))
+    for memory, gpu in GPUS.items():
+        made = made_for([gpu], name, sizes=sizes, **({"weights": weights} if weights else {}))
         made.write(tmp_path / f"{memory}.yaml")
         assert_videos_are_made(tmp_path / f"{memory}.yaml")
 
@@ -229,5 +229,5 @@ def test_the_configs_that_are_made_for_24_48_and_80_gb_make_videos(model: str, f
 )
 def test_options_are_chosen_by_the_true_size_and_not_the_tiny_one(model: str, memory: int, options: Any, folder_of: FolderOf) -> None:
     args = {"name": model, "weights": str(folder_of(model))}
-    made = made_for([CARDS[memory]], **args, sizes=true_bytes(model, make_family(**args)))
+    made = made_for([GPUS[memory]], **args, sizes=true_bytes(model, make_family(**args)))
     assert list(ServeConfig(made.config).served_args.values()) == [args | options]

@@ -44,7 +44,7 @@ def test_a_video_is_asked_for_with_what_is_set_alone_and_not_waited_for(server: 
     ]
 
 
-def test_a_picture_travels_as_a_data_url(server: Server, client: Client) -> None:
+def test_an_image_travels_as_a_data_url(server: Server, client: Client) -> None:
     client.create("a red ball", VideoSettings(image=picture(), image_strength=0.5))
     (body,) = server.bodies(CREATE)
     kind, _, data = body["input_reference"]["image_url"].partition(",")

@@ -78,9 +78,9 @@ def test_the_server_says_when_to_come_back(server: Server, client: Client) -> No
 
 def test_delays_double_up_to_a_longest_and_are_never_quite_alike() -> None:
     retries = Retries(most=2000, first_delay=0.5, longest_delay=8.0)
-    for failures, most in enumerate([0.25, 0.5, 1.0, 2.0, 4.0, 8.0, 8.0]):
+    for failures, maximum in enumerate([0.25, 0.5, 1.0, 2.0, 4.0, 8.0, 8.0]):
         delays = {retries.delay(failures) for _ in range(20)}
-        assert all(delay is not None and 0.75 * most <= delay <= most for delay in delays)
+        assert all(delay is not None and 0.75 * maximum <= delay <= maximum for delay in delays)
         assert len(delays) > 1
     assert (retries.delay(2000) or 0) <= 8.0
     assert retries.delay(2001) is None

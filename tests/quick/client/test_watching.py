@@ -46,8 +46,8 @@ def test_every_state_is_told_once_and_the_last_is_returned(client: Client) -> No
 
 
 def test_events_are_typed(server: Server, client: Client) -> None:
-    picture = event("preview", {"image": "data:image/webp;base64,UklGRg=="})
-    server.answers[EVENTS] = stream(state("in_progress"), picture, event("of_tomorrow", {}), state("completed"))
+    image = event("preview", {"image": "data:image/webp;base64,UklGRg=="})
+    server.answers[EVENTS] = stream(state("in_progress"), image, event("of_tomorrow", {}), state("completed"))
     first, preview, last = client.stream("video_1")
     assert isinstance(first, VideoEvent) and preview == PreviewEvent(b"RIFF", "image/webp")
     assert isinstance(last, VideoEvent) and last.job.is_final

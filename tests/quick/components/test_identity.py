@@ -9,6 +9,7 @@ import pytest
 
 from aiprod_components import calls
 from aiprod_components.calls import (
+    AudioPin,
     ChooseByReward,
     ChooseDraft,
     DecodeAudio,
@@ -16,16 +17,16 @@ from aiprod_components.calls import (
     DecodeVideo,
     Denoise,
     DenoiseAgain,
-    DenoiseSound,
+    DenoiseAudio,
     DrawFlow,
+    EncodeAudio,
     EncodeFirstFrame,
     EncodeFlow,
     EncodeFootage,
     EncodeFrames,
+    EncodeImage,
     EncodeMoved,
-    EncodePicture,
     EncodePrompt,
-    EncodeSound,
     EncodeTail,
     EncodeTracks,
     EnhancePrompt,
@@ -35,20 +36,19 @@ from aiprod_components.calls import (
     LoraUse,
     Pin,
     Projection,
-    ReadSound,
+    ReadAudio,
     Refine,
     RequestVideo,
     Sample,
     Sampling,
-    SoundPin,
     Upsample,
 )
-from aiprod_components.calls.images import EncodePictures, EncodePromptWithPictures, Pictures
+from aiprod_components.calls.images import EncodeImages, EncodePromptWithImages, Images
 from aiprod_components.calls.partial_guidance import PartialGuidance
 from aiprod_components.calls.preserved import KeptAudio, KeptFrames
 from aiprod_components.calls.skips import Skips
 from aiprod_components.plan import Call, Plan, PlanBuilder, Ref, Step, Work, fill, identify, uses_uploads
-from aiprod_components.values import Footage, FootageShape, LatentGrid, Picture, Sound, Upload, VideoShape
+from aiprod_components.values import Footage, FootageShape, InputAudio, LatentGrid, Picture, Upload, VideoShape
 
 GRID = LatentGrid(time=4, space=16, channels=64)
 VIDEO = VideoShape(33, 128, 64, 16.0)
@@ -59,19 +59,19 @@ GIVEN: dict[str, Any] = {
     "pins": (Pin(Ref("tail"), 4, 0.5, (1, 3)),),
     "guides": (Guide(Ref("picture"), VIDEO, 8, 0.75),),
     "loras": (LoraUse("canny", 1.5, "0123", "high"), LoraUse("distilled", 1.0, "0123", "low")),
-    "sound_pins": (SoundPin(Ref("tail"), 4, (1, 3), 0.5),),
+    "audio_pins": (AudioPin(Ref("tail"), 4, (1, 3), 0.5),),
 }
 # One of every kind, with something in every field; between them they refer to every step of `SOURCES`.
 SCHEDULE = calls.Schedule(5.0, "euler", (1.0, 0.0), 0.9, 3.0, PartialGuidance((0.2, 0.8), 0.5, (2, 1)), SKIPS)
 KEPT = (KeptFrames(Footage(b"clip"), ((0, 5),), Picture(b"mask")), KeptAudio(Footage(b"clip"), ((0.0, 0.5),)))
 DECODED = ((Ref("tail"), Ref("picture")), VIDEO, 9, "mp4", Ref("tail"), Ref("picture"), (Ref("tail"),), 0.5, (Ref("prompt"),), 9)
-PICTURES = Pictures(VIDEO, Picture(b"picture"), Picture(b"last"), (Picture(b"thing"),), (Footage(b"footage"),), (Sound(b"sound"),))
+IMAGES = Images(VIDEO, Picture(b"picture"), Picture(b"last"), (Picture(b"thing"),), (Footage(b"footage"),), (InputAudio(b"sound"),))
 SAMPLES: tuple[Call[Any], ...] = (
     EnhancePrompt("a ball", ("a cube", Ref("enhanced"))),
     EncodePrompt("a ball", "blur"),
-    EncodePromptWithPictures("a ball", "blur", PICTURES, 9),
-    EncodePictures(PICTURES, 9),
-    EncodePicture(Picture(b"picture"), 64, 32, antialias=False),
+    EncodePromptWithImages("a ball", "blur", IMAGES, 9),
+    EncodeImages(IMAGES, 9),
+    EncodeImage(Picture(b"picture"), 64, 32, antialias=False),
     EncodeFootage(Footage(b"footage"), 24, VIDEO, "canny"),
     EncodeTracks((((0, 12.5, 8.0), (8, 30.0, 8.0)),), VIDEO),
     EncodeFlow("a flow", 24, 0.5, VIDEO, "flow"),
@@ -80,14 +80,14 @@ SAMPLES: tuple[Call[Any], ...] = (
     EncodeFirstFrame(
         Ref("prompt"), Picture(b"picture"), VIDEO, Picture(b"last"), Footage(b"footage"), Picture(b"mask"), (Picture(b"thing"),)
     ),
-    EncodeSound(Sound(b"sound"), 0.5, VIDEO),
-    ReadSound(Footage(b"footage"), VIDEO),
+    EncodeAudio(InputAudio(b"sound"), 0.5, VIDEO),
+    ReadAudio(Footage(b"footage"), VIDEO),
     EncodeTail(Ref("tail"), VIDEO, 3),
     Denoise(Ref("prompt"), VIDEO, SAMPLING, **GIVEN),
-    DenoiseSound(Ref("prompt"), VIDEO, SAMPLING, GIVEN["loras"]),
-    Sample(Ref("prompt"), VIDEO, 8, 3.0, 2, 7, Ref("tail"), GIVEN["loras"], SCHEDULE, high_steps=3, picture_tokens=9),
+    DenoiseAudio(Ref("prompt"), VIDEO, SAMPLING, GIVEN["loras"]),
+    Sample(Ref("prompt"), VIDEO, 8, 3.0, 2, 7, Ref("tail"), GIVEN["loras"], SCHEDULE, high_steps=3, image_tokens=9),
     calls.SampleRest(
-        Ref("prompt"), VIDEO, 8, 3.0, 2, 7, Ref("tail"), GIVEN["loras"], SCHEDULE, high_steps=3, picture_tokens=9, begun=Ref("picture")
+        Ref("prompt"), VIDEO, 8, 3.0, 2, 7, Ref("tail"), GIVEN["loras"], SCHEDULE, high_steps=3, image_tokens=9, begun=Ref("picture")
     ),
     calls.Pause(Denoise(Ref("prompt"), VIDEO, SAMPLING, **GIVEN), 2),
     Upsample(Ref("tail"), VIDEO, "upsampler"),

@@ -21,12 +21,12 @@ from deployments.service.parsing.body import parse_json
 from deployments.service.parsing.request_reader import RequestReader
 from tests.support.bodies import body_for
 from tests.support.deployments.small_plans import FAMILY, SMALL, small_plan
-from tests.support.graph import PATIENCE, THREADS, Graph, serve_client
+from tests.support.graph import THREADS, TIMEOUT, Graph, serve_client
 from tests.support.parameters import slow_but
 from tests.support.processes import read_commands
 from tests.support.threads import torch_threads
 
-pytestmark = pytest.mark.timeout(PATIENCE + 60)
+pytestmark = pytest.mark.timeout(TIMEOUT + 60)
 
 CORE_PIPELINES = ("ti2vid_two_stages", "ti2vid_one_stage", "distilled", "ic_lora", "keyframe_interpolation")
 

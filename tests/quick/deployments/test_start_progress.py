@@ -14,7 +14,7 @@ from deployments.local import start_progress
 from deployments.replica.loader import load_stages
 
 
-@pytest.mark.parametrize("moved", [0, start_progress.LEAST_BYTES])
+@pytest.mark.parametrize("moved", [0, start_progress.MIN_BYTES])
 def test_only_a_process_that_moves_data_reports_progress(moved, tmp_path, monkeypatch):
     file = tmp_path / "progress"
     file.touch()
@@ -39,8 +39,8 @@ def test_only_a_process_that_moves_data_reports_progress(moved, tmp_path, monkey
 
 def test_stages_load_with_the_configured_threads():
     seen = []
-    card = Mock(load=lambda *_: seen.append(torch.get_num_threads()))
+    gpu = Mock(load=lambda *_: seen.append(torch.get_num_threads()))
     with ThreadPoolExecutor(1) as thread:
         granted = thread.submit(torch.get_num_threads).result()
-        load_stages([Mock()], StageConfig(threads=granted + 1), thread=thread, card=card)
+        load_stages([Mock()], StageConfig(threads=granted + 1), thread=thread, card=gpu)
     assert seen == [granted + 1]

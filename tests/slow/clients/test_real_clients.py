@@ -24,12 +24,12 @@ from deployments.config.defaults import SHARED_BUILDER
 from testbed.servers.programs import running_program
 from tests.support.deployments.api.asking import data_url
 from tests.support.docs.pages import blocks
-from tests.support.graph import PATIENCE, graph_config, running_graph
+from tests.support.graph import TIMEOUT, graph_config, running_graph
 from tests.support.loopback import LOOPBACK
 from tests.support.nobody import NOBODY
 from tests.support.tiny_models import write_model
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(3 * PATIENCE)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(3 * TIMEOUT)]
 
 HERE = Path(__file__).parent
 TINY = {"wan2.2-t2v": "wan-2.2-a14b", "wan2.2-i2v": "wan-2.2-a14b-i2v"}
@@ -73,7 +73,7 @@ def url(tmp_path_factory):
 
 @pytest.fixture
 def http(url):
-    with httpx2.Client(base_url=url, timeout=PATIENCE, **LOOPBACK) as client:
+    with httpx2.Client(base_url=url, timeout=TIMEOUT, **LOOPBACK) as client:
         yield client
 
 
@@ -99,7 +99,7 @@ def run(*words, cwd):
         env=os.environ | OFFLINE,
         capture_output=True,
         text=True,
-        timeout=PATIENCE,
+        timeout=TIMEOUT,
         check=False,
     )
     assert done.returncode == 0, done.stdout + done.stderr
@@ -163,14 +163,14 @@ DOCUMENTED = {
 @pytest.mark.parametrize("case", DOCUMENTED)
 def test_vllm_omnis_requests_are_accepted_as_written_and_made_small(case, http, picture):
     """At their own sizes, even a tiny model's attention is too much for a CPU."""
-    route, picture_field, fields, (size, frames) = DOCUMENTED[case]
+    route, image_field, fields, (size, frames) = DOCUMENTED[case]
     form = {name: (None, str(value)) for name, value in {"prompt": "a bear", **fields}.items()}
-    pictures = {
+    images = {
         "input_reference": (picture.name, picture.read_bytes()),
         "image_reference": (None, json.dumps({"image_url": data_url(picture.read_bytes())})),
     }
-    if picture_field:
-        form |= {"model": (None, I2V), picture_field: pictures[picture_field]}
+    if image_field:
+        form |= {"model": (None, I2V), image_field: images[image_field]}
     plan = http.post("/v1/plans", files=form).raise_for_status().json()
     assert (plan["size"], plan["num_frames"]) == (size, frames)
 

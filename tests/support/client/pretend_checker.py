@@ -18,8 +18,8 @@ DATA = Tensor.data
 
 
 class Equipped(Checker):
-    def __init__(self, folder: Path, card: int) -> None:
-        super().__init__(folder, card)
+    def __init__(self, folder: Path, gpu: int) -> None:
+        super().__init__(folder, gpu)
         self._held = ExitStack()
         self._held.enter_context(pretend_backends())
         without_cuda(patch := pytest.MonkeyPatch())

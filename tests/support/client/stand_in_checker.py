@@ -6,15 +6,15 @@ import sys
 import threading
 from pathlib import Path
 
-from aiprod.cli.gpu_check.results import FAILED, PASSED, SKIPPED, Card, Machine, Result
+from aiprod.cli.gpu_check.results import FAILED, GPU, PASSED, SKIPPED, Machine, Result
 
 
 class StandIn:
-    def __init__(self, folder: Path, card: int) -> None:
+    def __init__(self, folder: Path, gpu: int) -> None:
         self._is_broken = False
 
     def machine(self) -> Machine:
-        return Machine("Linux", {}, {}, (Card("L4"), Card("L4"), Card("H100")))
+        return Machine("Linux", {}, {}, (GPU("L4"), GPU("L4"), GPU("H100")))
 
     def names(self) -> list[str]:
         return ["crashes", "breaks the context", "passes", "is skipped", "hangs"]

@@ -22,7 +22,7 @@ from tests.support.aiprod.kubernetes.manifests import Document, read
 from tests.support.aiprod.kubernetes.strict import CRDS
 
 PROGRAMS = ("etcd", "kube-apiserver", "kube-controller-manager", "kubectl")
-PATIENCE = 240  # seconds for anything to happen, on the slowest machine
+TIMEOUT = 240  # seconds for anything to happen, on the slowest machine
 USERS = {"admin": "system:masters", "limited": "nobody"}  # and their groups; each has a context of the same name
 DEFINITIONS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 API_SERVER = {
@@ -47,9 +47,9 @@ Found = TypeVar("Found")
 
 def until(happened: Callable[[], Found | None], what: str) -> Found:
     """Return the first true answer."""
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + TIMEOUT
     while not (found := happened()):
-        assert time.monotonic() < deadline, f"waited {PATIENCE} s in vain for {what}"
+        assert time.monotonic() < deadline, f"waited {TIMEOUT} s in vain for {what}"
         time.sleep(0.05)
     return found
 
@@ -122,7 +122,7 @@ def control_plane(folder: Path) -> Iterator[ControlPlane]:
             command = [name, *(f"--{option.replace('_', '-')}={value}" for option, value in options.items())]
             with (folder / f"{name}.log").open("wb") as log:
                 running[name] = subprocess.Popen(command, cwd=folder, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-            stack.callback(running[name].wait, PATIENCE)
+            stack.callback(running[name].wait, TIMEOUT)
             stack.callback(running[name].kill)
 
         def connected() -> httpx2.Client | None:
@@ -167,7 +167,7 @@ def _ready_client(folder: Path, url: str, token: str) -> httpx2.Client | None:
         trusted = ssl.create_default_context(cafile=folder / "apiserver.crt")  # which the API server writes when it starts
     except OSError:
         return None
-    http = httpx2.Client(base_url=url, verify=trusted, headers={"Authorization": f"Bearer {token}"}, timeout=PATIENCE)
+    http = httpx2.Client(base_url=url, verify=trusted, headers={"Authorization": f"Bearer {token}"}, timeout=TIMEOUT)
     try:
         if http.get("/readyz").is_success:
             return http

@@ -14,7 +14,7 @@ import psutil
 
 ROOT = Path(__file__).parents[3]
 NET = "10.77.0"
-PATIENCE = float(os.environ.get("AIPROD_TEST_PATIENCE", "400"))  # seconds, for anything to happen
+TIMEOUT = float(os.environ.get("AIPROD_TEST_PATIENCE", "400"))  # seconds, for anything to happen
 
 # Run in a host's new namespaces. Only /tmp and /dev/shm can be written; the checkout stays visible, also if it lies in /tmp.
 BOOT = """
@@ -32,15 +32,15 @@ cd /tmp
 
 def until(condition, what, *, pause=0.25):
     """Return the first true value of `condition`."""
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + TIMEOUT
     while not (value := condition()):
-        assert time.monotonic() < deadline, f"waited {PATIENCE:.0f} s in vain until {what}"
+        assert time.monotonic() < deadline, f"waited {TIMEOUT:.0f} s in vain until {what}"
         time.sleep(pause)
     return value
 
 
 def sh(command):
-    subprocess.run(shlex.split(command), check=True, timeout=PATIENCE)
+    subprocess.run(shlex.split(command), check=True, timeout=TIMEOUT)
 
 
 @dataclass
@@ -58,7 +58,7 @@ class Host:
         """Run a command on the host, with its disk and environment, and return what it printed."""
         (init,) = psutil.Process(self.process.pid).children()
         entered = ["nsenter", f"--target={init.pid}", "--all", f"--wdns={ROOT}", *map(str, command)]
-        done = subprocess.run(entered, env=self.environment, capture_output=True, text=True, timeout=PATIENCE, check=False)
+        done = subprocess.run(entered, env=self.environment, capture_output=True, text=True, timeout=TIMEOUT, check=False)
         assert done.returncode == 0 or not check, f"{command} failed on {self.name}: {done.stdout}{done.stderr}"
         return done
 

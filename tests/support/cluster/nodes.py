@@ -7,7 +7,7 @@ from datetime import datetime
 
 import httpx2
 
-from tests.support.cluster.network import PATIENCE, ROOT, Host, Network, until
+from tests.support.cluster.network import ROOT, TIMEOUT, Host, Network, until
 from tests.support.cluster.stores import SECRET
 
 EXAMPLE = ROOT / "examples/hosts"
@@ -120,6 +120,6 @@ class Cluster:
         scopes = [word for scope in ("read", "write", "metrics") for word in ("--scope", scope)]
         return re.search(r"ap_[\w-]{43}", self["api1"].run("aiprod", "keys", "create", "test", *scopes, "--config", CONFIG).stdout)[0]
 
-    def client(self, key, host="api1", timeout=PATIENCE):
+    def client(self, key, host="api1", timeout=TIMEOUT):
         headers = {"authorization": f"Bearer {key}"}
         return httpx2.Client(base_url=f"http://{self[host].address}:8000", headers=headers, timeout=timeout, trust_env=False)

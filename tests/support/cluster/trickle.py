@@ -8,7 +8,7 @@ from itertools import count, pairwise
 
 import httpx2
 
-from tests.support.cluster.network import PATIENCE, until
+from tests.support.cluster.network import TIMEOUT, until
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.stores import connect
 
@@ -72,7 +72,7 @@ class Trickle:
         self._over.set()
         if kind is None:
             for thread in self._threads:
-                thread.join(PATIENCE)
+                thread.join(TIMEOUT)
             live = "SELECT id FROM jobs WHERE id = ANY(%s) AND completed_at IS NULL"
             until(lambda: not self.sql(live, self.ids), "all jobs have ended", pause=1)
         self._client.close()

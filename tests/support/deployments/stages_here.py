@@ -25,7 +25,7 @@ from testbed.servers.serve_stand_in import ServeStandIn
 from tests.support.deployments.api.databases import add_empty_database
 from tests.support.receipts import receipt
 
-FAMILY = make_family("miniature").without_sound()
+FAMILY = make_family("miniature").without_audio()
 RECORD = {"prompt": "a red ball", "num_frames": 5, "height": 64, "width": 64, "num_inference_steps": 4, "seed": 3}
 FINDINGS = (Finding("cut", 0.25, "another picture at 0.25 s"),)
 FILES = {"thumbnail": "image/webp", "spritesheet": "image/jpeg", "video": "video/mp4"}
@@ -108,7 +108,7 @@ class Stages:
 async def working(args: ApiArgs, stages: Stages, monkeypatch: pytest.MonkeyPatch, **config: Any) -> AsyncIterator[Dispatcher]:
     """A dispatcher that works on the jobs of these arguments."""
     monkeypatch.setattr(
-        "aiprod_components.architectures.aiprod.sizes._with_sound", lambda family: family
+        "aiprod_components.architectures.aiprod.sizes._with_audio", lambda family: family
     )  # steps are a chain, as in `FAMILY`
     cluster = stages.cluster
     loop = asyncio.get_running_loop()

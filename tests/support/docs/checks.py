@@ -13,7 +13,7 @@ from aiprod.capacity.pools import Pools
 from aiprod.cli.main import app
 from aiprod.training.miniature.recipe_files import read_recipe
 from deployments.config.defaults import DISPATCHER, SHARED, SHARED_BUILDER
-from deployments.config.policies import policy_faults
+from deployments.config.policies import policy_errors
 from deployments.config.settings import ApiArgs, DispatcherConfig, FamilyArgs, SharedArgs, SharedConfig, StageConfig
 
 CLI = typer.main.get_command(app)
@@ -58,7 +58,7 @@ def check_application(application):
         (ApiArgs if application["name"] == "api" else served).model_validate(application["args"])
     assert application.get("autoscaling_policy", {}).keys() <= AutoscalingPolicy.model_fields.keys()
     stages = [each["name"] for each in application.get("deployments", [])]
-    assert list(policy_faults({"import_path": "", **application}, at="it", stages=stages)) == []
+    assert list(policy_errors({"import_path": "", **application}, at="it", stages=stages)) == []
     for deployment in application.get("deployments", []):
         check_deployment(deployment)
 

@@ -8,15 +8,15 @@ from pathlib import Path
 from tempfile import mkdtemp
 
 ADDRESS = "10.87.0.1"
-PATIENCE = 1200  # seconds for anything to happen, on two busy cores
+TIMEOUT = 1200  # seconds for anything to happen, on two busy cores
 GPU = "nvidia.com/gpu"
 
 
 def until(happened, what, *, pause=2):
     """Return the first true answer."""
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + TIMEOUT
     while not (found := happened()):
-        assert time.monotonic() < deadline, f"waited {PATIENCE} s in vain for {what}"
+        assert time.monotonic() < deadline, f"waited {TIMEOUT} s in vain for {what}"
         time.sleep(pause)
     return found
 
@@ -28,7 +28,7 @@ def state():
 
 def kubectl(*words, text=None):
     command = ["kubectl", "--kubeconfig", state() / "kubeconfig", *words]
-    done = subprocess.run(command, input=text, capture_output=True, text=True, check=False, timeout=PATIENCE)
+    done = subprocess.run(command, input=text, capture_output=True, text=True, check=False, timeout=TIMEOUT)
     assert done.returncode == 0, done.stderr
     return done.stdout
 
@@ -39,7 +39,7 @@ def create(version, kind, name, **content):
     kubectl("apply", "-f", "-", text=json.dumps(document))
 
 
-def set_cards(count):
+def set_gpus(count):
     """Let the node offer so many GPUs. They are only a number, and the CPU computes."""
     kubectl("patch", "node", "node", "--subresource", "status", "-p", json.dumps({"status": {"capacity": {GPU: str(count)}}}))
     until(lambda: json.loads(kubectl("get", "node", "node", "-o", "json"))["status"]["allocatable"].get(GPU) == str(count), "the cards")

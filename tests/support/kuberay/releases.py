@@ -16,4 +16,4 @@ def install_release(commit, overlay, folder):
     released = Site(overlay, source=folder)
     released.init("--gpus", "H100:3", "--storage-class", "standard-rwx", "--image", f"{IMAGE}:{commit}")
     released.keep_one_api_pod()
-    return released.fill_cards()
+    return released.fill_gpus()

@@ -15,7 +15,7 @@ import yaml
 from deployments.version import RELEASE
 from tests.support.kuberay.clients import SMALL
 from tests.support.kuberay.images import ROOT
-from tests.support.kuberay.node import ADDRESS, GPU, PATIENCE, kubectl, state, until
+from tests.support.kuberay.node import ADDRESS, GPU, TIMEOUT, kubectl, state, until
 
 MODEL = "wan2.2-5b"
 IMAGE = "registry.example.com/aiprod"
@@ -46,7 +46,7 @@ class Site:
         variables = {"HF_ENDPOINT": HUB, "HF_HOME": str(state() / "hub"), "HF_HUB_OFFLINE": "0", "PYTHONPATH": str(self.source)}
         command = [Path(sys.executable).with_name("aiprod"), "k8s", *map(str, words)]
         began = time.monotonic()
-        done = subprocess.run(command, env=os.environ | variables, capture_output=True, text=True, check=False, timeout=2 * PATIENCE)
+        done = subprocess.run(command, env=os.environ | variables, capture_output=True, text=True, check=False, timeout=2 * TIMEOUT)
         said = "".join(line for line in (done.stderr + done.stdout).splitlines(keepends=True) if "serverside-applied" not in line)
         if words[0] == "status":
             said = "" if "--json" in words else said.partition("\n\n")[0] + "\n"
@@ -76,7 +76,7 @@ class Site:
     def apply(self):
         """Render the overlay, apply it, and wait. Return the ended command."""
         self.succeed("render", self.overlay)
-        return self.run("apply", self.overlay, "--wait", "--timeout", PATIENCE)
+        return self.run("apply", self.overlay, "--wait", "--timeout", TIMEOUT)
 
     def serve(self):
         done = self.apply()
@@ -94,11 +94,11 @@ class Site:
         with self.editing("kustomization.yaml") as kustomization:
             kustomization["images"][0]["newTag"] = tag
 
-    def set_denoisers(self, least):
+    def set_denoisers(self, minimum):
         """Set the fewest replicas of the denoiser; None: as many as it may have."""
         with self.editing("serve_config.yaml") as config:
             scaling = deployment(config, "denoiser")["autoscaling_config"]
-            scaling["min_replicas"] = least or scaling["max_replicas"]
+            scaling["min_replicas"] = minimum or scaling["max_replicas"]
 
     def keep_one_api_pod(self):
         """Two clusters with two each are more than two cores bear."""
@@ -116,7 +116,7 @@ class Site:
     def await_health(self):
         until(lambda: self.run("status", "--check").returncode == 0, "a healthy service", pause=10)
 
-    def fill_cards(self):
+    def fill_gpus(self):
         """Let one cluster use all three cards, and return its name."""
         self.set_denoisers(None)
         self.serve()

@@ -29,7 +29,7 @@ from tests.support.state_machine.server import DISPATCHER, LORA, TENANTS, traced
 from tests.support.state_machine.traced import RESULT_BYTES, WHITE, read_traces
 
 ACTIONS = 40  # of a run
-PATIENCE_SECONDS = 60.0  # after which a wait counts as endless
+TIMEOUT_SECONDS = 60.0  # after which a wait counts as endless
 STORE_LOOKS = 50  # at a store that is not in order yet
 PROMPTS = {"a red ball": 8, "a blue star": 4, WHITE: 1, invariants.FORBIDDEN: 1}  # few, so that jobs share results
 CHUNKS = {13: 1, 37: 2, 65: 3}  # by the number of frames
@@ -112,7 +112,7 @@ class Machine:
         self._readers = []
         self._twins = defaultdict(list)
         self._is_moderator_busy = False
-        moderator.on_text = moderator.on_picture = self._moderate
+        moderator.on_text = moderator.on_image = self._moderate
 
     def _moderate(self, item):
         if self._is_moderator_busy:
@@ -158,7 +158,7 @@ class Machine:
     async def _until(self, condition, what):
         """Wait, while the leases of killed dispatchers run out and broken replicas are replaced."""
         server = self.server
-        deadline = time.monotonic() + PATIENCE_SECONDS
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while not condition():
             assert time.monotonic() < deadline, f"the wait for {what} does not end; live jobs: {self._live_jobs()}"
             server.expire_leases(each for each in server.cluster.dispatchers.processes if not each.is_serving)
@@ -487,7 +487,7 @@ async def _run(outcome, folder, database):
             log.addHandler(handler := _Tracebacks(outcome))
             log.propagate = False  # the faults cause errors all the time
             try:
-                async with asyncio.timeout(5 * PATIENCE_SECONDS):
+                async with asyncio.timeout(5 * TIMEOUT_SECONDS):
                     await machine.act()
                     await machine.settle()
                     await machine.check()

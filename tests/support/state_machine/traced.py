@@ -150,4 +150,4 @@ class TracedFamily(AiprodFamily):
 
 def traced_family(loras):
     """Return the miniature without sound, with these stand-ins and a folder of LoRAs."""
-    return make_family("miniature", loras=str(loras)).without_sound().recast(TracedFamily)
+    return make_family("miniature", loras=str(loras)).without_audio().recast(TracedFamily)

@@ -27,8 +27,8 @@ OFF_COLOUR = 36.0  # an object half blended into the background is off by at lea
 OFF_PATH, OFF_SCALE, OFF_ANGLE = 0.06, 0.15, 0.9  # angles in phases of the shape's symmetry, where noise has 1.4
 WORST_BLUR = 1.1  # standard deviation in pixels at 64 rows: 2.2 pixels at 128
 WORST_MISFIT, WORST_HIDDEN_MISFIT = 0.15, 0.25  # clearly wrong pixels per covered pixel
-MOST_DOUBT = 0.2
-UNEXPLAINED, MOST_UNEXPLAINED = 35.0, 0.15  # colour distance from every mixture, and such pixels per covered pixel
+MAX_DOUBT = 0.2
+UNEXPLAINED, MAX_UNEXPLAINED = 35.0, 0.15  # colour distance from every mixture, and such pixels per covered pixel
 _PHASES = 40
 
 
@@ -136,10 +136,10 @@ def _fit_cameras(tracks: list[Track], background: BackgroundReading, *, t: Tenso
         shift, zoom = camera_path(camera, t, pace=pace)
         fits = tuple(_fit_motion(track, shift=shift, zoom=zoom, frame_rate=frame_rate) for track in tracks)
         options.append(_CameraFit(camera, shift, zoom, fits))
-    least = min(option.cost for option in options)
+    minimum = min(option.cost for option in options)
 
     def rank(option: _CameraFit) -> float:
-        good = option.camera == "static" and option.cost < max(4 * least, 2.0 * len(tracks))
+        good = option.camera == "static" and option.cost < max(4 * minimum, 2.0 * len(tracks))
         return -1.0 if good else option.cost
 
     return sorted(options, key=rank)
@@ -159,13 +159,13 @@ def _count_missing(track: Track, fit: _MotionFit, explanation: _CameraFit) -> in
     return int(((expected > enough) & ((track.mass < 0.4 * expected) | lost)).sum())
 
 
-def _track_fault(track: Track) -> str | None:
+def _track_error(track: Track) -> str | None:
     """Return why a thing is not drawn cleanly, or None."""
     if track.colour_error > OFF_COLOUR:
         return f"an object {track.colour_error:.0f} colour levels away from {track.colour}"
     if track.blur > WORST_BLUR:
         return f"a blurred {track.shape}"
-    if track.doubt > MOST_DOUBT:
+    if track.doubt > MAX_DOUBT:
         return f"a {track.shape} that is another shape in {track.doubt:.0%} of the frames"
     hidden = track.hidden.any(dim=2).any(dim=1)
     plainly, partly = track.misfit[(track.share > 0.4) & ~hidden & (track.mass > 12)], track.misfit[(track.share > 0.5) & hidden]
@@ -176,21 +176,21 @@ def _track_fault(track: Track) -> str | None:
     return None
 
 
-def _fit_fault(fit: _MotionFit) -> str | None:
+def _fit_error(fit: _MotionFit) -> str | None:
     if fit.path > OFF_PATH or fit.scale > OFF_SCALE or fit.angle > OFF_ANGLE:
         off = f"{fit.path:.2f} heights, {fit.scale:.2f} log size, {fit.angle:.2f} turns"
         return f"a motion of no kind (nearest {fit.motion}, off by {off})"
     return None
 
 
-def _fault(tracks: list[Track], best: _CameraFit, unexplained: Float[Tensor, "T H W"]) -> str | None:
+def _error(tracks: list[Track], best: _CameraFit, unexplained: Float[Tensor, "T H W"]) -> str | None:
     """Return the first reason why the clip is not clean, or None."""
     covered = torch.stack([track.mass for track in tracks]).sum(dim=0).clamp(min=20)
     strange = (unexplained > UNEXPLAINED).sum((1, 2)) / covered
-    if strange.quantile(0.9) > MOST_UNEXPLAINED:
+    if strange.quantile(0.9) > MAX_UNEXPLAINED:
         return "pixels of no known colour"
     for track, fit in zip(tracks, best.fits, strict=True):
-        if fault := _track_fault(track) or _fit_fault(fit):
+        if fault := _track_error(track) or _fit_error(fit):
             return fault
         if missing := _count_missing(track, fit, best):
             return f"a {track.shape} that is absent in {missing} frames"
@@ -218,8 +218,8 @@ def read_clip(frames: UInt8[Tensor, "T H W 3"], *, frame_rate: float) -> Reading
     def name(option: _CameraFit) -> tuple[ThingReading, ...]:
         return tuple(_read_thing(tracks[index], option.fits[index], frames.shape[1], frames.shape[2]) for index in order)
 
-    under = {option.camera: name(option) for option in options if not any(map(_fit_fault, option.fits))}
-    fault = _fault(tracks, options[0], unexplained)
+    under = {option.camera: name(option) for option in options if not any(map(_fit_error, option.fits))}
+    fault = _error(tracks, options[0], unexplained)
     return Reading(name(options[0]), background.name, background.pattern, options[0].camera, relation, fault, under)
 
 

@@ -271,13 +271,13 @@ def _fill_gaps(shape: str, poses: Float[Tensor, "T 4"], view: View, mass: Float[
     poses = poses.clone()
     height = view.alpha.shape[1]
     firm = View(view.alpha, view.known, view.blur, hold=1.0)
-    least = torch.where(view.known.amin(dim=(1, 2)) < 1, 0.3, 0.15)  # a partly hidden thing is harder to fit than one cut by the frame
+    minimum = torch.where(view.known.amin(dim=(1, 2)) < 1, 0.3, 0.15)  # a partly hidden thing is harder to fit than one cut by the frame
     for step in (1, -1):
         for index in range(len(poses))[::step]:
             before = index - step
             if not 0 <= before < len(poses) or not poses[index, 0].isnan() or poses[before, 0].isnan():
                 continue
-            if mass[index] < max(8.0, least[index] * shape_area(shape) * (poses[before, 2] * height).square()):
+            if mass[index] < max(8.0, minimum[index] * shape_area(shape) * (poses[before, 2] * height).square()):
                 continue
             starts = [poses[before]]
             if 0 <= before - step < len(poses) and not poses[before - step, 0].isnan():

@@ -7,12 +7,12 @@ from typing import Any
 
 from aiprod.training.miniature.objectives.audio import RenderedAudioVAERecipe, RenderedVocoderRecipe, audio_vae_objective, vocoder_objective
 from aiprod.training.miniature.objectives.backbones import (
+    RenderedAudioStreamRecipe,
     RenderedDistillationRecipe,
     RenderedFlowRecipe,
-    RenderedSoundStreamRecipe,
+    audio_stream_objective,
     distillation_objective,
     flow_objective,
-    sound_stream_objective,
 )
 from aiprod.training.miniature.objectives.camera import CameraObjective, CameraRecipe
 from aiprod.training.miniature.objectives.pairs import DoublingRecipe, ResamplerRecipe, upsampler_objective
@@ -26,7 +26,7 @@ COMPONENTS: dict[str, tuple[Any, Any]] = {
     "vae": (RenderedVAERecipe, vae_objective),
     "audio_vae": (RenderedAudioVAERecipe, audio_vae_objective),
     "vocoder": (RenderedVocoderRecipe, vocoder_objective),
-    "sound_stream": (RenderedSoundStreamRecipe, sound_stream_objective),
+    "sound_stream": (RenderedAudioStreamRecipe, audio_stream_objective),
     "denoiser": (RenderedFlowRecipe, flow_objective),
     "upsampler": (DoublingRecipe, upsampler_objective),
     "refiner": (RenderedFlowRecipe, flow_objective),

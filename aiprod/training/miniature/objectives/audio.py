@@ -13,7 +13,7 @@ from torch import Tensor
 
 from aiprod.training.miniature.dataset import draw_seeds, scenes_of
 from aiprod.training.miniature.workspace import place_in
-from aiprod.training.miniature.world.audio import render_sound
+from aiprod.training.miniature.world.audio import render_audio
 from aiprod.training.miniature.world.scenes import Scene, SceneMix
 from aiprod.training.objectives.audio import AudioVAEObjective, AudioVAERecipe, VocoderObjective, VocoderRecipe
 from aiprod.training.objectives.sources import Samples
@@ -23,7 +23,7 @@ SOUNDING = ("bounces", "moves left", "moves right", "moves up", "moves down")
 QUIETEST = 0.25  # of a sound's own level, so that uploads of any level are encoded
 
 
-class Sounds(Strict):
+class Audios(Strict):
     """Sounds of `latents` audio latents each.
 
     A share of `sounding` has a motion that is heard. A share of `foreign` is not of the miniature's world: people upload those.
@@ -41,30 +41,30 @@ class Sounds(Strict):
 
 
 class RenderedAudioVAERecipe(AudioVAERecipe):
-    sounds: Sounds
+    sounds: Audios
 
 
 class RenderedVocoderRecipe(VocoderRecipe):
-    sounds: Sounds
+    sounds: Audios
     compression: PositiveInt
 
 
 @dataclass(frozen=True)
-class SoundSource:
-    sounds: Sounds
+class AudioSource:
+    sounds: Audios
     seconds: float
     rate: int
 
     def draw(self, number: int, rng: random.Random) -> Samples:
         """Render sounds, each at a level of its own. Foreign ones come first."""
-        sounds = self.sounds
-        heard = replace(sounds.mix, motions=SOUNDING)
-        mixes = [heard if rng.random() < sounds.sounding else sounds.mix for _ in range(sounds.batch)]
-        scenes = [scenes_of([drawn], mix=mix)[0] for drawn, mix in zip(draw_seeds(rng, sounds.batch), mixes, strict=True)]
+        audios = self.sounds
+        heard = replace(audios.mix, motions=SOUNDING)
+        mixes = [heard if rng.random() < audios.sounding else audios.mix for _ in range(audios.batch)]
+        scenes = [scenes_of([drawn], mix=mix)[0] for drawn, mix in zip(draw_seeds(rng, audios.batch), mixes, strict=True)]
         levels = torch.tensor([rng.uniform(QUIETEST, 1) for _ in scenes])
-        rendered = render_sounds(scenes, seconds=self.seconds, rate=self.rate) * levels[:, None, None]
-        for row in range(sounds.foreign_rows):
-            rendered[row] = foreign_sound(rng, seconds=self.seconds, rate=self.rate)
+        rendered = render_audios(scenes, seconds=self.seconds, rate=self.rate) * levels[:, None, None]
+        for row in range(audios.foreign_rows):
+            rendered[row] = foreign_audio(rng, seconds=self.seconds, rate=self.rate)
         return rendered
 
     def held_out(self) -> list[Samples]:
@@ -72,35 +72,35 @@ class SoundSource:
 
 
 def audio_vae_objective(recipe: RenderedAudioVAERecipe, *, output: Path) -> AudioVAEObjective:
-    source = SoundSource(recipe.sounds, recipe.sounds.latents / recipe.model.latent_rate, recipe.model.sample_rate)
+    source = AudioSource(recipe.sounds, recipe.sounds.latents / recipe.model.latent_rate, recipe.model.sample_rate)
     return AudioVAEObjective(recipe, place_in(output), source, new_rows=recipe.sounds.foreign_rows)
 
 
 def vocoder_objective(recipe: RenderedVocoderRecipe, *, output: Path) -> VocoderObjective:
     seconds = recipe.sounds.latents * recipe.compression * recipe.model.hop / recipe.model.sample_rate
-    return VocoderObjective(recipe, place_in(output), SoundSource(recipe.sounds, seconds, recipe.model.sample_rate))
+    return VocoderObjective(recipe, place_in(output), AudioSource(recipe.sounds, seconds, recipe.model.sample_rate))
 
 
-def render_sounds(scenes: list[Scene], *, seconds: float, rate: int) -> Float[Tensor, "B 2 N"]:
-    return torch.stack([render_sound(scene, num_samples=round(seconds * rate), sample_rate=rate) for scene in scenes])
+def render_audios(scenes: list[Scene], *, seconds: float, rate: int) -> Float[Tensor, "B 2 N"]:
+    return torch.stack([render_audio(scene, num_samples=round(seconds * rate), sample_rate=rate) for scene in scenes])
 
 
-def foreign_sound(rng: random.Random, *, seconds: float, rate: int, hits: Sequence[float] | None = None) -> Float[Tensor, "2 N"]:
+def foreign_audio(rng: random.Random, *, seconds: float, rate: int, hits: Sequence[float] | None = None) -> Float[Tensor, "2 N"]:
     """Make a sound of hits and held tones over noise, each of random colour, level and side.
 
     `hits` are their times in seconds, and then there are no tones (None: at any time).
     """
     t = torch.arange(round(seconds * rate)) / rate
     noise = torch.randn(2, len(t), generator=torch.Generator().manual_seed(rng.getrandbits(62)))
-    sound = noise * 10 ** rng.uniform(-5, -1.5)
+    audio = noise * 10 ** rng.uniform(-5, -1.5)
     for time in [rng.uniform(0, seconds) for _ in range(rng.randint(0, 5))] if hits is None else hits:
         since, decay = t - time, 10 ** rng.uniform(-2.3, -0.8)
         ring = torch.cos(2 * math.pi * 10 ** rng.uniform(1.9, 3.6) * since) if rng.random() < 0.6 else noise[0] / 2
-        sound = sound + _side(rng) * 10 ** rng.uniform(-1.5, -0.1) * ring * torch.exp(-since.clamp(min=0) / decay) * (since >= 0)
+        audio = audio + _side(rng) * 10 ** rng.uniform(-1.5, -0.1) * ring * torch.exp(-since.clamp(min=0) / decay) * (since >= 0)
     for _ in range(rng.randint(0, 2) if hits is None else 0):
         pitch = 10 ** (rng.uniform(1.9, 3.4) + rng.uniform(-0.1, 0.1) * t)
-        sound = sound + _side(rng) * 10 ** rng.uniform(-2, -0.6) * torch.sin(2 * math.pi * torch.cumsum(pitch, dim=0) / rate)
-    return sound.clamp(-1, 1)
+        audio = audio + _side(rng) * 10 ** rng.uniform(-2, -0.6) * torch.sin(2 * math.pi * torch.cumsum(pitch, dim=0) / rate)
+    return audio.clamp(-1, 1)
 
 
 def _side(rng: random.Random) -> Float[Tensor, "2 1"]:

@@ -9,7 +9,7 @@ from aiprod.training.miniature.latent_cache import digest_of_sampling
 from aiprod.training.miniature.objectives.clips import CachedClips, Captions, ClipSource
 from aiprod.training.miniature.workspace import FAMILY, place_in
 from aiprod.training.miniature.world.scenes import SceneMix
-from aiprod.training.objectives.audio_stream import SoundStreamObjective, SoundStreamRecipe
+from aiprod.training.objectives.audio_stream import AudioStreamObjective, AudioStreamRecipe
 from aiprod.training.objectives.distillation import DistillationObjective, DistillationRecipe
 from aiprod.training.objectives.flow import FlowObjective, FlowRecipe
 from aiprod.training.objectives.prompts import FrozenPrompts
@@ -61,17 +61,17 @@ def distillation_objective(recipe: RenderedDistillationRecipe, *, output: Path) 
     )
 
 
-class RenderedSoundStreamRecipe(SoundStreamRecipe):
+class RenderedAudioStreamRecipe(AudioStreamRecipe):
     cache: str
     clips: list[CachedClips]
     captions: Captions
     bouncing: float = Field(ge=0, le=1)  # share of the clips that are drawn among those with bounces: clicks are short and rare
 
 
-def sound_stream_objective(recipe: RenderedSoundStreamRecipe, *, output: Path) -> SoundStreamObjective:
+def audio_stream_objective(recipe: RenderedAudioStreamRecipe, *, output: Path) -> AudioStreamObjective:
     other_hits = OTHER_HITS if recipe.listening else 0.0
     source = ClipSource(recipe.clips, recipe.captions, Path(recipe.cache), output, recipe.device, recipe.bouncing, other_hits)
-    return SoundStreamObjective(recipe, place_in(output), source, prompts_in(output, recipe.device))
+    return AudioStreamObjective(recipe, place_in(output), source, prompts_in(output, recipe.device))
 
 
 def prompts_in(weights: Path, device: str) -> FrozenPrompts:

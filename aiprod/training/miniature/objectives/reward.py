@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 FIRST_SEED, FIRST_VALIDATION_SEED = 1_000_000, 2_000_000  # of scenes; beyond those of the denoiser's clips, and below the report's
 CHOICES = 4  # drafts of each validation prompt
-LEAST_FAULT, USUAL_FAULT = 0.02, 0.1
+MIN_DEFECT, USUAL_FAULT = 0.02, 0.1
 COVER_WEIGHT = 30.0
 
 
@@ -57,7 +57,7 @@ class RewardObjective(Objective[RewardRecipe, RewardHead]):
     def loss(self, step: int) -> dict[str, Tensor]:
         x, cover, faults = self._batch(step)
         seen = self.model(x)
-        errors = F.smooth_l1_loss(seen.faults.float(), ((faults + LEAST_FAULT) / USUAL_FAULT).log(), reduction="none", beta=0.3)
+        errors = F.smooth_l1_loss(seen.faults.float(), ((faults + MIN_DEFECT) / USUAL_FAULT).log(), reduction="none", beta=0.3)
         outline, others, covered = errors[:, 0].mean(), errors[:, 1:].mean(), F.mse_loss(seen.cover.float(), cover)
         return {"loss": outline + 2 * others + COVER_WEIGHT * covered, "outline": outline, "others": others, "cover": covered}
 

@@ -12,16 +12,16 @@ from torchmetrics.functional.image import structural_similarity_index_measure
 
 from aiprod.training.miniature.dataset import FRAME_RATE
 from aiprod.training.miniature.judge.reader import find_onsets, read_clip
-from aiprod.training.miniature.objectives.audio import SOUNDING, render_sounds
+from aiprod.training.miniature.objectives.audio import SOUNDING, render_audios
 from aiprod.training.miniature.quality.examiner import NUM_FRAMES, Examiner, Figures, held_out_caption, held_out_scenes
 from aiprod.training.miniature.world.scenes import SceneMix
 from aiprod_components.media.audio import read_sound
 from aiprod_components.media.decode import decode_video
 from aiprod_components.media.mel import SILENCE
-from aiprod_components.media.output.encode import encode_sound
+from aiprod_components.media.output.encode import encode_audio
 from aiprod_components.models.aiprod_v2.audio_vae import AudioVAE
 from aiprod_components.tensors import Waveform
-from aiprod_components.values import Footage, Sound, Video
+from aiprod_components.values import Footage, InputAudio, Video
 
 RATE = 16_000
 SECONDS = NUM_FRAMES / FRAME_RATE
@@ -29,17 +29,17 @@ SECONDS = NUM_FRAMES / FRAME_RATE
 Moments = tuple[Sequence[float], Sequence[float]]  # at which a thing is seen to bounce, and at which it clicks
 
 
-def sound_reconstruction(examiner: Examiner, *, count: int) -> Figures:
+def audio_reconstruction(examiner: Examiner, *, count: int) -> Figures:
     """Encode and decode the sounds of held-out scenes: SSIM of their log-mel spectrograms."""
     vae, scenes = cast(AudioVAE, examiner.family.load("audio_vae")), held_out_scenes(count, mix=SceneMix(motions=SOUNDING))
-    spectrograms = vae.spectrogram(render_sounds(scenes, seconds=SECONDS, rate=vae.config.sample_rate))
+    spectrograms = vae.spectrogram(render_audios(scenes, seconds=SECONDS, rate=vae.config.sample_rate))
     with torch.inference_mode():
         again = vae.decode(vae.encode(spectrograms))
     similarity = cast(Tensor, structural_similarity_index_measure(again, spectrograms, data_range=-math.log(SILENCE)))
     return {"clips": count, "mel_ssim": round(float(similarity), 4)}
 
 
-def sound_in_time(examiner: Examiner, *, count: int) -> Figures:
+def audio_in_time(examiner: Examiner, *, count: int) -> Figures:
     """Make videos of bouncing things, whose sound is made too or, for half as many, given: does it click when a thing bounces?"""
     made, given = list[Moments](), list[Moments]()
     for index, scene in enumerate(held_out_scenes(count, mix=SceneMix(motions=("bounces",)))):
@@ -48,9 +48,9 @@ def sound_in_time(examiner: Examiner, *, count: int) -> Figures:
         samples = torch.from_numpy(read_sound(Footage(video.data), sample_rate=RATE, start=0.0, seconds=SECONDS))
         made.append((contacts_seen(video), find_onsets(samples, sample_rate=RATE)))
         if index < max(count // 2, 1):
-            samples = render_sounds([scene], seconds=SECONDS, rate=RATE)
-            sound = Sound(encode_sound(Waveform(samples, RATE), container="wav"), SECONDS)
-            video = examiner.make({**record, "pipeline": "audio_to_video", "sound": {"sound": sound}})
+            samples = render_audios([scene], seconds=SECONDS, rate=RATE)
+            audio = InputAudio(encode_audio(Waveform(samples, RATE), container="wav"), SECONDS)
+            video = examiner.make({**record, "pipeline": "audio_to_video", "sound": {"sound": audio}})
             given.append((contacts_seen(video), find_onsets(samples[0], sample_rate=RATE)))
     return {"heard when it is seen": _agreement(made), "seen when it is heard: `audio_to_video`": _agreement(given)}
 

@@ -26,9 +26,9 @@ from aiprod_components.models.aiprod_v2.text_encoder import TextEncoder, make_to
 
 FILE = Path(__file__).with_suffix(".json")
 STATED = ("shape", "colour", "size", "motion", "speed", "background")
-PHRASINGS, MOST_JUDGED = 24, 3  # of an example in a language
+PHRASINGS, MAX_JUDGED = 24, 3  # of an example in a language
 # In the units of `misread`. Towards 0.5 the seed decides between two values, so a video that passes says little about the next.
-WELL_READ, MOST_MISREAD = 0.2, 0.35
+WELL_READ, MAX_MISREAD = 0.2, 0.35
 PLAINEST_BONUS = 0.05
 SEEDS = range(3)  # a phrasing that is well read is judged with the first alone
 FEWEST = 3  # ideas in a language
@@ -112,8 +112,8 @@ class IdeaFinder:
 
     def _phrase(self, example: Example, language: str) -> str | None:
         texts = list(dict.fromkeys(describe(example, language=language, phrasing=each).text for each in range(PHRASINGS)))
-        shares = {text: share for text, share in zip(texts, self.misread(texts, example), strict=True) if share <= MOST_MISREAD}
-        for text in sorted(shares, key=lambda text: shares[text] - PLAINEST_BONUS * (text == texts[0]))[:MOST_JUDGED]:
+        shares = {text: share for text, share in zip(texts, self.misread(texts, example), strict=True) if share <= MAX_MISREAD}
+        for text in sorted(shares, key=lambda text: shares[text] - PLAINEST_BONUS * (text == texts[0]))[:MAX_JUDGED]:
             if all(self.comes_out(text, example, seed=seed) for seed in (SEEDS[:1] if shares[text] <= WELL_READ else SEEDS)):
                 return text
         return None

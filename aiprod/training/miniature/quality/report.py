@@ -19,7 +19,7 @@ import torch
 from einops import rearrange
 from PIL import Image, ImageDraw
 
-from aiprod.training.miniature.quality.audio import sound_in_time, sound_reconstruction
+from aiprod.training.miniature.quality.audio import audio_in_time, audio_reconstruction
 from aiprod.training.miniature.quality.cameras import cameras, patterns
 from aiprod.training.miniature.quality.controls import controls, paths
 from aiprod.training.miniature.quality.drafts import best_of, choices, distances
@@ -72,8 +72,8 @@ MEASURES: dict[str, tuple[int, Callable[..., Figures | tuple[Figures, list[Sampl
     "controls": (4, controls),
     "cameras": (2, cameras),
     "chained": (8, chained),
-    "audio_vae": (1, sound_reconstruction),
-    "sound": (2, sound_in_time),
+    "audio_vae": (1, audio_reconstruction),
+    "sound": (2, audio_in_time),
     "samplers": (5, sampler_table),
     "schedulers": (5, schedule_table),
     "guiders": (5, guider_table),
@@ -106,8 +106,8 @@ def digest_of_weights() -> str:
 
 def write_report(names: Iterable[str], *, count: int, folder: Path) -> None:
     """Take these measures again, keep the others of the same weights, and write the figures and the page of contact sheets."""
-    pictures, record, weights = folder / "quality", folder / "quality.json", digest_of_weights()
-    pictures.mkdir(parents=True, exist_ok=True)
+    images, record, weights = folder / "quality", folder / "quality.json", digest_of_weights()
+    images.mkdir(parents=True, exist_ok=True)
     figures: Figures = json.loads(record.read_text()) if record.is_file() else {}
     if figures.get("weights") != weights:
         figures = {"weights": weights}
@@ -118,7 +118,7 @@ def write_report(names: Iterable[str], *, count: int, folder: Path) -> None:
         found = measure(examiner, count=max(count // part, 1))
         figures[name], samples = found if isinstance(found, tuple) else (found, [])
         for file, sample in zip(sheet_files(name), samples, strict=False):
-            contact_sheet(sample).save(pictures / file)
+            contact_sheet(sample).save(images / file)
         sys.stdout.write(f"{name} {json.dumps(figures[name])}\n")
         record.write_text(json.dumps(figures, indent=2) + "\n")
     (folder / "quality.md").write_text(render_sheets(figures))

@@ -36,17 +36,17 @@ def bounces_in(scene: Scene, *, num_frames: int, frame_rate: float) -> list[tupl
     return sorted(found)
 
 
-def render_sound(scene: Scene, *, num_samples: int, sample_rate: int) -> Float[Tensor, "2 S"]:
+def render_audio(scene: Scene, *, num_samples: int, sample_rate: int) -> Float[Tensor, "2 S"]:
     """Return the sound of a scene, within -1 and 1. The same scene always gives the same sound."""
     t = torch.arange(num_samples, dtype=torch.float64) / sample_rate
-    sound = _ambience(scene.pattern, t).expand(2, -1)
+    audio = _ambience(scene.pattern, t).expand(2, -1)
     for time, side in bounces_in(scene, num_frames=num_samples, frame_rate=sample_rate):
-        sound = sound + _pan(_click(t - time), torch.tensor(side))
+        audio = audio + _pan(_click(t - time), torch.tensor(side))
     for thing in scene.things:
         if thing.motion in HEADINGS:
             pose = MOTIONS[thing.motion](t, thing.speed, thing.phase)
-            sound = sound + _pan(_tone(thing.start[1] + pose.y, t), 2 * (thing.start[0] + pose.x))
-    return sound.clamp(-1, 1).float()
+            audio = audio + _pan(_tone(thing.start[1] + pose.y, t), 2 * (thing.start[0] + pose.x))
+    return audio.clamp(-1, 1).float()
 
 
 def _click(since: Float[Tensor, " S"]) -> Float[Tensor, " S"]:
@@ -67,7 +67,7 @@ def _ambience(pattern: str, t: Float[Tensor, " S"]) -> Float[Tensor, " S"]:
     return AMBIENCE_LEVEL * chord * (0.5 + 0.5 * torch.cos(2 * math.pi * swell * t)) * (t / FADE).clamp(max=1)
 
 
-def _pan(sound: Float[Tensor, " S"], side: Tensor) -> Float[Tensor, "2 S"]:
+def _pan(audio: Float[Tensor, " S"], side: Tensor) -> Float[Tensor, "2 S"]:
     """Pan a sound to the left (side -1) or right (side 1) at equal power."""
     turn = (side.clamp(-1, 1) + 1) * math.pi / 4
-    return torch.stack([sound * torch.cos(turn), sound * torch.sin(turn)])
+    return torch.stack([audio * torch.cos(turn), audio * torch.sin(turn)])

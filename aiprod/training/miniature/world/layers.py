@@ -16,7 +16,7 @@ from torch import Tensor
 from aiprod.training.miniature.world.textures import SIDE, draw_silhouette, draw_texture
 
 STILL = 0.2  # the share of clips whose camera does not move
-MOST_THINGS = 3
+MAX_THINGS = 3
 Places = Float[Tensor, "H W 2"]  # right and down from the middle of the frame, in pixels
 
 
@@ -50,12 +50,12 @@ class LayeredWorld:
         self._top_speed = top_speed
 
     def render(self, rng: Random, *, num_frames: int, size: int) -> LayeredClip:
-        """Render a ground and up to `MOST_THINGS` things before it."""
+        """Render a ground and up to `MAX_THINGS` things before it."""
         along = torch.arange(size) - (size - 1) / 2
         pixels = torch.stack(torch.meshgrid(along, along, indexing="xy"), dim=-1)
         frames, flow = torch.zeros(num_frames, 3, size, size), torch.zeros(num_frames - 1, 2, size, size)
         light = _log_uniform(rng, 0.6, 1.2)
-        for layer in range(1 + rng.randint(0, MOST_THINGS)):
+        for layer in range(1 + rng.randint(0, MAX_THINGS)):
             is_still = layer == 0 and rng.random() < STILL
             motion = _draw_motion(rng, size=size, top_speed=0 if is_still else self._top_speed)
             places = [pixels]
@@ -86,7 +86,7 @@ def _draw_motion(rng: Random, *, size: int, top_speed: float) -> _Motion:
     )
 
 
-def _sample(picture: Tensor, places: Float[Tensor, "T H W 2"], rng: Random, *, zoom: float, is_endless: bool) -> Float[Tensor, "T C H W"]:
+def _sample(image: Tensor, places: Float[Tensor, "T H W 2"], rng: Random, *, zoom: float, is_endless: bool) -> Float[Tensor, "T C H W"]:
     """Return a picture at these places, enlarged and turned at random. An endless one is mirrored at its borders, and begins anywhere."""
     turn = rng.choice((rng.uniform(0, math.tau), rng.randrange(4) * math.pi / 2 + rng.gauss(0, 0.03)))  # much of the world is upright
     cos, sin = math.cos(turn), math.sin(turn)
@@ -94,7 +94,7 @@ def _sample(picture: Tensor, places: Float[Tensor, "T H W 2"], rng: Random, *, z
     if is_endless:
         grid = grid + torch.tensor([rng.uniform(-0.6, 0.6) for _ in range(2)])
     padding = "reflection" if is_endless else "zeros"
-    return F.grid_sample(picture.expand(len(places), -1, -1, -1), grid, padding_mode=padding, align_corners=False)
+    return F.grid_sample(image.expand(len(places), -1, -1, -1), grid, padding_mode=padding, align_corners=False)
 
 
 def _coloured(texture: Float[Tensor, "T 3 H W"], rng: Random) -> Float[Tensor, "T 3 H W"]:

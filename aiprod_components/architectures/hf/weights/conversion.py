@@ -23,9 +23,9 @@ from aiprod_components.models.lazy_tensors import LazyTensor
 from aiprod_components.start_cache import start_cache
 
 ALIGNMENT = 64  # that of PyTorch's own tensors; some CPUs round products by it
-LEAST_CACHED = 1 << 26  # bytes; fewer are converted as fast as they are looked up
+MIN_CACHED = 1 << 26  # bytes; fewer are converted as fast as they are looked up
 # Of main memory. A larger network goes through the start cache whole, whose pages replicas share and the system can drop.
-MOST_READ = 0.25
+MAX_READ = 0.25
 
 
 @dataclass(frozen=True)
@@ -74,7 +74,7 @@ def read_weights(unread: Unread, conversion: Conversion | None, *, origin: Calla
     conversion = conversion or Conversion()
     recipes = _plan(unread, conversion)
     size = sum(each.source.numel() * each.dtype.itemsize for each in recipes if each.is_plain)
-    is_read = size <= MOST_READ * total_bytes() or size > start_cache().limit
+    is_read = size <= MAX_READ * total_bytes() or size > start_cache().limit
     weights = {each.name: each.source.load(each.dtype) for each in recipes if each.is_plain and is_read}
     others = [each for each in recipes if each.name not in weights]
 
@@ -137,7 +137,7 @@ def _convert(recipes: list[_Recipe], key: Callable[[], str]) -> dict[str, Tensor
         return_freed_memory()
 
     cache = start_cache(threads=torch.get_num_threads())
-    if LEAST_CACHED <= size <= cache.limit and (entry := cache.fetch(key(), pieces, size=size)):
+    if MIN_CACHED <= size <= cache.limit and (entry := cache.fetch(key(), pieces, size=size)):
         return _tensors_in(entry, outlines)
     # Allocated first: between temporary tensors, they would keep the heap from shrinking.
     weights = {name: torch.empty(each.shape, dtype=each.dtype) for name, each in outlines.items()}

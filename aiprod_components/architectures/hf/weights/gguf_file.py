@@ -26,7 +26,7 @@ def read_gguf(file: Path) -> dict[str, Tensor]:
         try:
             return {entry.name: _read_entry(file, entry) for entry in _list_entries(file)}
         except (ValueError, LookupError, OSError) as error:
-            raise CheckpointError(_describe_fault(file, error), hint=_hint_for(file)) from error
+            raise CheckpointError(_describe_error(file, error), hint=_hint_for(file)) from error
 
 
 def _list_entries(file: Path) -> list[Any]:
@@ -41,7 +41,7 @@ def _list_entries(file: Path) -> list[Any]:
             return GGUFReader(copy.name).tensors
         except (ValueError, LookupError) as error:
             if MAGIC.startswith(head[: len(MAGIC)]):
-                raise cut_off_error(file, _describe_fault(file, error), way_out=_hint_for(file)) from error
+                raise cut_off_error(file, _describe_error(file, error), way_out=_hint_for(file)) from error
             raise
 
 
@@ -61,5 +61,5 @@ def _hint_for(file: Path) -> str:
     return f"{repair_hint(file)}, or name another file"
 
 
-def _describe_fault(file: Path, error: Exception) -> str:
+def _describe_error(file: Path, error: Exception) -> str:
     return f"{file} cannot be read as GGUF ({' '.join(str(error).split())[:200]})"

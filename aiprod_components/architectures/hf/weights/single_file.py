@@ -55,9 +55,9 @@ def open_single_file(
 ) -> Unread:
     """Open a safetensors file, as `open_network` does a folder. Raises CheckpointError unless it fits the config in `part`."""
     tensors: dict[str, Any] = _open_scaled(file, part.name, form, dtype=dtype)
-    for pattern, fault in UNREAD.items():
+    for pattern, error in UNREAD.items():
         if any(re.search(pattern, key) for key in tensors):
-            raise CheckpointError(f"{file} {fault}")
+            raise CheckpointError(f"{file} {error}")
     if kind[0] == "transformers" and form is None:
         return open_encoder(_nest_language_model(tensors, used), part, kind, path=file, dtype=dtype, used=used)
     network = build_empty(part, kind, dtype=dtype)
@@ -111,9 +111,9 @@ def _fitted(tensors: dict[str, T], network: nn.Module, file: Path, part: Path, e
         named = extension.fit(network, named)
     expected = network.state_dict()
     tensors = {key: tensor for key, tensor in named.items() if key in expected or not UNUSED.search(key)}
-    if fault := _misfit({key: tuple(getattr(each, "quant_shape", each.shape)) for key, each in tensors.items()}, expected):
+    if error := _misfit({key: tuple(getattr(each, "quant_shape", each.shape)) for key, each in tensors.items()}, expected):
         raise CheckpointError(
-            f"{file} {fault}; name a file of this model's {part.name}, in bfloat16, float16, float8, scaled float8, int8, NVFP4 or GGUF"
+            f"{file} {error}; name a file of this model's {part.name}, in bfloat16, float16, float8, scaled float8, int8, NVFP4 or GGUF"
         )
     return tensors
 

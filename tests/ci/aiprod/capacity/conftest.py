@@ -8,4 +8,4 @@ from aiprod.capacity.layouts import latency
 @pytest.fixture(autouse=True)
 def few_arrivals(monkeypatch):
     monkeypatch.setattr(latency, "ARRIVALS", 40)
-    monkeypatch.setattr(latency, "ARRIVALS_A_CARD", 1)
+    monkeypatch.setattr(latency, "ARRIVALS_A_GPU", 1)

@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from aiprod.capacity.gpus import find_card
+from aiprod.capacity.gpus import find_gpu
 from aiprod.capacity.layouts.applications import cluster_applications, machine_applications
 from aiprod.capacity.layouts.planner import plan_layout
 from aiprod.capacity.pools import parse_gpus
@@ -31,11 +31,11 @@ def check_placement(costs, layout, count):
     random.shuffle(replicas)
     stages = stages_in(costs, layout)
     rooms = {each.name: each.room or 0 for each in layout.deployments}
-    cards = {pool.name: pool.card for pool in layout.pools}
+    gpus = {pool.name: pool.card for pool in layout.pools}
     for (pool, _), names in place_on_nodes(replicas, layout.pools, random).items():
         own = {name: stages[name.partition(".")[2]] for name in names}
         peak = sum(max(own[name].least, own[name].weights + rooms[name]) for name in names)
-        assert cards[pool].fits(peak - 1, processes=len(names)), names
+        assert gpus[pool].fits(peak - 1, processes=len(names)), names
     replicas = replicas_of(machine_applications(layout, range(count), threads=1))
     random.shuffle(replicas)
     unused = count - sum(pool.cards for pool in layout.pools)
@@ -44,27 +44,27 @@ def check_placement(costs, layout, count):
 
 @pytest.mark.parametrize("stride", [13, pytest.param(1, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("name", MODELS)
-def test_a_layout_uses_95_percent_of_the_cards_or_names_the_memory(name, stride):
+def test_a_layout_uses_95_percent_of_the_gpus_or_names_the_memory(name, stride):
     for steps, size, count in CASES[MODELS.index(name) % stride :: stride]:
         costs = with_fewer_steps(recorded(name), steps)
         choice = plan_layout(costs, parse_gpus(f"{size}GB:{count}"))
         for layout in (each for each in (choice.layout, choice.other) if not isinstance(each, str)):
             case = (steps, size, count, layout.form, layout.limit)
-            card = find_card(f"{size}GB").name
+            gpu = find_gpu(f"{size}GB").name
             stages = stages_in(costs, layout).values()
-            least, most = (sum(pick(way.seconds[card] for way in each.ways) for each in stages) for pick in (min, max))
+            minimum, maximum = (sum(pick(way.seconds[gpu] for way in each.ways) for each in stages) for pick in (min, max))
             seconds = layout.use * count * 3600 / layout.videos_per_hour
-            assert layout.use < 1.001 and 0.999 * least < seconds < 1.001 * most, case
+            assert layout.use < 1.001 and 0.999 * minimum < seconds < 1.001 * maximum, case
             if layout.use < 0.95:
                 needed, there = map(float, re.findall(r"([\d.]+) GB", layout.limit))
-                assert layout.limit.startswith("GPU memory") and needed >= there == find_card(card).memory_gb, case
+                assert layout.limit.startswith("GPU memory") and needed >= there == find_gpu(gpu).memory_gb, case
             if layout.form == "pools":
                 check_placement(costs, layout, count)
 
 
 @pytest.mark.parametrize("name", ["wan2.2-5b", "wan2.2-i2v", "fastwan2.2-5b", "ltx2.3-distilled"])
 @pytest.mark.parametrize("gpus", ["H100:8,L4:2", "L4:3,L40S:4,A100:2"])
-def test_pools_on_mixed_cards_start_in_any_order(name, gpus):
+def test_pools_on_mixed_gpus_start_in_any_order(name, gpus):
     pools = parse_gpus(gpus)
     layout = plan_layout(recorded(name), pools, form="pools").layout
     check_placement(recorded(name), layout, sum(pool.cards for pool in pools))

@@ -11,7 +11,7 @@ import pytest
 import torch
 from typer.testing import CliRunner
 
-from aiprod.capacity.gpus import CardKind, find_card
+from aiprod.capacity.gpus import GPUKind, find_gpu
 from aiprod.capacity.rehearsal.runner import Meter, Rehearsal
 from aiprod.capacity.timing.computed_times import completed
 from aiprod.cli.main import app
@@ -24,7 +24,7 @@ from aiprod_components.kernels.convolution import WITH_ONEDNN, Conv3d
 from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import OtherFamily
 from deployments.config.serve_config import check_config
-from testbed.instruments.allocator_memory import as_on_a_cpu, compare, most_taken
+from testbed.instruments.allocator_memory import as_on_a_cpu, compare, max_taken
 from tests.support.aiprod.capacity.settings import cpu_pools, gpu_pools, times, traffic
 from tests.support.tiny_models import make_folder, write_model
 from tests.support.wording import mentions
@@ -53,7 +53,7 @@ def test_a_convolution_is_rehearsed_with_the_copies_of_onednn(inputs: int, outpu
         before = meter.begin()
         convolve()
     # Some kernels take several blocks of channels at once, and fill the weights up to that.
-    assert meter.peak - before == pytest.approx(most_taken(prepare("cpu"))[1], rel=0.1)
+    assert meter.peak - before == pytest.approx(max_taken(prepare("cpu"))[1], rel=0.1)
 
 
 def run(*arguments: str) -> tuple[int, Any]:
@@ -64,7 +64,7 @@ def run(*arguments: str) -> tuple[int, Any]:
 def test_a_stage_that_does_not_fit_is_named_with_the_ways_out_though_no_config_can_be_saved(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ):
-    monkeypatch.setattr(generated_config, "find_cards", lambda: [CardKind("T4", 0.01)])
+    monkeypatch.setattr(generated_config, "find_gpus", lambda: [GPUKind("T4", 0.01)])
     code, report = run("miniature", "--card", "0.6GB", "--size", "256x256", "--frames", "33", "--save", str(tmp_path / "made.yaml"))
     (lacking,) = [stage for stage in report["stages"] if not stage["fits"]]
     assert code == 1 and lacking["stage"] == "vae_decoder" and lacking["ways_out"] == ["a pool of L4"]
@@ -110,7 +110,7 @@ def test_an_arg_that_the_model_does_not_take_is_refused(model: str, arg: str, sa
 
 
 def test_the_saved_config_is_valid(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(generated_config, "find_cards", list)
+    monkeypatch.setattr(generated_config, "find_gpus", list)
     code, report = run("miniature", "--card", "H100", "--count", "3", "--frames", "5", "--save", str(tmp_path / "made.yaml"))
     assert code == 0 and mentions(report["saved"], "3 × H100 ... shared processes")
     assert report["layout"]["use"] == pytest.approx(1) and report["layout"]["alternative"]["form"] == "pools"
@@ -136,8 +136,8 @@ def test_the_saved_config_is_valid(tmp_path: Path, monkeypatch: pytest.MonkeyPat
         ("A10G 24GB", "A10G 24GB"),
     ],
 )
-def test_a_card_is_known_by_its_name_or_its_memory(text: str, name: str):
-    assert find_card(text).name == name
+def test_a_gpu_is_known_by_its_name_or_its_memory(text: str, name: str):
+    assert find_gpu(text).name == name
 
 
 # The "total capacity" in published out-of-memory messages of PyTorch.
@@ -145,14 +145,14 @@ REPORTED_GIB = {"L4": 22.03, "4090": 23.52, "5090": 31.36, "L40S": 44.39, "H100"
 
 
 @pytest.mark.parametrize("name", REPORTED_GIB)
-def test_a_known_card_has_the_memory_that_cuda_reports(name: str):
-    assert 0 <= REPORTED_GIB[name] * 2**30 / 1e9 - find_card(name).memory_gb < 0.15
+def test_a_known_gpu_has_the_memory_that_cuda_reports(name: str):
+    assert 0 <= REPORTED_GIB[name] * 2**30 / 1e9 - find_gpu(name).memory_gb < 0.15
 
 
 @pytest.mark.parametrize("text", ["fast", "L40", "RTX 6000 Ada", "A6000", "0", "NVIDIA A10G", "T4G", "1,5GB"])
-def test_an_unknown_card_is_refused_with_those_there_are(text: str):
+def test_an_unknown_gpu_is_refused_with_those_there_are(text: str):
     with pytest.raises(InvalidRequestError, match=rf"card '{text}' is unknown.*L4"):
-        find_card(text)
+        find_gpu(text)
 
 
 def test_the_planner_computes_the_times_that_nobody_measured():

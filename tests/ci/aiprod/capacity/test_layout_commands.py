@@ -9,7 +9,7 @@ import pytest
 import yaml
 from typer.testing import CliRunner
 
-from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.memory.placed_stages import find_placed_stages
 from aiprod.cli import main
 from aiprod.cli.serving import generated_config, planned_start, rehearsal_process
@@ -21,7 +21,7 @@ from tests.support.aiprod.capacity.slow_gpus import take_100_seconds_to_sample
 from tests.support.tiny_models import write_model
 from tests.support.wording import mentions
 
-H100 = CardKind("NVIDIA H100 80GB HBM3", 85.02)
+H100 = GPUKind("NVIDIA H100 80GB HBM3", 85.02)
 SMALL = {"pipeline": "ti2vid_one_stage", "size": "32x32", "num_frames": 1}
 ASKED = [word for name, value in SMALL.items() for word in ("--request", f"{name}={value}")]
 
@@ -49,7 +49,7 @@ def waited(monkeypatch):
     def refuse(*_, **__):
         raise ServerError("not started")
 
-    monkeypatch.setattr(generated_config, "find_cards", lambda: [H100] * 2)
+    monkeypatch.setattr(generated_config, "find_gpus", lambda: [H100] * 2)
     monkeypatch.setattr(planned_start, "asking", asking)
     monkeypatch.setattr("aiprod.cli.serving.serve.running_server", refuse)
     return waits
@@ -125,7 +125,7 @@ def test_a_servers_receipts_replace_the_computed_seconds(monkeypatch, tmp_path):
 def plan_for_40_seconds(*command, monkeypatch, folder):
     """Return what a command says, and the config that it writes to its last option."""
     take_100_seconds_to_sample(monkeypatch)
-    monkeypatch.setattr(generated_config, "find_cards", lambda: [H100] * 4)
+    monkeypatch.setattr(generated_config, "find_gpus", lambda: [H100] * 4)
     asked = ["--model", write_model("wan-2.1", folder / "wan"), "--request", "size=32x32", "--request", "num_frames=1"]
     said = " ".join(aiprod(*command, folder / "made.yaml", *asked, "--slo", "p50=40s").output.split())
     # Two ranks divide the two heads, and two such pairs the passes of guidance.
@@ -153,7 +153,7 @@ def test_fit_says_when_a_model_s_default_acceleration_leaves_nothing_out():
     assert mentions(" ".join(ended.stderr.split()), "changes nothing ... aiprod calibrate")
 
 
-def test_a_goal_that_the_cards_miss_ends_with_1_after_the_figures():
+def test_a_goal_that_the_gpus_miss_ends_with_1_after_the_figures():
     ended = aiprod("capacity", "--gpus", "H100", *ASKED, "--slo", "p95=1ms", "--json")
     assert (ended.exit_code, json.loads(ended.stdout)["holds"]) == (1, False)
     assert mentions(" ".join(ended.stderr.split()), "p95=0.001s does not hold ... more time")

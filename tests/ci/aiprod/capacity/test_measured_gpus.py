@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 from typer.testing import CliRunner
 
-from aiprod.capacity.gpus import find_card
+from aiprod.capacity.gpus import find_gpu
 from aiprod.capacity.memory.fit import OFFLOAD, fit, time_lone_video, with_saving
 from aiprod.capacity.pools import Pools
 from aiprod.capacity.rehearsal.operations import Operation
@@ -62,7 +62,7 @@ def test_fit_computes_a_video_and_a_layout_from_a_report(tmp_path):
     assert report in said["layout"]["times"]
 
 
-def test_capacity_tells_two_reports_of_one_kind_of_card_apart(tmp_path):
+def test_capacity_tells_two_reports_of_one_kind_of_gpu_apart(tmp_path):
     slow = write_report(tmp_path, "slow.json", launch_seconds=0.1)
     fast = write_report(tmp_path, "fast.json")
     said = run("capacity", "--model", "miniature", "--gpus", f"{slow}:1,{fast}:4@2", "--request", "num_frames=1")
@@ -84,7 +84,7 @@ def test_capacity_tells_two_reports_of_one_kind_of_card_apart(tmp_path):
 def test_a_report_without_figures_is_refused(content, said, tmp_path):
     (tmp_path / "report.json").write_text(json.dumps(content))
     with pytest.raises(InvalidRequestError) as refused:
-        find_card(str(tmp_path / "report.json"))
+        find_gpu(str(tmp_path / "report.json"))
     assert mentions(refused.value.message, f"report.json ... {said}")
 
 
@@ -95,29 +95,29 @@ def test_a_simulation_names_a_report_that_is_missing(tmp_path):
         completed(unknown, traffic(), {"miniature": make_family("miniature")}, Pools(pools=pools))
 
 
-def test_kubernetes_needs_the_name_of_a_card(tmp_path):
+def test_kubernetes_needs_the_name_of_a_gpu(tmp_path):
     arguments = ["k8s", "init", "miniature", "--gpus", f"{write_report(tmp_path)}:2", "--trial-stores", "-o", str(tmp_path / "overlay")]
     assert mentions(CliRunner().invoke(app, arguments).stderr, "is a report ... H100")
 
 
 @pytest.mark.parametrize(("memory_gb", "moved_gb"), [(48, 0), (24, 30)])
 def test_a_lone_video_waits_for_the_weights_that_do_not_fit_together(memory_gb, moved_gb, tmp_path):
-    card = find_card(write_report(tmp_path, memory_gb=memory_gb))
-    video = time_lone_video(rehearsed(upsampler=10, denoiser=20), ltx2(), card)
+    gpu = find_gpu(write_report(tmp_path, memory_gb=memory_gb))
+    video = time_lone_video(rehearsed(upsampler=10, denoiser=20), ltx2(), gpu)
     assert video.seconds == pytest.approx(moved_gb / FIGURES["copy_speed"], abs=0.1)
 
 
 def test_an_offloaded_stage_waits_for_its_weights_in_each_pass(tmp_path):
     family = with_saving(ltx2(), OFFLOAD)
-    card = find_card(write_report(tmp_path))
+    gpu = find_gpu(write_report(tmp_path))
     rehearsal = rehearsed(denoiser=10, upsampler=1, passes=8)
-    stage, _ = fit(rehearsal, family, card)
+    stage, _ = fit(rehearsal, family, gpu)
     expected = pytest.approx(8 * 10 / FIGURES["copy_speed"], abs=0.1)
-    assert (stage.seconds(card), time_lone_video(rehearsal, family, card).seconds) == (expected, expected)
+    assert (stage.seconds(gpu), time_lone_video(rehearsal, family, gpu).seconds) == (expected, expected)
 
 
 @pytest.mark.parametrize("is_report", [True, False])
-def test_no_layout_is_planned_in_bfloat16_for_cards_without_it(is_report, tmp_path):
-    card = write_report(tmp_path, "at 07:00.json", has_bfloat16=False) if is_report else "T4 16GB"
-    ended = CliRunner().invoke(app, ["capacity", "--model", "miniature", "--arg", "precision=bfloat16", "--gpus", f"{card}:2"])
+def test_no_layout_is_planned_in_bfloat16_for_gpus_without_it(is_report, tmp_path):
+    gpu = write_report(tmp_path, "at 07:00.json", has_bfloat16=False) if is_report else "T4 16GB"
+    ended = CliRunner().invoke(app, ["capacity", "--model", "miniature", "--arg", "precision=bfloat16", "--gpus", f"{gpu}:2"])
     assert ended.exit_code and mentions(ended.stderr, "bfloat16 ... precision")

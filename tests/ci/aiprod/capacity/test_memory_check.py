@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from aiprod.capacity.gpus import MARGIN, PROCESS_GB, CardKind
+from aiprod.capacity.gpus import MARGIN, PROCESS_GB, GPUKind
 from aiprod.capacity.memory import host_memory
 from aiprod.capacity.memory.gpu_loads import find_refusals, find_warnings
 from aiprod.capacity.memory.placed_stages import (
@@ -33,7 +33,7 @@ from tests.support.aiprod.capacity.layouts import made_for
 from tests.support.tiny_models import make_folder, write_model
 from tests.support.wording import mentions
 
-H100, MINIATURE = CardKind("H100", 85), make_family("miniature")
+H100, MINIATURE = GPUKind("H100", 85), make_family("miniature")
 TIGHT = 1.01 * sum(weight_bytes(MINIATURE, stage) for stage in stages_of(MINIATURE) if stage not in MINIATURE.missing_weights) / 1e9
 Cards = Callable[..., None]
 
@@ -41,7 +41,7 @@ Cards = Callable[..., None]
 @pytest.fixture
 def cards(monkeypatch: pytest.MonkeyPatch) -> Cards:
     """Return a function that gives this machine GPUs with so many gigabytes."""
-    return lambda *sizes: monkeypatch.setattr(generated_config, "find_cards", lambda: [CardKind("T4", size) for size in sizes])
+    return lambda *sizes: monkeypatch.setattr(generated_config, "find_gpus", lambda: [GPUKind("T4", size) for size in sizes])
 
 
 def config_for(count: int = 1) -> dict[str, Any]:
@@ -53,12 +53,12 @@ def alone(stage: str, family: Family = MINIATURE, **changes: Any) -> list[list[P
     return [[replace(placed, **changes)]]
 
 
-def holding(megabytes: float) -> CardKind:
+def holding(megabytes: float) -> GPUKind:
     """Return a card that holds so much of one process, with the margins."""
-    return CardKind("T4", PROCESS_GB + MARGIN * megabytes / 1000)
+    return GPUKind("T4", PROCESS_GB + MARGIN * megabytes / 1000)
 
 
-def test_weights_that_the_only_card_cannot_hold_are_refused(cards: Cards):
+def test_weights_that_the_only_gpu_cannot_hold_are_refused(cards: Cards):
     cards(0.01)
     with pytest.raises(ServerError, match=r"together: 0 GB.*T4 with 0 GB.*`aiprod fit`"):
         check_memory(ServeConfig(config_for()), [MINIATURE])
@@ -70,10 +70,10 @@ def test_the_start_waits_for_no_rehearsal_where_the_weights_leave_room(
 ):
     cards(*sizes)
     monkeypatch.setattr(subprocess, "Popen", lambda *_, **__: pytest.fail("a rehearsal was started"))
-    assert check_memory(ServeConfig(config_for()), [MINIATURE]) == (CardKind("T4", 85) if sizes else None)
+    assert check_memory(ServeConfig(config_for()), [MINIATURE]) == (GPUKind("T4", 85) if sizes else None)
 
 
-def test_a_card_without_room_for_the_smallest_video_is_refused_before_anything_starts(cards: Cards, tmp_path: Path):
+def test_a_gpu_without_room_for_the_smallest_video_is_refused_before_anything_starts(cards: Cards, tmp_path: Path):
     cards(TIGHT)
     made_for([H100], pools=True).write(path := tmp_path / "made.yaml")
     said = r"together: .*\(32x32, 1 frame\).*T4 with \d+ MB.*\d+ MB; "
@@ -82,12 +82,12 @@ def test_a_card_without_room_for_the_smallest_video_is_refused_before_anything_s
 
 
 @pytest.mark.slow
-def test_a_card_for_small_videos_alone_is_served_with_a_warning(cards: Cards):
+def test_a_gpu_for_small_videos_alone_is_served_with_a_warning(cards: Cards):
     cards(0.3)
     config, warnings = config_for(), queue.Queue[str]()
-    card = check_memory(ServeConfig(config), [MINIATURE])
-    assert card is not None
-    with warning_of_memory(ServeConfig(config), [MINIATURE], card, warnings.put):
+    gpu = check_memory(ServeConfig(config), [MINIATURE])
+    assert gpu is not None
+    with warning_of_memory(ServeConfig(config), [MINIATURE], gpu, warnings.put):
         assert mentions(warnings.get(timeout=500), "miniature (128x128, 33 frames) ... T4 with 300 MB")
 
 
@@ -99,8 +99,8 @@ def test_a_rehearsal_that_fails_refuses_nothing(cards: Cards, monkeypatch: pytes
 
 def test_a_refusal_counts_what_a_video_takes_beside_the_weights():
     weights = 0.0393  # gigabytes, of the VAE
-    assert list(find_refusals(MINIATURE, alone("vae_decoder"), CardKind("T4", weights)))
-    assert not list(find_refusals(MINIATURE, alone("vae_decoder"), CardKind("T4", 1.2 * weights)))
+    assert list(find_refusals(MINIATURE, alone("vae_decoder"), GPUKind("T4", weights)))
+    assert not list(find_refusals(MINIATURE, alone("vae_decoder"), GPUKind("T4", 1.2 * weights)))
 
 
 def test_a_warning_names_the_option_that_makes_the_default_video_fit():
@@ -109,17 +109,17 @@ def test_a_warning_names_the_option_that_makes_the_default_video_fit():
     assert not list(find_warnings(make_family("miniature", precision="float8"), alone("denoiser"), holding(40)))
 
 
-def test_replicas_on_one_card_are_added_up():
+def test_replicas_on_one_gpu_are_added_up():
     assert not list(find_warnings(MINIATURE, alone("denoiser"), holding(560)))
     assert list(find_warnings(MINIATURE, alone("denoiser", gpus=0.5, replicas=2), holding(560)))
 
 
-def test_stages_that_name_a_card_share_it_with_one_replica_each():
+def test_stages_that_name_a_gpu_share_it_with_one_replica_each():
     fullest = max(likely_groups(find_placed_stages(ServeConfig(config_for(3)), [MINIATURE])), key=len)
     assert {"denoiser", "refiner"} < {each.stage for each in fullest} and {each.replicas for each in fullest} == {1}
 
 
-def test_fractions_of_a_gpu_share_one_of_several_cards():
+def test_fractions_of_a_gpu_share_one_of_several_gpus():
     placed = find_placed_stages(ServeConfig(config_for()), [MINIATURE])
     shared, *own = likely_groups([replace(each, gpus=1) if each.stage in ("denoiser", "refiner") else each for each in placed])
     assert len(shared) > 1 and [[each.stage for each in group] for group in own] == [["denoiser"], ["refiner"]]
@@ -131,7 +131,7 @@ def test_fractions_of_a_gpu_share_one_of_several_cards():
 def test_the_smallest_video_of_models_of_diffusers_is_rehearsed(name: str, write: Callable[[Path], Path], precision: str, tmp_path: Path):
     family = make_family(name, weights=str(write(tmp_path / name)), precision=precision)
     assert not list(find_refusals(family, alone("denoiser", family), H100))
-    (refusal,) = find_refusals(family, alone("denoiser", family), CardKind("T4", 1e-6))
+    (refusal,) = find_refusals(family, alone("denoiser", family), GPUKind("T4", 1e-6))
     assert refusal.startswith(f"{name}.denoiser: not even the smallest video")
 
 
@@ -153,7 +153,7 @@ def test_a_shared_process_needs_room_for_its_largest_stage_alone(cards: Cards, m
         check_memory(ServeConfig(config), [MINIATURE])
 
 
-def test_two_shared_processes_on_a_card_have_one_stage_each_there():
+def test_two_shared_processes_on_a_gpu_have_one_stage_each_there():
     halves = [sharing({"name": "miniature"}, gpus=0.5, name=name)["applications"][0] for name in ("one", "other")]
     halves[0]["args"]["stages"], halves[1]["args"]["stages"] = ["denoiser"], ["text_encoder", "vae_decoder"]
     placed = find_placed_stages(ServeConfig({"applications": halves}), [MINIATURE])
@@ -199,6 +199,6 @@ def test_the_other_ranks_of_a_shared_group_hold_its_heavy_stages_together_and_no
 
 
 def test_a_warning_counts_the_buffers_of_nccl():
-    card = replace(holding(4000), nvlink=450)
-    assert not list(find_warnings(MINIATURE, alone("denoiser", groups=[8]), card))  # 2.8 GB
-    assert list(find_warnings(MINIATURE, alone("denoiser", groups=[1, 2, 4, 8]), card))  # 4.4 GB
+    gpu = replace(holding(4000), nvlink=450)
+    assert not list(find_warnings(MINIATURE, alone("denoiser", groups=[8]), gpu))  # 2.8 GB
+    assert list(find_warnings(MINIATURE, alone("denoiser", groups=[1, 2, 4, 8]), gpu))  # 4.4 GB

@@ -8,7 +8,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
-from aiprod.capacity.gpus import find_card
+from aiprod.capacity.gpus import find_gpu
 from aiprod.capacity.rehearsal.meter import Meter
 from aiprod.capacity.rehearsal.operations import Operation
 from aiprod.capacity.rehearsal.runner import Rehearsal, StageNeeds, cut_after
@@ -17,7 +17,7 @@ from aiprod_components.architectures import make_family
 from aiprod_components.kernels.fused import Kernel
 from aiprod_components.pipelines import parse_request
 
-H100 = find_card("H100")
+H100 = find_gpu("H100")
 ROWS = 16_384
 INPUTS = 4096
 OUTPUTS = 8192
@@ -64,7 +64,7 @@ def test_a_mask_slows_attention_where_torch_would_take_flash_attention(card: str
     q = empty(1, 8, ROWS, 128)
     plain, _ = one_kernel(F.scaled_dot_product_attention, q, q, q)
     masked, _ = one_kernel(lambda mask: F.scaled_dot_product_attention(q, q, q, attn_mask=mask), empty(1, 1, 1, ROWS))
-    assert (masked.seconds(find_card(card)) > plain.seconds(find_card(card))) is is_slower
+    assert (masked.seconds(find_gpu(card)) > plain.seconds(find_gpu(card))) is is_slower
 
 
 def test_a_stage_of_small_kernels_takes_as_long_as_the_host_launches_them():

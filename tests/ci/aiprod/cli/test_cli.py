@@ -71,7 +71,7 @@ def test_a_plan_of_a_family_without_weights_needs_none(family: str) -> None:
     assert json.loads(run("plan", "a red ball", "--json", "--model", family).stdout)["family"] == family
 
 
-def test_a_picture_adds_its_steps(tmp_path: Path) -> None:
+def test_an_image_adds_its_steps(tmp_path: Path) -> None:
     (tmp_path / "red.png").write_bytes(picture())
     described = json.loads(run("plan", "a red ball", "--json", "--image", str(tmp_path / "red.png")).stdout)
     assert [step["stage"] for step in described["steps"]].count("vae_encoder") == 2
@@ -175,14 +175,14 @@ def test_without_a_server_the_video_is_made_here_and_the_same_seed_gives_the_sam
     assert [frame.shape for frame in frames] == [(64, 64, 3)] * 5
 
 
-def test_a_picture_is_made_here_too(tmp_path: Path) -> None:
+def test_an_image_is_made_here_too(tmp_path: Path) -> None:
     result = run("generate", "a red ball", "-o", str(tmp_path / "still.png"), "--size", "64x64", "--steps", "2", "--local")
     assert result.exit_code == 0, result.output
     with Image.open(tmp_path / "still.png") as image:
         assert (image.format, image.size) == ("PNG", (64, 64))
 
 
-def test_the_file_s_name_says_the_format_and_that_a_picture_has_one_frame(server: Server, tmp_path: Path) -> None:
+def test_the_file_s_name_says_the_format_and_that_an_image_has_one_frame(server: Server, tmp_path: Path) -> None:
     formats = {"a.png": "png", "a.webp": "webp", "a.jpg": "jpeg", "a.JPEG": "jpeg", "a.wav": "wav", "a.mp4": "mp4"}
     for name in formats:
         run("generate", "a red ball", "-o", str(tmp_path / name), server=server.url)

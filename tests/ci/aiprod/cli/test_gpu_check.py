@@ -60,7 +60,7 @@ def test_it_runs_whole_on_the_simulated_device(tmp_path: Path, monkeypatch: pyte
     made = check_gpus(file := tmp_path / "report.json", show=print, checker="tests.support.client.pretend_checker:Equipped")
     report = json.loads(file.read_text())
     assert made.is_well, [check.details or check.reason for check in made.checks if check.verdict == "failed"]
-    assert [card["name"] for card in report["machine"]["cards"]] == ["pretend"] * 2
+    assert [gpu["name"] for gpu in report["machine"]["cards"]] == ["pretend"] * 2
     assert [check["name"] for check in report["checks"]] == list(CHECKS)
     skipped = {check["name"]: check["reason"] for check in report["checks"] if check["verdict"] == "skipped"}
     assert all(skipped.values()) and skipped.keys() == {
@@ -89,7 +89,7 @@ def test_a_check_that_crashes_ends_no_other_and_the_report_has_no_secret(tmp_pat
     report = check_gpus(file := tmp_path / "report.json", show=lambda line: None, checker=f"{STAND_IN}:Ending")
     checks = json.loads(file.read_text())["checks"]
     verdicts = ["failed", "failed", "passed", "skipped"]
-    assert [(check["card"], check["verdict"]) for check in checks] == [(card, verdict) for card in (0, 2) for verdict in verdicts]
+    assert [(check["card"], check["verdict"]) for check in checks] == [(gpu, verdict) for gpu in (0, 2) for verdict in verdicts]
     assert (checks[0]["reason"], checks[0]["details"]) == ("its process ended by SIGKILL", "asked with $HF_TOKEN in ~/models\n")
     assert not report.is_well and report.summary() == "2 passed, 4 failed, 2 skipped"
 

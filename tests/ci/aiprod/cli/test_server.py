@@ -215,7 +215,7 @@ def test_serve_prints_a_warning_of_the_gpus_memory_and_goes_on(monkeypatch: pyte
 
 
 def test_a_config_is_made_for_the_model_and_saved(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(generated_config, "find_cards", list)
+    monkeypatch.setattr(generated_config, "find_gpus", list)
     made = tmp_path / "made.yaml"
     lines, started = serve(monkeypatch, "--model", "miniature", "--save", str(made), "--keys", "--allow-origin", "http://localhost:3000")
     assert mentions(lines[0], "no GPU ... CPU")
@@ -281,7 +281,7 @@ def test_a_second_server_on_a_data_folder_is_refused_until_the_first_has_ended(t
 
 
 def test_a_second_server_is_refused_before_its_layout_is_planned(tmp_path, monkeypatch):
-    monkeypatch.setattr(generated_config, "find_cards", lambda: pytest.fail("it plans"))
+    monkeypatch.setattr(generated_config, "find_gpus", lambda: pytest.fail("it plans"))
     with claim_folder(tmp_path / "data", url="http://127.0.0.1:1"):
         result = CliRunner().invoke(cli.app, ["serve", "miniature", "--data", str(tmp_path / "data")])
     assert mentions(result.stderr, "http://127.0.0.1:1 uses the data folder")

@@ -7,7 +7,7 @@ import pytest
 import yaml
 from typer.testing import CliRunner
 
-from aiprod.capacity.gpus import CARDS
+from aiprod.capacity.gpus import GPUS
 from aiprod.cli.main import app
 from aiprod.kubernetes.overlay.config_check import check_service
 from aiprod.kubernetes.overlay.gpu_nodes import GKE, LABELS, MEMORY, node_affinity
@@ -310,7 +310,7 @@ def test_a_wrong_option_is_named_and_a_password_is_not_repeated(options):
     assert refused.value.field == next(iter(options)) and "hunter2" not in refused.value.message
 
 
-def test_a_latency_goal_gives_a_pod_the_cards_of_a_group_of_ranks(hub, tmp_path, monkeypatch):
+def test_a_latency_goal_gives_a_pod_the_gpus_of_a_group_of_ranks(hub, tmp_path, monkeypatch):
     take_100_seconds_to_sample(monkeypatch)
     small = ("--request=size=64x64", "--request=num_frames=1")
     result = k8s("init", "wan2.1-1.3b", "--gpus", "H100:4", "--slo", "p50=40s", "--trial-stores", *small, "-o", tmp_path)
@@ -380,11 +380,11 @@ def test_each_host_of_an_address_has_a_port():
     ("card", "label", "value"),
     [("l4", GKE, "nvidia-l4"), ("A100 40GB", GKE, "nvidia-tesla-a100"), ("48GB", MEMORY, "41198")],
 )
-def test_nodes_are_found_by_the_name_or_the_memory_of_their_card(card, label, value):
+def test_nodes_are_found_by_the_name_or_the_memory_of_their_gpu(card, label, value):
     (required,) = node_affinity(card)["nodeAffinity"].values()
     choices = {each["key"]: each["values"] for term in required["nodeSelectorTerms"] for each in term["matchExpressions"]}
     assert choices[label] == [value]
-    assert LABELS.keys() >= {each.name for each in CARDS}
+    assert LABELS.keys() >= {each.name for each in GPUS}
 
 
 def test_in_a_pod_keys_go_to_the_servers_database_or_nowhere(tmp_path, monkeypatch):

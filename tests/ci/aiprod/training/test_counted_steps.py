@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 import torch
 
-from aiprod.capacity.gpus import OLDER_CARDS, find_card
+from aiprod.capacity.gpus import OLDER_GPUS, find_gpu
 from aiprod.capacity.rehearsal.meter import META
 from aiprod.training.data.check import Clip
 from aiprod.training.engine.precision import autocast
@@ -21,7 +21,7 @@ from aiprod_components.models.aiprod_v2.backbone import HybridBackbone
 from aiprod_components.models.checkpoint import save_model
 from aiprod_components.tensors import PromptEmbeds
 from aiprod_components.values import VideoShape
-from testbed.instruments.training_meter import TrainingMeter, as_on_a_card, count_part
+from testbed.instruments.training_meter import TrainingMeter, as_on_a_gpu, count_part
 from tests.support.aiprod.training.gpus import new_recipe
 from tests.support.parameters import slow_but
 
@@ -63,7 +63,7 @@ def test_the_plans_memory_is_that_of_a_counted_step(case, tmp_path):
 def test_each_part_of_the_specified_size_fits_a_gtx_1070_as_planned(part, tmp_path):
     recipe = new_recipe("specified", optional=[part], **WAYS["offloaded"])
     peak = count_part(recipe, part, tmp_path).peak
-    assert find_card("GTX 1070", also=OLDER_CARDS).fits(peak)
+    assert find_gpu("GTX 1070", also=OLDER_GPUS).fits(peak)
     assert step_needs(recipe, part).peak == pytest.approx(peak, rel=PROMISED)
 
 
@@ -73,7 +73,7 @@ def test_a_part_is_trained_measured_and_written_on_a_device_that_refuses_tensors
     assert list(tmp_path.rglob("*.safetensors"))
 
 
-def test_the_stand_in_for_a_card_refuses_tensors_of_the_host():
+def test_the_stand_in_for_a_gpu_refuses_tensors_of_the_host():
     with TrainingMeter(), pytest.raises(RuntimeError, match="of the host and of the device"):
         torch.ones(2, 2) @ torch.ones(2, 2, device=META)
 
@@ -87,7 +87,7 @@ def test_the_estimate_of_a_fine_tuning_is_that_of_a_counted_pass(case, tmp_path)
     video = VideoShape(97, 512, 768, 24.0)
     wishes = {"data": "clips", "kind": "full", "device": "cuda", "precision": precision, "batch": 1, "checkpointing": False}
     needs = estimate(make_recipe(wishes, family), family, [Clip(row=None, digest="", film=None, bucket=video)])
-    with as_on_a_card(), TrainingMeter() as meter:
+    with as_on_a_gpu(), TrainingMeter() as meter:
         network = hooks_of(family).network(family, Placement(META, False, False, False))
         network.module.requires_grad_(True)
         noisy = torch.empty(1, 256, 25, 32, 48, device=META)

@@ -44,7 +44,7 @@ def test_the_specified_depth_passes_its_input_through():
 
 def test_a_released_run_keeps_its_networks_and_its_stage_2():
     size = released(new_recipe("specified")).sized
-    assert (size.backbone, size.vae, size.sound_stream) == (specified.BACKBONE, specified.VAE, specified.SOUND_STREAM)
+    assert (size.backbone, size.vae, size.sound_stream) == (specified.BACKBONE, specified.VAE, specified.AUDIO_STREAM)
     assert (size.model.refinement_sigmas, size.drafts.lowest) == ((0.909375, 0.725, 0.421875, 0.0), 0.7)
 
 

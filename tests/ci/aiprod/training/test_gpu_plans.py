@@ -16,7 +16,7 @@ from aiprod.training.pretrain.footage import check_footage
 from aiprod.training.pretrain.planner import note_run, plan_model
 from aiprod.training.pretrain.times import seconds_in
 from aiprod_components.errors import InvalidRequestError
-from tests.support.aiprod.training.gpus import new_recipe, pretend_card, pretend_gtx_1070
+from tests.support.aiprod.training.gpus import new_recipe, pretend_gpu, pretend_gtx_1070
 from tests.support.aiprod.training.new_models import SIZE, Watching, write_footage
 from tests.support.commands import refused, run
 from tests.support.components.models.t5 import write_mt5
@@ -60,23 +60,23 @@ def test_wishes_win_over_what_is_chosen():
     assert 0.98 < needs.seconds / seconds_in("10 days") <= 1
 
 
-def test_a_cpu_without_a_card_changes_nothing():
+def test_a_cpu_without_a_gpu_changes_nothing():
     recipe = new_recipe("specified", hours=150, device="cpu")
     assert fit_recipe(recipe, None, {}) == recipe
 
 
-def test_a_real_card_is_asked_for_its_free_memory_and_its_precision(monkeypatch):
+def test_a_real_gpu_is_asked_for_its_free_memory_and_its_precision(monkeypatch):
     pretend_gtx_1070(monkeypatch)
     small, needs = fitted()
     assert (small.precision, small.offloaded, small.parts["refiner"].rows) == ("float32", True, 1)
     assert max(step.peak for step in needs.steps.values()) < 7.4e9
-    pretend_card(monkeypatch, "NVIDIA H100 80GB HBM3", free=84e9, capability=(9, 0))
+    pretend_gpu(monkeypatch, "NVIDIA H100 80GB HBM3", free=84e9, capability=(9, 0))
     large, _ = fitted()
     assert (large.precision, large.offloaded, large.parts["refiner"].rows) == ("bfloat16", False, 4)
 
 
 def test_a_run_that_goes_on_keeps_settings_that_fit_and_tightens_others(monkeypatch):
-    pretend_card(monkeypatch, "NVIDIA H100 80GB HBM3", free=84e9, capability=(9, 0))
+    pretend_gpu(monkeypatch, "NVIDIA H100 80GB HBM3", free=84e9, capability=(9, 0))
     begun, _ = fitted(vae={"at_once": 1})
     assert fit_recipe(begun, None, {}) == begun
     pretend_gtx_1070(monkeypatch)
@@ -113,7 +113,7 @@ def test_a_plan_that_cannot_be_made_is_refused_with_a_way_out(settings, said, tm
     assert re.search(said, refused(plan_for_hours(*settings, place=tmp_path), code=2))
 
 
-def test_the_manual_shows_the_plan_of_the_owners_card(tmp_path):
+def test_the_manual_shows_the_plan_of_the_owners_gpu(tmp_path):
     result = plan_for_hours("card=gtx1070", "time=6 weeks", "threads=8", place=tmp_path)
     assert result.exit_code == 0, result.output
     lines = [line.rstrip() for line in result.stdout.replace(str(tmp_path / "clips"), "clips").splitlines()]

@@ -119,7 +119,7 @@ def test_training_predicts_the_served_step_with_a_first_frame_and_a_reference(ar
     noisy = stage.finish(before).video
     levels = torch.full_like(noisy[:, :1], 0.75)
     levels[:, :, 0] = 0
-    audio = before.sound.x if family.makes_sound else None
+    audio = before.sound.x if family.makes_audio else None
     network = hooks_of(family).network(family, Placement(CPU))
     velocity = network.predict(noisy, levels=levels, prompts=[prompt], video=VIDEO, reference=reference, sound=audio)
 

@@ -99,10 +99,10 @@ def test_every_part_reports_a_loss_on_held_out_clips(made):
     assert made.said.count("held-out loss") == len(TRAINED)
 
 
-def test_the_folder_makes_videos_with_sound_in_all_five_pipelines(made, footage, tmp_path):
+def test_the_folder_makes_videos_with_audio_in_all_five_pipelines(made, footage, tmp_path):
     moved = shutil.copytree(made.model, tmp_path / "elsewhere")
     with VideoGenerator.from_pretrained(moved, device="cpu") as generator:
-        generator.generate(STREET, VideoSettings(num_frames=1, output_format="png")).save(picture := tmp_path / "still.png")
+        generator.generate(STREET, VideoSettings(num_frames=1, output_format="png")).save(image := tmp_path / "still.png")
         followed = {"reference_video": footage / "rabbit-1.mp4", "size": "64x64"}  # a size asks for the crop
         asked = [
             ("ti2vid_two_stages", {"num_frames": 29, "num_inference_steps": 2}),
@@ -110,7 +110,7 @@ def test_the_folder_makes_videos_with_sound_in_all_five_pipelines(made, footage,
             ("distilled", {"num_frames": 17}),
             ("ic_lora", {"num_frames": 17, "control": "canny", **followed}),
             ("ic_lora", {"num_frames": 5, "control": "flow", **followed}),
-            ("keyframe_interpolation", {"num_frames": 17, "num_inference_steps": 2, "keyframes": (Keyframe(picture, 16),)}),
+            ("keyframe_interpolation", {"num_frames": 17, "num_inference_steps": 2, "keyframes": (Keyframe(image, 16),)}),
         ]
         for pipeline, fields in asked:
             generator.generate(STREET, VideoSettings(model=f"aiprod/{pipeline}", **fields)).save(tmp_path / "video.mp4")

@@ -45,7 +45,7 @@ def test_the_phases_have_the_batches_and_rates_of_the_specification():
     assert found == [(16, 1e-4), (12, 5e-5), (12, 5e-5), (8, 1e-5), (4, 1e-6)]
 
 
-def test_a_small_card_keeps_the_batch_by_adding_up_gradients():
+def test_a_small_gpu_keeps_the_batch_by_adding_up_gradients():
     recipe = recipe_for("clips", compound={"at_once": 5})
     assert (recipe.parts["compound"].rows, RECIPES["compound"](recipe, "compound").accumulation) == (4, 3)
 
@@ -73,7 +73,7 @@ def test_all_spans_of_a_long_clip_are_trained_unless_a_run_was_begun_with_sixtee
     assert check_footage(earlier, Watching()).trained == spans[:16]
 
 
-def test_held_out_clips_are_never_trained_and_sound_is_on_both_sides(tmp_path):
+def test_held_out_clips_are_never_trained_and_audio_is_on_both_sides(tmp_path):
     for number in range(10):
         write(tmp_path / f"{number}.mp4", moving(17, colour=100 + 10 * number), heard=number < 2, samples=tone(0, 1))
     shutil.copy(tmp_path / "0.mp4", tmp_path / "again.mp4")
@@ -84,15 +84,15 @@ def test_held_out_clips_are_never_trained_and_sound_is_on_both_sides(tmp_path):
     assert footage.has_sound and footage.held_out[0].has_sound
 
 
-def test_spans_after_a_damage_of_the_sound_are_not_taken_for_silence(tmp_path, monkeypatch):
+def test_spans_after_a_damage_of_the_audio_are_not_taken_for_silence(tmp_path, monkeypatch):
     def break_off(file, times):
         yield np.ones((2, 4800), np.float32)
         raise InvalidMediaError("a.mp4 is damaged")
 
-    monkeypatch.setattr(audio, "stream_film_sound", break_off)
+    monkeypatch.setattr(audio, "stream_film_audio", break_off)
     (file := tmp_path / "a.mp4").touch()
     spans = [replace(some_spans(1)[0], file=file, start=start) for start in (0, 17)]
-    store = audio.SoundStore(tmp_path / "sounds", 16_000)
+    store = audio.AudioStore(tmp_path / "sounds", 16_000)
     store.add(spans, watch=lambda done: None)
     assert list(map(store.is_damaged, spans)) == [False, True]
 

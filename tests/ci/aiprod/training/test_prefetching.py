@@ -13,7 +13,7 @@ import pytest
 from aiprod.training.data.captions import write_captions
 from aiprod.training.data.prefetcher import Prefetcher, prefetching
 from aiprod.training.data.rows import read_rows
-from aiprod.training.engine.skipped_steps import Fault, SkippedSteps
+from aiprod.training.engine.skipped_steps import SkippedSteps, SkipReason
 from aiprod.training.pretrain import pixels
 from aiprod.training.pretrain.footage import Span
 from aiprod.training.pretrain.pixels import CropSource, FrameReader
@@ -26,7 +26,7 @@ from tests.support.aiprod.training.awkward import moving, write
 from tests.support.aiprod.training.runs import Quiet
 
 VIDEO = VideoShape(5, 40, 40, 16.0)
-PATIENCE = 60
+TIMEOUT = 60
 POOL = 18  # as at the specified size
 
 
@@ -50,7 +50,7 @@ def decoded(monkeypatch):
 
 
 def test_items_are_read_side_by_side_and_only_a_few_ahead():
-    meeting, items = threading.Barrier(3, timeout=PATIENCE), iter(range(100))
+    meeting, items = threading.Barrier(3, timeout=TIMEOUT), iter(range(100))
 
     def read(number):
         if number < 3:
@@ -74,7 +74,7 @@ def test_a_batch_is_drawn_before_it_is_taken_and_its_error_waits_for_its_turn():
     batches = Prefetcher(draw)
     with batches.ahead([1, 3, 5], threads=1):
         assert batches.take(1) == 10
-        assert has_failed.wait(PATIENCE)
+        assert has_failed.wait(TIMEOUT)
         with pytest.raises(InvalidMediaError):
             batches.take(3)
         assert batches.take(5) == 50
@@ -93,7 +93,7 @@ def test_a_large_archive_is_decoded_once_for_many_batches(spans_a_clip, decoded)
 def test_the_next_clips_are_decoded_side_by_side_before_a_batch_needs_them(decoded, monkeypatch):
     spans = archive(100)
     following = {span.file for span in sorted(spans, key=lambda span: span.digest[::-1])[POOL : POOL + 3]}
-    meeting, read_film = threading.Barrier(4, timeout=PATIENCE), pixels.read_film
+    meeting, read_film = threading.Barrier(4, timeout=TIMEOUT), pixels.read_film
 
     def meet_and_read(file, video, start):
         if file in following:
@@ -123,7 +123,7 @@ def test_a_clip_that_spoils_many_batches_is_checked_again_but_not_for_ever():
         assert len(starts) < 10
         skipped = SkippedSteps(1000)
         for step in range(100):
-            skipped.add(step, Fault(f"{starts[-1]} is damaged", (starts[-1],), is_unread=True))
+            skipped.add(step, SkipReason(f"{starts[-1]} is damaged", (starts[-1],), is_unread=True))
 
     with pytest.raises(InvalidMediaError):
         outlast_damage(train, Quiet())

@@ -17,7 +17,7 @@ from aiprod_components.kernels.blocks import modulated
 from aiprod_components.models.aiprod_v2.backbone import BackboneConfig, Context, HybridBackbone
 from aiprod_components.models.aiprod_v2.recomputation import recompute_blocks
 from aiprod_components.values import VideoShape
-from tests.support.aiprod.training.gpus import pretend_card, pretend_gtx_1070
+from tests.support.aiprod.training.gpus import pretend_gpu, pretend_gtx_1070
 from tests.support.aiprod.training.runs import Killed, planned
 
 CONFIG = BackboneConfig(latent_channels=8, width=24, heads=2, attention_blocks=1, convolution_blocks=1, text_width=8, patch=2)
@@ -113,12 +113,12 @@ def test_running_out_of_memory_names_the_settings_that_are_not_used_yet(tmp_path
 
 
 @pytest.mark.parametrize(("capability", "dtype"), [((6, 1), torch.float32), ((7, 5), torch.float32), ((8, 9), torch.bfloat16)])
-def test_a_card_trains_in_bfloat16_only_if_it_has_that(capability, dtype, monkeypatch):
-    pretend_card(monkeypatch, "a card", free=8e9, capability=capability)
+def test_a_gpu_trains_in_bfloat16_only_if_it_has_that(capability, dtype, monkeypatch):
+    pretend_gpu(monkeypatch, "a card", free=8e9, capability=capability)
     assert fastest_dtype("cuda") == dtype
 
 
-def test_each_trainer_refuses_bfloat16_on_a_card_without_it(clips, tmp_path, monkeypatch):
+def test_each_trainer_refuses_bfloat16_on_a_gpu_without_it(clips, tmp_path, monkeypatch):
     objective = Denoising(device="cuda", precision="bfloat16")
     pretend_gtx_1070(monkeypatch)
     for begin in (lambda: objective.train(tmp_path), lambda: planned(clips, tmp_path / "lora", device="cuda", precision="bfloat16")):

@@ -10,7 +10,7 @@ import yaml
 from PIL import Image
 
 from aiprod import VideoGenerator, VideoSettings
-from aiprod.capacity.gpus import find_card
+from aiprod.capacity.gpus import find_gpu
 from aiprod.cli.models.named_models import args_of_models, family_args, make_with
 from aiprod.cli.serving import generated_config, planned_start, rehearsal_process
 from aiprod.cli.serving.server_setup import ServerError
@@ -131,7 +131,7 @@ def test_serve_makes_one_config_for_all_models(cards, options, tmp_path, monkeyp
 
     monkeypatch.setattr("aiprod.cli.serving.serve.running_server", stop)
     monkeypatch.setattr(planned_start, "asking", rehearse_here)
-    monkeypatch.setattr(generated_config, "find_cards", lambda: [find_card("L4")] * cards)
+    monkeypatch.setattr(generated_config, "find_gpus", lambda: [find_gpu("L4")] * cards)
     said = run("serve", "street", "forest", *options, "--save", str(tmp_path / "made.yaml")).stderr
     assert "not started" in said and "failed" not in said
     assert offered(check_config(tmp_path / "made.yaml")) == ["street", "forest"]

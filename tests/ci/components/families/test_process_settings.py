@@ -6,7 +6,7 @@ import pytest
 import torch
 
 from aiprod import VideoGenerator, VideoSettings
-from aiprod.capacity.gpus import find_card
+from aiprod.capacity.gpus import find_gpu
 from aiprod.capacity.rehearsal.runner import Rehearsal
 from aiprod_components.architectures import make_family
 from aiprod_components.devices.matmul_precision import FULL, TF32, matmul_precision
@@ -42,7 +42,7 @@ def test_only_the_tuned_denoiser_multiplies_in_tf32(reference, precision):
     before = settings()
     make_stage("denoiser", family.architecture.outline.load()(family), device=torch.device("meta"))
     with torch.nn.modules.module.register_module_forward_pre_hook(note):
-        Rehearsal(family, parse_request(request, family=family).plan(family), find_card("L4"))
+        Rehearsal(family, parse_request(request, family=family).plan(family), find_gpu("L4"))
     assert (seen["TextEncoder"], seen["AttentionBlock"]) == ("highest", precision)
     assert settings() == before
 

@@ -11,10 +11,10 @@ from deployments.config.defaults import SHARED, SHARED_BUILDER
 from tests.support import tiny_models
 from tests.support.components.architectures.diffusers.asking import PROMPT, SEED, Served
 from tests.support.deployments.faults.chaos import await_all, pids_of
-from tests.support.graph import PATIENCE, graph_config, running_graph
+from tests.support.graph import TIMEOUT, graph_config, running_graph
 from tests.support.rank_actors import followers
 
-pytestmark = [pytest.mark.slow, pytest.mark.cluster, pytest.mark.timeout(6 * PATIENCE)]
+pytestmark = [pytest.mark.slow, pytest.mark.cluster, pytest.mark.timeout(6 * TIMEOUT)]
 
 SHARE = {"CPU": 0.05}
 GROUP = {"placement_group_bundles": [SHARE, SHARE], "placement_group_strategy": "STRICT_PACK", "ray_actor_options": {"num_cpus": 0.05}}
@@ -50,7 +50,7 @@ class Group:
         return http.post("/v1/videos", json={"model": "it", "prompt": PROMPT, "seed": seed, **self._fields}).json()["id"]
 
     def check(self, http, video, seed):
-        job = await_all(self.graph, [video], patience=2 * PATIENCE)[video]
+        job = await_all(self.graph, [video], patience=2 * TIMEOUT)[video]
         assert job["status"] == "completed", job
         expected = run_plan(self._alone.read(**self._fields, seed=seed).plan, stages=self._alone.stages).data
         made, expected = (decode_video(data).float() for data in (http.get(f"/v1/videos/{video}/content").content, expected))

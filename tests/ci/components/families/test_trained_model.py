@@ -54,13 +54,13 @@ def succeeded(*words):
 
 
 def test_the_python_api_runs_every_pipeline(generator, media):
-    clip, picture = media
+    clip, image = media
     asked = {
-        "ti2vid_two_stages": {"image": picture},
+        "ti2vid_two_stages": {"image": image},
         "ti2vid_one_stage": {},
         "distilled": {},
         "ic_lora": {"reference_video": clip, "control": "canny"},
-        "keyframe_interpolation": {"keyframes": (Keyframe(picture, 0), Keyframe(picture, 16))},
+        "keyframe_interpolation": {"keyframes": (Keyframe(image, 0), Keyframe(image, 16))},
         "retake": {"reference_video": clip, "size": "48x32", "more": {"from_seconds": 0.3, "to_seconds": 0.8}},
     }
     for pipeline, fields in asked.items():
@@ -68,13 +68,13 @@ def test_the_python_api_runs_every_pipeline(generator, media):
         assert made.data[4:8] == b"ftyp", pipeline
 
 
-def test_a_long_video_has_all_its_frames_and_their_sound(generator, tmp_path):
+def test_a_long_video_has_all_its_frames_and_their_audio(generator, tmp_path):
     import av
 
     generator.generate("a street", VideoSettings(num_frames=29, seed=1)).save(tmp_path / "long.mp4")
     with av.open(tmp_path / "long.mp4") as file:
-        sound = file.streams.audio[0]
-        assert float(sound.duration * sound.time_base) == pytest.approx(29 / 16, abs=0.06)  # a frame of AAC
+        audio = file.streams.audio[0]
+        assert float(audio.duration * audio.time_base) == pytest.approx(29 / 16, abs=0.06)  # a frame of AAC
         assert [(frame.width, frame.height) for frame in file.decode(video=0)] == [(96, 64)] * 29
 
 

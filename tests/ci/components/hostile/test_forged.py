@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from aiprod_components.media.sandbox.client import CHECKING, Limits
-from tests.support.components.hostile.forged_images import OTHERS, PICTURES, PNGS, Forgeries, drawn
+from tests.support.components.hostile.forged_images import IMAGES, OTHERS, PNGS, Forgeries, drawn
 from tests.support.components.hostile.forged_videos import VIDEOS, film, noise
-from tests.support.components.hostile.sandbox_verdicts import AS_FOOTAGE, AS_PICTURE, read, verdict, verdicts
+from tests.support.components.hostile.sandbox_verdicts import AS_FOOTAGE, AS_IMAGE, read, verdict, verdicts
 
 BATCH = Limits(cpu_seconds=30, wall_seconds=100.0)
 TRIALS = 100
@@ -46,13 +46,13 @@ MAGIC = {
     "nothing": b"",
 }
 REAL = {
-    "PNG": (AS_PICTURE, lambda: drawn("PNG")),
-    "JPEG": (AS_PICTURE, lambda: drawn("JPEG")),
-    "progressive JPEG": (AS_PICTURE, lambda: drawn("JPEG", progressive=True)),
-    "WebP": (AS_PICTURE, lambda: drawn("WEBP")),
-    "lossless WebP": (AS_PICTURE, lambda: drawn("WEBP", lossless=True)),
-    "AVIF": (AS_PICTURE, lambda: drawn("AVIF")),
-    "GIF": (AS_PICTURE, lambda: drawn("GIF")),
+    "PNG": (AS_IMAGE, lambda: drawn("PNG")),
+    "JPEG": (AS_IMAGE, lambda: drawn("JPEG")),
+    "progressive JPEG": (AS_IMAGE, lambda: drawn("JPEG", progressive=True)),
+    "WebP": (AS_IMAGE, lambda: drawn("WEBP")),
+    "lossless WebP": (AS_IMAGE, lambda: drawn("WEBP", lossless=True)),
+    "AVIF": (AS_IMAGE, lambda: drawn("AVIF")),
+    "GIF": (AS_IMAGE, lambda: drawn("GIF")),
     "mp4": (AS_FOOTAGE, noise),
     "mov": (AS_FOOTAGE, lambda: noise("mov")),
     "webm": (AS_FOOTAGE, lambda: noise("webm")),
@@ -60,7 +60,7 @@ REAL = {
 }
 
 
-@pytest.mark.parametrize(("kind", "forged"), [(AS_PICTURE, PNGS), (AS_PICTURE, OTHERS), (AS_FOOTAGE, VIDEOS)])
+@pytest.mark.parametrize(("kind", "forged"), [(AS_IMAGE, PNGS), (AS_IMAGE, OTHERS), (AS_FOOTAGE, VIDEOS)])
 def test_forged_files_are_refused_or_harmless(kind: str, forged: Forgeries) -> None:
     """One child reads them all, with no more time and memory than it has for the files of one request."""
     refusals = dict(zip(forged, verdicts(kind, [make() for make, _ in forged.values()], limits=CHECKING), strict=True))
@@ -71,12 +71,12 @@ def _is_expected(refusal: str | None, reason: str | None) -> bool:
     return refusal is None if reason is None else reason in (refusal or "")
 
 
-def test_pictures_are_refused_as_videos_and_videos_as_pictures() -> None:
-    assert all("is not a video" in (said or "") for said in verdicts(AS_FOOTAGE, [make() for make, _ in PICTURES.values()], limits=BATCH))
-    assert all("is not a picture" in (said or "") for said in verdicts(AS_PICTURE, [make() for make, _ in VIDEOS.values()], limits=BATCH))
+def test_images_are_refused_as_videos_and_videos_as_images() -> None:
+    assert all("is not a video" in (said or "") for said in verdicts(AS_FOOTAGE, [make() for make, _ in IMAGES.values()], limits=BATCH))
+    assert all("is not a picture" in (said or "") for said in verdicts(AS_IMAGE, [make() for make, _ in VIDEOS.values()], limits=BATCH))
 
 
-@pytest.mark.parametrize("kind", [AS_PICTURE, AS_FOOTAGE])
+@pytest.mark.parametrize("kind", [AS_IMAGE, AS_FOOTAGE])
 def test_random_bytes_after_a_valid_magic_number_are_refused(kind: str) -> None:
     source = random.Random(0)
     files = [start + source.randbytes(source.randint(0, 3000)) for start in MAGIC.values() for _ in range(8)]
@@ -114,17 +114,17 @@ def _turned(data: bytes, source: random.Random, *, count: int) -> bytes:
 @pytest.mark.parametrize(
     ("kind", "name"),
     [
-        (AS_PICTURE, "a PNG of 8K with one line of it"),
-        (AS_PICTURE, "a JPEG of 8K with a corner of it"),
-        (AS_PICTURE, "a WebP of 169 million pixels"),
-        (AS_PICTURE, "pixels of 100 MB for 64 places"),
+        (AS_IMAGE, "a PNG of 8K with one line of it"),
+        (AS_IMAGE, "a JPEG of 8K with a corner of it"),
+        (AS_IMAGE, "a WebP of 169 million pixels"),
+        (AS_IMAGE, "pixels of 100 MB for 64 places"),
         (AS_FOOTAGE, "one frame of 8K"),
         (AS_FOOTAGE, "2 million samples of one byte"),
         (AS_FOOTAGE, "10,000 tracks"),
     ],
 )
 def test_decompression_bombs_take_memory_only_in_the_child(kind: str, name: str) -> None:
-    data = (PICTURES | VIDEOS)[name][0]()
+    data = (IMAGES | VIDEOS)[name][0]()
     Path("/proc/self/clear_refs").write_text("5")  # resets the peak
     before, others = _peak(), resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss
     verdict(kind, data)
@@ -142,4 +142,4 @@ def _peak() -> int:
 def test_the_files_that_forgeries_start_from_are_valid() -> None:
     """Otherwise the refusals above would prove nothing."""
     assert verdicts(AS_FOOTAGE, [film(), film("webm"), noise(), noise("mov"), noise("mkv")]) == [None] * 5
-    assert verdicts(AS_PICTURE, [drawn(name) for name in ("PNG", "JPEG", "WEBP", "AVIF", "GIF")]) == [None] * 5
+    assert verdicts(AS_IMAGE, [drawn(name) for name in ("PNG", "JPEG", "WEBP", "AVIF", "GIF")]) == [None] * 5

@@ -64,7 +64,7 @@ def needs_equal_dtypes(q: torch.Tensor, k: torch.Tensor, v: torch.Tensor) -> tor
     return by_definition(q, k, v, None)
 
 
-def test_xformers_without_kernels_for_the_card_is_not_used(install_xformers: InstallXformers):
+def test_xformers_without_kernels_for_the_gpu_is_not_used(install_xformers: InstallXformers):
     install_xformers(lacks_kernels)
     q, k, v = torch.randn(3, 2, 7, 3, 8)
     with torch.inference_mode():

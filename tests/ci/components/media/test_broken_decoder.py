@@ -6,7 +6,7 @@ import pytest
 
 from aiprod_components.errors import DecoderError
 from aiprod_components.media.footage import check_footage
-from aiprod_components.media.images import check_picture
+from aiprod_components.media.images import check_image
 from aiprod_components.media.sandbox import client
 from deployments.service.problems import problem_of
 from tests.support.aiprod.training.awkward import moving, write
@@ -31,7 +31,7 @@ def break_libraries(monkeypatch, statement="raise TypeError('no such argument')"
 
 
 @pytest.mark.parametrize(("statement", "named"), BREAKAGES.items())
-@pytest.mark.parametrize(("check", "make"), [(check_footage, footage), (check_picture, picture)])
+@pytest.mark.parametrize(("check", "make"), [(check_footage, footage), (check_image, picture)])
 def test_an_intact_file_is_not_blamed_however_the_library_fails(check, make, statement, named, monkeypatch):
     break_libraries(monkeypatch, statement)
     with pytest.raises(DecoderError, match=named):

@@ -19,7 +19,7 @@ from PIL import Image
 
 from aiprod_components.errors import DecoderError, InvalidMediaError, UnavailableError
 from aiprod_components.media.footage import check_footage, footage_from_answer, footage_task, read_footage
-from aiprod_components.media.images import REMEDY, check_picture, picture_task, read_picture
+from aiprod_components.media.images import REMEDY, check_image, image_task, read_image
 from aiprod_components.media.readers.image_decoder import FORMATS, load_heic
 from aiprod_components.media.sandbox import client
 from aiprod_components.media.sandbox.client import CHECKING, Answers, Limits, Task, read_in_sandbox
@@ -27,7 +27,7 @@ from aiprod_components.media.sandbox.messages import MAX_HEADER, send
 from aiprod_components.media.uploads import check_media
 from aiprod_components.values import Footage, FootageShape, Picture
 from tests.support.bodies import footage, picture
-from tests.support.components.media.audio import SOUND_FILES, sound_file, tone
+from tests.support.components.media.audio import AUDIO_FILES, audio_file, tone
 from tests.support.components.media.children import children
 from tests.support.components.media.clips import CODECS, as_file, encoded, gray, with_sound
 
@@ -68,10 +68,10 @@ def test_the_sandbox_reads_every_format(tmp_path: Path):
     media = check_media(
         pictures={kind: as_file(Image.new("RGB", (8, 8)), kind) for kind in FORMATS},
         footage=films | {container: encoded(gray([40, 50, 60]), tmp_path, container=container) for container in CODECS},
-        sounds={f"{codec} in {container}": sound_file(tone(), container=container, codec=codec) for container, codec, _ in SOUND_FILES},
+        sounds={f"{codec} in {container}": audio_file(tone(), container=container, codec=codec) for container, codec, _ in AUDIO_FILES},
     )
     assert {(film.shape.width, film.shape.height) for film in media.footage.values() if film.shape} == {(64, 48)}
-    assert all(sound.seconds == pytest.approx(1, abs=0.1) for sound in media.sounds.values())
+    assert all(audio.seconds == pytest.approx(1, abs=0.1) for audio in media.sounds.values())
 
 
 def test_the_child_has_no_environment_no_open_files_and_no_torch(monkeypatch: pytest.MonkeyPatch, tmp_path: Path):
@@ -96,7 +96,7 @@ def test_this_process_decodes_nothing_itself(monkeypatch: pytest.MonkeyPatch):
     for module, name in ((av, "open"), (Image, "open"), (Image, "frombytes"), (Image, "frombuffer")):
         monkeypatch.delattr(module, name)
     media = check_media(pictures={"a": still}, footage={"b": moving})
-    assert read_picture(media.pictures["a"], height=8, width=8).shape == (1, 1, 8, 8, 3)
+    assert read_image(media.pictures["a"], height=8, width=8).shape == (1, 1, 8, 8, 3)
     assert read_footage(media.footage["b"], num_frames=9, height=8, width=8, frame_rate=16.0).shape == (1, 9, 8, 8, 3)
 
 
@@ -130,7 +130,7 @@ def read_all(tasks: list[Task], answers: Answers) -> None:
 )
 def test_the_error_at_a_limit_names_field_limit_and_advice(limits: Limits, says: str):
     data = large()
-    tasks = [Task("read_picture", f"d{index}", data, REMEDY, {"height": 8, "width": 8}) for index in range(9)]
+    tasks = [Task("read_image", f"d{index}", data, REMEDY, {"height": 8, "width": 8}) for index in range(9)]
     with pytest.raises(InvalidMediaError, match=rf"^{says}.*; {REMEDY}$") as caught, read_in_sandbox(tasks, limits=limits) as answers:
         read_all(tasks, answers)
     assert caught.value.message.startswith(f"{caught.value.field} ")
@@ -138,7 +138,7 @@ def test_the_error_at_a_limit_names_field_limit_and_advice(limits: Limits, says:
 
 @pytest.mark.parametrize("number", [signal.SIGSEGV, signal.SIGABRT])
 def test_a_working_decoder_that_crashes_means_a_damaged_file(number: signal.Signals, others: set[int]):
-    task = picture_task(large(), field="input_reference")
+    task = image_task(large(), field="input_reference")
     with read_in_sandbox([task], limits=CHECKING) as answers:
         (child,) = children() - others
         os.kill(child, number)
@@ -149,7 +149,7 @@ def test_a_working_decoder_that_crashes_means_a_damaged_file(number: signal.Sign
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
 def test_a_child_that_is_killed_is_a_reason_to_try_again(number: signal.Signals, others: set[int]):
-    task = picture_task(large(), field="input_reference")
+    task = image_task(large(), field="input_reference")
     with read_in_sandbox([task], limits=CHECKING) as answers:
         (child,) = children() - others
         os.kill(child, number)
@@ -198,14 +198,14 @@ def test_impossible_answers_of_a_hijacked_child_are_refused(lie: bytes):
 def test_a_sandbox_that_cannot_start_is_not_blamed_on_the_file(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(client, "CHILD", "import there_is_no_such_library")
     with pytest.raises(UnavailableError, match=r"not be started.*'there_is_no_such_library'"):
-        check_picture(picture(), field="a")
+        check_image(picture(), field="a")
     monkeypatch.setattr(client, "CHILD", "import time; time.sleep(60)")
     monkeypatch.setattr(client, "START_SECONDS", 0.5)
     with pytest.raises(UnavailableError, match=r"not ready after 0\.5 s"):
-        check_picture(picture(), field="a")
+        check_image(picture(), field="a")
     monkeypatch.setattr(sys, "executable", "/there/is/no/python")
     with pytest.raises(UnavailableError, match="No such file"):
-        check_picture(picture(), field="a")
+        check_image(picture(), field="a")
 
 
 class CancelledByTestError(Exception):
@@ -224,7 +224,7 @@ def test_cancelled_work_ends_the_child_at_once():
     with pytest.raises(CancelledByTestError):
         read_footage(Footage(footage()), num_frames=9, height=64, width=64, frame_rate=16.0, watch=watch)
     assert seen == 3
-    with pytest.raises(KeyboardInterrupt), read_in_sandbox([picture_task(large(), field="a")], limits=CHECKING):
+    with pytest.raises(KeyboardInterrupt), read_in_sandbox([image_task(large(), field="a")], limits=CHECKING):
         raise KeyboardInterrupt
 
 
@@ -239,7 +239,7 @@ def test_the_number_of_children_at_a_time_is_limited(monkeypatch: pytest.MonkeyP
     seats = threading.BoundedSemaphore(1)
     monkeypatch.setattr(client, "CHILD_SLOTS", seats)
     done: list[Picture] = []
-    waiting = threading.Thread(target=lambda: done.append(check_picture(picture(), field="a")))
+    waiting = threading.Thread(target=lambda: done.append(check_image(picture(), field="a")))
     with seats:
         waiting.start()
         waiting.join(0.5)
@@ -268,7 +268,7 @@ with sandbox.start_child(sandbox.CHECKING) as process:
         time.sleep(0.05)
 
 
-def test_a_lossless_picture_comes_back_unchanged():
+def test_a_lossless_image_comes_back_unchanged():
     pixels = torch.randint(0, 256, (24, 40, 3), dtype=torch.uint8)
-    picture = check_picture(as_file(Image.fromarray(pixels.numpy())), field="a")
-    assert (read_picture(picture, height=24, width=40)[0, 0] == pixels.numpy()).all()
+    picture = check_image(as_file(Image.fromarray(pixels.numpy())), field="a")
+    assert (read_image(picture, height=24, width=40)[0, 0] == pixels.numpy()).all()

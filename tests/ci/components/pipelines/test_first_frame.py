@@ -17,7 +17,7 @@ from aiprod_components.values import Picture, Video, VideoShape
 from deployments.jobs.work import from_text, graph_of, to_text
 from tests.support.bodies import picture
 
-FAMILY = make_family("miniature").without_sound()
+FAMILY = make_family("miniature").without_audio()
 PAINTER = replace(FAMILY, name="painter-1.5", sampling=replace(FAMILY.sampling, num_inference_steps=2))
 ELSEWHERE = make_family("h3", url="http://127.0.0.1:1/v1", engine="sglang")  # which is never asked
 FAMILIES = {family.name: family for family in (FAMILY, PAINTER, ELSEWHERE)}
@@ -41,7 +41,7 @@ class BothStages:
         return self._stages[stage]
 
 
-def test_a_video_begins_with_the_other_models_picture() -> None:
+def test_a_video_begins_with_the_other_models_image() -> None:
     stages, plan = BothStages(), plan_of(first_frame_model=PAINTER.name)
     still = parse_request({"prompt": ASKED["prompt"], "seed": 3, "num_frames": 1, "height": 32, "width": 32}, family=PAINTER).plan(PAINTER)
     made = run_plan(plan, stages=stages)
@@ -78,7 +78,7 @@ def test_what_cannot_be_is_refused(fields: dict[str, Any], message: str) -> None
         plan_of(**fields)
 
 
-def test_things_in_the_other_models_picture_follow_tracks() -> None:
+def test_things_in_the_other_models_image_follow_tracks() -> None:
     asked = {"prompt": "a red ball", "height": 128, "width": 128, "num_frames": 9, "tracks": [[[0, 30, 64], [8, 100, 64]]]}
     request = parse_request({**asked, "first_frame_model": PAINTER.name}, family=FAMILY)
     calls = [step.call for step in plan_video(request, family=FAMILY, families=FAMILIES).steps]

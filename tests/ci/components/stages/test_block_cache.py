@@ -10,7 +10,7 @@ import torch
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.aiprod.denoiser import Denoiser, FlowStage, Refiner
 from aiprod_components.architectures.aiprod.state import FlowState
-from aiprod_components.calls import Denoise, DenoiseSound, Guidance, LoraUse, Pin, Refine, Sampling, SoundPin
+from aiprod_components.calls import AudioPin, Denoise, DenoiseAudio, Guidance, LoraUse, Pin, Refine, Sampling
 from aiprod_components.errors import ConfigError
 from aiprod_components.local import NoProgress
 from aiprod_components.stages.offloaded_state import ParkedState
@@ -26,14 +26,14 @@ EVERY_PASS = Guidance(3.0, stg_scale=1.0, stg_blocks=(0, 1, 3), modality_scale=2
 GUIDED = replace(some_call(), sampling=Sampling(SIGMAS, Guidance(3.0), 1))
 SHORT = replace(GUIDED, sampling=Sampling((0.9, 0.8, 0.7, 0.0), EVERY_PASS, 1))
 DRAFT = Latents(torch.randn(SHAPE, generator=torch.Generator().manual_seed(0)))
-SOUND = AudioLatents(torch.ones(1, 32, make_family("miniature").grid.audio_tokens_of(VIDEO), 1))
-CALLS: dict[str, Denoise | DenoiseSound | Refine] = {
+AUDIO = AudioLatents(torch.ones(1, 32, make_family("miniature").grid.audio_tokens_of(VIDEO), 1))
+CALLS: dict[str, Denoise | DenoiseAudio | Refine] = {
     "every kind of pass": SHORT,
     "two questions a step": replace(SHORT, sampling=replace(SHORT.sampling, sampler="heun")),
     "a LoRA": replace(SHORT, loras=(LoraUse("distilled", 1.0),)),
     "a first frame": replace(SHORT, pins=(Pin(DRAFT, 0, 1.0, (0, 1)),)),
-    "a given sound": replace(SHORT, sound_pins=(SoundPin(SOUND, 0, (0, SOUND.audio.shape[2])),)),
-    "sound alone": DenoiseSound(SHORT.prompt_embeds, VIDEO, SHORT.sampling),
+    "a given sound": replace(SHORT, audio_pins=(AudioPin(AUDIO, 0, (0, AUDIO.audio.shape[2])),)),
+    "sound alone": DenoiseAudio(SHORT.prompt_embeds, VIDEO, SHORT.sampling),
     "refining": Refine(SHORT.prompt_embeds, DRAFT, VIDEO, SHORT.sampling),
 }
 
@@ -43,7 +43,7 @@ def stage_with(threshold: float, *, refines: bool = False) -> FlowStage:
     return (Refiner if refines else Denoiser)(make_family("miniature", cache=threshold), device=torch.device("cpu"))
 
 
-def result_of(call: Denoise | DenoiseSound | Refine, threshold: float) -> torch.Tensor:
+def result_of(call: Denoise | DenoiseAudio | Refine, threshold: float) -> torch.Tensor:
     result = stage_with(threshold, refines=isinstance(call, Refine)).run(call, NoProgress())
     return torch.cat([part.flatten() for part in vars(result).values() if isinstance(part, torch.Tensor)])
 

@@ -8,7 +8,7 @@ import torch
 
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.aiprod.denoiser import Denoiser, Refiner
-from aiprod_components.calls import Denoise, Guidance, Guide, LoraUse, Pin, Refine, Sampling, SoundPin
+from aiprod_components.calls import AudioPin, Denoise, Guidance, Guide, LoraUse, Pin, Refine, Sampling
 from aiprod_components.diffusion.conditioning import guide_tokens
 from aiprod_components.diffusion.positions import grid_positions, guide_positions
 from aiprod_components.local import NoProgress
@@ -41,16 +41,16 @@ def call_of(kind, columns):
     video = video_of(columns)
     embeds, mask = drawn(1, 5, TEXT_WIDTH), torch.ones(1, 5, dtype=torch.bool)
     plain = Denoise(PromptEmbeds(embeds, mask, embeds[:, :1], mask[:, :1]), video, SAMPLING)
-    picture, smaller = video_of(columns, num_frames=1), video_of(max(columns - 1, 1), rows=1)
-    pins = (Pin(latents_of(picture), 0, 1.0), Pin(latents_of(picture, 1), 8, 0.5))
-    guides = (Guide(latents_of(picture), picture, 8, 0.7), Guide(latents_of(smaller), smaller, 0, 1.0))
+    image, smaller = video_of(columns, num_frames=1), video_of(max(columns - 1, 1), rows=1)
+    pins = (Pin(latents_of(image), 0, 1.0), Pin(latents_of(image, 1), 8, 0.5))
+    guides = (Guide(latents_of(image), image, 8, 0.7), Guide(latents_of(smaller), smaller, 0, 1.0))
     return {
         "plain": plain,
         "pins": replace(plain, pins=pins),
         "guides": replace(plain, pins=pins[:1], guides=guides),
         "skip guidance": replace(plain, sampling=replace(SAMPLING, guidance=Guidance(2.0, stg_scale=1.0, stg_blocks=(0, 2)))),
         "lora": replace(plain, loras=(LoraUse("distilled", 1.0),)),
-        "given sound": replace(plain, sound_pins=(SoundPin(AudioLatents(drawn(1, CHANNELS, 14, 1)), 0, (0, 14)),)),
+        "given sound": replace(plain, audio_pins=(AudioPin(AudioLatents(drawn(1, CHANNELS, 14, 1)), 0, (0, 14)),)),
         "refining": Refine(plain.prompt_embeds, latents_of(video), video, replace(SAMPLING, sigmas=(0.5, 0.2, 0.0)), pins, guides),
     }[kind]
 
@@ -90,10 +90,10 @@ def test_shared_noise_levels_give_the_result_of_the_reference(result_of, kind, c
 
 
 @pytest.mark.parametrize("kind", KINDS[1:-1])
-def test_every_condition_changes_the_pictures(result_of, kind):
-    pictures = GRID.tokens_of(video_of(3)) * CHANNELS
+def test_every_condition_changes_the_images(result_of, kind):
+    images = GRID.tokens_of(video_of(3)) * CHANNELS
     other = "pins" if kind == "guides" else "plain"
-    assert (result_of(kind, 3) - result_of(other, 3))[:pictures].abs().max() > 1e-3
+    assert (result_of(kind, 3) - result_of(other, 3))[:images].abs().max() > 1e-3
 
 
 @WIDTHS
@@ -149,8 +149,8 @@ def tokens_for(latents, video, guides=None):
 
 
 def test_no_token_spans_two_rows_or_two_guides():
-    video, picture = video_of(3), video_of(3, num_frames=1)
-    guide = guide_tokens(latents_of(picture).video, guide_positions(picture, video=video, frame=8, grid=GRID), patch=2)
+    video, image = video_of(3), video_of(3, num_frames=1)
+    guide = guide_tokens(latents_of(image).video, guide_positions(image, video=video, frame=8, grid=GRID), patch=2)
     tokens = in_patches(tokens_for(latents_of(video).video, video, guide), 2)
     rows = 3 * 2 + 2
     assert tokens.positions[0, :, 2].tolist() == [16.0, 40.0] * rows  # the middle of two latents, and of the last one alone

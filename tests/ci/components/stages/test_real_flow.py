@@ -57,19 +57,19 @@ def photograph(name, size):
 
 
 def test_fast_motion_in_large_frames_is_found(ours):
-    picture = photograph("coffee.png", (832, 464))
-    flow = ours(torch.stack([picture[:, 32:], picture[:, :-32]]))
+    image = photograph("coffee.png", (832, 464))
+    flow = ours(torch.stack([image[:, 32:], image[:, :-32]]))
     assert (flow - torch.tensor([32, 0]).view(2, 1, 1)).norm(dim=0).median() <= 0.7
 
 
 def test_a_fade_is_no_motion(ours):
-    picture = photograph("astronaut.png", (192, 192))
-    assert ours(torch.stack([picture, (picture * 0.9).byte()])).norm(dim=0).mean() <= 0.25
+    image = photograph("astronaut.png", (192, 192))
+    assert ours(torch.stack([image, (image * 0.9).byte()])).norm(dim=0).mean() <= 0.25
 
 
 def test_the_video_of_a_pan_to_the_left_is_cyan():
-    picture, family = photograph("chelsea.png", (320, 180)), make_family("miniature")
-    frames = torch.stack([picture[40:136, 40 + 2 * number : 168 + 2 * number] for number in range(5)])
+    image, family = photograph("chelsea.png", (320, 180)), make_family("miniature")
+    frames = torch.stack([image[40:136, 40 + 2 * number : 168 + 2 * number] for number in range(5)])
     footage = Footage(encode_mp4(Frames(frames[None], 25.0)))
     request = parse_request({"pipeline": "optical_flow", "reference_video": {"footage": footage}}, family=family)
     video = run_plan(request.plan(family), stages=LocalStages(family, device=torch.device("cpu")))

@@ -14,7 +14,7 @@ from torch.testing import assert_close
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.aiprod import network as aiprod
 from aiprod_components.architectures.ltx2 import network as ltx2
-from aiprod_components.calls import Denoise, DenoiseSound, Guidance, Guide, Pin, Projection, Refine, Sampling, SoundPin
+from aiprod_components.calls import AudioPin, Denoise, DenoiseAudio, Guidance, Guide, Pin, Projection, Refine, Sampling
 from aiprod_components.diffusion.guiders import combine
 from aiprod_components.diffusion.samplers import SAMPLERS, STOCHASTIC, Point, advance
 from aiprod_components.local import LocalStages
@@ -120,7 +120,7 @@ def test_video_and_audio_follow_a_plain_loop_each_with_its_own_guidance(model, s
 
 @pytest.mark.parametrize("model", LAGS)
 def test_audio_without_video_has_the_requests_main_guidance(model, stages):
-    first, *_, last = states_of(DenoiseSound(PROMPT, VIDEO, replace(PLAIN, guidance=OF_VIDEO)), stages[model])
+    first, *_, last = states_of(DenoiseAudio(PROMPT, VIDEO, replace(PLAIN, guidance=OF_VIDEO)), stages[model])
     assert_close(last.sound.x, plain_loop(first.sound.x, OF_VIDEO, lag=LAGS[model]), **ROUNDING)
 
 
@@ -167,7 +167,7 @@ def test_a_refiner_does_not_repeat_the_noise_of_its_draft(stages):
 
 def test_a_part_of_given_audio_stays_at_its_place(stages):
     given = noise(1, 8, 10, 1, seed=0)
-    call = Denoise(PROMPT, VIDEO, GUIDED, sound_pins=(SoundPin(AudioLatents(given), at=3, part=(5, 9)),))
+    call = Denoise(PROMPT, VIDEO, GUIDED, audio_pins=(AudioPin(AudioLatents(given), at=3, part=(5, 9)),))
     assert torch.equal(states_of(call, stages["aiprod"])[-1].sound.x[:, :, 3:7], given[:, :, 5:9])
 
 

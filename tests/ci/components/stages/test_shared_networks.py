@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.memory.fit import fit_together
 from aiprod.capacity.rehearsal.runner import Rehearsal, StageNeeds
 from aiprod_components.architectures import make_family
@@ -18,15 +18,15 @@ from aiprod_components.pipelines import parse_request
 from aiprod_components.stages import make_stage, stages_of
 from aiprod_components.stages.lora_cache import lora_cache_of
 from deployments.config.settings import HOST_BYTES
-from deployments.replica.gpu.residency import Card
+from deployments.replica.gpu.residency import GPU
 from deployments.replica.gpu.weight_groups import count_bytes, find_weights
 from testbed.models.tiny_ltx2 import make_lora
 from tests.support.components.architectures.diffusers.loras import write_lora
 from tests.support.tiny_models import make_folder, write_model
 
 
-def load(card, family):
-    return {name: card.load(name, partial(make_stage, name, family, device=CPU)) for name in stages_of(family)}
+def load(gpu, family):
+    return {name: gpu.load(name, partial(make_stage, name, family, device=CPU)) for name in stages_of(family)}
 
 
 def share_weights(one, other):
@@ -49,7 +49,7 @@ def test_the_refiner_has_the_denoisers_transformer_unless_a_lora_is_fused_into_i
     folder = make_folder(tmp_path / "ltx", "2.3")
     lora = make_lora(tmp_path / "distilled.safetensors", folder)
     family = make_family("ltx2", weights=str(folder), variant=variant, distilled_lora=str(lora))
-    stages = load(Card(CPU), family)
+    stages = load(GPU(CPU), family)
     assert share_weights(stages["denoiser"], stages["refiner"]) == is_shared
     assert share_weights(stages["vae_encoder"], stages["vae_decoder"])
     added = added_by_stage(family, stages)
@@ -58,8 +58,8 @@ def test_the_refiner_has_the_denoisers_transformer_unless_a_lora_is_fused_into_i
 
 def test_two_models_share_equal_networks_but_not_their_loras(wan):
     one, other = wan("one"), wan("other", tiling="never")
-    card = Card(CPU)
-    mine, theirs = load(card, one), load(card, other)
+    gpu = GPU(CPU)
+    mine, theirs = load(gpu, one), load(gpu, other)
     for stage in ("text_encoder", "vae_encoder", "denoiser", "vae_decoder"):
         assert share_weights(mine[stage], theirs[stage]), stage
     for seed, (family, stages) in enumerate([(one, mine), (other, theirs)]):
@@ -99,7 +99,7 @@ def test_a_lora_is_read_once_while_it_is_held_or_within_the_budget(wan):
 def test_fit_counts_equal_networks_once_and_loras_up_to_their_budgets():
     family = make_family("miniature", lora_gpu_bytes=1000, lora_host_bytes=3000)
     rehearsal = Rehearsal(family, plan_of(family))
-    roomy, full = (fit_together(rehearsal, family, CardKind("card", size)) for size in (80, 0.5))
+    roomy, full = (fit_together(rehearsal, family, GPUKind("card", size)) for size in (80, 0.5))
     weights = {stage: needs.weights for stage, needs in rehearsal.stages.items()}
     assert roomy.weights <= sum(weights.values()) - weights["vae_decoder"]
     assert (roomy.moves, roomy.loras, roomy.host_loras) == (False, pytest.approx(2000, rel=0.1), 3000)
@@ -108,7 +108,7 @@ def test_fit_counts_equal_networks_once_and_loras_up_to_their_budgets():
 
 def test_fit_needs_no_video_decoder():
     rehearsal = SimpleNamespace(stages={"denoiser": StageNeeds(weights=10**9, peak=10**11)}, passes_of=lambda _: 1)
-    assert fit_together(rehearsal, make_family("miniature"), CardKind("card", 24)).moves
+    assert fit_together(rehearsal, make_family("miniature"), GPUKind("card", 24)).moves
 
 
 def test_the_distilled_lora_is_kept_outside_the_budget():

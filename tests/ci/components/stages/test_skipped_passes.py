@@ -16,7 +16,7 @@ from aiprod_components.local import NoProgress
 from tests.support.components.stages.calls import some_call
 from tests.support.skipping import replacing_results, table_of, write_tables
 
-FAMILY = make_family("miniature").without_sound()
+FAMILY = make_family("miniature").without_audio()
 EXACT = replace(some_call(), sampling=Sampling((0.9, 0.8, 0.7, 0.6, 0.0), Guidance(3.0), 1))
 
 

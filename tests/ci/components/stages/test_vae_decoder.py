@@ -14,7 +14,7 @@ from aiprod_components.architectures import make_family
 from aiprod_components.architectures.aiprod import vae_decoder
 from aiprod_components.architectures.aiprod.vae_decoder import VAEDecoder
 from aiprod_components.architectures.aiprod.vae_encoder import VAEEncoder
-from aiprod_components.calls import DecodeVideo, EncodePicture
+from aiprod_components.calls import DecodeVideo, EncodeImage
 from aiprod_components.errors import CancelledError
 from aiprod_components.local import NoProgress
 from aiprod_components.media.decode import decode_video
@@ -109,10 +109,10 @@ def test_frames_that_two_clips_share_are_shown_once(stage: VAEDecoder, raw: list
     assert counter.seen == [(1, 4), (2, 4), (3, 4), (4, 4)]
 
 
-def test_a_picture_that_the_first_frame_does_not_show_is_noticed(stage: VAEDecoder):
+def test_an_image_that_the_first_frame_does_not_show_is_noticed(stage: VAEDecoder):
     encoder = VAEEncoder(make_family("miniature"), device=torch.device("cpu"))
     red, blue = (
-        encoder.run(EncodePicture(Picture(png(torch.tensor(colour, dtype=torch.uint8).expand(32, 48, 3))), 32, 48), NoProgress())
+        encoder.run(EncodeImage(Picture(png(torch.tensor(colour, dtype=torch.uint8).expand(32, 48, 3))), 32, 48), NoProgress())
         for colour in ((180, 60, 40), (30, 60, 180))
     )
     call = some_call(red, frames=1, container="png")

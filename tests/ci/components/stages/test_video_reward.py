@@ -19,8 +19,8 @@ from aiprod_components.values import VideoShape
 from tests.support.video_reward import INSTRUCTION, SETTINGS, make_video_reward
 
 CPU = torch.device("cpu")
-PICTURES = torch.randint(256, (2, 56, 112, 3), dtype=torch.uint8, generator=torch.Generator().manual_seed(0))
-FRAMES = PICTURES.repeat_interleave(2, dim=0)  # Qwen2-VL takes a picture as two equal frames
+IMAGES = torch.randint(256, (2, 56, 112, 3), dtype=torch.uint8, generator=torch.Generator().manual_seed(0))
+FRAMES = IMAGES.repeat_interleave(2, dim=0)  # Qwen2-VL takes a picture as two equal frames
 WEIGHTS = "checkpoint-12/model.pth"
 
 
@@ -45,7 +45,7 @@ def test_rewards_are_those_of_the_unmerged_model_on_the_patches_of_transformers(
     tokenizer.add_tokens(TOKENS, special_tokens=True)
     chat = CHAT.format(video="<|video_pad|>" * 16, instruction=INSTRUCTION.format(text_prompt="a {ball}"))
     ids = torch.tensor([tokenizer.encode(f"{chat}<|im_end|>\n<|im_start|>assistant\n")])
-    patches = Qwen2VLImageProcessorPil()(images=list(PICTURES.numpy()), return_tensors="pt").pixel_values
+    patches = Qwen2VLImageProcessorPil()(images=list(IMAGES.numpy()), return_tensors="pt").pixel_values
     embeds = original.get_input_embeddings()(ids)
     embeds[ids == original.config.video_token_id] = original.model.visual(patches, grid_thw=torch.tensor([[2, 4, 8]])).pooler_output
     raw = original.rm_head(original.model.language_model(inputs_embeds=embeds).last_hidden_state)[ids >= len(tokenizer) - 3][:, 0]

@@ -74,8 +74,8 @@ def test_a_request_calls_no_library_that_the_warm_up_has_not(model, process, tmp
     assert process.submit(_there, "cold_operations", model, str(tmp_path)).result() == {}
 
 
-def test_a_card_without_room_for_the_smallest_video_stops_the_start(process: ProcessPoolExecutor) -> None:
-    error = process.submit(_there, "error_on_a_full_card").result()
+def test_a_gpu_without_room_for_the_smallest_video_stops_the_start(process: ProcessPoolExecutor) -> None:
+    error = process.submit(_there, "error_on_a_full_gpu").result()
     assert mentions(error, "denoiser of miniature ... pretend ... warm-up (OutOfMemoryError") and "aiprod fit" in error
 
 

@@ -125,7 +125,7 @@ def test_the_visible_mark_is_small_in_its_corner_and_legible_on_any_ground(side:
     assert corner.max() - corner.min() > 100
 
 
-def test_the_visible_mark_lets_the_picture_through() -> None:
+def test_the_visible_mark_lets_the_image_through() -> None:
     frames = torch.zeros(1, 1, 128, 128, 3, dtype=torch.uint8)
     black, white = (Visible().apply(frames + level, start=0) for level in (0, 200))
     assert (white.int() - black.int()).min() > 60

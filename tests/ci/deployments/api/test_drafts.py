@@ -218,9 +218,9 @@ def test_a_finish_is_streamed_if_its_draft_asked_for_that(api):
     assert [bool(video.get("stream")) for video in finished] == [True, False]
 
 
-def test_a_draft_has_the_sound_that_was_sent_and_decodes_none():
+def test_a_draft_has_the_audio_that_was_sent_and_decodes_none():
     calls = {name: [type(step.call).__name__ for step in asked(**body_for(name, draft=True)).plan.steps] for name in STEPS}
-    assert [name for name in calls if {"ReadSound", "DecodeAudio"} & set(calls[name])] == ["audio_to_video"]
+    assert [name for name in calls if {"ReadAudio", "DecodeAudio"} & set(calls[name])] == ["audio_to_video"]
 
 
 def test_a_request_without_a_draft_is_stored_as_older_servers_read_it(api):

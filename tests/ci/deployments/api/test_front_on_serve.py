@@ -6,11 +6,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from aiprod_client.grpc_client import GrpcClient
-from tests.support.graph import PATIENCE
+from tests.support.graph import TIMEOUT
 
 BALL = {"prompt": "a red ball", "size": "64x64", "num_frames": 5, "num_inference_steps": 2}
 
-pytestmark = pytest.mark.timeout(2 * PATIENCE)
+pytestmark = pytest.mark.timeout(2 * TIMEOUT)
 
 
 def test_a_large_file_arrives_whole_over_both_protocols(graph):

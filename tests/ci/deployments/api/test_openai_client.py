@@ -15,9 +15,9 @@ from PIL import Image
 
 from tests.support.bodies import footage, picture
 from tests.support.deployments.api.receiver import receiving
-from tests.support.graph import PATIENCE, Graph
+from tests.support.graph import TIMEOUT, Graph
 
-pytestmark = [pytest.mark.timeout(PATIENCE + 60), pytest.mark.filterwarnings("ignore:The Sora API:DeprecationWarning")]
+pytestmark = [pytest.mark.timeout(TIMEOUT + 60), pytest.mark.filterwarnings("ignore:The Sora API:DeprecationWarning")]
 
 SMALL: dict[str, Any] = {"num_frames": 5, "num_inference_steps": 2}
 SIZE: Any = "64x64"
@@ -28,7 +28,7 @@ ASKED: dict[str, Any] = {"model": MODEL, "size": SIZE}
 
 @pytest.fixture(scope="module")
 def client(graph: Graph) -> Iterator[OpenAI]:
-    with OpenAI(base_url=f"{graph.url}/v1", api_key="none needed", max_retries=0, timeout=PATIENCE) as client:
+    with OpenAI(base_url=f"{graph.url}/v1", api_key="none needed", max_retries=0, timeout=TIMEOUT) as client:
         yield client
 
 
@@ -66,10 +66,10 @@ def test_create_and_poll_with_a_file_and_extra_fields(client: OpenAI) -> None:
 
 def test_images_are_the_stills_of_their_seeds(client: OpenAI) -> None:
     made = client.images.generate(prompt="a red ball", n=2, **ASKED, extra_body={"seed": 4, "num_inference_steps": 2})
-    pictures = [Image.open(io.BytesIO(base64.b64decode(image.b64_json or ""))) for image in made.data or ()]
+    images = [Image.open(io.BytesIO(base64.b64decode(image.b64_json or ""))) for image in made.data or ()]
     still = Image.open(io.BytesIO(client.videos.download_content(make(client, "a red ball", num_frames=1, seed=5).id).content))
-    assert [(each.format, each.size) for each in pictures] == [("PNG", (64, 64))] * 2
-    assert pictures[0].tobytes() != pictures[1].tobytes() == still.tobytes()
+    assert [(each.format, each.size) for each in images] == [("PNG", (64, 64))] * 2
+    assert images[0].tobytes() != images[1].tobytes() == still.tobytes()
 
 
 def test_a_draft_is_finished_by_a_plain_post(client: OpenAI) -> None:

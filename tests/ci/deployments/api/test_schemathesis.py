@@ -8,11 +8,11 @@ import pytest
 import schemathesis
 
 from testbed.servers.api import make_api
-from tests.support.graph import PATIENCE
+from tests.support.graph import TIMEOUT
 from tests.support.parameters import slow_but
 from tests.support.served import serving
 
-pytestmark = pytest.mark.timeout(4 * PATIENCE)
+pytestmark = pytest.mark.timeout(4 * TIMEOUT)
 
 SETTINGS = hypothesis.settings(
     deadline=None,
@@ -41,7 +41,7 @@ def test_every_answer_is_as_the_document_says(document: Any, number: int) -> Non
         @hypothesis.settings(SETTINGS, max_examples=number)
         @hypothesis.given(case=operation.as_strategy())
         def ask(case: Any) -> None:
-            case.call_and_validate(timeout=PATIENCE)
+            case.call_and_validate(timeout=TIMEOUT)
 
         ask()
 

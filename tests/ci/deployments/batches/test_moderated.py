@@ -19,13 +19,13 @@ def test_a_line_that_moderation_refuses_fails_alone(tmp_path):
 
 @pytest.mark.parametrize("status", [429, pytest.param(500, marks=pytest.mark.slow)])
 def test_a_batch_outlasts_its_moderators_trouble_and_says_why_it_waits(tmp_path, monkeypatch, status):
-    monkeypatch.setattr(retry_rules, "MOST_SECONDS", 0.02)
+    monkeypatch.setattr(retry_rules, "MAX_SECONDS", 0.02)
     with moderations() as moderator, whole_server(tmp_path, moderation=moderator.settings()) as server:
-        moderator.on_picture = lambda item: (status, b"{}")
+        moderator.on_image = lambda item: (status, b"{}")
         batch = server.client.create_batch(server.client.upload_requests([("a", SHORT)]))
         until(lambda: len(moderator.pictures) > 3)  # a job has two tries
         assert server.client.retrieve_batch(batch).record["obstacle"]["code"] == "moderation_unavailable"
-        moderator.on_picture = verdict
+        moderator.on_image = verdict
         (result,) = server.client.follow_batch(batch)
     assert (result.error, server.runs.count("video")) == (None, 1)
 

@@ -11,9 +11,9 @@ from tests.support.deployments.api.receiver import receiving
 from tests.support.deployments.faults.chaos import Blow, await_all, beaten, pids_of, request, strike, submit
 from tests.support.deployments.faults.counting import SLOW, steps_of, wait_for
 from tests.support.deployments.faults.hanging import hang_a_step
-from tests.support.graph import PATIENCE, Graph
+from tests.support.graph import TIMEOUT, Graph
 
-pytestmark = pytest.mark.timeout(2 * PATIENCE + 60)
+pytestmark = pytest.mark.timeout(2 * TIMEOUT + 60)
 
 JOBS = 12
 SMALL = {"prompt": "a red ball", "num_frames": 5, "size": "64x64", "num_inference_steps": 2}
@@ -25,7 +25,7 @@ def test_jobs_survive_the_death_of_what_works_on_them(graph: Graph):
     with receiving() as receiver:
         with beaten(BLOWS, every_seconds=1) as hits:
             ids = submit(graph, [request(number) for number in range(JOBS)], webhook=receiver.url)
-        videos = await_all(graph, ids, patience=PATIENCE)
+        videos = await_all(graph, ids, patience=TIMEOUT)
         assert len(hits) == len(BLOWS), hits
         assert {video["status"] for video in videos.values()} == {"completed"} and len(set(ids)) == JOBS, videos
         announced = Counter()
@@ -50,7 +50,7 @@ def test_a_job_killed_in_refinement_does_not_denoise_again(graph: Graph):
         wait_for(client, video_id, stage="refiner", done=0)
         denoised = steps_of("denoiser")
         assert strike(Blow("refiner"))
-        (video,) = await_all(graph, [video_id], patience=PATIENCE).values()
+        (video,) = await_all(graph, [video_id], patience=TIMEOUT).values()
     assert video["status"] == "completed", video
     lines = Counter(line["step"] for line in video["stages"])
     assert lines["draft"] == lines["refined"] == 1 and steps_of("denoiser") == denoised
@@ -62,7 +62,7 @@ def test_a_job_whose_dispatcher_dies_goes_on_where_it_was(graph: Graph):
         wait_for(client, video_id, stage="refiner", done=0)
         denoised = steps_of("denoiser")
         assert strike(Blow("dispatcher"))
-        (video,) = await_all(graph, [video_id], patience=PATIENCE).values()
+        (video,) = await_all(graph, [video_id], patience=TIMEOUT).values()
     assert video["status"] == "completed" and steps_of("denoiser") == denoised, video
     attempts = {line["step"]: line["attempt"] for line in video["stages"]}
     assert attempts["draft"] == 1 and attempts["video"] == 2
@@ -78,7 +78,7 @@ def test_a_cancelled_job_takes_at_most_one_further_step_and_its_replica_takes_th
         told = sum(client.get(f"/v1/videos/{video_id}").json()["current"]["done"] for video_id in jobs)
         for video_id in jobs:
             assert client.post(f"/v1/videos/{video_id}/cancel").json()["status"] == "cancelled"
-        (video,) = await_all(graph, [waiting], patience=PATIENCE).values()
+        (video,) = await_all(graph, [waiting], patience=TIMEOUT).values()
         assert video["status"] == "completed"
         # The steps that the two had told of, for each at most one that had ended untold and the one under way; then the small job's two.
         assert steps_of("denoiser") - known <= told + 2 * len(jobs) + 2

@@ -8,9 +8,9 @@ from tests.support.deployments.faults.counting import SLOW, wait_for
 from tests.support.deployments.faults.hanging import hang_a_step
 from tests.support.deployments.faults.harmful import MODULE, NEIGHBOURS, harm_among_neighbours
 from tests.support.deployments.faults.harmful_steps import KILLING_STEPS, LOSING_STEPS
-from tests.support.graph import PATIENCE, deployment_of, graph_config, running_graph
+from tests.support.graph import TIMEOUT, deployment_of, graph_config, running_graph
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(3 * PATIENCE)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(3 * TIMEOUT)]
 
 
 @pytest.fixture(scope="module")
@@ -35,7 +35,7 @@ def test_a_config_is_applied_while_a_long_call_runs_and_a_short_one_still_overta
         before = pids_of("denoiser")
         change_denoiser(harmed, batch=2)
         short = client.post("/v1/videos", json=request(300)).json()["id"]
-        assert await_all(harmed, [short], patience=PATIENCE)[short]["status"] == "completed"
+        assert await_all(harmed, [short], patience=TIMEOUT)[short]["status"] == "completed"
         assert (client.get(f"/v1/videos/{long}").json()["current"]["stage"], pids_of("denoiser")) == ("denoiser", before)
         client.delete(f"/v1/videos/{long}")
 

@@ -9,9 +9,9 @@ import pytest
 
 from tests.support.cluster.network import until
 from tests.support.deployments.faults.chaos import CONTROLLER, Blow, await_all, pids_of, request, strike
-from tests.support.graph import PATIENCE, deployment_of, graph_config, running_graph
+from tests.support.graph import TIMEOUT, deployment_of, graph_config, running_graph
 
-pytestmark = [pytest.mark.slow, pytest.mark.cluster, pytest.mark.timeout(3 * PATIENCE)]
+pytestmark = [pytest.mark.slow, pytest.mark.cluster, pytest.mark.timeout(3 * TIMEOUT)]
 
 STOPPED = ("denoiser", "dispatcher", "ingress")
 DRAIN_SECONDS = 3.0  # an idle replica shuts down after two
@@ -30,7 +30,7 @@ def test_replicas_that_a_lost_controller_has_shut_down_are_replaced():
     config = graph_config()
     for name in STOPPED:
         deployment = deployment_of(config, name)
-        deployment.update(num_replicas=1, health_check_period_s=1, health_check_timeout_s=3, graceful_shutdown_timeout_s=PATIENCE)
+        deployment.update(num_replicas=1, health_check_period_s=1, health_check_timeout_s=3, graceful_shutdown_timeout_s=TIMEOUT)
     with running_graph(config) as graph:
         old = running()
         send(signal.SIGSTOP, old)
@@ -46,4 +46,4 @@ def test_replicas_that_a_lost_controller_has_shut_down_are_replaced():
         until(lambda: len(running()) == len(STOPPED), "their successors run")
         with graph.client() as client:
             video_id = client.post("/v1/videos", json=request(0)).raise_for_status().json()["id"]
-        assert await_all(graph, [video_id], patience=PATIENCE)[video_id]["status"] == "completed"
+        assert await_all(graph, [video_id], patience=TIMEOUT)[video_id]["status"] == "completed"

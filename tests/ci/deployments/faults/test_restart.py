@@ -13,10 +13,10 @@ from aiprod.cli.serving.local_server import free_port, running_server
 from deployments.config.settings import ApiArgs
 from deployments.storage.stores import open_storage
 from tests.promises.surface import RELEASED
-from tests.support.graph import PATIENCE, write_shared_config
+from tests.support.graph import TIMEOUT, write_shared_config
 from tests.support.loopback import LOOPBACK
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(3 * PATIENCE)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(3 * TIMEOUT)]
 
 LONG = {"prompt": "a red ball", "num_frames": 17, "size": "64x64", "num_inference_steps": 60, "seed": 1}
 SMALL = {"prompt": "a blue ball", "num_frames": 5, "size": "64x64", "num_inference_steps": 2}
@@ -39,7 +39,7 @@ def left_in(client):
 
 
 def statuses_in_the_end(client, ids):
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + TIMEOUT
     while (statuses := {get(client, video_id)["status"] for video_id in ids}) & {"queued", "in_progress"}:
         assert time.monotonic() < deadline, statuses
         time.sleep(0.5)
@@ -66,7 +66,7 @@ def start(data, tmp_path):
 
     @contextmanager
     def start():
-        with running_server(config, port=free_port(), patience=PATIENCE, log=log, data=data) as server:
+        with running_server(config, port=free_port(), patience=TIMEOUT, log=log, data=data) as server:
             secret, _ = storage_of(data).keys.create("local", "test", ("read", "write"), None)
             with httpx2.Client(base_url=server.url, headers={"authorization": f"Bearer {secret}"}, timeout=60, **LOOPBACK) as client:
                 yield server, client
@@ -92,7 +92,7 @@ def test_queued_and_running_jobs_go_on_after_everything_was_killed(start, tmp_pa
         left = left_in(client)
         running = ask(client, LONG)
         queued = [ask(client, {**SMALL, "seed": seed}) for seed in range(4)]
-        deadline = time.monotonic() + PATIENCE
+        deadline = time.monotonic() + TIMEOUT
         while (get(client, running)["current"] or {}).get("stage") != "denoiser":  # type: ignore[union-attr]
             assert time.monotonic() < deadline
             time.sleep(0.2)

@@ -37,7 +37,7 @@ def say(server, command):
 
 def test_an_outages_jobs_are_retried_checked_again_and_billed(tmp_path, moderator, monkeypatch):
     moderator.on_text = lambda text: verdict(text, flagged="fight" in text)
-    moderator.on_picture = lambda item: verdict(item) if len(moderator.pictures) <= 1 else None
+    moderator.on_image = lambda item: verdict(item) if len(moderator.pictures) <= 1 else None
     monkeypatch.setattr(bulk, "AT_ONCE", 1)
     with whole_server(tmp_path, keys=True, moderation=moderator.settings()) as server:
         monkeypatch.setenv("AIPROD_API_KEY", server.api.key("ops", "operator"))
@@ -48,7 +48,7 @@ def test_an_outages_jobs_are_retried_checked_again_and_billed(tmp_path, moderato
         assert "u1" in say(server, f"operator show {lost}")
         assert "moderation_unavailable" in say(server, f"jobs show {lost}")
 
-        moderator.on_picture = verdict
+        moderator.on_image = verdict
         assert say(server, f"operator retry --tenant a {lost} {blocked}") == "2 jobs retried\n"
         assert server.ended(lost)["status"] == "completed"
         assert server.http.get(f"/v1/videos/{lost}/content").is_success

@@ -28,7 +28,7 @@ def page(open_page: Open, server: Server) -> Any:
 
 
 @pytest.mark.slow
-def test_a_prompt_becomes_a_sound_that_is_played_and_fetched_and_not_carried_on(page: Any) -> None:
+def test_a_prompt_becomes_an_audio_that_is_played_and_fetched_and_not_carried_on(page: Any) -> None:
     refused: list[str] = []
     page.on("response", lambda response: refused.append(response.url) if response.status >= 400 else None)
     assert page.get_by_text("Width in pixels").count() == 0 and page.locator("#field-size").count() == 0

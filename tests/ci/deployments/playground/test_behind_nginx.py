@@ -170,18 +170,18 @@ def test_the_playground_and_the_explorer_stay_under_the_prefix(site, server, ope
     assert answer.value.ok
 
 
-def test_large_bodies_pictures_and_grpc_pass(site, http, monkeypatch):
+def test_large_bodies_images_and_grpc_pass(site, http, monkeypatch):
     padded = b'{"prompt": "a red ball"' + b" " * 2_000_000 + b"}"
     assert http.post("/v1/plans", content=padded).status_code == 200
 
     body = {name: value for name, value in SHORT.items() if name != "num_frames"}
     made = http.post("/v1/images/generations", json={**body, "response_format": "url"})
-    (picture,) = made.json()["data"]
+    (image,) = made.json()["data"]
     del http.headers["authorization"]
-    assert picture["url"].startswith(site.nginx.url)
-    assert http.get(picture["url"]).headers["content-type"] == "image/png"
+    assert image["url"].startswith(site.nginx.url)
+    assert http.get(image["url"]).headers["content-type"] == "image/png"
 
     trusting = partial(grpc.ssl_channel_credentials, site.nginx.certificate.read_bytes())
     monkeypatch.setattr(grpc, "ssl_channel_credentials", trusting)
     with GrpcClient(site.nginx.address, api_key=site.server.api.key("a"), tls=True) as client:
-        assert client.get(picture["id"]).id == picture["id"]
+        assert client.get(image["id"]).id == image["id"]

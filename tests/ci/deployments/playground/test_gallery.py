@@ -9,7 +9,7 @@ import pytest
 
 from aiprod_client import Client, VideoSettings
 from tests.support.deployments.playground.actions import expect
-from tests.support.deployments.playground.fixtures import PATIENCE, Open, drawing_server
+from tests.support.deployments.playground.fixtures import TIMEOUT, Open, drawing_server
 from tests.support.scripted import Answer, Received, json_answer
 from tests.support.served import Server
 
@@ -48,7 +48,7 @@ def test_the_strip_is_said_to_be_empty_only_once_it_is_loaded(open_page: Open) -
     asked = threading.Event()
 
     def list_late(received: Received) -> Answer:
-        assert asked.wait(PATIENCE)
+        assert asked.wait(TIMEOUT)
         return json_answer({"object": "list", "data": [], "has_more": False})
 
     with drawing_server() as server:

@@ -77,7 +77,7 @@ def test_a_span_outlasts_other_tasks_and_its_open_end_follows_the_length_and_a_n
 
 
 @pytest.mark.slow
-def test_a_sound_has_its_own_length_after_a_short_clip_and_can_be_given_again(page):
+def test_an_audio_has_its_own_length_after_a_short_clip_and_can_be_given_again(page):
     choose(page, "Follow a video")
     give_clip(page, frames=17, rate=16.0)
     choose(page, "From audio")

@@ -10,7 +10,7 @@ import pytest
 from aiprod.training.miniature.playground_greetings import write_ideas
 from aiprod.training.miniature.playground_samples import FOLDER, SAMPLES
 from aiprod.training.miniature.quality.examiner import Examiner
-from aiprod.training.miniature.quality.ideas import EXAMPLES, FEWEST, MOST_MISREAD, PHRASINGS, SPARES, IdeaFinder, describe, read_ideas
+from aiprod.training.miniature.quality.ideas import EXAMPLES, FEWEST, MAX_MISREAD, PHRASINGS, SPARES, IdeaFinder, describe, read_ideas
 from aiprod.training.miniature.world.grammar import LANGUAGES
 from aiprod_components.architectures import make_family
 from aiprod_components.local import run_plan
@@ -59,7 +59,7 @@ def test_the_translations_are_those_of_the_shipped_weights(examiner, example):
     """Judging them all again takes over an hour. So the denoiser reads all, and the judge sees the three that are read worst."""
     finder = IdeaFinder(examiner)
     shares = {text: finder.misread([text], example)[0] for text in translations(example)}
-    assert max(shares.values()) <= MOST_MISREAD, FIND_AGAIN
+    assert max(shares.values()) <= MAX_MISREAD, FIND_AGAIN
     worst, english = sorted(shares, key=shares.get)[-3:], describe(example).text
     assert [text for text in worst if faults(examiner.frames({"prompt": text, "seed": 0}), english)] == [], FIND_AGAIN
 

@@ -33,7 +33,7 @@ def tasks(page: Any) -> list[str]:
     return page.locator("[name=task]").evaluate_all("all => all.map(one => one.closest('label').innerText.trim())")
 
 
-def test_text_becomes_a_video_and_a_picture(page: Any) -> None:
+def test_text_becomes_a_video_and_an_image(page: Any) -> None:
     assert tasks(page) == ["Text", "Optical flow"]
     ask_for(page, "a red ball", **SMALL)
     play(page)
@@ -48,7 +48,7 @@ def test_text_becomes_a_video_and_a_picture(page: Any) -> None:
 
 
 @pytest.mark.slow
-def test_a_given_picture_or_another_models_becomes_a_video(page: Any) -> None:
+def test_a_given_image_or_another_models_becomes_a_video(page: Any) -> None:
     page.get_by_label("Model").select_option("wan-i2v")
     assert tasks(page) == ["Image", "Optical flow"]
     page.locator("#field-input_reference").set_input_files(picture("red"))
@@ -63,7 +63,7 @@ def test_a_given_picture_or_another_models_becomes_a_video(page: Any) -> None:
 
 
 @pytest.mark.slow
-def test_vace_gets_a_last_frame_and_reference_pictures(page: Any) -> None:
+def test_vace_gets_a_last_frame_and_reference_images(page: Any) -> None:
     page.get_by_label("Model").select_option("vace")
     choose(page, "Image")
     for field in ("input_reference", "last_frame"):

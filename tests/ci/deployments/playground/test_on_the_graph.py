@@ -5,9 +5,9 @@ from typing import Any
 import pytest
 
 from tests.ci.deployments.playground import test_playground as on_any_server
-from tests.support.graph import PATIENCE, Graph
+from tests.support.graph import TIMEOUT, Graph
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(PATIENCE)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(TIMEOUT)]
 
 
 @pytest.fixture(scope="module")

@@ -12,7 +12,7 @@ from testbed.servers.api import make_api
 from tests.support.deployments.api.databases import add_empty_database
 from tests.support.deployments.operating.fixtures import Site
 from tests.support.deployments.playground.actions import LOOK, expect, press, violations
-from tests.support.deployments.playground.fixtures import PATIENCE
+from tests.support.deployments.playground.fixtures import TIMEOUT
 from tests.support.scripted import Answer, json_answer, problem
 from tests.support.served import Server
 
@@ -108,12 +108,12 @@ def test_another_key_sees_nothing_of_the_previous_one_not_even_a_late_answer(ope
     def answer_late(received):
         del site.answers["GET /v1/usage"]
         asked.set()
-        released.wait(PATIENCE)
+        released.wait(TIMEOUT)
         return late
 
     site.answers["GET /v1/usage"] = answer_late
     page.get_by_role("link", name="Usage").click()
-    assert asked.wait(PATIENCE)
+    assert asked.wait(TIMEOUT)
     with page.expect_event("requestfailed", lambda request: "/v1/usage" in request.url):
         change_key(page, site.api.key("carl"))
     released.set()

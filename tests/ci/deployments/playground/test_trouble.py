@@ -238,7 +238,7 @@ def test_dropped_files_choose_their_task_among_those_that_the_model_can_do(page:
 
 
 @pytest.mark.slow
-def test_a_file_that_is_no_picture_is_refused_at_its_field(page: Any) -> None:
+def test_a_file_that_is_no_image_is_refused_at_its_field(page: Any) -> None:
     choose(page, "Image")
     page.locator("#field-input_reference").set_input_files([{"name": "no.png", "mimeType": "image/png", "buffer": b"no picture"}])
     expect(page.locator("#field-input_reference-fault")).to_contain_text("“First frame”")

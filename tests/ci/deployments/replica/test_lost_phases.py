@@ -11,7 +11,7 @@ from deployments.replica.execution import call_run, host
 from deployments.replica.replica import StageReplica
 from tests.support.whole_server import SHORT, whole_server
 
-PATIENCE = 60
+TIMEOUT = 60
 PLACES = {
     "prepare": ("denoiser", FlowStage, "prepare"),
     "compute": ("vae_decoder", VAEDecoder, "frames"),
@@ -55,7 +55,7 @@ def test_a_killed_process_loses_no_job(seed, phase, server, let_go, monkeypatch)
     monkeypatch.setattr(host, "SMALL_BYTES", 0)
     reached = hold_first_call(owner, name, until=let_go, patch=monkeypatch)
     video_id = server.ask(body)
-    assert reached.wait(PATIENCE)
+    assert reached.wait(TIMEOUT)
     pool = server.cluster.deployment("miniature", stage)
     (process,) = pool.serving
     pool.start(StageReplica(server.replicas.args, stage, server.cluster))
@@ -76,7 +76,7 @@ def test_a_stopped_process_finishes_its_calls(server, let_go, monkeypatch):
     reached = hold_first_call(vae_decoder, "make_video", until=let_go, patch=monkeypatch)
     server.runs.clear()
     video_id = server.ask(SHORT | {"seed": len(PLACES)})
-    assert reached.wait(PATIENCE)
+    assert reached.wait(TIMEOUT)
     pool = server.cluster.deployment("miniature", "vae_decoder")
     (process,) = pool.serving
     pool.start(StageReplica(server.replicas.args, "vae_decoder", server.cluster))

@@ -62,7 +62,7 @@ def asked(model: str, seed: int, **more: Any) -> tuple[str, dict[str, Any]]:
     return model, {"prompt": f"ball {seed}", "seed": seed, **small, **more}
 
 
-def test_one_process_makes_the_same_videos_on_a_card_that_is_too_small_for_all_stages(make: Make, wan: FamilyArgs) -> None:
+def test_one_process_makes_the_same_videos_on_a_gpu_that_is_too_small_for_all_stages(make: Make, wan: FamilyArgs) -> None:
     requests = [asked("wan", 1), asked("wan", 2, loras=[{"name": "style"}])]
     roomy, small = make([wan], requests, pools=True), make([wan], requests, limit=ONE_STAGE)
     assert roomy.weights > ONE_STAGE and [job.status for job in small.jobs] == ["completed"] * 2
@@ -88,7 +88,7 @@ def test_one_process_makes_the_same_videos_on_a_card_that_is_too_small_for_all_s
         "a_cheap_step_does_not_lower_the_room_for_the_next",
     ],
 )
-def test_on_a_card(case: str, pool: ProcessPoolExecutor) -> None:
+def test_on_a_gpu(case: str, pool: ProcessPoolExecutor) -> None:
     pool.submit(_run_case, case).result()
 
 
@@ -120,7 +120,7 @@ def test_two_models_alternate_and_20_mixed_requests_cause_at_most_6_swaps(
 
 
 @pytest.mark.slow
-def test_a_video_begins_with_a_picture_of_the_other_model_on_the_same_card(make: Make, wan: FamilyArgs, flux: FamilyArgs) -> None:
+def test_a_video_begins_with_an_image_of_the_other_model_on_the_same_gpu(make: Make, wan: FamilyArgs, flux: FamilyArgs) -> None:
     requests = [asked("wan", 1, first_frame_model="flux")]
     small = make([wan, flux], requests, limit=ONE_STAGE)
     assert small.jobs[0].status == "completed" and small.frames == make([wan, flux], requests, pools=True).frames

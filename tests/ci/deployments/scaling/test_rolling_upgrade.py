@@ -18,11 +18,11 @@ from aiprod_components.pipelines import parse_request
 from deployments.dispatcher.known_weights import PUBLISHED_SECONDS
 from tests.support.components.families.other_weights import perturbed
 from tests.support.deployments.faults.chaos import pids_of
-from tests.support.graph import PATIENCE, THREADS, Graph, deployment_of
+from tests.support.graph import THREADS, TIMEOUT, Graph, deployment_of
 from tests.support.loopback import LOOPBACK
 from tests.support.threads import torch_threads
 
-pytestmark = [pytest.mark.timeout(PATIENCE + 60)]
+pytestmark = [pytest.mark.timeout(TIMEOUT + 60)]
 
 FAMILY = make_family("miniature")
 ASKED = {"prompt": "a red ball", "num_frames": 5, "num_inference_steps": 2, "pipeline": "ti2vid_one_stage"}
@@ -59,7 +59,7 @@ def upgrade(graph: Graph):
 def wait_until(true):
     began = time.monotonic()
     while not true():
-        assert time.monotonic() - began < PATIENCE, "that does not come true"
+        assert time.monotonic() - began < TIMEOUT, "that does not come true"
         time.sleep(0.2)
 
 

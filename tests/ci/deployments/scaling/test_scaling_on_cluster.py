@@ -17,10 +17,10 @@ import pytest
 from deployments.config.autoscaling import PolicyArgs
 from tests.support.deployments.faults.counting import wait_for
 from tests.support.deployments.scaling.cluster import POOLS, STAGES, PooledCluster, pooled_cluster, pooled_config
-from tests.support.graph import PATIENCE, deployment_of
+from tests.support.graph import TIMEOUT, deployment_of
 from tests.support.loopback import LOOPBACK
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(2 * PATIENCE)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(2 * TIMEOUT)]
 
 log = logging.getLogger(__name__)
 
@@ -38,7 +38,7 @@ def cluster(request, tmp_path_factory):
     pools = {pool: gpus for pool, gpus in POOLS.items() if pool != missing}
     with pooled_cluster(pooled_config(), pools=pools, data=tmp_path_factory.mktemp("data")) as running:
         while readiness(running).get("status") != "ready":
-            assert time.monotonic() - began < PATIENCE
+            assert time.monotonic() - began < TIMEOUT
             time.sleep(0.5)
         told("cluster ready", began)
         yield running
@@ -61,7 +61,7 @@ def ask(client, **more):
 
 def await_videos(client, ids):
     """As they are at their end."""
-    videos, deadline = {}, time.monotonic() + PATIENCE
+    videos, deadline = {}, time.monotonic() + TIMEOUT
     while len(videos) < len(ids):
         assert time.monotonic() < deadline, videos
         for each in set(ids) - videos.keys():
@@ -93,12 +93,12 @@ def test_a_job_waits_for_a_missing_pool_and_is_made_when_it_starts(cluster: Pool
         began = time.monotonic()
         video = ask(client, seed=1, num_inference_steps=8)
         while "miniature.refiner" not in (unplaced := readiness(cluster)["unplaced"]):
-            assert time.monotonic() - began < PATIENCE
+            assert time.monotonic() - began < TIMEOUT
             time.sleep(0.5)
         assert "label aiprod-pool=refine" in unplaced["miniature.refiner"]
         told("missing pool named", began)
         while (found := client.get(f"/v1/videos/{video}").json())["status"] != "queued" or not found["stages"]:  # until it is given back
-            assert time.monotonic() - began < PATIENCE
+            assert time.monotonic() - began < TIMEOUT
             time.sleep(0.5)
         cluster.ask("add", "refine", POOLS["refine"])
         (made,) = await_videos(client, [video]).values()

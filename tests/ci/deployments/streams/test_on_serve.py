@@ -47,7 +47,7 @@ def test_a_checked_stream_is_played_and_one_that_is_refused_is_broken_off(served
 
         # One part passes; the others are refused once it has arrived.
         moderator.items.clear()
-        moderator.on_picture = lambda item: verdict(item) if len(moderator.pictures) <= 3 else moderator.closing.wait() and refusal(item)
+        moderator.on_image = lambda item: verdict(item) if len(moderator.pictures) <= 3 else moderator.closing.wait() and refusal(item)
         video_id = http.post("/v1/videos", json={**LONG, "seed": 4, "num_inference_steps": 30}).json()["id"]
         with http.stream("GET", f"/v1/videos/{video_id}/stream") as answer:
             pieces = answer.iter_bytes()

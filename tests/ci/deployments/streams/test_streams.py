@@ -47,7 +47,7 @@ def server(tmp_path):
         yield server
 
 
-def sound_of(data):
+def audio_of(data):
     with av.open(io.BytesIO(data)) as container:
         return np.concatenate([frame.to_ndarray() for frame in container.decode(audio=0)], axis=1)
 
@@ -73,7 +73,7 @@ def test_fragments_that_are_encoded_apart_join_without_a_gap_or_a_click(frame_ra
     for number, (start, end) in enumerate(pairwise(ends)):
         known = Waveform(tone[:, :, number * 100 : round(end / frame_rate * rate)], rate)
         frames = [torch.zeros(1, end - start, 32, 32, 3, dtype=torch.uint8)]
-        place = {"number": number, "start": start, "is_last": end == ends[-1], "sound_start": number * 100 / rate}
+        place = {"number": number, "start": start, "is_last": end == ends[-1], "audio_start": number * 100 / rate}
         data = encode_fragment(frames, frame_rate=frame_rate, sound=known, encoder=Encoder(Encoding()), **place)
         parts.append(StreamPart(number, data, header_bytes(data)))
     stream = b"".join(part.added for part in parts)
@@ -81,7 +81,7 @@ def test_fragments_that_are_encoded_apart_join_without_a_gap_or_a_click(frame_ra
     assert times_of(stream, "video") == pytest.approx([number / frame_rate for number in range(61)], abs=1e-4)
     assert np.diff(times_of(stream, "audio")) == pytest.approx(1024 / rate)
     inner = slice(1024, round(61 / frame_rate * rate) - 1024)  # the first and the last packet fade
-    assert np.abs(sound_of(stream)[:, inner] - tone[0, :, inner].numpy()).max() < 0.05  # a click would have the tone's 0.5
+    assert np.abs(audio_of(stream)[:, inner] - tone[0, :, inner].numpy()).max() < 0.05  # a click would have the tone's 0.5
 
 
 def test_a_stream_adds_steps_and_leaves_those_of_the_video_as_they_are():
@@ -117,8 +117,8 @@ def test_the_first_chunk_plays_before_the_second_is_begun_and_the_whole_is_the_v
     file = server.client.download(video_id).data
     assert_same_video(stream, file)
     # Magnitudes, since the vocoder's phases depend on where it begins.
-    blocks = sound_of(file).shape[1] // 512 - 4
-    heard, made = (np.abs(np.fft.rfft(sound_of(each)[:, : blocks * 512].reshape(2, blocks, 512))) for each in (stream, file))
+    blocks = audio_of(file).shape[1] // 512 - 4
+    heard, made = (np.abs(np.fft.rfft(audio_of(each)[:, : blocks * 512].reshape(2, blocks, 512))) for each in (stream, file))
     assert np.mean((heard - made) ** 2) < 0.1 * np.mean(made**2)
 
 
@@ -279,7 +279,7 @@ def test_a_stream_ends_with_its_last_checked_part_when_the_moderator(tmp_path, a
         first = first_part(server, video_id := server.ask(LONG))
         over_http, over_grpc = server.client.play(video_id), server.grpc.play(video_id)
         assert read(over_http, len(first)) == read(over_grpc, len(first)) == first and len(moderator.pictures) == 3
-        moderator.on_picture = answer
+        moderator.on_image = answer
         waiting = [pool.submit(next, pieces) for pieces in (over_http, over_grpc)]
         server.held.clear()
         assert isinstance(waiting[0].exception(), VideoFailedError) and code in waiting[1].exception().message
@@ -293,7 +293,7 @@ def test_parts_wait_for_a_slow_moderator_and_those_from_before_moderation_are_no
         old = server.make(LONG)["id"]
     with moderations() as moderator, whole_server(tmp_path, moderation=moderator.settings()) as server, ThreadPoolExecutor() as pool:
         assert server.http.get(f"/v1/videos/{old}/stream").status_code == 409
-        moderator.on_picture = lambda item: moderator.closing.wait() and verdict(item)
+        moderator.on_image = lambda item: moderator.closing.wait() and verdict(item)
         video_id = server.ask({**LONG, "seed": 4})
         pieces = server.client.play(video_id)
         first = pool.submit(next, pieces)

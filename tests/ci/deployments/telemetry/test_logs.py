@@ -11,9 +11,9 @@ import pytest
 from ray._common.formatters import JSONFormatter
 
 from deployments.telemetry import logs
-from tests.support.graph import PATIENCE, Graph
+from tests.support.graph import TIMEOUT, Graph
 
-pytestmark = pytest.mark.timeout(PATIENCE + 120)
+pytestmark = pytest.mark.timeout(TIMEOUT + 120)
 
 
 def lines(graph: Graph):
@@ -30,7 +30,7 @@ def test_log_lines_have_job_and_trace(graph: Graph):
     headers = {"traceparent": f"00-{trace_id}-{'1' * 16}-01"}
     with graph.client() as client:
         video = client.post("/v1/videos", json=body, headers=headers).json()
-        deadline = time.monotonic() + PATIENCE
+        deadline = time.monotonic() + TIMEOUT
         while client.get(f"/v1/videos/{video['id']}").json()["status"] not in ("failed", "completed") and time.monotonic() < deadline:
             time.sleep(0.1)
     of_job = [line for line in lines(graph) if line.get("job") == video["id"]]

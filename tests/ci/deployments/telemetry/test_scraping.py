@@ -6,9 +6,9 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from deployments.telemetry.metric_table import METRICS
 from tests.support.deployments.telemetry.prometheus import RAYS, needs_prometheus, reading
-from tests.support.graph import PATIENCE, Graph
+from tests.support.graph import TIMEOUT, Graph
 
-pytestmark = pytest.mark.timeout(PATIENCE + 120)
+pytestmark = pytest.mark.timeout(TIMEOUT + 120)
 
 OF_GPUS = {"ray_node_gpus_utilization", "ray_node_gram_used"}
 BODY = {"prompt": "a blue square", "num_frames": 5, "size": "64x64", "num_inference_steps": 3, "seed": 77}
@@ -39,7 +39,7 @@ def test_prometheus_reads_the_service_and_ray(graph: Graph, http, tmp_path):
     (node,) = ray.nodes()
     targets = {"aiprod": graph.url.removeprefix("http://"), "ray": f"127.0.0.1:{node['MetricsExportPort']}"}
     with reading(tmp_path, targets) as prometheus:
-        assert prometheus.wait(lambda p: p.targets() == {"aiprod": "up", "ray": "up"}, seconds=PATIENCE / 2), prometheus.targets()
+        assert prometheus.wait(lambda p: p.targets() == {"aiprod": "up", "ray": "up"}, seconds=TIMEOUT / 2), prometheus.targets()
         assert prometheus.wait(lambda p: p.query('aiprod_application_running{application="miniature"} == 1'))
         assert float(prometheus.query('sum(aiprod_jobs_ended_total{status="completed"})')[0]["value"][1]) >= 2
         for name in RAYS - OF_GPUS:

@@ -8,9 +8,9 @@ import pytest
 from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.telemetry import span_names
 from tests.support.deployments.telemetry.traces import STEPS, job_is_told
-from tests.support.graph import PATIENCE, Graph
+from tests.support.graph import TIMEOUT, Graph
 
-pytestmark = pytest.mark.timeout(PATIENCE + 120)
+pytestmark = pytest.mark.timeout(TIMEOUT + 120)
 
 STAGES = ["text_encoder", "denoiser", "upsampler", "refiner", "vae_decoder"]
 

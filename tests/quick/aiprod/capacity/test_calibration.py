@@ -23,7 +23,7 @@ from deployments.service.parsing.body import Body
 from deployments.service.parsing.request_reader import RequestReader
 from tests.support.aiprod.capacity.settings import DRAFT, STAGES, cpu_pools, gpu_pools, setting, times
 
-FAMILY = make_family("miniature").without_sound()
+FAMILY = make_family("miniature").without_audio()
 SERVED = Served(ServeConfig({"applications": []}), {"miniature": FAMILY}, {}, 2)
 # First requests that run alone, then a crowd.
 TIMES = [*range(0, 400, 40), *(400 + 3.1 * number for number in range(40))]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from aiprod.capacity.gpus import find_card
+from aiprod.capacity.gpus import find_gpu
 from aiprod.capacity.rehearsal.operations import Operation
 from aiprod.capacity.rehearsal.runner import StageNeeds
 from aiprod.capacity.timing.exchanges import Sharing, Transformer, vote_seconds
@@ -11,7 +11,7 @@ from aiprod_components.families.division import Division
 from aiprod_components.plan import Ref, Work
 from aiprod_components.values import VideoShape
 
-CARD = find_card("H100")
+CARD = find_gpu("H100")
 NEEDS = StageNeeds(0, 0, {Operation(10**19, 0, "linear"): 1})  # hours, beside which orders and launches vanish
 
 

@@ -17,7 +17,7 @@ from aiprod.capacity.simulation.model import Line, Model, Seat, Visit
 from aiprod.capacity.simulation.simulator import simulate
 from aiprod.capacity.slo import parse_slo
 from aiprod_components.errors import AiprodError, InvalidRequestError
-from deployments.config.placement import placement_faults
+from deployments.config.placement import placement_errors
 from deployments.config.view import Deployment
 from tests.support.aiprod.capacity.layouts import costs_by_hand, with_requests
 from tests.support.aiprod.capacity.lines import arrivals
@@ -35,7 +35,7 @@ EIGHT = parse_gpus("H100:8")
 @pytest.fixture(autouse=True)
 def few_arrivals(monkeypatch):
     monkeypatch.setattr(latency, "ARRIVALS", 40)
-    monkeypatch.setattr(latency, "ARRIVALS_A_CARD", 1)
+    monkeypatch.setattr(latency, "ARRIVALS_A_GPU", 1)
 
 
 def ends(model, at, **more):
@@ -52,7 +52,7 @@ def stages_of(applications):
 
 
 @pytest.mark.parametrize(("card", "expected"), [(0, [14, 10]), (1, [10, 6])])
-def test_stages_on_one_card_get_equal_slices_of_it(card, expected):
+def test_stages_on_one_gpu_get_equal_slices_of_it(card, expected):
     lines = (Line("long", 1, seats=(Seat((0,)),)), Line("short", 1, seats=(Seat((card,)),)))
     model = Model(lines, ((Visit(0, 10),), (Visit(1, 4),)), (0, 0))
     assert ends(model, [0, 2], kind=[0, 1]) == pytest.approx(expected)
@@ -78,7 +78,7 @@ def test_a_cancelled_video_leaves_its_ranks_to_the_other():
     assert ends(group(), [0, 0.5], cancelled_at={1: 4})[0] == pytest.approx(1 + 2 * 2 + 7)
 
 
-def test_a_neighbour_on_one_card_slows_the_whole_step():
+def test_a_neighbour_on_one_gpu_slows_the_whole_step():
     alone = group()
     beside = Line("decoder", 1, seats=(Seat((3,)),))
     model = replace(alone, lines=(*alone.lines, beside), jobs=(*alone.jobs, (Visit(1, 2),)), family=(0, 0))
@@ -91,13 +91,13 @@ def test_a_lone_video_in_a_shared_process_waits_for_the_weights_that_move():
     assert ends(model, [0, 100]) == pytest.approx([14, 114])  # 90 GB at 10 GB/s
 
 
-def test_a_slower_card_takes_longer():
+def test_a_slower_gpu_takes_longer():
     costs = with_requests(costs_by_hand(text_encoder=(15, 0.1), denoiser=(70, 40)))
     model = model_of(costs, plan_layout(costs, parse_gpus("H100:4,L4:1")).layout)
     assert ends(model, [0]) == pytest.approx([0.1 * 989 / 121 + 40])
 
 
-def test_one_card_has_the_waits_of_queueing_theory(monkeypatch):
+def test_one_gpu_has_the_waits_of_queueing_theory(monkeypatch):
     monkeypatch.setattr(latency, "ARRIVALS", 3000)
     costs = with_requests(costs_by_hand(denoiser=(10, 10)))
     light, medium, _ = with_latencies(plan_layout(costs, parse_gpus("H100")), costs).latencies
@@ -106,8 +106,8 @@ def test_one_card_has_the_waits_of_queueing_theory(monkeypatch):
     assert medium.seconds[0.5] == pytest.approx(13.72, rel=0.08)
 
 
-def test_in_pools_a_tight_goal_gives_a_video_all_cards_and_keeps_the_throughput():
-    choice = plan_for_goal(WAN, EIGHT, parse_slo("p95=100s"), node_cards=8, only_pools=True)
+def test_in_pools_a_tight_goal_gives_a_video_all_gpus_and_keeps_the_throughput():
+    choice = plan_for_goal(WAN, EIGHT, parse_slo("p95=100s"), node_gpus=8, only_pools=True)
     report = describe_choice(choice)
     light, beside = (each["latencies"][0]["latency_seconds"]["p50"] for each in (report, report["alternative"]))
     assert report["holds"] and [each["ranks"] for each in report["deployments"]] == [1, 8, 1]
@@ -119,12 +119,12 @@ def test_in_pools_a_tight_goal_gives_a_video_all_cards_and_keeps_the_throughput(
 
 
 def test_a_loose_goal_needs_no_ranks():
-    choice = plan_for_goal(WAN, EIGHT, parse_slo("p95=1h"), node_cards=8)
+    choice = plan_for_goal(WAN, EIGHT, parse_slo("p95=1h"), node_gpus=8)
     assert not choice.layout.has_groups and choice.goal.up_to == pytest.approx(0.95 * choice.layout.videos_per_hour)
 
 
 def test_a_goal_that_nothing_keeps_is_named_with_the_best_latency():
-    choice = plan_for_goal(WAN, EIGHT, parse_slo("p50=20s"), node_cards=8)
+    choice = plan_for_goal(WAN, EIGHT, parse_slo("p50=20s"), node_gpus=8)
     with pytest.raises(AiprodError, match=r"p50 is 32\.1 s, above 20 s.*groups of ranks.*more time"):
         check_goal(choice)
 
@@ -132,7 +132,7 @@ def test_a_goal_that_nothing_keeps_is_named_with_the_best_latency():
 @pytest.mark.parametrize(("limit", "per_second", "ranks", "holds"), [(300, 0.001, 1, True), (70, 0.001, 4, True), (9999, 0.04, 1, False)])
 def test_a_traffic_gets_the_smallest_groups_that_keep_the_goal(limit, per_second, ranks, holds):
     asked = traffic(arrival={"kind": "bursts", "every": 1 / per_second, "size": 1}, seconds=1001, request={})
-    choice = plan_for_goal(WAN, EIGHT, parse_slo(f"p95={limit}s"), traffic=asked, node_cards=8)
+    choice = plan_for_goal(WAN, EIGHT, parse_slo(f"p95={limit}s"), traffic=asked, node_gpus=8)
     assert (max(each.ranks for each in choice.layout.deployments), not choice.goal.faults) == (ranks, holds)
 
 
@@ -144,7 +144,7 @@ def test_a_goal_that_cannot_be_simulated_is_refused(gpus, slo):
 
 
 def test_ranks_that_wait_for_their_host_are_not_planned():
-    assert not plan_groups(with_requests(WAN, on_ranks={2: 1.1, 4: 0.95}), EIGHT, node_cards=8)
+    assert not plan_groups(with_requests(WAN, on_ranks={2: 1.1, 4: 0.95}), EIGHT, node_gpus=8)
 
 
 def test_each_half_of_a_split_denoiser_takes_its_share_of_the_time():
@@ -161,16 +161,16 @@ def test_groups_are_no_larger_than_the_nodes_of_a_pool():
 
 
 def test_a_node_has_the_main_memory_of_all_its_ranks():
-    (pool,) = plan_groups(WAN, EIGHT, node_cards=8)[0].pools
+    (pool,) = plan_groups(WAN, EIGHT, node_gpus=8)[0].pools
     assert 8 * 33e9 + 16e9 < int(pool.memory.removesuffix("Gi")) * 2**30 < 8 * 45e9
 
 
-def test_stages_beside_ranks_name_their_cards_and_ask_ray_for_none():
+def test_stages_beside_ranks_name_their_gpus_and_ask_ray_for_none():
     on_machine = machine_applications(plan_groups(WAN, EIGHT, machine=Machine())[0], range(8), threads=1)
-    in_cluster = cluster_applications(plan_groups(WAN, EIGHT, node_cards=8)[0], scales=False)
+    in_cluster = cluster_applications(plan_groups(WAN, EIGHT, node_gpus=8)[0], scales=False)
     for stages in map(stages_of, (on_machine, in_cluster)):
         denoiser = stages["denoiser"]
-        assert len(denoiser["placement_group_bundles"]) == 8 and not list(placement_faults(Deployment.of(denoiser)))
+        assert len(denoiser["placement_group_bundles"]) == 8 and not list(placement_errors(Deployment.of(denoiser)))
         assert denoiser["user_config"]["min_ranks"] == 1 and "runtime_env" not in denoiser["ray_actor_options"]
         options = stages["vae_decoder"]["ray_actor_options"]
         assert not options["num_gpus"] and options["runtime_env"]["env_vars"]["AIPROD_CARDS"]
@@ -179,34 +179,34 @@ def test_stages_beside_ranks_name_their_cards_and_ask_ray_for_none():
 @pytest.mark.parametrize("count", [3, 5, 8, 16])
 @pytest.mark.parametrize("machine", [None, Machine()])
 @pytest.mark.parametrize("costs", [WAN, TWO_STAGES])
-def test_groups_take_each_card_once_and_no_card_gets_more_than_it_holds(costs, machine, count):
+def test_groups_take_each_gpu_once_and_no_gpu_gets_more_than_it_holds(costs, machine, count):
     costs = with_requests(costs, steps=4, on_ranks=PUBLISHED)
     stages = costs.models[0].variants[0].stages
-    for layout in plan_groups(costs, parse_gpus(f"H100:{count}"), machine=machine, node_cards=8):
+    for layout in plan_groups(costs, parse_gpus(f"H100:{count}"), machine=machine, node_gpus=8):
         assert sum(pool.cards for pool in layout.pools) <= count
         assert all(len(set(each.cards)) == each.count * each.ranks > 0 for each in layout.deployments)
-        for card in range(count):
-            here = [each for each in layout.deployments if card in each.cards]
+        for gpu in range(count):
+            here = [each for each in layout.deployments if gpu in each.cards]
             assert sum(stages[each.places[0].stage].weights for each in here) < 85e9
             assert sum(each.gpus for each in here) <= 1
         assert layout.videos_per_hour <= 1.001 * count * 3600 / sum(each.ways[0].seconds["H100"] for each in stages.values())
 
 
 def shared_groups(costs, **more):
-    return [each for each in plan_groups(costs, EIGHT, node_cards=8, **more) if each.form == "shared"]
+    return [each for each in plan_groups(costs, EIGHT, node_gpus=8, **more) if each.form == "shared"]
 
 
 def test_stages_that_would_divide_the_gpus_share_one_group_under_a_goal():
     costs = with_requests(costs_by_hand(text_encoder=(10, 0.1), denoiser=(25, 40), refiner=(25, 40), vae_decoder=(5, 1)), on_ranks=EVEN)
-    choice = plan_for_goal(costs, EIGHT, parse_slo("p50=12s"), node_cards=8)
+    choice = plan_for_goal(costs, EIGHT, parse_slo("p50=12s"), node_gpus=8)
     assert (choice.layout.form, choice.goal.faults, choice.layout.unused) == ("shared", (), {})
     assert choice.latencies[0].seconds[0.5] == pytest.approx(0.1 + 5 + 5 + 1, rel=0.01)
     assert choice.layout.videos_per_hour == pytest.approx(3600 / 11.1)
-    assert plan_for_goal(costs, EIGHT, parse_slo("p50=12s"), node_cards=8, only_pools=True).layout.form == "pools"
+    assert plan_for_goal(costs, EIGHT, parse_slo("p50=12s"), node_gpus=8, only_pools=True).layout.form == "pools"
     for (application,) in (machine_applications(choice.layout, range(8), threads=1), cluster_applications(choice.layout)):
         (group,) = application["deployments"]
         assert (application["import_path"], group["num_replicas"]) == ("deployments.graph:shared", 1)
-        assert Deployment.of(group).ranks == 8 and not list(placement_faults(Deployment.of(group)))
+        assert Deployment.of(group).ranks == 8 and not list(placement_errors(Deployment.of(group)))
 
 
 def test_the_first_rank_makes_room_for_the_encoder_and_the_others_hold_all_their_weights():
@@ -237,7 +237,7 @@ def lone_seconds(costs, layout):
     return latency.simulate_rate(costs, layout, 0.001).seconds[0.5]
 
 
-@pytest.mark.parametrize("place", [{"node_cards": 8}, {"machine": Machine()}])
+@pytest.mark.parametrize("place", [{"node_gpus": 8}, {"machine": Machine()}])
 def test_the_encoder_gets_the_eighth_gpu_where_moving_weights_would_take_longer(place):
     choice = plan_for_goal(H3, EIGHT, parse_slo("p50=10s"), **place)
     layout = choice.layout
@@ -247,17 +247,17 @@ def test_the_encoder_gets_the_eighth_gpu_where_moving_weights_would_take_longer(
     for pooled, shared in (machine_applications(layout, range(8), threads=1), cluster_applications(layout)):
         assert pooled["args"]["shared_stages"] == shared["args"]["stages"] == ["denoiser", "vae_decoder"]
         (group,) = shared["deployments"]
-        assert Deployment.of(group).ranks == 7 and not list(placement_faults(Deployment.of(group)))
+        assert Deployment.of(group).ranks == 7 and not list(placement_errors(Deployment.of(group)))
 
 
 def test_pools_take_seven_ranks_of_one_machine():
-    layout = plan_for_goal(H3, EIGHT, parse_slo("p50=10s"), node_cards=8, only_pools=True).layout
+    layout = plan_for_goal(H3, EIGHT, parse_slo("p50=10s"), node_gpus=8, only_pools=True).layout
     assert (layout.unused, layout.has_shared_group, max(each.ranks for each in layout.deployments)) == ({}, False, 7)
 
 
 @pytest.mark.parametrize("count", [2, 4, 6, 9, 12, 16, 24])
 def test_groups_find_their_machines_wherever_the_single_gpus_land(count):
-    for layout in plan_groups(H3, parse_gpus(f"H100:{count}"), node_cards=8):
+    for layout in plan_groups(H3, parse_gpus(f"H100:{count}"), node_gpus=8):
         (group,) = [each for each in layout.deployments if each.ranks > 1]
         singles = sum(pool.cards for pool in layout.pools if pool.gpus == 1)
         machines = [min(8, count - first) for first in range(0, count, 8)]
@@ -270,7 +270,7 @@ def test_a_goal_takes_offloading_where_that_lets_one_video_have_all_gpus():
     halves = with_requests(costs_by_hand(denoiser=(57, 80), vae_decoder=(1, 1)), on_ranks=EVEN)
     halves = with_variant(halves, {"precision": "float8"}, denoiser={"networks": {"narrow": 29e9}})
     costs = with_variant(halves, {"offload": "group"}, denoiser={"networks": {"block": 6e9}, "offloaded": 66e9, "streamed": 900e9})
-    largest, *_ = (each for each in plan_groups(costs, parse_gpus("4090:8"), node_cards=8) if each.form == "shared")
+    largest, *_ = (each for each in plan_groups(costs, parse_gpus("4090:8"), node_gpus=8) if each.form == "shared")
     # Computing takes 60 s on these ranks, and each of them fetches 900 GB at 10 GB/s.
     assert largest.options == {"it": {"offload": "group"}}
     assert lone_seconds(costs, largest) == pytest.approx(90 + 989 / 165.2, rel=0.01)
@@ -279,7 +279,7 @@ def test_a_goal_takes_offloading_where_that_lets_one_video_have_all_gpus():
 def test_the_ranks_of_a_pool_each_wait_for_all_offloaded_weights():
     costs = with_requests(costs_by_hand(denoiser=(90, 80)), on_ranks=EVEN)
     costs = with_variant(costs, {"offload": "group"}, denoiser={"networks": {"block": 9e9}, "offloaded": 99e9, "streamed": 300e9})
-    pools = [each for each in plan_groups(costs, EIGHT, node_cards=8) if each.form == "pools"]
+    pools = [each for each in plan_groups(costs, EIGHT, node_gpus=8) if each.form == "pools"]
     assert [lone_seconds(costs, each) for each in pools] == pytest.approx([30, 30, 40])
 
 
@@ -287,7 +287,7 @@ def test_the_ranks_of_a_pool_each_wait_for_all_offloaded_weights():
 def test_a_pool_has_room_for_the_buffers_of_all_its_subgroups(gigabytes, ranks):
     # An H100 holds 80.5 GB within the margins. NCCL takes 0.4 GB for each other rank: 4.4 GB with the subgroups of eight, 1.6 of four.
     costs = with_requests(costs_by_hand(denoiser=(gigabytes, 80)), on_ranks=EVEN)
-    largest, *_ = (each for each in plan_groups(costs, EIGHT, node_cards=8) if each.form == "pools")
+    largest, *_ = (each for each in plan_groups(costs, EIGHT, node_gpus=8) if each.form == "pools")
     assert largest.deployments[0].ranks == ranks
 
 
@@ -298,5 +298,5 @@ def test_groups_are_tried_without_the_split_that_suits_the_throughput():
     costs = whole.model_copy(update={"models": (whole.models[0].model_copy(update={"variants": (*whole.models[0].variants, split)}),)})
     six = parse_gpus("H100:6")
     assert plan_layout(costs, six, form="pools").layout.options == {"it": {"split": True}}
-    layout = plan_for_goal(costs, six, parse_slo("p50=10s"), node_cards=8, only_pools=True).layout
+    layout = plan_for_goal(costs, six, parse_slo("p50=10s"), node_gpus=8, only_pools=True).layout
     assert layout.options == {"it": {}} and lone_seconds(costs, layout) == pytest.approx(10 + 80 / 4)

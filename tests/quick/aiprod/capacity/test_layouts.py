@@ -36,14 +36,14 @@ def test_a_choice_has_videos_price_bottleneck_and_the_loser():
     )
 
 
-def test_heavy_stages_share_all_cards_and_a_light_one_is_beside_them():
+def test_heavy_stages_share_all_gpus_and_a_light_one_is_beside_them():
     layout = planned(SMALL, "H100:8", form="pools")
     assert counts(layout) == {"text_encoder": 1, "denoiser": 8, "vae_decoder": 8}
     assert layout.videos_per_hour == pytest.approx(4800)
 
 
 @pytest.mark.parametrize(("first", "second"), [(1, 7), (3, 5), (6, 2)])
-def test_stages_that_exclude_each_other_divide_the_cards_by_their_seconds(first, second):
+def test_stages_that_exclude_each_other_divide_the_gpus_by_their_seconds(first, second):
     costs = costs_by_hand(denoiser=(45, 10 * first), refiner=(45, 10 * second))
     assert counts(planned(costs, "H100:8", form="pools")) == {"denoiser": first, "refiner": second}
 
@@ -54,13 +54,13 @@ def test_pools_win_where_a_shared_process_would_wait_for_its_weights():
     assert choice.other.moves and "GPU memory" in choice.other.limit
 
 
-def test_a_small_card_takes_the_light_stage_that_has_no_room_on_the_large_ones():
+def test_a_small_gpu_takes_the_light_stage_that_has_no_room_on_the_large_ones():
     layout = planned(costs_by_hand(text_encoder=(15, 0.1), denoiser=(70, 40)), "H100:4,L4:1")
     assert [each.replicas for each in layout.deployments] == [{"l4": 1}, {"h100": 4}]
 
 
 @pytest.mark.parametrize(("gpus", "unused"), [("H100:4,A100:4", {}), ("H100:8,L4:1", {"l4": 1})])
-def test_slower_cards_sample_only_where_they_add_much(gpus, unused):
+def test_slower_gpus_sample_only_where_they_add_much(gpus, unused):
     layout = planned(costs_by_hand(denoiser=(10, 40)), gpus, form="pools")
     assert (counts(layout), layout.unused) == ({"denoiser": 8}, unused)
 
@@ -72,7 +72,7 @@ def test_too_few_cores_are_the_bottleneck():
     assert plan_layout(SMALL, [nodes]).layout.videos_per_hour == pytest.approx(4 * 3600 / 6)
 
 
-def test_a_card_of_unknown_speed_gets_a_layout_and_no_figures():
+def test_a_gpu_of_unknown_speed_gets_a_layout_and_no_figures():
     report = describe_choice(plan_layout(SMALL, parse_gpus("A10G 24GB:4")))
     assert report["deployments"] and report["videos_per_hour"] is report["cost_per_hour"] is None
 
@@ -106,22 +106,22 @@ def test_weights_move_before_they_are_narrowed_or_offloaded(gpus, main_memory, o
     assert layout.options == {"ltx2": options}
 
 
-def test_cards_stay_idle_whose_offloaded_weights_have_no_main_memory():
+def test_gpus_stay_idle_whose_offloaded_weights_have_no_main_memory():
     layout = planned(recorded("ltx2.3"), "16GB:8", form="shared", machine=Machine(main_memory=300e9))
     assert layout.deployments[0].count == 2 and "RAM" in layout.limit
 
 
-def test_three_wans_share_their_equal_stages_and_exchange_their_cards():
+def test_three_wans_share_their_equal_stages_and_exchange_their_gpus():
     names = ["wan2.1-14b", "wan2.1-i2v-480p", "wan2.1-1.3b"]
     applications = cluster_applications(planned(recorded_wans(names), "L40S:12", form="pools"))
     (encoder,) = [each for each in applications if each["args"].get("stages") == ["text_encoder"]]
     assert [each["name"] for each in encoder["args"]["families"]] == names
-    (cards,) = encoder["autoscaling_policy"]["policy_kwargs"]["cards"]
-    assert cards["count"] >= 11 and {f"{name}.denoiser" for name in names[:2]} <= cards["deployments"].keys()
-    assert cards["start_seconds"] == pytest.approx(60 + 33 / 0.25, rel=0.05)  # 33 GB of weights
+    (gpus,) = encoder["autoscaling_policy"]["policy_kwargs"]["cards"]
+    assert gpus["count"] >= 11 and {f"{name}.denoiser" for name in names[:2]} <= gpus["deployments"].keys()
+    assert gpus["start_seconds"] == pytest.approx(60 + 33 / 0.25, rel=0.05)  # 33 GB of weights
 
 
-def test_light_stages_that_exclude_each_other_get_no_card_of_their_own():
+def test_light_stages_that_exclude_each_other_get_no_gpu_of_their_own():
     costs = costs_by_hand(text_encoder=(11, 0.03), denoiser=(32, 10), refiner=(32, 10), vae_decoder=(4, 0.5))
     layout = planned(costs, "L40S:12", form="pools")
     assert counts(layout)["denoiser"] == counts(layout)["refiner"] == 6 and layout.use > 0.97
@@ -154,24 +154,24 @@ def test_a_plan_keeps_the_settings_of_stages_unless_a_shared_pool_cannot():
 
 
 @pytest.mark.parametrize(("gpus", "cost"), [("H100:2@0", 0), ("H100:2@0,H100:1@3", 3)])
-def test_cards_with_a_price_of_zero_cost_nothing(gpus, cost):
+def test_gpus_with_a_price_of_zero_cost_nothing(gpus, cost):
     choice = plan_layout(SMALL, parse_gpus(gpus))
     assert f"{cost:.2f} an hour" in " ".join(lines_of(choice))
 
 
 @pytest.mark.parametrize("text", ["8", "H100x8", "8xH100", "8 H100", "H100=8", "H100:8@2,50"])
-def test_a_stray_number_is_not_taken_for_one_card(text):
+def test_a_stray_number_is_not_taken_for_one_gpu(text):
     with pytest.raises(InvalidRequestError, match="CARD:COUNT"):
         parse_gpus(text)
 
 
 @pytest.mark.parametrize("text", ["H100;L4", "H100+L4:2"])
-def test_two_cards_without_a_comma_are_not_taken_for_one(text):
+def test_two_gpus_without_a_comma_are_not_taken_for_one(text):
     with pytest.raises(InvalidRequestError, match="CARD:COUNT"):
         parse_gpus(text)
 
 
-def test_a_cards_name_may_have_numbers():
+def test_a_gpus_name_may_have_numbers():
     assert [each.cards for each in parse_gpus("RTX 4090,80 GB,A100 40GB,80:2")] == [1, 1, 1, 2]
 
 

@@ -24,7 +24,7 @@ def test_a_field_that_is_given_twice_is_refused(name: str) -> None:
         VideoSettings(num_frames=33, loras={"distilled": 1.0}, more={name: 65}).body("a red ball")
 
 
-def test_pictures_in_between_and_loras_and_other_fields_are_in_the_request() -> None:
+def test_images_in_between_and_loras_and_other_fields_are_in_the_request() -> None:
     settings = VideoSettings(
         keyframes=(Keyframe(picture(), 0), Keyframe(picture(), 16, 0.5)), loras={"distilled": 0.5}, more={"sampler": "heun"}
     )

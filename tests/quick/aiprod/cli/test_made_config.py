@@ -5,23 +5,23 @@ from pathlib import Path
 import pytest
 import yaml
 
-from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.gpus import GPUKind
 from aiprod.cli.serving.generated_config import make_config, make_cpu_config
 from aiprod.cli.serving.local_server import ServerError
 from aiprod.cli.serving.planned_start import needs_rehearsal
-from deployments.config.defaults import MOST_TOGETHER, with_defaults
+from deployments.config.defaults import MAX_TOGETHER, with_defaults
 from deployments.config.resources import lacking_resources
 from deployments.config.serve_config import check_config
 from deployments.config.view import Deployment, ServeConfig
-from deployments.replica.gpu.choice import CARDS
+from deployments.replica.gpu.choice import GPUS
 from testbed.instruments.stage_costs import recorded
 from tests.support.aiprod.capacity.layouts import costs_by_hand, made_for
 from tests.support.components.architectures.ltx2.sizes import WEIGHTS
 from tests.support.wording import mentions
 
 LTX2 = {stage: size * 1e9 for stage, size in WEIGHTS.items()}
-H100 = CardKind("H100", 85)
-L4 = CardKind("L4", 24)
+H100 = GPUKind("H100", 85)
+L4 = GPUKind("L4", 24)
 
 
 def deployments_of(made):
@@ -30,13 +30,13 @@ def deployments_of(made):
 
 def test_weights_that_fit_in_no_way_are_refused() -> None:
     with pytest.raises(ServerError, match=r"miniature\.\w+ needs .* 4 GB is too small"):
-        made_for([CardKind("T4", 4)], sizes=LTX2)
+        made_for([GPUKind("T4", 4)], sizes=LTX2)
 
 
 def test_apple_s_gpu_has_no_other_memory_to_move_weights_to() -> None:
     assert "idle weights wait in RAM" in make_config(recorded("ltx2.3"), [H100]).summary
     with pytest.raises(ServerError, match="too small"):
-        make_config(recorded("ltx2.3"), [CardKind("Apple M3 Ultra", 85)])
+        make_config(recorded("ltx2.3"), [GPUKind("Apple M3 Ultra", 85)])
 
 
 @pytest.mark.parametrize(("count", "pools"), [(0, True), (1, False), (1, True), (2, False), (3, True), (8, False)])
@@ -50,18 +50,18 @@ def test_a_made_config_is_valid_and_asks_for_what_there_is(count: int, pools: bo
     assert all(each["ray_actor_options"].get("num_gpus") for each in stages) is bool(count)
 
 
-def test_each_stage_names_the_cards_of_its_kind():
+def test_each_stage_names_the_gpus_of_its_kind():
     made = make_config(costs_by_hand(text_encoder=(15, 0.1), denoiser=(70, 40)), [H100, L4, H100], pools=True)
     found = deployments_of(made)
-    assert [Deployment.of(found[stage]).variables[CARDS] for stage in ("text_encoder", "denoiser")] == ["1", "0,2"]
+    assert [Deployment.of(found[stage]).variables[GPUS] for stage in ("text_encoder", "denoiser")] == ["1", "0,2"]
 
 
-@pytest.mark.parametrize(("gigabytes", "batch"), [(141, MOST_TOGETHER), (36, 1)])
-def test_a_batch_leaves_the_other_stages_on_its_card_their_memory(gigabytes, batch):
-    made = make_config(recorded("fastwan2.2-5b"), [CardKind("H100", gigabytes)], pools=True)
+@pytest.mark.parametrize(("gigabytes", "batch"), [(141, MAX_TOGETHER), (36, 1)])
+def test_a_batch_leaves_the_other_stages_on_its_gpu_their_memory(gigabytes, batch):
+    made = make_config(recorded("fastwan2.2-5b"), [GPUKind("H100", gigabytes)], pools=True)
     denoiser = deployments_of(made)["denoiser"]
-    assert denoiser["user_config"].get("batch", MOST_TOGETHER) == batch
-    assert denoiser["max_ongoing_requests"] >= ServeConfig(made.config).total_slots > MOST_TOGETHER
+    assert denoiser["user_config"].get("batch", MAX_TOGETHER) == batch
+    assert denoiser["max_ongoing_requests"] >= ServeConfig(made.config).total_slots > MAX_TOGETHER
 
 
 @pytest.mark.parametrize(
@@ -78,10 +78,10 @@ def test_the_start_waits_for_a_rehearsal_only_where_the_layout_depends_on_it(nam
     assert needs_rehearsal(recorded(name), cards) is waits
 
 
-def test_on_a_single_card_every_job_in_a_slot_can_overtake() -> None:
+def test_on_a_single_gpu_every_job_in_a_slot_can_overtake() -> None:
     config = made_for([H100]).config
     (process,) = map(with_defaults, config["applications"][0]["deployments"])
-    assert process["max_ongoing_requests"] >= ServeConfig(config).total_slots > MOST_TOGETHER
+    assert process["max_ongoing_requests"] >= ServeConfig(config).total_slots > MAX_TOGETHER
 
 
 def test_the_file_says_how_it_was_made_and_how_it_is_used(tmp_path: Path) -> None:

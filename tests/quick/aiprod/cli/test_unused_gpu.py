@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.gpus import GPUKind
 from aiprod.cli.serving.unused_gpu import unused_gpu_warnings
 from aiprod_components.architectures import make_family
 from deployments import machine
@@ -26,7 +26,7 @@ def _a_gpu(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 def test_the_default_config_says_that_it_uses_the_cpu_and_the_advice_uses_the_gpu() -> None:
     (warning,) = unused_gpu_warnings(ServeConfig(yaml.safe_load(CONFIG.read_text())), [MINIATURE])
     assert "miniature computes every stage on the CPU" in warning and warning.endswith("aiprod serve --model miniature")
-    assert not list(unused_gpu_warnings(ServeConfig(made_for([CardKind("L4", 24.0)]).config), [MINIATURE]))
+    assert not list(unused_gpu_warnings(ServeConfig(made_for([GPUKind("L4", 24.0)]).config), [MINIATURE]))
 
 
 def test_a_stage_that_was_forgotten_is_named() -> None:

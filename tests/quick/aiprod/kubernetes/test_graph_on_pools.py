@@ -46,8 +46,8 @@ def test_every_stage_is_deployed_with_autoscaling(documents: list[Document]) -> 
         assert set(there) == set(stages_of(make_family(family, weights=named[family])))
     for name, stage in there.items():
         scaling = stage["autoscaling_config"]
-        least = int(name in ("text_encoder", "denoiser", "vae_decoder"))  # every request needs them
-        assert "num_replicas" not in stage and least <= scaling["min_replicas"] <= scaling["max_replicas"], name
+        minimum = int(name in ("text_encoder", "denoiser", "vae_decoder"))  # every request needs them
+        assert "num_replicas" not in stage and minimum <= scaling["min_replicas"] <= scaling["max_replicas"], name
 
 
 def test_the_most_replicas_of_a_stage_fit_its_pools(documents: list[Document]) -> None:
@@ -56,10 +56,10 @@ def test_the_most_replicas_of_a_stage_fit_its_pools(documents: list[Document]) -
     for each in deployments(documents):
         options = each["ray_actor_options"]
         pools = [types[name] for name in groups(documents) if matches(name, options["label_selector"][POOL])]
-        most = each.get("num_replicas") or each["autoscaling_config"]["max_replicas"]
+        maximum = each.get("num_replicas") or each["autoscaling_config"]["max_replicas"]
         for resource, option in {"CPU": "num_cpus", "GPU": "num_gpus"}.items():
             there = sum(pool["resources"].get(resource, 0) * pool["max_workers"] for pool in pools)
-            assert most * options.get(option, 0) <= there, each["name"]
+            assert maximum * options.get(option, 0) <= there, each["name"]
 
 
 @pytest.mark.parametrize("overlay", [name for name in NAMES if name != "kind"])
@@ -113,8 +113,8 @@ def test_probes_check_the_node_for_liveness_and_the_proxy_for_readiness(document
             for probe in ("startupProbe", "livenessProbe"):
                 assert container[probe]["httpGet"] == {"path": "/api/local_raylet_healthz", "port": agent}
             assert container["readinessProbe"]["httpGet"] == {"path": "/-/healthz", "port": 8000}
-        patience = container["startupProbe"]["failureThreshold"] * container["startupProbe"]["periodSeconds"]
-        assert patience >= 300, name  # a node that pulls an image of gigabytes is busy for minutes
+        timeout = container["startupProbe"]["failureThreshold"] * container["startupProbe"]["periodSeconds"]
+        assert timeout >= 300, name  # a node that pulls an image of gigabytes is busy for minutes
 
 
 def test_every_pod_is_confined(documents: list[Document]) -> None:

@@ -59,7 +59,7 @@ def cluster(**applications):
     return Cluster("b", {name: application(statuses) for name, statuses in applications.items()}, [])
 
 
-def test_a_cluster_gets_no_card_before_its_applications_are_built_and_its_api_runs():
+def test_a_cluster_gets_no_gpu_before_its_applications_are_built_and_its_api_runs():
     model, api = {"denoiser": "UPDATING"}, {"ingress": "HEALTHY"}
     assert has_proven_itself(cluster(wan=model, api=api), [TAKER])
     for unproven in (cluster(), cluster(wan={}, api=api), cluster(wan=model, api={"ingress": "DEPLOY_FAILED"})):

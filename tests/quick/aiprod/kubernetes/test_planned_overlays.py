@@ -124,4 +124,4 @@ def test_a_pod_that_loads_ltx2_stays_below_the_share_at_which_ray_kills_workers(
     beside = [each for each in layout.deployments if layout.pools[0].name in each.replicas]
     assert {"ltx2.text_encoder", "ltx2.refiner"} <= {each.name for each in beside}
     taken = 38e9 + 30e9 + 4e9 + 2e9 * (len(beside) + 1)  # their weights, the budget of LoRAs, the replicas and Ray
-    assert taken < 0.95 * layout.pools[0].gibibytes_a_card * 2**30 < 1.1 * taken
+    assert taken < 0.95 * layout.pools[0].gibibytes_a_gpu * 2**30 < 1.1 * taken

@@ -86,7 +86,7 @@ def test_the_last_replica_goes_only_when_the_new_cluster_has_been_stuck_and_the_
     assert both.holders == []
 
 
-def test_a_pod_that_the_autoscaler_removes_is_not_taken_for_a_stolen_card(upgrade):
+def test_a_pod_that_the_autoscaler_removes_is_not_taken_for_a_stolen_gpu(upgrade):
     both = upgrade(cards=2, wanted=2)
     both.jobs = 1
     both.holders.append(replace(HOLDER, name="idle", address="idle", pool="l4", placement="l4"))
@@ -97,14 +97,14 @@ def test_a_pod_that_the_autoscaler_removes_is_not_taken_for_a_stolen_card(upgrad
     assert both.holders == []
 
 
-def test_cards_that_go_to_others_end_the_handover_and_stop_no_video(upgrade):
+def test_gpus_that_go_to_others_end_the_handover_and_stop_no_video(upgrade):
     both = upgrade(cards=8, wanted=1)
     both.is_stolen = True
     both.go_on(HOUR)
     assert len(both.holders) == 6 and both.steps.note_hopeless.called and not both.steps.drain.called
 
 
-def test_a_cluster_that_needs_more_cards_than_there_are_fails_and_says_so(upgrade):
+def test_a_cluster_that_needs_more_gpus_than_there_are_fails_and_says_so(upgrade):
     both = upgrade(cards=1, wanted=2)
     both.go_on(590)
     assert not both.steps.note_hopeless.called
@@ -180,7 +180,7 @@ def test_a_replaced_cluster_keeps_the_pod_that_has_both_a_gpu_and_its_api(upgrad
     assert both.holders == [kept]
 
 
-def test_pods_that_wait_for_another_kind_of_card_take_nothing(upgrade):
+def test_pods_that_wait_for_another_kind_of_gpu_take_nothing(upgrade):
     both = waiting_for_other_nodes(upgrade)
     both.go_on(HOUR)
     assert {name for name, *_ in both.steps.method_calls} == {"note_hopeless"}
@@ -194,7 +194,7 @@ def test_a_pod_on_a_lost_node_holds_nothing_up(upgrade):
 
 
 @pytest.mark.parametrize("is_switched", [False, True])
-def test_a_cluster_whose_head_never_answers_keeps_its_cards_for_minutes_only(upgrade, is_switched):
+def test_a_cluster_whose_head_never_answers_keeps_its_gpus_for_minutes_only(upgrade, is_switched):
     both = upgrade(cards=1, wanted=1)
     both.is_mute = True
     both.go_on(240, is_switched=is_switched)
@@ -203,7 +203,7 @@ def test_a_cluster_whose_head_never_answers_keeps_its_cards_for_minutes_only(upg
     assert both.steps.delete.called if is_switched else both.holders == []
 
 
-def test_a_replaced_cluster_returns_its_cards_after_its_jobs_and_ends_after_its_calls(upgrade):
+def test_a_replaced_cluster_returns_its_gpus_after_its_jobs_and_ends_after_its_calls(upgrade):
     both = upgrade(cards=3, wanted=0)
     both.jobs = both.calls = 1
     both.go_on(60, is_switched=True)

@@ -16,14 +16,14 @@ from PIL import Image, ImageCms
 from aiprod_components.media.decode import decode_video
 from aiprod_components.media.films import read_film, watch_film
 from aiprod_components.media.footage import read_footage
-from aiprod_components.media.images import read_picture
+from aiprod_components.media.images import read_image
 from aiprod_components.media.output.encode import encode_chunks, encode_still
 from aiprod_components.media.output.previews import encode_preview
 from aiprod_components.media.output.thumbnails import thumbnail_and_sheet
 from aiprod_components.media.readers.colour_profiles import Primaries, make_profile
 from aiprod_components.media.readers.colour_tags import DISPLAY_P3, PRIMARIES
 from aiprod_components.media.readers.frame_picker import pick_frames
-from aiprod_components.media.readers.image_decoder import decode_picture
+from aiprod_components.media.readers.image_decoder import decode_image
 from aiprod_components.values import Footage, Picture, VideoShape
 from tests.support.components.media.clips import as_file
 
@@ -66,12 +66,12 @@ def test_all_that_is_shown_of_a_video_has_its_colours():
     assert off(decode_video(video)[0].numpy()) <= 2
     assert off(first_frame(video, width=8 * SIDE)) <= 2
     still = encode_still(frame[0, 0], format="png")
-    for picture in (
+    for image in (
         *thumbnail_and_sheet(video, "video/mp4"),
         *thumbnail_and_sheet(still, "image/png"),
         encode_preview(frame[0]),
     ):
-        assert off(np.array(Image.open(io.BytesIO(picture)).convert("RGB"))) <= 5  # lossy WebP and JPEG
+        assert off(np.array(Image.open(io.BytesIO(image)).convert("RGB"))) <= 5  # lossy WebP and JPEG
 
 
 def light(levels: np.ndarray) -> np.ndarray:
@@ -151,8 +151,8 @@ def test_a_video_is_read_in_the_colours_that_viewers_see(kind: str):
 
 def first_frame(data: bytes, *, width: int) -> np.ndarray:
     """Read it in this process, which is quicker than in the sandbox."""
-    ((picture, _),) = pick_frames(data, field="a", num_frames=1, period=Fraction(1, 24), size=(width, SIDE))
-    return np.array(picture)
+    ((image, _),) = pick_frames(data, field="a", num_frames=1, period=Fraction(1, 24), size=(width, SIDE))
+    return np.array(image)
 
 
 def test_the_sandbox_can_convert_colours():
@@ -160,11 +160,11 @@ def test_the_sandbox_can_convert_colours():
     film = Footage(CLIPS["an HLG clip of a phone"])
     assert off(read_footage(film, num_frames=1, height=SIDE, width=SIDE * len(SEEN), frame_rate=24.0)[0, 0], SEEN) <= 4
     photo = Picture(as_file(Image.new("RGB", (8, 8), (96, 196, 72)), "AVIF", icc_profile=rgb_profile(PRIMARIES[DISPLAY_P3])))
-    assert read_picture(photo, height=8, width=8)[0, 0, 4, 4].astype(int).tolist() == pytest.approx([30, 200, 40], abs=9)
+    assert read_image(photo, height=8, width=8)[0, 0, 4, 4].astype(int).tolist() == pytest.approx([30, 200, 40], abs=9)
 
 
 @pytest.mark.parametrize("codec", ["libvpx", "libvpx-vp9"])
-def test_what_is_transparent_in_a_video_is_white_as_in_a_picture(codec: str, tmp_path: Path):
+def test_what_is_transparent_in_a_video_is_white_as_in_an_image(codec: str, tmp_path: Path):
     """Such videos have decoders of their own, which the sandbox must allow."""
     pixels = np.zeros((SIDE, 3 * SIDE, 4), np.uint8)
     pixels[:, SIDE:] = (200, 0, 0, 128)
@@ -179,11 +179,11 @@ def test_what_is_transparent_in_a_video_is_white_as_in_a_picture(codec: str, tmp
         read_footage(Footage(file.read_bytes()), num_frames=1, height=SIDE, width=3 * SIDE, frame_rate=24.0)[0, 0],
         read_film(file, VideoShape(1, SIDE, 3 * SIDE, 24.0))[0],
     ]
-    watch_film(file, side=3 * SIDE, see=lambda at, picture: frames.append(picture))
+    watch_film(file, side=3 * SIDE, see=lambda at, image: frames.append(image))
     assert [off(frame, ((255, 255, 255), (227, 127, 127), (200, 0, 0))) <= 8 for frame in frames] == [True] * 3
 
 
-def hdr_picture(format: str) -> bytes:
+def hdr_image(format: str) -> bytes:
     """PQ and BT.2020, said as each format says it."""
     row = (255 * pq(WIDE)).round().astype(np.uint8).repeat(SIDE, 0)
     data = as_file(Image.fromarray(row[None].repeat(SIDE, 0)), format, quality=100)
@@ -195,9 +195,9 @@ def hdr_picture(format: str) -> bytes:
 
 
 @pytest.mark.parametrize("format", ["PNG", "AVIF"])
-def test_an_hdr_picture_is_read_in_the_colours_that_viewers_see(format: str):
+def test_an_hdr_image_is_read_in_the_colours_that_viewers_see(format: str):
     """PQ has few levels in 8 bits, and 0 in a bright colour may lie between two of them."""
-    assert off(np.array(decode_picture(hdr_picture(format), field="a")), SEEN) <= 16
+    assert off(np.array(decode_image(hdr_image(format), field="a")), SEEN) <= 16
 
 
 def test_light_above_white_keeps_its_shape():
@@ -246,7 +246,7 @@ def ink_profile() -> bytes:
 
 
 def shown(image: Image.Image, icc: bytes, format: str = "PNG") -> list[int]:
-    return list(cast(tuple[int, ...], decode_picture(as_file(image, format, icc_profile=icc), field="a").getpixel((4, 4))))
+    return list(cast(tuple[int, ...], decode_image(as_file(image, format, icc_profile=icc), field="a").getpixel((4, 4))))
 
 
 @pytest.mark.parametrize("name", ["Display P3", "Adobe RGB"])
@@ -262,7 +262,7 @@ def test_a_photo_with_a_profile_has_the_colours_that_viewers_show(name: str):
 
 
 @pytest.mark.parametrize("mode", ["L", "LA", "I;16"])
-def test_a_gray_picture_is_read_by_its_profile(mode: str):
+def test_a_gray_image_is_read_by_its_profile(mode: str):
     bright = profile(b"GRAY", {b"wtpt": xyz((0.9642, 1, 0.8249)), b"kTRC": gamma(1.0)})
     image = Image.fromarray(np.full((8, 8), 55 * 257, np.uint16)) if mode == "I;16" else Image.new("L", (8, 8), 55).convert(mode)
     assert shown(image, bright) == pytest.approx([128] * 3, abs=2)

@@ -23,7 +23,7 @@ from aiprod_components.local import NoProgress
 from aiprod_components.media.decode import decode_video
 from aiprod_components.media.footage import check_footage, read_footage
 from aiprod_components.media.output.codec_names import media_type_of
-from aiprod_components.media.output.encoders import MOST_SESSIONS, Encoder
+from aiprod_components.media.output.encoders import MAX_SESSIONS, Encoder
 from aiprod_components.media.output.options import CODECS, PRESETS, Encoding
 from aiprod_components.media.output.thumbnails import thumbnail_and_sheet
 from aiprod_components.media.samples import sample_made
@@ -95,9 +95,9 @@ def test_a_video_can_be_uploaded_again(codec, count):
 def test_moderation_sees_exactly_the_frames_that_a_player_shows(codec):
     data = video_of(moving(20), Encoder(Encoding(codec))).data
     shown = decode_video(data)
-    sampled = {round(at * RATE): picture for at, picture in sample_made(data, "video/mp4", per_second=3)}
+    sampled = {round(at * RATE): image for at, image in sample_made(data, "video/mp4", per_second=3)}
     assert list(sampled) == [0, 6, 11, 16, 19]
-    assert all(np.array_equal(picture, shown[number].numpy()) for number, picture in sampled.items())
+    assert all(np.array_equal(image, shown[number].numpy()) for number, image in sampled.items())
 
 
 @pytest.mark.parametrize(("codec", "name"), [("h264", r"avc1\.6400\w\w"), ("h265", r"hvc1\.1\.6\.L\d+\.90")])
@@ -162,7 +162,7 @@ class NvencStandIn(Encoder):
         return container, Mock(av.VideoStream, encode=encode, codec_context=SimpleNamespace(name=name))
 
 
-def is_by_card(encoder):
+def is_by_gpu(encoder):
     data = video_of(moving(), encoder).data
     assert look_alike(decode_video(data), moving()[0])
     return b"by the card" in data
@@ -179,26 +179,26 @@ class TestNvenc:
                 assert value in [choice.name for choice in known[key].choices] or known[key].min <= float(value) <= known[key].max
 
     @pytest.mark.parametrize("state", ["refuses", "fails", "loses frames"])
-    def test_a_card_that_fails_its_trial_is_not_asked_again(self, state):
+    def test_a_gpu_that_fails_its_trial_is_not_asked_again(self, state):
         encoder = NvencStandIn(state=state)
-        assert not is_by_card(encoder)
+        assert not is_by_gpu(encoder)
         assert len(encoder.asked) == 1
 
     def test_it_can_be_turned_off(self):
-        assert not is_by_card(NvencStandIn(nvenc=False))
+        assert not is_by_gpu(NvencStandIn(nvenc=False))
 
     def test_only_the_videos_that_it_refuses_go_to_the_cpu(self):
         encoder = NvencStandIn()
-        for state in ("refuses", "works") * (MOST_SESSIONS + 1):
+        for state in ("refuses", "works") * (MAX_SESSIONS + 1):
             encoder.state = state
-            assert is_by_card(encoder) == (state == "works")
+            assert is_by_gpu(encoder) == (state == "works")
 
     def test_a_failure_during_a_video_leaves_the_next_attempt_to_the_cpu(self):
         encoder = NvencStandIn()
         encoder.state = "fails"
         with pytest.raises(UnavailableError):
             video_of(moving(), encoder)
-        assert not is_by_card(encoder)
+        assert not is_by_gpu(encoder)
 
     def test_the_parts_of_a_stream_are_the_same_with_and_without_it(self):
         assert part_of(moving(), NvencStandIn()) == part_of(moving(), Encoder(Encoding()))

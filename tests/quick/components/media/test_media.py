@@ -14,7 +14,7 @@ from PIL import Image
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.media.decode import decode_video
 from aiprod_components.media.frames import to_bytes, to_unit
-from aiprod_components.media.images import check_picture, read_picture
+from aiprod_components.media.images import check_image, read_image
 from aiprod_components.media.output.encode import encode_mp4
 from aiprod_components.media.readers.image_decoder import MAX_PIXELS_TOGETHER
 from aiprod_components.media.uploads import check_media
@@ -74,20 +74,20 @@ def test_bytes_survive_the_conversion_to_floats_and_back():
 
 
 @pytest.mark.parametrize("format", ["PNG", "JPEG", "WEBP", "AVIF", "GIF"])
-def test_a_picture_is_cropped_to_its_middle_and_resized(format: str):
+def test_an_image_is_cropped_to_its_middle_and_resized(format: str):
     image = Image.new("RGB", (300, 100), "red")
     image.paste("blue", (100, 0, 200, 100))
-    frame = read_picture(check_picture(as_file(image, format), field="image"), height=32, width=32)
+    frame = read_image(check_image(as_file(image, format), field="image"), height=32, width=32)
     assert frame.shape == (1, 1, 32, 32, 3)
     assert frame[0, 0, 16, 16, 2] > 200 and frame[..., 0].mean() < 30
 
 
-def test_a_rotated_picture_comes_out_upright():
+def test_a_rotated_image_comes_out_upright():
     image = Image.new("RGB", (40, 20), "black")
     image.paste("white", (0, 0, 20, 20))
     exif = Image.Exif()
     exif[0x0112] = 6  # turned by 90 degrees: left becomes top
-    frame = read_picture(Picture(as_file(image, exif=exif)), height=40, width=20)
+    frame = read_image(Picture(as_file(image, exif=exif)), height=40, width=20)
     assert frame[0, 0, 5, 10, 0] > 200 and frame[0, 0, 35, 10, 0] < 50
 
 
@@ -104,7 +104,7 @@ def test_a_rotated_picture_comes_out_upright():
 )
 def test_every_pixel_format_becomes_the_colour_it_shows(image: Image.Image, shown: tuple[int, int, int]):
     data = as_file(image, {"CMYK": "JPEG", "P": "GIF"}.get(image.mode, "PNG"))
-    pixel = read_picture(check_picture(data, field="image"), height=8, width=8)[0, 0, 4, 4]
+    pixel = read_image(check_image(data, field="image"), height=8, width=8)[0, 0, 4, 4]
     assert np.abs(pixel.astype(int) - shown).max() <= 2
 
 
@@ -120,13 +120,13 @@ def test_every_pixel_format_becomes_the_colour_it_shows(image: Image.Image, show
         (as_file(Image.new("L", (8, 8)), "BMP"), r"not a picture.*PNG"),
     ],
 )
-def test_a_file_that_is_no_valid_picture_is_refused_with_advice(data: bytes, way_out: str):
+def test_a_file_that_is_no_valid_image_is_refused_with_advice(data: bytes, way_out: str):
     with pytest.raises(InvalidMediaError, match=way_out) as caught:
-        check_picture(data, field="input_reference")
+        check_image(data, field="input_reference")
     assert caught.value.field == "input_reference"
 
 
-def test_equal_pictures_are_read_once_and_all_together_are_limited():
+def test_equal_images_are_read_once_and_all_together_are_limited():
     large, other, third = (as_file(Image.new("L", (width, 4000), level)) for width, level in ((8000, 0), (8000, 7), (4000, 9)))
     copies = {f"b{index}": bytes(bytearray(large)) for index in range(9)}
     seen = check_media(pictures={"a": large, **copies, "c": other}, footage={}).pictures
@@ -138,11 +138,11 @@ def test_equal_pictures_are_read_once_and_all_together_are_limited():
 
 def test_each_16_bit_level_becomes_its_8_bit_level():
     levels = np.arange(65_536, dtype=np.uint16).reshape(256, 256)
-    frame = read_picture(Picture(as_file(Image.fromarray(levels))), height=256, width=256)
+    frame = read_image(Picture(as_file(Image.fromarray(levels))), height=256, width=256)
     assert (frame[0, 0] == (levels // 257)[..., None]).all()
 
 
-def test_the_first_picture_of_a_file_with_several_is_used():
+def test_the_first_image_of_a_file_with_several_is_used():
     red, blue = (Image.new("RGB", (16, 16), colour) for colour in ("red", "blue"))
     data = as_file(red, "MPO", save_all=True, append_images=[blue])
-    assert read_picture(Picture(data), height=16, width=16)[0, 0, 8, 8].tolist()[0] > 200
+    assert read_image(Picture(data), height=16, width=16)[0, 0, 8, 8].tolist()[0] > 200

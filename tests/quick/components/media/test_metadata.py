@@ -12,7 +12,7 @@ from PIL import ExifTags, Image, ImageOps, PngImagePlugin
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.media.readers.colour_profiles import make_profile
 from aiprod_components.media.readers.colour_tags import BT709, PRIMARIES
-from aiprod_components.media.readers.image_decoder import decode_picture, load_heic
+from aiprod_components.media.readers.image_decoder import decode_image, load_heic
 from aiprod_components.media.readers.image_metadata import split_metadata
 from tests.support.components.hostile.forged_images import chunk, drawn
 from tests.support.components.media.clips import as_file
@@ -30,7 +30,7 @@ def heic():
 
 
 def read(data):
-    return np.array(decode_picture(data, field="image"))
+    return np.array(decode_image(data, field="image"))
 
 
 def by_pillow(data):
@@ -87,7 +87,7 @@ def test_a_phones_photo_with_damaged_exif_is_still_turned(format):
 
 @pytest.mark.parametrize("format", FORMATS)
 @pytest.mark.parametrize("orientation", [2, 5, 6])
-def test_usable_exif_turns_a_picture_as_pillow_does(format, orientation):
+def test_usable_exif_turns_an_image_as_pillow_does(format, orientation):
     data = drawn(format, exif=exif_of(orientation))
     assert np.array_equal(read(data), by_pillow(data))
 

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 from PIL import ExifTags, Image
 
-from aiprod_components.media.images import check_picture, read_picture, read_whole_picture
+from aiprod_components.media.images import check_image, read_image, read_whole_picture
 from aiprod_components.media.readers.image_decoder import load_heic
 
 TURN_RIGHT = 6
@@ -31,12 +31,12 @@ def lying_photo(size, format, **options):
     ids=["HEIC", "HEIC in tiles", "48 megapixels"],
 )
 def test_a_phones_photo_is_read_upright(size, format, options):
-    photo = check_picture(lying_photo(size, format, **options), field="image")
+    photo = check_image(lying_photo(size, format, **options), field="image")
     assert photo.aspect == 3 / 4
-    pixels = read_picture(photo, height=32, width=24)[0, 0]
+    pixels = read_image(photo, height=32, width=24)[0, 0]
     assert np.abs(pixels[[4, 28], 12] - np.array([RED, BLUE])).max() <= 4  # both formats are lossy
 
 
 def test_a_panorama_reaches_the_stages_at_half_size():
-    photo = check_picture(lying_photo((16_000, 40), "PNG"), field="image")
+    photo = check_image(lying_photo((16_000, 40), "PNG"), field="image")
     assert read_whole_picture(photo).shape == (8000, 20, 3)

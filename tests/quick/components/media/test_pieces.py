@@ -19,11 +19,11 @@ from aiprod_components.media.controls import CONTROLS
 from aiprod_components.media.flow_images import draw_flow, draw_grids
 from aiprod_components.media.footage import check_footage, read_footage
 from aiprod_components.media.frames import split_frames, widen
-from aiprod_components.media.image_cache import LEAST_BYTES, PictureMemory
+from aiprod_components.media.image_cache import MIN_BYTES, ImageMemory
 from aiprod_components.media.readers import video_probe
 from aiprod_components.stages import reference
-from aiprod_components.values import Footage, Sound, VideoShape
-from tests.support.components.media.audio import sound_file, tone
+from aiprod_components.values import Footage, InputAudio, VideoShape
+from tests.support.components.media.audio import audio_file, tone
 from tests.support.components.media.clips import encoded, gray
 from tests.support.components.stages.watching import Counter
 
@@ -69,17 +69,17 @@ def test_reading_can_start_within_a_repeated_frame(tmp_path):
     assert np.array_equal(read_footage(footage, start=6, num_frames=5, **size), whole[:, 6:])
 
 
-def test_the_beginning_of_a_sound_does_not_depend_on_how_much_is_read():
-    sound = Sound(sound_file(tone(4.0)))
-    short, whole = (read_sound(sound, sample_rate=22_050, start=0.0, seconds=seconds) for seconds in (1.0, 4.0))
+def test_the_beginning_of_an_audio_does_not_depend_on_how_much_is_read():
+    audio = InputAudio(audio_file(tone(4.0)))
+    short, whole = (read_sound(audio, sample_rate=22_050, start=0.0, seconds=seconds) for seconds in (1.0, 4.0))
     assert np.array_equal(short, whole[:, :22_050])
 
 
-def test_threads_share_a_picture_until_newer_ones_take_its_bytes():
-    memory = PictureMemory(2 * LEAST_BYTES)
+def test_threads_share_an_image_until_newer_ones_take_its_bytes():
+    memory = ImageMemory(2 * MIN_BYTES)
 
     def get(key):
-        return memory.get(key, lambda: np.zeros(LEAST_BYTES, np.uint8))
+        return memory.get(key, lambda: np.zeros(MIN_BYTES, np.uint8))
 
     with ThreadPoolExecutor(4) as threads:
         first, *others = threads.map(get, "aaaa")
@@ -89,11 +89,11 @@ def test_threads_share_a_picture_until_newer_ones_take_its_bytes():
     assert get("a") is first and get("b") is not second
 
 
-def test_a_picture_that_could_not_be_read_is_read_again():
+def test_an_image_that_could_not_be_read_is_read_again():
     def refuse():
         raise InvalidMediaError("no", field="image")
 
-    memory = PictureMemory()
+    memory = ImageMemory()
     with pytest.raises(InvalidMediaError):
         memory.get("a", refuse)
     assert memory.get("a", lambda: np.ones(1)) == 1
@@ -108,4 +108,4 @@ def test_the_limits_admit_the_largest_and_the_longest_video_of_every_model():
         assert limits.max_side <= video_probe.MAX_SIDE
         assert min(limits.max_frames, limits.max_seconds) <= video_probe.MAX_SECONDS  # at one frame a second
     for kind in KINDS:
-        assert kind.most_frames <= video_probe.MAX_SECONDS and kind.most_pixels <= video_probe.MAX_PIXELS
+        assert kind.max_frames <= video_probe.MAX_SECONDS and kind.most_pixels <= video_probe.MAX_PIXELS

@@ -12,7 +12,7 @@ from PIL import Image
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.media.readers import frame_picker, video_probe
 from aiprod_components.media.readers.video_probe import measure_video
-from tests.support.components.media.audio import sound_file, tone
+from tests.support.components.media.audio import audio_file, tone
 from tests.support.components.media.clips import CODECS, as_file, corner, encoded, gray, written
 from tests.support.wording import mentions
 
@@ -99,7 +99,7 @@ def test_a_corrupted_file_gives_frames_or_a_refusal(tmp_path: Path):
 
 
 def test_an_mp4_without_video_stream_is_refused():
-    assert "has no video stream" in refusal(sound_file(tone(), container="mp4", codec="aac"))
+    assert "has no video stream" in refusal(audio_file(tone(), container="mp4", codec="aac"))
 
 
 def test_a_video_of_three_hours_is_refused_before_a_packet_is_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):

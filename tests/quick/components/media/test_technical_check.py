@@ -108,7 +108,7 @@ def test_silence_is_what_nobody_hears() -> None:
     assert texts(clip(MOVING), sound=Waveform(0.05 * click.expand(1, 2, -1), 48_000)) == {}
 
 
-def test_the_first_frame_is_compared_with_the_picture_that_was_given() -> None:
+def test_the_first_frame_is_compared_with_the_image_that_was_given() -> None:
     assert texts(clip(MOVING), picture=cells_of(clip(MOVING)[0, :1])[0]) == {}
     assert texts(clip(MOVING), picture=cells_of(clip(STILL)[0, :1])[0]) == {
         "first_frame": "the first frame looks different from the given picture"

@@ -5,14 +5,14 @@ from dataclasses import replace
 import pytest
 import torch
 
-from aiprod_components.models.aiprod_v2.audio_stream import SoundStream, Velocities, sound_tokens_of
+from aiprod_components.models.aiprod_v2.audio_stream import SoundStream, Velocities, audio_tokens_of
 from aiprod_components.models.aiprod_v2.backbone import BackboneConfig, HybridBackbone, Tokens
-from aiprod_components.models.configs import SoundStreamConfig
+from aiprod_components.models.configs import AudioStreamConfig
 from tests.support.components.models.backbone import CONFIG, some_context, some_tokens
 from tests.support.components.models.untrained import randomized
 from tests.support.seeds import seeded as seeded
 
-SOUND = BackboneConfig(latent_channels=6, width=24, heads=2, attention_blocks=1, convolution_blocks=0, text_width=CONFIG.text_width)
+AUDIO = BackboneConfig(latent_channels=6, width=24, heads=2, attention_blocks=1, convolution_blocks=0, text_width=CONFIG.text_width)
 
 
 @pytest.fixture(scope="module")
@@ -24,49 +24,49 @@ def backbone() -> HybridBackbone:
 @pytest.fixture(scope="module")
 def stream() -> SoundStream:
     torch.manual_seed(1)
-    return randomized(SoundStream(SoundStreamConfig(SOUND, video_width=CONFIG.width, bridge_width=16)), std=0.15)
+    return randomized(SoundStream(AudioStreamConfig(AUDIO, video_width=CONFIG.width, bridge_width=16)), std=0.15)
 
 
-def some_sound(seed: int = 0) -> Tokens:
+def some_audio(seed: int = 0) -> Tokens:
     values = torch.randn(2, 5, 6, generator=torch.Generator().manual_seed(seed))
-    return sound_tokens_of(values, levels=torch.full((2, 5), 0.5), rate=16.0)
+    return audio_tokens_of(values, levels=torch.full((2, 5), 0.5), rate=16.0)
 
 
 def ask(stream: SoundStream, backbone: HybridBackbone, *, pictures: Tokens | None = None, sound: Tokens | None = None, **how) -> Velocities:
-    return stream(backbone, pictures or some_tokens(), sound or some_sound(), some_context(), **how)
+    return stream(backbone, pictures or some_tokens(), sound or some_audio(), some_context(), **how)
 
 
 def louder(tokens: Tokens) -> Tokens:
     return replace(tokens, values=tokens.values + 1)
 
 
-def test_pictures_and_sound_take_notice_of_each_other(stream: SoundStream, backbone: HybridBackbone):
+def test_images_and_audio_take_notice_of_each_other(stream: SoundStream, backbone: HybridBackbone):
     plain = ask(stream, backbone)
-    assert not torch.allclose(ask(stream, backbone, sound=louder(some_sound())).pictures, plain.pictures)
+    assert not torch.allclose(ask(stream, backbone, sound=louder(some_audio())).pictures, plain.pictures)
     assert not torch.allclose(ask(stream, backbone, pictures=louder(some_tokens())).sound, plain.sound)
 
 
 def test_apart_each_is_what_it_is_alone(stream: SoundStream, backbone: HybridBackbone):
     apart = ask(stream, backbone, joined=torch.zeros(2))
     torch.testing.assert_close(apart.pictures, backbone(some_tokens(), some_context()))
-    torch.testing.assert_close(apart.sound, stream.sound(some_sound(), some_context()))
+    torch.testing.assert_close(apart.sound, stream.sound(some_audio(), some_context()))
 
 
-def test_a_sound_can_follow_pictures_that_do_not_hear_it(stream: SoundStream, backbone: HybridBackbone):
+def test_an_audio_can_follow_images_that_do_not_hear_it(stream: SoundStream, backbone: HybridBackbone):
     seen = stream.watch(backbone, some_tokens(), some_context())
-    followed = stream.follow(seen, some_tokens(), some_sound(), some_context())
-    assert not torch.allclose(followed, stream.sound(some_sound(), some_context()))
+    followed = stream.follow(seen, some_tokens(), some_audio(), some_context())
+    assert not torch.allclose(followed, stream.sound(some_audio(), some_context()))
     deaf = SoundStream(stream.config)
     deaf.load_state_dict({name: 0 * weight if name.startswith("listen") else weight for name, weight in stream.state_dict().items()})
     torch.testing.assert_close(followed, ask(deaf, backbone).sound)
 
 
-def test_before_training_the_pictures_are_those_of_the_backbone(backbone: HybridBackbone):
-    new = SoundStream(SoundStreamConfig(SOUND, video_width=CONFIG.width, bridge_width=16))
+def test_before_training_the_images_are_those_of_the_backbone(backbone: HybridBackbone):
+    new = SoundStream(AudioStreamConfig(AUDIO, video_width=CONFIG.width, bridge_width=16))
     torch.testing.assert_close(ask(new, backbone).pictures, backbone(some_tokens(), some_context()))
 
 
 @pytest.mark.parametrize(("lag", "level"), [(1.0, 0.5), (4.0, 0.8)])
-def test_the_sound_s_noise_lags_between_the_same_ends(lag: float, level: float):
-    config = SoundStreamConfig(SOUND, video_width=8, bridge_width=16, lag=lag)
+def test_the_audio_s_noise_lags_between_the_same_ends(lag: float, level: float):
+    config = AudioStreamConfig(AUDIO, video_width=8, bridge_width=16, lag=lag)
     assert [config.lagging(sigma) for sigma in (0.0, 0.5, 1.0)] == [0.0, pytest.approx(level), 1.0]

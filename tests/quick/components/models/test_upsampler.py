@@ -44,7 +44,7 @@ def test_constant_latents_stay_constant_without_training(numerator: int, denomin
 
 
 @pytest.mark.parametrize("denominator", [2, 3, 4])
-def test_blurring_does_not_shift_the_picture(denominator: int):
+def test_blurring_does_not_shift_the_image(denominator: int):
     """Far from the borders, each new position lies at the mean of the positions it replaces."""
     ramp = torch.arange(48.0)
     blurred = blur_down(repeat(ramp, "w -> 1 1 1 h w", h=denominator), denominator=denominator)[0, 0, 0, 0]

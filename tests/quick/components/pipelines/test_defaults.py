@@ -11,7 +11,7 @@ from aiprod_components.diffusion import samplers
 from aiprod_components.errors import AiprodError
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines import parse_request
-from aiprod_components.values import Sound
+from aiprod_components.values import InputAudio
 from tests.support.components.pipelines.planning import calls_of
 from tests.support.components.pipelines.plans import NEEDED, SOUNDING, plan_of
 from tests.support.wording import mentions
@@ -35,7 +35,7 @@ def refusal(family: Family, **fields: Any) -> tuple[str, str | None]:
     return caught.value.message, caught.value.field
 
 
-def test_without_skip_guidance_the_sound_skips_nothing_by_itself() -> None:
+def test_without_skip_guidance_the_audio_skips_nothing_by_itself() -> None:
     assert sampling_of(LTX2).audio_guidance.stg_scale == 1
     sampling = sampling_of(LTX2, skip_guidance=None)
     assert sampling.guidance == GUIDANCE and sampling.audio_guidance == replace(GUIDANCE, scale=7.0)
@@ -46,7 +46,7 @@ def test_without_skip_guidance_the_sound_skips_nothing_by_itself() -> None:
     assert field == "audio_guidance" and "skip_scale needs the blocks that skip_guidance names" in message
 
 
-def test_guidance_between_pictures_and_sound_is_guidance() -> None:
+def test_guidance_between_images_and_audio_is_guidance() -> None:
     sampling = sampling_of(WITHOUT_SKIPPING, guidance_scale=1)
     assert sampling.guidance == Guidance(1.0, 0.7, modality_scale=3.0), "which is rescaled as any other"
     said = {"guidance_scale": 1, "guidance_rescale": 0.3, "guidance_interval": (0.2, 0.8)}
@@ -75,18 +75,18 @@ def test_a_frame_rate_in_quotes_counts_as_much_as_one_without(pipeline: str) -> 
     assert calls_of(quoted)["draft"].video == calls_of(plain)["draft"].video
 
 
-def test_a_sound_too_short_for_a_video_is_refused_with_a_length_that_can_be_made() -> None:
-    sound = {"pipeline": "audio_to_video", "sound": {"sound": Sound(b"a sound", 0.1)}}
-    message, field = refusal(LTX2, **sound)
+def test_an_audio_too_short_for_a_video_is_refused_with_a_length_that_can_be_made() -> None:
+    audio = {"pipeline": "audio_to_video", "sound": {"sound": InputAudio(b"a sound", 0.1)}}
+    message, field = refusal(LTX2, **audio)
     assert field == "sound"
     assert mentions(message, "0.38 s ... got 0.10 s ... num_frames at most 1")
-    message, _ = refusal(LTX2, **sound, frame_rate=60, num_frames=25)
+    message, _ = refusal(LTX2, **audio, frame_rate=60, num_frames=25)
     assert "num_frames at most 1," in message, "of 1 + multiples of 8"
-    assert parse_request({**SMALL, **sound, "num_frames": 1}, family=LTX2).plan(LTX2).steps
+    assert parse_request({**SMALL, **audio, "num_frames": 1}, family=LTX2).plan(LTX2).steps
 
 
 @pytest.mark.parametrize("family", [SOUNDING, LTX2], ids=["miniature", "ltx2"])
-def test_one_frame_has_sound_at_any_rate(family: Family) -> None:
+def test_one_frame_has_audio_at_any_rate(family: Family) -> None:
     video = parse_request({"prompt": "rain", "num_frames": 1, "frame_rate": 120}, family=family).video
     assert family.grid.audio_tokens_of(video) == 1
     assert replace(family.grid, audio_rate=0.0).audio_tokens_of(video) == 0
@@ -102,19 +102,19 @@ def test_a_video_of_up_to_a_minute_is_chunks_of_a_third_of_one_at_most(frame_rat
     assert sum(draft.video.num_frames - overlap for draft in drafts) + overlap == num_frames
 
 
-def test_where_chunks_meet_sound_is_heard_once() -> None:
+def test_where_chunks_meet_audio_is_heard_once() -> None:
     request = parse_request({**SMALL, "num_frames": 1201}, family=LTX2)
     calls = calls_of(request.plan(LTX2))
-    drafts, sound = [calls[name] for name in ("draft", "draft_2", "draft_3")], cast(DecodeAudio, calls["sound"])
+    drafts, audio = [calls[name] for name in ("draft", "draft_2", "draft_3")], cast(DecodeAudio, calls["sound"])
     lengths = [LTX2.grid.audio_tokens_of(draft.video) for draft in drafts]
-    assert sound.heard[0] == 0 and all(17 <= heard <= 18 for heard in sound.heard[1:]), "of 17 frames"
-    assert sum(lengths) - sum(sound.heard) == LTX2.grid.audio_tokens_of(request.video) == 1251
-    for before, draft, heard in zip(lengths, drafts[1:], sound.heard[1:], strict=False):
-        (pin,) = draft.sound_pins
+    assert audio.heard[0] == 0 and all(17 <= heard <= 18 for heard in audio.heard[1:]), "of 17 frames"
+    assert sum(lengths) - sum(audio.heard) == LTX2.grid.audio_tokens_of(request.video) == 1251
+    for before, draft, heard in zip(lengths, drafts[1:], audio.heard[1:], strict=False):
+        (pin,) = draft.audio_pins
         assert (pin.at, pin.part) == (0, (before - heard, before))
 
 
-def test_a_sound_alone_is_one_chunk() -> None:
+def test_an_audio_alone_is_one_chunk() -> None:
     asked = {"prompt": "rain", "pipeline": "text_to_audio", "num_frames": 482}
     assert parse_request(asked, family=LTX2).plan(LTX2).steps
     with pytest.raises(AiprodError, match=r"0.04 s.*20.1 s.*got 483.*fewer frames"):

@@ -22,7 +22,7 @@ from aiprod_components.plan import fill
 from aiprod_components.stages import preserved_source
 from aiprod_components.stages.video_file import make_part, make_video
 from aiprod_components.tensors import Waveform
-from aiprod_components.values import Sound
+from aiprod_components.values import InputAudio
 from tests.support.components.media.fixtures import no_sandbox as no_sandbox
 
 pytestmark = pytest.mark.usefixtures("no_sandbox")
@@ -85,7 +85,9 @@ def test_an_extension_keeps_the_given_audio_and_goes_on_with_its_own(pipeline):
     if pipeline == "retake":
         request = retake(source, from_seconds=0.5, to_seconds=1, keep_sound=True)
     else:
-        request = parse_request({"prompt": "a", "sound": {"sound": Sound(source.data, 33 / 16)}, "width": 64, "height": 64}, family=FAMILY)
+        request = parse_request(
+            {"prompt": "a", "sound": {"sound": InputAudio(source.data, 33 / 16)}, "width": 64, "height": 64}, family=FAMILY
+        )
     video = finished(extend_request(request, prompt="a cube", num_frames=16, family=FAMILY).plan(FAMILY))
     assert pitches(video.data, 0.2, 0.7, 1.9, 2.5) == [KEPT, KEPT, KEPT, MADE]
 

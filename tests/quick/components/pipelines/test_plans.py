@@ -13,15 +13,15 @@ from aiprod_components.architectures import make_family
 from aiprod_components.architectures.diffusers.family import describe_model
 from aiprod_components.architectures.diffusers.kinds import KINDS
 from aiprod_components.calls import (
+    AudioPin,
     DecodeAudio,
     Denoise,
-    EncodePicture,
+    EncodeImage,
     EncodePrompt,
     EnhancePrompt,
     Guidance,
     Pin,
     Projection,
-    SoundPin,
 )
 from aiprod_components.diffusion.schedulers import SCHEDULERS
 from aiprod_components.errors import InvalidRequestError
@@ -29,9 +29,9 @@ from aiprod_components.lora.files import read_lora, save_lora
 from aiprod_components.pipelines import PIPELINES, parse_request, pipelines_of
 from aiprod_components.pipelines.request.derived import extend_request
 from aiprod_components.plan import Ref, cost_of, describe
-from aiprod_components.values import Footage, Picture, Sound, VideoShape
+from aiprod_components.values import Footage, InputAudio, Picture, VideoShape
 from tests.support.bodies import footage
-from tests.support.components.pipelines.planning import OTHER_PICTURE, PICTURE, calls_of
+from tests.support.components.pipelines.planning import OTHER_IMAGE, PICTURE, calls_of
 from tests.support.components.pipelines.plans import FAMILY, GOLDEN, NEEDED, SILENT, SOUNDING, line, plan_of
 from tests.support.wording import mentions
 
@@ -47,18 +47,18 @@ def test_a_pipeline_makes_the_calls_of_its_golden_line(pipeline: str):
     assert line(plan_of(WITH_ONE.get(pipeline, FAMILY), pipeline=pipeline, **NEEDED.get(pipeline, {}))) == GOLDEN[pipeline]
 
 
-def test_a_sound_makes_a_video_as_long_as_it_is_in_chunks_and_extensions_have_sounds_of_their_own():
-    request = parse_request({"prompt": "a ball", "sound": {"sound": Sound(b"", 4.1)}}, family=SOUNDING)
+def test_an_audio_makes_a_video_as_long_as_it_is_in_chunks_and_extensions_have_audios_of_their_own():
+    request = parse_request({"prompt": "a ball", "sound": {"sound": InputAudio(b"", 4.1)}}, family=SOUNDING)
     calls = calls_of(request.plan(SOUNDING))
     assert (request.num_frames, request.pipeline, calls["sound"].video) == (65, "audio_to_video", request.video)
     assert [calls[name].start for name in ("heard", "heard_2", "heard_3")] == [0.0, 38 / 25, 3.0]
-    assert [pin.part for pin in calls["refined_2"].sound_pins] == [(38, 52), (0, 52)], "that before it, then all of it"
+    assert [pin.part for pin in calls["refined_2"].audio_pins] == [(38, 52), (0, 52)], "that before it, then all of it"
     longer = calls_of(extend_request(request, prompt="a cube", num_frames=24, family=SOUNDING).plan(SOUNDING))
-    assert longer["draft_4"].sound_pins == (SoundPin(Ref("draft_3"), 0, (13, 27)),) and "heard_4" not in longer
+    assert longer["draft_4"].audio_pins == (AudioPin(Ref("draft_3"), 0, (13, 27)),) and "heard_4" not in longer
     assert isinstance(longer["sound"], DecodeAudio) and longer["sound"].heard == (0, 14, 15, 14)
 
 
-def test_a_family_without_sound_is_not_asked_for_any():
+def test_a_family_without_audio_is_not_asked_for_any():
     assert set(PIPELINES) - set(pipelines_of(SILENT)) == {"audio_to_video", "text_to_audio", *WITH_ONE}
     assert set(pipelines_of(FAMILY)) == set(PIPELINES) - WITH_ONE.keys()
     offered = {name: set(pipelines_of(family)) for name, family in WITH_ONE.items()}
@@ -111,7 +111,7 @@ def test_motion_is_estimated_from_a_plain_video_and_drawn_before_it_is_encoded()
     assert (calls["reference"].control, calls["draft"].guides[0].strength) == ("flow", 0.5)
 
 
-def test_without_a_lora_for_motion_the_edges_of_its_pictures_are_followed(tmp_path: Path):
+def test_without_a_lora_for_motion_the_edges_of_its_images_are_followed(tmp_path: Path):
     weights = shutil.copytree(FAMILY.weights, tmp_path / "weights", copy_function=os.symlink)
     (weights / "loras" / "flow.safetensors").unlink()
     calls = calls_of(plan_of(replace(FAMILY, weights=weights), **NEEDED["ic_lora"], control="flow"))
@@ -143,12 +143,12 @@ def test_a_control_of_no_strength_changes_nothing():
     assert "reference" not in calls and calls["draft"] == calls_of(plan_of(pipeline="distilled", image=IMAGE))["draft"]
 
 
-def test_pictures_of_a_control_give_a_video_its_shape():
+def test_images_of_a_control_give_a_video_its_shape():
     shown = {"reference_video": {"footage": Footage(footage(128, 64, num_frames=17))}, "reference_shows": "control"}
     assert parse_request({"prompt": "a ball", "control": "depth", **shown}, family=FAMILY).video == VideoShape(17, 64, 128, 16.0)
 
 
-def test_the_first_frame_is_compared_with_a_picture_that_should_stay_as_it_is():
+def test_the_first_frame_is_compared_with_an_image_that_should_stay_as_it_is():
     assert calls_of(plan_of(image=IMAGE))["video"].picture == Ref("first_frame")
     assert calls_of(plan_of(image=IMAGE, num_frames=81))["video"].picture == Ref("first_frame")
     assert calls_of(plan_of(**NEEDED["keyframe_interpolation"]))["video"].picture == Ref("keyframe_1")
@@ -179,13 +179,13 @@ def test_a_draft_that_should_have_a_score_gets_a_second_try():
 
 
 def test_a_keyframe_of_frame_zero_is_pinned_and_the_others_stand_beside_the_latents():
-    calls = calls_of(plan_of(keyframes=[{"picture": OTHER_PICTURE, "frame": 20, "strength": 0.5}], image=IMAGE))
+    calls = calls_of(plan_of(keyframes=[{"picture": OTHER_IMAGE, "frame": 20, "strength": 0.5}], image=IMAGE))
     for name, size in (("draft", 64), ("refined", 128)):
         assert [pin.frame for pin in calls[name].pins] == [0]
         assert [(g.frame, g.strength, g.video.height, g.video.num_frames) for g in calls[name].guides] == [(20, 0.5, size, 1)]
 
 
-def test_a_picture_at_several_frames_is_encoded_once_for_each_stage():
+def test_an_image_at_several_frames_is_encoded_once_for_each_stage():
     calls = calls_of(plan_of(keyframes=[{"picture": PICTURE, "frame": frame} for frame in (0, 8, 16)]))
     assert [name for name in calls if name.startswith("keyframe")] == ["keyframe_half_1", "keyframe_1"]
     assert [guide.latents for guide in calls["draft"].guides] == [Ref("keyframe_half_1")] * 2
@@ -299,7 +299,7 @@ class Slideshow(Sized, Prompted, frozen=True):
 def test_a_first_frame_is_encoded_at_both_sizes_and_pinned_in_both_stages():
     plan = plan_of(image=IMAGE)
     steps = {step.name: step for step in plan.steps}
-    half, full = (cast(EncodePicture, steps[name].call) for name in ("first_frame_half", "first_frame"))
+    half, full = (cast(EncodeImage, steps[name].call) for name in ("first_frame_half", "first_frame"))
     assert (half.height, full.height) == (64, 128)
     assert steps["draft"].inputs == ("prompt", "first_frame_half")
     assert steps["refined"].inputs == ("prompt", "doubled", "first_frame")

@@ -16,7 +16,7 @@ from aiprod_components.pipelines.request.derived import extend_request
 from aiprod_components.pipelines.request.storage import dump_request, load_request, needs_media
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import identify
-from aiprod_components.values import Picture, Sound
+from aiprod_components.values import InputAudio, Picture
 from tests.support.components.pipelines.planning import filmed, needed
 from tests.support.flow_weights import with_flow
 
@@ -74,7 +74,7 @@ FULL: dict[str, dict[str, Any]] = {
         "reference_shows": "scene",
         "keep_sound": False,
     },
-    "audio_to_video": {**GUIDED, **UPSCALED, "sound": {"sound": Sound(b"a sound", 3 + THIRD)}},
+    "audio_to_video": {**GUIDED, **UPSCALED, "sound": {"sound": InputAudio(b"a sound", 3 + THIRD)}},
     "text_to_audio": {name: value for name, value in GUIDED.items() if name in TEXT_TO_AUDIO.model_fields},
     "native": {
         **OWN,
@@ -209,13 +209,13 @@ WITHOUT_EFFECT = {
     "height": 0,
     "width": 0,
 }
-OF_SOUND = {"modality_guidance_scale": 1.0, "audio_guidance": {"scale": 1.0, "skip_scale": 0.0, "modality_scale": 1.0, "rescale": 0.0}}
+OF_AUDIO = {"modality_guidance_scale": 1.0, "audio_guidance": {"scale": 1.0, "skip_scale": 0.0, "modality_scale": 1.0, "rescale": 0.0}}
 
 
 @pytest.mark.parametrize("pipeline", ["text_to_audio", "native", "remote", "optical_flow"])
 def test_a_stored_job_loads_with_fields_that_its_pipeline_lacks(pipeline: str):
     request = parse_request({"pipeline": pipeline, **FULL[pipeline]}, family=family_of(pipeline))
     record, media = dump_request(request)
-    stored = WITHOUT_EFFECT | (OF_SOUND if pipeline == "text_to_audio" else {}) | record
+    stored = WITHOUT_EFFECT | (OF_AUDIO if pipeline == "text_to_audio" else {}) | record
     assert stored.keys() > record.keys()
     assert load_request(stored, media=media.__getitem__, family=family_of(pipeline)) == request

@@ -21,7 +21,7 @@ def test_memory_is_lent_again_only_after_its_last_view():
 
 
 def test_spare_memory_is_bounded(monkeypatch):
-    monkeypatch.setattr(frame_memory, "MOST_SPARE_BYTES", 3 * SIZE)
+    monkeypatch.setattr(frame_memory, "MAX_SPARE_BYTES", 3 * SIZE)
     tracemalloc.start()
     for more in range(1, 20):
         borrow(SIZE + more)

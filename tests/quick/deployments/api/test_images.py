@@ -33,7 +33,7 @@ def images(server):
         yield client.images
 
 
-def test_each_picture_is_a_still_with_the_next_seed(images):
+def test_each_image_is_a_still_with_the_next_seed(images):
     made = images.generate(prompt="a red ball", n=3, size="96x64", output_format="webp", user="me", extra_body={"seed": 7})
     assert [base64.b64decode(image.b64_json) for image in made.data] == [b"7 1 webp", b"8 1 webp", b"9 1 webp"]
     assert (made.size, made.output_format, [image.seed for image in made.data]) == ("96x64", "webp", [7, 8, 9])
@@ -97,7 +97,7 @@ def test_what_cannot_be_made_is_refused_by_name(images, fields, param):
     assert refused.value.param == param
 
 
-def test_a_picture_that_fails_fails_the_request(images):
+def test_an_image_that_fails_fails_the_request(images):
     with pytest.raises(openai.InternalServerError, match="the worker was lost"):
         images.generate(prompt="fail to draw", n=2)
 

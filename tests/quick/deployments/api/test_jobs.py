@@ -108,7 +108,7 @@ def test_a_stream_without_news_stays_open_until_its_video_is_deleted(api: Api, m
 
 
 def test_a_client_that_hangs_up_frees_its_stream(api: Api, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
-    monkeypatch.setattr("deployments.service.videos.MOST_STREAMS", 1)
+    monkeypatch.setattr("deployments.service.videos.MAX_STREAMS", 1)
     video, server, opened, end = made(api), Server(api), 0, time.monotonic() + 30
     server.start()
     while opened < 5 and time.monotonic() < end:

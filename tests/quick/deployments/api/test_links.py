@@ -188,7 +188,7 @@ def test_the_viewers_of_a_video_have_a_rate_of_their_own(make_api):
 
 
 def test_viewers_leave_the_tenant_its_streams(api, owner, monkeypatch):
-    monkeypatch.setattr(videos, "MOST_STREAMS", 1)
+    monkeypatch.setattr(videos, "MAX_STREAMS", 1)
     links = finished_links(api, owner)
     viewer = asyncio.run(api.service.links.verify(token_of(links["events"]), links["id"], "events"))
     with api.service.reserve_stream(viewer):
@@ -202,8 +202,8 @@ def test_a_wrong_lifetime_is_refused_by_name(owner):
     assert queued_links(owner, expires=60)["error"]["param"] == "expires"
 
 
-def test_a_pictures_url_needs_no_key(api, owner):
+def test_an_images_url_needs_no_key(api, owner):
     body = {"prompt": "a red ball", "response_format": "url"}
     with working(api):
-        (picture,) = owner.post("/v1/images/generations", json=body).json()["data"]
-    assert api.client().get(picture["url"]).status_code == 200
+        (image,) = owner.post("/v1/images/generations", json=body).json()["data"]
+    assert api.client().get(image["url"]).status_code == 200

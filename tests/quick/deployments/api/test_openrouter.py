@@ -80,9 +80,9 @@ def test_their_fields_mean_ours(theirs, ours):
 
 def test_references_go_to_the_field_of_their_type():
     clip = {"type": "video_url", "video_url": {"url": URL}}
-    sound = {"type": "audio_url", "audio_url": {"url": URL}}
-    body = translate(Body({"input_references": [PICTURE, clip, sound]}))
-    assert body.fields == {"reference_images": [PICTURE], "reference_video": clip, "sound": sound}
+    audio = {"type": "audio_url", "audio_url": {"url": URL}}
+    body = translate(Body({"input_references": [PICTURE, clip, audio]}))
+    assert body.fields == {"reference_images": [PICTURE], "reference_video": clip, "sound": audio}
     assert has_media(Body({"frame_images": [FIRST]}))
 
 

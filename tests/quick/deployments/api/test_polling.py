@@ -28,13 +28,13 @@ def test_a_get_that_waits_answers_when_the_job_has_ended(api):
 
 
 def test_a_get_that_has_waited_in_vain_answers_the_status_and_frees_its_place(api, monkeypatch):
-    monkeypatch.setattr(service, "MOST_STREAMS", 1)
+    monkeypatch.setattr(service, "MAX_STREAMS", 1)
     path = f"/v1/videos/{made(api)['id']}?wait=0.05"
     assert [api.client().get(path).json()["status"] for _ in range(2)] == ["queued"] * 2
 
 
 def test_an_ingress_that_all_tenants_together_have_filled_refuses_streams(api):
-    full = service.VideoService(api.args, api.reader, api.storage, service.Dispatchers(None, None, None), most_streams=2)
+    full = service.VideoService(api.args, api.reader, api.storage, service.Dispatchers(None, None, None), max_streams=2)
     first, second, third = (Caller(tenant, frozenset()) for tenant in "abc")
     with full.reserve_stream(first):
         with full.reserve_stream(second), pytest.raises(RateLimitedError, match="holds 2 streams"), full.reserve_stream(third):

@@ -79,7 +79,7 @@ def test_a_misspelling_is_any_word_that_one_slip_makes():
     letters = "abc"
     chance = random.Random(1)
     for _ in range(2000):
-        known, name = ("".join(chance.choices(letters, k=chance.randint(least, 5))) for least in (3, 0))
+        known, name = ("".join(chance.choices(letters, k=chance.randint(minimum, 5))) for minimum in (3, 0))
         cuts = [(known[:at], known[at:]) for at in range(len(known) + 1)]
         slips = {head + tail[1::-1] + tail[2:] for head, tail in cuts}
         slips |= {head + new + tail[gone:] for head, tail in cuts for new in ("", *letters) for gone in (0, 1)}

@@ -84,12 +84,12 @@ def ending(api: Api, monkeypatch: pytest.MonkeyPatch, end: Callable[[Job], Any])
 
 
 def test_who_finds_no_place_to_wait_in_leaves_no_video_behind(ask: Ask, api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(service, "MOST_STREAMS", 0)
+    monkeypatch.setattr(service, "MAX_STREAMS", 0)
     assert (ask(), stored(api)) == ((429, "rate_limited"), [])
 
 
 def test_a_place_is_free_again_however_the_answer_ended(ask: Ask, api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(service, "MOST_STREAMS", 1)
+    monkeypatch.setattr(service, "MAX_STREAMS", 1)
     monkeypatch.setattr(api.storage.jobs, "get_owned", away)
     assert [ask(), ask()] == [(503, "unavailable")] * 2
 
@@ -158,7 +158,7 @@ def store_hangs(*_: object) -> None:
 
 
 @pytest.mark.parametrize("get", [store_away, store_hangs])
-def test_a_picture_that_cannot_be_fetched_ends_no_stream(get: Callable[..., Any], api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_image_that_cannot_be_fetched_ends_no_stream(get: Callable[..., Any], api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service, "PREVIEW_SECONDS", 0.05)
     video_id = api.client().post("/v1/videos", json=SMALL).json()["id"]
     job = api.claim()
@@ -211,7 +211,7 @@ def test_a_disconnect_cancels_a_video_unless_a_key_finds_it_again(api, path, bod
 
 
 def test_a_call_over_grpc_that_is_repeated_with_its_key_gets_its_video(api, monkeypatch):
-    monkeypatch.setattr(service, "MOST_STREAMS", 1)
+    monkeypatch.setattr(service, "MAX_STREAMS", 1)
     with serving_grpc(api) as target, GrpcClient(target) as client:
         events = client.generate(BALL, idempotency_key="once")
         next(events)

@@ -46,7 +46,7 @@ def test_each_follower_learns_of_an_end_and_of_a_deletion(api, is_notified, monk
 
 @pytest.mark.parametrize("error", [DatabaseUnavailableError("away"), ValueError("a fault")], ids=repr)
 def test_nobody_waits_for_ever_for_jobs_that_cannot_be_read(api, error, monkeypatch):
-    monkeypatch.setattr(watcher, "PATIENCE_SECONDS", 0.03)
+    monkeypatch.setattr(watcher, "TIMEOUT_SECONDS", 0.03)
     video_id = made(api)["id"]
 
     def fail(*arguments):

@@ -26,8 +26,8 @@ def bid(ready, seconds, **more):
 
 def divided(*bids):
     shares = {number: each.ready for number, each in enumerate(bids)}
-    cards = sum(each.cards * each.ready for each in bids)
-    return list(divide(cards, dict(enumerate(bids)), shares, start=START).values())
+    gpus = sum(each.cards * each.ready for each in bids)
+    return list(divide(gpus, dict(enumerate(bids)), shares, start=START).values())
 
 
 DIVISIONS = {
@@ -45,7 +45,7 @@ DIVISIONS = {
 
 
 @pytest.mark.parametrize("case", DIVISIONS)
-def test_cards_move(case):
+def test_gpus_move(case):
     bids, expected = DIVISIONS[case]
     assert divided(*bids) == expected
 
@@ -64,11 +64,11 @@ BIDS = st.builds(
 @seed(1)
 @settings(max_examples=150, deadline=None, database=None)
 @given(st.lists(BIDS, min_size=1, max_size=5), st.integers(0, 12))
-def test_a_division_keeps_all_limits_and_leaves_no_usable_card(listed, spare):
+def test_a_division_keeps_all_limits_and_leaves_no_usable_gpu(listed, spare):
     bids = dict(enumerate(listed))
-    cards = sum(each.cards for each in listed) + spare
-    shares = divide(cards, bids, {name: each.ready for name, each in bids.items()}, start=START)
-    free = cards - sum(bids[name].cards * count for name, count in shares.items())
+    gpus = sum(each.cards for each in listed) + spare
+    shares = divide(gpus, bids, {name: each.ready for name, each in bids.items()}, start=START)
+    free = gpus - sum(bids[name].cards * count for name, count in shares.items())
     assert free >= 0
     for name, each in bids.items():
         assert each.least <= shares[name] <= each.most
@@ -89,8 +89,8 @@ class ControllerStandIn:
         self.broken = set()
         self.nodes = sum(targets.values())
         self.now = 0
-        cards = {"count": self.nodes, "deployments": {f"{name}.stages": 1 for name in targets}}
-        self.policies = {name: self.load_policy(cards=[cards]) for name in targets}
+        gpus = {"count": self.nodes, "deployments": {f"{name}.stages": 1 for name in targets}}
+        self.policies = {name: self.load_policy(cards=[gpus]) for name in targets}
 
     @staticmethod
     def load_policy(**kwargs):
@@ -136,7 +136,7 @@ def jobs(count, horizon=0.0):
     return (Group(count, {"stages": 40.0 * count}, horizon),)
 
 
-def test_the_cards_follow_the_traffic(serve):
+def test_the_gpus_follow_the_traffic(serve):
     serve.work["a"] = jobs(100)
     assert serve.run(START) == {"a": 7, "b": 1}
     assert serve.run(2 * START) == {"a": 8, "b": 0}
@@ -146,11 +146,11 @@ def test_the_cards_follow_the_traffic(serve):
     assert serve.run(15) == {"a": 2, "b": 6}
 
 
-def test_cards_stay_where_they_are_without_work(serve):
+def test_gpus_stay_where_they_are_without_work(serve):
     assert serve.run(20 * START) == {"a": 4, "b": 4}
 
 
-def test_a_batch_takes_only_idle_cards_and_gives_them_back(serve):
+def test_a_batch_takes_only_idle_gpus_and_gives_them_back(serve):
     serve.work = {"a": jobs(2000, horizon=80_000), "b": jobs(4)}
     assert serve.run(5 * START) == {"a": 4, "b": 4}
     serve.work["b"] = ()
@@ -159,7 +159,7 @@ def test_a_batch_takes_only_idle_cards_and_gives_them_back(serve):
     assert serve.run(START) == {"a": 1, "b": 7}
 
 
-def test_a_model_of_unknown_speed_keeps_its_cards_while_it_has_calls(serve):
+def test_a_model_of_unknown_speed_keeps_its_gpus_while_it_has_calls(serve):
     serve.work = {"a": jobs(100), "b": None}
     serve.calls["b"] = 30
     assert serve.run(5 * START) == {"a": 4, "b": 4}
@@ -169,7 +169,7 @@ def test_a_model_of_unknown_speed_keeps_its_cards_while_it_has_calls(serve):
     assert serve.run(15) == {"a": 7, "b": 1}
 
 
-def test_a_stage_that_fails_to_start_draws_no_cards(serve):
+def test_a_stage_that_fails_to_start_draws_no_gpus(serve):
     serve.broken = {"b"}
     serve.run(5)
     serve.work = {"a": jobs(10), "b": jobs(1000)}
@@ -184,7 +184,7 @@ def test_a_stage_that_never_starts_seldom_costs_the_others_a_replica(serve):
     assert sum(after < before for before, after in pairwise(counts)) == 2  # in three hours
 
 
-def test_a_needed_stage_whose_nodes_are_lost_gets_a_card_of_the_others(serve):
+def test_a_needed_stage_whose_nodes_are_lost_gets_a_gpu_of_the_others(serve):
     serve.work = {"a": jobs(100), "b": jobs(100)}
     serve.nodes = 4
     serve.ready["b"] = 0
@@ -207,7 +207,7 @@ def test_a_first_start_grows_only_when_every_deployment_has_a_replica(serve):
     assert sum(serve.run(15).values()) == 8
 
 
-def test_a_deployment_that_never_starts_does_not_keep_the_cards_empty(serve):
+def test_a_deployment_that_never_starts_does_not_keep_the_gpus_empty(serve):
     serve.targets, serve.ready, serve.broken = {"a": 1, "b": 1}, {"a": 0, "b": 0}, {"b"}
     serve.work["a"] = jobs(100)
     assert serve.run(11 * START)["a"] >= 7
@@ -242,7 +242,7 @@ def test_a_deployment_that_has_run_grows_while_it_has_no_replica(new_cluster):
     assert new_cluster.run(5)["b"] == 12
 
 
-def test_the_cards_of_an_application_that_has_not_posted_are_left_to_it(serve):
+def test_the_gpus_of_an_application_that_has_not_posted_are_left_to_it(serve):
     del serve.policies["b"]
     serve.work["a"] = jobs(100)
     assert serve.run(START)["a"] == 4
@@ -265,6 +265,6 @@ def test_a_model_keeps_its_last_replica_for_two_starts_after_its_last_job(serve)
     assert serve.run(30)["b"] == 0
 
 
-def test_an_empty_card_goes_to_the_deployment_that_would_finish_last():
+def test_an_empty_gpu_goes_to_the_deployment_that_would_finish_last():
     bids = {"a": bid(1, 10), "b": bid(1, 30), "c": bid(1, 20)}
     assert divide(4, bids, dict.fromkeys(bids, 1), start=START) == {"a": 1, "b": 2, "c": 1}

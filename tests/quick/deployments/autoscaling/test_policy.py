@@ -55,7 +55,7 @@ def test_jobs_past_a_narrow_stage_do_not_wait_for_those_before_it():
 def test_replicas_stay_within_their_limits():
     bounds = {"text_encoder": 1, "denoiser": 5, "refiner": 3, "vae_decoder": 2}
     needs = needs_of((jobs(300), jobs(200, at="refiner"), jobs(90, at="vae_decoder")), bounds, horizon=32)
-    assert all(needs[stage] <= most + 1e-9 for stage, most in bounds.items())
+    assert all(needs[stage] <= maximum + 1e-9 for stage, maximum in bounds.items())
     assert needs["refiner"] == pytest.approx(3)
     assert needs["vae_decoder"] == pytest.approx(2)
     assert wanted((), least=2) == dict.fromkeys(STAGES, 2)

@@ -67,7 +67,7 @@ def test_photos_are_uploaded_once_keep_their_shape_and_warnings_are_shown(world,
     uploads = []
     original = command.Client.upload_media
     monkeypatch.setattr(command.Client, "upload_media", upload)
-    monkeypatch.setattr(command, "MOST_MEDIA", 2)
+    monkeypatch.setattr(command, "MAX_MEDIA", 2)
     for name, size in {"tall": (90, 160), "wide": (160, 90), "square": (90, 90)}.items():
         (tmp_path / name).write_bytes(picture(*size))
     (tmp_path / "rows.csv").write_text("prompt,image\na ball,tall\na star,tall\na ball,wide\na ball,square\n")

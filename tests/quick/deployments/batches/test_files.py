@@ -10,7 +10,7 @@ import pytest
 
 from deployments.service import batches as batch_service
 from deployments.service.auth import WRITE
-from deployments.service.batches import MOST_UPLOADS
+from deployments.service.batches import MAX_UPLOADS
 from deployments.service.parsing import stored_media
 from tests.support.bodies import image_url, picture
 from tests.support.deployments.batches.fixtures import SMALL, line, until
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.filterwarnings("ignore:The Sora API:DeprecationWarning"
 
 
 @pytest.mark.parametrize("store", ["folder", pytest.param("bucket", marks=pytest.mark.slow)])
-def test_a_stored_picture_gives_the_same_request_as_a_sent_one(make_world, store, request):
+def test_a_stored_image_gives_the_same_request_as_a_sent_one(make_world, store, request):
     world = make_world(**({"artifacts": request.getfixturevalue("s3")} if store == "bucket" else {}))
     file = world.openai.files.create(file=("first.png", picture()), purpose="vision")
     assert (file.purpose, file.bytes, world.openai.files.content(file.id).read()) == ("vision", len(picture()), picture())
@@ -84,7 +84,7 @@ def test_a_client_that_leaves_stores_nothing_outside_its_limits(world):
 def test_a_tenant_has_only_so_many_uploads_at_a_time(world):
     caller = world.run(world.api.service.authenticate(None, scope=WRITE))
     with ExitStack() as uploads:
-        for _ in range(MOST_UPLOADS):
+        for _ in range(MAX_UPLOADS):
             uploads.enter_context(world.api.service.batches.reserve_upload(caller))
         with pytest.raises(openai.RateLimitError, match="are being uploaded"):
             world.send([line("a")])

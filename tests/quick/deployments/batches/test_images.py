@@ -12,17 +12,17 @@ from tests.support.deployments.batches.fixtures import line, on_both_databases
 IMAGES = "/v1/images/generations"
 
 
-def picture_line(custom_id, **fields):
+def image_line(custom_id, **fields):
     body = {"prompt": "a red ball", "size": "1024x1024", **fields}
     return json.dumps({"custom_id": custom_id, "method": "POST", "url": IMAGES, "body": body})
 
 
 @on_both_databases
-def test_the_output_file_has_the_pictures_while_it_has_room(world, monkeypatch):
-    monkeypatch.setattr(results, "MOST_INLINE_BYTES", 1)
+def test_the_output_file_has_the_images_while_it_has_room(world, monkeypatch):
+    monkeypatch.setattr(results, "MAX_INLINE_BYTES", 1)
     world.start_dispatcher()
-    bad = [picture_line("two", n=2), picture_line("link", response_format="url"), line("video")]
-    batch, made, failed = world.ended(world.send([picture_line("a"), picture_line("b"), *bad], endpoint=IMAGES))
+    bad = [image_line("two", n=2), image_line("link", response_format="url"), line("video")]
+    batch, made, failed = world.ended(world.send([image_line("a"), image_line("b"), *bad], endpoint=IMAGES))
     assert batch.endpoint == IMAGES
     assert [each["error"]["param"] for each in failed] == ["n", "response_format", "url"]
     first, second = (ImagesResponse.construct(**each["response"]["body"]) for each in made)
@@ -33,7 +33,7 @@ def test_the_output_file_has_the_pictures_while_it_has_room(world, monkeypatch):
     assert (job.size, job.num_frames) == ("256x256", 1)
 
 
-def test_a_picture_made_before_moderation_was_on_stays_out_of_the_file(world, monkeypatch):
+def test_an_image_made_before_moderation_was_on_stays_out_of_the_file(world, monkeypatch):
     close = results.close
 
     def close_with_moderation(batch, storage, _):
@@ -41,7 +41,7 @@ def test_a_picture_made_before_moderation_was_on_stays_out_of_the_file(world, mo
 
     monkeypatch.setattr(results, "close", close_with_moderation)
     world.start_dispatcher()
-    _, (made,), _ = world.ended(world.send([picture_line("a")], endpoint=IMAGES))
+    _, (made,), _ = world.ended(world.send([image_line("a")], endpoint=IMAGES))
     answer = ImagesResponse.construct(**made["response"]["body"])
     assert answer.data[0].b64_json is None
     assert answer.data[0].id in answer.warnings[-1]

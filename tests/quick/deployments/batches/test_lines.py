@@ -55,7 +55,7 @@ def test_a_damaged_line_is_read_or_refused(at, removed, put):
 
 def test_a_line_or_blank_lines_beyond_their_limits_are_refused(monkeypatch):
     monkeypatch.setattr(batch_input, "MAX_BYTES", 10)
-    monkeypatch.setattr(batch_input, "MOST_BLANK", 3)
+    monkeypatch.setattr(batch_input, "MAX_BLANK", 3)
     for content, message in {b"{}\n" + b" " * 11: "line 2 has more than 10 bytes", b"\n" * 4: "more than 3 blank lines"}.items():
         with pytest.raises(InvalidRequestError, match=message):
             copy_lines(io.BytesIO(content), io.BytesIO())
@@ -67,4 +67,4 @@ def test_a_file_that_is_not_what_its_mark_says_is_refused():
 
 
 def test_the_client_knows_the_servers_limits():
-    assert (client.MOST_LINES, client.MOST_BYTES) == (batch_input.MOST_LINES, batch_input.MOST_BYTES)
+    assert (client.MAX_LINES, client.MOST_BYTES) == (batch_input.MAX_LINES, batch_input.MOST_BYTES)

@@ -156,13 +156,13 @@ def test_a_named_prompt_column_goes_before_the_usual_one(read):
 
 
 @pytest.mark.parametrize("cell", ["a b.JPG", "https://example.com/a.png?size=2", ["a.png"], {"path": "a.webp"}])
-def test_a_column_of_pictures_is_not_left_out_unless_it_is_ignored(read, cell):
+def test_a_column_of_images_is_not_left_out_unless_it_is_ignored(read, cell):
     text = json.dumps({**BALL, "source": cell})
     assert "--image-column 'source'" in read("a.json", text)[0].error
     assert read("a.json", text, ignored=["source"])[0].body == BALL
 
 
-def test_a_named_column_of_pictures_gives_the_first_frames(read, tmp_path):
+def test_a_named_column_of_images_gives_the_first_frames(read, tmp_path):
     (tmp_path / "a.jpg").write_bytes(b"a photo")
     (row,) = read("a.csv", "prompt_en,image_name\na ball,a.jpg", image_column="image_name")
     assert row.body["input_reference"]["image_url"].source == tmp_path / "a.jpg"
@@ -262,9 +262,9 @@ def test_keywords_with_commas_are_no_names_of_columns(read, above):
     assert [row.body["prompt"] for row in read("a.txt", above + "\n".join(prompts))] == prompts
 
 
-def test_a_line_for_pictures_makes_pictures_and_another_route_nothing(read):
-    pictures = {"custom_id": "a", "url": "/v1/images/generations", "body": {**BALL, "n": 2, "quality": "high"}}
-    *rows, chat = read("a.jsonl", json.dumps([pictures, {"url": "/v1/responses", "body": BALL}]), seconds=5, seed=7)
+def test_a_line_for_images_makes_images_and_another_route_nothing(read):
+    images = {"custom_id": "a", "url": "/v1/images/generations", "body": {**BALL, "n": 2, "quality": "high"}}
+    *rows, chat = read("a.jsonl", json.dumps([images, {"url": "/v1/responses", "body": BALL}]), seconds=5, seed=7)
     still = {**BALL, "num_frames": 1, "output_format": "png", "acceleration": "none"}
     assert {row.id: row.body for row in rows} == {"a": {**still, "seed": 7}, "a-2": {**still, "seed": 8}}
     assert "/v1/responses" in chat.error

@@ -6,7 +6,7 @@ import yaml
 from aiprod_components.stage_table import STAGES
 from deployments.config.autoscaling import POLICY
 from deployments.config.defaults import with_defaults
-from deployments.config.policies import policy_faults
+from deployments.config.policies import policy_errors
 from deployments.config.serve_config import check_config
 from tests.support.graph import CONFIG, ROOT
 from tests.support.wording import mentions
@@ -107,6 +107,6 @@ def test_slots_need_not_cover_all_replicas_together(tmp_path):
 @pytest.mark.parametrize("path", POOLED, ids=lambda path: str(path.relative_to(ROOT)))
 def test_shipped_configs_fit_the_policy_and_give_stages_time_to_drain(path):
     config = yaml.safe_load(path.read_text())
-    assert list(policy_faults(family(config), at="it", stages=STAGES)) == []
+    assert list(policy_errors(family(config), at="it", stages=STAGES)) == []
     short = {each["name"] for each in stages(config) if with_defaults(each)["graceful_shutdown_timeout_s"] < 300}
     assert short <= set(FEEDING)

@@ -38,7 +38,7 @@ SHARING = POOLS | {"args": MINIATURE | {"shared_stages": ["text_encoder"]}}
 AT_ONCE = {"max_replicas": 3, "upscale_delay_s": 0, "downscale_delay_s": 0}
 
 
-def on_cards(*, count=4, named="miniature.denoiser", gpus=1, **scaling):
+def on_gpus(*, count=4, named="miniature.denoiser", gpus=1, **scaling):
     """Return a family and a shared pool that divide fixed cards."""
     cards = {"count": count, "deployments": {named: 1, "card.stages": 1}}
     policy = {"autoscaling_policy": POLICY["autoscaling_policy"] | {"policy_kwargs": {"cards": [cards]}}}
@@ -51,8 +51,8 @@ def on_cards(*, count=4, named="miniature.denoiser", gpus=1, **scaling):
     return [SHARING | policy | {"deployments": [denoiser]}, pool]
 
 
-def test_a_family_and_its_shared_pool_divide_fixed_cards(tmp_path):
-    assert [family.name for family in read(on_cards(), tmp_path)[1]] == ["miniature"]
+def test_a_family_and_its_shared_pool_divide_fixed_gpus(tmp_path):
+    assert [family.name for family in read(on_gpus(), tmp_path)[1]] == ["miniature"]
 
 
 @pytest.mark.parametrize(
@@ -89,13 +89,13 @@ def test_a_family_and_its_shared_pool_divide_fixed_cards(tmp_path):
         ([POOLS | {"args": MINIATURE | {"shared_stages": ["vae"]}}], "vae is no stage"),
         ([SHARING | {"deployments": [{"name": "text_encoder"}]}], "miniature.text_encoder ... shared_stages"),
         ([SHARING, process(families=[MINIATURE | {"cache": 0.1}], stages=["text_encoder"])], "but elsewhere"),
-        (on_cards(count=0), "cards.0.count"),
-        (on_cards(count=1), "cards.0.count is 1 ... 2 cards"),
-        (on_cards(count=3, initial_replicas=3), "cards.0.count is 3 ... initial_replicas"),
-        (on_cards(named="miniature.denoizer"), "miniature.denoizer ... miniature.denoiser"),
-        (on_cards(downscale_delay_s=60), "denoiser.autoscaling_config.downscale_delay_s is 60"),
-        (on_cards(gpus=2), "miniature.denoiser takes 2 GPUs"),
-        ([on_cards()[0], on_cards(count=5)[1]], "cards.0.deployments has card.stages"),
+        (on_gpus(count=0), "cards.0.count"),
+        (on_gpus(count=1), "cards.0.count is 1 ... 2 cards"),
+        (on_gpus(count=3, initial_replicas=3), "cards.0.count is 3 ... initial_replicas"),
+        (on_gpus(named="miniature.denoizer"), "miniature.denoizer ... miniature.denoiser"),
+        (on_gpus(downscale_delay_s=60), "denoiser.autoscaling_config.downscale_delay_s is 60"),
+        (on_gpus(gpus=2), "miniature.denoiser takes 2 GPUs"),
+        ([on_gpus()[0], on_gpus(count=5)[1]], "cards.0.deployments has card.stages"),
     ],
 )
 def test_a_mistake_is_named_with_its_place(applications, message, tmp_path):

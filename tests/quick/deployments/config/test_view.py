@@ -38,7 +38,7 @@ def test_replicas_are_counted_as_serve_counts_them(options, first, most):
     written = {"name": "denoiser", **options}
     deployment = Deployment.of(written)
     assert deployment.is_autoscaled == DeploymentSchema(**written).is_autoscaling_configured()
-    assert (deployment.first_replicas, deployment.most_replicas) == (first, most)
+    assert (deployment.first_replicas, deployment.max_replicas) == (first, most)
 
 
 def test_defaults_are_those_of_serve():

@@ -30,7 +30,7 @@ def _impatient(monkeypatch):
     monkeypatch.setattr(module, "RETRY_SECONDS", 0.1)
     for pause in ("POLL_SECONDS", "SURVEY_SECONDS", "MISSING_SECONDS"):
         monkeypatch.setattr(module, pause, 0.05)
-    for pause in ("WAIT_SECONDS", "REPLICA_SECONDS", "MOST_SECONDS"):
+    for pause in ("WAIT_SECONDS", "REPLICA_SECONDS", "MAX_SECONDS"):
         monkeypatch.setattr(retry_rules, pause, 0.1)
 
 

@@ -97,18 +97,18 @@ def test_a_job_is_not_charged_when_the_next_suspect_kills_the_replica_before_its
 def test_a_job_is_charged_also_when_the_replica_that_it_broke_refuses_its_other_step(tmp_path, monkeypatch):
     """The refused step comes first among the inputs of the next."""
     run = StageStandIn.run
-    pictures = []
+    images = []
 
-    def lose_at_a_picture(stage, call, progress):
+    def lose_at_an_image(stage, call, progress):
         if call.stage == "vae_encoder":
-            pictures.append(call)
+            images.append(call)
             raise torch.AcceleratorError("CUDA error: an illegal memory access was encountered")
         return run(stage, call, progress)
 
-    monkeypatch.setattr(StageStandIn, "run", lose_at_a_picture)
+    monkeypatch.setattr(StageStandIn, "run", lose_at_an_image)
     monkeypatch.setitem(VIDEO, "input_reference", image_url(picture()))
     (job,) = run_jobs(tmp_path, monkeypatch, [("bob", "a red ball")], None, shared=True)
-    assert (job.error["code"], len(pictures)) == ("worker_lost", 3)
+    assert (job.error["code"], len(images)) == ("worker_lost", 3)
 
 
 def test_one_lost_device_costs_each_job_one_attempt_at_most(tmp_path, monkeypatch):

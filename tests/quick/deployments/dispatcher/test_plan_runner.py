@@ -66,7 +66,7 @@ class Graph:
 
 
 def make_plan(**fields):
-    family = make_family("miniature").without_sound()
+    family = make_family("miniature").without_audio()
     return parse_request({"prompt": "a red ball", **fields}, family=family).plan(family)
 
 
@@ -137,7 +137,7 @@ def test_calls_that_carry_uploads_are_sent_up_to_a_number_of_bytes(monkeypatch, 
 
     under_way = []
     counts = []
-    monkeypatch.setattr("deployments.dispatcher.plan_runner.MOST_SENT_BYTES", files * len(picture()))
+    monkeypatch.setattr("deployments.dispatcher.plan_runner.MAX_SENT_BYTES", files * len(picture()))
     assert Graph().run(make_plan(image={"picture": Picture(picture())}), admit=admit) == "result of video"
     assert max(counts) == at_once
 

@@ -144,13 +144,13 @@ def test_a_receiver_that_is_gone_is_not_asked_again(database):
     "answer", ["500 Broken", *(f"302 Found\r\nlocation: {url}" for url in ("mailto:x@y", "https:foo", "https://xn--/"))]
 )
 def test_an_event_is_given_up_after_its_last_try(answer, database, monkeypatch):
-    monkeypatch.setattr(webhooks, "MOST_TRIES", 3)
+    monkeypatch.setattr(webhooks, "MAX_TRIES", 3)
     assert len(delivered(database, saying(status=answer), rounds=5).heads) == 3
     assert waiting(database) == {"evt_1": (3, True, f"answered {answer[:3]}")}
 
 
 def test_an_unexpected_error_counts_as_a_try_and_is_logged(database, monkeypatch, caplog):
-    monkeypatch.setattr(webhooks, "MOST_TRIES", 3)
+    monkeypatch.setattr(webhooks, "MAX_TRIES", 3)
 
     class Broken(Outgoing):
         async def post(self, *_, **__):
@@ -192,7 +192,7 @@ def test_a_slow_receiver_delays_no_other(database, monkeypatch):
 
 
 def test_deliveries_at_once_are_limited(database, monkeypatch):
-    monkeypatch.setattr(webhooks, "MOST_AT_ONCE", 3)
+    monkeypatch.setattr(webhooks, "MAX_CONCURRENT", 3)
     monkeypatch.setattr(webhooks, "TIMEOUT_SECONDS", 0.5)
 
     async def run():

@@ -101,7 +101,7 @@ def test_a_tenants_own_limit_may_be_higher_lower_or_zero(limited, limit, take):
 
 
 def test_the_number_of_files_is_limited_and_expired_ones_do_not_count(limited, monkeypatch):
-    monkeypatch.setattr(files, "MOST_FILES", 2)
+    monkeypatch.setattr(files, "MAX_FILES", 2)
     storage = limited()
     add_file(storage, "ada", kept_seconds=-1)
     assert len(fill(storage, "ada", upload_byte)) == 2

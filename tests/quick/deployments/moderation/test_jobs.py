@@ -83,7 +83,7 @@ def test_checks_are_steps_of_the_plan_and_change_neither_frames_nor_cost(tmp_pat
     ],
 )
 def test_a_refused_request_reaches_no_stage_and_its_verdict_is_stored(tmp_path, moderator, fields, subject):
-    moderator.on_text, moderator.on_picture = lambda text: verdict(text, flagged="fight" in text), lambda item: verdict(item, flagged=True)
+    moderator.on_text, moderator.on_image = lambda text: verdict(text, flagged="fight" in text), lambda item: verdict(item, flagged=True)
     with whole_server(tmp_path, moderation=moderator.settings()) as server:
         answer = server.http.post("/v1/videos/sync", json={**SHORT, **fields})
         (receipt,) = server.api.storage.jobs.get(answer.headers["x-aiprod-video-id"]).receipts
@@ -93,7 +93,7 @@ def test_a_refused_request_reaches_no_stage_and_its_verdict_is_stored(tmp_path, 
 
 
 def test_a_rate_limit_costs_a_finished_video_no_attempt(tmp_path, moderator):
-    moderator.on_picture = lambda item: verdict(item) if len(moderator.pictures) > 3 else (429, b"{}")
+    moderator.on_image = lambda item: verdict(item) if len(moderator.pictures) > 3 else (429, b"{}")
     moderator.headers = {"retry-after": "0.05"}
     with whole_server(tmp_path, moderation=moderator.settings()) as server:
         assert (server.make(SHORT)["status"], server.runs.count("video")) == ("completed", 1)
@@ -107,7 +107,7 @@ def test_the_operator_can_refuse_lower_scores_than_the_server_flags(tmp_path, mo
 @pytest.mark.parametrize("trouble", [pytest.param(name, marks=[] if "nonsense" in name else pytest.mark.slow) for name in TROUBLE])
 def test_no_frame_leaves_by_any_route_when_the_moderator(tmp_path, moderator, monkeypatch, trouble):
     answer, code = TROUBLE[trouble]
-    moderator.on_picture = lambda item: answer(moderator, item)
+    moderator.on_image = lambda item: answer(moderator, item)
     monkeypatch.setattr(ArtifactStore, "link", lambda store, key: f"http://127.0.0.1/{key}")  # as a bucket signs them
     settings = moderator.settings()
     settings["pictures"]["timeout_s"] = 0.05 if trouble == "is slow" else 30
@@ -135,7 +135,7 @@ def test_no_frame_leaves_by_any_route_when_the_moderator(tmp_path, moderator, mo
 
 @pytest.mark.slow
 def test_nothing_leaves_while_the_moderator_thinks(tmp_path, moderator):
-    moderator.on_picture = lambda item: moderator.closing.wait() and verdict(item)
+    moderator.on_image = lambda item: moderator.closing.wait() and verdict(item)
     with whole_server(tmp_path, moderation=moderator.settings()) as server:
         server.held.add("prompt")
         video_id = server.ask(SHORT)
@@ -157,7 +157,7 @@ def test_a_preview_is_shown_once_it_has_passed_and_until_its_video_is_refused(tm
         preview = next(event for event in events if isinstance(event, PreviewEvent))
         events.close()
         assert preview.image.startswith(b"RIFF") and moderator.pictures and "content preview" in open_routes(server, video_id)
-        moderator.on_picture = lambda item: verdict(item, flagged=True)
+        moderator.on_image = lambda item: verdict(item, flagged=True)
         server.held.clear()
         assert (server.ended(video_id)["error"]["code"], open_routes(server, video_id)) == ("moderation_blocked", set())
 
@@ -170,11 +170,11 @@ def test_videos_from_before_moderation_are_not_shown_and_their_cached_results_ar
     with whole_server(tmp_path, moderation=moderator.settings()) as server:
         assert open_routes(server, old) - {"edits"} == set()
         assert "before moderation was turned on" in server.http.get(f"/v1/videos/{old}/content").json()["detail"]
-        moderator.on_picture = lambda item: verdict(item, flagged=True)
+        moderator.on_image = lambda item: verdict(item, flagged=True)
         edited = server.ended(server.client.edit("a blue ball", old).id)
         assert edited["error"]["message"].startswith("moderation has refused an uploaded video")
         assert server.make(SHORT)["error"]["message"].startswith("moderation has refused the frame")
-        moderator.on_picture = verdict
+        moderator.on_image = verdict
         remixed = server.client.wait(server.client.remix(old, SHORT["prompt"]))
         assert [(line.step, line.cache_hit) for line in remixed.stages] == [
             ("check_request", False),
@@ -185,17 +185,17 @@ def test_videos_from_before_moderation_are_not_shown_and_their_cached_results_ar
 
 
 @pytest.mark.slow
-def test_a_still_is_checked_and_a_sound_needs_no_check_of_frames(tmp_path, moderator):
-    moderator.on_picture = lambda item: verdict(item, flagged=True)
+def test_a_still_is_checked_and_an_audio_needs_no_check_of_frames(tmp_path, moderator):
+    moderator.on_image = lambda item: verdict(item, flagged=True)
     with whole_server(tmp_path, moderation=moderator.settings()) as server:
         assert server.make({**SHORT, "num_frames": 1})["error"]["code"] == "moderation_blocked"
-        sound = server.http.post("/v1/videos/sync", json={"prompt": "a ball", "pipeline": "text_to_audio", "num_inference_steps": 2})
-    assert sound.headers["content-type"] == "audio/mp4"
+        audio = server.http.post("/v1/videos/sync", json={"prompt": "a ball", "pipeline": "text_to_audio", "num_inference_steps": 2})
+    assert audio.headers["content-type"] == "audio/mp4"
 
 
 def test_a_model_on_another_server_is_asked_only_after_the_check_and_only_once(tmp_path, moderator, monkeypatch):
     monkeypatch.setattr(engine, "POLL_SECONDS", 0.01)
-    moderator.on_text, moderator.on_picture = lambda text: verdict(text, flagged="fight" in text), lambda item: None
+    moderator.on_text, moderator.on_image = lambda text: verdict(text, flagged="fight" in text), lambda item: None
     omni, asked = VllmOmni(), {"num_frames": 9, "size": "64x64"}
     with running(omni) as other:
         families = [{"name": "h3", "url": f"{other.url}/v1", "engine": "vllm-omni"}]
@@ -204,7 +204,7 @@ def test_a_model_on_another_server_is_asked_only_after_the_check_and_only_once(t
             unchecked = server.make({**asked, "prompt": "a ball"})
             assert (unchecked["error"]["code"], len(omni.asked)) == ("moderation_unavailable", 1)
             assert open_routes(server, unchecked["id"]) == set()
-            moderator.on_picture = verdict
+            moderator.on_image = verdict
             assert server.make({**asked, "prompt": "a ball"})["status"] == "completed"
 
 
@@ -215,7 +215,7 @@ def test_drafts_their_finish_and_batches_are_checked_like_any_job(tmp_path, mode
         plan = server.http.post("/v1/plans", json={**SHORT, "draft": True}).json()
         draft = server.make({**SHORT, "draft": True})
         assert (plan["steps"][-1]["name"], plan["size"], draft["status"]) == ("check_video", draft["size"], "completed")
-        moderator.on_picture = lambda item: verdict(item, flagged=True)
+        moderator.on_image = lambda item: verdict(item, flagged=True)
         finished = server.ended(server.http.post(f"/v1/videos/{draft['id']}/finish").json()["id"])
         assert (finished["error"]["code"], open_routes(server, finished["id"])) == ("moderation_blocked", set())
 

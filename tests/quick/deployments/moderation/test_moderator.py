@@ -29,7 +29,7 @@ WAVERING = {"porn": 0.45, "hentai": 0.40, "sensual": 0.13, "anime": 0.01, "norma
 LIMITS = dict.fromkeys(("porn", "hentai", "sensual"), 0.5)
 
 
-def score_picture(model, limits):
+def score_image(model, limits):
     scorer = scorers.make_scorer(ScorerArgs(model=str(model), refuse=limits), "pictures")
     return asyncio.run(scorer.score(Image.new("RGB", (8, 8))))
 
@@ -84,8 +84,8 @@ def held(monkeypatch):
 
 def test_scores_are_added_up_only_where_labels_are_exclusive(tmp_path):
     scores = torch.tensor(list(WAVERING.values()))
-    exclusive = score_picture(save_classifier(tmp_path / "one", scores.log()), LIMITS)
-    several = score_picture(save_classifier(tmp_path / "any", scores.logit(), problem_type="multi_label_classification"), LIMITS)
+    exclusive = score_image(save_classifier(tmp_path / "one", scores.log()), LIMITS)
+    several = score_image(save_classifier(tmp_path / "any", scores.logit(), problem_type="multi_label_classification"), LIMITS)
     assert (exclusive.flagged, set(exclusive.categories), several.flagged) == (True, {"porn", "hentai"}, False)
     assert exclusive.category_scores == pytest.approx(several.category_scores, abs=1e-5)  # float32
 
@@ -98,20 +98,20 @@ def test_a_lenient_label_does_not_count_towards_a_strict_limit(porn, sensual, re
 @pytest.mark.parametrize("logit", [math.nan, -math.inf])
 def test_a_score_that_is_not_finite_passes_nothing(tmp_path, logit):
     with pytest.raises(ModeratorError):
-        score_picture(save_classifier(tmp_path, torch.tensor([logit, 0, 0, 0, 9])), LIMITS)
+        score_image(save_classifier(tmp_path, torch.tensor([logit, 0, 0, 0, 9])), LIMITS)
 
 
 def test_a_timm_model_names_the_package_that_it_needs(tmp_path, monkeypatch):
     (tmp_path / "config.json").write_text(json.dumps({"architecture": "vit_tiny_patch16_384", "pretrained_cfg": {}}))
     monkeypatch.setitem(sys.modules, "timm", None)
     with pytest.raises(UnsupportedOptionError, match=r"moderation\.pictures.*pip install timm"):
-        score_picture(tmp_path, LIMITS)
+        score_image(tmp_path, LIMITS)
 
 
 @pytest.mark.torchvision
 def test_a_timm_model_scores_where_timm_is_installed():
     folder = published("timm/resnet18.a1_in1k")
-    assert 0 < score_picture(folder, {"balloon": 0.5}).category_scores["balloon"] < 0.5
+    assert 0 < score_image(folder, {"balloon": 0.5}).category_scores["balloon"] < 0.5
 
 
 def test_checks_take_turns_by_class_and_tenant(tmp_path, held, monkeypatch):

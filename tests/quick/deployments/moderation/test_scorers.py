@@ -48,16 +48,16 @@ def test_a_server_is_asked_as_openais_client_asks(moderator, monkeypatch):
     for item in ("ein roter Ball ☃", PICTURE):
         score(item, url=moderator.url, model="omni-moderation-latest", key_variable="MODERATION_KEY")
     ours = list(moderator.requests)
-    picture = openai.types.ModerationImageURLInputParam(type="image_url", image_url={"url": ours[1][2]["input"][0]["image_url"]["url"]})
+    image = openai.types.ModerationImageURLInputParam(type="image_url", image_url={"url": ours[1][2]["input"][0]["image_url"]["url"]})
     with openai.OpenAI(base_url=moderator.url, api_key="sk-1") as client:
-        for given in ("ein roter Ball ☃", [picture]):
+        for given in ("ein roter Ball ☃", [image]):
             client.moderations.create(input=given, model="omni-moderation-latest")
     assert moderator.requests[2:] == ours
 
 
 @pytest.mark.parametrize("answer", NONSENSE)
 def test_nonsense_is_no_verdict_and_the_error_names_no_address(moderator, answer):
-    moderator.on_picture = NONSENSE[answer]
+    moderator.on_image = NONSENSE[answer]
     with pytest.raises(ModeratorError, match="nothing is shown unchecked") as raised:
         score(PICTURE, url=moderator.url, refuse={"violence": 0.5})
     assert "127.0.0.1" not in raised.value.message
@@ -105,7 +105,7 @@ def test_samples_are_the_first_frame_of_each_period_and_the_last():
     video = encode_chunks([pixels], frame_rate=16.0)
 
     def numbers(sampled):
-        return [round(picture.getpixel((0, 0))[1] / 6) for _, picture in sampled]
+        return [round(image.getpixel((0, 0))[1] / 6) for _, image in sampled]
 
     assert numbers(sample_made(video, "video/mp4", per_second=1.0)) == [0, 16, 32, 39]
     assert numbers(sample_made(video, "video/mp4", per_second=240.0)) == list(range(40))

@@ -105,7 +105,7 @@ def test_csv_keeps_any_user_in_one_cell_and_has_no_formula(site):
 def test_what_cannot_be_reported_is_refused_by_name(site, monkeypatch):
     site.failed("ada")
     site.failed("bob")
-    monkeypatch.setattr(usage, "MOST_ROWS", 1)
+    monkeypatch.setattr(usage, "MAX_ROWS", 1)
     for query, field in (
         ("since=2025-11-31", "since"),
         ("since=11/01/2025", "since"),

@@ -18,7 +18,7 @@ from aiprod_components.devices import detection
 from aiprod_components.errors import ConfigError
 from aiprod_components.local import best_device
 from deployments.local.cluster import start_ray
-from deployments.replica.gpu.choice import CARDS, KEEP_VISIBLE
+from deployments.replica.gpu.choice import GPUS, KEEP_VISIBLE
 from deployments.replica.gpu.device import INDUCTOR, TRITON, granted_device, keep_compiled_code
 from testbed.servers.forked_workers import forking
 from tests.support.graph import ENVIRONMENT
@@ -52,10 +52,10 @@ def _look(gpus: float, environment: dict[str, str], is_simulated: bool, bundle: 
     return seen
 
 
-def _look_in_replicas(cards, count, is_beside_ranks=False):
+def _look_in_replicas(gpus, count, is_beside_ranks=False):
     """Return the cards that so many replicas of one deployment see. All would fit on one."""
     group = placement_group([{"GPU": 1}] * 2, strategy="STRICT_PACK") if is_beside_ranks else None
-    variables = {CARDS: cards, KEEP_VISIBLE: "1"}
+    variables = {GPUS: gpus, KEEP_VISIBLE: "1"}
     actor = {"num_cpus": 0, "num_gpus": 0 if is_beside_ranks else 0.1, "runtime_env": {"env_vars": variables}}
     deployment = serve.deployment(Replica).options(num_replicas=count, ray_actor_options=actor)
     serve.start(proxy_location="Disabled")
@@ -100,10 +100,10 @@ class TestOnACluster:
         assert seen["device"] == "pretend" and seen["CUDA_VISIBLE_DEVICES"] in ("4", "6")
         assert seen["PYTORCH_ALLOC_CONF"] == "expandable_segments:True"
 
-    def test_replicas_spread_over_the_cards_that_their_deployment_names(self, ask):
+    def test_replicas_spread_over_the_gpus_that_their_deployment_names(self, ask):
         assert ask("look_in_replicas", "0,1", 2) == ["4", "6"]
 
-    def test_a_stage_takes_its_named_card_although_ranks_have_all_gpus(self, ask):
+    def test_a_stage_takes_its_named_gpu_although_ranks_have_all_gpus(self, ask):
         assert ask("look_in_replicas", "1", 1, True) == ["6"]
 
     def test_a_rank_has_the_gpu_of_its_bundle(self, ask: Ask) -> None:
@@ -142,13 +142,13 @@ def test_a_gpu_that_cannot_be_used_names_what_is_needed(
     monkeypatch.setattr(torch.accelerator, "current_accelerator", lambda: torch.device("cuda"))
     monkeypatch.setattr(torch.version, "cuda", "13.0")
     monkeypatch.setattr(torch, "ones", fail)
-    card = {
+    gpu = {
         "is_initialized": is_open,
         "get_device_capability": (7, 0),
         "get_arch_list": ["sm_75", "sm_90"],
         "get_device_name": "Tesla V100",
     }
-    for name, answer in card.items():
+    for name, answer in gpu.items():
         monkeypatch.setattr(torch.cuda, name, lambda answer=answer: answer)
     with pytest.raises(ConfigError, match=rf"\(CUDA error: it does not work\); .*{advice}"):
         detection.usable_gpu()

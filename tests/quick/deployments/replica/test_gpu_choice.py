@@ -6,21 +6,21 @@ import pytest
 
 from aiprod_components.errors import ConfigError
 from deployments.replica.gpu import device
-from deployments.replica.gpu.choice import CARDS, KEEP_VISIBLE, ROOM, lock_card, named_cards, read_room
+from deployments.replica.gpu.choice import GPUS, KEEP_VISIBLE, ROOM, lock_gpu, named_gpus, read_room
 
 
-def test_a_new_replica_takes_the_card_of_one_that_has_ended(tmp_path):
-    cards = ["0", "2", "5"]
-    locks = dict(lock_card(cards, tmp_path, patience=0) for _ in cards)
-    assert list(locks) == cards
-    with pytest.raises(ConfigError, match=CARDS):
-        lock_card(cards, tmp_path, patience=0)
+def test_a_new_replica_takes_the_gpu_of_one_that_has_ended(tmp_path):
+    gpus = ["0", "2", "5"]
+    locks = dict(lock_gpu(gpus, tmp_path, patience=0) for _ in gpus)
+    assert list(locks) == gpus
+    with pytest.raises(ConfigError, match=GPUS):
+        lock_gpu(gpus, tmp_path, patience=0)
     locks["2"].release()
-    assert lock_card(cards, tmp_path, patience=0)[0] == "2"
+    assert lock_gpu(gpus, tmp_path, patience=0)[0] == "2"
 
 
 @pytest.mark.parametrize(("granted", "is_shared"), [({"GPU": 1.0}, False), ({"GPU": 0.5}, True), ({"CPU": 0.02}, True)])
-def test_a_replica_shares_its_card_unless_ray_has_granted_all_of_it(granted, is_shared, monkeypatch):
+def test_a_replica_shares_its_gpu_unless_ray_has_granted_all_of_it(granted, is_shared, monkeypatch):
     actor = SimpleNamespace(get_actor_id=lambda: "replica", get_assigned_resources=lambda: granted)
     ray_stand_in = SimpleNamespace(is_initialized=lambda: True, get_runtime_context=lambda: actor)
     monkeypatch.setattr(device, "ray", ray_stand_in)
@@ -33,16 +33,16 @@ def visible(monkeypatch):
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "4,GPU-ab12,7")
 
 
-def test_cards_are_counted_among_those_that_the_operator_has_left_visible(visible, monkeypatch):
-    monkeypatch.setenv(CARDS, "1,2")
-    assert named_cards() == ["GPU-ab12", "7"]
+def test_gpus_are_counted_among_those_that_the_operator_has_left_visible(visible, monkeypatch):
+    monkeypatch.setenv(GPUS, "1,2")
+    assert named_gpus() == ["GPU-ab12", "7"]
 
 
 @pytest.mark.parametrize("text", ["3", "-1", "0;1"])
-def test_a_card_that_is_not_there_is_refused(text, visible, monkeypatch):
-    monkeypatch.setenv(CARDS, text)
-    with pytest.raises(ConfigError, match=CARDS):
-        named_cards()
+def test_a_gpu_that_is_not_there_is_refused(text, visible, monkeypatch):
+    monkeypatch.setenv(GPUS, text)
+    with pytest.raises(ConfigError, match=GPUS):
+        named_gpus()
 
 
 @pytest.mark.parametrize("text", ["much", "-1", "nan"])

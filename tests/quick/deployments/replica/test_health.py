@@ -18,7 +18,7 @@ from tests.support.deployments.replica.counting import Counter
 from tests.support.stage_classes import stand_in
 
 ENDLESS = 10**6  # steps
-PATIENCE = 60
+TIMEOUT = 60
 
 
 @dataclass(frozen=True)
@@ -60,12 +60,12 @@ def replica(stage, monkeypatch):
 
 
 def run(test):
-    asyncio.run(asyncio.wait_for(test, PATIENCE))
+    asyncio.run(asyncio.wait_for(test, TIMEOUT))
 
 
 async def begin(replica, stage, call):
     task = asyncio.create_task(replica.run(Order("count", call)))
-    await asyncio.to_thread(stage.has_begun.wait, PATIENCE)
+    await asyncio.to_thread(stage.has_begun.wait, TIMEOUT)
     return task
 
 
@@ -84,7 +84,7 @@ def test_a_config_takes_effect_within_a_long_call_and_holds_up_no_other(replica,
 
 def test_a_lower_limit_ends_a_hang_without_any_health_check(replica, stage):
     released = threading.Event()
-    stage.fails = lambda states: released.wait(PATIENCE) and None
+    stage.fails = lambda states: released.wait(TIMEOUT) and None
 
     async def lower():
         hung = await begin(replica, stage, Count("hung", 1))
@@ -98,7 +98,7 @@ def test_a_lower_limit_ends_a_hang_without_any_health_check(replica, stage):
 
 def test_a_lost_device_costs_only_the_call_that_met_it(replica, stage):
     all_wait = threading.Event()
-    stage.fails = lambda states: all_wait.wait(PATIENCE) and torch.AcceleratorError("CUDA error: unspecified launch failure\nhints")
+    stage.fails = lambda states: all_wait.wait(TIMEOUT) and torch.AcceleratorError("CUDA error: unspecified launch failure\nhints")
 
     async def lose():
         call = Count("first", 5)

@@ -28,7 +28,7 @@ from tests.support.stage_classes import stand_in
 
 PHASES = ("prepare", "compute", "finish")
 PIECE = 100  # bytes
-PATIENCE = 60
+TIMEOUT = 60
 
 
 @dataclass(frozen=True)
@@ -117,8 +117,8 @@ def run(stage):
     """Run a coroutine. After too long, let the stage go on, so that the test fails and does not hang."""
 
     async def limited(work):
-        asyncio.get_running_loop().call_later(PATIENCE, stage.ended.set)
-        await asyncio.wait_for(work, PATIENCE)
+        asyncio.get_running_loop().call_later(TIMEOUT, stage.ended.set)
+        await asyncio.wait_for(work, TIMEOUT)
 
     return lambda work: asyncio.run(limited(work))
 
@@ -220,10 +220,10 @@ def test_a_hang_in_any_phase_ends_the_replica_and_counts_against_its_call(phase,
 
 def test_the_device_shows_life_while_it_waits_for_the_host():
     finishers = Finishers()
-    finishers.most_bytes = PIECE
+    finishers.max_bytes = PIECE
     alive = threading.Event()
-    made = Unfinished(map(piece, range(3)), lambda pieces: alive.wait(PATIENCE) and join(pieces), 3 * PIECE)
-    assert finishers.hand_over(made, beat=alive.set).result(PATIENCE) == "012"
+    made = Unfinished(map(piece, range(3)), lambda pieces: alive.wait(TIMEOUT) and join(pieces), 3 * PIECE)
+    assert finishers.hand_over(made, beat=alive.set).result(TIMEOUT) == "012"
 
 
 def test_a_call_that_is_repeated_after_running_out_of_memory_has_each_piece_once():
@@ -232,11 +232,11 @@ def test_a_call_that_is_repeated_after_running_out_of_memory_has_each_piece_once
         raise torch.OutOfMemoryError
 
     finishers = Finishers()
-    finishers.most_bytes = PIECE
+    finishers.max_bytes = PIECE
     finished = []
     with pytest.raises(torch.OutOfMemoryError):
         finishers.hand_over(Unfinished(too_large(), lambda pieces: finished.append(join(pieces)), PIECE))
-    assert finishers.hand_over(Unfinished(map(piece, range(3)), join, PIECE)).result(PATIENCE) == "012"
+    assert finishers.hand_over(Unfinished(map(piece, range(3)), join, PIECE)).result(TIMEOUT) == "012"
     assert not finished
 
 
@@ -270,7 +270,7 @@ def test_host_threads_give_way_to_the_thread_that_feeds_a_gpu(is_cpu, added):
     own = os.nice(0)
     beside = host.Host(is_cpu=is_cpu)
     for threads in (beside.threads, beside.finishers.threads):
-        assert threads.submit(lambda: os.nice(0)).result(PATIENCE) == min(own + added, 19)
+        assert threads.submit(lambda: os.nice(0)).result(TIMEOUT) == min(own + added, 19)
     assert os.nice(0) == own
 
 
@@ -278,7 +278,7 @@ def test_host_threads_take_one_core_and_leave_other_threads_theirs():
     before = torch.get_num_threads()
     torch.set_num_threads(3)
     try:
-        assert plain_threads("host", 1).submit(torch.get_num_threads).result(PATIENCE) == 1
-        assert StageThread("new").submit(torch.get_num_threads).result(PATIENCE) == 3
+        assert plain_threads("host", 1).submit(torch.get_num_threads).result(TIMEOUT) == 1
+        assert StageThread("new").submit(torch.get_num_threads).result(TIMEOUT) == 3
     finally:
         torch.set_num_threads(before)

@@ -18,7 +18,7 @@ from PIL import Image
 
 from aiprod_components.errors import ConfigError
 from aiprod_components.media.decode import decode_video
-from aiprod_components.media.output.encode import encode_chunks, encode_mp4, encode_sound, encode_still
+from aiprod_components.media.output.encode import encode_audio, encode_chunks, encode_mp4, encode_still
 from aiprod_components.media.output.encoders import Encoder
 from aiprod_components.media.output.options import Encoding
 from aiprod_components.tensors import Frames, Waveform
@@ -90,8 +90,8 @@ FILES = {
     "image/png": encode_still(frames()[0, 0], format="png"),
     "image/webp": encode_still(frames()[0, 0], format="webp"),
     "image/jpeg": encode_still(frames()[0, 0], format="jpeg"),
-    "audio/mp4": encode_sound(HUM, container="m4a"),
-    "audio/wav": encode_sound(HUM, container="wav"),
+    "audio/mp4": encode_audio(HUM, container="m4a"),
+    "audio/wav": encode_audio(HUM, container="wav"),
 }
 
 
@@ -146,7 +146,7 @@ def test_a_signed_still_shows_the_same_pixels(signer, media_type):
 
 
 @pytest.mark.parametrize("media_type", ["audio/mp4", "audio/wav"])
-def test_a_signed_sound_has_the_same_samples(signer, media_type):
+def test_a_signed_audio_has_the_same_samples(signer, media_type):
     shown, before = (samples_of(data) for data in (signed(signer, media_type), FILES[media_type]))
     assert len(before) >= 12_000 and torch.equal(shown, before)
 

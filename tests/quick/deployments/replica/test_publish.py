@@ -3,9 +3,9 @@
 import pytest
 import torch
 
-from aiprod_components.media.output.encode import encode_mp4, encode_sound
+from aiprod_components.media.output.encode import encode_audio, encode_mp4
 from aiprod_components.tensors import Frames, Waveform
-from aiprod_components.values import SOUND_TYPES, Video, VideoShape
+from aiprod_components.values import AUDIO_TYPES, Video, VideoShape
 from deployments.messages.orders import Publish
 from deployments.replica.publish import publish
 from deployments.storage.artifacts import ArtifactStore
@@ -25,10 +25,10 @@ def test_a_video_is_published_with_a_thumbnail_and_a_sprite_sheet(tmp_path):
     assert sorted(store.keys_under(TO.prefix)) == [f"{TO.prefix}/{name}" for name in ("spritesheet", "thumbnail", "video")]
 
 
-@pytest.mark.parametrize("container", SOUND_TYPES)
-def test_a_sound_is_published_alone(container, tmp_path):
+@pytest.mark.parametrize("container", AUDIO_TYPES)
+def test_an_audio_is_published_alone(container, tmp_path):
     store = ArtifactStore(f"file://{tmp_path}")
-    data = encode_sound(Waveform(torch.zeros(1, 2, 4800), 48_000), container=container)
-    published = publish(Video(data, VideoShape(2, 0, 0, 20.0), "digest", SOUND_TYPES[container]), store=store, to=TO)
-    assert published.files == {"video": (SOUND_TYPES[container], len(data))}
+    data = encode_audio(Waveform(torch.zeros(1, 2, 4800), 48_000), container=container)
+    published = publish(Video(data, VideoShape(2, 0, 0, 20.0), "digest", AUDIO_TYPES[container]), store=store, to=TO)
+    assert published.files == {"video": (AUDIO_TYPES[container], len(data))}
     assert store.keys_under(TO.prefix) == [f"{TO.prefix}/video"] and store.get(f"{TO.prefix}/video") == data

@@ -9,14 +9,14 @@ import torch
 from aiprod_components.devices.out_of_memory import is_out_of_memory
 from aiprod_components.errors import CancelledError, CheckpointError
 from deployments.replica.execution.stage_thread import StageThread
-from deployments.replica.gpu.residency import Card
+from deployments.replica.gpu.residency import GPU
 from deployments.replica.gpu.weight_groups import find_weights
 from deployments.replica.progress import CallProgress
 from deployments.scheduling import policy
 from tests.support.deployments.replica.counting import Counter, Counting, Whole, answered, turn_of
 
 
-class OneAtATime(Card):
+class OneAtATime(GPU):
     is_shared = True
 
     def __init__(self, first):
@@ -84,7 +84,7 @@ def test_a_long_draft_lets_in_other_stages_of_its_model_but_no_other_model(place
         began.set()
         if states[0].done == 2:
             arrived.wait(10)
-            monkeypatch.setattr(policy, "PATIENCE_SECONDS", 0.0)
+            monkeypatch.setattr(policy, "TIMEOUT_SECONDS", 0.0)
 
     arrived = threading.Event()
     draft = thread.answer(turn_of(Counter(step), Counting("a", 6), place="a.denoiser"))

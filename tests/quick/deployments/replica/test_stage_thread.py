@@ -20,7 +20,7 @@ from deployments.replica import sampler_checkpoints
 from deployments.replica.execution import batch_sizes
 from deployments.replica.execution.stage_thread import StageThread
 from deployments.replica.execution.task import Turn
-from deployments.replica.gpu.residency import Card
+from deployments.replica.gpu.residency import GPU
 from deployments.replica.progress import CallProgress
 from deployments.replica.result_cache import StepCache
 from deployments.replica.sampler_checkpoints import KeptState
@@ -28,13 +28,13 @@ from tests.support.components.stages.calls import some_call
 from tests.support.deployments.replica.counting import STEP, Counter, Counting, Whole, answered, turn_of
 
 
-def counting_steps(stage, card):
+def counting_steps(stage, gpu):
     """Return the card with a clock on which each of the stage's steps takes a second."""
-    card.clock = lambda: len(stage.steps)
-    return card
+    gpu.clock = lambda: len(stage.steps)
+    return gpu
 
 
-def pretend_card(monkeypatch, *, free, peak, release=lambda: None):
+def pretend_gpu(monkeypatch, *, free, peak, release=lambda: None):
     """Stand in for a card with weights of 1000 bytes. `peak` returns what the last step took beside them."""
     functions = {
         "synchronize": lambda: None,
@@ -80,7 +80,7 @@ def test_equal_calls_are_answered_one_after_the_other():
 
 def test_calls_of_one_kind_take_steps_together_where_that_pays():
     stage = Counter()
-    thread = StageThread("counter", counting_steps(stage, Card(torch.device("cpu"))))
+    thread = StageThread("counter", counting_steps(stage, GPU(torch.device("cpu"))))
     thread.sizes.most = 4
     turns = [turn_of(stage, Counting(name, 20)) for name in "abcd"]
     large = turn_of(stage, Counting("l", 20, "large"))
@@ -127,9 +127,9 @@ def test_one_slow_step_does_not_turn_batches_off():
 @pytest.mark.parametrize(("free", "rows", "together"), [(50, 1, 1), (450, 1, 4), (450, 2, 2)])
 def test_a_batch_admits_as_many_requests_as_the_free_memory_holds(free, rows, together, monkeypatch):
     stage = Counter()
-    thread = StageThread("counter", counting_steps(stage, Card(torch.device("cuda"), has_neighbours=True)))
+    thread = StageThread("counter", counting_steps(stage, GPU(torch.device("cuda"), has_neighbours=True)))
     released = []
-    pretend_card(monkeypatch, free=free, peak=lambda: 100 * rows * len(stage.steps[-1]), release=lambda: released.append(len(stage.steps)))
+    pretend_gpu(monkeypatch, free=free, peak=lambda: 100 * rows * len(stage.steps[-1]), release=lambda: released.append(len(stage.steps)))
     thread.sizes.most = 8
     answered(thread, turn_of(stage, Counting("a", 1, rows=rows)))
     answers = answered(thread, *(turn_of(stage, Counting(name, 2, rows=rows)) for name in "abcdefgh"))
@@ -158,8 +158,8 @@ FAST = replace(EXACT, sampling=replace(EXACT.sampling, skips=Skips(SKIPPED)))
 
 def test_skipped_steps_do_not_make_other_videos_seem_short_or_small(monkeypatch):
     stage = Skipping()
-    thread = StageThread("counter", counting_steps(stage, Card(torch.device("cuda"), has_neighbours=True)))
-    pretend_card(monkeypatch, free=250, peak=lambda: 100 * len(stage.steps[-1]))
+    thread = StageThread("counter", counting_steps(stage, GPU(torch.device("cuda"), has_neighbours=True)))
+    pretend_gpu(monkeypatch, free=250, peak=lambda: 100 * len(stage.steps[-1]))
     answered(thread, turn_of(stage, FAST))
     thread.sizes.most = 8
     exact = [turn_of(stage, EXACT) for _ in range(4)]
@@ -200,7 +200,7 @@ def test_a_batch_without_memory_is_halved_and_a_faulty_call_fails_alone():
         return ValueError("x") if any(state.name == "x" and state.done == 3 for state in states) else None
 
     stage = Counter(fails)
-    thread = StageThread("counter", counting_steps(stage, Card(torch.device("cpu"))))
+    thread = StageThread("counter", counting_steps(stage, GPU(torch.device("cpu"))))
     thread.sizes.most = 8
     *others, faulty = answered(thread, *(turn_of(stage, Counting(name, 12)) for name in "abcx"))
     assert others == ["a took 12", "b took 12", "c took 12"] and isinstance(faulty, ValueError)

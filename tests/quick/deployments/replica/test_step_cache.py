@@ -54,7 +54,7 @@ def test_files_do_not_pile_up_before_a_slow_store(tmp_path, monkeypatch):
     cache = StepCache()
     answering = threading.Event()
     written = []
-    monkeypatch.setattr(result_cache, "MOST_UNWRITTEN_BYTES", 1)
+    monkeypatch.setattr(result_cache, "MAX_UNWRITTEN_BYTES", 1)
     monkeypatch.setattr(ArtifactStore, "put", lambda self, key, data, **_: answering.wait(60) and written.append((key, data)))
     results = [cache.keep(Sealed.of("a prompt", receipts=()), job) for _ in range(2)]
     cache.put_later(job.artifacts, "preview", bytes)

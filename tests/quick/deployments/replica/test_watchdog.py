@@ -11,7 +11,7 @@ from aiprod_components.stages import activity
 from deployments.failures import Failure, failure_of
 from deployments.replica.execution import watchdog
 from deployments.replica.execution.stage_thread import StageThread
-from deployments.replica.gpu.residency import Card
+from deployments.replica.gpu.residency import GPU
 from deployments.replica.health import State
 from tests.support.deployments.replica.counting import Counter, Counting, answered, turn_of
 
@@ -46,7 +46,7 @@ def test_only_real_signs_of_advance_lengthen_the_wait(device, signs, hung_at, cl
     stats = {"allocation.all.allocated": 1}
     monkeypatch.setattr(torch.cuda, "memory_stats", lambda device: stats)
     monkeypatch.setattr(torch.compiler, "is_compiling", lambda: signs == "compiling")
-    watching = watchdog.Watchdog(Card(torch.device(device)))
+    watching = watchdog.Watchdog(GPU(torch.device(device)))
     watching.beat(is_loading=signs == "loading")
     if signs == "idle":
         watching.rest()
@@ -91,7 +91,7 @@ def test_a_hung_thread_answers_all_calls_and_only_the_computing_one_loses_an_att
     assert thread.health.state is State.SERVING
     clock.monotonic = lambda: time.monotonic() + 800
     thread.look_for_hang()
-    assert "hung_seconds (600)" in thread.health.find_fault()
+    assert "hung_seconds (600)" in thread.health.find_error()
     others.append(thread.answer(turn_of(stage, Counting("c", 5))))
     assert failure_of(hung.exception(0)) is Failure.LOSS
     assert {failure_of(each.exception(0)) for each in others} == {Failure.OUTAGE}

@@ -58,7 +58,7 @@ def test_later_jobs_warn_too_of_what_the_first_has_made_anew(jobs, kind):
     assert [len(warnings(jobs, each)) for each in made] == [1, 1, 1]
 
 
-def test_the_first_stage_counts_as_seen_where_it_has_made_the_sound():
+def test_the_first_stage_counts_as_seen_where_it_has_made_the_audio():
     family = make_family("miniature")
     request = parse_request({"prompt": "a ball", "num_frames": 21, "extends": (13,)}, family=family)
     assert source_chunks(request.plan(family), request, family) == ("refined", "draft")

@@ -14,7 +14,7 @@ from obstore.exceptions import GenericError
 
 from aiprod_components.errors import ConfigError, MissingArtifactError, StorageFullError, StoreRefusedError, StoreUnavailableError
 from deployments.storage.artifacts import CHUNK_BYTES, ArtifactStore
-from deployments.storage.buckets import Patience
+from deployments.storage.buckets import Timeouts
 from tests.support.deployments.logged import server_messages
 from tests.support.s3 import BUCKET
 
@@ -131,7 +131,7 @@ def test_a_bucket_that_takes_connections_and_never_answers_is_away(monkeypatch):
         access = {"ACCESS_KEY_ID": "test", "SECRET_ACCESS_KEY": "test", "REGION": "us-east-1", "ALLOW_HTTP": "true"}
         for name, value in (access | {"ENDPOINT_URL": f"http://127.0.0.1:{silent.getsockname()[1]}"}).items():
             monkeypatch.setenv(f"AWS_{name}", value)
-        store = ArtifactStore("s3://bucket/prefix", patience=Patience(silent_seconds=1, retry_seconds=0))
+        store = ArtifactStore("s3://bucket/prefix", patience=Timeouts(silent_seconds=1, retry_seconds=0))
         with pytest.raises(StoreUnavailableError):
             store.stat("videos/a/1/video")
 
@@ -175,7 +175,7 @@ def answering(status, code, monkeypatch, *, before=lambda method: None):
     for name, value in (access | {"AWS_ENDPOINT_URL": f"http://127.0.0.1:{server.server_port}"}).items():
         monkeypatch.setenv(name, value)
     try:
-        yield ArtifactStore("s3://bucket/prefix", patience=Patience(silent_seconds=30, retry_seconds=0))
+        yield ArtifactStore("s3://bucket/prefix", patience=Timeouts(silent_seconds=30, retry_seconds=0))
     finally:
         server.shutdown()
         server.server_close()

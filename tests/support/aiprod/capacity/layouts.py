@@ -2,7 +2,7 @@
 
 from collections import defaultdict
 
-from aiprod.capacity.gpus import CARDS, find_card
+from aiprod.capacity.gpus import GPUS, find_gpu
 from aiprod.capacity.layouts.costs import CallCost, Costs, ModelCost, RequestCost, StageCost, Variant, Way
 from aiprod.capacity.layouts.variants import estimate_costs
 from aiprod.capacity.pools import LABEL
@@ -16,7 +16,7 @@ def costs_by_hand(**stages):
     """Return a model whose stages have these (gigabytes, seconds on an H100[, CPU seconds])."""
 
     def cost(stage, gigabytes, seconds, host=0.0):
-        times = {card.name: seconds * find_card("H100").tflops / card.tflops for card in CARDS}
+        times = {gpu.name: seconds * find_gpu("H100").tflops / gpu.tflops for gpu in GPUS}
         return StageCost(networks={stage: gigabytes * 1e9}, ways=[Way(working=0, seconds=times)], host_seconds=host)
 
     variant = Variant(options={}, stages={stage: cost(stage, *each) for stage, each in stages.items()})
@@ -46,13 +46,13 @@ def with_fewer_steps(costs, share):
         for cost in filter(None, map(variant["stages"].get, SAMPLING)):
             cost["streamed"] *= share
             for way in cost["ways"]:
-                way["seconds"] = {card: share * each for card, each in way["seconds"].items()}
+                way["seconds"] = {gpu: share * each for gpu, each in way["seconds"].items()}
     return Costs.model_validate(record)
 
 
-def made_for(cards, name="miniature", *, sizes=None, pools=False, **args):
+def made_for(gpus, name="miniature", *, sizes=None, pools=False, **args):
     """Make a config without a rehearsal, for weights of these `sizes`."""
-    return make_config(estimate_costs({"name": name, **args}, cards[0], sizes), cards, cpus=2, pools=pools)
+    return make_config(estimate_costs({"name": name, **args}, gpus[0], sizes), gpus, cpus=2, pools=pools)
 
 
 def replicas_of(applications):
@@ -86,8 +86,10 @@ def place_on_nodes(replicas, pools, random):
     placed = defaultdict(list)
     for name, options in replicas:
         labels = options["ray_actor_options"]["label_selector"][LABEL].removeprefix("in(").removesuffix(")").split(",")
-        most = options.get("max_replicas_per_node", WHOLE)
-        nodes = [node for node, room in free.items() if node[0] in labels and room >= _asked(options) and placed[node].count(name) < most]
+        maximum = options.get("max_replicas_per_node", WHOLE)
+        nodes = [
+            node for node, room in free.items() if node[0] in labels and room >= _asked(options) and placed[node].count(name) < maximum
+        ]
         assert nodes, f"{name} finds no node"
         node = random.choice(nodes)
         free[node] -= _asked(options)

@@ -14,4 +14,4 @@ def take_100_seconds_to_sample(monkeypatch):
     monkeypatch.setattr(StageNeeds, "card_seconds", card_seconds)
     monkeypatch.setattr(StageNeeds, "launch_seconds", lambda *_: 0.0)
     monkeypatch.setattr(latency, "ARRIVALS", 40)
-    monkeypatch.setattr(latency, "ARRIVALS_A_CARD", 1)
+    monkeypatch.setattr(latency, "ARRIVALS_A_GPU", 1)

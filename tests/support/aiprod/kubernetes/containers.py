@@ -16,7 +16,7 @@ from pathlib import Path
 import httpx2
 
 from tests.support.aiprod.kubernetes.manifests import Document, of_kind
-from tests.support.cluster.network import PATIENCE, ROOT, Host, Network, until
+from tests.support.cluster.network import ROOT, TIMEOUT, Host, Network, until
 from tests.support.cluster.nodes import NO_CLOUD
 
 IMAGE = "localhost/aiprod"
@@ -51,7 +51,7 @@ def mounted_image():
             ["buildah", *words],
             env=os.environ | storage,
             text=True,
-            timeout=PATIENCE,
+            timeout=TIMEOUT,
         ).strip()
 
     config = json.loads(buildah("inspect", "--type=image", IMAGE))["Docker"]["config"]
@@ -93,7 +93,7 @@ class RunningPod:
         until(answers, f"{self.host.name} answers {path}", pause=1)
 
     def await_success(self):
-        assert self.host.process.wait(PATIENCE) == 0, self.log()
+        assert self.host.process.wait(TIMEOUT) == 0, self.log()
 
 
 class StandInRuntime:

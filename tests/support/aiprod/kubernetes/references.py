@@ -56,7 +56,7 @@ def reference_faults(documents: list[Document]) -> Iterator[str]:
     yield from _selectors(documents, pods)
     for name, pod in pods.items():
         yield from (f"{name}: {fault}" for fault in _pod_faults(pod["spec"], documents))
-    yield from _stage_faults(documents)
+    yield from _stage_errors(documents)
     options = cluster(documents)["autoscalerOptions"]
     volumes = {volume.get("name") for volume in pods["head"]["spec"]["volumes"]}
     yield from (f"autoscaler: {mount['name']} is no volume" for mount in options["volumeMounts"] if mount["name"] not in volumes)
@@ -143,7 +143,7 @@ def _secret_faults(reference: Mapping[str, Any], *, at: str) -> Iterator[str]:
         yield f"{at}: {reference} is not in the Secret aiprod"
 
 
-def _stage_faults(documents: list[Document]) -> Iterator[str]:
+def _stage_errors(documents: list[Document]) -> Iterator[str]:
     """What a stage is pinned to is a pool's label, and a pool's label is its name."""
     labels = [group["labels"] for group in groups(documents).values()]
     for stage in deployments(documents):

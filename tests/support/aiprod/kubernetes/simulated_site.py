@@ -115,10 +115,10 @@ class SimulatedSite(KubernetesStandIn):
     def _pods(self, cluster):
         return [pod for pod in self.items(PODS) if pod["metadata"]["labels"]["ray.io/cluster"] == cluster]
 
-    def _is_due(self, name, event, least, most):
+    def _is_due(self, name, event, minimum, maximum):
         """Return whether a random time has passed since this was first asked."""
         if (name, event) not in self._due:
-            self._due[name, event] = self.now + self.random.uniform(least, most)
+            self._due[name, event] = self.now + self.random.uniform(minimum, maximum)
         return self.now >= self._due[name, event]
 
     def _digest_of(self, cluster):

@@ -18,7 +18,7 @@ from typing import Any
 from aiohttp import web
 
 from tests.support.aiprod.kubernetes.manifests import Document
-from tests.support.cluster.apiserver import PATIENCE, ControlPlane
+from tests.support.cluster.apiserver import TIMEOUT, ControlPlane
 
 NODE, OTHER_NODE = "node-1", "node-2"
 RUNNING = {"api": {"status": "RUNNING", "serveDeploymentStatuses": {"ingress": {"status": "HEALTHY"}}}}
@@ -214,7 +214,7 @@ class StandInKubelet:
         await response.prepare(request)
         await response.write("".join(lines[-int(request.query.get("tailLines", len(lines))) :]).encode())
         if request.query.get("follow") == "true":
-            await asyncio.wait_for(self.followers.wait(), PATIENCE)
+            await asyncio.wait_for(self.followers.wait(), TIMEOUT)
             await response.write(f"{stamp.format(59)}later\n".encode())
         return response
 
@@ -225,7 +225,7 @@ class StandInKubelet:
         await socket.prepare(request)
         await socket.send_bytes(b"\x01" + self.output.encode())
         if self.exit_code is None:
-            await socket.receive(PATIENCE)
+            await socket.receive(TIMEOUT)
             return socket
         failure: dict[str, Any] = {
             "status": "Failure",
@@ -260,8 +260,8 @@ def stand_in_kubelet(plane: ControlPlane) -> Iterator[StandInKubelet]:
             plane.create("/api/v1/nodes", {"metadata": {"name": node}, "status": status})
         yield kubelet
     finally:
-        asyncio.run_coroutine_threadsafe(runner.cleanup(), loop).result(PATIENCE)
+        asyncio.run_coroutine_threadsafe(runner.cleanup(), loop).result(TIMEOUT)
         loop.call_soon_threadsafe(loop.stop)
-        thread.join(PATIENCE)
+        thread.join(TIMEOUT)
         loop.close()
         plane.delete("/api/v1/nodes")

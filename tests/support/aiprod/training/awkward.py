@@ -41,7 +41,7 @@ def write(
     tags: dict[str, int] | None = None,
     heard: bool = True,
     samples: Float[np.ndarray, " N"] | None = None,
-    sound_codec: str = "aac",
+    audio_codec: str = "aac",
     layout: str = "mono",
 ) -> Path:
     """Write a clip with its caption beside it. `times` are those of the frames in hundredths of a second.
@@ -59,20 +59,20 @@ def write(
             coded.time_base = Fraction(1, 100)
         if turned:
             stream.set_display_rotation(turned, hflip=False)
-        sound = cast(AudioStream, file.add_stream(sound_codec, rate=48_000, layout=layout)) if heard else None
+        audio = cast(AudioStream, file.add_stream(audio_codec, rate=48_000, layout=layout)) if heard else None
         for number, pixels in enumerate(frames):
             frame = av.VideoFrame.from_ndarray(pixels, format="rgb24")
             if times is not None:
                 frame.pts, frame.time_base = times[number], Fraction(1, 100)
             file.mux(stream.encode(frame))
         file.mux(stream.encode(None))
-        if sound is not None:
+        if audio is not None:
             played = np.zeros(48_000) if samples is None else samples
-            channels = np.tile(played.astype(np.float32), (sound.layout.nb_channels, 1))
+            channels = np.tile(played.astype(np.float32), (audio.layout.nb_channels, 1))
             track = av.AudioFrame.from_ndarray(channels, format="fltp", layout=layout)
             track.sample_rate, track.pts, track.time_base = 48_000, 0, Fraction(1, 48_000)
-            file.mux(sound.encode(track))
-            file.mux(sound.encode(None))
+            file.mux(audio.encode(track))
+            file.mux(audio.encode(None))
     if caption is not None:
         path.with_suffix(".txt").write_text(caption, encoding="utf-8")
     return path

@@ -30,8 +30,8 @@ def write_film(file, frames, *, rate=25, times=None, codec="libx264", pixels="yu
         stream.codec_context.time_base = unit
         if "rotation" in traits:
             stream.set_display_rotation(traits["rotation"])
-        for number, picture in enumerate(frames):
-            frame = av.VideoFrame.from_ndarray(np.ascontiguousarray(picture), "rgb24")
+        for number, image in enumerate(frames):
+            frame = av.VideoFrame.from_ndarray(np.ascontiguousarray(image), "rgb24")
             frame.pts = number if times is None else round(times[number] / unit)
             frame.time_base = unit
             film.mux(stream.encode(_flagged(frame.reformat(format=pixels), traits["field_order"]) if interlacing else frame))

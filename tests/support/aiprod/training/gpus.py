@@ -8,7 +8,7 @@ from aiprod.training.pretrain.parts import REQUIRED
 from aiprod.training.pretrain.recipe import default_fields, with_wishes
 
 
-def pretend_card(monkeypatch, name, *, free, capability):
+def pretend_gpu(monkeypatch, name, *, free, capability):
     answers = {
         "is_available": lambda: True,
         "device": lambda device: nullcontext(),
@@ -24,7 +24,7 @@ def pretend_card(monkeypatch, name, *, free, capability):
 
 
 def pretend_gtx_1070(monkeypatch, *, free=7.4e9):
-    pretend_card(monkeypatch, "NVIDIA GeForce GTX 1070", free=free, capability=(6, 1))
+    pretend_gpu(monkeypatch, "NVIDIA GeForce GTX 1070", free=free, capability=(6, 1))
 
 
 def new_recipe(new_model, *, at_once=None, optional=(), **wishes):

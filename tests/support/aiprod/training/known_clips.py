@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 import torch
 
 from aiprod.training.objectives.audio import AudioVAEObjective, AudioVAERecipe, VocoderObjective, VocoderRecipe
-from aiprod.training.objectives.audio_stream import SoundStreamObjective, SoundStreamRecipe
+from aiprod.training.objectives.audio_stream import AudioStreamObjective, AudioStreamRecipe
 from aiprod.training.objectives.base import Place
 from aiprod.training.objectives.distillation import DistillationObjective, DistillationRecipe
 from aiprod.training.objectives.flow import FlowObjective, FlowRecipe
@@ -138,8 +138,8 @@ def distillation(folder, clips=CLIPS, *, kept, **fields):
 
 def sound_stream(folder, clips=CLIPS, **fields):
     usual = {"model": CONFIGS["sound_stream"], "start_from": None, "listening": False, "given": 0.35, "apart": 0.15}
-    recipe = SoundStreamRecipe(**settings("sound_stream", sigmas={"mean": 0.5, "std": 1.3}, **usual | fields))
-    return SoundStreamObjective(recipe, place(folder), Always(clips), FrozenPrompts(folder, device=CPU))
+    recipe = AudioStreamRecipe(**settings("sound_stream", sigmas={"mean": 0.5, "std": 1.3}, **usual | fields))
+    return AudioStreamObjective(recipe, place(folder), Always(clips), FrozenPrompts(folder, device=CPU))
 
 
 def audio_vae(folder, *, new_rows=0, **fields):

@@ -106,12 +106,12 @@ def heard_by(objective):
 def sound_stream(folder, error=0.0, clips=CLIPS):
     objective = known.sound_stream(folder, clips)
     clean = heard_by(objective)
-    answer_with(objective.model, "follow", lambda seen, video, sound, *_, **__: velocity_of(sound, clean) + error)
+    answer_with(objective.model, "follow", lambda seen, video, audio, *_, **__: velocity_of(audio, clean) + error)
     return objective
 
 
 def listening(folder, error=0.0):
-    def answer(backbone, video, sound, context):
+    def answer(backbone, video, audio, context):
         return SimpleNamespace(pictures=velocity_of(video, as_tokens(LATENTS)) + error)
 
     objective = known.sound_stream(folder, listening=True)

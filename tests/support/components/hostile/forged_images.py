@@ -80,9 +80,9 @@ def lossless(width: int, height: int) -> bytes:
 
 
 def animated(format: str, *, frames: int) -> bytes:
-    pictures = [Image.new("RGB", (8, 8), (level * 97 % 256, level * 57 % 256, 0)) for level in range(frames)]
+    images = [Image.new("RGB", (8, 8), (level * 97 % 256, level * 57 % 256, 0)) for level in range(frames)]
     file = io.BytesIO()
-    pictures[0].save(file, format, save_all=True, append_images=pictures[1:], duration=20)
+    images[0].save(file, format, save_all=True, append_images=images[1:], duration=20)
     return file.getvalue()
 
 
@@ -160,4 +160,4 @@ OTHERS: Forgeries = {
     "an SVG that names a file": (lambda: SVG, "is not a picture"),
     "a page": (lambda: b"<html>" + SCRIPT, "is not a picture"),
 }
-PICTURES = PNGS | OTHERS
+IMAGES = PNGS | OTHERS

@@ -14,7 +14,7 @@ from tests.support.components.media.clips import corner, encoded, gray
 
 HOLDERS = (b"moov", b"trak", b"mdia", b"minf", b"dinf", b"stbl", b"edts")  # boxes that contain only boxes
 NOWHERE = Path("/nowhere/video.ts")  # no test may name a file that it did not make
-MOST = 2**31 - 1
+MAXIMUM = 2**31 - 1
 
 
 def playlist(path: Path = NOWHERE) -> bytes:
@@ -116,7 +116,7 @@ def small_in_the_header() -> bytes:
     return changed(wide, b"stsd", lambda stsd: stsd[:40] + struct.pack(">HH", 64, 48) + stsd[44:])
 
 
-def without_pictures() -> bytes:
+def without_images() -> bytes:
     """An mp4 whose media data are zeros."""
     return changed(noise(), b"mdat", lambda mdat: bytes(len(mdat)))
 
@@ -147,26 +147,26 @@ VIDEOS: Forgeries = {
     "a page that begins as an mp4": (lambda: box(b"ftyp", b"<script>alert(1)</script>"), "damaged"),
     "one frame of 8K": (huge, None),
     "8208 pixels that the header calls 64": (small_in_the_header, "8192"),
-    "an edit list to the end of time": (lying(b"elst", 1, MOST, MOST, 0x10000), "damaged"),
-    "an edit list of millions": (lying(b"elst", MOST, 1, 0, 0x10000), "240 a second"),
+    "an edit list to the end of time": (lying(b"elst", 1, MAXIMUM, MAXIMUM, 0x10000), "damaged"),
+    "an edit list of millions": (lying(b"elst", MAXIMUM, 1, 0, 0x10000), "240 a second"),
     "an edit list that runs backwards": (lying(b"elst", 2, 1000, 1 << 31, 0xFFFF0000, 1000, 0, 0x10000), None),
     "more sizes than samples": (lying(b"stsz", 0, 1000, 10), "damaged"),
-    "2 billion samples of one byte": (lying(b"stsz", 1, MOST), "at most 2880000 entries"),
+    "2 billion samples of one byte": (lying(b"stsz", 1, MAXIMUM), "at most 2880000 entries"),
     "2 million samples of one byte": (lying(b"stsz", 1, 2_800_000), "damaged"),
-    "2 billion samples in a chunk": (lying(b"stsc", 1, 1, MOST, 1), None),
-    "2 billion chunks": (lying(b"stco", MOST, 48), None),
-    "chunks beyond the end": (lying(b"stco", 1, MOST), "damaged"),
-    "2 billion times": (lying(b"stts", 1, MOST, 1), "14400 frames"),
-    "times that take for ever": (lying(b"stts", 1, 5, MOST), "600 s"),
-    "2 billion shifts in time": (lying(b"ctts", 1, MOST, 1), None),
-    "2 billion key frames": (lying(b"stss", MOST, 1), "damaged"),
+    "2 billion samples in a chunk": (lying(b"stsc", 1, 1, MAXIMUM, 1), None),
+    "2 billion chunks": (lying(b"stco", MAXIMUM, 48), None),
+    "chunks beyond the end": (lying(b"stco", 1, MAXIMUM), "damaged"),
+    "2 billion times": (lying(b"stts", 1, MAXIMUM, 1), "14400 frames"),
+    "times that take for ever": (lying(b"stts", 1, 5, MAXIMUM), "600 s"),
+    "2 billion shifts in time": (lying(b"ctts", 1, MAXIMUM, 1), None),
+    "2 billion key frames": (lying(b"stss", MAXIMUM, 1), "damaged"),
     "no sample at all": (lying(b"stsz", 0, 0), "damaged"),
     "10,000 tracks": (lambda: with_tracks(10_000), "more than 50 tracks"),
     "a box of 4 GB": (lambda: film() + box(b"free", b"", size=2**32 - 1), None),
     "a header of 4 GB": (lambda: box(b"ftyp", b"isom") + box(b"moov", b"", size=2**32 - 1), "damaged"),
     "20,000 boxes within boxes": (lambda: nested(20_000), "damaged"),
     "100,000 empty fragments": (lambda: fragments(100_000), "damaged"),
-    "an mp4 of noughts": (without_pictures, "damaged"),
+    "an mp4 of noughts": (without_images, "damaged"),
     "an mp4 that is a QuickTime film of 1992": (lambda: box(b"wide", b"") + box(b"mdat", b"abc") + box(b"moov", b""), "video"),
     "an EBML header of 72 petabytes": (lambda: EBML + b"\x01" + b"\xff" * 6 + b"\xfe" + b"webm", "damaged"),
     "a segment of 72 petabytes": (lambda: HEADER + element(SEGMENT, b"", size=2**56 - 2), "damaged"),

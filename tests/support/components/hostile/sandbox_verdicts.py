@@ -10,9 +10,9 @@ from aiprod_components.media.sandbox.client import Answers, Limits, Task, read_i
 # A quiet machine needs less than a second; the rest is for cold caches and other load.
 BOUNDS = Limits(cpu_seconds=3, wall_seconds=60.0)
 CRASH_OR_LIMIT = re.compile(r"could not be decoded \(|(takes|needs) (more|longer) than")
-AS_PICTURE, AS_FOOTAGE = "check_picture", "check_footage"
+AS_IMAGE, AS_FOOTAGE = "check_image", "check_footage"
 READ: dict[str, tuple[str, dict[str, object]]] = {
-    AS_PICTURE: ("read_picture", {"height": 16, "width": 16}),
+    AS_IMAGE: ("read_image", {"height": 16, "width": 16}),
     AS_FOOTAGE: ("read_footage", {"num_frames": 3, "height": 16, "width": 16, "period": "1/24"}),
 }
 

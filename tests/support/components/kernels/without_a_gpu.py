@@ -170,7 +170,7 @@ def _h3(*, heads, head):
 
     def arguments(*, frames):
         """Return those of three words, a token of sound for each frame, and two of video. The first frame is given."""
-        text, sound, video = torch.arange(3 + 3 * frames).split([3, frames, 2 * frames])
+        text, audio, video = torch.arange(3 + 3 * frames).split([3, frames, 2 * frames])
         return {
             "hidden_states": torch.randn(2, 2 * frames, 96),
             "audio_hidden_states": torch.randn(2, frames, 32),
@@ -180,7 +180,7 @@ def _h3(*, heads, head):
             "token_tags": torch.tensor([1] * 3 + [2] * frames + [0] * 2 * frames),
             "position_ids": 9 * torch.rand(3 + 3 * frames, 3),
             "text_indices": text,
-            "audio_indices": sound,
+            "audio_indices": audio,
             "video_indices": video,
             "return_dict": False,
         }

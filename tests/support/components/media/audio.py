@@ -8,7 +8,7 @@ import numpy as np
 from av.audio.stream import AudioStream
 
 # Container, codec, and by how many seconds the sound may start late or end early.
-SOUND_FILES: tuple[tuple[str, str, float], ...] = (
+AUDIO_FILES: tuple[tuple[str, str, float], ...] = (
     ("wav", "pcm_s16le", 0.0),
     ("wav", "pcm_mulaw", 0.0),
     ("wav", "pcm_alaw", 0.0),
@@ -32,7 +32,7 @@ def tone(seconds: float = 1.0, *, rate: int = 48_000, pitch: float = 440.0, chan
     return np.stack([wave / (number + 1) for number in range(channels)]).astype(np.float32)
 
 
-def sound_file(wave: np.ndarray, *, container: str = "wav", codec: str = "pcm_s16le", rate: int = 48_000) -> bytes:
+def audio_file(wave: np.ndarray, *, container: str = "wav", codec: str = "pcm_s16le", rate: int = 48_000) -> bytes:
     file = io.BytesIO()
     layout = {1: "mono", 2: "stereo", 6: "5.1"}[len(wave)]
     with av.open(file, "w", format=container) as out:

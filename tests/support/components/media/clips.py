@@ -56,8 +56,8 @@ def encoded(
             stream.set_display_rotation(turned[0], hflip=turned[1])
         if times:
             stream.codec_context.time_base = Fraction(1, 1000)
-        for number, picture in enumerate(pixels):
-            frame = av.VideoFrame.from_ndarray(picture, format="rgb24")
+        for number, image in enumerate(pixels):
+            frame = av.VideoFrame.from_ndarray(image, format="rgb24")
             if times:
                 frame.pts, frame.time_base = times[number], Fraction(1, 1000)
             file.mux(stream.encode(frame))

@@ -42,7 +42,7 @@ def main() -> None:
     operators.define("qnms(Tensor x) -> Tensor")
     from torchvision.models import optical_flow
 
-    first, second = (2 * picture[None] - 1 for picture in pictures())
+    first, second = (2 * image[None] - 1 for image in pictures())
     with torch.inference_mode():
         networks = {size: fill(getattr(optical_flow, f"raft_{size}")()) for size in SIZES}
         flows = {size: network(first, second, num_flow_updates=UPDATES)[-1] for size, network in networks.items()}

@@ -3,9 +3,9 @@
 from typing import Any
 
 from aiprod_components.plan import Plan
-from aiprod_components.values import Footage, FootageShape, Picture, Sound
+from aiprod_components.values import Footage, FootageShape, InputAudio, Picture
 
-PICTURE, OTHER_PICTURE = Picture(b"a picture"), Picture(b"another picture")
+PICTURE, OTHER_IMAGE = Picture(b"a picture"), Picture(b"another picture")
 
 
 def filmed(width: int = 64, height: int = 64, *, num_frames: int = 33) -> Footage:
@@ -16,10 +16,10 @@ def needed(num_frames: int = 33) -> dict[str, dict[str, Any]]:
     """Pipeline -> what it cannot do without, for videos of up to so many frames."""
     return {
         "ic_lora": {"reference_video": {"footage": filmed(num_frames=num_frames)}},
-        "audio_to_video": {"sound": {"sound": Sound(b"a sound", num_frames / 16)}},
+        "audio_to_video": {"sound": {"sound": InputAudio(b"a sound", num_frames / 16)}},
         "optical_flow": {"reference_video": {"footage": filmed(num_frames=num_frames)}},
         "retake": {"reference_video": {"footage": filmed(128, 128, num_frames=num_frames)}, "from_seconds": 0.25, "to_seconds": 0.5},
-        "keyframe_interpolation": {"keyframes": [{"picture": PICTURE, "frame": 0}, {"picture": OTHER_PICTURE, "frame": 8}]},
+        "keyframe_interpolation": {"keyframes": [{"picture": PICTURE, "frame": 0}, {"picture": OTHER_IMAGE, "frame": 8}]},
     }
 
 

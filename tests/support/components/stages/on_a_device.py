@@ -55,11 +55,11 @@ def load_aligned(family, name, **options):
 FolderFamily.load = load_aligned
 text_encoder.MAX_TOKENS = 128  # an eighth of LTX-2's padding, which takes as long as words do
 
-PICTURE_SIDE, RATE, SAMPLE_RATE = 64, 16.0, 16_000
+IMAGE_SIDE, RATE, SAMPLE_RATE = 64, 16.0, 16_000
 
 
 def picture() -> Picture:
-    y, x = np.mgrid[:PICTURE_SIDE, :PICTURE_SIDE]
+    y, x = np.mgrid[:IMAGE_SIDE, :IMAGE_SIDE]
     Image.fromarray(np.stack([x * 3 % 256, y * 4 % 256, (x + y) % 256], axis=-1).astype("uint8")).save(file := io.BytesIO(), "PNG")
     return Picture(file.getvalue())
 
@@ -67,7 +67,7 @@ def picture() -> Picture:
 def footage() -> Footage:
     """Nine frames with sound."""
     generator = torch.Generator().manual_seed(0)
-    frames = torch.randint(0, 256, (1, 9, PICTURE_SIDE, PICTURE_SIDE, 3), generator=generator, dtype=torch.uint8)
+    frames = torch.randint(0, 256, (1, 9, IMAGE_SIDE, IMAGE_SIDE, 3), generator=generator, dtype=torch.uint8)
     samples = 0.1 * torch.randn(1, 2, round(9 / RATE * SAMPLE_RATE), generator=generator)
     return Footage(encode_chunks([frames], frame_rate=RATE, sound=Waveform(samples, SAMPLE_RATE)))
 

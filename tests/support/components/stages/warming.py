@@ -61,7 +61,7 @@ def cold_operations(model, folder):
     return {step: names for step, names in cold.items() if names}
 
 
-def error_on_a_full_card() -> str:
+def error_on_a_full_gpu() -> str:
     family = family_for("miniature", Path())
     stage = make_stage("denoiser", family, device=PRETEND)
     gc.collect()  # or what earlier tests have left could make room later

@@ -6,7 +6,7 @@ from typing import Any
 import httpx2
 from ray import serve
 
-from tests.support.graph import PATIENCE
+from tests.support.graph import TIMEOUT
 
 # Steps of a second or more, many of them: what goes on after it should have ended is seen.
 SLOW: dict[str, Any] = {
@@ -25,7 +25,7 @@ def steps_of(stage: str, *, application: str = "miniature") -> int:
 
 def wait_for(client: httpx2.Client, video_id: str, *, stage: str, done: int = 1) -> dict[str, Any]:
     """The video once a stage is at work on it and has taken so many steps."""
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + TIMEOUT
     while time.monotonic() < deadline:
         video = client.get(f"/v1/videos/{video_id}").json()
         current = video["current"] or {}

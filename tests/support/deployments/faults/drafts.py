@@ -23,7 +23,7 @@ from deployments.service.parsing.body import parse_json
 from deployments.service.parsing.request_reader import RequestReader
 from tests.support.deployments.faults.chaos import Blow, await_all, request, strike
 from tests.support.deployments.faults.counting import steps_of, wait_for
-from tests.support.graph import PATIENCE, THREADS, Graph
+from tests.support.graph import THREADS, TIMEOUT, Graph
 from tests.support.loopback import LOOPBACK
 from tests.support.threads import torch_threads
 
@@ -87,14 +87,14 @@ def kill_in_draft(graph: Graph, *, number: int) -> dict[str, int]:
 
     Among other jobs a blow seldom finds a draft so far: short ones overtake it.
     """
-    body, before, deadline = request(number, **LONG), steps_of("denoiser"), time.monotonic() + PATIENCE
+    body, before, deadline = request(number, **LONG), steps_of("denoiser"), time.monotonic() + TIMEOUT
     with graph.client() as client:
         video_id = client.post("/v1/videos", json=body).json()["id"]
     while not (kept := max(kept_steps(graph).values(), default=0)) or (taken := steps_of("denoiser") - before) < kept + BEYOND:
         assert time.monotonic() < deadline, "no state of the draft was kept"
         time.sleep(0.05)
     assert strike(Blow("denoiser"))
-    assert await_all(graph, [video_id], patience=PATIENCE)[video_id]["status"] == "completed"
+    assert await_all(graph, [video_id], patience=TIMEOUT)[video_id]["status"] == "completed"
     (levels,) = compare_with_lone(graph, {video_id: body})
     again = taken + steps_of("denoiser") - LONG["num_inference_steps"]
     return {"kept_after": kept, "killed_after": taken, "taken_again": again, "levels_from_the_request_alone": levels}
@@ -113,7 +113,7 @@ def overtake_drafts(graph: Graph, *, drafts: int, urgent: int, first_number: int
         long_ids = [client.post("/v1/videos", json=body).json()["id"] for body in long_bodies]
         wait_for(client, long_ids[0], stage="denoiser")
         urgent_ids = [client.post("/v1/videos", json=body).json()["id"] for body in urgent_bodies]
-    videos = await_all(graph, [*urgent_ids, *long_ids], patience=PATIENCE)
+    videos = await_all(graph, [*urgent_ids, *long_ids], patience=TIMEOUT)
     assert all(video["status"] == "completed" for video in videos.values()), videos
     first_draft = min(videos[video_id]["completed_at"] for video_id in long_ids)
     return sum(videos[video_id]["completed_at"] < first_draft for video_id in urgent_ids)

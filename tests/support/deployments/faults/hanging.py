@@ -11,7 +11,7 @@ import ray
 from ray import serve
 
 from tests.support.deployments.faults.chaos import await_all, pids_of, request
-from tests.support.graph import PATIENCE, serve_client
+from tests.support.graph import TIMEOUT, serve_client
 
 HUNG_SECONDS = 1.0
 REPLACING_SECONDS = 200.0  # less than Serve would wait for a call that is never answered
@@ -36,7 +36,7 @@ def hang_a_step(graph, *, number, lower_limit=None):
                 assert time.monotonic() < deadline
                 time.sleep(0.2)
             lower_limit()
-        video = await_all(graph, [video_id], patience=PATIENCE)[video_id]
+        video = await_all(graph, [video_id], patience=TIMEOUT)[video_id]
         seconds = time.monotonic() - started
         pid = int(marker.read_text(encoding="utf-8"))
     while _is_running(pid) and time.monotonic() < deadline:

@@ -8,7 +8,7 @@ from deployments.config.settings import ApiArgs
 from deployments.jobs.db.database import open_database
 from deployments.jobs.tables import jobs
 from tests.support.deployments.faults.chaos import await_all, request
-from tests.support.graph import PATIENCE
+from tests.support.graph import TIMEOUT
 
 MODULE = "tests.support.deployments.faults.harmed_denoiser"
 NEIGHBOURS = 10
@@ -21,7 +21,7 @@ def harm_among_neighbours(graph, steps, *, first_number):
     bodies[-1] |= {"num_inference_steps": steps, "priority": 100}  # so that it comes while the others are there
     with graph.client() as client:
         ids = [client.post("/v1/videos", json=body).raise_for_status().json()["id"] for body in bodies]
-    videos = await_all(graph, ids, patience=2 * PATIENCE)
+    videos = await_all(graph, ids, patience=2 * TIMEOUT)
     harmful = videos.pop(ids[-1])
     lost = _attempts_lost(graph)
     return {

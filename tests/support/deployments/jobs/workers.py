@@ -20,7 +20,7 @@ from deployments.jobs.store import JobStore
 from tests.support.deployments.jobs.samples import FAMILIES
 from tests.support.forked import forked_after
 
-PATIENCE = 30.0  # seconds for a worker to say something
+TIMEOUT = 30.0  # seconds for a worker to say something
 MAX_ATTEMPTS = 100
 
 
@@ -32,14 +32,14 @@ class Worker:
     pipe: Connection
 
     def hear(self) -> Any:
-        if not self.pipe.poll(PATIENCE):
-            raise TimeoutError(f"a worker said nothing for {PATIENCE:g} s")
+        if not self.pipe.poll(TIMEOUT):
+            raise TimeoutError(f"a worker said nothing for {TIMEOUT:g} s")
         return self.pipe.recv()
 
     def kill(self) -> None:
         """At once, as the kernel does it."""
         self.process.kill()
-        self.process.join(PATIENCE)
+        self.process.join(TIMEOUT)
 
 
 @contextmanager
@@ -80,7 +80,7 @@ def stop_before_commit(url: str, say: Connection) -> None:
 
     def stay(connection: object) -> None:
         say.send("claiming")
-        time.sleep(PATIENCE)
+        time.sleep(TIMEOUT)
 
     database = open_database(url)
     event.listen(database.engine, "commit", stay)

@@ -29,12 +29,12 @@ def verdict(item, *, flagged=False, **changes):
 
 
 class Moderations(ThreadingHTTPServer):
-    """`on_text` and `on_picture` return status and body, or None to hang up. `items` and `requests` are what came."""
+    """`on_text` and `on_image` return status and body, or None to hang up. `items` and `requests` are what came."""
 
     def __init__(self):
         super().__init__(("127.0.0.1", 0), _Handler)
         self.url, self.items, self.requests = f"http://127.0.0.1:{self.server_port}/v1", [], []
-        self.on_text = self.on_picture = verdict
+        self.on_text = self.on_image = verdict
         self.headers = {}  # of every answer
         self.closing = threading.Event()
 
@@ -57,7 +57,7 @@ class _Handler(BaseHTTPRequestHandler):
             (part,) = item
             item = Image.open(io.BytesIO(base64.b64decode(part["image_url"]["url"].partition(",")[2])))
         self.server.items.append(item)
-        if (answer := (self.server.on_text if isinstance(item, str) else self.server.on_picture)(item)) is not None:
+        if (answer := (self.server.on_text if isinstance(item, str) else self.server.on_image)(item)) is not None:
             self.send_response(answer[0])
             self.send_header("content-type", "application/json")
             self.send_header("content-length", str(len(answer[1])))

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.deployments.playground.fixtures import PATIENCE
+from tests.support.deployments.playground.fixtures import TIMEOUT
 
 expect = pytest.importorskip("playwright.sync_api", reason="pip install playwright").expect
 PROMPT = "a big red ball bounces on a navy background"
@@ -62,7 +62,7 @@ def ask_for(page: Any, prompt: str, **settings: Any) -> None:
 
 def play(page: Any, player: str = "video") -> float:
     """Wait until the file plays that the page shows, and return its duration."""
-    return page.evaluate(PLAY, [player, PATIENCE * 1000])
+    return page.evaluate(PLAY, [player, TIMEOUT * 1000])
 
 
 def tab_to(page: Any, locator: Any, *, presses: int = 120) -> None:

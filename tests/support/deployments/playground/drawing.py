@@ -7,7 +7,7 @@ import torch
 
 from aiprod.training.miniature.world.render import render_frames
 from aiprod.training.miniature.world.scenes import BACKGROUNDS, COLOURS, MOTIONS, SHAPES, SIZES, Scene, Thing
-from aiprod_components.media.output.encode import encode_mp4, encode_sound, encode_still
+from aiprod_components.media.output.encode import encode_audio, encode_mp4, encode_still
 from aiprod_components.media.output.thumbnails import thumbnail_and_sheet
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.tensors import Frames, Waveform
@@ -19,10 +19,10 @@ LONGEST_SIDE = 160  # in pixels; a larger video is drawn smaller, and shown as l
 
 def draw(request: VideoRequest) -> Files:
     video = request.video
-    if not request.has_pictures:
+    if not request.has_images:
         time = torch.arange(round(video.num_frames / video.frame_rate * SAMPLE_RATE)) / SAMPLE_RATE
         hum = (2 * torch.pi * 440 * time).sin().expand(1, 2, -1)
-        return {"video": ("audio/mp4", encode_sound(Waveform(hum, SAMPLE_RATE), container="m4a"))}
+        return {"video": ("audio/mp4", encode_audio(Waveform(hum, SAMPLE_RATE), container="m4a"))}
     prompt = request.prompt.lower()
 
     def named(words: Iterable[str], otherwise: str) -> str:

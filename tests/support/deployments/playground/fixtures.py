@@ -17,7 +17,7 @@ from testbed.servers.api import READER, make_api
 from tests.support.deployments.playground.drawing import draw
 from tests.support.served import Server, serving
 
-PATIENCE = float(os.environ.get("AIPROD_TEST_PATIENCE", "240"))  # seconds, for a video to be made beside all other tests
+TIMEOUT = float(os.environ.get("AIPROD_TEST_PATIENCE", "240"))  # seconds, for a video to be made beside all other tests
 BROWSERS = ("chromium", "chromium-browser", "google-chrome")
 SIZE = {"width": 1360, "height": 900}
 # Until there is the form, or the question for a key. Playwright itself would soon look only twice a second.
@@ -35,7 +35,7 @@ def browser() -> Iterator[Any]:
     found = os.environ.get("AIPROD_CHROMIUM") or next(filter(None, map(shutil.which, BROWSERS)), None)
     if found is None:
         pytest.skip("there is no Chromium here: apt install chromium, or name one in $AIPROD_CHROMIUM")
-    sync_api.expect.set_options(timeout=PATIENCE * 1000)
+    sync_api.expect.set_options(timeout=TIMEOUT * 1000)
     with sync_api.sync_playwright() as playwright:
         # As root, as in most containers, Chromium starts without its sandbox only.
         options = ["--no-sandbox", "--disable-dev-shm-usage", "--disable-gpu", "--process-per-site"]
@@ -78,7 +78,7 @@ def tab(browser: Any) -> Open:
     def tab(window: dict[str, Any]) -> Any:
         if (key := repr(window)) not in tabs:
             tabs[key] = browser.new_context(**window).new_page()
-            tabs[key].set_default_timeout(PATIENCE * 1000)
+            tabs[key].set_default_timeout(TIMEOUT * 1000)
         for other in tabs.values():
             if other != tabs[key] and other.url != "about:blank":
                 other.goto("about:blank", wait_until="commit")  # or it would go on playing and asking

@@ -12,7 +12,7 @@ from aiprod_components.lora.files import Lora
 from aiprod_components.lora.fuser import LoraFuser
 from aiprod_components.lora.weight_changes import LowRank
 from aiprod_components.stages.shared_networks import load_once
-from deployments.replica.gpu.residency import Card
+from deployments.replica.gpu.residency import GPU
 from testbed.pretend_device import MEMORY, PRETEND
 
 gc.collect()
@@ -39,7 +39,7 @@ class Process:
         gc.collect()
         self._before = MEMORY.live
         MEMORY.limit = MEMORY.live + int((room + 0.5) * SIZE)
-        self.card = Card(PRETEND, **options)
+        self.card = GPU(PRETEND, **options)
         self.loads = ""
         self.stages = {}
         for number, name in enumerate(networks):

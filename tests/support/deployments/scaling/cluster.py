@@ -18,7 +18,7 @@ import httpx2
 
 from deployments.local.cluster import without_dashboard
 from testbed.servers.forked_workers import forking
-from tests.support.graph import ENVIRONMENT, MODULES, PATIENCE, graph_config, serve_client
+from tests.support.graph import ENVIRONMENT, MODULES, TIMEOUT, graph_config, serve_client
 from tests.support.held import Ask, Held, held
 from tests.support.loopback import LOOPBACK
 
@@ -50,15 +50,15 @@ def pooled_config() -> dict[str, Any]:
     for deployment in miniature["deployments"]:
         deployment["ray_actor_options"] = {"num_cpus": 0.01, "label_selector": {LABEL: "small"}}
         if deployment["name"] in STAGES:
-            pool, share, most = STAGES[deployment["name"]]
+            pool, share, maximum = STAGES[deployment["name"]]
             deployment.pop("num_replicas", None)
-            deployment["autoscaling_config"] = {"min_replicas": 0, "max_replicas": most, "target_ongoing_requests": 1, **DELAYS}
+            deployment["autoscaling_config"] = {"min_replicas": 0, "max_replicas": maximum, "target_ongoing_requests": 1, **DELAYS}
             deployment["ray_actor_options"] = {"num_cpus": 0.01, "num_gpus": share, "label_selector": {LABEL: pool}}
     for deployment in api["deployments"]:
         deployment["ray_actor_options"] = {"num_cpus": 0.01, "label_selector": {LABEL: "small"}}
         if deployment["name"] == "dispatcher":
             deployment["user_config"]["slots"] = SLOTS
-            deployment["health_check_timeout_s"] = 3 * PATIENCE  # a test stops its process, which Serve is not to replace
+            deployment["health_check_timeout_s"] = 3 * TIMEOUT  # a test stops its process, which Serve is not to replace
     return config
 
 
@@ -85,7 +85,7 @@ class PooledCluster:
     config: dict[str, Any]
 
     def client(self) -> httpx2.Client:
-        return httpx2.Client(base_url=self.url, timeout=PATIENCE, **LOOPBACK)
+        return httpx2.Client(base_url=self.url, timeout=TIMEOUT, **LOOPBACK)
 
     def deployments(self, application: str = "miniature") -> dict[str, Any]:
         return self.ask("details")[application]["deployments"]
@@ -98,7 +98,7 @@ class PooledCluster:
         return Sample(time.monotonic(), states, ends, nodes, {name: told["target_num_replicas"] for name, told in stages.items()})
 
     def wait_until(self, holds: Callable[[Sample], bool]) -> Sample:
-        deadline = time.monotonic() + PATIENCE
+        deadline = time.monotonic() + TIMEOUT
         while not holds(sample := self.sample()):
             assert time.monotonic() < deadline, (sample.targets, sample.states)
             time.sleep(0.2)

@@ -23,7 +23,7 @@ BIKES = [30, 76, 137, 187, 242]  # the first frames of its shots, as they are se
 @cache
 def frames_of(name):
     frames = []
-    watch_film(footage(name), side=64, see=lambda at, picture: frames.append(picture))
+    watch_film(footage(name), side=64, see=lambda at, image: frames.append(image))
     return np.array(frames)
 
 
@@ -39,7 +39,7 @@ def test_all_cuts_of_real_clips_are_found_and_no_other(name):
     assert cuts_in(frames_of(name)) == (BIKES if name == "bikes" else [])
 
 
-def test_twelve_pictures_a_second_in_a_film_of_sixty_frames_are_no_cuts():
+def test_twelve_images_a_second_in_a_film_of_sixty_frames_are_no_cuts():
     assert cuts_in(np.repeat(frames_of("bikes")[110:170:2], 5, axis=0), rate=60) == [70]
 
 

@@ -75,7 +75,7 @@ def test_a_matroska_header_that_states_too_little_is_noted(tmp_path: Path) -> No
     assert notes_of(file) == ("its header states 1.00 s; its frames last 2.06 s, and they count",)
 
 
-def test_a_true_header_is_not_noted_with_longer_sound_fragments_or_an_edit_list(tmp_path: Path) -> None:
+def test_a_true_header_is_not_noted_with_longer_audio_fragments_or_an_edit_list(tmp_path: Path) -> None:
     source = write(tmp_path / "longer_sound.mp4", moving(49), samples=tone(0, 5))
     files = (
         source,
@@ -214,12 +214,12 @@ def test_only_what_is_white_in_the_mask_counts(tmp_path: Path) -> None:
     assert weights.shape == (1, 1, 3, 4, 4) and weights[..., :2].max() == 0 and weights[..., 2:].min() == 1
 
 
-def test_where_sound_is_trained_each_clip_without_it_is_named_and_used(tmp_path: Path) -> None:
+def test_where_audio_is_trained_each_clip_without_it_is_named_and_used(tmp_path: Path) -> None:
     frames, folder = moving(16, height=256, width=384), tmp_path / "clips"
     write(folder / "loud.mp4", frames, samples=tone(0, 1))
     write(folder / "late.mp4", frames, samples=tone(1.5, 2))
     write(folder / "trackless.mp4", frames, heard=False)
-    write(folder / "foreign.mov", frames, samples=tone(0, 1), sound_codec="adpcm_ima_qt")
+    write(folder / "foreign.mov", frames, samples=tone(0, 1), audio_codec="adpcm_ima_qt")
     report = json.loads(CliRunner().invoke(app, ["data", "check", str(folder), "--model", "ltx2", "--json"]).stdout)
     assert report["used"] == 4
     assert {clip["video"]: clip["notes"][-1] for clip in report["clips"] if not clip["with_sound"]} == {

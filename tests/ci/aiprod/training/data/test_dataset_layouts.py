@@ -144,11 +144,11 @@ def test_a_table_gives_the_masks_and_references_that_its_folder_gives(reference)
         ("reg/1_woman/b.png", ""),
     ],
 )
-def test_other_splits_and_regularisation_pictures_are_left_out(used, left_out):
+def test_other_splits_and_regularisation_images_are_left_out(used, left_out):
     assert [row.name for row in read(f"{used} {left_out}", {}) if row.fault] == left_out.split()
 
 
-def test_pictures_without_captions_keep_the_masks_beside_them():
+def test_images_without_captions_keep_the_masks_beside_them():
     rows = read("a.png a_mask.png b.png b_mask.png", {})
     assert [(row.name, row.mask.name) for row in rows] == [("a.png", "a_mask.png"), ("b.png", "b_mask.png")]
 
@@ -171,7 +171,7 @@ def test_a_name_without_an_ending_means_the_video_and_not_its_thumbnail():
     assert [row.name for row in read("1.jpg 1.mp4", table("1,one")) if row.caption] == ["1.mp4"]
 
 
-def test_a_list_of_pictures_without_prompts_has_no_first_frames():
+def test_a_list_of_images_without_prompts_has_no_first_frames():
     assert [row.name for row in read("a.mp4 b.png", {"videos.txt": "a.mp4", "images.txt": "b.png"})] == ["a.mp4", "b.png"]
 
 
@@ -192,7 +192,7 @@ def test_footage_in_a_folder_called_masks_stays_clips(media, texts):
     assert [(row.name, row.mask, row.fault) for row in read(media, texts)] == [(name, None, "") for name in media.split()]
 
 
-def test_the_mask_picture_of_another_clip_does_not_make_footage_a_mask():
+def test_the_mask_image_of_another_clip_does_not_make_footage_a_mask():
     rows = read("a.mp4 a_mask.png face.mp4 face_mask.mp4", {})
     assert {row.name: row.mask for row in rows} == {"a.mp4": Path("a_mask.png"), "face.mp4": None, "face_mask.mp4": None}
 

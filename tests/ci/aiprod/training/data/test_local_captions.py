@@ -48,8 +48,8 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     words.pre_tokenizer = WhitespaceSplit()
     tokenizer = PreTrainedTokenizerFast(tokenizer_object=words, unk_token="<unk>", pad_token="<pad>")
     tokenizer.add_special_tokens({"additional_special_tokens": WORDS[2:6]})
-    pictures = Idefics3ImageProcessorPil(size={"longest_edge": 112}, max_image_size={"longest_edge": 28})
-    Idefics3Processor(pictures, tokenizer, image_seq_len=1, chat_template=TEMPLATE).save_pretrained(place)
+    images = Idefics3ImageProcessorPil(size={"longest_edge": 112}, max_image_size={"longest_edge": 28})
+    Idefics3Processor(images, tokenizer, image_seq_len=1, chat_template=TEMPLATE).save_pretrained(place)
     sizes = {"hidden_size": 16, "intermediate_size": 16, "num_hidden_layers": 1, "num_attention_heads": 2}
     text = {"model_type": "llama", "vocab_size": len(WORDS), "num_key_value_heads": 2, "pad_token_id": 1, **sizes}
     config = Idefics3Config(image_token_id=2, text_config=text, vision_config={"image_size": 28, "patch_size": 14, **sizes})
@@ -75,7 +75,7 @@ def caption(clips: Path, model: str) -> Any:
     return CliRunner().invoke(app, ["data", "caption", str(clips), "--model", model])
 
 
-def test_a_clip_is_described_by_eight_whole_pictures_of_it(folder: Path, seen: list[int], tmp_path: Path) -> None:
+def test_a_clip_is_described_by_eight_whole_images_of_it(folder: Path, seen: list[int], tmp_path: Path) -> None:
     write(tmp_path / "new.mp4", moving(9), caption=None)
     result = caption(tmp_path, str(folder))
     assert result.exit_code == 0, result.output
@@ -118,10 +118,10 @@ def test_a_model_of_the_larger_defaults_design_answers_without_torchvision(tmp_p
     tokenizer = Qwen2Tokenizer(vocab=ids, merges=[])
     tokenizer.add_tokens(special, special_tokens=True)
     tokenizer.save_pretrained(tmp_path)
-    pictures = {"size": {"shortest_edge": 1024, "longest_edge": 4096}, "patch_size": 16, "processor_class": "Qwen3VLProcessor"}
+    images = {"size": {"shortest_edge": 1024, "longest_edge": 4096}, "patch_size": 16, "processor_class": "Qwen3VLProcessor"}
     files = {
-        "preprocessor_config.json": pictures | {"image_processor_type": "Qwen2VLImageProcessorFast"},
-        "video_preprocessor_config.json": pictures | {"video_processor_type": "Qwen3VLVideoProcessor"},
+        "preprocessor_config.json": images | {"image_processor_type": "Qwen2VLImageProcessorFast"},
+        "video_preprocessor_config.json": images | {"video_processor_type": "Qwen3VLVideoProcessor"},
         "chat_template.json": {"chat_template": TEMPLATE.replace("<image>", "<|vision_start|><|image_pad|><|vision_end|>")},
     }
     for name, content in files.items():
@@ -136,8 +136,8 @@ def test_a_model_of_the_larger_defaults_design_answers_without_torchvision(tmp_p
     torch.manual_seed(0)
     config = Qwen3VLConfig(text_config=text | sizes | {"rope_parameters": rope}, vision_config=vision | sizes, **tokens)
     Qwen3VLForConditionalGeneration(config).save_pretrained(tmp_path)
-    monkeypatch.setattr(captions, "MOST_TOKENS", 4)
-    shown = captions.pictures_of(write(tmp_path / "new.mp4", moving(9), caption=None))
+    monkeypatch.setattr(captions, "MAX_TOKENS", 4)
+    shown = captions.images_of(write(tmp_path / "new.mp4", moving(9), caption=None))
     assert captions.LocalCaptioner(tmp_path, device=torch.device("cpu")).describe(shown, "What happens?")
 
 
@@ -145,8 +145,8 @@ def test_a_model_of_the_larger_defaults_design_answers_without_torchvision(tmp_p
 def test_the_real_default_describes_real_footage_with_the_name_of_the_hint(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     published(captions.SMALL)
     monkeypatch.setattr("aiprod_components.local.best_device", lambda: torch.device("cpu"))
-    monkeypatch.setattr(captions, "PICTURES", 2)
-    monkeypatch.setattr(captions, "MOST_TOKENS", 40)
+    monkeypatch.setattr(captions, "IMAGES", 2)
+    monkeypatch.setattr(captions, "MAX_TOKENS", 40)
     write(tmp_path / "phone.mp4", read_film(footage("carphone_pristine"), VideoShape(9, 144, 192, 16.0)), caption=None, heard=False)
     result = CliRunner().invoke(app, ["data", "caption", str(tmp_path), "--hint", "The man is called zorb."])
     assert result.exit_code == 0, result.output

@@ -40,7 +40,7 @@ def test_two_thousand_clips_with_masks_are_found_by_listing_each_folder_a_few_ti
     assert len(rows) == 2000 and all(row.mask.stem == row.caption == row.video.stem for row in rows) and len(listed) < 10
 
 
-def test_clips_masks_sounds_and_bad_files_share_a_few_processes(tmp_path, children):
+def test_clips_masks_audios_and_bad_files_share_a_few_processes(tmp_path, children):
     clip = write(tmp_path / "one.mp4", moving(9), samples=tone(0, 1)).read_bytes()
     (folder := tmp_path / "clips/mask").mkdir(parents=True)
     for number in range(30):
@@ -63,7 +63,7 @@ def test_a_process_that_is_lost_costs_only_the_file_that_ends_it(clips, children
             children[-1].returncode = -signal.SIGSEGV  # a quick one has read these small files, and ended, before the signal
             while children[-1].stdout.read(1 << 20):
                 pass
-        return decode(lambda at, picture: None).num_frames
+        return decode(lambda at, image: None).num_frames
 
     paths = [clips / "0.mp4", clips / "1.mp4", Path("gone.mp4"), clips / "2.mp4"]
     assert [str(each) for each in films.watch_films(paths, side=16, look=look, watch=lambda: None)] == [

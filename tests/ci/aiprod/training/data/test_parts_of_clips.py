@@ -62,7 +62,7 @@ def test_a_run_of_an_earlier_release_goes_on_with_its_long_clips_and_parts(film,
 
 
 def reason_for(cells, film):
-    (clip,) = check_clips(read_rows(table_with(cells, film)), [VideoShape(9, 64, 64, 16.0)], facts=film.parent, with_pictures=False)
+    (clip,) = check_clips(read_rows(table_with(cells, film)), [VideoShape(9, 64, 64, 16.0)], facts=film.parent, with_images=False)
     return clip.reason
 
 

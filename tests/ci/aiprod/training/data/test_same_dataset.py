@@ -16,7 +16,7 @@ from aiprod.cli.main import app
 from aiprod.cli.videos.outputs import write_output
 from aiprod.training.data.rows import GENERATED, read_rows
 from aiprod.training.finetune.dataset import note_clips
-from aiprod.training.finetune.model_card import Sample, files_to_publish, write_card
+from aiprod.training.finetune.model_card import Sample, files_to_publish, write_model_card
 from aiprod.training.finetune.planner import make_recipe, plan_run
 from aiprod.training.finetune.recipe import write_recipe
 from aiprod_components.architectures import make_family
@@ -201,7 +201,7 @@ def test_a_run_among_its_clips_with_names_in_latin_1_is_trained_goes_on_and_is_p
 def test_the_model_card_shows_triggers_and_prompts_as_they_are(text):
     family = make_family("miniature")
     recipe = make_recipe({"data": "clips", "trigger": text}, family)
-    card = write_card(recipe, family, clips=1, samples=[Sample(Path("1.mp4"), f"{text}\n\nnext")], repository="me/it")
+    card = write_model_card(recipe, family, clips=1, samples=[Sample(Path("1.mp4"), f"{text}\n\nnext")], repository="me/it")
     page, shown = MarkdownIt().enable("strikethrough").render(card.split("---\n", 2)[2]), escape(text, quote=False)
     assert f"<code>{shown}</code>" in page and f"<blockquote>\n<p>{shown} next</p>\n</blockquote>" in page
     assert page.count("<pre>") == 1 and "<h2>Licence</h2>" in page

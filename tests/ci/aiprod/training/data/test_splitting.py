@@ -15,7 +15,7 @@ from aiprod.cli.main import app
 from aiprod.training.data.captions import clean_caption
 from aiprod.training.data.cuts import CutFinder
 from aiprod.training.data.hints import unheeded, with_names
-from aiprod_components.media.films import SAMPLE_RATE, read_film_sound, watch_film
+from aiprod_components.media.films import SAMPLE_RATE, read_film_audio, watch_film
 from tests.support.aiprod.training.awkward import moving, tone, write
 
 
@@ -48,26 +48,26 @@ def test_a_film_is_divided_at_its_cuts(tmp_path: Path) -> None:
     assert again.exit_code == 2 and "film-0001.mp4 exists already" in again.stderr
 
 
-def test_each_clip_keeps_the_sound_of_its_part_of_the_film(tmp_path: Path) -> None:
+def test_each_clip_keeps_the_audio_of_its_part_of_the_film(tmp_path: Path) -> None:
     film = write(tmp_path / "film.mp4", moving(48), caption=None, samples=tone(1.25, 2.5))
     CliRunner().invoke(app, ["data", "split", str(film), "-o", str(tmp_path / "clips"), "--longest", "1"])
     first, second, third = (
-        np.flatnonzero(np.abs(read_film_sound(file, seconds=1.0)[0]) > 0.1) / SAMPLE_RATE
+        np.flatnonzero(np.abs(read_film_audio(file, seconds=1.0)[0]) > 0.1) / SAMPLE_RATE
         for file in sorted((tmp_path / "clips").glob("*.mp4"))
     )
     assert not first.size
     assert [*second[[0, -1]], *third[[0, -1]]] == pytest.approx([0.25, 1.0, 0.0, 0.5], abs=0.005)  # a block of AAC lasts 0.021 s
 
 
-def test_loud_surround_sound_is_not_clipped(tmp_path: Path) -> None:
+def test_loud_surround_audio_is_not_clipped(tmp_path: Path) -> None:
     film = write(tmp_path / "film.mp4", moving(16), caption=None, samples=1.8 * tone(0, 1), layout="5.1")
     CliRunner().invoke(app, ["data", "split", str(film), "-o", str(tmp_path / "clips")])
     (clip,) = (tmp_path / "clips").glob("*.mp4")
-    assert 0.5 < read_film_sound(clip, seconds=1.0).std() < 0.72  # a sine has 0.71 at full scale, and more when it is clipped
+    assert 0.5 < read_film_audio(clip, seconds=1.0).std() < 0.72  # a sine has 0.71 at full scale, and more when it is clipped
 
 
-def test_a_film_whose_sound_cannot_be_decoded_is_divided_with_a_warning(tmp_path: Path) -> None:
-    film = write(tmp_path / "film.mov", moving(32), caption=None, sound_codec="adpcm_ima_qt")
+def test_a_film_whose_audio_cannot_be_decoded_is_divided_with_a_warning(tmp_path: Path) -> None:
+    film = write(tmp_path / "film.mov", moving(32), caption=None, audio_codec="adpcm_ima_qt")
     result = CliRunner().invoke(app, ["data", "split", str(film), "-o", str(tmp_path / "clips"), "--longest", "1"])
     assert "its sound is left out where it cannot be read: its codec is not read" in result.stderr
     assert len(list((tmp_path / "clips").glob("*.mp4"))) == 2

@@ -84,9 +84,9 @@ def test_weights_are_loaded_once_and_released_at_the_end():
 
 
 def test_the_result_warns_of_a_size_that_was_rounded(generator):
-    picture = generator.generate(PROMPT, replace(TINY, size="65x64", num_frames=1))
-    assert picture.media_type == "image/png"
-    assert any("65x64" in warning for warning in picture.warnings)
+    image = generator.generate(PROMPT, replace(TINY, size="65x64", num_frames=1))
+    assert image.media_type == "image/png"
+    assert any("65x64" in warning for warning in image.warnings)
 
 
 def test_options_reach_the_model():
@@ -155,9 +155,9 @@ def test_settings_take_the_numbers_of_numpy_and_torch():
     assert json.dumps(arrays.body(PROMPT)) == json.dumps(plain.body(PROMPT))
 
 
-def test_a_picture_that_it_made_can_start_a_video(generator, video):
-    picture = generator.generate("a blue square", replace(TINY, num_frames=1))
-    started = generator.generate(PROMPT, replace(TINY, image=picture.data))
+def test_an_image_that_it_made_can_start_a_video(generator, video):
+    image = generator.generate("a blue square", replace(TINY, num_frames=1))
+    started = generator.generate(PROMPT, replace(TINY, image=image.data))
     assert started.frames_sha256 != video.frames_sha256
 
 

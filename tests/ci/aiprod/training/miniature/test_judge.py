@@ -16,7 +16,7 @@ from scipy import ndimage
 from torch import Tensor
 
 from aiprod.training.miniature.judge.reader import find_onsets, read_clip, score
-from aiprod.training.miniature.world.audio import bounces_in, render_sound
+from aiprod.training.miniature.world.audio import bounces_in, render_audio
 from aiprod.training.miniature.world.render import render, render_frames
 from aiprod.training.miniature.world.scenes import (
     BACKGROUNDS,
@@ -228,8 +228,8 @@ def test_a_bounce_clicks_when_the_thing_touches_the_floor() -> None:
 def test_every_click_is_found_within_a_frame() -> None:
     generator = torch.Generator().manual_seed(0)
     for scene in scenes(40, mix=PATTERNED, seed=6):
-        sound = render_sound(scene, num_samples=32000, sample_rate=16000)
-        heard = find_onsets(sound + 0.005 * torch.randn(sound.shape, generator=generator), sample_rate=16000)
+        audio = render_audio(scene, num_samples=32000, sample_rate=16000)
+        heard = find_onsets(audio + 0.005 * torch.randn(audio.shape, generator=generator), sample_rate=16000)
         expected = [time for time, _ in bounces_in(scene, num_frames=32, frame_rate=FRAME_RATE)]
         assert len(heard) == len(expected)
         assert all(abs(one - other) < 1 / FRAME_RATE for one, other in zip(heard, expected, strict=True))
@@ -237,12 +237,12 @@ def test_every_click_is_found_within_a_frame() -> None:
 
 def test_the_pitch_rises_with_the_thing() -> None:
     scene = Scene((replace(STAR, motion="moves up", speed="quickly", start=(0.0, 0.3)),), "black")
-    sound = render_sound(scene, num_samples=32000, sample_rate=16000).mean(dim=0)
-    first, last = (16000 / 4000 * torch.fft.rfft(part).abs().argmax().item() for part in (sound[:4000], sound[-4000:]))
+    audio = render_audio(scene, num_samples=32000, sample_rate=16000).mean(dim=0)
+    first, last = (16000 / 4000 * torch.fft.rfft(part).abs().argmax().item() for part in (audio[:4000], audio[-4000:]))
     assert math.log2(last / first) == pytest.approx(2 * 0.32 * 1.75, abs=0.1)
 
 
-def test_the_sound_depends_on_the_scene_alone_and_on_its_pattern() -> None:
-    sounds = [render_sound(replace(SCENE, pattern=name), num_samples=8000, sample_rate=16000) for name in ("plain", "dots", "dots")]
-    assert torch.equal(sounds[1], sounds[2]) and not torch.equal(sounds[0], sounds[1])
-    assert all(sound.shape == (2, 8000) and sound.abs().max() <= 1 for sound in sounds)
+def test_the_audio_depends_on_the_scene_alone_and_on_its_pattern() -> None:
+    audios = [render_audio(replace(SCENE, pattern=name), num_samples=8000, sample_rate=16000) for name in ("plain", "dots", "dots")]
+    assert torch.equal(audios[1], audios[2]) and not torch.equal(audios[0], audios[1])
+    assert all(audio.shape == (2, 8000) and audio.abs().max() <= 1 for audio in audios)

@@ -31,7 +31,7 @@ def test_a_vae_decodes_a_sample_of_its_posterior_and_pays_its_kl_divergence(make
     assert not torch.equal(first, second)
 
 
-def test_an_audio_vae_pays_for_moving_the_latents_of_known_sounds_alone(tiny):
+def test_an_audio_vae_pays_for_moving_the_latents_of_known_audios_alone(tiny):
     moved = torch.tensor([100.0, 7.0]).view(2, 1, 1)
     objective = oracles.audio_vae(tiny, mean=moved, start_from="audio_vae", kept=0.1, kl_weight=0, new_rows=1)
     objective.known.posterior = lambda spectrogram: (torch.ones(len(spectrogram), 1, 1), None)

@@ -181,7 +181,7 @@ def test_some_clips_have_their_first_frames_given(denoiser: FlowObjective):
     assert (last > 0).all()
 
 
-def test_some_steps_append_pictures_of_later_frames(denoiser: FlowObjective):
+def test_some_steps_append_images_of_later_frames(denoiser: FlowObjective):
     rng = random.Random(0)
     drawn = [denoiser.append_stills(denoiser.source.draw(0, rng), rng) for _ in range(200)]
     given = [stills for stills in drawn if stills is not None]

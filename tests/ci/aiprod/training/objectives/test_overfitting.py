@@ -16,28 +16,28 @@ from aiprod.training.objectives.sources import Pair
 from aiprod_components.architectures import make_family
 from aiprod_components.calls import (
     EVALUATIONS,
+    AudioPin,
     DecodeAudio,
     DecodeClip,
     Denoise,
+    EncodeAudio,
     EncodeFrames,
     EncodePrompt,
-    EncodeSound,
     Guidance,
     Guide,
     LoraUse,
     Pin,
     Refine,
     Sampling,
-    SoundPin,
     Upsample,
 )
 from aiprod_components.calls.decoding import DecodeTiny
 from aiprod_components.diffusion.schedulers import shifted_flow
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.media.decode import decode_video
-from aiprod_components.stages.audio_encoder import PreparedSound
+from aiprod_components.stages.audio_encoder import PreparedAudio
 from aiprod_components.tensors import Frames, Latents
-from testbed.models.tiny_aiprod import BACKBONE, CONFIGS, MODEL, SOUND
+from testbed.models.tiny_aiprod import AUDIO, BACKBONE, CONFIGS, MODEL
 from tests.support.aiprod.training import known_clips as known
 from tests.support.aiprod.training.all_objectives import objectives_in
 from tests.support.aiprod.training.known_clips import CAPTIONS, CLIPS, CPU, HALVED, LATENTS, REFERENCES, VIDEO, distance
@@ -79,7 +79,7 @@ class Served:
         return self.run(DecodeClip(latents, VIDEO, repeated=0, tail=1)).pixels
 
     def hear(self, samples):
-        return self.stages["audio_encoder"].run(PreparedSound(EncodeSound(None, 0.0, VIDEO), samples), NoProgress())
+        return self.stages["audio_encoder"].run(PreparedAudio(EncodeAudio(None, 0.0, VIDEO), samples), NoProgress())
 
 
 def train(objective, name="run"):
@@ -177,10 +177,10 @@ def test_a_control_gives_back_the_clip_of_each_reference(own_steps, folder):
         assert distance(Served(folder).denoise(CAPTION, sampling, guides=(guide,), loras=loras).video, clip) < NEAR
 
 
-@overfits(known.SoundStreamObjective)
+@overfits(known.AudioStreamObjective)
 @pytest.mark.slow
 def test_each_clip_gets_its_audio_and_each_audio_its_clip(folder):
-    model = replace(CONFIGS["sound_stream"], sound=replace(SOUND, attention_blocks=1))
+    model = replace(CONFIGS["sound_stream"], sound=replace(AUDIO, attention_blocks=1))
     train(known.audio_vae(folder, steps=30))
     train(known.sound_stream(folder, ONE_CAPTION, model=model, steps=200))
     train(known.sound_stream(folder, ONE_CAPTION, model=model, start_from="sound_stream", listening=True, steps=150), "listening")
@@ -188,7 +188,7 @@ def test_each_clip_gets_its_audio_and_each_audio_its_clip(folder):
     for tone, clip in zip(known.tones(), LATENTS, strict=True):
         heard = served.hear(tone)
         assert distance(served.denoise(CAPTION, pins=(Pin(Latents(clip[None]), 0, 1.0),)).audio, heard.audio) < NEAR
-        assert distance(served.denoise(CAPTION, sound_pins=(SoundPin(heard, 0, (0, 14)),)).video, clip) < HALFWAY
+        assert distance(served.denoise(CAPTION, audio_pins=(AudioPin(heard, 0, (0, 14)),)).video, clip) < HALFWAY
 
 
 @overfits(known.AudioVAEObjective, known.VocoderObjective)

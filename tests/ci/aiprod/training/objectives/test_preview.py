@@ -27,7 +27,7 @@ def objective_of(folder: Path, **fields: Any) -> PreviewObjective:
     )
 
 
-def test_the_fit_finds_the_linear_map_behind_the_pictures(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+def test_the_fit_finds_the_linear_map_behind_the_images(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     objective = objective_of(tmp_path, clips=[{"size": 64, "num_frames": 9, "count": 60}], ridge=1e-9)
     torch.manual_seed(0)
     maker = LatentPreview(objective.recipe.model).requires_grad_(False)

@@ -49,7 +49,7 @@ def _no_previews() -> None:
 def work(folder_of: FolderOf) -> Work:
     """With previews, though the latents of random weights are no colours."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(preview, "LEAST_EXPLAINED", float("-inf"))
+        patch.setattr(preview, "MIN_EXPLAINED", float("-inf"))
         return Work(str(folder_of("wan-2.2-a14b")))
 
 
@@ -75,7 +75,7 @@ def test_every_step_is_reported_and_shown(work: Work, monkeypatch: pytest.Monkey
 
 
 def test_previews_are_made_of_packed_latents_too(folder_of: FolderOf, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(preview, "LEAST_EXPLAINED", float("-inf"))
+    monkeypatch.setattr(preview, "MIN_EXPLAINED", float("-inf"))
     monkeypatch.setattr("deployments.replica.progress.REPORT_SECONDS", 0.0)
     work, shown = Work(str(folder_of("flux-dev")), num_frames=1), list[torch.Tensor]()
     progress = CallProgress(lambda done, total: None, show=shown.append)
@@ -86,7 +86,7 @@ def test_previews_are_made_of_packed_latents_too(folder_of: FolderOf, monkeypatc
 @pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name in LATENTS if name != "flux-2-klein"])  # which has no previews
 def test_colours_are_fitted_to_every_vae(name: str, folder_of: FolderOf, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(preview, "LEAST_EXPLAINED", float("-inf"))
+    monkeypatch.setattr(preview, "MIN_EXPLAINED", float("-inf"))
     vae: Any = make_family("it", weights=str(folder_of(name)), precision="float32").load("vae")
     colours = fit_colours(vae)
     assert colours is not None
@@ -136,9 +136,9 @@ def test_previews_have_the_colours_of_the_latents() -> None:
     vae = Blocks(lambda colours: torch.einsum("kc,bcthw->bkthw", mixed, colours))
     colours = fit_colours(vae)
     assert colours is not None
-    picture = photographic_noise(9, 64)[-1:]
-    shown = colours.frames(preview.normalize(vae, vae.encode(picture * 2 - 1).latent_dist.mode()))
-    expected = rearrange(F.avg_pool3d(picture, (1, 8, 8)) * 255, "1 c t h w -> t h w c")
+    image = photographic_noise(9, 64)[-1:]
+    shown = colours.frames(preview.normalize(vae, vae.encode(image * 2 - 1).latent_dist.mode()))
+    expected = rearrange(F.avg_pool3d(image, (1, 8, 8)) * 255, "1 c t h w -> t h w c")
     assert (shown.float() - expected).abs().max() <= 1
 
 

@@ -28,7 +28,7 @@ def test_fused_blocks_draw_what_the_reference_draws(name, folder_of):
     assert 0 < beside_the_reference(folder_of(name), {}) < ROUNDING
 
 
-def test_the_5b_from_a_picture_hears_a_lora_that_also_changes_norms_and_tables(folder_of, tmp_path):
+def test_the_5b_from_an_image_hears_a_lora_that_also_changes_norms_and_tables(folder_of, tmp_path):
     served = Served(folder_of("wan-2.2-5b"))
     file = write_lora(tmp_path / "style.safetensors", served.family)
     (width,) = served.family.shapes("transformer")["blocks.0.attn1.norm_q.weight"]
@@ -71,7 +71,7 @@ def test_no_layer_computes_the_padding_of_a_prompt(folder_of):
 
 @pytest.mark.parametrize("lengths", [(3, 40), (512, 3), (511, 1), (0, 0)])
 @torch.no_grad()
-def test_a_batch_with_pictures_may_have_prompts_of_any_length(lengths):
+def test_a_batch_with_images_may_have_prompts_of_any_length(lengths):
     torch.manual_seed(0)
     widths = {"attention_head_dim": 12, "text_dim": 8, "ffn_dim": 8, "image_dim": 8, "added_kv_proj_dim": 24}
     transformer = WanTransformer3DModel(num_attention_heads=2, num_layers=1, **widths)

@@ -24,12 +24,12 @@ def test_a_folder_makes_the_frames_of_diffusers_pipeline(folder_of):
 
 
 @pytest.mark.slow
-def test_stages_take_turns_on_a_small_card_and_leave_it_empty(folder_of):
+def test_stages_take_turns_on_a_small_gpu_and_leave_it_empty(folder_of):
     with ProcessPoolExecutor(1, mp_context=forked_after("tests.support.components.stages.on_a_device")) as pool:
-        pool.submit(_use_a_small_card, folder_of("wan-2.2-5b")).result()
+        pool.submit(_use_a_small_gpu, folder_of("wan-2.2-5b")).result()
 
 
-def _use_a_small_card(folder: Path) -> None:
+def _use_a_small_gpu(folder: Path) -> None:
     """Run in a process of its own, since the device changes PyTorch for good."""
     from testbed.pretend_device import MEMORY, PRETEND
     from tests.support.deployments.replica.on_a_small_gpu import FolderFamily, load_with_ballast

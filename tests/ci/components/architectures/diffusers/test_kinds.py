@@ -20,4 +20,4 @@ def test_a_pipeline_has_the_defaults_and_the_lora_loader_of_its_class(name):
 
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.title)
 def test_a_model_of_videos_has_a_default_length(kind):
-    assert ("num_frames" in kind.call) == (kind.most_frames > 1)
+    assert ("num_frames" in kind.call) == (kind.max_frames > 1)

@@ -24,7 +24,7 @@ ASKED = {"pipeline": "optical_flow", "reference_video": PAN, "size": None, "num_
 
 
 @pytest.mark.parametrize("name", slow_but([*MODELS, *VARIANTS], "wan-2.1", "flux-dev"))
-def test_a_model_for_videos_finds_a_pan_and_one_for_pictures_refuses(name, folder_of):
+def test_a_model_for_videos_finds_a_pan_and_one_for_images_refuses(name, folder_of):
     served = Served(folder_of(name))
     if served.frames == 1:
         assert "optical_flow" not in stages_of(served.family)

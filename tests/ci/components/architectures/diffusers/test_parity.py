@@ -21,11 +21,13 @@ FURTHER |= {"wan-2.1", "wan-2.2-a14b", "flux-schnell"}
 def requests_for(apart: Apart, *, is_square: bool) -> Iterator[Request]:
     """Two that differ in everything, as small as the model makes them; the first with a picture, where it takes one."""
     family = apart.family
-    side, least, most = family.limits.min_side, family.limits.min_frames, family.limits.max_frames
-    takes_picture, needs_picture = family.kind.with_picture is not None, bool(family.required_fields)
-    yield Request(side, side, min(max(family.grid.frames_in(2), least), most), 7, 4.0, 3, with_picture=takes_picture)
+    side, minimum, maximum = family.limits.min_side, family.limits.min_frames, family.limits.max_frames
+    takes_image, needs_image = family.kind.with_picture is not None, bool(family.required_fields)
+    yield Request(side, side, min(max(family.grid.frames_in(2), minimum), maximum), 7, 4.0, 3, with_picture=takes_image)
     wider = side if is_square else side + family.grid.space
-    yield Request(side, wider, min(max(family.grid.frames_in(3), least), most), 8, 1.0, 2, with_picture=needs_picture, negative_prompt="")
+    yield Request(
+        side, wider, min(max(family.grid.frames_in(3), minimum), maximum), 8, 1.0, 2, with_picture=needs_image, negative_prompt=""
+    )
 
 
 @pytest.mark.parametrize("name", slow_but(MODELS, *(MODELS.keys() - FURTHER)))

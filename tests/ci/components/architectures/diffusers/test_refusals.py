@@ -158,7 +158,7 @@ def test_what_a_model_does_not_offer_is_refused_by_name(fields: dict[str, Any], 
         reader.read(parse_json(json.dumps({"prompt": "a red ball", **fields}).encode()))
 
 
-def test_a_model_of_pictures_makes_png_webp_or_jpeg(folder_of: FolderOf) -> None:
+def test_a_model_of_images_makes_png_webp_or_jpeg(folder_of: FolderOf) -> None:
     family = make_family("flux", weights=str(folder_of("flux-schnell")), precision="float32")
     stages = LocalStages(family, device=torch.device("cpu"))
     small = {"prompt": "a fox", "height": 64, "width": 64, "num_inference_steps": 1}
@@ -172,7 +172,7 @@ def test_a_model_of_pictures_makes_png_webp_or_jpeg(folder_of: FolderOf) -> None
         parse_request({**small, "guidance_scale": 2}, family=family)
 
 
-def test_a_model_for_pictures_asks_for_one(folder_of: FolderOf) -> None:
+def test_a_model_for_images_asks_for_one(folder_of: FolderOf) -> None:
     reader = RequestReader({"wan": make_family("wan", weights=str(folder_of("wan-2.2-a14b-i2v")))})
     fields = reader.schemas["wan", "native"]
     assert fields["required"] == ["prompt", "input_reference"] and "image_strength" not in fields["properties"]
@@ -189,7 +189,7 @@ def test_a_model_for_pictures_asks_for_one(folder_of: FolderOf) -> None:
         reader.read(parse_json(json.dumps({**body, "image_strength": 0.5}).encode()))
 
 
-def test_a_picture_in_a_form_is_refused_too(reader: RequestReader) -> None:
+def test_an_image_in_a_form_is_refused_too(reader: RequestReader) -> None:
     body = Body({"prompt": "a red ball"}, files={"input_reference": picture()}, is_json=True)
     with pytest.raises(InvalidRequestError, match="input_reference: wan begins with text alone"):
         reader.read(body)

@@ -274,8 +274,8 @@ def test_offloaded_weights_are_not_pinned_while_they_wait(folder_of: FolderOf, m
     monkeypatch.setattr(torch.cuda, "Stream", object)
     monkeypatch.setattr(group_offloading.ModuleGroup, "offload_", lambda group: None)
     monkeypatch.setattr(Tensor, "pin_memory", lambda tensor: pinned.append(tensor) or tensor)
-    load, card = diffusers.WanTransformer3DModel.from_pretrained, torch.device("cuda")
-    placement.place_transformer(load(folder_of("wan-2.1") / "transformer"), ComputeOptions(offload="group"), device=card)
+    load, gpu = diffusers.WanTransformer3DModel.from_pretrained, torch.device("cuda")
+    placement.place_transformer(load(folder_of("wan-2.1") / "transformer"), ComputeOptions(offload="group"), device=gpu)
     assert not pinned
-    load(folder_of("wan-2.1") / "transformer").enable_group_offload(card, num_blocks_per_group=1, use_stream=True)
+    load(folder_of("wan-2.1") / "transformer").enable_group_offload(gpu, num_blocks_per_group=1, use_stream=True)
     assert pinned, "as diffusers would by itself"

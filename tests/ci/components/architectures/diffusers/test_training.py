@@ -101,13 +101,13 @@ def test_each_wan_is_trained_and_served_at_once_and_diffusers_computes_the_same(
     first, last, needed = pattern(served.side), pattern(served.side, shift=90), served.family.required_fields
     fields = {"num_inference_steps": 4, "guidance_scale": 1, "flow_shift": 3}
     fields |= {"input_reference": sent(first) if needed else None, "last_frame": sent(last) if "last_frame" in needed else None}
-    pictures = dict(list({"image": first, "last_image": last}.items())[: len(needed)])
+    images = dict(list({"image": first, "last_image": last}.items())[: len(needed)])
     pipeline, decoded = served.whole(), []
     for name in names:
         pipeline.load_lora_weights(tmp_path, weight_name=f"{name}.safetensors", load_into_transformer_2=name.endswith("low_noise"))
     decode = pipeline.vae.decode
     pipeline.vae.decode = lambda latents, **more: decoded.append(latents) or decode(latents, **more)
-    served.drawn(pipeline, num_inference_steps=4, guidance_scale=1.0, **pictures)
+    served.drawn(pipeline, num_inference_steps=4, guidance_scale=1.0, **images)
     ours = served.latents(**fields, loras=[{"name": name} for name in names])
     torch.testing.assert_close(ours, decoded[0], rtol=1e-4, atol=1e-4)
     for name in names:  # each counts
@@ -218,14 +218,14 @@ def test_a_run_begins_with_a_lora_of_musubi_tuner_and_keeps_its_layers_rank_and_
     torch.testing.assert_close(b @ a, up @ down / 4, rtol=0, atol=5e-3)  # float16
 
 
-def test_the_lora_of_the_model_for_text_fits_that_for_pictures_under_another_name(pair, folder_of):
+def test_the_lora_of_the_model_for_text_fits_that_for_images_under_another_name(pair, folder_of):
     family = make_family("other", weights=str(folder_of("wan-2.2-a14b-i2v")), loras=str(pair.folder))
     assert [family.lora(file.stem).noise for file in pair.results] == ["high", "low"]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["wan-2.2-5b", "wan-2.2-a14b"])
-def test_still_pictures_are_trained_and_left_out_where_the_model_begins_with_one(kind, clips, folder_of, tmp_path):
+def test_still_images_are_trained_and_left_out_where_the_model_begins_with_one(kind, clips, folder_of, tmp_path):
     (tmp_path / "photos").mkdir()
     for clip in clips.glob("*.mp4"):
         Image.fromarray(read_film(clip, VideoShape(1, SIDE, SIDE, 16.0))[0]).save(tmp_path / "photos" / f"{clip.stem}.jpg")

@@ -44,13 +44,13 @@ def answering(transformer, answer):
 def test_inputs_and_target_are_those_of_the_pipeline(kind, first_frame, clips, folder_of, tmp_path):
     run = planned(clips, folder_of(kind), tmp_path, caption_dropout=0, given={"first_frame": first_frame})
     examples, prompts = encoded(run)
-    pictures = [Image.fromarray(frame) for frame in read_film(clips / "0.mp4", examples[0].video)]
-    given = {"image": pictures[0]} if first_frame or run.family.required_fields else {}
-    given |= {"last_image": pictures[-1]} if kind == "wan-flf2v" else {}
+    images = [Image.fromarray(frame) for frame in read_film(clips / "0.mp4", examples[0].video)]
+    given = {"image": images[0]} if first_frame or run.family.required_fields else {}
+    given |= {"last_image": images[-1]} if kind == "wan-flf2v" else {}
     for expert in run.experts:
         pipeline = (diffusers.WanImageToVideoPipeline if given else diffusers.WanPipeline).from_pretrained(folder_of(kind))
         with torch.no_grad():
-            clip = pipeline.vae.encode(pipeline.video_processor.preprocess_video(pictures)).latent_dist.mode()
+            clip = pipeline.vae.encode(pipeline.video_processor.preprocess_video(images)).latent_dist.mode()
         network, zero = network_of(expert), torch.zeros_like(clip, requires_grad=True)
         ours = answering(network.module, zero)
         Flow(run.recipe, run.family, network, examples, prompts, levels=expert.levels).errors(0).each.sum().backward()
@@ -94,12 +94,12 @@ def test_each_of_two_transformers_gets_its_part_of_the_shifted_noise_levels(clip
     examples, prompts = encoded(run)
     t = torch.randn(100_000, generator=torch.Generator().manual_seed(0)).sigmoid()
     usual, quantiles = 5000 * t / (1 + 4 * t), torch.tensor([0.1, 0.5, 0.9])
-    for expert, (least, most) in zip(run.experts, [(875, 1000), (0, 875)], strict=True):
+    for expert, (minimum, maximum) in zip(run.experts, [(875, 1000), (0, 875)], strict=True):
         network, rows = network_of(expert), 300
         asked = answering(network.module, torch.zeros(rows, 16, 2, 8, 8))
         Flow(run.recipe, run.family, network, examples, prompts, levels=expert.levels).errors_of(examples * rows, random.Random(0))
-        drawn, within = asked[0]["timestep"], usual[(least <= usual) & (usual < most)]
-        assert least <= drawn.min() and drawn.max() <= most
+        drawn, within = asked[0]["timestep"], usual[(minimum <= usual) & (usual < maximum)]
+        assert minimum <= drawn.min() and drawn.max() <= maximum
         shares = (drawn[:, None] < within.quantile(quantiles)).float().mean(dim=0)
         torch.testing.assert_close(shares, quantiles, rtol=0, atol=3 * math.sqrt(0.25 / rows))  # three deviations
 

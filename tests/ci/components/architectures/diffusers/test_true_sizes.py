@@ -14,7 +14,7 @@ import torch
 import torch.nn.functional as F
 from typer.testing import CliRunner
 
-from aiprod.capacity.gpus import find_card
+from aiprod.capacity.gpus import find_gpu
 from aiprod.capacity.memory.host_memory import offloaded_bytes
 from aiprod.capacity.memory.placed_stages import divides_tokens
 from aiprod.capacity.pools import Pools
@@ -83,11 +83,11 @@ def test_every_short_name_has_a_true_size():
 def test_a_true_model_is_accepted_planned_priced_and_rehearsed(name: str, true_folder: FolderOf):
     family = make_family("it", weights=str(true_folder(name)))
     plan, needs = default_request(family).plan(family), needs_of(true_folder(name))
-    assert all(task.units > 0 and needs[task.stage].seconds(find_card("H100")) > 0 for task in graph_of(plan).tasks)
+    assert all(task.units > 0 and needs[task.stage].seconds(find_gpu("H100")) > 0 for task in graph_of(plan).tasks)
     for stage, each in needs.items():
         on_disk = sum(file.stat().st_size for part in family.networks_of(stage) for file in true_folder(name).glob(f"{part}/*.safetensors"))
-        least = 0.4 if stage.startswith("vae") else 0.99  # of Wan's VAE, each stage keeps only its half
-        assert on_disk * least < each.weights < (2 if stage.startswith("vae") else 1.15) * on_disk + 0.3e9, stage  # some are in float32
+        minimum = 0.4 if stage.startswith("vae") else 0.99  # of Wan's VAE, each stage keeps only its half
+        assert on_disk * minimum < each.weights < (2 if stage.startswith("vae") else 1.15) * on_disk + 0.3e9, stage  # some are in float32
     assert needs["vae_decoder"].working > 3 * 2 * family.video.pixels  # the frames themselves
     variants = fitting_configs.default_costs(true_folder(name)).models[0].variants
     stages = variants[0].stages
@@ -128,11 +128,11 @@ def test_fastwan_14b_makes_720p_in_half_the_seconds_of_dense_attention(true_fold
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("card", "seconds"), [("H100", 0.75), ("RTX 4090", 4.75)])
-def test_a_step_on_eight_cards_computes_to_about_the_seconds_in_lightx2vs_readme(card: str, seconds: float, true_folder: FolderOf):
+def test_a_step_on_eight_gpus_computes_to_about_the_seconds_in_lightx2vs_readme(card: str, seconds: float, true_folder: FolderOf):
     published = PUBLISHED["lightx2v-step"]
     rehearsal, family = true_size.rehearse_workload(true_size.Workload("", published.model, published.fields), true_folder)
     (step,) = [each for each in rehearsal.plan.steps if each.name == published.step]
-    computed = sharing_of(family).seconds(step.call, rehearsal.plan.work_of(step), rehearsal.steps[step.name], find_card(card), ranks=8)
+    computed = sharing_of(family).seconds(step.call, rehearsal.plan.work_of(step), rehearsal.steps[step.name], find_gpu(card), ranks=8)
     assert seconds / (published.share * computed) == pytest.approx(1, abs=0.25)
 
 
@@ -156,8 +156,8 @@ def test_a_denoiser_takes_the_work_and_the_memory_that_its_widths_say(name: str,
     assert needs.flops == pytest.approx(50 * 2 * blocks * (layers + attention), rel=0.02)
     # The feed-forward has its inner layer before and after the activation.
     # Beside these, a block holds a few copies of the tokens.
-    least = 2 * tokens * inner * 2
-    assert least < needs.working < least + 7 * tokens * width * 4
+    minimum = 2 * tokens * inner * 2
+    assert minimum < needs.working < minimum + 7 * tokens * width * 4
 
 
 @pytest.mark.slow
@@ -234,12 +234,12 @@ def test_the_planner_computes_the_times_of_both_pools(folder_of: FolderOf):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["wan-2.1-i2v", "wan-flf2v", "wan-vace"])
-def test_a_model_that_needs_pictures_gets_them(name: str, folder_of: FolderOf):
+def test_a_model_that_needs_images_gets_them(name: str, folder_of: FolderOf):
     assert fit(folder_of(name), "--size", "256x256", "--frames", "5")["vae_encoder"]["tflop"] > 0
 
 
 @pytest.mark.slow
-def test_a_model_that_may_take_a_picture_gets_it_on_request(folder_of: FolderOf):
+def test_a_model_that_may_take_an_image_gets_it_on_request(folder_of: FolderOf):
     without, given = (fit(folder_of("wan-2.2-5b"), "--size", "512x512", "--frames", "1", *more) for more in ((), ("--picture",)))
     assert without["vae_encoder"]["tflop"] == 0 < given["vae_encoder"]["tflop"]
 
@@ -312,8 +312,8 @@ def test_a_short_wan_video_takes_no_more_to_decode_than_the_default_one(true_fol
 
 
 @pytest.mark.parametrize("name", slow_but(["wan2.1-1.3b", "wan2.2-5b", "turbowan2.1-t2v-14b", "wan2.1-flf2v"], "wan2.1-1.3b"))
-def test_an_offloaded_wan_has_two_blocks_and_the_layers_around_them_on_its_card(name: str, true_folder: FolderOf):
+def test_an_offloaded_wan_has_two_blocks_and_the_layers_around_them_on_its_gpu(name: str, true_folder: FolderOf):
     family = make_family("it", weights=str(true_folder(name)), offload="group")
     shapes = shapes_in(next(true_folder(name).glob("transformer/*.safetensors")))
-    on_card = [shape for key, shape in shapes.items() if key.startswith(("blocks.0.", "blocks.1.")) or not key.startswith("blocks.")]
-    assert arriving_bytes(family, "denoiser") == pytest.approx(2 * sum(map(math.prod, on_card)), rel=0.05)
+    on_gpu = [shape for key, shape in shapes.items() if key.startswith(("blocks.0.", "blocks.1.")) or not key.startswith("blocks.")]
+    assert arriving_bytes(family, "denoiser") == pytest.approx(2 * sum(map(math.prod, on_gpu)), rel=0.05)

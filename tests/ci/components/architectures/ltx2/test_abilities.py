@@ -45,7 +45,7 @@ def family_of(folder, **args):
 
 @pytest.mark.slow
 def test_a_step_has_a_preview_which_ends_as_the_colours_of_the_result(folder_of, monkeypatch):
-    monkeypatch.setattr(preview, "LEAST_EXPLAINED", float("-inf"))  # the latents of random weights are no colours
+    monkeypatch.setattr(preview, "MIN_EXPLAINED", float("-inf"))  # the latents of random weights are no colours
     monkeypatch.setattr("aiprod_components.architectures.ltx2.denoiser.fit_colours", preview.fit_colours)
     here = Counting(family_of(folder_of("2.3")))
     first = here.start(steps=2)

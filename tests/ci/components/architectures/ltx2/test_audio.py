@@ -14,33 +14,33 @@ from aiprod_components.media.mel import log_mel, mel_filters
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.request.derived import extend_request
 from aiprod_components.tensors import AudioLatents, Latents, Waveform
-from aiprod_components.values import Sound, Video
-from tests.support.components.architectures.ltx2.desk import Desk, calls_of, close, sound_of
+from aiprod_components.values import InputAudio, Video
+from tests.support.components.architectures.ltx2.desk import Desk, audio_of, calls_of, close
 from tests.support.components.architectures.ltx2.fixtures import ONE_VERSION
-from tests.support.components.media.audio import sound_file, sweep, tone
+from tests.support.components.media.audio import audio_file, sweep, tone
 
 SMALL: dict[str, Any] = {"prompt": "rain on a roof", "height": 64, "width": 64, "num_frames": 25, "seed": 5}
 ONE_STAGE = {**SMALL, "pipeline": "ti2vid_one_stage", "num_inference_steps": 2}
 
 
 @pytest.mark.parametrize("version", ONE_VERSION)
-def test_an_extension_holds_the_sound_at_the_end_of_what_it_carries_on(version: str, desk: Callable[..., Desk]) -> None:
+def test_an_extension_holds_the_audio_at_the_end_of_what_it_carries_on(version: str, desk: Callable[..., Desk]) -> None:
     here = desk(version)
     source = here.ask(**ONE_STAGE)
     longer = extend_request(source, prompt="thunder", num_frames=24, family=here.family)
     results = here.run(longer.plan(here.family))
-    (pin,) = cast(Denoise, calls_of(longer.plan(here.family))["draft_2"]).sound_pins
-    before, after = sound_of(results["draft"]), sound_of(results["draft_2"])
+    (pin,) = cast(Denoise, calls_of(longer.plan(here.family))["draft_2"]).audio_pins
+    before, after = audio_of(results["draft"]), audio_of(results["draft_2"])
     held = pin.part[1] - pin.part[0]
     assert (before.shape[2], pin.part, held) == (26, (8, 26), 18), "the new chunk begins at frame 8, a third of a second"
     assert close(after[:, :, :held], before[:, :, -held:])
     assert not close(after[:, :, held:], before[:, :, : after.shape[2] - held]), "what follows is new"
     other = here.run(extend_request(source, prompt="a dog barks", num_frames=24, family=here.family).plan(here.family))
-    assert not close(sound_of(other["draft_2"])[:, :, held:], after[:, :, held:])
+    assert not close(audio_of(other["draft_2"])[:, :, held:], after[:, :, held:])
 
 
 @pytest.mark.slow
-def test_the_sound_of_an_extension_is_decoded_as_one_and_begins_as_it_was(desk: Callable[..., Desk]) -> None:
+def test_the_audio_of_an_extension_is_decoded_as_one_and_begins_as_it_was(desk: Callable[..., Desk]) -> None:
     here = desk("2.3")
     source = here.ask(**ONE_STAGE)
     longer = extend_request(source, prompt="thunder", num_frames=24, family=here.family)
@@ -48,7 +48,7 @@ def test_the_sound_of_an_extension_is_decoded_as_one_and_begins_as_it_was(desk: 
     before, whole = cast(Waveform, alone["sound"]), cast(Waveform, results["sound"])
     call = cast(DecodeAudio, calls_of(longer.plan(here.family))["sound"])
     assert call.heard == (0, 18)
-    audio = torch.cat([sound_of(results["draft"]), sound_of(results["draft_2"])[:, :, 18:]], dim=2)
+    audio = torch.cat([audio_of(results["draft"]), audio_of(results["draft_2"])[:, :, 18:]], dim=2)
     assert audio.shape[2] == here.family.grid.audio_tokens_of(longer.video) == 51
     seen_ahead = before.sample_rate // 10  # by the vocoder
     length = before.samples.shape[2] - seen_ahead
@@ -60,7 +60,7 @@ def test_the_sound_of_an_extension_is_decoded_as_one_and_begins_as_it_was(desk: 
 
 @pytest.mark.parametrize("lengths", [(25, 49, 73, 97, 121), (25, 33, 41, 49, 57)])
 @pytest.mark.parametrize("frame_rate", [16, 23.976, 24, 30, 50])
-def test_however_often_a_video_is_carried_on_its_sound_is_as_long_as_it_is(
+def test_however_often_a_video_is_carried_on_its_audio_is_as_long_as_it_is(
     lengths: tuple[int, ...], frame_rate: float, desk: Callable[..., Desk]
 ) -> None:
     family = desk("2.3").family
@@ -72,52 +72,52 @@ def test_however_often_a_video_is_carried_on_its_sound_is_as_long_as_it_is(
     tokens = sum(family.grid.audio_tokens_of(clip.video) for clip in clips) - sum(call.heard)
     assert abs(tokens - family.grid.audio_tokens_of(request.video)) <= 1
     for clip, heard in zip(clips[1:], call.heard[1:], strict=True):
-        assert [pin.part[1] - pin.part[0] for pin in clip.sound_pins] == [heard]
+        assert [pin.part[1] - pin.part[0] for pin in clip.audio_pins] == [heard]
 
 
-def test_both_stages_hold_the_sound_of_their_own(desk: Callable[..., Desk]) -> None:
+def test_both_stages_hold_the_audio_of_their_own(desk: Callable[..., Desk]) -> None:
     here = desk("2.3", variant="distilled")
     source = parse_request({**SMALL, "pipeline": "distilled"}, family=here.family)
     plan = extend_request(source, prompt="thunder", num_frames=8, family=here.family).plan(here.family)
     results, calls = here.run(plan), calls_of(plan)
     for stage in ("draft", "refined"):
-        (pin,) = cast(Denoise | Refine, calls[f"{stage}_2"]).sound_pins
-        before, after = sound_of(results[stage]), sound_of(results[f"{stage}_2"])
+        (pin,) = cast(Denoise | Refine, calls[f"{stage}_2"]).audio_pins
+        before, after = audio_of(results[stage]), audio_of(results[f"{stage}_2"])
         assert close(after[:, :, : pin.part[1] - pin.part[0]], before[:, :, slice(*pin.part)])
     assert cast(DecodeAudio, calls["sound"]).heard[1] == pin.part[1] - pin.part[0]
 
 
-SOUND = Sound(sound_file(sweep()), 1.0)
+AUDIO = InputAudio(audio_file(sweep()), 1.0)
 GIVEN: dict[str, Any] = {
     "prompt": "a drummer",
     "height": 64,
     "width": 64,
     "seed": 5,
     "num_inference_steps": 2,
-    "sound": {"sound": SOUND},
+    "sound": {"sound": AUDIO},
 }
 
 
 @pytest.mark.parametrize("version", ONE_VERSION)
-def test_a_given_sound_is_held_in_both_stages_and_heard_as_it_is(version: str, desk: Callable[..., Desk]) -> None:
+def test_a_given_audio_is_held_in_both_stages_and_heard_as_it_is(version: str, desk: Callable[..., Desk]) -> None:
     here = desk(version)
     request = here.ask(**GIVEN)
     results = here.run(request.plan(here.family))
     heard = cast(AudioLatents, results["heard"]).audio
     assert (request.pipeline, request.num_frames, heard.shape) == ("audio_to_video", 25, (1, 8, 26, 16))
-    assert close(sound_of(results["draft"]), heard) and close(sound_of(results["refined"]), heard)
-    sound, length = cast(Waveform, results["sound"]), 50_000  # of 25 frames at 24 a second
-    assert (sound.samples[0].numpy() == read_sound(SOUND, sample_rate=48_000, start=0.0, seconds=25 / 24)).all()
+    assert close(audio_of(results["draft"]), heard) and close(audio_of(results["refined"]), heard)
+    audio, length = cast(Waveform, results["sound"]), 50_000  # of 25 frames at 24 a second
+    assert (audio.samples[0].numpy() == read_sound(AUDIO, sample_rate=48_000, start=0.0, seconds=25 / 24)).all()
     with av.open(io.BytesIO(cast(Video, results["video"]).data)) as container:
         (stream,) = container.streams.audio
-        assert stream.sample_rate == sound.sample_rate and sound.samples.shape[2] == length
+        assert stream.sample_rate == audio.sample_rate and audio.samples.shape[2] == length
 
 
-def test_pictures_go_with_the_sound(desk: Callable[..., Desk]) -> None:
+def test_images_go_with_the_audio(desk: Callable[..., Desk]) -> None:
     here = desk("2.3")
     one = cast(Latents, here.run(here.ask(**GIVEN).plan(here.family))["draft"])
-    other_sound = {"sound": Sound(sound_file(tone(pitch=2000.0)), 1.0)}
-    other = cast(Latents, here.run(here.ask(**{**GIVEN, "sound": other_sound}).plan(here.family))["draft"])
+    other_audio = {"sound": InputAudio(audio_file(tone(pitch=2000.0)), 1.0)}
+    other = cast(Latents, here.run(here.ask(**{**GIVEN, "sound": other_audio}).plan(here.family))["draft"])
     assert not close(one.video, other.video)
 
 
@@ -145,7 +145,7 @@ def test_what_is_wholly_held_is_no_noise_to_the_network(desk: Callable[..., Desk
     assert all(torch.equal(question["audio_timestep"], question["timestep"]) for question in asked)
 
 
-def test_a_spectrogram_has_a_tone_where_it_is_and_begins_with_the_sound() -> None:
+def test_a_spectrogram_has_a_tone_where_it_is_and_begins_with_the_audio() -> None:
     filters = mel_filters(rate=16_000, window=1024, bands=64)
     samples = torch.from_numpy(tone(pitch=1000.0, rate=16_000))
     spectrogram = log_mel(samples, window=1024, hop=160, filters=filters)

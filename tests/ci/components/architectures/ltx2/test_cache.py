@@ -25,7 +25,7 @@ from aiprod_components.tensors import Latents
 from deployments.config.serve_config import check_config
 from deployments.config.settings import FamilyArgs
 from tests.support.components.architectures.ltx2.counting import STEPS, Counting
-from tests.support.components.architectures.ltx2.desk import family_of, sound_of
+from tests.support.components.architectures.ltx2.desk import audio_of, family_of
 from tests.support.components.architectures.ltx2.examples import EXAMPLES, with_weights
 from tests.support.components.architectures.ltx2.fixtures import ONE_VERSION, FolderOf
 from tests.support.components.stages.watching import Counter as Progress
@@ -35,12 +35,12 @@ KINDS: tuple[Pass, ...] = ("conditional", "unconditional", "perturbed", "isolate
 
 
 def same(one: Latents, other: Latents) -> bool:
-    return torch.equal(one.video, other.video) and torch.equal(sound_of(one), sound_of(other))
+    return torch.equal(one.video, other.video) and torch.equal(audio_of(one), audio_of(other))
 
 
 def apart(one: Latents, other: Latents) -> float:
     """Relative, the greater of the two."""
-    pairs = ((one.video, other.video), (sound_of(one), sound_of(other)))
+    pairs = ((one.video, other.video), (audio_of(one), audio_of(other)))
     return max(float((new - old).norm() / old.norm()) for new, old in pairs)
 
 
@@ -197,15 +197,15 @@ def through(computed, given, factors=(2.0, 3.0, 4.0)):
 
 
 def test_each_row_gets_what_its_own_blocks_added():
-    (pictures, _), rows, computed = through([None, None], streams_of(1.0, 5.0))
-    assert rows == [0, 1] and pictures[:, 0, 0].tolist() == [24.0, 120.0]
-    (pictures, sound), rows, again = through(computed, streams_of(1.1, 5.1))
+    (images, _), rows, computed = through([None, None], streams_of(1.0, 5.0))
+    assert rows == [0, 1] and images[:, 0, 0].tolist() == [24.0, 120.0]
+    (images, audio), rows, again = through(computed, streams_of(1.1, 5.1))
     assert rows == [] and again == computed
     # Twice what goes in, and 24 - 2 times of what went in before.
-    assert pictures[:, 0, 0].tolist() == pytest.approx([2.2 + 22.0, 10.2 + 110.0])
-    assert torch.allclose(sound[:, 0, 0], 10 * pictures[:, 0, 0])
-    (pictures, _), rows, _ = through(computed[::-1], streams_of(5.0, 1.0))
-    assert rows == [] and pictures[:, 0, 0].tolist() == [120.0, 24.0]
+    assert images[:, 0, 0].tolist() == pytest.approx([2.2 + 22.0, 10.2 + 110.0])
+    assert torch.allclose(audio[:, 0, 0], 10 * images[:, 0, 0])
+    (images, _), rows, _ = through(computed[::-1], streams_of(5.0, 1.0))
+    assert rows == [] and images[:, 0, 0].tolist() == [120.0, 24.0]
 
 
 @pytest.mark.parametrize("values", [(1.0, 9.0), (9.0, 5.0), (float("nan"), 5.0)])
@@ -218,8 +218,8 @@ def test_all_are_computed_where_one_has_changed_too_much(values: tuple[float, fl
 @pytest.mark.parametrize("stream", [0, 1])
 def test_both_streams_must_be_near(stream: int):
     *_, computed = through([None], streams_of(1.0))
-    (pictures, sound) = streams_of(1.0)
-    _, rows, _ = through(computed, (3 * pictures, sound) if stream == 0 else (pictures, 3 * sound))
+    (images, audio) = streams_of(1.0)
+    _, rows, _ = through(computed, (3 * images, audio) if stream == 0 else (images, 3 * audio))
     assert rows == [0]
 
 

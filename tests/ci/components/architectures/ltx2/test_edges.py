@@ -15,22 +15,22 @@ from PIL import Image
 from aiprod_components.architectures.ltx2.denoiser import LTX2FlowStage
 from aiprod_components.architectures.ltx2.state import JointState, Pinned, Stream
 from aiprod_components.architectures.ltx2.vae_encoder import LTX2VAEEncoder
-from aiprod_components.calls import Denoise, EncodePicture, EncodeSound, Guidance, Sampling
+from aiprod_components.calls import Denoise, EncodeAudio, EncodeImage, Guidance, Sampling
 from aiprod_components.local import NoProgress
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import fill
 from aiprod_components.tensors import AudioLatents, Latents
-from aiprod_components.values import Picture, Sound, Video, VideoShape
+from aiprod_components.values import InputAudio, Picture, Video, VideoShape
 from tests.support.components.architectures.ltx2.desk import Desk, calls_of
 from tests.support.components.architectures.ltx2.media import film, picture
-from tests.support.components.media.audio import sound_file, tone
+from tests.support.components.media.audio import audio_file, tone
 from tests.support.video_reward import make_video_reward
 
 SMALL: dict[str, Any] = {"prompt": "rain on a roof", "height": 64, "width": 64, "seed": 5, "num_inference_steps": 2}
 Desks = Callable[..., Desk]
 
 
-def test_the_best_of_two_drafts_goes_on_with_its_sound(desk: Desks) -> None:
+def test_the_best_of_two_drafts_goes_on_with_its_audio(desk: Desks) -> None:
     here, image = desk("2.3"), {"picture": Picture(picture(64, 64))}
     request = here.ask(**SMALL, num_frames=9, pipeline="ti2vid_one_stage", best_of=2, image=image)
     made = here.run(request.plan(here.family))
@@ -66,7 +66,7 @@ def test_fresh_noise_is_as_strong_as_a_token_is_free(strength: float) -> None:
             assert left[:, half].std().item() == pytest.approx(float(free[0, half][0]) * following, rel=0.03, abs=1e-5)
 
 
-def test_a_picture_is_held_by_a_sampler_that_draws_noise(desk: Desks) -> None:
+def test_an_image_is_held_by_a_sampler_that_draws_noise(desk: Desks) -> None:
     here = desk("2.3")
     image = {"picture": Picture(picture(64, 64))}
     asked = {
@@ -107,8 +107,8 @@ def test_requests_of_one_batch_that_leave_out_other_blocks_come_out_as_alone(des
 
 
 @pytest.mark.parametrize("frame_rate", [24.0, 60.0])
-def test_the_sound_of_one_frame_is_one_audio_latent(frame_rate: float, desk: Desks) -> None:
-    call = EncodeSound(Sound(sound_file(tone(0.02)), 0.02), 0.0, VideoShape(1, 64, 64, frame_rate))
+def test_the_audio_of_one_frame_is_one_audio_latent(frame_rate: float, desk: Desks) -> None:
+    call = EncodeAudio(InputAudio(audio_file(tone(0.02)), 0.02), 0.0, VideoShape(1, 64, 64, frame_rate))
     heard = cast(AudioLatents, desk("2.3").stages["audio_encoder"].run(call, NoProgress())).audio
     assert heard.shape == (1, 8, 1, 16) and heard.isfinite().all()
 
@@ -117,7 +117,12 @@ def test_the_sound_of_one_frame_is_one_audio_latent(frame_rate: float, desk: Des
     "ask",
     [
         lambda: {"pipeline": "ti2vid_one_stage", "frame_rate": 60},
-        lambda: {"pipeline": "audio_to_video", "height": 128, "frame_rate": 60, "sound": {"sound": Sound(sound_file(tone(0.02)), 0.02)}},
+        lambda: {
+            "pipeline": "audio_to_video",
+            "height": 128,
+            "frame_rate": 60,
+            "sound": {"sound": InputAudio(audio_file(tone(0.02)), 0.02)},
+        },
         lambda: {"pipeline": "retake", "from_seconds": 0, "to_seconds": 0.04, "reference_video": {"footage": film()}},
     ],
     ids=["fast", "to a sound", "of a film with sound"],
@@ -129,25 +134,25 @@ def test_one_frame_is_made(ask: Callable[[], dict[str, Any]], desk: Desks) -> No
 
 
 @pytest.mark.parametrize(("width", "height"), [(1, 1), (1, 40), (40, 1)])
-def test_a_picture_of_one_row_of_pixels_is_a_picture(width: int, height: int, desk: Desks) -> None:
-    call = EncodePicture(Picture(picture(width, height)), 64, 64)
+def test_an_image_of_one_row_of_pixels_is_an_image(width: int, height: int, desk: Desks) -> None:
+    call = EncodeImage(Picture(picture(width, height)), 64, 64)
     made = cast(Latents, desk("2.3").stages["vae_encoder"].run(call, NoProgress())).video
     assert made.shape == (1, 128, 1, 2, 2) and made.isfinite().all()
 
 
-def test_a_picture_of_another_aspect_is_cut_to_its_middle_and_not_stretched(desk: Desks) -> None:
+def test_an_image_of_another_aspect_is_cut_to_its_middle_and_not_stretched(desk: Desks) -> None:
     """Unlike in diffusers' `LTX2ImageToVideoPipeline`, which gives the same for the middle alone."""
     here, file = desk("2.3"), picture(256, 64)
     stage = cast(LTX2VAEEncoder, here.stages["vae_encoder"])
-    made = stage.prepare(EncodePicture(Picture(file), 64, 128), NoProgress())
-    middle = apply_image_conditioning_crf(np.array(Image.open(io.BytesIO(file)).crop((64, 0, 192, 64))), here.family.version.picture_crf)
+    made = stage.prepare(EncodeImage(Picture(file), 64, 128), NoProgress())
+    middle = apply_image_conditioning_crf(np.array(Image.open(io.BytesIO(file)).crop((64, 0, 192, 64))), here.family.version.image_crf)
     assert np.array_equal(made.pixels[0], middle)
 
 
-def test_a_picture_is_read_once_for_both_stages_and_can_be_encoded_again(desk: Desks, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_image_is_read_once_for_both_stages_and_can_be_encoded_again(desk: Desks, monkeypatch: pytest.MonkeyPatch) -> None:
     stage = desk("2.3").stages["vae_encoder"]
     photo = Picture(picture(90, 70))
-    stage.prepare(EncodePicture(photo, 32, 64), NoProgress())
+    stage.prepare(EncodeImage(photo, 32, 64), NoProgress())
     monkeypatch.delattr("aiprod_components.media.images.read_in_sandbox")
-    prepared = stage.prepare(EncodePicture(photo, 64, 128), NoProgress())
+    prepared = stage.prepare(EncodeImage(photo, 64, 128), NoProgress())
     assert torch.equal(stage.run(prepared, NoProgress()).video, stage.run(prepared, NoProgress()).video)

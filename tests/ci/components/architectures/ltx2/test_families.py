@@ -77,7 +77,7 @@ def test_a_guided_checkpoint_is_sampled_as_its_authors_do(version: str, skipped:
     assert family.sampling.guidance == Guidance(scale=3.0, rescale=0.7, modality_scale=3.0, **skip)
     assert family.sampling.audio_guidance == Guidance(scale=7.0, rescale=0.7, modality_scale=3.0, **skip)
     assert defaults_of(family)["num_inference_steps"] == STEPS[version]
-    assert family.version.picture_crf == CRF[version] and family.version.cross_timestep == (version != "2.0")
+    assert family.version.image_crf == CRF[version] and family.version.cross_timestep == (version != "2.0")
 
 
 def test_defaults_are_those_that_the_model_is_best_at(folder_of: FolderOf):
@@ -257,8 +257,8 @@ def test_what_is_just_within_the_limits_is_planned(fields: dict[str, Any], folde
 @pytest.mark.parametrize(
     ("field", "value"), [("modality_guidance_scale", 2.0), ("audio_guidance", {"scale": 3.0}), ("audio_guidance", {"modality_scale": 2.0})]
 )
-def test_guidance_of_sound_is_refused_where_there_is_none(field: str, value: object):
-    message, at = refusal(make_family("miniature").without_sound(), **{field: value})
+def test_guidance_of_audio_is_refused_where_there_is_none(field: str, value: object):
+    message, at = refusal(make_family("miniature").without_audio(), **{field: value})
     assert (message, at) == (f"{field} is for sound, and miniature makes none; leave it out", field)
 
 
@@ -272,6 +272,6 @@ def test_skip_guidance_is_refused_where_no_block_can_be_skipped(folder_of: Folde
     assert refusal(family, skip_guidance={"scale": 1.0, "blocks": [28]}) == (message, "skip_guidance")
 
 
-def test_skipping_for_the_sound_alone_is_refused(folder_of: FolderOf):
+def test_skipping_for_the_audio_alone_is_refused(folder_of: FolderOf):
     message, field = refusal(family_of(folder_of("2.0")), audio_guidance={"scale": 3.0, "skip_scale": 1.0})
     assert field == "audio_guidance" and "skip_scale needs the blocks that skip_guidance names" in message

@@ -106,7 +106,7 @@ def test_what_changes_the_last_bits_changes_the_fingerprint(option: str, family_
     assert family_of(**{option: other}).fingerprint != family_of().fingerprint
 
 
-def test_every_card_can_keep_weights_in_float8_and_only_cards_can_offload():
+def test_every_gpu_can_keep_weights_in_float8_and_only_gpus_can_offload():
     """An A100 too: weights are widened before it computes with them."""
     for device in ("cpu", "cuda"):
         placement.check_device(LTX2Options(precision="float8"), torch.device(device))

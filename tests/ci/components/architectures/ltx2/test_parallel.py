@@ -50,20 +50,20 @@ def arguments_for(version: str, *, frames: int, height: int, width: int, rows: i
     """Draw the arguments of a forward pass for tokens on a grid, with ten tokens of text."""
     generator = torch.Generator().manual_seed(3)
     draw = partial(torch.randn, generator=generator)
-    tokens, sound = frames * height * width, 7
+    tokens, audio = frames * height * width, 7
     rope = LTX2VideoTransformer3DModel(**CONFIGS[version]).rope
     widths = (48, 48) if CONFIGS[version].get("use_prompt_embeddings", True) else (64, 32)
     sigma = 1000 * torch.rand(rows, generator=generator)
     return {
         "hidden_states": draw(rows, tokens, 128),
-        "audio_hidden_states": draw(rows, sound, 128),
+        "audio_hidden_states": draw(rows, audio, 128),
         "encoder_hidden_states": draw(rows, 10, widths[0]),
         "audio_encoder_hidden_states": draw(rows, 10, widths[1]),
         "timestep": sigma[:, None] * torch.rand(rows, tokens, generator=generator) if per_token else sigma,
         "audio_timestep": sigma,
         "sigma": sigma,
         "video_coords": rope.prepare_video_coords(rows, frames, height, width, CPU),
-        "audio_num_frames": sound,
+        "audio_num_frames": audio,
         "encoder_attention_mask": None,
         "use_cross_timestep": version != "2.0",
     }

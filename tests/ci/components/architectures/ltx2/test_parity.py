@@ -173,12 +173,10 @@ def test_two_guided_stages_are_the_same_in_bfloat16(family_of: FamilyOf, monolit
 
 
 @pytest.mark.parametrize(
-    ("version", "picture_size"), one_version_each({"its size": (96, 64), "larger": (300, 200), "smaller, odd": (75, 50)})
+    ("version", "image_size"), one_version_each({"its size": (96, 64), "larger": (300, 200), "smaller, odd": (75, 50)})
 )
-def test_image_to_video_in_one_stage_is_the_same(
-    version: str, picture_size: tuple[int, int], split: Split_, monolith_of: MonolithOf
-) -> None:
-    file, size = picture(*picture_size), {"num_frames": 17, "height": 64, "width": 96}
+def test_image_to_video_in_one_stage_is_the_same(version: str, image_size: tuple[int, int], split: Split_, monolith_of: MonolithOf) -> None:
+    file, size = picture(*image_size), {"num_frames": 17, "height": 64, "width": 96}
     request = {**NEGATIVE, **size, "num_inference_steps": 2, "pipeline": "ti2vid_one_stage", "image": {"picture": Picture(file)}}
     ours = split(version, request)
     monolith = monolith_of(version)

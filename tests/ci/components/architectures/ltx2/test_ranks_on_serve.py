@@ -17,10 +17,10 @@ from tests.support.components.architectures.ltx2.desk import family_of
 from tests.support.components.architectures.ltx2.fixtures import FolderOf
 from tests.support.components.architectures.ltx2.parallel import PROMPT, REQUESTS, TOLERANCE, call_of, latents_apart
 from tests.support.components.architectures.ltx2.rank_processes import CPU
-from tests.support.graph import PATIENCE
+from tests.support.graph import TIMEOUT
 from tests.support.rank_actors import followers, serving_with_ranks
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(3 * PATIENCE + 120)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(3 * TIMEOUT + 120)]
 
 
 @pytest.mark.slow
@@ -34,7 +34,7 @@ def test_a_killed_rank_takes_its_replica_along_and_the_next_one_draws_the_same(f
     with ProcessPoolExecutor(1, mp_context=multiprocessing.get_context("spawn")) as elsewhere:
         before, seconds, after, left = elsewhere.submit(serve_and_kill, args, call).result()
     assert latents_apart(before, alone) < TOLERANCE
-    assert seconds < PATIENCE, "a call that loses a rank ends"
+    assert seconds < TIMEOUT, "a call that loses a rank ends"
     assert latents_apart(after, alone) < TOLERANCE
     assert left == 0, "the ranks end with their replica"
 
@@ -55,12 +55,12 @@ def serve_and_kill(args: dict[str, Any], call: Any) -> tuple[Latents, float, Lat
 
 
 def drawn(handle: Any, call: Any) -> Latents:
-    return handle.run.remote(Order("draft", call)).result(timeout_s=PATIENCE).open()
+    return handle.run.remote(Order("draft", call)).result(timeout_s=TIMEOUT).open()
 
 
 def drawn_in_the_end(handle: Any, call: Any) -> Latents:
     """As the runner goes on: what is unavailable is asked for again."""
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + TIMEOUT
     while True:
         try:
             return drawn(handle, call)

@@ -13,7 +13,7 @@ from aiprod_components.errors import InvalidMediaError
 from aiprod_components.media.audio import read_sound
 from aiprod_components.tensors import AudioLatents, Latents, Waveform
 from aiprod_components.values import Footage
-from tests.support.components.architectures.ltx2.desk import Desk, Results, calls_of, close, sound_of
+from tests.support.components.architectures.ltx2.desk import Desk, Results, audio_of, calls_of, close
 from tests.support.components.architectures.ltx2.fixtures import ONE_VERSION
 from tests.support.components.architectures.ltx2.media import film
 
@@ -29,22 +29,22 @@ def retake(here: Desk, *, video: Footage | None = None, **fields: Any) -> Result
 
 
 @pytest.mark.parametrize("version", ONE_VERSION)
-def test_pictures_and_sound_outside_of_the_span_are_held_and_inside_made_anew(version: str, desk: Callable[..., Desk]) -> None:
+def test_images_and_audio_outside_of_the_span_are_held_and_inside_made_anew(version: str, desk: Callable[..., Desk]) -> None:
     here = desk(version)
     results = retake(here)
     source, draft = cast(Latents, results["source"]).video, cast(Latents, results["draft"]).video
     assert torch.equal(draft[:, :, OUTSIDE], source[:, :, OUTSIDE])
-    heard, made = cast(AudioLatents, results["source_sound"]).audio, sound_of(results["draft"])
+    heard, made = cast(AudioLatents, results["source_sound"]).audio, audio_of(results["draft"])
     assert heard.shape == made.shape == (1, 8, 26, 16)
     assert close(made[:, :, :HEARD_FROM], heard[:, :, :HEARD_FROM]) and close(made[:, :, HEARD_TO:], heard[:, :, HEARD_TO:])
     other = retake(here, prompt="a dog barks")["draft"]
     for new, old, span in ((draft, source, slice(2, 3)), (made, heard, slice(HEARD_FROM, HEARD_TO))):
         assert (new[:, :, span] != old[:, :, span]).float().mean() > 0.99
     assert (other.video[:, :, INSIDE] != draft[:, :, INSIDE]).any() and torch.equal(other.video[:, :, OUTSIDE], source[:, :, OUTSIDE])
-    assert not close(sound_of(other)[:, :, HEARD_FROM:HEARD_TO], made[:, :, HEARD_FROM:HEARD_TO])
-    sound = cast(Waveform, results["sound"])
-    assert sound.sample_rate == (24_000 if version == "2.0" else 48_000)
-    assert sound.samples.shape[2] / sound.sample_rate == pytest.approx(25 / 24, abs=1 / 25)  # within one audio latent
+    assert not close(audio_of(other)[:, :, HEARD_FROM:HEARD_TO], made[:, :, HEARD_FROM:HEARD_TO])
+    audio = cast(Waveform, results["sound"])
+    assert audio.sample_rate == (24_000 if version == "2.0" else 48_000)
+    assert audio.samples.shape[2] / audio.sample_rate == pytest.approx(25 / 24, abs=1 / 25)  # within one audio latent
 
 
 @pytest.mark.slow
@@ -55,18 +55,18 @@ def test_what_is_new_hears_what_stays(desk: Callable[..., Desk]) -> None:
     assert not close(one.video[:, :, INSIDE], other.video[:, :, INSIDE])
 
 
-def test_a_sound_that_is_kept_is_held_wholly_and_heard_as_it_was(desk: Callable[..., Desk]) -> None:
+def test_an_audio_that_is_kept_is_held_wholly_and_heard_as_it_was(desk: Callable[..., Desk]) -> None:
     here = desk("2.3")
     results = retake(here, keep_sound=True)
-    assert close(sound_of(results["draft"]), cast(AudioLatents, results["source_sound"]).audio)
-    sound = cast(Waveform, results["sound"])
-    as_it_was = read_sound(film(), sample_rate=sound.sample_rate, start=0.0, seconds=25 / 24)
-    assert sound.samples.shape == (1, 2, 50_000) and (sound.samples[0].numpy() == as_it_was).all()
+    assert close(audio_of(results["draft"]), cast(AudioLatents, results["source_sound"]).audio)
+    audio = cast(Waveform, results["sound"])
+    as_it_was = read_sound(film(), sample_rate=audio.sample_rate, start=0.0, seconds=25 / 24)
+    assert audio.samples.shape == (1, 2, 50_000) and (audio.samples[0].numpy() == as_it_was).all()
     with av.open(io.BytesIO(results["video"].data)) as container:
         assert len(container.streams.audio) == 1
 
 
-def test_a_silent_video_stays_silent_and_has_no_sound_to_keep(desk: Callable[..., Desk]) -> None:
+def test_a_silent_video_stays_silent_and_has_no_audio_to_keep(desk: Callable[..., Desk]) -> None:
     here = desk("2.3")
     results = retake(here, video=film(with_sound=False))
     with av.open(io.BytesIO(results["video"].data)) as container:
@@ -77,12 +77,12 @@ def test_a_silent_video_stays_silent_and_has_no_sound_to_keep(desk: Callable[...
 
 
 @pytest.mark.parametrize(("begin", "end", "anew"), [(0.0, 0.3, (0, 11)), (0.8, 25 / 24, (17, 26)), (0.0, 25 / 24, (0, 26))])
-def test_the_span_of_the_sound_covers_that_of_the_pictures(
+def test_the_span_of_the_audio_covers_that_of_the_images(
     begin: float, end: float, anew: tuple[int, int], desk: Callable[..., Desk]
 ) -> None:
     here = desk("2.3")
     request = here.ask(**{**ASKED, "reference_video": {"footage": film()}, "from_seconds": begin, "to_seconds": end})
     call = cast(Denoise, calls_of(request.plan(here.family))["draft"])
-    held = [pin.part for pin in call.sound_pins]
+    held = [pin.part for pin in call.audio_pins]
     assert held == [part for part in ((0, anew[0]), (anew[1], 26)) if part[0] < part[1]]
-    assert all(pin.at == pin.part[0] for pin in call.sound_pins)
+    assert all(pin.at == pin.part[0] for pin in call.audio_pins)

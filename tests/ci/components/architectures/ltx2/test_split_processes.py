@@ -30,7 +30,7 @@ NETWORKS = {
     "audio_decoder": ["audio_vae", "vocoder"],
     "vae_decoder": ["vae"],
 }
-PICTURES = picture(136, 72), picture(136, 72, seed=1)
+IMAGES = picture(136, 72), picture(136, 72, seed=1)
 REQUEST: dict[str, Any] = {
     "prompt": "a fox runs over snow",
     "negative_prompt": "blurry",
@@ -39,7 +39,7 @@ REQUEST: dict[str, Any] = {
     "height": 64,
     "width": 128,
     "num_inference_steps": 2,
-    "keyframes": [{"picture": Picture(PICTURES[0]), "frame": 0}, {"picture": Picture(PICTURES[1]), "frame": 9}],
+    "keyframes": [{"picture": Picture(IMAGES[0]), "frame": 0}, {"picture": Picture(IMAGES[1]), "frame": 9}],
 }
 
 
@@ -59,11 +59,11 @@ def test_stages_in_processes_of_their_own_make_what_one_pipeline_makes_and_load_
             # As a job's next attempt finds it; a video is published instead.
             results[step.name] = from_bytes(to_bytes(made)) if made.kind.__name__ in KINDS else made
         assert processes.loaded() == NETWORKS
-    conditions = [LTX2VideoCondition(Image.open(io.BytesIO(file)), index=index) for file, index in zip(PICTURES, (0, 2), strict=True)]
+    conditions = [LTX2VideoCondition(Image.open(io.BytesIO(file)), index=index) for file, index in zip(IMAGES, (0, 2), strict=True)]
     expected = TwoStages(family).run(plan, REQUEST, conditions=conditions)
     assert results["video"].open().frames_digest == expected.frames_digest
-    sound: Waveform = results["sound"].open()
-    assert sound.sample_rate == 48_000 and torch.equal(sound.samples, expected.sound)
+    audio: Waveform = results["sound"].open()
+    assert audio.sample_rate == 48_000 and torch.equal(audio.samples, expected.sound)
 
 
 OPTIONAL_FIELDS: dict[str, Any] = {
@@ -89,7 +89,7 @@ OPTIONAL_FIELDS: dict[str, Any] = {
 
 
 @pytest.mark.parametrize("case", OPTIONAL_FIELDS)
-def test_every_field_that_sound_needs_survives_both_ways(case: str) -> None:
+def test_every_field_that_audio_needs_survives_both_ways(case: str) -> None:
     value = OPTIONAL_FIELDS[case]
     sent = Parcel.of(Sealed.of(value, receipts=())).open()
     for arrived in (sent.open(), from_bytes(to_bytes(sent)).open()):

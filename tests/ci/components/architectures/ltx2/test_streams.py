@@ -10,7 +10,7 @@ from tests.support.streams import times_of
 
 
 @pytest.mark.slow
-def test_the_parts_join_to_the_video_with_its_sound(desk):
+def test_the_parts_join_to_the_video_with_its_audio(desk):
     here = desk("2.3")
     source = here.ask(prompt="rain", pipeline="ti2vid_one_stage", height=64, width=64, num_frames=25, num_inference_steps=1, seed=5)
     made = here.run(with_parts(extend_request(source, prompt="thunder", num_frames=16, family=here.family).plan(here.family)))

@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 import torch
 
-from aiprod_components.calls import DenoiseSound, Sampling
+from aiprod_components.calls import DenoiseAudio, Sampling
 from aiprod_components.errors import CancelledError
 from aiprod_components.local import NoProgress, run_plan
 from aiprod_components.plan import fill
@@ -21,8 +21,8 @@ from tests.support.components.architectures.ltx2.desk import Desk, calls_of
 from tests.support.components.architectures.ltx2.fixtures import one_version_each
 from tests.support.components.stages.watching import Counter
 
-SOUND: dict[str, Any] = {"pipeline": "text_to_audio", "prompt": "rain on a roof", "num_frames": 12, "seed": 5}
-TWO_STEPS = {**SOUND, "num_inference_steps": 2}
+AUDIO: dict[str, Any] = {"pipeline": "text_to_audio", "prompt": "rain on a roof", "num_frames": 12, "seed": 5}
+TWO_STEPS = {**AUDIO, "num_inference_steps": 2}
 AAC_FRAME = 1024
 
 
@@ -30,7 +30,7 @@ def latents(here: Desk, **fields: Any) -> torch.Tensor:
     return cast(AudioLatents, here.run(here.ask(**{**TWO_STEPS, **fields}).plan(here.family))["draft"]).audio
 
 
-def sound_file(here: Desk, **fields: Any) -> Video:
+def audio_file(here: Desk, **fields: Any) -> Video:
     return run_plan(here.ask(**{**TWO_STEPS, **fields}).plan(here.family), stages=here.stages)
 
 
@@ -55,7 +55,7 @@ def isolating(here: Desk) -> Monolith:
 def by_hand(here: Desk, *, height: int = 64, **fields: Any) -> torch.Tensor:
     """What diffusers makes; its pictures are other ones, and more."""
     request = here.ask(**{**TWO_STEPS, **fields})
-    call = cast(DenoiseSound, calls_of(request.plan(here.family))["draft"])
+    call = cast(DenoiseAudio, calls_of(request.plan(here.family))["draft"])
     draws, monolith = torch.Generator().manual_seed(request.seed), isolating(here)
     noise = torch.randn((1, 8, here.family.grid.audio_tokens_of(call.video), 16), generator=draws)
     monolith.pipe.prepare_audio_latents = lambda *_, **__: noise.permute(0, 2, 1, 3).flatten(2)
@@ -82,7 +82,7 @@ def test_unguided_it_is_what_diffusers_makes_too(desk: Callable[..., Desk]) -> N
     assert torch.equal(made, by_hand(here)) and torch.equal(made, by_hand(here, height=128)), "whatever is beside it"
 
 
-def test_nothing_of_the_pictures_beside_it_is_heard_and_they_are_one_token(desk: Callable[..., Desk]) -> None:
+def test_nothing_of_the_images_beside_it_is_heard_and_they_are_one_token(desk: Callable[..., Desk]) -> None:
     here, asked = desk("2.3"), list[dict[str, Any]]()
     transformer: Any = here.stages["denoiser"]._network._transformer  # pyright: ignore[reportAttributeAccessIssue]
     forward = transformer.forward
@@ -108,7 +108,7 @@ def test_nothing_of_the_pictures_beside_it_is_heard_and_they_are_one_token(desk:
 def test_a_file_is_exactly_as_long_as_it_is_asked_for(
     num_frames: int, frame_rate: float, container: str, desk: Callable[..., Desk]
 ) -> None:
-    file = sound_file(desk("2.3"), num_frames=num_frames, frame_rate=frame_rate, output_format=container)
+    file = audio_file(desk("2.3"), num_frames=num_frames, frame_rate=frame_rate, output_format=container)
     samples, rate, said = heard(file)
     length = round(num_frames / frame_rate * 48_000)
     assert (rate, said) == (48_000, length)
@@ -116,19 +116,19 @@ def test_a_file_is_exactly_as_long_as_it_is_asked_for(
     assert file.media_type == {"m4a": "audio/mp4", "wav": "audio/wav"}[container]
 
 
-def test_both_files_carry_the_same_sound_and_bear_its_digest(desk: Callable[..., Desk]) -> None:
+def test_both_files_carry_the_same_audio_and_bear_its_digest(desk: Callable[..., Desk]) -> None:
     here = desk("2.3")
-    exact, packed = (sound_file(here, output_format=name) for name in ("wav", "m4a"))
+    exact, packed = (audio_file(here, output_format=name) for name in ("wav", "m4a"))
     assert exact.frames_digest == packed.frames_digest and exact.data != packed.data
     one, other = heard(exact)[0].reshape(-1, 2).T / 2**15, heard(packed)[0][:, : 12 * 2000]
     assert np.abs(one).max() > 0.01 and np.corrcoef(one.ravel(), other.ravel())[0, 1] > 0.8
 
 
-def test_a_2_0_checkpoint_s_sound_has_its_own_rate(desk: Callable[..., Desk]) -> None:
-    assert heard(sound_file(desk("2.0"), output_format="wav"))[1:] == (24_000, 12_000)
+def test_a_2_0_checkpoint_s_audio_has_its_own_rate(desk: Callable[..., Desk]) -> None:
+    assert heard(audio_file(desk("2.0"), output_format="wav"))[1:] == (24_000, 12_000)
 
 
-def test_the_same_seed_is_the_same_sound_and_no_other_is(desk: Callable[..., Desk]) -> None:
+def test_the_same_seed_is_the_same_audio_and_no_other_is(desk: Callable[..., Desk]) -> None:
     here = desk("2.3")
     one, again, *others = (latents(here, **said) for said in ({}, {}, {"seed": 6}, {"guidance_scale": 1}, {"prompt": "thunder"}))
     assert torch.equal(one, again) and not any(torch.allclose(one, other) for other in others)
@@ -136,14 +136,14 @@ def test_the_same_seed_is_the_same_sound_and_no_other_is(desk: Callable[..., Des
 
 def test_it_ends_between_two_steps_and_says_how_far_it_is(desk: Callable[..., Desk]) -> None:
     here, counter = desk("2.3"), Counter(stop_at=2)
-    prompt, call = (step.call for step in here.ask(**{**SOUND, "num_inference_steps": 5}).plan(here.family).steps[:2])
+    prompt, call = (step.call for step in here.ask(**{**AUDIO, "num_inference_steps": 5}).plan(here.family).steps[:2])
     embeds = here.stages["text_encoder"].run(prompt, NoProgress())
     with pytest.raises(CancelledError):
         here.stages["denoiser"].run(fill(call, {"prompt": embeds}), counter)
     assert counter.seen == [(1, 5), (2, 5)]
 
 
-def test_sounds_of_one_length_go_together_and_others_do_not(desk: Callable[..., Desk]) -> None:
+def test_audios_of_one_length_go_together_and_others_do_not(desk: Callable[..., Desk]) -> None:
     here = desk("2.3")
     stage: Any = here.stages["denoiser"]
 

@@ -39,9 +39,9 @@ def answer(network: LTX2Network, *, with_sound: bool = False) -> torch.Tensor:
     noisy = torch.randn(1, 128, 3, 2, 2, generator=generator)
     embeds, audio_embeds = (torch.randn(1, 8, width, generator=generator) for width in (WIDTH, AUDIO_WIDTH))
     prompt = PromptEmbeds(embeds, torch.ones(1, 8, dtype=torch.bool), audio_embeds=audio_embeds)
-    sound = torch.randn(1, 18, 128, generator=generator) if with_sound else None
+    audio = torch.randn(1, 18, 128, generator=generator) if with_sound else None
     with torch.no_grad():
-        return network.predict(noisy, levels=torch.full((1, 1, 3, 2, 2), 0.7), prompts=[prompt], video=VIDEO, reference=None, sound=sound)
+        return network.predict(noisy, levels=torch.full((1, 1, 3, 2, 2), 0.7), prompts=[prompt], video=VIDEO, reference=None, sound=audio)
 
 
 @pytest.mark.parametrize("control", [pytest.param(None, marks=pytest.mark.slow), "canny"])

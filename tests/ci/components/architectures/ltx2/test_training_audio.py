@@ -17,7 +17,7 @@ from aiprod.training.finetune.planner import Run, plan_run
 from aiprod.training.finetune.run import carry_out
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.latents import Normalization, audio_tokens_of
-from aiprod_components.calls import EncodeSound
+from aiprod_components.calls import EncodeAudio
 from aiprod_components.errors import AiprodError
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.lora.files import read_lora
@@ -31,7 +31,7 @@ from tests.support.components.architectures.ltx2.runs import CPU, TINY, VIDEO
 
 Planner = Callable[..., Run]
 Cached = tuple[Run, list[Example], dict[str, Path]]
-OF_VIDEO, OF_SOUND = {"attn1", "attn2", "ff"}, {"audio_attn1", "audio_attn2", "audio_ff"}
+OF_VIDEO, OF_AUDIO = {"attn1", "attn2", "ff"}, {"audio_attn1", "audio_attn2", "audio_ff"}
 
 
 @pytest.fixture(scope="module")
@@ -63,9 +63,9 @@ def cached(plan: Planner, tmp_path_factory: pytest.TempPathFactory) -> Cached:
 @pytest.mark.parametrize(
     ("wishes", "layers"),
     [
-        ({}, OF_VIDEO | OF_SOUND | {"audio_to_video_attn", "video_to_audio_attn"}),
+        ({}, OF_VIDEO | OF_AUDIO | {"audio_to_video_attn", "video_to_audio_attn"}),
         ({"layers": "video"}, OF_VIDEO),
-        ({"layers": "sound"}, OF_SOUND),
+        ({"layers": "sound"}, OF_AUDIO),
         ({"clips": "clips/quiet"}, OF_VIDEO),
     ],
 )
@@ -76,7 +76,7 @@ def test_every_layer_of_a_group_learns(wishes: dict[str, Any], layers: set[str],
     assert [name for name, pair in factors.items() if "gate" in name or not pair.up.any()] == []
 
 
-def test_a_run_on_all_weights_trains_the_sound_and_leaves_the_gates(plan: Planner, tmp_path: Path) -> None:
+def test_a_run_on_all_weights_trains_the_audio_and_leaves_the_gates(plan: Planner, tmp_path: Path) -> None:
     run = plan(tmp_path, kind="full")
     trained = replace(run.family, replaced={"transformer": carry_out(run, watcher=Quiet())})
     before, after = (family.load("transformer").state_dict() for family in (run.family, trained))
@@ -104,22 +104,22 @@ def test_a_run_whose_recipe_does_not_name_trained_as_goes_on_in_bfloat16(plan: P
     assert load_file(file)["proj_out.weight"].dtype == torch.bfloat16
 
 
-def test_cached_sound_is_what_a_server_encodes_of_the_same_clip(cached: Cached) -> None:
+def test_cached_audio_is_what_a_server_encodes_of_the_same_clip(cached: Cached) -> None:
     run, (high, low, muted), _ = cached
-    call = EncodeSound(Footage(run.used[0].row.video.read_bytes()), 0.0, VIDEO)
+    call = EncodeAudio(Footage(run.used[0].row.video.read_bytes()), 0.0, VIDEO)
     latents = LocalStages(run.family, device=CPU)["audio_encoder"].run(call, NoProgress()).audio
     served = Normalization.of_audio(cast(LTX2Family, run.family), device=CPU).normalize(audio_tokens_of(latents))
     own, other = ((load_file(str(example.sound))["latents"] - served).abs().mean() for example in (high, low))
     assert own < 0.1 * other and muted.sound is None  # the span reaches the stage in 16 bits
 
 
-def test_cached_clips_are_written_back_with_their_sound(cached: Cached, tmp_path: Path) -> None:
+def test_cached_clips_are_written_back_with_their_audio(cached: Cached, tmp_path: Path) -> None:
     run, examples, _ = cached
     Cache(default_cache(), run.family, device=CPU).decode(examples[1:], tmp_path, watch=lambda done: None)
     assert [watch_film(file, side=16).has_sound for file in sorted(tmp_path.glob("*.mp4"))] == [True, False]
 
 
-def test_broken_sound_stops_the_run_by_the_name_of_the_clip(cached: Cached, tmp_path: Path) -> None:
+def test_broken_audio_stops_the_run_by_the_name_of_the_clip(cached: Cached, tmp_path: Path) -> None:
     run, examples, prompts = cached
     save_file({"latents": torch.full((1, 18, 128), math.nan)}, tmp_path / "broken")
     broken = replace(examples[0], sound=tmp_path / "broken")
@@ -128,7 +128,7 @@ def test_broken_sound_stops_the_run_by_the_name_of_the_clip(cached: Cached, tmp_
 
 
 @pytest.mark.slow
-def test_a_killed_run_with_sound_ends_with_the_same_bytes(plan: Planner, tmp_path: Path) -> None:
+def test_a_killed_run_with_audio_ends_with_the_same_bytes(plan: Planner, tmp_path: Path) -> None:
     with pytest.raises(Killed):
         carry_out(plan(tmp_path / "killed"), watcher=Quiet(3))
     resumed, whole = (carry_out(plan(tmp_path / name), watcher=Quiet()) for name in ("killed", "whole"))
@@ -136,7 +136,7 @@ def test_a_killed_run_with_sound_ends_with_the_same_bytes(plan: Planner, tmp_pat
 
 
 @pytest.mark.slow
-def test_a_run_whose_recipe_does_not_name_sound_goes_on_without_it(plan: Planner, tmp_path: Path) -> None:
+def test_a_run_whose_recipe_does_not_name_audio_goes_on_without_it(plan: Planner, tmp_path: Path) -> None:
     with pytest.raises(Killed):
         carry_out(plan(tmp_path, sound=False), watcher=Quiet(2))
     for file, later in (("recipe.yaml", r"sound: false\n"), ("data.jsonl", r', "with_sound": false')):
@@ -156,7 +156,7 @@ def test_a_run_whose_recipe_does_not_name_sound_goes_on_without_it(plan: Planner
         ({"sound": False, "layers": "both"}, "learn nothing with sound=false; choose layers=video"),
     ],
 )
-def test_sound_that_cannot_be_learnt_is_refused(wishes: dict[str, Any], said: str, plan: Planner, tmp_path: Path) -> None:
+def test_audio_that_cannot_be_learnt_is_refused(wishes: dict[str, Any], said: str, plan: Planner, tmp_path: Path) -> None:
     with pytest.raises(AiprodError, match=said):
         plan(tmp_path, **wishes)
 

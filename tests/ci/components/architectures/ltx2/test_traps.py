@@ -121,14 +121,14 @@ def test_a_guided_step_asks_three_times_for_four_passes(desk: Desks, asked: Any)
     assert [bool(question["spatio_temporal_guidance_blocks"]) for question in questions] == [False, True, False] * 2
 
 
-def test_a_sound_scale_of_zero_is_zero_and_not_that_of_the_pictures(desk: Desks) -> None:
+def test_an_audio_scale_of_zero_is_zero_and_not_that_of_the_images(desk: Desks) -> None:
     here, request = desk("2.3"), {"pipeline": "ti2vid_one_stage", "num_inference_steps": 1}
-    sound = {"scale": 7, "modality_scale": 3, "rescale": 0.7}
-    without = run(here, **request, audio_guidance={**sound, "skip_scale": 0.0})["draft"]
-    weakly = run(here, **request, audio_guidance={**sound, "skip_scale": 1e-9})["draft"]
-    as_pictures = run(here, **request, audio_guidance={**sound, "skip_scale": 1.0})["draft"]
+    audio = {"scale": 7, "modality_scale": 3, "rescale": 0.7}
+    without = run(here, **request, audio_guidance={**audio, "skip_scale": 0.0})["draft"]
+    weakly = run(here, **request, audio_guidance={**audio, "skip_scale": 1e-9})["draft"]
+    as_images = run(here, **request, audio_guidance={**audio, "skip_scale": 1.0})["draft"]
     assert torch.allclose(without.audio, weakly.audio, atol=1e-5)
-    assert not torch.allclose(without.audio, as_pictures.audio, atol=1e-3)
+    assert not torch.allclose(without.audio, as_images.audio, atol=1e-3)
 
 
 def test_noise_levels_that_are_given_are_not_shifted_again(desk: Desks, asked: Any) -> None:
@@ -145,16 +145,16 @@ def test_the_vocoder_computes_in_float32_whatever_the_rest_does(desk: Desks) -> 
     assert decoder._vae.dtype == torch.bfloat16 and decoder._vocoder.dtype == torch.float32
 
 
-def test_sound_is_as_long_as_the_pictures_in_the_file(desk: Desks) -> None:
+def test_audio_is_as_long_as_the_images_in_the_file(desk: Desks) -> None:
     """What is decoded is 30 ms short."""
     here = desk("2.3", variant="distilled")
     results = run(here, pipeline="ti2vid_one_stage", sigmas=(1.0, 0.5, 0.0), num_frames=25, frame_rate=24)
-    sound, video = results["sound"], results["video"]
-    assert sound.samples.shape[2] < round(25 / 24 * sound.sample_rate)
-    assert sound_seconds(video.data) == pytest.approx(25 / 24, abs=1e-3)
+    audio, video = results["sound"], results["video"]
+    assert audio.samples.shape[2] < round(25 / 24 * audio.sample_rate)
+    assert audio_seconds(video.data) == pytest.approx(25 / 24, abs=1e-3)
 
 
-def sound_seconds(data: bytes) -> float:
+def audio_seconds(data: bytes) -> float:
     with av.open(io.BytesIO(data)) as container:
         (track,) = container.streams.audio
         assert track.codec_context.name == "aac" and track.duration is not None and track.time_base is not None

@@ -64,7 +64,7 @@ def assert_equal(model, fields, expected):
 
 
 @pytest.mark.parametrize("task", slow_but(TASKS, "both"))
-def test_frames_and_sound_are_those_of_diffusers(task, served_echo, original):
+def test_frames_and_audio_are_those_of_diffusers(task, served_echo, original):
     fields, inputs = TASKS[task]
     assert_equal(served_echo, fields, run_original(original, **inputs))
 
@@ -76,7 +76,7 @@ def test_the_default_options_equal_diffusers_in_bfloat16(echo):
 
 
 @pytest.mark.slow
-def test_a_client_finishes_a_draft_and_gets_the_video_with_sound(served_echo, original, tmp_path):
+def test_a_client_finishes_a_draft_and_gets_the_video_with_audio(served_echo, original, tmp_path):
     fields, inputs = TASKS["both"]
     server = OneProcess(tmp_path, replicas := Replicas(served_echo.family))
     draft = server.make(BODY | fields | {"draft": True})
@@ -84,13 +84,13 @@ def test_a_client_finishes_a_draft_and_gets_the_video_with_sound(served_echo, or
     video = server.finish(draft)
     assert video["frames_sha256"] == frames_digest(run_original(original, **inputs)) and replicas.sampler_steps() == STEPS
     file = probe_footage(Footage(server.client.get(f"/v1/videos/{video['id']}/content").content))
-    assert file.sound_channels == 2 and file.sound_seconds == pytest.approx(17 / 25, abs=0.1)
+    assert file.audio_channels == 2 and file.audio_seconds == pytest.approx(17 / 25, abs=0.1)
 
 
 @pytest.mark.slow
 def test_a_draft_and_a_preview_show_what_a_step_predicts(echo, served_echo, original, monkeypatch, tmp_path):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
-    monkeypatch.setattr(preview, "LEAST_EXPLAINED", -torch.inf)  # random latents are no colours
+    monkeypatch.setattr(preview, "MIN_EXPLAINED", -torch.inf)  # random latents are no colours
     denoiser = Served(echo).stages["denoiser"]
     before = denoiser.start(call_of(served_echo))
     (after,) = denoiser.step([before])
@@ -135,10 +135,10 @@ def test_a_prompt_alone_gets_the_published_settings(served_echo):
     assert call.video == VideoShape(241, 736, 1280, 25.0) and call.num_inference_steps == STEPS
 
 
-def test_the_text_encoder_sees_no_pictures_and_sends_only_what_the_connectors_make(served_echo):
-    plain, with_pictures = (served_echo.read(**BODY | fields).plan.steps[0].call for fields in ({}, TASKS["both"][0]))
+def test_the_text_encoder_sees_no_images_and_sends_only_what_the_connectors_make(served_echo):
+    plain, with_images = (served_echo.read(**BODY | fields).plan.steps[0].call for fields in ({}, TASKS["both"][0]))
     _, values = served_echo.stages["text_encoder"].run(plain, NoProgress()).open(CPU)
-    assert plain == with_pictures and values and all(name.startswith("connector_") for name in values)
+    assert plain == with_images and values and all(name.startswith("connector_") for name in values)
 
 
 @pytest.mark.parametrize(

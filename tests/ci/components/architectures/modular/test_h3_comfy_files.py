@@ -156,7 +156,7 @@ def test_a_vae_in_int8_decodes_as_the_weights_that_it_stands_for(h3, files):
     assert distance(*(vae.decoder(latents) for vae in vaes)) < ROUNDING
 
 
-def test_an_audio_vae_with_folded_norms_makes_the_same_sound(h3, served, tmp_path):
+def test_an_audio_vae_with_folded_norms_makes_the_same_audio(h3, served, tmp_path):
     folded = Served(h3, audio_vae=saved(tmp_path / "audio.safetensors", comfy.audio_vae_weights(h3 / "audio_vae")))
     latents = torch.randn(1, 32, 3, generator=torch.Generator().manual_seed(0))
     assert distance(*(each.family.load("audio_vae").decode(latents).sample for each in (folded, served()))) < ROUNDING
@@ -229,7 +229,7 @@ def test_a_second_start_finds_the_same_weights_in_the_start_cache(h3, files, tmp
     monkeypatch.setenv("AIPROD_START_CACHE", str(tmp_path))
     monkeypatch.setenv("AIPROD_START_CACHE_GB", "1")
     monkeypatch.setattr("aiprod_components.start_cache.FREE_SHARE", 0)
-    monkeypatch.setattr("aiprod_components.architectures.hf.weights.conversion.LEAST_CACHED", 1)
+    monkeypatch.setattr("aiprod_components.architectures.hf.weights.conversion.MIN_CACHED", 1)
     for part in [*expected, *expected]:
         torch.testing.assert_close(family.load(part, conversion=Conversion()).state_dict(), expected[part], rtol=0, atol=0)
     assert len(list(tmp_path.glob("*.entry"))) == len(expected)

@@ -57,7 +57,7 @@ def assert_equal(made, expected):
 
 
 @pytest.mark.parametrize("task", slow_but(TASKS, "references"))
-def test_frames_and_sound_are_those_of_diffusers(task, served, original):
+def test_frames_and_audio_are_those_of_diffusers(task, served, original):
     workflow, fields, inputs = TASKS[task]
     assert_equal(results_of(served(workflow), **fields), run_original(original, **inputs))
 
@@ -94,7 +94,7 @@ def test_frames_leave_and_a_cancellation_is_heard_after_the_first_clip(served):
     assert sum(piece.shape[1] for piece in pieces) == 17
 
 
-def test_a_client_finishes_a_draft_and_gets_the_video_with_sound(served, original, tmp_path):
+def test_a_client_finishes_a_draft_and_gets_the_video_with_audio(served, original, tmp_path):
     _, fields, inputs = TASKS["both"]
     server = OneProcess(tmp_path, replicas := Replicas(served().family))
     draft = server.make(BODY | fields | {"draft": True})
@@ -102,7 +102,7 @@ def test_a_client_finishes_a_draft_and_gets_the_video_with_sound(served, origina
     video = server.finish(draft)
     assert video["frames_sha256"] == frames_digest(run_original(original, **inputs)) and replicas.sampler_steps() == STEPS
     file = probe_footage(Footage(server.client.get(f"/v1/videos/{video['id']}/content").content))
-    assert file.sound_channels == 2 and file.sound_seconds == pytest.approx(124 / 24, abs=0.1)
+    assert file.audio_channels == 2 and file.audio_seconds == pytest.approx(124 / 24, abs=0.1)
     assert (
         server.client.post("/v1/videos/extensions", json={"video": {"id": video["id"]}, "prompt": "on", "seconds": "4"}).status_code == 400
     )
@@ -119,12 +119,12 @@ def test_a_client_sends_references(served, original, tmp_path):
 @pytest.mark.slow
 def test_a_draft_and_a_preview_show_where_a_step_heads(h3, served, monkeypatch, tmp_path):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
-    monkeypatch.setattr(preview, "LEAST_EXPLAINED", -torch.inf)  # random latents are no colours
+    monkeypatch.setattr(preview, "MIN_EXPLAINED", -torch.inf)  # random latents are no colours
     denoiser = Served(h3).stages["denoiser"]
     before = denoiser.start(draft_of(served(), **BODY))
     (after,) = denoiser.step([before])
     assert distance(denoiser.foresee(before, after).open(CPU)["latents"], latents_of(served(), num_inference_steps=1)) < ROUNDING
-    assert denoiser.preview(before, after).shape == (preview.MOST_FRAMES, 4, 6, 3)
+    assert denoiser.preview(before, after).shape == (preview.MAX_FRAMES, 4, 6, 3)
 
 
 @pytest.mark.slow

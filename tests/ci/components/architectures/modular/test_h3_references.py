@@ -16,7 +16,7 @@ from aiprod_client import VideoSettings, routes
 from aiprod_client.grpc_client import ask_for
 from aiprod_components.architectures.modular.kinds import H3
 from aiprod_components.architectures.modular.references import References
-from aiprod_components.calls.images import Pictures
+from aiprod_components.calls.images import Images
 from aiprod_components.devices.detection import CPU
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.local import NoProgress
@@ -40,24 +40,24 @@ from tests.support.parameters import slow_but
 from tests.support.small_videos import run_steps
 from tests.support.whole_server import whole_server
 
-IMAGES, VIDEOS, SOUNDS = "reference_images", "reference_videos", "reference_sounds"
+IMAGES, VIDEOS, AUDIOS = "reference_images", "reference_videos", "reference_sounds"
 
 
 @cache
 def mixed():
     """Its first video is silent and shorter than two clips of the VAE, and its second upright, with mono sound."""
     upright = clip(moving(43, height=96, width=64), sound=tone(1.5, rate=RATE, channels=1))
-    return {IMAGES: [still()], VIDEOS: [clip(moving(18)), upright], SOUNDS: [voice(0.7)]}
+    return {IMAGES: [still()], VIDEOS: [clip(moving(18)), upright], AUDIOS: [voice(0.7)]}
 
 
 FILES = {
     "mixed": mixed,
     "video": lambda: {VIDEOS: [clip(moving(24), sound=tone(1, rate=RATE))]},
-    "shortest": lambda: {VIDEOS: [clip(moving(13))], SOUNDS: [voice(0.01)]},
-    "sound": lambda: {IMAGES: [still()], SOUNDS: [voice(2, channels=1), voice(1)]},
-    "too long": lambda: {VIDEOS: [clip(moving(150, width=128), sound=tone(6.25, rate=RATE))], SOUNDS: [voice(7)]},
-    "twelve": lambda: {IMAGES: [still(40 + each) for each in range(9)], VIDEOS: [clip(moving(22))], SOUNDS: [voice(1), voice(2)]},
-    "three of each": lambda: {VIDEOS: [clip(moving(each)) for each in (14, 21, 39)], SOUNDS: [voice(each) for each in (1, 2, 3)]},
+    "shortest": lambda: {VIDEOS: [clip(moving(13))], AUDIOS: [voice(0.01)]},
+    "sound": lambda: {IMAGES: [still()], AUDIOS: [voice(2, channels=1), voice(1)]},
+    "too long": lambda: {VIDEOS: [clip(moving(150, width=128), sound=tone(6.25, rate=RATE))], AUDIOS: [voice(7)]},
+    "twelve": lambda: {IMAGES: [still(40 + each) for each in range(9)], VIDEOS: [clip(moving(22))], AUDIOS: [voice(1), voice(2)]},
+    "three of each": lambda: {VIDEOS: [clip(moving(each)) for each in (14, 21, 39)], AUDIOS: [voice(each) for each in (1, 2, 3)]},
 }
 
 
@@ -80,7 +80,7 @@ def call_of(plan, name):
 
 
 @pytest.mark.parametrize("case", slow_but(FILES, "mixed"))
-def test_frames_and_sound_are_those_that_diffusers_makes_of_the_same_files(case, model, original, tmp_path):
+def test_frames_and_audio_are_those_that_diffusers_makes_of_the_same_files(case, model, original, tmp_path):
     files = FILES[case]()
     made = run_steps(planned(model, files).plan, model.stages)
     expected = run_original(original, references=read_by_diffusers(files, tmp_path))
@@ -136,7 +136,7 @@ def test_every_client_gets_the_same_video(h3, model, original, tmp_path, monkeyp
     here = ["--model", "it", "--weights", str(h3), "--arg", "workflow=ref2va", "--arg", "precision=float32", "--arg", "reference=true"]
     ended = CliRunner().invoke(app, [*words, *here, "-o", str(tmp_path / "made.mp4")], catch_exceptions=False)
     assert json.loads(ended.stdout)["frames_sha256"] == expected
-    assert probe_footage(Footage((tmp_path / "made.mp4").read_bytes())).sound_channels == 2
+    assert probe_footage(Footage((tmp_path / "made.mp4").read_bytes())).audio_channels == 2
 
 
 def test_a_phones_video_is_read_upright_at_the_models_rates(model):
@@ -160,7 +160,7 @@ def test_a_phones_video_is_read_upright_at_the_models_rates(model):
 def test_a_video_has_diffusers_canvas(size):
     width, height = map(int, size.split("x"))
     footage = Footage(b"", FootageShape(width, height, 2.0, 30.0))
-    shape = References(Pictures(H3.video), H3.references, H3.grid).shape_of(footage)
+    shape = References(Images(H3.video), H3.references, H3.grid).shape_of(footage)
     assert (shape.height, shape.width) == resolve_canvas_size(width, height, 32, 768, 768 * 1344)
 
 
@@ -181,7 +181,7 @@ def test_a_video_of_4_to_1_is_read_where_its_canvas_is_wider(model):
 
 
 def test_prices_and_prepared_bytes_are_those_of_what_is_made(model):
-    plan = planned(model, {field: mixed()[field] for field in (VIDEOS, SOUNDS)}, prompt="a").plan
+    plan = planned(model, {field: mixed()[field] for field in (VIDEOS, AUDIOS)}, prompt="a").plan
     text, media = call_of(plan, "prompt"), call_of(plan, "pictures")
     stage = model.stages["vae_encoder"]
     prepared = stage.prepare(media, NoProgress())
@@ -193,22 +193,22 @@ def test_prices_and_prepared_bytes_are_those_of_what_is_made(model):
     assert media.tokens == latents + sum(map(len, made["audio_condition_latents"]))
     tags = model.stages["text_encoder"].run(text, NoProgress()).open(CPU)[1]["text_token_tags"]
     assert text.tokens == (tags == 0).sum() - 2 * 3  # less the two marks around each pair of frames
-    assert call_of(plan, "draft").picture_tokens == media.tokens + text.tokens
+    assert call_of(plan, "draft").image_tokens == media.tokens + text.tokens
 
 
 @pytest.mark.parametrize("size", [(256, 64), (117, 253)])
-def test_a_picture_wider_than_16_to_9_is_priced_by_its_shape(size, model):
+def test_an_image_wider_than_16_to_9_is_priced_by_its_shape(size, model):
     plan = planned(model, {IMAGES: [as_file(pattern(256).crop((0, 0, *size)))]}).plan
     assert call_of(plan, "pictures").tokens == pytest.approx(64 * 64 * max(size) / min(size), abs=1)  # 2048 pixels are 64 tokens
 
 
-def test_one_video_and_one_sound_may_have_the_usual_fields(model):
-    video, sound = mixed()[VIDEOS][0], mixed()[SOUNDS][0]
-    lists = as_fields({VIDEOS: [video], SOUNDS: [sound]})
+def test_one_video_and_one_audio_may_have_the_usual_fields(model):
+    video, audio = mixed()[VIDEOS][0], mixed()[AUDIOS][0]
+    lists = as_fields({VIDEOS: [video], AUDIOS: [audio]})
     expected = model.read(**BODY | lists).plan
-    assert model.read(**BODY, reference_video=lists[VIDEOS][0], sound=lists[SOUNDS][0]).plan == expected
+    assert model.read(**BODY, reference_video=lists[VIDEOS][0], sound=lists[AUDIOS][0]).plan == expected
     form = {name: str(value) for name, value in BODY.items()}
-    assert model.reader.read(Body(form, {"reference_video": video, "sound": sound})).plan == expected
+    assert model.reader.read(Body(form, {"reference_video": video, "sound": audio})).plan == expected
 
 
 def test_other_servers_lists_are_read(model):
@@ -216,13 +216,13 @@ def test_other_servers_lists_are_read(model):
     typed = [{"type": key, key: {"url": url}} for listed in lists.values() for each in listed for key, url in each.items()]
     expected = model.read(**BODY | lists).plan
     assert model.read(**BODY, input_references=typed).plan == expected
-    assert model.read(**BODY, reference_images=lists[IMAGES], video_reference=lists[VIDEOS], audio_reference=lists[SOUNDS]).plan == expected
+    assert model.read(**BODY, reference_images=lists[IMAGES], video_reference=lists[VIDEOS], audio_reference=lists[AUDIOS]).plan == expected
 
 
-def test_one_picture_in_another_servers_list_is_a_reference_where_no_first_frame_is_taken(model, served):
-    (picture,) = as_fields({IMAGES: [still()]})[IMAGES]
-    assert model.read(input_references=[picture]).plan == model.read(reference_images=[picture]).plan
-    assert served().read(input_references=[picture]).plan == served().read(input_reference=picture).plan
+def test_one_image_in_another_servers_list_is_a_reference_where_no_first_frame_is_taken(model, served):
+    (image,) = as_fields({IMAGES: [still()]})[IMAGES]
+    assert model.read(input_references=[image]).plan == model.read(reference_images=[image]).plan
+    assert served().read(input_references=[image]).plan == served().read(input_reference=image).plan
 
 
 def test_a_file_with_the_name_of_a_list_is_refused_with_a_form_that_works(model):
@@ -233,7 +233,7 @@ def test_a_file_with_the_name_of_a_list_is_refused_with_a_form_that_works(model)
     assert model.reader.read(Body(form | {IMAGES: offered}, {"first": still()})).plan == planned(model, {IMAGES: [still()]}).plan
 
 
-def test_listed_videos_and_sounds_are_fetched_as_files(model):
+def test_listed_videos_and_audios_are_fetched_as_files(model):
     video = mixed()[VIDEOS][1]
 
     async def fetch():
@@ -244,41 +244,41 @@ def test_listed_videos_and_sounds_are_fetched_as_files(model):
             return await download_media(body, outgoing, lambda _: None)
 
     body = asyncio.run(fetch())
-    assert body.files == {f"{VIDEOS}.0": video, f"{SOUNDS}.0": video}
-    assert model.reader.plan(body).plan == planned(model, {VIDEOS: mixed()[VIDEOS][::-1], SOUNDS: [video]}).plan
+    assert body.files == {f"{VIDEOS}.0": video, f"{AUDIOS}.0": video}
+    assert model.reader.plan(body).plan == planned(model, {VIDEOS: mixed()[VIDEOS][::-1], AUDIOS: [video]}).plan
 
 
-def test_a_request_with_pictures_alone_stores_and_plans_no_videos_or_sounds(model):
+def test_a_request_with_images_alone_stores_and_plans_no_videos_or_audios(model):
     asked = planned(model, {IMAGES: [still()]})
-    assert dump_request(asked.request)[0].keys().isdisjoint((VIDEOS, SOUNDS))
+    assert dump_request(asked.request)[0].keys().isdisjoint((VIDEOS, AUDIOS))
     text, media, draft = (step["arguments"] for step in describe(asked.plan)["steps"][:3])
     assert (media["pictures"]["videos"], media["pictures"]["sounds"]) == (None, None)
-    assert (text["tokens"], media["tokens"], draft["picture_tokens"]) == (7296, 7296, 14592)
+    assert (text["tokens"], media["tokens"], draft["image_tokens"]) == (7296, 7296, 14592)
 
 
-def test_moderation_sees_every_picture_and_video(model):
+def test_moderation_sees_every_image_and_video(model):
     asked = planned(model, mixed())
-    check = with_checks(asked.plan, asked.request, of_text=False, of_pictures=True).steps[0].call
+    check = with_checks(asked.plan, asked.request, of_text=False, of_images=True).steps[0].call
     assert [each.data for each in check.uploads] == [*mixed()[IMAGES], *mixed()[VIDEOS]]
 
 
 def test_what_is_longer_than_the_video_is_cut_with_a_warning(model):
-    files = {VIDEOS: [clip(moving(12), fps=Fraction(3, 2))], SOUNDS: [voice(2), voice(6)]}
-    assert {each.partition(":")[0] for each in planned(model, files).warnings} == {f"{VIDEOS}.0", f"{SOUNDS}.1"}
+    files = {VIDEOS: [clip(moving(12), fps=Fraction(3, 2))], AUDIOS: [voice(2), voice(6)]}
+    assert {each.partition(":")[0] for each in planned(model, files).warnings} == {f"{VIDEOS}.0", f"{AUDIOS}.1"}
     assert not planned(model, files, num_frames=192).warnings
     with pytest.raises(InvalidRequestError, match="only the first"):
         planned(model, files, num_frames=None)
 
 
 REFUSED = {
-    "sounds alone": (lambda: {SOUNDS: [voice(1)]}, IMAGES, "sounds alone"),
+    "sounds alone": (lambda: {AUDIOS: [voice(1)]}, IMAGES, "sounds alone"),
     "ten pictures": (lambda: {IMAGES: [still()] * 10}, IMAGES, "9"),
     "four videos": (lambda: {VIDEOS: [clip(moving(13))] * 4}, VIDEOS, "3"),
-    "thirteen": (lambda: {IMAGES: [still()] * 9, VIDEOS: [clip(moving(13))] * 2, SOUNDS: [voice(1)] * 2}, IMAGES, "got 13"),
+    "thirteen": (lambda: {IMAGES: [still()] * 9, VIDEOS: [clip(moving(13))] * 2, AUDIOS: [voice(1)] * 2}, IMAGES, "got 13"),
     "too short": (lambda: {VIDEOS: [clip(moving(12))]}, VIDEOS, "0.50 s"),
     "too wide": (lambda: {VIDEOS: [clip(moving(13, height=16))]}, VIDEOS, "6:1"),
     "a sound as a video": (lambda: {VIDEOS: [voice(1)]}, f"{VIDEOS}.0", ""),
-    "a silent video as a sound": (lambda: {IMAGES: [still()], SOUNDS: [clip(moving(13))]}, f"{SOUNDS}.0", ""),
+    "a silent video as a sound": (lambda: {IMAGES: [still()], AUDIOS: [clip(moving(13))]}, f"{AUDIOS}.0", ""),
 }
 
 
@@ -298,7 +298,7 @@ def test_too_many_tokens_are_refused(h3):
     assert raised.value.field == VIDEOS
 
 
-@pytest.mark.parametrize(("field", "listed"), [("reference_video", VIDEOS), ("sound", SOUNDS)])
+@pytest.mark.parametrize(("field", "listed"), [("reference_video", VIDEOS), ("sound", AUDIOS)])
 def test_the_other_workflow_names_the_way_out(field, listed, served):
     with pytest.raises(InvalidRequestError, match="workflow: ref2va") as raised:
         served().read(**{field: as_fields(mixed())[listed][0]})
@@ -307,5 +307,5 @@ def test_the_other_workflow_names_the_way_out(field, listed, served):
 
 @pytest.mark.parametrize(("seconds", "said"), [((1.0,), "made for 2 s or more"), ((5.0, 5.0, 5.1), "15 s at most"), ((2.0, 5.0), None)])
 def test_lengths_that_its_makers_do_not_support_get_a_warning(seconds, said, served):
-    fields = as_fields({IMAGES: [still()], SOUNDS: [voice(each) for each in seconds]})
+    fields = as_fields({IMAGES: [still()], AUDIOS: [voice(each) for each in seconds]})
     assert [said in warning for warning in served("ref2va").read(**BODY | fields).warnings] == ([] if said is None else [True])

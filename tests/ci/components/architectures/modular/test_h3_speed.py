@@ -83,7 +83,7 @@ def test_the_block_cache_adds_what_the_later_blocks_added_also_after_resuming(h3
     call, denoiser = draft_of(cached, **BODY | {"num_inference_steps": 4}), cached.stages["denoiser"]
     assert_near(whole := denoiser.run(call, NoProgress()), expected)
     assert torch.equal(resumed_after_every_step(denoiser, call).data, whole.data)
-    assert "cache" in cached.family.sharing_fault("denoiser")
+    assert "cache" in cached.family.sharing_error("denoiser")
 
 
 def test_a_threshold_below_every_change_changes_no_bit(h3, fast):

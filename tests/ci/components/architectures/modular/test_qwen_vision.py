@@ -32,10 +32,10 @@ def noise(*shape):
 
 
 @pytest.mark.parametrize(("height", "width", "most"), [(64, 96, 1e-6), (50, 70, 2 * LEVEL), (10, 20, 2 * LEVEL)])
-def test_a_picture_is_that_of_the_pillow_processor_but_for_rounding(height, width, most, folder, ours):
-    pictures = [Image.fromarray(noise(height, width)), Image.fromarray(noise(96, 32))]
-    expected = transformers.Qwen2VLImageProcessorPil.from_pretrained(folder)(images=pictures, return_tensors="pt")
-    made = ours.image_processor(images=pictures)
+def test_an_image_is_that_of_the_pillow_processor_but_for_rounding(height, width, most, folder, ours):
+    images = [Image.fromarray(noise(height, width)), Image.fromarray(noise(96, 32))]
+    expected = transformers.Qwen2VLImageProcessorPil.from_pretrained(folder)(images=images, return_tensors="pt")
+    made = ours.image_processor(images=images)
     assert torch.equal(made["image_grid_thw"], expected["image_grid_thw"])
     assert (made["pixel_values"] - expected["pixel_values"]).abs().max() <= most
 

@@ -12,7 +12,7 @@ from tests.support.components.architectures.remote.deployed import beside_miniat
 from tests.support.components.architectures.remote.engines import VIDEO, VllmOmni, running
 from tests.support.deployments.faults.chaos import await_all, pids_of
 from tests.support.deployments.faults.counting import wait_for
-from tests.support.graph import PATIENCE, Graph
+from tests.support.graph import TIMEOUT, Graph
 
 
 @pytest.fixture
@@ -31,7 +31,7 @@ def http(graph: Graph, engine: VllmOmni) -> Iterator[httpx2.Client]:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(3 * PATIENCE)
+@pytest.mark.timeout(3 * TIMEOUT)
 def test_a_killed_stage_and_a_cancellation_leave_one_job_each_on_the_server(http: httpx2.Client, graph: Graph, engine: VllmOmni) -> None:
     def begin(prompt: str) -> str:
         video = http.post("/v1/videos", json={"prompt": prompt, "model": "h3", "size": "64x64", "num_frames": 9}).json()["id"]
@@ -47,7 +47,7 @@ def test_a_killed_stage_and_a_cancellation_leave_one_job_each_on_the_server(http
     (stage,) = pids_of("engine", application="h3")
     os.kill(stage, signal.SIGKILL)
     engine.release.set()
-    job = await_all(graph, [killed], patience=PATIENCE)[killed]
+    job = await_all(graph, [killed], patience=TIMEOUT)[killed]
     assert job["status"] == "completed" and pids_of("engine", application="h3") != [stage], job
     assert http.get(f"/v1/videos/{killed}/content").content == VIDEO
     until(lambda: not engine.jobs)

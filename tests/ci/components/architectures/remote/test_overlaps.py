@@ -80,7 +80,7 @@ def test_the_next_job_waits_for_work_that_nobody_waits_for(end: str, is_replaced
     with pytest.raises(error):
         make(family, notes, Until(0, error), stage=stage, **OTHER)
     video = make(family, progress=Then(engine.release.set), stage=None if is_replaced else stage, **OWN)
-    assert (video.shape.num_frames, engine.most_at_once, len(engine.asked)) == (9, 1, 2)
+    assert (video.shape.num_frames, engine.max_concurrent, len(engine.asked)) == (9, 1, 2)
 
 
 def test_the_next_job_waits_for_one_that_was_given_up(
@@ -93,7 +93,7 @@ def test_the_next_job_waits_for_one_that_was_given_up(
         with pytest.raises(EngineError, match="has not sent this video"):
             make(family, stage=stage, **OTHER)
     video = make(family, progress=Then(engine.release.set), stage=stage, **OWN)
-    assert (video.shape.num_frames, engine.most_at_once) == (9, 1)
+    assert (video.shape.num_frames, engine.max_concurrent) == (9, 1)
 
 
 def test_a_new_replica_takes_the_video_that_its_job_had_begun(engine: FastVideo, family: Any) -> None:
@@ -116,14 +116,14 @@ def test_more_in_flight_count_as_one(engine: FastVideo, server: Server, caplog: 
         return make(family, progress=Then(wait), stage=stage, prompt="wait for it", num_frames=num_frames).shape.num_frames
 
     with ThreadPoolExecutor() as pool:
-        assert (list(pool.map(frames_of, (5, 9))), engine.most_at_once) == ([5, 9], 1)
+        assert (list(pool.map(frames_of, (5, 9))), engine.max_concurrent) == ([5, 9], 1)
     assert "in_flight 2 of h3 counts as 1" in caplog.text
 
 
 def test_a_replica_that_is_overtaken_while_it_writes_its_note_waits(engine: FastVideo, family: Any) -> None:
     notes = Overtaken(lambda: begin_and_die(family, Notes(), **OTHER))
     video = make(family, notes, Then(engine.release.set), **OWN)
-    assert (video.shape.num_frames, engine.most_at_once, len(engine.asked)) == (9, 1, 2)
+    assert (video.shape.num_frames, engine.max_concurrent, len(engine.asked)) == (9, 1, 2)
 
 
 def test_two_replicas_that_ask_at_the_same_moment_both_ask_again(engine: FastVideo, server: Server, family: Any) -> None:
@@ -134,7 +134,7 @@ def test_two_replicas_that_ask_at_the_same_moment_both_ask_again(engine: FastVid
     server.answers = {}
     engine.release.set()
     assert (make(family, first, **OTHER).shape.num_frames, make(family, second, **OWN).shape.num_frames) == (5, 9)
-    assert (engine.most_at_once, len(engine.asked)) == (2, 4)
+    assert (engine.max_concurrent, len(engine.asked)) == (2, 4)
 
 
 def test_a_job_that_overlapped_is_not_deleted_so_that_its_neighbour_learns_of_it(engine: FastVideo, server: Server, family: Any) -> None:

@@ -147,7 +147,7 @@ def test_a_job_that_was_stored_with_a_size_that_the_server_cannot_make_gets_the_
 
 
 @pytest.mark.parametrize(("colour", "is_ignored"), [("black", False), ("red", True)])
-def test_a_video_that_does_not_begin_with_its_picture_says_so(colour: str, is_ignored: bool) -> None:
+def test_a_video_that_does_not_begin_with_its_image_says_so(colour: str, is_ignored: bool) -> None:
     file = BytesIO()
     first = Image.new("RGB", (64, 64), colour)
     first.paste((200, 200, 200), (8, 16, 24, 32))  # the square of every stand-in's video, which is on black
@@ -285,12 +285,12 @@ def test_servers_share_the_videos_and_one_that_is_away_gets_none() -> None:
         while sum(len(engine.asked) for engine in engines) < 2:
             time.sleep(0.01)
         time.sleep(0.1)  # for more than one place would allow
-        most = [len(engine.asked) for engine in engines]
+        maximum = [len(engine.asked) for engine in engines]
         for engine in engines:
             engine.release.set()
         for thread in threads:
             thread.join()
-    assert most == [1, 1, 0] and sum(len(engine.asked) for engine in engines) == 4 and not engines[2].asked
+    assert maximum == [1, 1, 0] and sum(len(engine.asked) for engine in engines) == 4 and not engines[2].asked
 
 
 def test_what_the_model_takes_is_listed_and_anything_else_refused_by_name() -> None:

@@ -19,12 +19,12 @@ from deployments.api.proto.aiprod.v1.video_pb2 import GetVideoRequest, Video, Wa
 from deployments.api.proto.aiprod.v1.video_pb2_grpc import VideoServiceStub
 from tests.support.deployments.api.asking import eventually
 from tests.support.deployments.api.grpc.fuzzing import call
-from tests.support.graph import PATIENCE, Graph
+from tests.support.graph import TIMEOUT, Graph
 
 BALL = ask_for("a red ball", VideoSettings(size="64x64", num_frames=5, num_inference_steps=2))
 SLOW = ask_for("a red ball", VideoSettings(size="256x256", pipeline="ti2vid_one_stage", num_inference_steps=100))
 
-pytestmark = pytest.mark.timeout(2 * PATIENCE)
+pytestmark = pytest.mark.timeout(2 * TIMEOUT)
 
 
 @pytest.fixture(scope="module")
@@ -88,8 +88,8 @@ def test_who_leaves_without_reading_cancels_the_video(target, http):
 def test_a_standard_probe_needs_no_metadata(target):
     with grpc.insecure_channel(target) as channel:
         stub = HealthStub(channel)
-        assert stub.Check(HealthCheckRequest(), timeout=PATIENCE).status == HealthCheckResponse.SERVING
-        assert next(stub.Watch(HealthCheckRequest(), timeout=PATIENCE)).status == HealthCheckResponse.SERVING
+        assert stub.Check(HealthCheckRequest(), timeout=TIMEOUT).status == HealthCheckResponse.SERVING
+        assert next(stub.Watch(HealthCheckRequest(), timeout=TIMEOUT)).status == HealthCheckResponse.SERVING
 
 
 def test_reflection_shows_the_service(target: str) -> None:

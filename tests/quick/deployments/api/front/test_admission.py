@@ -8,7 +8,7 @@ import pytest
 
 from aiprod_components.errors import OverloadedError
 from deployments.api.front import admission
-from deployments.api.front.admission import MOST_TURNS, MOST_TURNS_OF_TENANT, Admission
+from deployments.api.front.admission import MAX_TURNS, MAX_TURNS_OF_TENANT, Admission
 
 REQUEST_SECONDS = 0.025  # of the ingress's one thread, so it answers 40 a second
 
@@ -114,12 +114,12 @@ def test_a_tenant_may_burst_again_after_its_flood():
 def test_floods_get_equal_shares_whatever_their_rates():
     rates = {"a": 50, "b": 100, "c": 400}
     server = simulated(lambda server: server.run(15, rates=rates))
-    assert [len(server.answered[tenant]) for tenant in rates] == pytest.approx([200] * 3, abs=MOST_TURNS)
+    assert [len(server.answered[tenant]) for tenant in rates] == pytest.approx([200] * 3, abs=MAX_TURNS)
 
 
 def test_a_backlog_has_a_limit_from_its_first_moment():
     async def scenario(server):
-        server.send("a", admission.MOST_WAITING + MOST_TURNS_OF_TENANT + 7)
+        server.send("a", admission.MAX_WAITING + MAX_TURNS_OF_TENANT + 7)
         await server.run(0.05)
 
     assert len(simulated(scenario).refused["a"]) == 7
@@ -128,7 +128,7 @@ def test_a_backlog_has_a_limit_from_its_first_moment():
 @pytest.mark.parametrize("just_admitted", [False, True])
 def test_a_request_whose_client_has_left_takes_no_turn(just_admitted):
     async def scenario(server):
-        server.send("a", 2 * MOST_TURNS_OF_TENANT)
+        server.send("a", 2 * MAX_TURNS_OF_TENANT)
         await asyncio.sleep(0)
         turns = [turn for *_, turn in server.inside]
         for turn in turns if just_admitted else ():
@@ -138,10 +138,10 @@ def test_a_request_whose_client_has_left_takes_no_turn(just_admitted):
         for turn in turns:
             turn.end()
         server.inside.clear()
-        server.send("a", MOST_TURNS_OF_TENANT)
+        server.send("a", MAX_TURNS_OF_TENANT)
         await asyncio.sleep(0.01)
 
-    assert len(simulated(scenario).inside) == MOST_TURNS_OF_TENANT
+    assert len(simulated(scenario).inside) == MAX_TURNS_OF_TENANT
 
 
 @pytest.mark.parametrize(("answer_seconds", "turn_seconds"), [(0.0, 0.03), (0.05, 0.1), (0.6, 0.25)])
@@ -177,7 +177,7 @@ def test_a_flood_keeps_as_many_waiting_as_are_answered_in_two_seconds():
     async def scenario(server):
         await server.run(20, rates={"flood": 150})
 
-    assert simulated(scenario).answered["flood"][-1] == pytest.approx(2 + MOST_TURNS_OF_TENANT * REQUEST_SECONDS, abs=0.1)
+    assert simulated(scenario).answered["flood"][-1] == pytest.approx(2 + MAX_TURNS_OF_TENANT * REQUEST_SECONDS, abs=0.1)
 
 
 def test_a_turn_that_has_timed_out_frees_no_second_place_when_it_ends(monkeypatch):
@@ -187,7 +187,7 @@ def test_a_turn_that_has_timed_out_frees_no_second_place_when_it_ends(monkeypatc
         slow = await turns.enter("a")
         await asyncio.sleep(0.001)
         monkeypatch.setattr(admission, "TURN_SECONDS", 3600)
-        for _ in range(MOST_TURNS_OF_TENANT):
+        for _ in range(MAX_TURNS_OF_TENANT):
             await turns.enter("a")
         slow.end()
         return turns.has_room("a")
@@ -196,10 +196,10 @@ def test_a_turn_that_has_timed_out_frees_no_second_place_when_it_ends(monkeypatc
 
 
 def test_a_request_whose_client_has_left_frees_its_place_in_the_backlog(monkeypatch):
-    monkeypatch.setattr(admission, "MOST_WAITING", 2)
+    monkeypatch.setattr(admission, "MAX_WAITING", 2)
 
     async def scenario(server):
-        server.send("a", MOST_TURNS_OF_TENANT + 2)
+        server.send("a", MAX_TURNS_OF_TENANT + 2)
         await asyncio.sleep(0)
         server.requests[-1].cancel()
         await asyncio.wait([server.requests[-1]])
@@ -207,26 +207,26 @@ def test_a_request_whose_client_has_left_frees_its_place_in_the_backlog(monkeypa
         await server.run(1)
 
     server = simulated(scenario)
-    assert len(server.answered["a"]) == MOST_TURNS_OF_TENANT + 2 and not server.refused
+    assert len(server.answered["a"]) == MAX_TURNS_OF_TENANT + 2 and not server.refused
 
 
 def test_a_free_turn_goes_to_the_tenant_with_the_fewest_requests_under_way():
     async def scenario(server):
-        for tenant, count in (("many", 7), ("few", 2), ("other", MOST_TURNS - 9), ("many", 1), ("few", 1)):
+        for tenant, count in (("many", 7), ("few", 2), ("other", MAX_TURNS - 9), ("many", 1), ("few", 1)):
             server.send(tenant, count)
         await asyncio.sleep(0)
-        assert len(server.inside) == MOST_TURNS
+        assert len(server.inside) == MAX_TURNS
         server.inside[-1][2].end()
         await asyncio.sleep(0)
 
-    assert [tenant for tenant, *_ in simulated(scenario).inside][MOST_TURNS:] == ["few"]
+    assert [tenant for tenant, *_ in simulated(scenario).inside][MAX_TURNS:] == ["few"]
 
 
 def test_one_tenants_waiting_uploads_leave_room_for_anothers():
     async def scenario(server):
-        server.send("a", MOST_TURNS_OF_TENANT)
-        server.send("b", MOST_TURNS_OF_TENANT)
-        uploads = [asyncio.create_task(server.admission.enter(tenant, nbytes=admission.MOST_WAITING_BYTES)) for tenant in "aab"]
+        server.send("a", MAX_TURNS_OF_TENANT)
+        server.send("b", MAX_TURNS_OF_TENANT)
+        uploads = [asyncio.create_task(server.admission.enter(tenant, nbytes=admission.MAX_WAITING_BYTES)) for tenant in "aab"]
         await server.run(1)
         assert [type(each.exception()) for each in uploads] == [NoneType, OverloadedError, NoneType]
 

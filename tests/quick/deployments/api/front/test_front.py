@@ -16,7 +16,7 @@ from ray.serve.grpc_util import RayServegRPCContext
 
 from aiprod_components.errors import AiprodError
 from deployments.api.front import admission, downloads
-from deployments.api.front.admission import MOST_TURNS_OF_TENANT
+from deployments.api.front.admission import MAX_TURNS_OF_TENANT
 from deployments.api.front.front import ANONYMOUS, Front
 from deployments.api.front.grpc import front_handlers
 from deployments.api.front.http import HttpFront
@@ -73,7 +73,7 @@ class Server:
 
     async def take_all_turns(self):
         tenant = await self.front.tenant_of(self.key)
-        return [await self.front.requests.enter(tenant) for _ in range(MOST_TURNS_OF_TENANT)]
+        return [await self.front.requests.enter(tenant) for _ in range(MAX_TURNS_OF_TENANT)]
 
     @asynccontextmanager
     async def stub(self):
@@ -225,7 +225,7 @@ def test_one_download_does_not_wait_behind_another_tenants_hundred():
 
 
 def test_a_flood_of_health_checks_gets_only_its_own_refused(server, monkeypatch):
-    monkeypatch.setattr(admission, "MOST_WAITING", 0)
+    monkeypatch.setattr(admission, "MAX_WAITING", 0)
     statuses = []
 
     async def send(message):
@@ -234,7 +234,7 @@ def test_a_flood_of_health_checks_gets_only_its_own_refused(server, monkeypatch)
     async def run():
         flooded = HttpFront(lambda *_: never(), server.front)
         scope = server.scope("/healthz") | {"client": ("127.0.0.2", 1)}
-        flood = [asyncio.create_task(flooded(scope, never, send)) for _ in range(2 * admission.MOST_TURNS)]
+        flood = [asyncio.create_task(flooded(scope, never, send)) for _ in range(2 * admission.MAX_TURNS)]
         await asyncio.wait(flood, return_when=asyncio.FIRST_COMPLETED)
         return await server.get("/healthz", server.key)
 
@@ -243,7 +243,7 @@ def test_a_flood_of_health_checks_gets_only_its_own_refused(server, monkeypatch)
 
 
 def test_a_tenants_waiting_messages_have_a_budget_of_bytes(server, monkeypatch):
-    monkeypatch.setattr(admission, "MOST_WAITING_BYTES", 250_000)
+    monkeypatch.setattr(admission, "MAX_WAITING_BYTES", 250_000)
     request = pb.CreateVideoRequest(prompt="a red ball", files={"image": bytes(100_000)})
 
     async def run():
@@ -291,7 +291,7 @@ def test_the_keys_of_a_tenant_share_its_turns_and_so_do_all_wrong_keys(server):
 
 
 def test_an_overloaded_tenant_is_refused_over_http_and_others_are_answered(server, monkeypatch):
-    monkeypatch.setattr(admission, "MOST_WAITING", 0)
+    monkeypatch.setattr(admission, "MAX_WAITING", 0)
 
     async def run():
         await server.take_all_turns()
@@ -307,7 +307,7 @@ def test_an_overloaded_tenant_is_refused_over_http_and_others_are_answered(serve
 
 
 def test_an_overloaded_tenant_is_refused_over_grpc_with_a_time_to_retry(server, monkeypatch):
-    monkeypatch.setattr(admission, "MOST_WAITING", 0)
+    monkeypatch.setattr(admission, "MAX_WAITING", 0)
 
     async def run():
         await server.take_all_turns()

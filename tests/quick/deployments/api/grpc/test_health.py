@@ -44,7 +44,7 @@ def test_an_unknown_service_is_answered_as_the_protocol_says(stub):
 
 
 def test_watches_are_limited_and_checks_go_on(stub, monkeypatch):
-    monkeypatch.setattr(health, "MOST_WATCHES", 1)
+    monkeypatch.setattr(health, "MAX_WATCHES", 1)
     first = stub.Watch(SERVER, timeout=60)
     answer = next(first)
     assert stub.Watch(SERVER, timeout=60).code() == grpc.StatusCode.RESOURCE_EXHAUSTED

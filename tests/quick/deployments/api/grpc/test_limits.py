@@ -76,10 +76,10 @@ def test_each_rpc_counts_once_towards_the_right_rate_of_its_own_key(api, is_limi
 @pytest.mark.parametrize("rpc", UPLOADS | STREAMS)
 def test_a_tenant_has_16_uploads_and_200_streams_at_a_time(api, is_limited, rpc):
     service = api.service
-    reserve, most = (service.batches.reserve_upload, 16) if rpc in UPLOADS else (service.reserve_stream, 200)
+    reserve, maximum = (service.batches.reserve_upload, 16) if rpc in UPLOADS else (service.reserve_stream, 200)
     message = (UPLOADS | STREAMS)[rpc]
     with ExitStack() as held:
-        for _ in range(most - 1):
+        for _ in range(maximum - 1):
             held.enter_context(reserve(ADA))
         assert not is_limited(api.key("ada"), rpc, message)
         held.enter_context(reserve(ADA))

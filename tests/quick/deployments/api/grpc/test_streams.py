@@ -19,7 +19,7 @@ from deployments.api.proto.aiprod.v1.video_pb2 import CreateVideosRequest, Follo
 from deployments.api.proto.aiprod.v1.video_pb2_grpc import VideoServiceStub
 from deployments.service import follower
 from deployments.service.auth import Caller
-from deployments.service.videos import MOST_STREAMS
+from deployments.service.videos import MAX_STREAMS
 from testbed.servers.api import Api, make_api
 from tests.support.deployments.api.asking import NOBODY, eventually, made
 from tests.support.deployments.api.databases import add_empty_database
@@ -41,7 +41,7 @@ def refusal(answer: Answer) -> tuple[str, str | None]:
 
 
 def test_a_client_that_does_not_read_is_refused_beyond_the_window(channel: grpc.Channel, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(grpc_streams, "MOST_IN_FLIGHT", 3)
+    monkeypatch.setattr(grpc_streams, "MAX_IN_FLIGHT", 3)
     answer = call(channel, "CreateVideos", [CreateVideosRequest()] * 10)
     assert (len(answer.messages), refusal(answer)) == (3, ("INVALID_ARGUMENT", "results_read"))
     answer = call(channel, "FollowVideos", [FollowVideosRequest(ids=[f"{number}a", f"{number}b"]) for number in range(10)])
@@ -78,7 +78,7 @@ def test_an_unforeseen_error_fails_one_request_and_tells_nothing(channel: grpc.C
 
 
 def test_an_answer_has_a_limited_number_of_videos_and_a_wait_has_an_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(follower, "MOST_ANSWERED", 2)
+    monkeypatch.setattr(follower, "MAX_ANSWERED", 2)
     add_empty_database(tmp_path)
     api = make_api(tmp_path)
     ids = [made(api)["id"] for _ in range(3)]
@@ -95,7 +95,7 @@ def test_a_request_that_waits_says_so_once_and_each_stream_takes_one_of_the_tena
     add_empty_database(tmp_path)
     api = make_api(tmp_path, queue={"max_queued": 1})
     with serving_grpc(api) as target, grpc.insecure_channel(target) as channel, ExitStack() as others:
-        for _ in range(MOST_STREAMS - 1):
+        for _ in range(MAX_STREAMS - 1):
             others.enter_context(api.service.reserve_stream(LOCAL))
         answers = VideoServiceStub(channel).CreateVideos(iter([BALL] * 3))
         assert next(answers).HasField("created") and next(answers).waiting.code == "queue_full"

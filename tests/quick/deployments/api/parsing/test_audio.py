@@ -30,7 +30,7 @@ def finished(api: Api, *, kind: str = "audio/mp4") -> dict[str, Any]:
     return api.client().get(f"/v1/videos/{answer.json()['id']}").json()
 
 
-def test_a_sound_is_a_job_without_a_size(sounding: Api) -> None:
+def test_an_audio_is_a_job_without_a_size(sounding: Api) -> None:
     job = finished(sounding)
     assert (job["pipeline"], job["size"], job["seconds"], job["num_frames"], job["fps"]) == ("text_to_audio", None, "2", 32, 16.0)
     assert (job["status"], job["media_type"]) == ("completed", "audio/mp4")
@@ -40,7 +40,7 @@ def test_a_sound_is_a_job_without_a_size(sounding: Api) -> None:
 
 
 @pytest.mark.parametrize("kind", ["audio/mp4", "audio/wav"])
-def test_its_content_is_the_sound_and_there_is_no_picture_of_it(kind: str, sounding: Api) -> None:
+def test_its_content_is_the_audio_and_there_is_no_image_of_it(kind: str, sounding: Api) -> None:
     job, client = finished(sounding, kind=kind), sounding.client()
     content = client.get(f"/v1/videos/{job['id']}/content")
     assert (content.content, content.headers["content-type"]) == (b"a sound, so to speak", kind)
@@ -66,7 +66,7 @@ def test_it_is_neither_edited_nor_carried_on_but_made_anew_with_other_words(soun
     assert (remixed["pipeline"], remixed["seed"], remixed["seconds"], remixed["size"]) == ("text_to_audio", 5, "2", None)
 
 
-def test_what_means_nothing_to_a_sound_is_refused(sounding: Api) -> None:
+def test_what_means_nothing_to_an_audio_is_refused(sounding: Api) -> None:
     refused: list[tuple[dict[str, Any], str, str]] = [
         ({"size": "64x64"}, "size", "not a field ... GET /v1/models"),
         ({"input_reference": image_url(b"")}, "input_reference", "not a field"),
@@ -88,7 +88,7 @@ def test_a_form_asks_for_one_too_to_any_length(sounding: Api) -> None:
     assert (job["seconds"], job["num_frames"]) == ("1.9", 19)
 
 
-def test_nobody_gets_a_sound_who_does_not_name_the_pipeline(sounding: Api) -> None:
+def test_nobody_gets_an_audio_who_does_not_name_the_pipeline(sounding: Api) -> None:
     refused = sounding.client().post("/v1/videos", json={"model": "sounding", "prompt": "rain", "output_format": "m4a"})
     assert refused.status_code == 400 and mentions(refused.json()["detail"], "m4a ... pipeline text_to_audio")
     fields = sounding.client().get("/v1/models").json()["data"][1]["pipelines"]["text_to_audio"]["fields"]["properties"]

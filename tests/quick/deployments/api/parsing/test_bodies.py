@@ -15,7 +15,7 @@ from deployments.api.http.bodies import PARSED_AT_ONCE
 from deployments.api.proto.aiprod.v1.video_pb2 import CreateVideoRequest
 from deployments.api.proto.messages import read_body
 from deployments.service.parsing import body
-from deployments.service.parsing.body import MAX_VALUES, MOST_MARKS, Body, check_marks, parse_form, parse_json
+from deployments.service.parsing.body import MAX_MARKS, MAX_VALUES, Body, check_marks, parse_form, parse_json
 from testbed.servers.api import READER
 from tests.support.bodies import picture
 from tests.support.deployments.api.asking import data_url, received
@@ -72,10 +72,10 @@ def test_too_many_values_are_refused_before_they_are_parsed(name: str, monkeypat
 
 def test_too_many_values_in_the_texts_of_a_form_are_refused_before_they_are_parsed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("deployments.service.parsing.body.from_json", refuse)
-    few = "[" + "[]," * (MOST_MARKS // 8) + "[]]"
+    few = "[" + "[]," * (MAX_MARKS // 8) + "[]]"
     crowds: list[list[tuple[str, str | bytes]]] = [
         [("loras", CROWDS["lists"].decode()[5:-1])],
-        [("keyframes[a][b]", "[" + "[]," * MOST_MARKS)],
+        [("keyframes[a][b]", "[" + "[]," * MAX_MARKS)],
         [("sigmas", few), ("loras", few), ("keyframes", few), ("guidance_interval", few), ("skip_guidance", few)],
     ]
     for items in crowds:
@@ -92,7 +92,7 @@ def test_as_many_values_as_may_be_are_parsed_whatever_stands_in_their_texts() ->
 
 
 def test_a_prompt_of_a_form_may_have_as_many_commas_as_it_likes() -> None:
-    prompt = "[" + "a ball, " * MOST_MARKS
+    prompt = "[" + "a ball, " * MAX_MARKS
     items: list[tuple[str, str | bytes]] = [("prompt", prompt), ("num_frames", "5"), ("loras", json.dumps([{"name": "canny,[{" * 9000}]))]
     with pytest.raises(InvalidRequestError, match=r"loras\.0\.name: String should have at most 100"):
         READER.read(parse_form(items))
@@ -102,7 +102,7 @@ def test_a_prompt_of_a_form_may_have_as_many_commas_as_it_likes() -> None:
 def test_no_text_takes_long_to_count(text: bytes) -> None:
     started = time.process_time()
     with suppress(InvalidRequestError):
-        check_marks(text + b"," * MOST_MARKS)
+        check_marks(text + b"," * MAX_MARKS)
     assert time.process_time() - started < 2
 
 

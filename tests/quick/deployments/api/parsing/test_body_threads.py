@@ -151,7 +151,7 @@ def test_whoever_hangs_up_makes_no_room_before_the_thread_is_free(api: Api, door
     asyncio.run(scenario())
 
 
-def test_a_video_made_from_one_with_a_picture_is_read_in_the_same_line(api: Api, door: Door) -> None:
+def test_a_video_made_from_one_with_an_image_is_read_in_the_same_line(api: Api, door: Door) -> None:
     async def scenario() -> None:
         drawn, told = [(await api.service.create(body, caller=ADA)).video["id"] for body in (with_picture(QUICK), WORDS)]
         remix = Body({"prompt": "a blue ball"}, is_json=True)

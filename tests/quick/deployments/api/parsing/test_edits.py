@@ -26,7 +26,7 @@ from tests.support.components.media.fixtures import no_sandbox as no_sandbox
 pytestmark = pytest.mark.usefixtures("no_sandbox")
 
 VACE = describe_model("vace", next(kind for kind in KINDS if kind.title == "Wan VACE"))
-READER = RequestReader({"miniature": FAMILY.without_sound(), "vace": VACE})
+READER = RequestReader({"miniature": FAMILY.without_audio(), "vace": VACE})
 RETAKE = {"from_seconds": 0.1, "to_seconds": 0.2}
 MASKED = {"model": "vace", "size": "64x64", "mask": image_url(as_file(Image.linear_gradient("L").point(lambda level: 255 * (level > 99))))}
 
@@ -114,7 +114,7 @@ def test_to_show_what_is_masked_needs_a_mask():
 
 
 @pytest.mark.parametrize("fields", [RETAKE, MASKED, MASKED | {"draft": True}, {}], ids=["retake", "VACE", "a draft", "a control"])
-def test_a_model_without_sound_passes_that_of_the_clip_on(fields):
+def test_a_model_without_audio_passes_that_of_the_clip_on(fields):
     found = planned(data := clip(sounds=["ac3"]), **fields)
     assert found.plan.steps[-1].call.sound == Footage(data) and not losses(found)
 
@@ -137,7 +137,7 @@ def test_the_finished_video_has_the_tone_of_the_clip(codec, layout):
         ({"sounds": ["wavpack"]}, {"is_edit": True}, "cannot be decoded"),
     ],
 )
-def test_sound_that_would_be_lost_is_refused_unless_the_video_is_muted(sound, fields, loss):
+def test_audio_that_would_be_lost_is_refused_unless_the_video_is_muted(sound, fields, loss):
     assert_needs_allowing(loss, clip(**sound), **fields)
     assert not losses(planned(clip(**sound), **fields, mute=True))
 
@@ -148,11 +148,11 @@ def test_the_spatial_copy_of_a_phones_audio_is_no_second_track():
     assert RequestReader({"miniature": FAMILY}).read(Body({"prompt": "a ball"}, files={"sound": data}, is_json=False))
 
 
-def test_surround_sound_is_mixed_down_with_a_warning():
+def test_surround_audio_is_mixed_down_with_a_warning():
     assert "6 channels" in losses(planned(clip(sounds=["ac3"], layout="5.1(side)"), **MASKED))
 
 
-def test_a_control_gets_new_sound_on_request():
+def test_a_control_gets_new_audio_on_request():
     assert planned(clip(sounds=["ac3"]), keep_sound=False).plan.steps[-1].call.sound is None
 
 

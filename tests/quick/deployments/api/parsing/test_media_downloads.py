@@ -25,7 +25,7 @@ WAYS: dict[str, dict[str, Any]] = {
 
 
 @pytest.mark.parametrize("way", WAYS)
-def test_a_picture_at_a_url_is_fetched(way: str, make_api: MakeApi) -> None:
+def test_an_image_at_a_url_is_fetched(way: str, make_api: MakeApi) -> None:
     api = make_api(outgoing={"enabled": True, "allow_networks": ["127.0.0.0/8"]})
 
     async def plan() -> tuple[Any, int]:

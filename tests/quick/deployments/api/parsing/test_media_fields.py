@@ -13,7 +13,7 @@ from deployments.service.parsing.body import parse_form, parse_json
 from deployments.service.parsing.request_reader import PlannedRequest, RequestReader
 from testbed.servers.api import READER
 from tests.support.bodies import footage, picture
-from tests.support.components.media.audio import sound_file, tone
+from tests.support.components.media.audio import audio_file, tone
 from tests.support.deployments.api.asking import asked, asked_by_form, data_url
 from tests.support.served import SILENT
 
@@ -46,8 +46,8 @@ def test_a_file_that_several_keyframes_name_is_read_once(monkeypatch: pytest.Mon
     assert len(given) == 1
 
 
-def test_a_sound_comes_as_a_file_or_in_the_body_and_makes_a_video_as_long() -> None:
-    data = sound_file(tone(2.1))
+def test_an_audio_comes_as_a_file_or_in_the_body_and_makes_a_video_as_long() -> None:
+    data = audio_file(tone(2.1))
     url = "data:audio/wav;base64," + base64.b64encode(data).decode()
     by_form = READER.read(parse_form([("prompt", "a ball"), ("seed", "1"), ("sound", data)]))
     by_json = READER.read(parse_json(json.dumps({"prompt": "a ball", "seed": 1, "sound": {"audio_url": url}}).encode()))
@@ -60,12 +60,12 @@ def test_a_sound_comes_as_a_file_or_in_the_body_and_makes_a_video_as_long() -> N
     assert caught.value.field == "pipeline"
 
 
-def test_a_picture_that_the_miniature_cannot_continue_has_a_warning() -> None:
-    pictures = {colour: {"image_url": data_url(picture(colour=colour))} for colour in ("gray", "white")}
-    assert asked(input_reference=pictures["gray"]).warnings == ()
-    (warning,) = asked(input_reference=pictures["white"]).warnings
+def test_an_image_that_the_miniature_cannot_continue_has_a_warning() -> None:
+    images = {colour: {"image_url": data_url(picture(colour=colour))} for colour in ("gray", "white")}
+    assert asked(input_reference=images["gray"]).warnings == ()
+    (warning,) = asked(input_reference=images["white"]).warnings
     assert "cannot continue a picture" in warning
-    assert asked(keyframes=[{"frame": frame, **pictures[colour]} for frame, colour in ((0, "gray"), (32, "white"))]).warnings == (warning,)
+    assert asked(keyframes=[{"frame": frame, **images[colour]} for frame, colour in ((0, "gray"), (32, "white"))]).warnings == (warning,)
 
 
 def wide() -> bytes:
@@ -79,7 +79,7 @@ def wide() -> bytes:
     [(b"a text", "not a picture"), (picture()[:-30], "damaged"), (wide(), "at most 16384 pixels a side")],
     ids=["text", "cut", "wide"],
 )
-def test_a_picture_that_is_none_is_refused(data: bytes, message: str) -> None:
+def test_an_image_that_is_none_is_refused(data: bytes, message: str) -> None:
     with pytest.raises(InvalidMediaError) as caught:
         asked_by_form(("input_reference", data))
     assert caught.value.field == "input_reference" and message in caught.value.message

@@ -185,7 +185,7 @@ def test_a_file_may_have_a_foreign_name():
     assert theirs.plan == asked(seed=7, input_reference=PICTURE).plan
 
 
-def test_a_picture_by_a_foreign_name_waits_with_the_other_media():
+def test_an_image_by_a_foreign_name_waits_with_the_other_media():
     assert has_media(Body({"image_reference": PICTURE}))
     assert has_media(Body({"extra_body": {"input_reference": PICTURE}}))
 
@@ -205,7 +205,7 @@ def test_the_end_user_has_two_names():
     assert in_a_form(user="007", safety_identifier="hash").user == "007"
 
 
-def test_a_picture_takes_an_end_user_of_any_length():
+def test_an_image_takes_an_end_user_of_any_length():
     _, (body,) = read_images(Body({"prompt": "a red ball", "user": "u" * 300}, is_json=True))
     assert READER.read(body).user == "u" * 256
 

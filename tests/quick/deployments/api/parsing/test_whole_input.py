@@ -101,11 +101,11 @@ def test_a_remix_is_refused_if_the_model_of_its_first_frame_does_not_read_the_wh
     assert "stills reads 32 tokens" in api.client().post(f"/v1/videos/{source['id']}/remix", json={"prompt": LONG}).text
 
 
-def test_a_video_lasts_to_the_end_of_its_sound():
+def test_a_video_lasts_to_the_end_of_its_audio():
     assert 2.2 <= read(sound=silence(2.2)).request.video.seconds < 2.5
 
 
-def test_a_sound_beyond_the_longest_video_is_refused_unless_a_length_cuts_it():
+def test_an_audio_beyond_the_longest_video_is_refused_unless_a_length_cuts_it():
     with pytest.raises(InvalidRequestError, match=r"only the first 15\.06 s of its 40\.00 s") as refused:
         read(sound=silence(40))
     assert refused.value.field == "sound"
@@ -139,7 +139,7 @@ def test_an_animated_image_is_refused_unless_its_first_frame_is_enough(format):
     assert read(input_reference=image_url(animated.getvalue()), allow_partial=True) and read(input_reference=image_url(still.getvalue()))
 
 
-def test_a_sound_with_several_tracks_is_refused():
+def test_an_audio_with_several_tracks_is_refused():
     with av.open(file := io.BytesIO(), "w", format="matroska") as container:
         for track in [container.add_stream("flac", rate=8000, layout="mono") for _ in range(2)]:
             frame = av.AudioFrame.from_ndarray(np.zeros((1, 8000), np.int16), format="s16", layout="mono")

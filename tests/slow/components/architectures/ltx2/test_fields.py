@@ -16,7 +16,7 @@ from aiprod_components.architectures import make_family
 from aiprod_components.architectures.ltx2.options import LTX2Options
 from aiprod_components.families.architecture import SAMPLED
 from aiprod_components.local import LocalStages, run_plan
-from aiprod_components.media.output.encode import encode_chunks, encode_sound
+from aiprod_components.media.output.encode import encode_audio, encode_chunks
 from aiprod_components.pipelines.features.drafts import draft_shape
 from aiprod_components.tensors import Waveform
 from deployments.service.catalogue import list_models
@@ -70,7 +70,7 @@ class Asked:
     def make(self, change):
         asked = self.read(change)
         made = run_plan(asked.plan, stages=self.stages)
-        if asked.request.has_pictures:
+        if asked.request.has_images:
             assert made.shape == (draft_shape(asked.plan) if change.get("draft") else asked.request.finished_video)
         return hashlib.sha256(made.data).hexdigest()
 
@@ -80,14 +80,14 @@ def film(*, seed):
     """Return a video with sound that lasts as long as 17 frames do at the lowest frame rate."""
     generator = torch.Generator().manual_seed(seed)
     pixels = torch.randint(256, (1, 18, SIDE, SIDE, 3), generator=generator, dtype=torch.uint8)
-    sound = Waveform(0.1 * torch.randn(1, 2, 18 * 16_000, generator=generator), 16_000)
-    wav = base64.b64encode(encode_sound(sound, container="wav")).decode()
-    return video_url(encode_chunks([pixels], frame_rate=1.0, sound=sound)), {"audio_url": f"data:audio/wav;base64,{wav}"}
+    audio = Waveform(0.1 * torch.randn(1, 2, 18 * 16_000, generator=generator), 16_000)
+    wav = base64.b64encode(encode_audio(audio, container="wav")).decode()
+    return video_url(encode_chunks([pixels], frame_rate=1.0, sound=audio)), {"audio_url": f"data:audio/wav;base64,{wav}"}
 
 
 def needed():
-    video, sound = film(seed=0)
-    return {"reference_video": video, "sound": sound, "keyframes": keyframes(1, FRAMES - 1), "from_seconds": 0, "to_seconds": 0.05}
+    video, audio = film(seed=0)
+    return {"reference_video": video, "sound": audio, "keyframes": keyframes(1, FRAMES - 1), "from_seconds": 0, "to_seconds": 0.05}
 
 
 def keyframes(*frames, **more):
@@ -96,7 +96,7 @@ def keyframes(*frames, **more):
 
 def changes_for(fields):
     """Return for each field the requests that try it. A number or a word is tried at the ends of its range, or with every value."""
-    image, (video, sound) = {"input_reference": image_url(picture(colour="blue"))}, film(seed=1)
+    image, (video, audio) = {"input_reference": image_url(picture(colour="blue"))}, film(seed=1)
     drawn = {"reference_video": None, "size": f"{SIDE}x{SIDE}", "num_frames": FRAMES}
     np.save(flow := io.BytesIO(), np.ones((FRAMES - 1, 2, 2, 2), dtype="float32"))
     tried = {
@@ -115,7 +115,7 @@ def changes_for(fields):
         "reference_video": [video],
         "upscale": [],  # the others need networks that LTX-2's folders lack
         "control": [],  # with `tracks` and `flow`
-        "sound": [sound],
+        "sound": [audio],
         "seconds": [],
         "next_prompts": [],  # of the longest video
     }

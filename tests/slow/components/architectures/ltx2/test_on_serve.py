@@ -23,10 +23,10 @@ from deployments.service.parsing.body import Body
 from deployments.service.parsing.request_reader import RequestReader
 from testbed.references.ltx2_two_stages import Shown, TwoStages
 from tests.support.components.architectures.ltx2.fixtures import FolderOf
-from tests.support.graph import PATIENCE, THREADS, Graph
+from tests.support.graph import THREADS, TIMEOUT, Graph
 from tests.support.threads import torch_threads
 
-pytestmark = [pytest.mark.timeout(PATIENCE + 120), pytest.mark.usefixtures("whole_prompts")]
+pytestmark = [pytest.mark.timeout(TIMEOUT + 120), pytest.mark.usefixtures("whole_prompts")]
 
 IDLE = {"vae_encoder", "audio_encoder", "optical_flow"}  # of what a request brings, and these bring nothing
 AAC_FRAME = 1024 / 48_000  # seconds
@@ -109,21 +109,21 @@ def test_a_job_waits_for_ltx2_which_comes_while_the_miniature_works(graph: Graph
 
 
 @pytest.mark.usefixtures("ltx2_running")
-def test_a_video_over_http_is_the_monoliths_and_has_sound_as_long_as_its_pictures(http: httpx2.Client, expected: Shown) -> None:
+def test_a_video_over_http_is_the_monoliths_and_has_audio_as_long_as_its_images(http: httpx2.Client, expected: Shown) -> None:
     answer = http.post("/v1/videos/sync", json={**REQUEST, "model": "ltx2"})
     assert answer.status_code == 200 and answer.headers["content-type"] == "video/mp4", answer.text
     assert answer.headers["x-aiprod-frames-sha256"] == expected.frames_digest
     with av.open(io.BytesIO(answer.content), "r") as file:
-        pictures, sound = file.streams.video[0], file.streams.audio[0]
-        assert (sound.codec_context.name, sound.rate, sound.channels) == ("aac", 48_000, 2)
-        lasts = [float((stream.duration or 0) * (stream.time_base or 0)) for stream in (pictures, sound)]
-        samples = [frame.to_ndarray() for frame in file.decode(sound)]
+        images, audio = file.streams.video[0], file.streams.audio[0]
+        assert (audio.codec_context.name, audio.rate, audio.channels) == ("aac", 48_000, 2)
+        lasts = [float((stream.duration or 0) * (stream.time_base or 0)) for stream in (images, audio)]
+        samples = [frame.to_ndarray() for frame in file.decode(audio)]
     assert lasts[0] == pytest.approx(9 / 24, abs=1e-3) and lasts[1] == pytest.approx(lasts[0], abs=AAC_FRAME)
     assert max(float(abs(frame).max()) for frame in samples) > 0.01, "it can be heard"
 
 
 @pytest.mark.usefixtures("ltx2_running")
-def test_a_sound_alone_over_http_is_made_once_and_has_no_picture(http: httpx2.Client) -> None:
+def test_an_audio_alone_over_http_is_made_once_and_has_no_image(http: httpx2.Client) -> None:
     body = {"model": "ltx2/text_to_audio", "prompt": "a fox barks", "seed": 5, "seconds": 0.5, "num_inference_steps": 2}
     answers = [http.post("/v1/videos/sync", json=body) for _ in range(2)]
     assert [answer.headers["content-type"] for answer in answers] == ["audio/mp4"] * 2, answers[0].text
@@ -237,7 +237,7 @@ def working(http: httpx2.Client) -> Iterator[list[int]]:
 
 
 def wait_until(is_so: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + TIMEOUT
     while not is_so():
         assert time.monotonic() < deadline
         time.sleep(0.2)

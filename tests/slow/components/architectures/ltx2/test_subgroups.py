@@ -11,7 +11,7 @@ from tests.support.components.architectures.ltx2.parallel import PROMPT, REQUEST
 from tests.support.components.architectures.ltx2.rank_processes import CPU, RankProcess
 
 
-def test_videos_and_a_sound_change_their_ranks(folder_of):
+def test_videos_and_an_audio_change_their_ranks(folder_of):
     family = family_of(folder_of("2.3"), variant="dev", precision="float32")
     stages = LocalStages(family, device=CPU)
     asked = [PROMPT | {"num_inference_steps": 3} | request for request in REQUESTS.values() if "pipeline" in request]

@@ -43,8 +43,8 @@ def assert_as_alone(model, call, made):
 @pytest.mark.parametrize(("workflow", "field", "reference"), [("fl2va", "last_frame", False), ("ref2va", "reference_images", True)])
 def test_each_rank_computes_half_of_the_tokens(workflow, field, reference, h3):
     model = Served(h3, workflow=workflow, reference=reference)
-    picture = sent(pattern(64))
-    fields = {field: [picture] if field == "reference_images" else picture}
+    image = sent(pattern(64))
+    fields = {field: [image] if field == "reference_images" else image}
     calls = [draft_of(model, prompt=prompt, **fields) for prompt in ("a", "ab")]  # an even and an odd number of tokens
     with on_ranks(model.family) as shared:
         transformer = shared.rank_group.local.transformer

@@ -18,10 +18,10 @@ from tests.support.components.architectures.modular import original, original_ec
 from tests.support.deployments.faults.chaos import await_all, pids_of
 from tests.support.deployments.faults.counting import steps_of, wait_for
 from tests.support.deployments.faults.drafts import kept_steps
-from tests.support.graph import PATIENCE
+from tests.support.graph import TIMEOUT
 from tests.support.small_videos import run_steps
 
-pytestmark = [pytest.mark.timeout(3 * PATIENCE)]
+pytestmark = [pytest.mark.timeout(3 * TIMEOUT)]
 
 
 # A model -> a request, and the seconds of its video.
@@ -56,20 +56,20 @@ def pools(graph, name, model):
     graph.deploy(graph.config, wait=True)
 
 
-def test_a_client_gets_a_video_with_sound_from_five_pools(pools, name, model):
+def test_a_client_gets_a_video_with_audio_from_five_pools(pools, name, model):
     body, seconds = REQUESTS[name]
     with pools.client() as http:
         video = http.post("/v1/videos", json={"model": name, **body}).json()["id"]
-        job = await_all(pools, [video], patience=PATIENCE)[video]
+        job = await_all(pools, [video], patience=TIMEOUT)[video]
         assert job["status"] == "completed", job
         file = probe_footage(Footage(http.get(f"/v1/videos/{video}/content").content))
     assert {each["stage"] for each in job["stages"]} == set(stages_of(model.family))
     assert job["frames_sha256"] == model.make(**body)
-    assert file.sound_channels == 2 and file.sound_seconds == pytest.approx(seconds, abs=0.1)
+    assert file.audio_channels == 2 and file.audio_seconds == pytest.approx(seconds, abs=0.1)
 
 
 @pytest.mark.parametrize("name", ["h3"])
-def test_after_a_killed_denoiser_the_frames_and_the_sound_are_those_of_diffusers(pools, model, h3):
+def test_after_a_killed_denoiser_the_frames_and_the_audio_are_those_of_diffusers(pools, model, h3):
     steps = 100
     body = original.BODY | {"model": "h3", "size": "192x192", "num_inference_steps": steps}
     (denoiser,) = pids_of("denoiser", application="h3")
@@ -82,7 +82,7 @@ def test_after_a_killed_denoiser_the_frames_and_the_sound_are_those_of_diffusers
         while not (kept := kept_steps(pools)):
             wait_for(http, video, stage="denoiser")
         os.kill(denoiser, signal.SIGKILL)
-        job = await_all(pools, [video], patience=PATIENCE)[video]
+        job = await_all(pools, [video], patience=TIMEOUT)[video]
         assert job["status"] == "completed", job
         resumed = http.get(f"/v1/videos/{video}/content").content
     assert 0 < steps_of("denoiser", application="h3") <= steps - max(kept.values())

@@ -16,13 +16,13 @@ from aiprod_client.grpc_client import GrpcClient, ask_for
 from deployments.api.proto.aiprod.v1.video_pb2 import CreateVideosRequest, Video
 from deployments.api.proto.aiprod.v1.video_pb2_grpc import VideoServiceStub
 from testbed.servers.api import make_api
-from tests.support.graph import PATIENCE, ROOT, Graph, graph_config, running_graph
+from tests.support.graph import ROOT, TIMEOUT, Graph, graph_config, running_graph
 from tests.support.served import working
 
 QUEUE, VIDEOS = 3, 40
 TINY = {"size": "64x64", "num_frames": 5, "num_inference_steps": 2}
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(2 * PATIENCE)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(2 * TIMEOUT)]
 
 
 def balls(number: int) -> Iterator[tuple[str, VideoSettings]]:

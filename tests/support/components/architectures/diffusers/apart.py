@@ -72,7 +72,7 @@ class Apart:
         if self.family.own_shift is not None:
             fields["flow_shift"] = self.family.own_shift  # test_published.py compares the defaults
         if request.with_picture:
-            fields["image"] = {"picture": Picture(_png(picture_for(request)))}
+            fields["image"] = {"picture": Picture(_png(image_for(request)))}
         if loras:
             fields["loras"] = [{"name": name, "scale": scale} for name, scale in loras.items()]
         return run_plan(parse_request(fields, family=self.family).plan(self.family), stages=self.stages).frames_digest
@@ -88,7 +88,7 @@ class Apart:
         arguments = {
             **asdict(request),
             scale: request.guidance_scale + self.family.kind.unguided - 1,
-            "image": picture_for(request),
+            "image": image_for(request),
             **more,
         }
         arguments["generator"] = torch.Generator().manual_seed(request.seed)
@@ -115,14 +115,14 @@ class Request:
     negative_prompt: str = "blur"
 
 
-def picture_for(request: Request) -> Image.Image:
+def image_for(request: Request) -> Image.Image:
     """Return a picture of the video's size, in which no two places look alike."""
     y, x = np.mgrid[: request.height, : request.width]
     return Image.fromarray(np.stack([x * 3 % 256, y * 5 % 256, (x + y) * 2 % 256], axis=-1).astype("uint8"))
 
 
-def _png(picture: Image.Image) -> bytes:
-    picture.save(file := io.BytesIO(), "PNG")
+def _png(image: Image.Image) -> bytes:
+    image.save(file := io.BytesIO(), "PNG")
     return file.getvalue()
 
 

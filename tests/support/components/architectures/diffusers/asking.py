@@ -64,11 +64,11 @@ def pattern(side, *, shift=0):
     return Image.fromarray(((np.stack([x * 3, y * 5, (x + y) * 2], axis=-1) + shift) % 256).astype("uint8"))
 
 
-def sent(picture):
-    picture.save(file := io.BytesIO(), "PNG")
+def sent(image):
+    image.save(file := io.BytesIO(), "PNG")
     return image_url(file.getvalue())
 
 
-def sent_video(pictures, *, fps=16.0):
-    pixels = torch.from_numpy(np.stack([np.array(each.convert("RGB")) for each in pictures]))[None]
+def sent_video(images, *, fps=16.0):
+    pixels = torch.from_numpy(np.stack([np.array(each.convert("RGB")) for each in images]))[None]
     return {"video_url": f"data:video/mp4;base64,{base64.b64encode(encode_chunks([pixels], frame_rate=fps)).decode()}"}

@@ -5,12 +5,12 @@ from aiprod_components.plan import fill
 from tests.support.components.architectures.diffusers.apart import CPU
 from tests.support.components.architectures.diffusers.asking import PROMPT, SEED, pattern, sent
 
-PICTURES = {"image": "input_reference", "last_frame": "last_frame"}
+IMAGES = {"image": "input_reference", "last_frame": "last_frame"}
 
 
 def draft_of(served, *, steps=4, **fields):
     """Return the first call of a denoiser, with the pictures that the model needs."""
-    needed = {PICTURES[name]: sent(pattern(served.side, shift=len(name))) for name in served.family.required_fields - fields.keys()}
+    needed = {IMAGES[name]: sent(pattern(served.side, shift=len(name))) for name in served.family.required_fields - fields.keys()}
     results = {}
     for step in served.read(**{"num_inference_steps": steps} | needed | fields).plan.steps:
         call = fill(step.call, results)
@@ -33,6 +33,6 @@ def distance(made, expected):
 
 
 def body_of(served, **fields):
-    needed = {PICTURES[name]: sent(pattern(served.side, shift=len(name))) for name in served.family.required_fields}
+    needed = {IMAGES[name]: sent(pattern(served.side, shift=len(name))) for name in served.family.required_fields}
     size = {"size": f"{served.side}x{served.side}", "num_frames": served.frames}
     return {"prompt": PROMPT, "seed": SEED, "num_inference_steps": 6, **size, **needed, **fields}

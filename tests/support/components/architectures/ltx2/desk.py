@@ -49,7 +49,7 @@ def calls_of(plan: Plan) -> dict[str, Any]:
     return {step.name: step.call for step in plan.steps}
 
 
-def sound_of(latents: object) -> torch.Tensor:
+def audio_of(latents: object) -> torch.Tensor:
     audio = cast(Latents, latents).audio
     assert audio is not None
     return audio

@@ -8,7 +8,7 @@ import numpy as np
 from diffusers.modular_pipelines.minimax_h3 import MiniMaxH3AudioReference, MiniMaxH3ImageReference, MiniMaxH3VideoReference
 
 from tests.support.components.architectures.diffusers.asking import pattern
-from tests.support.components.media.audio import sound_file, tone
+from tests.support.components.media.audio import audio_file, tone
 from tests.support.components.media.clips import as_file
 
 RATE = 32_000  # of H3's sound
@@ -45,7 +45,7 @@ def clip(frames, *, fps=24, sound=None, rate=RATE, turned=0, codecs=("libx264rgb
 
 
 def voice(seconds, *, rate=RATE, channels=2):
-    return sound_file(tone(seconds, rate=rate, pitch=300.0, channels=channels), rate=rate)
+    return audio_file(tone(seconds, rate=rate, pitch=300.0, channels=channels), rate=rate)
 
 
 def still(side=50):

@@ -204,7 +204,7 @@ class FastVideo(SglangDiffusion):
 
     def __init__(self, *, key: str | None = None) -> None:
         super().__init__(key=key)
-        self.most_at_once, self._is_away = 0, False
+        self.max_concurrent, self._is_away = 0, False
         self._readers: list[dict[str, Any]] = []
 
     def begin(self, job: dict[str, Any], fields: dict[str, Any]) -> None:
@@ -214,7 +214,7 @@ class FastVideo(SglangDiffusion):
             return
         super().begin(job, fields)
         self._readers.append(job)
-        self.most_at_once = max(self.most_at_once, len(self._readers))
+        self.max_concurrent = max(self.max_concurrent, len(self._readers))
 
     def _work(self) -> None:
         while self._requests and not self._is_held(self._requests[0][0]):

@@ -43,14 +43,14 @@ class H3OnVllmOmni(VllmOmni):
         return job | {"status": "failed"}
 
     def check(self, fields):
-        if picture := fields.get(self.picture):
-            sides = Image.open(BytesIO(picture)).size
+        if image := fields.get(self.picture):
+            sides = Image.open(BytesIO(image)).size
             require(min(sides) >= 256 and max(sides) <= 2.5 * min(sides), "the image is too small or too narrow")
-        require(picture or fields.get("aspect_ratio") in SIZES, "text needs a named aspect_ratio")
+        require(image or fields.get("aspect_ratio") in SIZES, "text needs a named aspect_ratio")
         require(fields.get("fps", 24) == 24, "fps is not 24")
         size = [int(side) // 32 * 32 for side in fields["size"].split("x")]
         require(max(size) <= 4 * min(size), "the canvas is too narrow")
-        return accepted("fl2va" if picture else "t2va", *size, frames_of(fields["num_frames"] / 24), int(bool(picture)))
+        return accepted("fl2va" if image else "t2va", *size, frames_of(fields["num_frames"] / 24), int(bool(image)))
 
 
 class H3OnSglang(H3OnVllmOmni):

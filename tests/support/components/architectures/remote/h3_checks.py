@@ -12,8 +12,8 @@ from fastapi import FastAPI
 MODEL, PIPELINE = "MiniMaxAI/MiniMax-H3", "MiniMaxH3Pipeline"
 
 
-def accepted(task, width, height, frames, pictures):
-    return f"accepted {task} {width}x{height}, {frames} frames, {pictures} pictures"
+def accepted(task, width, height, frames, images):
+    return f"accepted {task} {width}x{height}, {frames} frames, {images} pictures"
 
 
 def add_sglang(app):

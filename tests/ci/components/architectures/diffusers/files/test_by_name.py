@@ -12,7 +12,7 @@ from huggingface_hub import constants, file_download, snapshot_download
 from safetensors.torch import load_file
 from transformers import Qwen3Config, Qwen3ForCausalLM
 
-from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.gpus import GPUKind
 from aiprod.cli.serving import generated_config
 from aiprod.cli.serving.local_server import ServerError
 from aiprod_components.architectures import make_family
@@ -102,7 +102,7 @@ def test_serve_writes_a_config_for_a_name(hub, tmp_path, monkeypatch):
     def refuse(*_, **__):
         raise ServerError("not started")
 
-    monkeypatch.setattr(generated_config, "find_cards", list)
+    monkeypatch.setattr(generated_config, "find_gpus", list)
     monkeypatch.setattr("aiprod.cli.serving.serve.running_server", refuse)
     assert aiprod("serve", WAN, "--arg", "precision=float32", "--save", tmp_path / "made.yaml").stderr.endswith("not started\n")
     family, api = yaml.safe_load((tmp_path / "made.yaml").read_text())["applications"]
@@ -110,7 +110,7 @@ def test_serve_writes_a_config_for_a_name(hub, tmp_path, monkeypatch):
 
 
 def test_serve_fetches_no_weights_for_a_server_that_cannot_start(hub, tmp_path, monkeypatch):
-    monkeypatch.setattr(generated_config, "find_cards", list)
+    monkeypatch.setattr(generated_config, "find_gpus", list)
     assert "is taken" in aiprod("serve", WAN, "--port", hub.server_port, "--data", tmp_path).stderr and weights_in(hub.sent) == []
 
 
@@ -245,7 +245,7 @@ def test_wrong_args_are_refused(args, message, hub):
 
 
 def test_no_config_counts_on_a_saving_that_an_arg_rules_out(folder_of):
-    made = partial(made_for, [CardKind("L4", 24)], "wan", weights=str(folder_of("wan-2.1")), sizes={"denoiser": 57e9})
+    made = partial(made_for, [GPUKind("L4", 24)], "wan", weights=str(folder_of("wan-2.1")), sizes={"denoiser": 57e9})
     assert made().config["applications"][0]["args"]["families"][0]["offload"] == "group"
     with pytest.raises(ServerError, match="too small; leave out --arg offload"):
         made(offload="none")

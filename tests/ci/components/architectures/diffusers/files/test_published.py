@@ -59,8 +59,8 @@ def test_the_defaults_are_the_published_settings(name, folder_of):
         arguments = arguments | {"negative_prompt": re.search(r'negative_prompt = "(.*)"', example)[1]}
     first, last, needs = pattern(served.side), pattern(served.side, shift=90), served.family.required_fields
     fields = {"input_reference": sent(first) if needs else None, "last_frame": sent(last) if "last_frame" in needs else None}
-    pictures = ({"image": first} if needs else {}) | ({"last_image": last} if "last_frame" in needs else {})
-    assert served.make(**fields) == served.drawn(pipeline, **arguments, **pictures)
+    images = ({"image": first} if needs else {}) | ({"last_image": last} if "last_frame" in needs else {})
+    assert served.make(**fields) == served.drawn(pipeline, **arguments, **images)
 
 
 def test_wan_2_1_shifts_more_at_720p_unless_its_folder_has_a_shift_of_its_own(folder_of, tmp_path):
@@ -147,10 +147,10 @@ def test_a_prompt_that_is_cut_is_said(folder_of):
 def test_learned_positions_are_for_one_size(tmp_path):
     options = {"use_learned_positional_embeddings": True, "use_rotary_positional_embeddings": True}
     models.cogvideox(diffusers.CogVideoXImageToVideoPipeline, channels=8, **options).save_pretrained(tmp_path)
-    served, picture = Served(tmp_path), sent(pattern(32))
+    served, image = Served(tmp_path), sent(pattern(32))
     with pytest.raises(InvalidRequestError, match=r"size:.*128x128.*got 32x32"):
-        served.read(input_reference=picture)
-    assert served.call(input_reference=picture, size=None).video.width == 128
+        served.read(input_reference=image)
+    assert served.call(input_reference=image, size=None).video.width == 128
 
 
 def test_wan_2_2_is_known_by_its_two_transformers_and_may_have_one(folder_of, tmp_path):

@@ -6,7 +6,7 @@ from contextlib import nullcontext
 
 import pytest
 
-from aiprod.capacity.gpus import CardKind
+from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.variants import estimate_costs
 from aiprod.cli.serving.generated_config import make_config
 from aiprod_components.errors import ConfigError
@@ -14,7 +14,7 @@ from deployments.config.serve_config import check_config
 from deployments.config.view import ServeConfig
 from tests.support.aiprod.capacity.layouts import made_for
 
-SMALL = [CardKind("L4", 24)]
+SMALL = [GPUKind("L4", 24)]
 
 
 def chosen(folder, denoiser, **more):
@@ -35,18 +35,18 @@ def test_a_folder_that_leaves_one_transformer_out_is_not_split(folder_of, tmp_pa
 
 
 @pytest.mark.parametrize(("main_memory", "form"), [(256e9, "shared"), (128e9, "pools")])
-def test_several_cards_keep_the_precision_that_one_keeps(main_memory, form, folder_of, tmp_path):
+def test_several_gpus_keep_the_precision_that_one_keeps(main_memory, form, folder_of, tmp_path):
     args = {"name": "wan", "weights": str(folder_of("wan-2.2-a14b"))}
-    cards = [CardKind("L40S", 48)] * 3
-    costs = estimate_costs(args, cards[0], {"text_encoder": 11.4e9, "denoiser": 57.2e9})
-    made = make_config(costs, cards, main_memory=main_memory)
+    gpus = [GPUKind("L40S", 48)] * 3
+    costs = estimate_costs(args, gpus[0], {"text_encoder": 11.4e9, "denoiser": 57.2e9})
+    made = make_config(costs, gpus, main_memory=main_memory)
     made.write(tmp_path / "made.yaml")
     assert list(ServeConfig(check_config(tmp_path / "made.yaml")).served_args.values()) == [args | {"split": True}]
     assert made.choice.layout.form == form
 
 
 @pytest.mark.parametrize("more", [{}, {"cache": 0.1}], ids=["pools would offload", "pools do not fit"])
-def test_two_small_cards_serve_with_the_args_of_one(more, folder_of):
+def test_two_small_gpus_serve_with_the_args_of_one(more, folder_of):
     sizes, weights = {"text_encoder": 11.4e9, "denoiser": 57.2e9, "vae_decoder": 0.5e9}, str(folder_of("wan-2.2-a14b"))
     one, two = (
         list(ServeConfig(made_for(SMALL * count, "wan", weights=weights, sizes=sizes, **more).config).served_args.values())

@@ -15,7 +15,7 @@ from tests.support.components.architectures.diffusers.asking import pattern, sen
 from tests.support.components.architectures.diffusers.fixtures import FolderOf
 from tests.support.deployments.faults.chaos import await_all, pids_of
 from tests.support.deployments.faults.counting import steps_of, wait_for
-from tests.support.graph import PATIENCE, Graph
+from tests.support.graph import TIMEOUT, Graph
 
 MODELS = {"wan": "wan-2.2-a14b", "flux": "flux-schnell"}
 SMALL = {"num_frames": 5, "num_inference_steps": 2, "seed": 5}
@@ -37,12 +37,12 @@ def client(graph: Graph, folder_of: FolderOf) -> Iterator[OpenAI]:
         config["applications"].insert(1, {**miniature, "name": name, "args": args, "deployments": deployments})
         api["args"]["families"].append(args)
     graph.deploy(config, wait=True)
-    yield OpenAI(base_url=f"{graph.url}/v1", api_key="none", timeout=PATIENCE)
+    yield OpenAI(base_url=f"{graph.url}/v1", api_key="none", timeout=TIMEOUT)
     graph.deploy(graph.config, wait=True)
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(3 * PATIENCE)
+@pytest.mark.timeout(3 * TIMEOUT)
 def test_models_of_diffusers_are_served_beside_the_miniature(client: OpenAI, graph: Graph) -> None:
     for model, begins in (("wan", b"\0\0\0"), ("flux", b"\x89PNG"), ("miniature", b"\0\0\0")):
         more = {**SMALL, "num_frames": 1 if model == "flux" else 5}
@@ -69,13 +69,13 @@ def test_models_of_diffusers_are_served_beside_the_miniature(client: OpenAI, gra
         assert steps_of("denoiser", application="wan") < SMALL["num_inference_steps"] + LONG["num_inference_steps"], (
             "it stopped between steps"
         )
-        assert await_all(graph, [cancelled], patience=PATIENCE)[cancelled]["status"] == "cancelled"
+        assert await_all(graph, [cancelled], patience=TIMEOUT)[cancelled]["status"] == "cancelled"
 
         killed = begin(client, seed=7)
         wait_for(http, killed, stage="denoiser")
         (denoiser,) = pids_of("denoiser", application="wan")
         os.kill(denoiser, signal.SIGKILL)
-        job = await_all(graph, [killed], patience=PATIENCE)[killed]
+        job = await_all(graph, [killed], patience=TIMEOUT)[killed]
         assert job["status"] == "completed" and pids_of("denoiser", application="wan") != [denoiser], job
 
 

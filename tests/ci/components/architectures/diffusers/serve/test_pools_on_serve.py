@@ -17,9 +17,9 @@ from tests.support.components.architectures.diffusers.drafts import distance, dr
 from tests.support.components.architectures.diffusers.ranks import ROUNDING
 from tests.support.deployments.faults.chaos import await_all, pids_of
 from tests.support.deployments.faults.counting import steps_of
-from tests.support.graph import PATIENCE
+from tests.support.graph import TIMEOUT
 
-pytestmark = [pytest.mark.timeout(3 * PATIENCE)]
+pytestmark = [pytest.mark.timeout(3 * TIMEOUT)]
 
 SHARE = {"CPU": 0.05}
 RANKS = {"placement_group_bundles": [SHARE, SHARE], "placement_group_strategy": "STRICT_PACK"}
@@ -48,7 +48,7 @@ def test_a_pool_for_each_stage_makes_the_frames_of_one_process(serve, graph, fol
     asked = {"size": "64x64", "num_frames": 5, "num_inference_steps": 6}
     with graph.client() as http:
         video = http.post("/v1/videos", json={"model": "pools", "prompt": PROMPT, "seed": SEED, **asked}).json()["id"]
-    job = await_all(graph, [video], patience=PATIENCE)[video]
+    job = await_all(graph, [video], patience=TIMEOUT)[video]
     assert job["status"] == "completed", job
     assert job["frames_sha256"] == Served(folder_of("wan-2.2-a14b")).make(**asked)
     stage_of_replica = {receipt["replica"]: receipt["stage"] for receipt in job["stages"]}
@@ -69,7 +69,7 @@ def test_two_pools_make_the_frames_of_one_denoiser_though_one_is_killed(serve, g
     (denoiser,) = pids_of("denoiser", application="pools")
     os.kill(denoiser, signal.SIGKILL)
     kept = from_bytes(states[0].read_bytes()).open().open(CPU)["taken"]
-    job = await_all(graph, [video], patience=PATIENCE)[video]
+    job = await_all(graph, [video], patience=TIMEOUT)[video]
     assert job["status"] == "completed", job
     assert job["frames_sha256"] == Served(folder_of("wan-2.2-a14b")).make(**asked)
     assert kept > 0 and steps_of("denoiser", application="pools") + steps_of("denoiser_2", application="pools") == 100 - kept
@@ -81,5 +81,5 @@ def test_two_ranks_draw_what_one_denoiser_draws(name, serve, folder_of):
     serve(name)
     served = Served(folder_of("wan-2.2-a14b"))
     call = draft_of(served, size="48x48", num_frames=9)
-    made = get_deployment_handle("denoiser", app_name=name).run.remote(Order("draft", call)).result(timeout_s=PATIENCE).open()
+    made = get_deployment_handle("denoiser", app_name=name).run.remote(Order("draft", call)).result(timeout_s=TIMEOUT).open()
     assert distance(latents_in(made), drawn(served.stages["denoiser"], call)) < ROUNDING

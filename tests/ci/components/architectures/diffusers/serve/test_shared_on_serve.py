@@ -12,25 +12,25 @@ from aiprod_client import VideoSettings
 from aiprod_client.grpc_client import GrpcClient, ask_for
 from tests.support.deployments.faults.chaos import await_all, pids_of
 from tests.support.deployments.faults.counting import wait_for
-from tests.support.graph import PATIENCE, ROOT, Graph
+from tests.support.graph import ROOT, TIMEOUT, Graph
 from tests.support.tiny_models import write_model
 
 MODELS = {"wan": "wan-2.2-5b", "flux": "flux-schnell"}
 SMALL = {"prompt": "a red ball", "size": "64x64", "num_inference_steps": 2, "seed": 5}
 LONG = {**SMALL, "model": "wan", "size": "192x192", "num_frames": 17, "num_inference_steps": 100}
-pytestmark = [pytest.mark.timeout(3 * PATIENCE)]
+pytestmark = [pytest.mark.timeout(3 * TIMEOUT)]
 
 
 @pytest.fixture(scope="module")
 def config(graph: Graph, tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
     """The example's process beside the miniature. It stays, so conftest.py makes this the graph's last file."""
-    card, _ = yaml.safe_load((ROOT / "examples/diffusers/two-models-24gb.yaml").read_text(encoding="utf-8"))["applications"]
-    for args in card["args"]["families"]:
+    gpu, _ = yaml.safe_load((ROOT / "examples/diffusers/two-models-24gb.yaml").read_text(encoding="utf-8"))["applications"]
+    for args in gpu["args"]["families"]:
         args["weights"] = str(write_model(MODELS[args["name"]], tmp_path_factory.mktemp("model")))
-    card["deployments"][0] |= {"ray_actor_options": {"num_cpus": 0.05}, "user_config": {"threads": 1}, "health_check_period_s": 2}
+    gpu["deployments"][0] |= {"ray_actor_options": {"num_cpus": 0.05}, "user_config": {"threads": 1}, "health_check_period_s": 2}
     made = copy.deepcopy(dict(graph.config))
-    made["applications"][-1]["args"]["families"] += card["args"]["families"]
-    made["applications"].insert(0, card)
+    made["applications"][-1]["args"]["families"] += gpu["args"]["families"]
+    made["applications"].insert(0, gpu)
     graph.deploy(made, wait=True)
     return made
 
@@ -43,7 +43,7 @@ def _undivided(graph: Graph, config: dict[str, Any]) -> None:
 def finished(graph: Graph, *bodies: dict[str, Any]) -> list[dict[str, Any]]:
     with graph.client() as http:
         ids = [http.post("/v1/videos", json=body).raise_for_status().json()["id"] for body in bodies]
-    ended = await_all(graph, ids, patience=PATIENCE)
+    ended = await_all(graph, ids, patience=TIMEOUT)
     assert {job["status"] for job in ended.values()} == {"completed"}, ended
     return [ended[each] for each in ids]
 
@@ -70,7 +70,7 @@ def test_partial_guidance_gives_the_same_frames_over_http_over_grpc_and_from_a_d
     guided, expected, draft = finished(graph, *bodies)
     with graph.client() as http, GrpcClient(f"127.0.0.1:{graph.grpc_port}") as grpc:
         ids = [http.post(f"/v1/videos/{draft['id']}/finish").json()["id"], grpc.create(ask_for("a fox", VideoSettings(**partly))).id]
-    assert {job["frames_sha256"] for job in await_all(graph, ids, patience=PATIENCE).values()} == {expected["frames_sha256"]}
+    assert {job["frames_sha256"] for job in await_all(graph, ids, patience=TIMEOUT).values()} == {expected["frames_sha256"]}
     assert expected["frames_sha256"] != guided["frames_sha256"]
 
 
@@ -84,15 +84,15 @@ def test_a_job_is_cancelled_between_steps_and_another_survives_the_process(graph
         wait_for(http, killed, stage="denoiser")
     (process,) = pids_of("stages", application="card")
     os.kill(process, signal.SIGKILL)
-    assert await_all(graph, [killed], patience=PATIENCE)[killed]["status"] == "completed"
+    assert await_all(graph, [killed], patience=TIMEOUT)[killed]["status"] == "completed"
 
 
 @pytest.mark.slow
 def test_the_stages_are_divided_anew_while_the_api_runs(graph: Graph, config: dict[str, Any]) -> None:
-    card, *others = copy.deepcopy(config["applications"])
-    large = {**card, "name": "large", "args": {**card["args"], "stages": ["denoiser"]}}
-    card["args"]["stages"] = ["text_encoder", "vae_encoder", "vae_decoder", "optical_flow"]
-    graph.deploy({**config, "applications": [card, large, *others]}, wait=True)
+    gpu, *others = copy.deepcopy(config["applications"])
+    large = {**gpu, "name": "large", "args": {**gpu["args"], "stages": ["denoiser"]}}
+    gpu["args"]["stages"] = ["text_encoder", "vae_encoder", "vae_decoder", "optical_flow"]
+    graph.deploy({**config, "applications": [gpu, large, *others]}, wait=True)
     (job,) = finished(graph, {**SMALL, "model": "flux", "prompt": "a dog"})
-    text, draft, picture = (receipt["replica"] for receipt in job["stages"])
-    assert text == picture != draft
+    text, draft, image = (receipt["replica"] for receipt in job["stages"])
+    assert text == image != draft

@@ -13,7 +13,7 @@ from aiprod_components.pipelines import parse_request
 from testbed.footage import real_frames
 from testbed.servers.one_process import OneProcess, Replicas
 from testbed.simulated_gpu.device import CARD
-from testbed.simulated_gpu.replica import on_simulated_card
+from testbed.simulated_gpu.replica import on_simulated_gpu
 from testbed.simulated_gpu.timeline import COMPUTING, NO_CALL, Span, Timeline, explain_idle
 
 
@@ -23,7 +23,7 @@ def test_a_job_takes_its_rehearsed_time_and_shows_the_footage(folder_of, tmp_pat
     footage = real_frames(17, width=64, height=64)
     timeline = Timeline(tmp_path / "card")
     timeline.reset(stretch=0)
-    with on_simulated_card(timeline, lambda height, width: footage) as device:
+    with on_simulated_gpu(timeline, lambda height, width: footage) as device:
         server = OneProcess(tmp_path, Replicas(family, shared=True))
         loading = device.count_seconds()
         video = server.make({**fields, "size": "64x64"})
@@ -37,7 +37,7 @@ def test_a_job_takes_its_rehearsed_time_and_shows_the_footage(folder_of, tmp_pat
     assert np.abs(frames.astype(int) - footage).mean() < 10  # of 255 levels; the mp4 halves the colours' resolution
 
 
-def test_processes_take_turns_on_a_card_for_their_stretched_time(tmp_path):
+def test_processes_take_turns_on_a_gpu_for_their_stretched_time(tmp_path):
     Timeline(tmp_path).reset(stretch=4)
     now = time.monotonic()
     first = Timeline(tmp_path).book(1000, stage="text_encoder")

@@ -3,7 +3,7 @@
 import pytest
 import torch
 
-from aiprod.capacity.gpus import find_card
+from aiprod.capacity.gpus import find_gpu
 from aiprod.capacity.layouts.rehearsed_costs import Rehearsed, work_of
 from aiprod.capacity.rehearsal.runner import Rehearsal, outlined, rehearse
 from aiprod_components.calls import DecodeTiny
@@ -38,7 +38,7 @@ def test_it_decodes_the_latents_that_diffusers_returns_before_it_scales_them(nam
     assert differ_by_rounding(frames, decoded_whole(served.family, latents))
 
 
-def test_a_preview_shows_the_frames_of_a_draft_that_stops_there_with_the_given_picture(folder_of, tmp_path):
+def test_a_preview_shows_the_frames_of_a_draft_that_stops_there_with_the_given_image(folder_of, tmp_path):
     served = Served(folder_of("wan-2.2-5b"), tiny_decoder=write_taehv(tmp_path, "taew2_2_super"))
     fields = {"input_reference": sent(pattern(served.side)), "guidance_scale": 1.0}
     denoiser = served.stages["denoiser"]
@@ -73,14 +73,14 @@ def test_a_file_for_other_latents_and_a_model_without_any_are_refused(folder_of,
 @pytest.mark.slow
 def test_a_layout_for_accelerated_traffic_has_the_tiny_decoders_seconds_and_room_for_the_vae(folder_of, tmp_path):
     served = Served(folder_of("wan-2.1"), tiny_decoder=write_taehv(tmp_path, "taew2_1", widths=(2, 2, 2, 2)))
-    card, ways = find_card("H100"), []
+    gpu, ways = find_gpu("H100"), []
     for acceleration in ("none", "regular"):
         asked = served.read(acceleration=acceleration, num_inference_steps=2)
-        typical = Rehearsed(asked.request, Rehearsal(served.family, asked.plan, card))
-        ways.append(work_of({}, served.family, [typical], [card]).stages["vae_decoder"].ways[0])
+        typical = Rehearsed(asked.request, Rehearsal(served.family, asked.plan, gpu))
+        ways.append(work_of({}, served.family, [typical], [gpu]).stages["vae_decoder"].ways[0])
     exact, fast = ways
     assert fast.working == exact.working > typical.rehearsal.steps["video"].working
-    assert fast.seconds[card.sheet] == pytest.approx(typical.rehearsal.steps["video"].seconds(card))
+    assert fast.seconds[gpu.sheet] == pytest.approx(typical.rehearsal.steps["video"].seconds(gpu))
 
 
 @pytest.mark.slow

@@ -32,7 +32,7 @@ from deployments.messages.orders import Order
 from tests.support.components.architectures.diffusers.decoding import LATENTS, Cancelling, call_for, frames_of
 from tests.support.components.architectures.diffusers.fixtures import FolderOf
 from tests.support.components.architectures.ltx2.rank_processes import RankProcess
-from tests.support.graph import PATIENCE
+from tests.support.graph import TIMEOUT
 from tests.support.parameters import slow_but
 from tests.support.rank_actors import followers, serving_with_ranks
 from tests.support.small_videos import CPU, plan_small_video, run_steps
@@ -104,7 +104,7 @@ def test_ranks_are_refused_for_an_unknown_vae_and_without_tiles(folder_of: Folde
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(3 * PATIENCE)
+@pytest.mark.timeout(3 * TIMEOUT)
 def test_a_replica_with_two_bundles_makes_the_video_of_one_process(folder_of: FolderOf) -> None:
     args = {"name": "wan", "weights": str(folder_of("wan-2.1")), "tiling": "always"}
     family = FamilyArgs.model_validate(args).make()
@@ -119,5 +119,5 @@ def test_a_replica_with_two_bundles_makes_the_video_of_one_process(folder_of: Fo
 def decode_on_serve(args: dict[str, Any], call: DecodeVideo) -> tuple[str, int]:
     """Return the digest of the frames, and how many further ranks the replica has."""
     with serving_with_ranks(args, "vae_decoder") as handle:
-        video = handle.run.remote(Order("video", call)).result(timeout_s=PATIENCE).open()
+        video = handle.run.remote(Order("video", call)).result(timeout_s=TIMEOUT).open()
         return video.frames_digest, len(followers())

@@ -97,8 +97,8 @@ def test_a_first_and_a_last_frame_are_encoded_as_by_the_reference(name: str, fol
     def encoded(**options: Any) -> Tensor:
         served = Served(folder_of(name), **options)
         plan = served.read(input_reference=sent(pattern(32)), last_frame=sent(pattern(32, shift=90)), num_frames=25).plan
-        *_, picture = run_steps(cut_after(plan, {"vae_encoder"}), served.stages).values()
-        results, latents = picture.open(CPU)
+        *_, image = run_steps(cut_after(plan, {"vae_encoder"}), served.stages).values()
+        results, latents = image.open(CPU)
         return (latents or results["prepare_video_latents"])[0]
 
     assert error(encoded(), encoded(reference=True)) < ROUNDING
