@@ -1,7 +1,8 @@
 """a transient error that ended a try at a job -> who tries again, when, and whether the try counts
 
 A job fails when `max_attempts` tries have counted, or when it has waited for `max_wait_hours`.
-After its first loss a job is a suspect, and gets each replica to itself (`execution/suspects.py`). A loss while it waits for that is another's.
+After its first loss a job is a suspect, and gets each replica to itself (`execution/suspects.py`). A loss while it waits for that
+is another's.
 """
 
 from dataclasses import dataclass

@@ -26,7 +26,6 @@ import yaml
 from aiprod.cli.interrupts import interruptible
 from aiprod.cli.serving.server_setup import ServerError as ServerError
 from aiprod.cli.serving.server_setup import child_environment
-from aiprod.default_config import CONFIG
 from aiprod_client.async_client import DEPLOY_FAILED, RUNNING
 from aiprod_client.client import Client
 from deployments.addresses import LOOPBACK as LOOPBACK

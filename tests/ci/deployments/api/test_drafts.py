@@ -1,4 +1,4 @@
-"""A draft is finished later, by real replicas of the miniature. tests/ci/components/architectures/ltx2 and tests/ci/components/architectures/diffusers have the same for their models."""
+"""A draft is finished later, by real replicas of the miniature. The tests of LTX-2 and diffusers have the same for their models."""
 
 import shutil
 from dataclasses import replace

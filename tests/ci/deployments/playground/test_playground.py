@@ -1,6 +1,7 @@
 """Use the playground as a person does, on the server that `server_url` names
 
-No test here knows how fast the server is: `AIPROD_PLAYGROUND_URL=http://127.0.0.1:8000 pytest tests/ci/deployments/playground/test_playground.py` asks
+No test here knows how fast the server is:
+`AIPROD_PLAYGROUND_URL=http://127.0.0.1:8000 pytest tests/ci/deployments/playground/test_playground.py` asks
 a real one.
 """
 
