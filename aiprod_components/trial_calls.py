@@ -24,7 +24,7 @@ from aiprod_components.plan import Call, Plan, Step, fill
 from aiprod_components.stage_table import SAMPLING
 from aiprod_components.stages import make_stage
 from aiprod_components.tensors import Waveform
-from aiprod_components.values import Footage, Picture, VideoShape
+from aiprod_components.values import Footage, InputImage, VideoShape
 
 META = torch.device("meta")
 READING = ("cpu", "item", "tolist", "__bool__", "__int__", "__float__", "__index__", "equal", "allclose")
@@ -139,9 +139,9 @@ def _on_meta(value: Any) -> Any:
     return value.to(META) if isinstance(value, Tensor) and value.ndim else value
 
 
-def _image() -> Picture:
+def _image() -> InputImage:
     Image.new("RGB", (SIDE, SIDE), "grey").save(file := io.BytesIO(), "PNG")
-    return Picture(file.getvalue())
+    return InputImage(file.getvalue())
 
 
 def _footage(video: VideoShape) -> Footage:

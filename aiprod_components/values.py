@@ -116,7 +116,7 @@ class Upload:
 
 
 @dataclass(frozen=True, repr=False)
-class Picture(Upload):
+class InputImage(Upload):
     """An encoded still image. `aspect` is its upright width over its height, set once the file has been checked."""
 
     aspect: float | None = field(default=None, compare=False)

@@ -9,7 +9,7 @@ from PIL import Image
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines import default_pipeline, fields_of, parse_request, pipelines_of
 from aiprod_components.pipelines.request.video_request import VideoRequest
-from aiprod_components.values import Picture
+from aiprod_components.values import InputImage
 
 PROMPT, ONE_STAGE = "waves break on black rocks", "ti2vid_one_stage"
 UNGUIDED: Mapping[str, Any] = {"guidance_scale": 1.0, "modality_guidance_scale": 1.0, "skip_guidance": None, "audio_guidance": {}}
@@ -36,7 +36,7 @@ def grey_image(family: Family) -> bytes:
 
 
 def _min_fields(family: Family, pipeline: str) -> dict[str, Any]:
-    grey = {name: Picture(grey_image(family)) for name in family.required_fields}
+    grey = {name: InputImage(grey_image(family)) for name in family.required_fields}
     images: dict[str, Any] = dict(grey)
     if "image" in grey:
         images["image"] = {"picture": grey["image"]}

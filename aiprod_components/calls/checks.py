@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import Any, ClassVar
 
 from aiprod_components.plan import Call, Input, Work
-from aiprod_components.values import Footage, LatentGrid, Picture
+from aiprod_components.values import Footage, InputImage, LatentGrid
 
 MODERATOR = "moderator"
 
@@ -23,7 +23,7 @@ class CheckRequest(Check):
     """Check prompts and uploads. Of footage, the first `seconds` are checked: the video uses no more."""
 
     prompts: tuple[str, ...]
-    uploads: tuple[Picture | Footage, ...]
+    uploads: tuple[InputImage | Footage, ...]
     seconds: float
 
 

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, ClassVar
 
 from aiprod_components.calls.costs import AUDIO_BYTES, AUDIO_LATENT_BYTES, AUDIO_WEIGHT, FLOAT, VAE_WEIGHT, latent_work
 from aiprod_components.plan import Call, Input, Work
-from aiprod_components.values import Footage, InputAudio, LatentGrid, Picture, Track, Video, VideoShape
+from aiprod_components.values import Footage, InputAudio, InputImage, LatentGrid, Track, Video, VideoShape
 
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import AudioLatents, DecodedClip, Frames, Latents, PromptEmbeds, Waveform
@@ -26,7 +26,7 @@ class _Encoding(Call["Latents"]):
 class EncodeImage(_Encoding):
     """Crop and resize an image and encode it as latents of one frame."""
 
-    picture: Picture | Input[Video]
+    picture: InputImage | Input[Video]
     height: int
     width: int
     antialias: bool = True
@@ -71,7 +71,7 @@ class EncodeFlow(_Encoding):
 class EncodeMoved(_Encoding):
     """Encode a picture in which things have moved along their tracks, from the first point to where they are at `frame`."""
 
-    picture: Picture | Input[Video]
+    picture: InputImage | Input[Video]
     tracks: tuple[Track, ...]
     frame: int
     height: int
@@ -123,12 +123,12 @@ class EncodeFirstFrame(_Encoding):
     """
 
     prompt_embeds: Input["PromptEmbeds"]
-    picture: Picture | Input[Video] | None
+    picture: InputImage | Input[Video] | None
     video: VideoShape
-    last: Picture | None = None
+    last: InputImage | None = None
     footage: Footage | None = None
-    mask: Picture | Footage | None = None
-    references: tuple[Picture, ...] = ()
+    mask: InputImage | Footage | None = None
+    references: tuple[InputImage, ...] = ()
     shows_masked: bool = False
 
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, ClassVar
 from aiprod_components.calls.costs import EMBED_BYTES, FLOAT, VAE_WEIGHT
 from aiprod_components.calls.prompts import EncodePrompt
 from aiprod_components.plan import Call, Input, Work
-from aiprod_components.values import Footage, InputAudio, LatentGrid, Picture, Video, VideoShape
+from aiprod_components.values import Footage, InputAudio, InputImage, LatentGrid, Video, VideoShape
 
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import Latents
@@ -17,9 +17,9 @@ class Images:
     """The first and the last frame of `video`, and the pictures, videos and sounds that it refers to."""
 
     video: VideoShape
-    first: Picture | Input[Video] | None = None
-    last: Picture | None = None
-    references: tuple[Picture, ...] = ()
+    first: InputImage | Input[Video] | None = None
+    last: InputImage | None = None
+    references: tuple[InputImage, ...] = ()
     videos: tuple[Footage, ...] | None = None
     sounds: tuple[InputAudio, ...] | None = None
 

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from aiprod_components.values import Footage, InputAudio, Picture
+from aiprod_components.values import Footage, InputAudio, InputImage
 
 
 @dataclass(frozen=True)
@@ -11,7 +11,7 @@ class KeptFrames:
 
     footage: Footage
     spans: tuple[tuple[int, int], ...]
-    mask: Picture | Footage | None = None
+    mask: InputImage | Footage | None = None
 
 
 @dataclass(frozen=True)

@@ -5,7 +5,7 @@ from typing import ClassVar
 
 from aiprod_components.calls.costs import PIXELS_PER_BYTE, USUAL_STEPS, USUAL_TOKEN_PIXELS
 from aiprod_components.plan import Call, Input, Work
-from aiprod_components.values import LatentGrid, Picture, Video, VideoShape
+from aiprod_components.values import InputImage, LatentGrid, Video, VideoShape
 
 
 @dataclass(frozen=True)
@@ -19,7 +19,7 @@ class RequestVideo(Call[Video]):
     negative_prompt: str | None = None
     num_inference_steps: int | None = None
     guidance_scale: float | None = None
-    picture: Picture | Input[Video] | None = None
+    picture: InputImage | Input[Video] | None = None
     mute: bool | None = None  # any audio of its file is removed
 
     def work(self, grid: LatentGrid) -> Work:

@@ -26,7 +26,7 @@ from aiprod_components.media.footage import receive_frames
 from aiprod_components.media.images import read_image
 from aiprod_components.media.masks import Mask, mask_arguments, read_mask, receive_mask
 from aiprod_components.media.sandbox.client import Answers, Limits, Task, read_in_sandbox, unreadable
-from aiprod_components.values import Picture, VideoShape, exact_rate
+from aiprod_components.values import InputImage, VideoShape, exact_rate
 
 REMEDY = "save it again as mp4"
 DAY = 24 * 3600
@@ -272,9 +272,9 @@ def _task(path: Path, kind: str, arguments: dict[str, object]) -> Task:
     return Task(kind, path.name, _beginning_of(path) if kind == "watch_image" else b"", REMEDY, arguments)
 
 
-def _open(path: Path) -> Picture:
+def _open(path: Path) -> InputImage:
     try:
-        return Picture(path.read_bytes())
+        return InputImage(path.read_bytes())
     except OSError as error:
         raise _unopened(path, error) from error
 

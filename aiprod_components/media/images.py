@@ -11,25 +11,25 @@ from jaxtyping import UInt8
 from aiprod_components.media.readers.image_decoder import MAX_PIXELS, MAX_SIDE
 from aiprod_components.media.sandbox.client import CHECKING, Answers, Task, read_in_sandbox, unreadable
 from aiprod_components.plan import Input
-from aiprod_components.values import Picture, Video
+from aiprod_components.values import InputImage, Video
 
 FIELD = "image"  # named in errors about a picture that was already checked
 REMEDY = "make it smaller, or save it again as PNG or JPEG"
 PIXELS_PER_BYTE = 4  # in a photo's file, roughly
 
 
-def as_image(given: Picture | Input[Video]) -> Picture:
+def as_image(given: InputImage | Input[Video]) -> InputImage:
     """Return the picture of a call, which another model may have made."""
-    image = cast(Picture | Video, given)
-    return image if isinstance(image, Picture) else Picture(image.data)
+    image = cast(InputImage | Video, given)
+    return image if isinstance(image, InputImage) else InputImage(image.data)
 
 
-def guess_pixels(given: Picture | Input[Video]) -> int:
+def guess_pixels(given: InputImage | Input[Video]) -> int:
     """Guess how many pixels a picture has, by the size of its file."""
     return min(PIXELS_PER_BYTE * len(as_image(given).data), MAX_PIXELS)
 
 
-def check_image(data: bytes, *, field: str) -> Picture:
+def check_image(data: bytes, *, field: str) -> InputImage:
     """Check an uploaded picture by decoding it. Raises InvalidMediaError naming the field and the way out."""
     task = image_task(data, field=field)
     with read_in_sandbox([task], limits=CHECKING) as answers:
@@ -40,16 +40,16 @@ def image_task(data: bytes, *, field: str) -> Task:
     return Task("check_image", field, data, REMEDY, {})
 
 
-def image_from_answer(task: Task, answers: Answers) -> Picture:
+def image_from_answer(task: Task, answers: Answers) -> InputImage:
     """Return the checked picture from the sandbox's answer. Raises InvalidMediaError, also when all pictures together are too large."""
     match answers.header(task):
         case {"width": int(width), "height": int(height)} as facts if 0 < width <= MAX_SIDE and 0 < height <= MAX_SIDE:
-            return Picture(task.data, width / height, facts.get("is_animated") is True)
+            return InputImage(task.data, width / height, facts.get("is_animated") is True)
         case _:
             raise unreadable(task, "it reported an impossible size")
 
 
-def read_image(image: Picture, *, height: int, width: int, field: str = FIELD) -> UInt8[np.ndarray, "1 1 H W 3"]:
+def read_image(image: InputImage, *, height: int, width: int, field: str = FIELD) -> UInt8[np.ndarray, "1 1 H W 3"]:
     """Return the picture upright, cropped to its middle and resized, with transparency on white."""
     task = Task("read_image", field, image.data, REMEDY, {"height": height, "width": width})
     pixels = np.empty((height, width, 3), np.uint8)
@@ -59,7 +59,7 @@ def read_image(image: Picture, *, height: int, width: int, field: str = FIELD) -
     return pixels[None, None]
 
 
-def read_whole_picture(image: Picture, *, field: str = FIELD) -> UInt8[np.ndarray, "h w 3"]:
+def read_whole_picture(image: InputImage, *, field: str = FIELD) -> UInt8[np.ndarray, "h w 3"]:
     """Return the picture upright in its own size, or half of one beyond 8K, with transparency on white."""
     task = Task("read_whole_picture", field, image.data, REMEDY, {})
     with read_in_sandbox([task], limits=CHECKING) as answers:

@@ -13,7 +13,7 @@ from jaxtyping import UInt8, UInt16
 from aiprod_components.media import footage, images
 from aiprod_components.media.mask_meaning import Counts, Meaning, find_meaning
 from aiprod_components.media.sandbox.client import CHECKING, Answers, Limits, Task, read_in_sandbox
-from aiprod_components.values import Footage, Loss, Picture, VideoShape, exact_rate
+from aiprod_components.values import Footage, InputImage, Loss, VideoShape, exact_rate
 
 JUDGING = Limits(cpu_seconds=60, wall_seconds=180.0)  # for a video, while its client waits
 
@@ -29,18 +29,18 @@ class Mask:
     warnings: list[str]
 
 
-def read_mask(mask: Picture | Footage, video: VideoShape, *, field: str, watch: Callable[[], None] = lambda: None) -> Mask:
+def read_mask(mask: InputImage | Footage, video: VideoShape, *, field: str, watch: Callable[[], None] = lambda: None) -> Mask:
     """Read a mask for the frames of `video`, cropped as footage is. Raises InvalidMediaError. `watch` is called at every frame."""
-    if isinstance(mask, Picture):
+    if isinstance(mask, InputImage):
         return _read_still(mask, video, field=field)
     task = _video_task(mask, video, field=field)
     with read_in_sandbox([task], limits=footage.reading_limits(footage.probe_footage(mask), video)) as answers:
         return receive_mask(task, answers, video, watch=watch)
 
 
-def judge_mask(mask: Picture | Footage, video: VideoShape, *, field: str) -> list[str]:
+def judge_mask(mask: InputImage | Footage, video: VideoShape, *, field: str) -> list[str]:
     """Return the warnings of `read_mask`, with one frame in memory at a time. Raises InvalidMediaError."""
-    if isinstance(mask, Picture):
+    if isinstance(mask, InputImage):
         return _read_still(mask, video, field=field).warnings
     task = _video_task(mask, video, field=field)
     with read_in_sandbox([task], limits=JUDGING) as answers:
@@ -61,7 +61,7 @@ def _video_task(mask: Footage, video: VideoShape, *, field: str) -> Task:
     return Task("read_mask_video", field, mask.data, footage.REMEDY, mask_arguments(video))
 
 
-def _read_still(mask: Picture, video: VideoShape, *, field: str) -> Mask:
+def _read_still(mask: InputImage, video: VideoShape, *, field: str) -> Mask:
     task = Task("read_mask", field, mask.data, images.REMEDY, {"height": video.height, "width": video.width})
     pixels = np.empty((video.height, video.width, 2), np.uint8)
     with read_in_sandbox([task], limits=CHECKING) as answers:

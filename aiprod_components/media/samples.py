@@ -11,7 +11,7 @@ from PIL import Image, ImageSequence
 from aiprod_components.media.footage import probe_footage, read_footage
 from aiprod_components.media.images import read_whole_picture
 from aiprod_components.media.readers.colours import as_rgb
-from aiprod_components.values import Footage, Picture
+from aiprod_components.values import Footage, InputImage
 
 SIDE = 512
 
@@ -19,9 +19,9 @@ T = TypeVar("T")
 Sampled = Iterator[tuple[float, Image.Image]]  # each with its time in seconds
 
 
-def sample_upload(upload: Picture | Footage, *, per_second: float, seconds: float) -> Sampled:
+def sample_upload(upload: InputImage | Footage, *, per_second: float, seconds: float) -> Sampled:
     """Sample a picture, or the first `seconds` of footage. The sandbox decodes them. Raises InvalidMediaError."""
-    if isinstance(upload, Picture):
+    if isinstance(upload, InputImage):
         yield 0.0, _shrink(Image.fromarray(read_whole_picture(upload)))
         return
     shape = probe_footage(upload)

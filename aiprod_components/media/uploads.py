@@ -9,7 +9,7 @@ from aiprod_components.media.audio import audio_from_answer, audio_task
 from aiprod_components.media.footage import footage_from_answer, footage_task
 from aiprod_components.media.images import image_from_answer, image_task
 from aiprod_components.media.sandbox.client import CHECKING, Task, read_in_sandbox
-from aiprod_components.values import Footage, InputAudio, Picture
+from aiprod_components.values import Footage, InputAudio, InputImage
 
 
 @runtime_checkable
@@ -21,7 +21,7 @@ class MakeTask(Protocol):
 class Media:
     """Checked uploads by the request's field."""
 
-    pictures: dict[str, Picture]
+    pictures: dict[str, InputImage]
     footage: dict[str, Footage]
     sounds: dict[str, InputAudio]
 

@@ -11,7 +11,7 @@ from aiprod_components.media.footage import probe_footage, read_footage
 from aiprod_components.media.images import read_image
 from aiprod_components.miniature.advice import FOR_FOOTAGE, FOR_SCENES, one_of, serve_real
 from aiprod_components.miniature.palette import BACKGROUNDS, COLOURS, lighter
-from aiprod_components.values import Footage, Picture, Upload
+from aiprod_components.values import Footage, InputImage, Upload
 
 SIDE = 64  # pixels of the square that is looked at: enough for the dots of a pattern
 NEAR = 24.0  # levels between a pixel and the colour that it counts as; JPEG moves colours by about ten
@@ -32,12 +32,12 @@ class _Look(NamedTuple):
 _looks: dict[str, _Look] = {}  # by digest, since the page plans a request again whenever a field changes
 
 
-def warn_of_images(images: Iterable[Picture]) -> str | None:
+def warn_of_images(images: Iterable[InputImage]) -> str | None:
     """Return sentences if the model cannot continue one of the pictures, else None. Decodes them in the sandbox."""
     return None if all(_look_at_image(image).is_known for image in images) else WARNING
 
 
-def is_plain(image: Picture) -> bool:
+def is_plain(image: InputImage) -> bool:
     """Return whether a picture shows the world with a ground of one tone."""
     return _look_at_image(image).is_plain
 
@@ -55,7 +55,7 @@ def warn_of_footage(footage: Footage) -> str | None:
         return None
 
 
-def _look_at_image(image: Picture) -> _Look:
+def _look_at_image(image: InputImage) -> _Look:
     return _look(image, lambda: read_image(image, height=SIDE, width=SIDE)[0])
 
 

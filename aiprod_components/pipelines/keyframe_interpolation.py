@@ -16,7 +16,7 @@ from aiprod_components.pipelines.request.guided_request import GuidedVideo
 from aiprod_components.pipelines.request.mixins import Upscaled
 from aiprod_components.pipelines.request.video_request import MediaByField
 from aiprod_components.plan import PlanBuilder, Ref
-from aiprod_components.values import Picture
+from aiprod_components.values import InputImage
 
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import Latents
@@ -63,7 +63,7 @@ class KeyframeInterpolation(Upscaled, GuidedVideo, frozen=True):
         A video's first latent frame stands for a single frame, which a picture can replace. Later ones stand for several frames each.
         """
         chunk, video, given = target.chunk, target.video, Conditioning()
-        encoded: dict[Picture, Ref[Latents]] = {}
+        encoded: dict[InputImage, Ref[Latents]] = {}
         for number, keyframe in enumerate(self._images(), start=1):
             if not chunk.shows(keyframe.frame):
                 continue

@@ -14,7 +14,7 @@ from aiprod_components.media.footage import read_footage
 from aiprod_components.media.mask_meaning import HALF
 from aiprod_components.media.masks import read_mask
 from aiprod_components.tensors import Waveform
-from aiprod_components.values import Picture, VideoShape
+from aiprod_components.values import InputImage, VideoShape
 
 Pixels = UInt8[Tensor, "1 t H W 3"]
 READ_BYTES = 500_000_000  # of the source's frames that are in memory at a time
@@ -26,7 +26,7 @@ def with_kept_frames(chunks: Iterator[Pixels], kept: KeptFrames | None, video: V
     if kept is None:
         yield from chunks
         return
-    field = "mask" if isinstance(kept.mask, Picture) else "mask_video"
+    field = "mask" if isinstance(kept.mask, InputImage) else "mask_video"
     masks = None if kept.mask is None else read_mask(kept.mask, video, field=field).frames
     sources = _read_kept(kept, video, start=start)
     for chunk in chunks:

@@ -21,7 +21,7 @@ from aiprod_components.media.output.encode import encode_audio, encode_mp4
 from aiprod_components.pipelines import parse_request, pipelines_of
 from aiprod_components.plan import Plan
 from aiprod_components.tensors import Frames, Waveform
-from aiprod_components.values import Footage, InputAudio, Picture
+from aiprod_components.values import Footage, InputAudio, InputImage
 from benchmarks.measuring import medians, read_options, save
 
 SCENE = Scene((Thing("ball", "red", "big", "moves right", "slowly", (-0.2, 0.0)),), "navy")
@@ -50,7 +50,7 @@ def main() -> None:
 def plans_of(family: Family) -> dict[str, Plan]:
     """Plan the same scene with every pipeline that makes a video, with the pictures, the video or the sound that it needs."""
     truth = clips_of([SCENE], num_frames=NUM_FRAMES, size=SIZE)
-    images = [{"picture": Picture(png(truth[0, frame])), "frame": frame} for frame in (0, NUM_FRAMES - 1)]
+    images = [{"picture": InputImage(png(truth[0, frame])), "frame": frame} for frame in (0, NUM_FRAMES - 1)]
     footage = Footage(encode_mp4(Frames(truth, FRAME_RATE)))
     audio = InputAudio(encode_audio(Waveform(render_audios([SCENE], seconds=SECONDS, rate=RATE), RATE), container="wav"), SECONDS)
     needed: dict[str, dict[str, Any]] = {

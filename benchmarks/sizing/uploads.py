@@ -26,7 +26,7 @@ from aiprod_components.architectures import make_family
 from aiprod_components.calls import EncodeFootage, EncodeImage
 from aiprod_components.media.footage import check_footage
 from aiprod_components.stages import make_stage
-from aiprod_components.values import Picture, VideoShape
+from aiprod_components.values import InputImage, VideoShape
 from benchmarks.measuring import read_options, save
 from testbed.footage import phone_clip, phone_photo
 from testbed.models.tiny_ltx2 import make_folder
@@ -64,7 +64,7 @@ def make_cases() -> dict[str, list[Any]]:
     clip = phone_clip(121, frame_rate=RATE)
     short = check_footage(clip, field="clip")
     long = check_footage(_repeat(clip, times=4), field="clip")
-    photo = Picture(phone_photo())
+    photo = InputImage(phone_photo())
     return {
         "retake of 5 s": [EncodeFootage(short, 0, VideoShape(121, 1088, 1920, RATE), None)],
         "retake of 20 s": [EncodeFootage(long, 0, VideoShape(481, 1088, 1920, RATE), None)],

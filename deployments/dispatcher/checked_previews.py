@@ -10,7 +10,7 @@ from ray.serve.exceptions import RayServeException
 from ray.serve.handle import DeploymentHandle
 
 from aiprod_components.errors import AiprodError
-from aiprod_components.values import Picture
+from aiprod_components.values import InputImage
 from deployments.jobs.records import Job, Verdict
 from deployments.scheduling.job_priority import Standing
 from deployments.storage.artifacts import ArtifactStore, preview_key
@@ -43,7 +43,7 @@ class CheckedPreviews:
         job = self._job
         with suppress(AiprodError, RayError, RayServeException):
             data = await in_store_thread(self._artifacts.get, preview_key(job.id, job.attempt))
-            verdict: Verdict = await self._moderator.check_preview.remote(Picture(data), self._standing)  # type: ignore[misc]
+            verdict: Verdict = await self._moderator.check_preview.remote(InputImage(data), self._standing)  # type: ignore[misc]
             if not verdict["flagged"]:
                 # These bytes, and not a copy of the file: the replica may have written the next one.
                 await in_store_thread(self._artifacts.put, preview_key(job.id, job.attempt, is_checked=True), data)

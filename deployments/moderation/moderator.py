@@ -10,7 +10,7 @@ from aiprod_components.calls.checks import MODERATOR, CheckFrames, CheckRequest
 from aiprod_components.errors import ModeratorError
 from aiprod_components.media.samples import sample_made, sample_upload
 from aiprod_components.plan import fill
-from aiprod_components.values import Picture
+from aiprod_components.values import InputImage
 from deployments.config.settings import ApiArgs
 from deployments.head.own_replica import replica_id
 from deployments.head.stoppable import Stoppable
@@ -48,7 +48,7 @@ class Moderator(Stoppable):
         for scorer in self._scorers.values():
             scorer.check_health()
 
-    async def check_preview(self, preview: Picture, standing: Standing) -> Verdict:
+    async def check_preview(self, preview: InputImage, standing: Standing) -> Verdict:
         """Return the verdict on a preview, which is no step of a plan. Raises ModeratorError."""
         return await self._check(self._frames(preview), standing, step=None)
 
@@ -114,14 +114,14 @@ class Moderator(Stoppable):
             yield "a later prompt" if number else "the prompt", prompt
         for upload in call.uploads:
             for at, image in sample_upload(upload, per_second=self._per_second, seconds=call.seconds):
-                yield "an uploaded picture" if isinstance(upload, Picture) else f"an uploaded video at {at:.1f} s", image
+                yield "an uploaded picture" if isinstance(upload, InputImage) else f"an uploaded video at {at:.1f} s", image
 
     def _frames(self, file: Any) -> Items:
         """Yield frames of the very bytes that clients would get."""
         if isinstance(file, Published):
             data, media_type = self._artifacts.get(file_key(file.prefix, "video")), file.files["video"][0]
         else:
-            data, media_type = file.data, "image/webp" if isinstance(file, Picture) else "video/mp4"
+            data, media_type = file.data, "image/webp" if isinstance(file, InputImage) else "video/mp4"
         for at, image in sample_made(data, media_type, per_second=self._per_second):
             yield f"the frame at {at:.1f} s", image
 

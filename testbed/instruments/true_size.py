@@ -13,7 +13,7 @@ from aiprod.capacity.sample_requests import PROMPT, UNGUIDED, grey_image
 from aiprod_components.architectures import make_family
 from aiprod_components.families.base import RANDOM, Family
 from aiprod_components.pipelines import parse_request
-from aiprod_components.values import Picture
+from aiprod_components.values import InputImage
 from testbed.models.true_sizes import NAMED_LTX2, write_true_lora
 
 CARD = find_gpu("H100")
@@ -78,7 +78,7 @@ def rehearse_workload(workload: Workload, folder_of: FolderOf, **options: Any) -
     family = _family_of(workload, folder_of, options)
     fields = {"prompt": PROMPT, **workload.fields}
     if "image" in family.required_fields:
-        fields["image"] = {"picture": Picture(grey_image(family))}
+        fields["image"] = {"picture": InputImage(grey_image(family))}
     return Rehearsal(family, parse_request(fields, family=family).plan(family)), family
 
 

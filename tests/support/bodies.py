@@ -10,7 +10,7 @@ from PIL import Image
 
 from aiprod_components.media.output.encode import encode_audio, encode_mp4
 from aiprod_components.tensors import Frames, Waveform
-from aiprod_components.values import Footage, InputAudio, Picture
+from aiprod_components.values import Footage, InputAudio, InputImage
 
 NUM_FRAMES, SIDE = 9, 64
 SPAN = {"from_seconds": 0.0, "to_seconds": 0.25}  # of those frames, which is what a retake makes anew
@@ -66,7 +66,7 @@ def needed_in_process(pipeline: str) -> dict[str, Any]:
         "retake": {"reference_video": {"footage": Footage(footage())}, **SPAN},
         "optical_flow": {"reference_video": {"footage": Footage(footage())}},
         "audio_to_video": {"sound": {"sound": InputAudio(sound(), 1.0)}},
-        "keyframe_interpolation": {"keyframes": [{"frame": frame, "picture": Picture(picture())} for frame in (0, NUM_FRAMES - 1)]},
+        "keyframe_interpolation": {"keyframes": [{"frame": frame, "picture": InputImage(picture())} for frame in (0, NUM_FRAMES - 1)]},
     }
     return needed.get(pipeline, {})
 

@@ -13,7 +13,7 @@ from aiprod_components.media.decode import decode_video
 from aiprod_components.pipelines import default_pipeline, fields_of, parse_request
 from aiprod_components.plan import Plan, fill
 from aiprod_components.tensors import TensorTree
-from aiprod_components.values import Picture, Video
+from aiprod_components.values import InputImage, Video
 from tests.support.bodies import picture
 
 CPU = torch.device("cpu")
@@ -25,7 +25,7 @@ NEAR = 0.5
 def plan_small_video(family: Family, **more: Any) -> Plan:
     """Plan a video of the family's default pipeline in two steps, from a picture where it takes one."""
     limits, takes = family.limits, fields_of(default_pipeline(family), family)
-    fields = {"prompt": PROMPT, "seed": 1, "num_inference_steps": 2, "image": {"picture": Picture(picture())}}
+    fields = {"prompt": PROMPT, "seed": 1, "num_inference_steps": 2, "image": {"picture": InputImage(picture())}}
     fields = {name: value for name, value in fields.items() if name in takes}
     side = parse_request(fields, family=family).sides(family)[0]
     frames = min(max(family.grid.frames_in(2), limits.min_frames), limits.max_frames)

@@ -21,7 +21,7 @@ from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import fill
 from aiprod_components.stages import make_stage
 from aiprod_components.tensors import TensorTree
-from aiprod_components.values import Picture, VideoShape
+from aiprod_components.values import InputImage, VideoShape
 
 Form = Callable[[], Tensor]
 Size = tuple[int, int, int]  # frames, height, width
@@ -46,7 +46,7 @@ def _decode(family: Family, size: Size, device: torch.device) -> Form:
 def _encode(family: Family, size: Size, device: torch.device) -> Form:
     frames, height, width = size
     pixels = torch.randint(256, (height, width, 3), dtype=torch.uint8, generator=torch.Generator().manual_seed(0))
-    image = {"picture": Picture(encode_still(pixels, format="png"))}
+    image = {"picture": InputImage(encode_still(pixels, format="png"))}
     fields = {"prompt": "a ball", "image": image, "num_frames": frames, "height": height, "width": width}
     prompt, picture, *_ = parse_request(fields, family=family).plan(family).steps
     embeds = make_stage(prompt.call.stage, family, device=CPU).run(prompt.call, NoProgress())

@@ -23,7 +23,7 @@ from aiprod_components.media.readers.video_probe import MAX_BYTES
 from aiprod_components.pipelines import parse_request, pipelines_of
 from aiprod_components.plan import Plan, fill
 from aiprod_components.stages import make_stage
-from aiprod_components.values import Footage, Picture
+from aiprod_components.values import Footage, InputImage
 
 FOLDER, WITHOUT = "samples", "without"
 FOLLOWING = "ic_lora"  # the pipeline of LoRAs that take a reference
@@ -141,7 +141,7 @@ class Sampler:
             return {}
         assert example.source is not None
         frames = torch.from_numpy(read_film(example.source, example.video))
-        first, last = (Picture(encode_still(frames[place], format="png")) for place in (0, -1))
+        first, last = (InputImage(encode_still(frames[place], format="png")) for place in (0, -1))
         return {field: value for field, value in (("image", {"picture": first}), ("last_frame", last)) if field in needed}
 
     def _run(self, plans: Sequence[Plan], family: Family) -> list[Any]:

@@ -12,14 +12,14 @@ from aiprod_components.pipelines.request.mixins import WithLoras
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.pipelines.retake import Retake
 from aiprod_components.plan import Plan
-from aiprod_components.values import Footage, Picture
+from aiprod_components.values import Footage, InputImage
 
 
 def warn_of_request(family: Family, request: VideoRequest, plan: Plan) -> list[str]:
     if family.weights != SHIPPED_WEIGHTS:
         return []
     encoded = [step.call.picture for step in plan.steps if isinstance(step.call, EncodeImage)]
-    images, scene = [image for image in encoded if isinstance(image, Picture)], _scene_of(request)
+    images, scene = [image for image in encoded if isinstance(image, InputImage)], _scene_of(request)
     prompts = list(request.prompts) if any(isinstance(step.call, EncodePrompt) for step in plan.steps) else []
     is_filmed = request.has_images and scene is None and _moves_camera(request, family)
     has_media = bool(images) or isinstance(request, Retake | ICLora)

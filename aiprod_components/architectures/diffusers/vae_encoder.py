@@ -26,7 +26,7 @@ from aiprod_components.media.masks import read_mask
 from aiprod_components.media.output.technical_check import cells_of
 from aiprod_components.stages.base import Progress
 from aiprod_components.tensors import TensorTree
-from aiprod_components.values import Footage, Picture, VideoShape
+from aiprod_components.values import Footage, InputImage, VideoShape
 
 GREY = 128  # what VACE reads as unknown
 WHITE = 255
@@ -143,11 +143,11 @@ def _read_for_vace(
     return frames, masks
 
 
-def _masks(mask: Picture | Footage | None, video: VideoShape, progress: Progress) -> list[Tensor]:
+def _masks(mask: InputImage | Footage | None, video: VideoShape, progress: Progress) -> list[Tensor]:
     """Return each frame's mask in black and white, as VACE's own tools make them. Without a mask, all is white."""
     if mask is None:
         return [torch.full((video.height, video.width, 1), WHITE, dtype=torch.uint8)] * video.num_frames
-    field = "mask" if isinstance(mask, Picture) else "mask_video"
+    field = "mask" if isinstance(mask, InputImage) else "mask_video"
     frames = read_mask(mask, video, field=field, watch=lambda: progress.advance(0, 1)).frames
     for frame in frames:  # in place, since those of a still are one array
         np.multiply(frame >= HALF, np.uint8(WHITE), out=frame)
@@ -165,7 +165,7 @@ def _as_tensor(image: Image.Image) -> UInt8[Tensor, "H W C"]:
     return torch.from_numpy(np.atleast_3d(np.array(image)))
 
 
-def _frame(image: Picture, video: VideoShape) -> Image.Image:
+def _frame(image: InputImage, video: VideoShape) -> Image.Image:
     return Image.fromarray(read_image(image, height=video.height, width=video.width)[0, 0])
 
 
@@ -173,7 +173,7 @@ def _frames(footage: Footage, video: VideoShape, progress: Progress) -> UInt8[np
     return read_footage(footage, **asdict(video), holds_last=True, watch=lambda: progress.advance(0, 1))[0]
 
 
-def _reference(image: Picture, video: VideoShape) -> Image.Image:
+def _reference(image: InputImage, video: VideoShape) -> Image.Image:
     """Return the whole picture, which VACE fits into a white frame. One that would vanish there is put into it here."""
     whole = Image.fromarray(read_whole_picture(image, field="reference_images"))
     scale = min(video.width / whole.width, video.height / whole.height)

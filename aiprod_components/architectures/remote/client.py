@@ -17,7 +17,7 @@ from aiprod_components.calls import RequestVideo
 from aiprod_components.errors import ConfigError, EngineError
 from aiprod_components.media.images import as_image, read_image
 from aiprod_components.retry_after import is_transient_status, read_retry_after
-from aiprod_components.values import Picture, VideoShape
+from aiprod_components.values import InputImage, VideoShape
 
 CONNECT_SECONDS, ANSWER_SECONDS = 5.0, 60.0
 TIMEOUT = httpx2.Timeout(ANSWER_SECONDS, connect=CONNECT_SECONDS)
@@ -226,7 +226,7 @@ def answer_lost(name: str) -> EngineError:
     )
 
 
-def _as_png(image: Picture, video: VideoShape) -> bytes:
+def _as_png(image: InputImage, video: VideoShape) -> bytes:
     """Crop and resize a picture to the video, as for models that are served here, and convert it to a format that all servers read."""
     file = io.BytesIO()
     Image.fromarray(read_image(image, height=video.height, width=video.width)[0, 0]).save(file, "PNG")

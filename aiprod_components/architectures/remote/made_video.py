@@ -14,10 +14,10 @@ from aiprod_components.media.images import read_image
 from aiprod_components.media.output.technical_check import TechnicalCheck, cells_of
 from aiprod_components.media.readers.colours import as_rgb
 from aiprod_components.media.readers.video_probe import ANY_METADATA
-from aiprod_components.values import Picture, Video, VideoShape
+from aiprod_components.values import InputImage, Video, VideoShape
 
 
-def read_made_video(data: bytes, *, name: str, picture: Picture | None = None, mute: bool = False) -> Video:
+def read_made_video(data: bytes, *, name: str, picture: InputImage | None = None, mute: bool = False) -> Video:
     """Return the file with its shape, the digest of its frames and what the technical check finds. Raises EngineError if it is no video.
 
     `picture` should be its first frame. With `mute` the file loses its audio.

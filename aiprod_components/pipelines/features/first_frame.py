@@ -11,10 +11,10 @@ from aiprod_components.pipelines.request.field_types import FirstFrame
 from aiprod_components.pipelines.request.mixins import FromImage, Prompted, WithCamera, WithFormat
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import Plan, begin_with
-from aiprod_components.values import Picture
+from aiprod_components.values import InputImage
 
 FIELD = "first_frame_model"
-LATER = Picture(b"made by " + FIELD.encode())  # in the place of the picture while the video is planned
+LATER = InputImage(b"made by " + FIELD.encode())  # in the place of the picture while the video is planned
 
 
 @listing_loras_once()

@@ -8,7 +8,7 @@ from dataclasses import replace
 from aiprod_components.calls.checks import CheckFrames, CheckRequest
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import Plan, Ref, Step, parts_of
-from aiprod_components.values import Footage, Picture
+from aiprod_components.values import Footage, InputImage
 
 REQUEST_CHECK, VIDEO_CHECK = "check_request", "check_video"
 
@@ -16,7 +16,7 @@ REQUEST_CHECK, VIDEO_CHECK = "check_request", "check_video"
 def with_checks(plan: Plan, request: VideoRequest, *, of_text: bool, of_images: bool) -> Plan:
     """Add the checks. A negative prompt is not checked, since it names what should not be shown."""
     prompts = tuple(dict.fromkeys(request.prompts)) if of_text else ()
-    found = (part for step in plan.steps for part in parts_of(step.call) if isinstance(part, Picture | Footage))
+    found = (part for step in plan.steps for part in parts_of(step.call) if isinstance(part, InputImage | Footage))
     uploads = tuple(dict.fromkeys(found)) if of_images else ()
     steps: list[Step] = []
     for step in plan.steps:

@@ -21,7 +21,7 @@ from pydantic_core import CoreSchema
 from pydantic_core.core_schema import no_info_after_validator_function
 
 from aiprod_components.calls import Guidance
-from aiprod_components.values import Footage, InputAudio, Picture
+from aiprod_components.values import Footage, InputAudio, InputImage
 
 
 def _as(kind: type, what: str) -> Callable[[Any], Any]:
@@ -61,7 +61,7 @@ class OneOf:
 IMAGE_SCHEMA = {"type": "string", "contentEncoding": "base64", "contentMediaType": "image/png"}
 FOOTAGE_SCHEMA = {"type": "string", "contentEncoding": "base64", "contentMediaType": "video/mp4"}
 AUDIO_SCHEMA = {"type": "string", "contentEncoding": "base64", "contentMediaType": "audio/wav"}
-ImageField = Annotated[Picture, BeforeValidator(_as(Picture, "a picture: PNG, JPEG or WebP bytes")), WithJsonSchema(IMAGE_SCHEMA)]
+ImageField = Annotated[InputImage, BeforeValidator(_as(InputImage, "a picture: PNG, JPEG or WebP bytes")), WithJsonSchema(IMAGE_SCHEMA)]
 FootageField = Annotated[Footage, BeforeValidator(_as(Footage, "a video: mp4, mov or webm bytes")), WithJsonSchema(FOOTAGE_SCHEMA)]
 AudioField = Annotated[
     InputAudio, BeforeValidator(_as(InputAudio, "a sound: wav, mp3, aac, flac, mp4 or webm bytes")), WithJsonSchema(AUDIO_SCHEMA)

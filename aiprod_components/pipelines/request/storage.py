@@ -10,9 +10,9 @@ from aiprod_components.errors import UnknownModelError, shown
 from aiprod_components.families.base import EXACT, Family
 from aiprod_components.pipelines import PIPELINES, with_defaults
 from aiprod_components.pipelines.request.video_request import VideoRequest
-from aiprod_components.values import Footage, InputAudio, Picture
+from aiprod_components.values import Footage, InputAudio, InputImage
 
-MEDIA: dict[str, type[Picture | Footage | InputAudio]] = {"picture": Picture, "footage": Footage, "sound": InputAudio}
+MEDIA: dict[str, type[InputImage | Footage | InputAudio]] = {"picture": InputImage, "footage": Footage, "sound": InputAudio}
 # Stored jobs may hold these fields although their pipeline does not have them; they then have no effect.
 IN_ANY_RECORD = (
     *("height", "width", "image", "first_frame_model", "loras", "camera", "double_frame_rate", "next_prompts", "extends"),
@@ -95,5 +95,5 @@ def _is_reference(value: dict[str, Any], kind: str) -> bool:
 
 
 @cache
-def _adapter(medium: type[Picture | Footage | InputAudio]) -> TypeAdapter[Any]:
+def _adapter(medium: type[InputImage | Footage | InputAudio]) -> TypeAdapter[Any]:
     return TypeAdapter(medium)

@@ -10,7 +10,7 @@ from aiprod_components.calls import EncodeMoved, EncodeTracks, Guide
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.pipelines.features.chunks import Chunk
 from aiprod_components.plan import PlanBuilder
-from aiprod_components.values import Picture, Track, VideoShape
+from aiprod_components.values import InputImage, Track, VideoShape
 
 MOVED = 4  # pictures in a chunk that show where things have moved
 MAX_TRACKS, MAX_POINTS = 16, 1000
@@ -38,7 +38,7 @@ def guide_by_lines(steps: PlanBuilder, tracks: tuple[Track, ...], chunk: Chunk, 
 
 
 def guide_by_images(
-    steps: PlanBuilder, tracks: tuple[Track, ...], chunk: Chunk, size: VideoShape, *, picture: Picture, strength: float
+    steps: PlanBuilder, tracks: tuple[Track, ...], chunk: Chunk, size: VideoShape, *, picture: InputImage, strength: float
 ) -> tuple[Guide, ...]:
     """Guide a chunk by the first frame, in which things have moved along their tracks. Needs no LoRA."""
     here, still, last = _within(tracks, chunk, size), replace(size, num_frames=1), size.num_frames - 1

@@ -13,11 +13,11 @@ from aiprod_components.families.base import REFINING, Family, listing_loras_once
 from aiprod_components.pipelines.request.field_types import FrameRate, Prompt
 from aiprod_components.pipelines.request.nearest_sizes import OPENAI_SIZES, Size, Sizes, nearest
 from aiprod_components.plan import Plan, PlanBuilder
-from aiprod_components.values import Footage, InputAudio, Picture, VideoShape
+from aiprod_components.values import Footage, InputAudio, InputImage, VideoShape
 
 MAX_SEED = 2**63 - 1
 
-MediaByField = dict[str, Picture | Footage]
+MediaByField = dict[str, InputImage | Footage]
 
 
 class VideoRequest(BaseModel, frozen=True):

@@ -13,7 +13,7 @@ from aiprod_components.pipelines.request.nearest_sizes import LARGE_CROP
 from aiprod_components.pipelines.request.source_clip import SMALL_CUT
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.pipelines.retake import Retake, possible_rate
-from aiprod_components.values import Footage, InputAudio, Loss, Picture
+from aiprod_components.values import Footage, InputAudio, InputImage, Loss
 from deployments.service.parsing.body import Body
 from deployments.service.parsing.shapes import Change
 
@@ -41,13 +41,13 @@ def large_crops(request: VideoRequest, family: Family) -> Iterator[tuple[str, st
 def unread_parts(request: VideoRequest) -> Iterator[tuple[str, str]]:
     """Yield the field of each image with further frames and each sound with further tracks, and a sentence on it."""
     for field, medium in {**request.framed_media(), **_reference_images(request), **request.timed_media()}.items():
-        if isinstance(medium, Picture) and medium.is_animated and field != "mask":  # which is judged when it is read
+        if isinstance(medium, InputImage) and medium.is_animated and field != "mask":  # which is judged when it is read
             yield field, "it is animated, and only its first frame is used; send a still image"
         if isinstance(medium, InputAudio) and medium.tracks > 1:
             yield field, f"only one of its {medium.tracks} sound tracks is used, the first that can be decoded; remove the others"
 
 
-def _reference_images(request: VideoRequest) -> dict[str, Picture]:
+def _reference_images(request: VideoRequest) -> dict[str, InputImage]:
     images = request.reference_images if isinstance(request, Native) else ()
     return {f"reference_images.{index}": image for index, image in enumerate(images)}
 

@@ -48,7 +48,7 @@ from aiprod_components.calls.partial_guidance import PartialGuidance
 from aiprod_components.calls.preserved import KeptAudio, KeptFrames
 from aiprod_components.calls.skips import Skips
 from aiprod_components.plan import Call, Plan, PlanBuilder, Ref, Step, Work, fill, identify, uses_uploads
-from aiprod_components.values import Footage, FootageShape, InputAudio, LatentGrid, Picture, Upload, VideoShape
+from aiprod_components.values import Footage, FootageShape, InputAudio, InputImage, LatentGrid, Upload, VideoShape
 
 GRID = LatentGrid(time=4, space=16, channels=64)
 VIDEO = VideoShape(33, 128, 64, 16.0)
@@ -63,22 +63,24 @@ GIVEN: dict[str, Any] = {
 }
 # One of every kind, with something in every field; between them they refer to every step of `SOURCES`.
 SCHEDULE = calls.Schedule(5.0, "euler", (1.0, 0.0), 0.9, 3.0, PartialGuidance((0.2, 0.8), 0.5, (2, 1)), SKIPS)
-KEPT = (KeptFrames(Footage(b"clip"), ((0, 5),), Picture(b"mask")), KeptAudio(Footage(b"clip"), ((0.0, 0.5),)))
+KEPT = (KeptFrames(Footage(b"clip"), ((0, 5),), InputImage(b"mask")), KeptAudio(Footage(b"clip"), ((0.0, 0.5),)))
 DECODED = ((Ref("tail"), Ref("picture")), VIDEO, 9, "mp4", Ref("tail"), Ref("picture"), (Ref("tail"),), 0.5, (Ref("prompt"),), 9)
-IMAGES = Images(VIDEO, Picture(b"picture"), Picture(b"last"), (Picture(b"thing"),), (Footage(b"footage"),), (InputAudio(b"sound"),))
+IMAGES = Images(
+    VIDEO, InputImage(b"picture"), InputImage(b"last"), (InputImage(b"thing"),), (Footage(b"footage"),), (InputAudio(b"sound"),)
+)
 SAMPLES: tuple[Call[Any], ...] = (
     EnhancePrompt("a ball", ("a cube", Ref("enhanced"))),
     EncodePrompt("a ball", "blur"),
     EncodePromptWithImages("a ball", "blur", IMAGES, 9),
     EncodeImages(IMAGES, 9),
-    EncodeImage(Picture(b"picture"), 64, 32, antialias=False),
+    EncodeImage(InputImage(b"picture"), 64, 32, antialias=False),
     EncodeFootage(Footage(b"footage"), 24, VIDEO, "canny"),
     EncodeTracks((((0, 12.5, 8.0), (8, 30.0, 8.0)),), VIDEO),
     EncodeFlow("a flow", 24, 0.5, VIDEO, "flow"),
-    EncodeMoved(Picture(b"picture"), (((0, 12.5, 8.0), (8, 30.0, 8.0)),), 8, 64, 32),
+    EncodeMoved(InputImage(b"picture"), (((0, 12.5, 8.0), (8, 30.0, 8.0)),), 8, 64, 32),
     EncodeFrames(Ref("tail"), VIDEO),
     EncodeFirstFrame(
-        Ref("prompt"), Picture(b"picture"), VIDEO, Picture(b"last"), Footage(b"footage"), Picture(b"mask"), (Picture(b"thing"),)
+        Ref("prompt"), InputImage(b"picture"), VIDEO, InputImage(b"last"), Footage(b"footage"), InputImage(b"mask"), (InputImage(b"thing"),)
     ),
     EncodeAudio(InputAudio(b"sound"), 0.5, VIDEO),
     ReadAudio(Footage(b"footage"), VIDEO),
@@ -102,7 +104,7 @@ SAMPLES: tuple[Call[Any], ...] = (
     ChooseDraft(Ref("prompt"), (Ref("tail"), Ref("picture")), VIDEO, **{name: GIVEN[name] for name in ("pins", "guides", "loras")}),
     ChooseByReward("a ball", (Ref("tail"), Ref("picture")), VIDEO),
     EstimateFlow(Footage(b"footage"), 24, VIDEO, both_ways=True),
-    RequestVideo("a prompt", VIDEO, 7, "dull", 8, 3.0, Picture(b"picture"), True),
+    RequestVideo("a prompt", VIDEO, 7, "dull", 8, 3.0, InputImage(b"picture"), True),
     DrawFlow((Ref("tail"), Ref("picture")), VIDEO),
 )
 SOURCES: tuple[str, ...] = ("enhanced", "prompt", "picture", "tail", "other")
@@ -190,7 +192,7 @@ ALIKE = (
     ("a", "bc"),
     0.1 + 0.2,
     0.3,
-    Picture(b"1"),
+    InputImage(b"1"),
     Footage(b"1"),
 )
 
@@ -232,7 +234,7 @@ def test_other_weights_are_other_identities():
 def test_what_somebody_sent_makes_private_what_it_feeds():
     plan = plan_of(
         Step("text", Note("words")),
-        Step("seen", Note(("deep", (Picture(b"p"),)))),
+        Step("seen", Note(("deep", (InputImage(b"p"),)))),
         Step("beside", Note(Ref("text"))),
         Step("after", Note((Ref("text"), Ref("seen")))),
         Step("long after", Note(Ref("after"))),

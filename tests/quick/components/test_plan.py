@@ -7,7 +7,7 @@ from typing import ClassVar
 import pytest
 
 from aiprod_components.plan import Call, Input, PlanBuilder, Ref, Work, cost_of, describe, fill, refs_in
-from aiprod_components.values import LatentGrid, Picture
+from aiprod_components.values import InputImage, LatentGrid
 
 GRID = LatentGrid(time=4, space=16, channels=64)
 
@@ -16,7 +16,7 @@ GRID = LatentGrid(time=4, space=16, channels=64)
 class Draw(Call[str]):
     stage: ClassVar[str] = "artist"
     subject: str
-    model: Picture | None = None
+    model: InputImage | None = None
 
     def work(self, grid: LatentGrid) -> Work:
         return Work(1, grid.space, len(self.subject))
@@ -80,14 +80,14 @@ def test_a_refused_step_leaves_the_plan_as_it_was() -> None:
 
 def test_a_plan_is_described_as_data() -> None:
     steps = builder()
-    sky = steps.add("sky", Draw("sky", model=Picture(b"pixels")))
+    sky = steps.add("sky", Draw("sky", model=InputImage(b"pixels")))
     steps.add("all", Compose(sky, (Layer(sky, 0.5),)))
     described = describe(steps.build())
     assert described == json.loads(json.dumps(described))
     assert (described["family"], described["pipeline"], described["output"]) == ("paper", "collage", "all")
     drawn, composed = described["steps"]
     assert (drawn["stage"], drawn["call"], drawn["inputs"]) == ("artist", "Draw", [])
-    assert drawn["arguments"] == {"subject": "sky", "model": {"sha256": Picture(b"pixels").digest}}
+    assert drawn["arguments"] == {"subject": "sky", "model": {"sha256": InputImage(b"pixels").digest}}
     assert drawn["work"] == {"network_calls": 1, "tokens": 16, "output_bytes": 3}
     assert composed["inputs"] == ["sky"]
     assert composed["arguments"] == {"base": {"from": "sky"}, "layers": [{"picture": {"from": "sky"}, "opacity": 0.5}]}

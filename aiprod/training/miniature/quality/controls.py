@@ -38,7 +38,7 @@ from aiprod_components.media.control_images import without_detail
 from aiprod_components.media.frames import to_bytes, to_unit
 from aiprod_components.media.output.encode import encode_mp4
 from aiprod_components.tensors import Frames
-from aiprod_components.values import Footage, Picture
+from aiprod_components.values import Footage, InputImage
 
 OPPOSITE = {"moves left": "moves right", "moves right": "moves left", "moves up": "moves down", "moves down": "moves up"}
 TOLD = OPPOSITE | {"orbits": "stays still"}  # true motion -> that of the prompt. A thing that is told to stand still does not spin
@@ -58,7 +58,7 @@ def paths(examiner: Examiner, *, count: int) -> Figures:
     """Compare the ways to follow a motion with videos that are not told of it: how many are near its path, and how far they are."""
     missed = defaultdict[str, list[float]](list)
     for index, told, truth in _contradicted(count, STRAIGHT):
-        first = {"image": {"picture": Picture(png(truth.frames[0, 0]))}}
+        first = {"image": {"picture": InputImage(png(truth.frames[0, 0]))}}
         videos = {
             "control `flow`": examiner.ask(told, index, control="flow", **_given(examiner, "flow", truth)).frames,
             "control `tracks`, with the true first frame": examiner.ask(told, index, tracks=[track_of(truth)], **first).frames,

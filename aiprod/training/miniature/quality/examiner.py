@@ -35,7 +35,7 @@ from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import Step
 from aiprod_components.stages.base import Progress
 from aiprod_components.tensors import Latents
-from aiprod_components.values import Picture, Video
+from aiprod_components.values import InputImage, Video
 
 NUM_FRAMES = 33
 SIZE = 128
@@ -192,7 +192,7 @@ def image_to_video(examiner: Examiner, *, count: int) -> Figures:
     clips = list[Figures]()
     for index, scene in enumerate(held_out_scenes(count)):
         first = clips_of([scene], num_frames=1, size=SIZE)[0]
-        sample = examiner.ask(scene, index, image={"picture": Picture(png(first[0]))})
+        sample = examiner.ask(scene, index, image={"picture": InputImage(png(first[0]))})
         clips.append({"first_frame_psnr": likeness(sample.frames[:1], first), "motion_right": sample.right["motion"]})
     return average(clips)
 

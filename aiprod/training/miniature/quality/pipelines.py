@@ -29,7 +29,7 @@ from aiprod_components.media.canny import canny_edges, edge_f1
 from aiprod_components.media.frames import to_unit
 from aiprod_components.media.output.encode import encode_mp4
 from aiprod_components.tensors import Frames
-from aiprod_components.values import Footage, Picture, VideoShape
+from aiprod_components.values import Footage, InputImage, VideoShape
 
 KEYFRAMES = (0, 16, 32)  # the first is pinned, the others are appended tokens
 EDGE_TOLERANCE = 2  # pixels at 128x128; one pixel of the draft, where the edges are followed
@@ -48,7 +48,7 @@ def keyframes(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]
     clips, samples = list[Figures](), list[Sample]()
     for index, scene in enumerate(held_out_scenes(count)):
         truth = clips_of([scene], num_frames=NUM_FRAMES, size=SIZE)[0]
-        given = [{"picture": Picture(png(truth[frame])), "frame": frame} for frame in KEYFRAMES]
+        given = [{"picture": InputImage(png(truth[frame])), "frame": frame} for frame in KEYFRAMES]
         sample = examiner.ask(scene, index, keyframes=given)
         samples.append(sample)
         near = [likeness(sample.frames[frame : frame + 1], truth[frame : frame + 1]) for frame in range(NUM_FRAMES)]

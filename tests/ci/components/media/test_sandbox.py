@@ -25,7 +25,7 @@ from aiprod_components.media.sandbox import client
 from aiprod_components.media.sandbox.client import CHECKING, Answers, Limits, Task, read_in_sandbox
 from aiprod_components.media.sandbox.messages import MAX_HEADER, send
 from aiprod_components.media.uploads import check_media
-from aiprod_components.values import Footage, FootageShape, Picture
+from aiprod_components.values import Footage, FootageShape, InputImage
 from tests.support.bodies import footage, picture
 from tests.support.components.media.audio import AUDIO_FILES, audio_file, tone
 from tests.support.components.media.children import children
@@ -52,7 +52,9 @@ def test_one_child_reads_all_media_of_a_request(monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setattr(client, "await_ready", lambda process, ready=client.await_ready: (started.append(process.pid), ready(process)))
     still, moving = picture(), footage()
     media = check_media(pictures={"a": still, "b": still}, footage={"c": moving})
-    assert media.pictures == {"a": Picture(still), "b": Picture(still)} and media.footage["c"].shape == FootageShape(64, 64, 9 / 16, 16.0)
+    assert media.pictures == {"a": InputImage(still), "b": InputImage(still)} and media.footage["c"].shape == FootageShape(
+        64, 64, 9 / 16, 16.0
+    )
     assert len(started) == 1
     assert check_media(pictures={}, footage={}).pictures == {} and len(started) == 1  # none without media
 
@@ -238,14 +240,14 @@ def test_after_a_refusal_the_remaining_uploads_are_not_read():
 def test_the_number_of_children_at_a_time_is_limited(monkeypatch: pytest.MonkeyPatch, others: set[int]):
     seats = threading.BoundedSemaphore(1)
     monkeypatch.setattr(client, "CHILD_SLOTS", seats)
-    done: list[Picture] = []
+    done: list[InputImage] = []
     waiting = threading.Thread(target=lambda: done.append(check_image(picture(), field="a")))
     with seats:
         waiting.start()
         waiting.join(0.5)
         assert waiting.is_alive() and children() <= others
     waiting.join(60)
-    assert done == [Picture(picture())]
+    assert done == [InputImage(picture())]
 
 
 def test_a_child_ends_with_its_parent():

@@ -13,7 +13,7 @@ from aiprod_components.local import LocalStages, NoProgress, best_device, run_pl
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.features.first_frame import plan_video
 from aiprod_components.plan import cost_of, describe, fill, identify
-from aiprod_components.values import Picture, Video, VideoShape
+from aiprod_components.values import InputImage, Video, VideoShape
 from deployments.jobs.work import from_text, graph_of, to_text
 from tests.support.bodies import picture
 
@@ -47,7 +47,7 @@ def test_a_video_begins_with_the_other_models_image() -> None:
     made = run_plan(plan, stages=stages)
     assert stages.taken == {PAINTER.name: len(still.steps), "": len(plan.steps) - len(still.steps)}
     picture = run_plan(still, stages=stages)
-    given = plan_of(image={"picture": Picture(picture.data)})
+    given = plan_of(image={"picture": InputImage(picture.data)})
     assert made.frames_digest == run_plan(given, stages=stages).frames_digest
     assert cost_of(plan) == pytest.approx(cost_of(still) + cost_of(given))
 
@@ -68,7 +68,7 @@ def test_its_steps_are_planned_counted_and_found_again_as_the_other_models() -> 
         ({"first_frame_model": "dall"}, r"first_frame_model 'dall'.*miniature, painter-1.5, h3"),
         ({"first_frame_model": "h3"}, "first_frame_model h3 makes no pictures"),
         (
-            {"first_frame_model": "painter-1.5", "image": {"picture": Picture(b"")}},
+            {"first_frame_model": "painter-1.5", "image": {"picture": InputImage(b"")}},
             r"first_frame_model.*given already",
         ),
     ],
@@ -85,5 +85,5 @@ def test_things_in_the_other_models_image_follow_tracks() -> None:
     moved = next(call for call in calls if isinstance(call, EncodeMoved))
     still = {"still": Video(picture(), VideoShape(1, 30, 40, 1.0), "", "image/png")}
     encoder = LocalStages(FAMILY, device=best_device())["vae_encoder"]
-    given = replace(moved, picture=Picture(picture()))
+    given = replace(moved, picture=InputImage(picture()))
     assert encoder.run(fill(moved, still), NoProgress()).video.equal(encoder.run(given, NoProgress()).video)

@@ -13,7 +13,7 @@ from aiprod_components.local import LocalStages, run_plan
 from aiprod_components.media.decode import decode_video
 from aiprod_components.pipelines import parse_request, pipelines_of
 from aiprod_components.tensors import Latents
-from aiprod_components.values import Picture, Video
+from aiprod_components.values import InputImage, Video
 from tests.support.bodies import FIXED_STEPS, NUM_FRAMES, needed_in_process, picture
 from tests.support.parameters import slow_but
 
@@ -42,7 +42,7 @@ QUICK = [case for case in CASES if "half" in case or case == "ti2vid_two_stages,
 @pytest.mark.parametrize("case", slow_but(CASES, *QUICK))
 def test_every_pipeline_runs_with_its_shapes_checked(case: str) -> None:
     pipeline, strength = CASES[case]
-    image = None if strength is None else {"picture": Picture(picture()), "strength": strength}
+    image = None if strength is None else {"picture": InputImage(picture()), "strength": strength}
     needed = needed_in_process(pipeline)
     if pipeline == "keyframe_interpolation" and image is not None:
         needed = {"keyframes": needed["keyframes"][1:]}  # frame 0 is the first frame's

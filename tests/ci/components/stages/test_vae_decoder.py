@@ -22,7 +22,7 @@ from aiprod_components.media.frames import digest_of, to_bytes
 from aiprod_components.media.output.encode import encode_mp4
 from aiprod_components.models import tiling
 from aiprod_components.tensors import Frames, Latents
-from aiprod_components.values import Picture, VideoShape
+from aiprod_components.values import InputImage, VideoShape
 from tests.support.components.stages.watching import Counter
 
 
@@ -112,7 +112,7 @@ def test_frames_that_two_clips_share_are_shown_once(stage: VAEDecoder, raw: list
 def test_an_image_that_the_first_frame_does_not_show_is_noticed(stage: VAEDecoder):
     encoder = VAEEncoder(make_family("miniature"), device=torch.device("cpu"))
     red, blue = (
-        encoder.run(EncodeImage(Picture(png(torch.tensor(colour, dtype=torch.uint8).expand(32, 48, 3))), 32, 48), NoProgress())
+        encoder.run(EncodeImage(InputImage(png(torch.tensor(colour, dtype=torch.uint8).expand(32, 48, 3))), 32, 48), NoProgress())
         for colour in ((180, 60, 40), (30, 60, 180))
     )
     call = some_call(red, frames=1, container="png")

@@ -24,7 +24,7 @@ from aiprod_components.media.readers.colour_profiles import Primaries, make_prof
 from aiprod_components.media.readers.colour_tags import DISPLAY_P3, PRIMARIES
 from aiprod_components.media.readers.frame_picker import pick_frames
 from aiprod_components.media.readers.image_decoder import decode_image
-from aiprod_components.values import Footage, Picture, VideoShape
+from aiprod_components.values import Footage, InputImage, VideoShape
 from tests.support.components.media.clips import as_file
 
 COLOURS = ((230, 120, 30), (0, 200, 0), (200, 30, 40), (30, 60, 210), (255, 255, 255), (0, 0, 0), (128, 128, 128), (90, 60, 50))
@@ -159,7 +159,7 @@ def test_the_sandbox_can_convert_colours():
     """Whatever it imports late would fail there."""
     film = Footage(CLIPS["an HLG clip of a phone"])
     assert off(read_footage(film, num_frames=1, height=SIDE, width=SIDE * len(SEEN), frame_rate=24.0)[0, 0], SEEN) <= 4
-    photo = Picture(as_file(Image.new("RGB", (8, 8), (96, 196, 72)), "AVIF", icc_profile=rgb_profile(PRIMARIES[DISPLAY_P3])))
+    photo = InputImage(as_file(Image.new("RGB", (8, 8), (96, 196, 72)), "AVIF", icc_profile=rgb_profile(PRIMARIES[DISPLAY_P3])))
     assert read_image(photo, height=8, width=8)[0, 0, 4, 4].astype(int).tolist() == pytest.approx([30, 200, 40], abs=9)
 
 

@@ -12,7 +12,7 @@ from aiprod_components.media.mask_meaning import HALF, find_meaning
 from aiprod_components.media.masks import judge_mask, read_mask
 from aiprod_components.media.readers.colour_profiles import make_profile
 from aiprod_components.media.readers.colour_tags import BT709, PRIMARIES
-from aiprod_components.values import Footage, Picture, VideoShape
+from aiprod_components.values import Footage, InputImage, VideoShape
 from tests.support.components.hostile.forged_images import drawn
 from tests.support.components.media.clips import as_file
 
@@ -104,7 +104,7 @@ DOUBTFUL = {
 @pytest.mark.usefixtures("no_sandbox")
 @pytest.mark.parametrize("name", PLAIN)
 def test_a_clear_mask_selects_its_spot_without_a_warning(name):
-    selected, warnings = read(Picture(PLAIN[name]))
+    selected, warnings = read(InputImage(PLAIN[name]))
     assert (selected == SPOT).all() and warnings == []
 
 
@@ -112,7 +112,7 @@ def test_a_clear_mask_selects_its_spot_without_a_warning(name):
 @pytest.mark.parametrize("name", DOUBTFUL)
 def test_a_doubtful_mask_gets_a_warning_that_says_what_is_selected(name):
     data, right, word = DOUBTFUL[name]
-    selected, (warning,) = read(Picture(data))
+    selected, (warning,) = read(InputImage(data))
     assert right is None or (selected == right).all()
     assert warning.startswith("mask ") and word in warning
 

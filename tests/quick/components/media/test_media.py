@@ -19,7 +19,7 @@ from aiprod_components.media.output.encode import encode_mp4
 from aiprod_components.media.readers.image_decoder import MAX_PIXELS_TOGETHER
 from aiprod_components.media.uploads import check_media
 from aiprod_components.tensors import Frames
-from aiprod_components.values import Picture, exact_rate
+from aiprod_components.values import InputImage, exact_rate
 from tests.support.components.media.clips import as_file
 
 pytestmark = pytest.mark.usefixtures("no_sandbox")
@@ -87,7 +87,7 @@ def test_a_rotated_image_comes_out_upright():
     image.paste("white", (0, 0, 20, 20))
     exif = Image.Exif()
     exif[0x0112] = 6  # turned by 90 degrees: left becomes top
-    frame = read_image(Picture(as_file(image, exif=exif)), height=40, width=20)
+    frame = read_image(InputImage(as_file(image, exif=exif)), height=40, width=20)
     assert frame[0, 0, 5, 10, 0] > 200 and frame[0, 0, 35, 10, 0] < 50
 
 
@@ -130,7 +130,7 @@ def test_equal_images_are_read_once_and_all_together_are_limited():
     large, other, third = (as_file(Image.new("L", (width, 4000), level)) for width, level in ((8000, 0), (8000, 7), (4000, 9)))
     copies = {f"b{index}": bytes(bytearray(large)) for index in range(9)}
     seen = check_media(pictures={"a": large, **copies, "c": other}, footage={}).pictures
-    assert all(seen[name] is seen["a"] for name in copies) and seen["c"] == Picture(other)
+    assert all(seen[name] is seen["a"] for name in copies) and seen["c"] == InputImage(other)
     with pytest.raises(InvalidMediaError, match=f"d: .*at most {MAX_PIXELS_TOGETHER} pixels together") as caught:
         check_media(pictures={"a": large, **copies, "c": other, "d": third}, footage={})
     assert caught.value.field == "d"
@@ -138,11 +138,11 @@ def test_equal_images_are_read_once_and_all_together_are_limited():
 
 def test_each_16_bit_level_becomes_its_8_bit_level():
     levels = np.arange(65_536, dtype=np.uint16).reshape(256, 256)
-    frame = read_image(Picture(as_file(Image.fromarray(levels))), height=256, width=256)
+    frame = read_image(InputImage(as_file(Image.fromarray(levels))), height=256, width=256)
     assert (frame[0, 0] == (levels // 257)[..., None]).all()
 
 
 def test_the_first_image_of_a_file_with_several_is_used():
     red, blue = (Image.new("RGB", (16, 16), colour) for colour in ("red", "blue"))
     data = as_file(red, "MPO", save_all=True, append_images=[blue])
-    assert read_image(Picture(data), height=16, width=16)[0, 0, 8, 8].tolist()[0] > 200
+    assert read_image(InputImage(data), height=16, width=16)[0, 0, 8, 8].tolist()[0] > 200

@@ -16,14 +16,14 @@ from aiprod_components.families.magnitudes import Magnitudes, read_tables
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.request.storage import dump_request, load_request
 from aiprod_components.plan import cost_of, describe, identify
-from aiprod_components.values import Picture
+from aiprod_components.values import InputImage
 from deployments.api.proto.messages import read_body
 from deployments.service.parsing.body import parse_json
 from deployments.service.parsing.request_reader import RequestReader
 from tests.support.skipping import table_of, write_tables
 
 FAST = {"acceleration": "regular"}
-PICTURE = {"image": {"picture": Picture(b"a picture")}}
+PICTURE = {"image": {"picture": InputImage(b"a picture")}}
 TRANSFORMER = ("diffusers", "WanTransformer3DModel")
 # What the authors' magcache_forward computed (c) and skipped (-) with their tables: with the prompt, and with the negative one.
 PUBLISHED = [

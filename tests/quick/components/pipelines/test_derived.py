@@ -11,7 +11,7 @@ from aiprod_components.pipelines import parse_request, pipelines_of
 from aiprod_components.pipelines.request.derived import extend_request, remix_request
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import Ref, identify
-from aiprod_components.values import Footage, Picture
+from aiprod_components.values import Footage, InputImage
 from tests.support.bodies import footage
 from tests.support.components.pipelines.planning import calls_of, needed
 from tests.support.wording import mentions
@@ -46,7 +46,7 @@ def test_what_is_carried_on_keeps_every_step_but_the_last(pipeline: str, length:
 
 
 @pytest.mark.parametrize(
-    "fields", [{"double_frame_rate": True}, {"image": {"picture": Picture(b"p")}}, {"next_prompts": ["a star"]}], ids=str
+    "fields", [{"double_frame_rate": True}, {"image": {"picture": InputImage(b"p")}}, {"next_prompts": ["a star"]}], ids=str
 )
 def test_whatever_was_asked_of_the_first_part_is_kept(fields: dict[str, Any]):
     source = request_of("ti2vid_two_stages", num_frames=57, guidance_scale=2.5, **fields)
@@ -143,7 +143,7 @@ def test_a_reference_that_ends_too_early_for_more_is_named():
 
 
 def test_a_remix_is_the_same_but_for_its_words():
-    source = request_of("ti2vid_two_stages", num_frames=57, next_prompts=["a star"], image={"picture": Picture(b"p")}, guidance_scale=2)
+    source = request_of("ti2vid_two_stages", num_frames=57, next_prompts=["a star"], image={"picture": InputImage(b"p")}, guidance_scale=2)
     remixed = remix_request(source, prompt=NEXT)
     assert (remixed.prompt, remixed.next_prompts) == (NEXT, ())
     assert {**dict(remixed), "prompt": PROMPT, "next_prompts": ("a star",)} == dict(source)

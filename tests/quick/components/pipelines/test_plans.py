@@ -29,7 +29,7 @@ from aiprod_components.lora.files import read_lora, save_lora
 from aiprod_components.pipelines import PIPELINES, parse_request, pipelines_of
 from aiprod_components.pipelines.request.derived import extend_request
 from aiprod_components.plan import Ref, cost_of, describe
-from aiprod_components.values import Footage, InputAudio, Picture, VideoShape
+from aiprod_components.values import Footage, InputAudio, InputImage, VideoShape
 from tests.support.bodies import footage
 from tests.support.components.pipelines.planning import OTHER_IMAGE, PICTURE, calls_of
 from tests.support.components.pipelines.plans import FAMILY, GOLDEN, NEEDED, SILENT, SOUNDING, line, plan_of
@@ -346,7 +346,7 @@ def test_a_video_costs_more_with_every_frame_step_and_pixel_and_as_much_with_eac
         ({"num_inference_steps": 101}, "num_inference_steps", "1 to 100"),
         ({"frame_rate": float("inf")}, "frame_rate", "finite"),
         ({"seed": -1}, "seed", "greater than or equal to 0"),
-        ({"image": {"picture": Picture(b""), "strength": 1.5}}, "image.strength", "less than or equal to 1"),
+        ({"image": {"picture": InputImage(b""), "strength": 1.5}}, "image.strength", "less than or equal to 1"),
         ({"image": {"picture": "holiday.png"}}, "image.picture", "PNG, JPEG or WebP"),
         ({"sharpness": 3}, "sharpness", "the fields are"),
         ({"pipeline": "distilled", "guidance_scale": 3}, "guidance_scale", "not a field of this pipeline"),

@@ -16,7 +16,7 @@ from aiprod_components.pipelines.request.derived import extend_request
 from aiprod_components.pipelines.request.storage import dump_request, load_request, needs_media
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import identify
-from aiprod_components.values import InputAudio, Picture
+from aiprod_components.values import InputAudio, InputImage
 from tests.support.components.pipelines.planning import filmed, needed
 from tests.support.flow_weights import with_flow
 
@@ -24,7 +24,7 @@ MINIATURE = with_flow(make_family("miniature"))
 FAMILY = replace(MINIATURE, grid=replace(MINIATURE.grid, audio_rate=25.0))  # as if it made sound: enough for a plan
 WITH_ONE = {"native": describe_model("wan", KINDS[0]), "remote": make_family("h3", url="http://h3/v1", engine="vllm-omni")}
 LONG_FOOTAGE = filmed(num_frames=65)
-PICTURE, OTHER = Picture(b"a picture"), Picture(b"another")
+PICTURE, OTHER = InputImage(b"a picture"), InputImage(b"another")
 THIRD = 1 / 3
 SHARED: dict[str, Any] = {
     "prompt": "a big red ball, “quoted”, 球\n",

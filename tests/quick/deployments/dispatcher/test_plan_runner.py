@@ -19,7 +19,7 @@ from aiprod_components.errors import (
 )
 from aiprod_components.pipelines import parse_request
 from aiprod_components.stage_table import STAGES
-from aiprod_components.values import Picture
+from aiprod_components.values import InputImage
 from deployments.dispatcher.plan_runner import run_plan, steps_to_run
 from deployments.messages.orders import KeptStep
 from testbed.servers.serve_calls import Deployment
@@ -138,7 +138,7 @@ def test_calls_that_carry_uploads_are_sent_up_to_a_number_of_bytes(monkeypatch, 
     under_way = []
     counts = []
     monkeypatch.setattr("deployments.dispatcher.plan_runner.MAX_SENT_BYTES", files * len(picture()))
-    assert Graph().run(make_plan(image={"picture": Picture(picture())}), admit=admit) == "result of video"
+    assert Graph().run(make_plan(image={"picture": InputImage(picture())}), admit=admit) == "result of video"
     assert max(counts) == at_once
 
 

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from aiprod_components.values import Picture
+from aiprod_components.values import InputImage
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher import dispatcher as module
 from deployments.dispatcher import job_worker, retry_rules
@@ -14,7 +14,7 @@ from tests.support.deployments.stages_here import Stages, ended, new_job, workin
 
 
 def test_a_job_whose_uploads_have_no_room_waits_and_loses_no_try(tmp_path, monkeypatch):
-    photo = Picture(picture())
+    photo = InputImage(picture())
     job = new_job(1, image={"picture": photo})
     room = UploadRoom(2 * len(photo.data), small_bytes=0)
     monkeypatch.setattr(job_worker, "UploadRoom", lambda *_, **__: room)

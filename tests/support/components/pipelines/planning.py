@@ -3,9 +3,9 @@
 from typing import Any
 
 from aiprod_components.plan import Plan
-from aiprod_components.values import Footage, FootageShape, InputAudio, Picture
+from aiprod_components.values import Footage, FootageShape, InputAudio, InputImage
 
-PICTURE, OTHER_IMAGE = Picture(b"a picture"), Picture(b"another picture")
+PICTURE, OTHER_IMAGE = InputImage(b"a picture"), InputImage(b"another picture")
 
 
 def filmed(width: int = 64, height: int = 64, *, num_frames: int = 33) -> Footage:

@@ -26,7 +26,7 @@ from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import fill
 from aiprod_components.stages.base import SteppedStage, run_steps
 from aiprod_components.tensors import TensorTree, Waveform
-from aiprod_components.values import Footage, Picture, Video
+from aiprod_components.values import Footage, InputImage, Video
 from testbed.models.tiny_ltx2 import make_lora
 from testbed.pretend_device import CPU, PRETEND, PretendTensor
 from tests.support.components.architectures.modular import comfy_files as comfy
@@ -58,10 +58,10 @@ text_encoder.MAX_TOKENS = 128  # an eighth of LTX-2's padding, which takes as lo
 IMAGE_SIDE, RATE, SAMPLE_RATE = 64, 16.0, 16_000
 
 
-def picture() -> Picture:
+def picture() -> InputImage:
     y, x = np.mgrid[:IMAGE_SIDE, :IMAGE_SIDE]
     Image.fromarray(np.stack([x * 3 % 256, y * 4 % 256, (x + y) % 256], axis=-1).astype("uint8")).save(file := io.BytesIO(), "PNG")
-    return Picture(file.getvalue())
+    return InputImage(file.getvalue())
 
 
 def footage() -> Footage:

@@ -20,7 +20,7 @@ from aiprod_components.local import NoProgress
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import fill
 from aiprod_components.tensors import AudioLatents, Latents
-from aiprod_components.values import InputAudio, Picture, Video, VideoShape
+from aiprod_components.values import InputAudio, InputImage, Video, VideoShape
 from tests.support.components.architectures.ltx2.desk import Desk, calls_of
 from tests.support.components.architectures.ltx2.media import film, picture
 from tests.support.components.media.audio import audio_file, tone
@@ -31,7 +31,7 @@ Desks = Callable[..., Desk]
 
 
 def test_the_best_of_two_drafts_goes_on_with_its_audio(desk: Desks) -> None:
-    here, image = desk("2.3"), {"picture": Picture(picture(64, 64))}
+    here, image = desk("2.3"), {"picture": InputImage(picture(64, 64))}
     request = here.ask(**SMALL, num_frames=9, pipeline="ti2vid_one_stage", best_of=2, image=image)
     made = here.run(request.plan(here.family))
     best, drafts = made["best"], (made["draft"], made["draft_b"])
@@ -68,7 +68,7 @@ def test_fresh_noise_is_as_strong_as_a_token_is_free(strength: float) -> None:
 
 def test_an_image_is_held_by_a_sampler_that_draws_noise(desk: Desks) -> None:
     here = desk("2.3")
-    image = {"picture": Picture(picture(64, 64))}
+    image = {"picture": InputImage(picture(64, 64))}
     asked = {
         **SMALL,
         "pipeline": "ti2vid_one_stage",
@@ -135,7 +135,7 @@ def test_one_frame_is_made(ask: Callable[[], dict[str, Any]], desk: Desks) -> No
 
 @pytest.mark.parametrize(("width", "height"), [(1, 1), (1, 40), (40, 1)])
 def test_an_image_of_one_row_of_pixels_is_an_image(width: int, height: int, desk: Desks) -> None:
-    call = EncodeImage(Picture(picture(width, height)), 64, 64)
+    call = EncodeImage(InputImage(picture(width, height)), 64, 64)
     made = cast(Latents, desk("2.3").stages["vae_encoder"].run(call, NoProgress())).video
     assert made.shape == (1, 128, 1, 2, 2) and made.isfinite().all()
 
@@ -144,14 +144,14 @@ def test_an_image_of_another_aspect_is_cut_to_its_middle_and_not_stretched(desk:
     """Unlike in diffusers' `LTX2ImageToVideoPipeline`, which gives the same for the middle alone."""
     here, file = desk("2.3"), picture(256, 64)
     stage = cast(LTX2VAEEncoder, here.stages["vae_encoder"])
-    made = stage.prepare(EncodeImage(Picture(file), 64, 128), NoProgress())
+    made = stage.prepare(EncodeImage(InputImage(file), 64, 128), NoProgress())
     middle = apply_image_conditioning_crf(np.array(Image.open(io.BytesIO(file)).crop((64, 0, 192, 64))), here.family.version.image_crf)
     assert np.array_equal(made.pixels[0], middle)
 
 
 def test_an_image_is_read_once_for_both_stages_and_can_be_encoded_again(desk: Desks, monkeypatch: pytest.MonkeyPatch) -> None:
     stage = desk("2.3").stages["vae_encoder"]
-    photo = Picture(picture(90, 70))
+    photo = InputImage(picture(90, 70))
     stage.prepare(EncodeImage(photo, 32, 64), NoProgress())
     monkeypatch.delattr("aiprod_components.media.images.read_in_sandbox")
     prepared = stage.prepare(EncodeImage(photo, 64, 128), NoProgress())

@@ -6,7 +6,7 @@ from torch.nn.modules.module import register_module_forward_pre_hook
 from aiprod_components.architectures.ltx2.blocks import JointBlock
 from aiprod_components.local import NoProgress
 from aiprod_components.plan import fill
-from aiprod_components.values import Picture
+from aiprod_components.values import InputImage
 from tests.support.bodies import picture
 from tests.support.components.architectures.diffusers.drafts import distance
 from tests.support.components.architectures.ltx2.desk import calls_of
@@ -16,7 +16,7 @@ ROUNDING = 1e-5  # float32, with sums in another order
 VIDEO = {"prompt": "a cat", "seed": 7, "pipeline": "ti2vid_one_stage", "num_frames": 17, "height": 64, "width": 96}
 PERTURBED = {"skip_guidance": {"scale": 1.0, "blocks": (1,)}}
 CASES = {
-    "from a picture": {"image": {"picture": Picture(picture())}},
+    "from a picture": {"image": {"picture": InputImage(picture())}},
     "from text": {},
     "with LoRAs": {"loras": [{"name": "dolly", "scale": 0.6}, {"name": "distilled"}]},
 }

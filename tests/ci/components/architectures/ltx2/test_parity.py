@@ -22,7 +22,7 @@ from aiprod_components.media.output.encode import encode_mp4
 from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import Plan
 from aiprod_components.tensors import Frames, Latents, Waveform
-from aiprod_components.values import Picture, Video
+from aiprod_components.values import InputImage, Video
 from testbed.references.ltx2_monolith import Made, Monolith
 from tests.support.components.architectures.ltx2.desk import Results
 from tests.support.components.architectures.ltx2.fixtures import ONE_VERSION, FolderOf, one_version_each
@@ -177,7 +177,7 @@ def test_two_guided_stages_are_the_same_in_bfloat16(family_of: FamilyOf, monolit
 )
 def test_image_to_video_in_one_stage_is_the_same(version: str, image_size: tuple[int, int], split: Split_, monolith_of: MonolithOf) -> None:
     file, size = picture(*image_size), {"num_frames": 17, "height": 64, "width": 96}
-    request = {**NEGATIVE, **size, "num_inference_steps": 2, "pipeline": "ti2vid_one_stage", "image": {"picture": Picture(file)}}
+    request = {**NEGATIVE, **size, "num_inference_steps": 2, "pipeline": "ti2vid_one_stage", "image": {"picture": InputImage(file)}}
     ours = split(version, request)
     monolith = monolith_of(version)
     theirs = monolith.image_to_video(
@@ -227,9 +227,9 @@ def test_two_distilled_stages_are_the_same(version: str, variant: str, split: Sp
 def test_keyframes_are_the_same(version: str, split: Split_, monolith_of: MonolithOf) -> None:
     first, middle, last = (picture(width, 70, seed) for seed, width in enumerate((96, 130, 64)))
     keyframes = [
-        {"picture": Picture(first), "frame": 0},
-        {"picture": Picture(middle), "frame": 9, "strength": 0.7},
-        {"picture": Picture(last), "frame": 17, "strength": 0.9},
+        {"picture": InputImage(first), "frame": 0},
+        {"picture": InputImage(middle), "frame": 9, "strength": 0.7},
+        {"picture": InputImage(last), "frame": 17, "strength": 0.9},
     ]
     request = {**NEGATIVE, "num_frames": 25, "height": 64, "width": 128, "num_inference_steps": 2, "keyframes": keyframes}
     ours = split(version, request)
@@ -261,7 +261,7 @@ def test_a_reference_video_is_followed_the_same(version: str, asked: tuple[str, 
         "control": control,
         "control_scale": 0.9,
         "reference_video": reference,
-        "image": {"picture": Picture(picture(300, 150))},
+        "image": {"picture": InputImage(picture(300, 150))},
     }
     ours = split(version, {**PROMPT, **size, **request}, variant)
     call = cast(EncodeFootage, ours.call("reference"))

@@ -10,7 +10,7 @@ from PIL import Image
 
 from aiprod_components.pipelines import parse_request
 from aiprod_components.tensors import AudioLatents, Latents, PromptEmbeds, Waveform
-from aiprod_components.values import Picture
+from aiprod_components.values import InputImage
 from deployments.config.settings import FamilyArgs
 from deployments.messages.envelope import Sealed
 from deployments.messages.step_file import KINDS, from_bytes, to_bytes
@@ -39,7 +39,7 @@ REQUEST: dict[str, Any] = {
     "height": 64,
     "width": 128,
     "num_inference_steps": 2,
-    "keyframes": [{"picture": Picture(IMAGES[0]), "frame": 0}, {"picture": Picture(IMAGES[1]), "frame": 9}],
+    "keyframes": [{"picture": InputImage(IMAGES[0]), "frame": 0}, {"picture": InputImage(IMAGES[1]), "frame": 9}],
 }
 
 

@@ -18,7 +18,7 @@ from aiprod_components.errors import CancelledError, ConfigError, EngineError, I
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.request.storage import dump_request, load_request
 from aiprod_components.stages import make_stage
-from aiprod_components.values import Picture
+from aiprod_components.values import InputImage
 from deployments.config.serve_config import check_config
 from deployments.service.catalogue import list_models
 from deployments.service.parsing.body import Body
@@ -47,7 +47,7 @@ def test_a_request_reaches_each_server_in_its_own_words_and_its_file_comes_back(
     engine = STAND_INS[name]()
     with running(engine) as server:
         family = family_at(server.url, engine=name, model="MiniMax-H3")
-        video = make(family, num_inference_steps=8, guidance_scale=4, image={"picture": Picture(picture())})
+        video = make(family, num_inference_steps=8, guidance_scale=4, image={"picture": InputImage(picture())})
         with pytest.raises(EngineError, match=f"^h3's server: {engine.reason}$"):
             make(family, prompt="fail please")
     assert video.data == VIDEO and (video.shape.num_frames, video.shape.width, video.shape.frame_rate) == (9, 64, 16)
@@ -153,7 +153,7 @@ def test_a_video_that_does_not_begin_with_its_image_says_so(colour: str, is_igno
     first.paste((200, 200, 200), (8, 16, 24, 32))  # the square of every stand-in's video, which is on black
     first.save(file, "PNG")
     with running(FastVideo()) as server:
-        video = make(family_at(server.url, engine="fastvideo"), image={"picture": Picture(file.getvalue())})
+        video = make(family_at(server.url, engine="fastvideo"), image={"picture": InputImage(file.getvalue())})
     assert ("first_frame" in [finding.kind for finding in video.findings or ()]) is is_ignored
 
 

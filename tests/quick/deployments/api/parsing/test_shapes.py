@@ -12,7 +12,7 @@ from aiprod_components.architectures.diffusers.kinds import KINDS, WAN_5B
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.request.nearest_sizes import OPENAI_SIZES
 from aiprod_components.pipelines.request.storage import dump_request, load_request
-from aiprod_components.values import Picture
+from aiprod_components.values import InputImage
 from deployments.api.proto.messages import read_body
 from deployments.service.parsing.body import Body
 from deployments.service.parsing.image_requests import read_images
@@ -34,7 +34,7 @@ def size_of(request):
 
 
 def from_photo(family, aspect, **fields):
-    photo = Picture(b"checked", aspect)
+    photo = InputImage(b"checked", aspect)
     if "last_frame" in family.required_fields:
         fields["last_frame"] = photo
     return parse_request({"prompt": "she waves", "image": {"picture": photo}, **fields}, family=family)

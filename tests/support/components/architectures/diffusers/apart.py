@@ -22,7 +22,7 @@ from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.local import run_plan
 from aiprod_components.pipelines import parse_request
 from aiprod_components.stages import make_stage, stages_of
-from aiprod_components.values import Picture
+from aiprod_components.values import InputImage
 from testbed.references.aligned import align_weights
 
 CPU = torch.device("cpu")
@@ -72,7 +72,7 @@ class Apart:
         if self.family.own_shift is not None:
             fields["flow_shift"] = self.family.own_shift  # test_published.py compares the defaults
         if request.with_picture:
-            fields["image"] = {"picture": Picture(_png(image_for(request)))}
+            fields["image"] = {"picture": InputImage(_png(image_for(request)))}
         if loras:
             fields["loras"] = [{"name": name, "scale": scale} for name, scale in loras.items()]
         return run_plan(parse_request(fields, family=self.family).plan(self.family), stages=self.stages).frames_digest

@@ -8,7 +8,7 @@ from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.local import LocalStages
 from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import fill
-from aiprod_components.values import Picture
+from aiprod_components.values import InputImage
 from tests.support.components.architectures.ltx2.desk import Results, calls_of
 from tests.support.components.architectures.ltx2.media import picture
 
@@ -25,14 +25,20 @@ PROMPT = {"prompt": "a cat walks over wet stones", "seed": 7}
 REQUESTS: dict[str, dict[str, Any]] = {
     "text": {"pipeline": "ti2vid_one_stage", "num_frames": 9, "height": 64, "width": 96},
     # 27 tokens, of which the first frame's have a noise level of their own.
-    "image": {"pipeline": "ti2vid_one_stage", "num_frames": 17, "height": 96, "width": 96, "image": {"picture": Picture(picture(96, 96))}},
+    "image": {
+        "pipeline": "ti2vid_one_stage",
+        "num_frames": 17,
+        "height": 96,
+        "width": 96,
+        "image": {"picture": InputImage(picture(96, 96))},
+    },
     "keyframes": {
         "num_frames": 17,
         "height": 64,
         "width": 128,
         "keyframes": [
-            {"picture": Picture(picture(64, 64)), "frame": 0},
-            {"picture": Picture(picture(64, 64, 1)), "frame": 9, "strength": 0.7},
+            {"picture": InputImage(picture(64, 64)), "frame": 0},
+            {"picture": InputImage(picture(64, 64, 1)), "frame": 9, "strength": 0.7},
         ],
     },
     "a LoRA": {"pipeline": "ti2vid_one_stage", "num_frames": 9, "height": 64, "width": 64, "loras": [{"name": "dolly"}]},
