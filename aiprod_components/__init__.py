@@ -1,16 +1,20 @@
-"""Everything that needs neither Ray nor a server."""
+"""Provide the inference code that needs neither Ray nor a server.
+
+Start with `plan.py`: a pipeline (`pipelines/`) turns a request into a plan of calls (`calls/`), and stages (`stages/`)
+compute them. `families/` describes a served model, and `architectures/` holds the code for each kind of model.
+"""
 
 import logging
 import os
 import sys
 
-# A thread that waits for its siblings by spinning takes the core that they wait for, as soon as
-# any other process computes. OpenMP reads this when torch is loaded, so every package that may
-# load torch imports this one first.
+# An OpenMP thread that busy-waits takes the core from the threads that it waits for, as soon as another process
+# computes too. OpenMP reads this variable when torch is imported, so every package that may import torch imports this
+# package first.
 os.environ.setdefault("OMP_WAIT_POLICY", "PASSIVE")
 
-# torch sends some small products on a GPU to Triton, and fails where that finds no C compiler.
-# It reads the variable when it is loaded, which a user's program or Ray Train may have done already.
+# On a GPU, torch runs some small matrix products in Triton, which fails without a C compiler. torch reads this variable
+# at import. A user's program or Ray Train may have imported it already, so the switch is also set directly.
 if os.environ.setdefault("TORCH_DISABLE_NATIVE_JIT", "1") == "1" and (native := sys.modules.get("torch.backends.python_native")):
     native.triton.enabled = False  # pyright: ignore[reportAttributeAccessIssue]
 

@@ -1,4 +1,4 @@
-"""Keep the values that were used last, up to a number of bytes."""
+"""Cache values in memory, up to a total size in bytes."""
 
 from collections import OrderedDict
 from collections.abc import Callable, Container, Hashable
@@ -11,7 +11,7 @@ V = TypeVar("V")
 
 
 class ByteCache(Generic[K, V]):
-    """Forgets the value that was used longest ago. Any thread may use it."""
+    """A thread-safe LRU cache: when it is full, it evicts the least recently used value."""
 
     def __init__(self, max_bytes: float) -> None:
         self.max_bytes = max_bytes
@@ -28,7 +28,7 @@ class ByteCache(Generic[K, V]):
             return self._kept[key][0]
 
     def get_or_read(self, key: K, read: Callable[[], V], *, measure: Callable[[V], int]) -> V:
-        """Return the kept value, or read and keep it. Threads that ask for the same key take turns."""
+        """Return the cached value, or read and cache it. Threads that ask for the same key wait for one read."""
         with self._lock:
             reader = self._readers.setdefault(key, Lock())
         with reader:
@@ -38,7 +38,7 @@ class ByteCache(Generic[K, V]):
             return value
 
     def put(self, key: K, value: V, *, nbytes: int, needed: Container[K] = ()) -> None:
-        """Keep a value, unless its key has one. Keys that are `needed` stay, even above the limit."""
+        """Cache a value, unless its key has one. Keys in `needed` are never evicted, even above the limit."""
         with self._lock:
             if key in self._kept or (nbytes > self.max_bytes and key not in needed):
                 return
@@ -47,7 +47,7 @@ class ByteCache(Generic[K, V]):
             self.shrink(self.max_bytes, needed=needed)
 
     def shrink(self, max_bytes: float, *, needed: Container[K] = ()) -> int:
-        """Forget values until so many bytes are left, or only `needed` ones. Return the freed bytes."""
+        """Evict values until at most `max_bytes` are left, or only `needed` ones. Return the freed bytes."""
         with self._lock:
             before = self.nbytes
             leaving: list[K] = []

@@ -1,4 +1,9 @@
-"""plans of exact videos -> their samplings, in which every pass remembers what its blocks add -> a table of magnitudes"""
+"""Calibrate step skipping (MagCache) for a model.
+
+Videos are sampled without skipping, and each forward pass records its residual: what the transformer's blocks add to
+the tokens. The ratios of these magnitudes from step to step form the table by which later requests choose the passes to
+skip.
+"""
 
 import gc
 import math
@@ -21,11 +26,11 @@ from aiprod_components.plan import Plan, Step, fill
 from aiprod_components.stages import make_stage
 from aiprod_components.stages.base import Progress, SteppedStage, run_steps
 
-DIGITS = 5  # of a ratio, as the authors of MagCache publish them
+DIGITS = 5  # decimals of a stored ratio, as in the tables of MagCache's authors
 
 
 class Remembering(Protocol):
-    """A denoiser's state between two steps."""
+    """A denoiser's state between two steps, with the residual of each forward pass."""
 
     @property
     def remembered(self) -> Mapping[Pass, Tensor]: ...
@@ -62,7 +67,7 @@ def calibrate(
     encoders = LocalStages(family, device=device)
     calls = [_with_inputs(step, plan, encoders) for step, plan in zip(steps, plans, strict=True)]
     del encoders
-    gc.collect()  # the denoiser may need their memory
+    gc.collect()  # free the encoders' memory for the denoiser
     denoiser = cast(SteppedStage[Any, Any, Any], make_stage(Denoise.stage, family, device=device))
     measured = [_measure(denoiser, call, watch(number)) for number, call in enumerate(calls)]
 
@@ -84,7 +89,9 @@ def _with_inputs(sampled: Step, plan: Plan, stages: LocalStages) -> Denoise | Sa
 
 
 def _measure(denoiser: SteppedStage[Any, Any, Any], call: Denoise | Sample, progress: Progress) -> dict[Pass, list[float]]:
-    """Return for each kind of pass, from the second step on, the mean ratio of its tokens' magnitudes to those of the step before."""
+    """Sample a call. For each kind of pass, return the mean ratio of its residual's magnitude to that of the step
+    before, from the second step on.
+    """
     ratios = defaultdict[Pass, list[float]](list)
 
     def note(before: Remembering, after: Remembering) -> None:

@@ -1,10 +1,11 @@
-"""two folders of videos -> how far apart they are
+"""Measure how much two folders of videos differ.
 
-    Fréchet distance  between the folders as two sets: do they look alike on the whole
-    paired distance   between the videos of a pair, in the order of their names: does each look like its counterpart
+The Fréchet distance compares the folders as two distributions. The paired distance compares each video with its
+counterpart, in the order of their names.
 
-Each is computed on the latents of the miniature's VAE, and on the features of its reward model, where the paired one is called perceptual.
-These know their procedural world and no photographs; DINOv2 does. FVD and LPIPS need networks whose weights are the user's files.
+Both are computed on the latents of the miniature model's VAE, and on the features of its reward model (there the paired
+distance is called perceptual). These networks know only their procedural training videos; DINOv2 also knows
+photographs. FVD and LPIPS need weights that the user supplies.
 """
 
 from collections.abc import Callable
@@ -32,10 +33,10 @@ from aiprod_components.models.reward import RewardHead
 from aiprod_components.values import VideoShape
 
 ENDINGS = (".mp4", ".mov", ".webm")
-FRAMES, RATE = 17, 16.0  # that are compared of each video: its first second
-SIDE = 224  # which I3D, AlexNet and DINOv2 know
-DINO_STEP = 4  # between the frames that DINOv2 sees; neighbours tell nearly the same
-FVD_FRAMES = 16  # as in papers
+FRAMES, RATE = 17, 16.0  # frames and frame rate at which videos are compared: their first second
+SIDE = 224  # input size of I3D, AlexNet and DINOv2, in pixels
+DINO_STEP = 4  # DINOv2 sees every fourth frame, since neighbouring frames are nearly equal
+FVD_FRAMES = 16  # frames per clip for FVD, as in papers
 I3D_FILE = "FVD needs the file i3d_torchscript.pt of StyleGAN-V"
 
 Clip = UInt8[Tensor, "1 T H W 3"]
@@ -44,9 +45,10 @@ Extract = Callable[[Clip], Float[Tensor, "1 D"]]
 
 @dataclass(frozen=True)
 class Distances:
-    """How far two folders are apart; 0 is equal. Those of I3D, AlexNet and DINOv2 are None without their weights.
+    """The distances between two folders; 0 means equal. FVD, LPIPS and DINOv2's distances are None without their
+    weights.
 
-    `shows_world`: all videos show what the miniature's networks know.
+    `shows_world` says whether all videos resemble the procedural ones that the miniature's networks were trained on.
     """
 
     pairs: int
@@ -160,7 +162,7 @@ def read_clip(path: Path) -> Clip:
 
 
 def miniature_latents() -> Callable[[Clip], Float[Tensor, "C N"]]:
-    """Return what encodes a clip with the miniature's VAE, at the size that it knows."""
+    """Return a function that encodes a clip with the miniature's VAE, at the size that it was trained on."""
     family = make_family("miniature")
     vae, size = cast(VideoVAE, family.load("vae")), (family.video.height, family.video.width)
 
@@ -173,7 +175,9 @@ def miniature_latents() -> Callable[[Clip], Float[Tensor, "C N"]]:
 
 
 def motion_features(file: Path) -> Extract:
-    """Return what extracts the features of I3D. `file` is the TorchScript that papers compute FVD with; it runs as a program."""
+    """Return a function that extracts I3D features. `file` is the TorchScript that papers compute FVD with; loading it
+    runs its code.
+    """
     try:
         i3d: Any = torch.jit.load(file, map_location="cpu")  # pyright: ignore[reportPrivateImportUsage]
     except (RuntimeError, ValueError, OSError) as error:

@@ -1,4 +1,4 @@
-"""Say which extra brings a package that is missing, and the command that installs it."""
+"""Explain a missing optional package: name the pip extra that provides it, and the command that installs it."""
 
 import shlex
 import sys
@@ -19,7 +19,7 @@ def install_command(extra: str) -> str:
 
 
 def explain_import(error: ImportError) -> str:
-    """Return the error's message; for a package of an extra, one with the way out."""
+    """Return the error's message, or the install command if the missing package belongs to an extra."""
     package = (error.name or "").partition(".")[0]
     if not isinstance(error, ModuleNotFoundError) or package not in EXTRAS:
         return str(error)

@@ -1,4 +1,4 @@
-"""Run plans in this process."""
+"""Run a plan's steps one after the other in this process, without Ray or a server."""
 
 from collections.abc import Callable
 from typing import Any, Protocol
@@ -57,5 +57,5 @@ def run_plan(
 
 
 def best_device() -> torch.device:
-    """Return the GPU if there is one, be it CUDA's or Apple's, else the CPU. Raises ConfigError for a wrong choice of the operator."""
+    """Return the GPU (CUDA or Apple's) if there is one, else the CPU. Raises ConfigError for an invalid AIPROD_DEVICE."""
     return chosen_device() or torch.accelerator.current_accelerator(check_available=True) or CPU

@@ -1,4 +1,4 @@
-"""Ids that people shorten, and names that must not look alike: those of tenants and end users."""
+"""Resolve abbreviated ids, and detect names of tenants and end users that look alike."""
 
 import re
 import unicodedata
@@ -8,10 +8,10 @@ from itertools import islice
 from aiprod_components.errors import InvalidRequestError, shown
 
 LAST = "last"
-# Letters and marks that draw nothing: Unicode's Default_Ignorable_Code_Point in these categories.
+# Invisible letters and marks: those of Unicode's Default_Ignorable_Code_Point.
 INVISIBLE = re.compile("[\u034f\u115f\u1160\u17b4\u17b5\u180b-\u180f\u3164\ufe00-\ufe0f\uffa0\U000e0100-\U000e01ef]")
 ACCENTS = re.compile("[\u0300-\u036f]")
-# Cyrillic, Greek and rare Latin letters whose small or capital form is drawn like a usual Latin one.
+# Homoglyphs: Cyrillic, Greek and rare Latin letters whose small or capital form looks like a common Latin one.
 TWINS = str.maketrans(
     "авекмнорстухіјѕԁһԛԝӏ" + "αβεζηικμνορτυχ" + "ıɑɡ",
     "abekmhopctyxijsdhqwl" + "abezhikmnoptyx" + "iag",
@@ -20,18 +20,17 @@ ESCAPES = {"\t": r"\t", "\n": r"\n", "\r": r"\r", "'": r"\'", "\\": r"\\"}
 
 
 def beginning_of(typed: str, *, kind: str) -> str | None:
-    """Return how the ids begin that a person means, who may leave out `KIND_`.
+    """Return the id prefix that a user's text stands for. The text may leave out `KIND_`.
 
-    None if the text has no digits: "video_$UNSET" must not find the only video.
+    Returns None if the text has no digits: "video_$UNSET" must not find the only video.
     """
     digits = typed.strip().lower().removeprefix(f"{kind}_").rstrip("….")
     return f"{kind}_{digits}" if digits else None
 
 
 def find_id(typed: str, ids: Iterable[str], *, kind: str) -> str | None:
-    """Return the id that begins with a text, or for `last` the first of `ids`.
-
-    Raises InvalidRequestError if several begin so.
+    """Return the id that starts with a text, or for `last` the first of `ids`. Raises InvalidRequestError if several
+    match.
     """
     if typed == LAST:
         return next(iter(ids), None)
@@ -45,12 +44,12 @@ def find_id(typed: str, ids: Iterable[str], *, kind: str) -> str | None:
 
 
 def find_flaw(name: str) -> str | None:
-    """Say why a reader could not tell a name's characters from seeing it, or return None."""
+    """Return why a name cannot be read reliably from its looks, such as an invisible character, or None."""
     if (odd := next((each for each in name if not _is_plain(each)), None)) is not None:
         return f"has the character U+{ord(odd):04X}"
     if name != " ".join(name.split()):
         return "has a space at an end, or two in a row"
-    if name.startswith("$"):  # as what `show_name` quotes
+    if name.startswith("$"):  # would look like the quoted output of `show_name`
         return "begins with $"
     if not unicodedata.is_normalized("NFC", name):
         return "is not in Unicode's usual form (NFC)"
@@ -74,7 +73,7 @@ def find_look_alikes(name: str, known: Iterable[str]) -> list[str]:
 
 
 def suggest_name(name: str, known: Iterable[str]) -> str | None:
-    """Ask whether a name that looks alike was meant, if there is one."""
+    """Return a "did you mean" question if a known name looks alike, else None."""
     alike = find_look_alikes(name, known)
     return f"did you mean {' or '.join(map(show_name, alike[:3]))}?" if alike else None
 

@@ -1,4 +1,7 @@
-"""The calls that moderation adds to a plan. One moderator answers them for all families, and its verdict is in the step's receipt."""
+"""Define the calls that moderation adds to a plan.
+
+One moderator serves all model families. Its verdict is stored in the step's receipt.
+"""
 
 from dataclasses import dataclass
 from typing import Any, ClassVar
@@ -10,7 +13,7 @@ MODERATOR = "moderator"
 
 
 class Check(Call[Any]):
-    """A call to the moderator. It is the operator's wish, so it adds nothing to the cost of a job."""
+    """A call to the moderator. The operator asks for it, not the client, so it adds nothing to a job's cost."""
 
     stage: ClassVar[str] = MODERATOR
 
@@ -20,7 +23,9 @@ class Check(Call[Any]):
 
 @dataclass(frozen=True)
 class CheckRequest(Check):
-    """Check prompts and uploads. Of footage, the first `seconds` are checked: the video uses no more."""
+    """Check prompts and uploads. Only the first `seconds` of an uploaded video are checked, since no more of it is
+    used.
+    """
 
     prompts: tuple[str, ...]
     uploads: tuple[InputImage | Footage, ...]

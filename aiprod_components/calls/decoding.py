@@ -1,4 +1,4 @@
-"""The calls that turn latents into frames, sound and files."""
+"""Define the calls that decode latents into frames, audio and files."""
 
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, ClassVar
@@ -22,7 +22,9 @@ if TYPE_CHECKING:  # so that planning does not load torch
 
 @dataclass(frozen=True)
 class DecodeAudio(Call["Waveform"]):
-    """Decode the audio of consecutive clips. `heard` is how many audio latents of each clip repeat the clip before."""
+    """Decode the audio of consecutive clips. `heard` counts, for each clip, the audio latents that overlap the previous
+    clip.
+    """
 
     stage: ClassVar[str] = "audio_decoder"
     weight: ClassVar[float] = AUDIO_WEIGHT
@@ -36,7 +38,7 @@ class DecodeAudio(Call["Waveform"]):
 
 @dataclass(frozen=True)
 class DecodeSound(Call[Video]):
-    """Decode audio latents into a sound file ("m4a" or "wav") that is exactly as long as `video`."""
+    """Decode audio latents into an audio file ("m4a" or "wav") that is exactly as long as `video`."""
 
     stage: ClassVar[str] = "audio_decoder"
     weight: ClassVar[float] = AUDIO_WEIGHT
@@ -50,8 +52,10 @@ class DecodeSound(Call[Video]):
 
 @dataclass(frozen=True)
 class DecodeClip(Call["DecodedClip"]):
-    """Decode a clip of the size `video` once for two uses: the video shows all but its first `repeated` frames, and the next clip begins
-    with its last `tail` frames.
+    """Decode one clip of a long video once, for two uses.
+
+    The final video shows all but its first `repeated` frames, and the next clip starts from its last `tail` frames.
+    `video` is the clip's size.
     """
 
     stage: ClassVar[str] = "vae_decoder"

@@ -1,4 +1,4 @@
-"""The calls that make latents from noise, choose among them, and refine them."""
+"""Define the calls that denoise latents, choose the best of several drafts, upsample and refine."""
 
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, ClassVar, cast
@@ -38,7 +38,7 @@ class Denoise(Call["Latents"]):
         return self.sampling.skipped_in(steps)
 
     def passes_in(self, steps: int) -> int:
-        """Estimate the passes through the network in the call's first `steps`."""
+        """Estimate the number of forward passes in the call's first `steps`."""
         exact = replace(self.sampling, skips=None).network_calls
         return round(exact * steps / self.steps) - self.skipped_in(steps)
 
@@ -69,7 +69,7 @@ class Sample(Call["Latents"]):
     references: int = 0
     control_strength: float = 1.0
     high_steps: int | None = None
-    image_tokens: int | None = field(default=None, kw_only=True)  # that given pictures add to each pass
+    image_tokens: int | None = field(default=None, kw_only=True)  # tokens that the input images add to each pass
 
     @property
     def steps(self) -> int:
@@ -77,7 +77,7 @@ class Sample(Call["Latents"]):
 
     @property
     def scales(self) -> tuple[float, float]:
-        """The scales of guidance of the first and the second transformer."""
+        """The guidance scales of the first and the second transformer."""
         return self.guidance_scale, self.schedule.guidance_scale_2 or self.guidance_scale
 
     @property
@@ -85,7 +85,7 @@ class Sample(Call["Latents"]):
         return 0
 
     def passes_in(self, steps: int) -> int:
-        """Estimate the passes through the network in the call's first `steps`."""
+        """Estimate the number of forward passes in the call's first `steps`."""
         if (partial := self.schedule.partial_guidance) is None:
             return steps * self.passes - self.skipped_in(steps)
         return sum(partial.passes[self.first_step :][:steps]) - self.skipped_in(steps)
@@ -107,7 +107,7 @@ class Sample(Call["Latents"]):
 
 @dataclass(frozen=True)
 class SampleRest(Sample):
-    """Take the second transformer's steps, from the state that a `Sample` with `high_steps` has `begun`."""
+    """Run the second transformer's steps. `begun` is the state that a `Sample` with `high_steps` returned."""
 
     stage: ClassVar[str] = "denoiser_2"
     begun: Input["Latents"] | None = None
@@ -123,7 +123,9 @@ class SampleRest(Sample):
 
 @dataclass(frozen=True)
 class Pause(Call["Latents"]):
-    """Take the first `steps` sampler steps of a call, and return the latents that they head for. A server keeps the state, to go on."""
+    """Run the first `steps` sampler steps of a call, and return the predicted clean latents as a draft. A server
+    checkpoints the sampler, so that it can continue.
+    """
 
     stage: ClassVar[str] = "denoiser"
     call: Denoise | Sample
@@ -139,7 +141,7 @@ class Pause(Call["Latents"]):
 
 @dataclass(frozen=True)
 class DenoiseAgain(Denoise):
-    """Make another draft, unless `best` scores `enough` already."""
+    """Make another draft, unless the score of `best` has already reached `enough`."""
 
     best: Input["Latents"] | None = None
     enough: float = 1.0
@@ -184,7 +186,9 @@ class ChooseByReward(Call["Latents"]):
 
 @dataclass(frozen=True)
 class DenoiseAudio(Call["AudioLatents"]):
-    """Turn noise into audio latents without a video. `video` only gives the length; `sampling.guidance` applies to the sound."""
+    """Turn noise into audio latents without a video. `video` only gives the length; `sampling.guidance` applies to the
+    audio.
+    """
 
     stage: ClassVar[str] = "denoiser"
     prompt_embeds: Input["PromptEmbeds"]

@@ -1,4 +1,4 @@
-"""The calls that turn pictures, footage and sound into latents, or read them."""
+"""Define the calls that encode images, videos and audio into latents, and the call that reads uploaded audio."""
 
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, ClassVar
@@ -12,7 +12,7 @@ if TYPE_CHECKING:  # so that planning does not load torch
 
 
 class _Encoding(Call["Latents"]):
-    """A call to the VAE encoder that passes `video` through it once."""
+    """The base of calls that pass frames of the shape `video` through the VAE encoder once."""
 
     stage: ClassVar[str] = "vae_encoder"
     weight: ClassVar[float] = VAE_WEIGHT
@@ -37,9 +37,11 @@ class EncodeImage(_Encoding):
 
 @dataclass(frozen=True)
 class EncodeFootage(_Encoding):
-    """Encode `video.num_frames` frames of an uploaded or a finished video from frame `start` on, at the size and frame rate of `video`.
+    """Encode `video.num_frames` frames of an uploaded or generated video, from frame `start` on, at the size and frame
+    rate of `video`.
 
-    With a `control`, such as "canny", its view of the frames is encoded instead; with several, such as "depth+canny", one after the other.
+    With a `control`, such as "canny", the control images of the frames are encoded instead. Several controls, such as
+    "depth+canny", are encoded one after the other.
     """
 
     footage: Footage | Input[Video]
@@ -50,7 +52,9 @@ class EncodeFootage(_Encoding):
 
 @dataclass(frozen=True)
 class EncodeTracks(_Encoding):
-    """Draw where things are in every frame of `video`, and encode that. Tracks are in its pixels, and may have begun before it."""
+    """Draw motion tracks into the frames of `video`, and encode these. Tracks are in its pixel coordinates, and may
+    start before it.
+    """
 
     tracks: tuple[Track, ...]
     video: VideoShape
@@ -58,7 +62,9 @@ class EncodeTracks(_Encoding):
 
 @dataclass(frozen=True)
 class EncodeFlow(_Encoding):
-    """Draw a flow from frame `start` on, and encode what `control` sees of that. `scale` leads to the pixels of `video`."""
+    """Draw an optical flow from frame `start` on, and encode it as the control image `control`. `scale` converts it to
+    the pixels of `video`.
+    """
 
     flow: str  # for `read_flow`
     start: int
@@ -69,7 +75,9 @@ class EncodeFlow(_Encoding):
 
 @dataclass(frozen=True)
 class EncodeMoved(_Encoding):
-    """Encode a picture in which things have moved along their tracks, from the first point to where they are at `frame`."""
+    """Encode an image whose objects have been moved along their tracks, from the first point to their position at
+    `frame`.
+    """
 
     picture: InputImage | Input[Video]
     tracks: tuple[Track, ...]
@@ -116,10 +124,12 @@ class EncodeDecodedTail(_Encoding):
 
 @dataclass(frozen=True)
 class EncodeFirstFrame(_Encoding):
-    """Encode a picture as the beginning of `video`, by the model's own pipeline: some models encode the frames after it as well.
+    """Encode an image as the start of `video`, with the model's own pipeline. Some models encode the following frames
+    as well.
 
-    The prompt embeds are an input because these pipelines need them to get as far as the picture. Some models take the `last` frame
-    too, and VACE `footage` to follow, a `mask` for it and pictures of things to show. What the mask selects is grey, unless `shows_masked`.
+    The prompt embeddings are an input because these pipelines need them before they reach the image. Some models also
+    take the `last` frame. VACE takes a control video (`footage`), a `mask` for it, and reference images. The masked
+    region is grey, unless `shows_masked`.
     """
 
     prompt_embeds: Input["PromptEmbeds"]
@@ -134,7 +144,7 @@ class EncodeFirstFrame(_Encoding):
 
 @dataclass(frozen=True)
 class EncodeAudio(Call["AudioLatents"]):
-    """Encode uploaded sound, or that of footage, from second `start` on, for as long as `video` lasts."""
+    """Encode an uploaded audio file or a video's audio track, from second `start` on, for the duration of `video`."""
 
     stage: ClassVar[str] = "audio_encoder"
     weight: ClassVar[float] = AUDIO_WEIGHT
@@ -149,7 +159,9 @@ class EncodeAudio(Call["AudioLatents"]):
 
 @dataclass(frozen=True)
 class ReadAudio(Call["Waveform"]):
-    """Decode uploaded sound, or that of footage, for as long as `video` lasts, to be put into the finished video unchanged."""
+    """Decode an uploaded audio file or a video's audio track, for the duration of `video`. The result gets it
+    unchanged.
+    """
 
     stage: ClassVar[str] = "audio_encoder"
     sound: InputAudio | Footage

@@ -1,4 +1,4 @@
-"""The calls that estimate and draw optical flow."""
+"""Define the calls that estimate and draw optical flow."""
 
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, ClassVar
@@ -13,10 +13,10 @@ if TYPE_CHECKING:  # so that planning does not load torch
 
 @dataclass(frozen=True)
 class EstimateFlow(Call["OpticalFlow"]):
-    """Estimate where the pixels of each frame are in the next one, in `video.num_frames` frames from frame `start` on.
+    """Estimate the optical flow between consecutive frames, in `video.num_frames` frames from frame `start` on.
 
-    The frames are those of an uploaded or a finished video, resampled to the size and frame rate of `video`. `both_ways`: also estimate the
-    motion back, and find what the next frame hides.
+    The frames come from an uploaded or generated video, resampled to the size and frame rate of `video`. With
+    `both_ways`, also estimate the backward flow and find occlusions.
     """
 
     stage: ClassVar[str] = "optical_flow"
@@ -33,10 +33,10 @@ class EstimateFlow(Call["OpticalFlow"]):
 
 @dataclass(frozen=True)
 class DrawFlow(Call[Video]):
-    """Draw the optical flow of consecutive parts of a video: the hue is the direction, the brightness the speed.
+    """Draw the optical flow of consecutive parts of a video: hue shows the direction, brightness the speed.
 
-    `video` is the size of the whole. Its last frame repeats the one before, since no frame follows that it moves to. What the next frame
-    hides is white, where the flow says it.
+    `video` is the size of the whole. The last frame has no flow, so it repeats the one before. Occluded pixels are
+    white, if the flow marks them.
     """
 
     stage: ClassVar[str] = "optical_flow"

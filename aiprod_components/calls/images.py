@@ -1,4 +1,4 @@
-"""The calls of models that show a request's pictures to both their text encoder and their VAE."""
+"""Define the calls for models that pass a request's images to both their text encoder and their VAE."""
 
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, ClassVar
@@ -14,7 +14,7 @@ if TYPE_CHECKING:  # so that planning does not load torch
 
 @dataclass(frozen=True)
 class Images:
-    """The first and the last frame of `video`, and the pictures, videos and sounds that it refers to."""
+    """The media that condition `video`: its first and last frame, and reference images, videos and audio."""
 
     video: VideoShape
     first: InputImage | Input[Video] | None = None
@@ -30,7 +30,7 @@ class Images:
 
 @dataclass(frozen=True)
 class EncodePromptWithImages(EncodePrompt):
-    """Encode a prompt together with pictures, which add about so many `tokens`."""
+    """Encode a prompt together with images. `tokens` estimates how many tokens the images add."""
 
     pictures: Images
     tokens: int
@@ -42,7 +42,7 @@ class EncodePromptWithImages(EncodePrompt):
 
 @dataclass(frozen=True)
 class EncodeImages(Call["Latents"]):
-    """Encode each picture, video and sound by itself, into about so many `tokens` in all."""
+    """Encode each image, video and audio clip separately. `tokens` estimates their total number of tokens."""
 
     stage: ClassVar[str] = "vae_encoder"
     weight: ClassVar[float] = VAE_WEIGHT

@@ -1,23 +1,23 @@
-"""noise levels, an interval and a share of the steps -> how each step of Wan is guided"""
+"""Decide which sampler steps of a Wan model compute classifier-free guidance, reuse it, or go without."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal
 
-# Where a step gets the difference between the predictions with the prompt and the negative prompt.
+# How a step gets its guidance term: the difference between the conditional and the unconditional prediction.
 StepGuidance = Literal["computed", "reused", "none"]
 PASSES: dict[StepGuidance, int] = {"computed": 2, "reused": 1, "none": 1}
 ALL_LEVELS = (0.0, 1.0)
-LEVEL_ROUNDING = 2e-6  # schedulers hold levels in float32, and UniPC begins 1e-6 below 1
+LEVEL_ROUNDING = 2e-6  # tolerance: schedulers store noise levels in float32, and UniPC starts 1e-6 below 1
 
 
 @dataclass(frozen=True)
 class PartialGuidance:
-    """Guidance that saves its second pass in some steps.
+    """Guidance that skips the unconditional pass in some steps.
 
-    interval     the noise levels at which guidance applies, both ends included
-    reuse_after  the share of all steps after which the last computed difference is used again
-    passes       those of each step; they only price the call, since the scheduler's levels decide
+    - `interval`: the noise levels at which guidance applies, both ends included.
+    - `reuse_after`: the fraction of the steps after which the last computed difference is reused.
+    - `passes`: the forward passes of each step. They only estimate the cost; the scheduler's noise levels decide.
     """
 
     interval: tuple[float, float] = ALL_LEVELS
@@ -25,9 +25,10 @@ class PartialGuidance:
     passes: tuple[int, ...] = ()
 
     def by_step(self, levels: Sequence[float], *, scales: tuple[float, float], high_steps: int) -> tuple[StepGuidance, ...]:
-        """Return how the step from each level is guided.
+        """Return how each step is guided, given the noise level that it starts from.
 
-        The first transformer takes `high_steps`. Each has its own scale, and reuses only its own difference.
+        The first transformer runs the first `high_steps`. Each transformer has its own scale, and reuses only its own
+        difference.
         """
         low, high = self.interval
         first_reused = int(len(levels) * self.reuse_after)

@@ -1,4 +1,4 @@
-"""The parts of an upload that a finished video has as they are, without a pass through a VAE."""
+"""Describe the parts of an upload that are copied into the result unchanged, without passing through a VAE."""
 
 from dataclasses import dataclass
 
@@ -7,7 +7,9 @@ from aiprod_components.values import Footage, InputAudio, InputImage
 
 @dataclass(frozen=True)
 class KeptFrames:
-    """The `spans` of footage that are copied, each as its first frame and the one after its last, but for what a `mask` selects."""
+    """Frames that are copied from an uploaded video, except for the region that `mask` selects. Each span is (first
+    frame, frame after the last).
+    """
 
     footage: Footage
     spans: tuple[tuple[int, int], ...]

@@ -1,4 +1,4 @@
-"""The calls that rewrite and encode prompts."""
+"""Define the calls that rewrite and encode prompts."""
 
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, ClassVar
@@ -34,7 +34,7 @@ class EncodePrompt(Call["PromptEmbeds"]):
 
     def work(self, grid: LatentGrid) -> Work:
         texts = [self.prompt] if self.negative_prompt is None else [self.prompt, self.negative_prompt]
-        tokens = sum(_bytes_of(text) + 1 for text in texts)  # at most one per byte, and one for the end
+        tokens = sum(_bytes_of(text) + 1 for text in texts)  # at most one token per byte, plus the end token
         return Work(len(texts), tokens, tokens * EMBED_BYTES)
 
 

@@ -1,4 +1,4 @@
-"""The call to a model on another server."""
+"""Define the call that requests a video from a model on another server."""
 
 from dataclasses import dataclass
 from typing import ClassVar
@@ -10,7 +10,7 @@ from aiprod_components.values import InputImage, LatentGrid, Video, VideoShape
 
 @dataclass(frozen=True)
 class RequestVideo(Call[Video]):
-    """Have another server make a video. What is None, it chooses."""
+    """Ask another server to generate a video. That server chooses the settings that are None."""
 
     stage: ClassVar[str] = "engine"
     prompt: Input[str]
@@ -20,7 +20,7 @@ class RequestVideo(Call[Video]):
     num_inference_steps: int | None = None
     guidance_scale: float | None = None
     picture: InputImage | Input[Video] | None = None
-    mute: bool | None = None  # any audio of its file is removed
+    mute: bool | None = None  # whether to remove the audio track from its file
 
     def work(self, grid: LatentGrid) -> Work:
         pixels = self.video.pixels

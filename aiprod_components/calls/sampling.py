@@ -1,4 +1,4 @@
-"""What calls say about sampling: noise levels and guidance, and the latents, LoRAs and sounds that take part in it."""
+"""Define the settings of sampling calls: noise levels, guidance, pinned and guiding latents, and LoRAs."""
 
 from dataclasses import dataclass
 from functools import cached_property
@@ -12,11 +12,12 @@ from aiprod_components.values import VideoShape
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import AudioLatents, Latents
 
-DIRECTIONS = ("both", "sound_to_pictures", "pictures_to_sound")  # of the attention between them
-OWN_SAMPLERS = ("unipc", "euler", "lcm")  # of a `Schedule`
+# Directions of the cross-attention between audio and video.
+DIRECTIONS = ("both", "sound_to_pictures", "pictures_to_sound")
+OWN_SAMPLERS = ("unipc", "euler", "lcm")  # samplers that a model's own pipeline can use; see `Schedule`
 Pass = Literal["conditional", "unconditional", "perturbed", "isolated"]
 
-# Sampler -> its evaluations of the network per step. The last step, to noise level 0, always takes one.
+# Network evaluations per step, by sampler. The last step, to noise level 0, always takes one.
 EVALUATIONS: dict[str, int] = {
     "euler": 1,
     "euler_ancestral": 1,
@@ -57,7 +58,7 @@ class Guidance:
     projection: Projection | None = None
     interval: tuple[float, float] = (0.0, 1.0)
     modality_scale: float = 1.0
-    isolated: str = "both"  # the directions that this pass goes without: one of `DIRECTIONS`
+    isolated: str = "both"  # the cross-attention that the isolated pass turns off: one of `DIRECTIONS`
 
     @property
     def is_none(self) -> bool:
@@ -78,10 +79,10 @@ class Guidance:
 
 @dataclass(frozen=True)
 class Sampling:
-    """How latents are sampled: the noise levels from step to step, which fall to 0, guidance, the seed of the noise, and the sampler.
+    """The settings of a sampling run: the noise levels, which fall to 0, guidance, the seed and the sampler.
 
-    The levels are explicit, so that a plan says exactly what will run and stages need no scheduler. `audio_guidance` applies to sound, in
-    families that make it.
+    The levels are explicit, so that a plan says exactly what will run and stages need no scheduler. `audio_guidance`
+    applies to the audio, in families that generate it.
     """
 
     sigmas: tuple[float, ...]
@@ -105,7 +106,7 @@ class Sampling:
         return sum(starts) * EVALUATIONS[self.sampler] + last - self.skipped_in(self.num_inference_steps)
 
     def skipped_in(self, steps: int) -> int:
-        """Count the passes that the first `steps` skip. One that the step before does not have is computed."""
+        """Count the passes that the first `steps` skip. A pass that the previous step did not run cannot be skipped."""
         if (skips := self.skips) is None:
             return 0
         passes = [set(self.passes_at(sigma)) for sigma in self.sigmas[:steps]]
@@ -114,7 +115,7 @@ class Sampling:
 
 @dataclass(frozen=True)
 class Pin:
-    """Latents that stay in place from video frame `frame` on: completely at strength 1, not at all at 0.
+    """Latents that are held fixed from video frame `frame` on: completely at strength 1, not at all at 0.
 
     `part` selects latent frames: the first, and the one after the last (None: all).
     """
@@ -127,7 +128,9 @@ class Pin:
 
 @dataclass(frozen=True)
 class AudioPin:
-    """Sound that stays in place: the audio latents `part` of `sound`, from audio latent `at` on. `strength` is as in `Pin`."""
+    """Audio that is held fixed: the selected `part` of the audio latents, placed at audio latent `at`. `strength` is as
+    in `Pin`.
+    """
 
     sound: Input["Latents"] | Input["AudioLatents"]
     at: int
@@ -152,9 +155,10 @@ class Guide:
 
 @dataclass(frozen=True)
 class LoraUse:
-    """One of the family's LoRAs, at a scale. `digest` is that of its file, so that no result is taken for that of another version.
+    """One of the family's LoRAs, with its scale.
 
-    `transformer` says which of two it changes: high, low or both. None: the model has one.
+    `digest` hashes its file, so that the cached results of another version are not reused. `transformer` says which of
+    two transformers it changes: high, low or both (None: the model has one).
     """
 
     name: str
@@ -165,7 +169,9 @@ class LoraUse:
 
 @dataclass(frozen=True)
 class Schedule:
-    """What differs from the schedule of a model's own pipeline. None: nothing. `sigmas` are not shifted any more, and end in 0."""
+    """Overrides for the schedule of a model's own pipeline (None: no override). `sigmas` are used unshifted, and end in
+    0.
+    """
 
     flow_shift: float | None = None
     sampler: str | None = None

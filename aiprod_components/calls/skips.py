@@ -1,6 +1,8 @@
-"""The passes that a sampling skips, as a plan has chosen them by a table of magnitudes (`families/magnitudes.py`).
+"""Describe which forward passes a sampling run skips (MagCache). The plan chooses them by the table in
+`families/magnitudes.py`.
 
-A skipped pass computes no block of its transformer. It adds to the tokens what the blocks added in the last computed pass of its kind.
+A skipped pass runs no transformer block. It reuses the residual of the last computed pass of its kind: what the blocks
+added to the tokens.
 """
 
 from dataclasses import dataclass
@@ -8,9 +10,9 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class Skips:
-    """The steps, from 0, in which each pass is skipped. Other passes of guidance go with the conditional one.
+    """The steps, counted from 0, in which each pass is skipped. Other guidance passes follow the conditional one.
 
-    `is_measured`: every pass remembers what its blocks add, so that a table can be calibrated.
+    With `is_measured`, every pass stores its residual, so that a table can be calibrated.
     """
 
     conditional: tuple[int, ...] = ()
@@ -22,7 +24,7 @@ class Skips:
         return step in (self.unconditional if kind == "unconditional" else self.conditional)
 
     def remembers(self, step: int, kind: str) -> bool:
-        """Return whether the next step needs what the blocks add in this pass."""
+        """Return whether this pass must store its residual for the next step."""
         return self.is_measured or self.has(step + 1, kind)
 
     def count(self, steps: range) -> int:

@@ -1,4 +1,4 @@
-"""The call that makes one chunk of a long video playable, before the video is finished."""
+"""Define the call that encodes one chunk of a long video for playback, before the whole video is finished."""
 
 from dataclasses import dataclass, replace
 from typing import ClassVar
@@ -10,7 +10,9 @@ from aiprod_components.values import LatentGrid
 
 @dataclass(frozen=True)
 class StreamPart:
-    """A fragmented mp4 that plays alone. All parts of a video have the same header, after which their fragments follow each other."""
+    """A fragmented mp4 that plays on its own. All parts of a video have the same header, so their fragments can be
+    concatenated.
+    """
 
     number: int
     data: bytes
@@ -18,15 +20,16 @@ class StreamPart:
 
     @property
     def added(self) -> bytes:
-        """What the part adds to the stream."""
+        """The bytes to append to the stream. Only the first part includes the header."""
         return self.data[self.header_bytes if self.number else 0 :]
 
 
 @dataclass(frozen=True)
 class EncodePart(Call[StreamPart]):
-    """Encode the frames of one `chunk` without its `repeated` first. They are those of the video from frame `start` on.
+    """Encode the frames of one `chunk`, without the first `repeated` ones, which overlap the previous chunk.
 
-    The chunk's sound begins at second `audio_start` of the video.
+    `start` is the number of the first encoded frame in the whole video. The call also gives the second at which the
+    chunk's audio starts.
     """
 
     stage: ClassVar[str] = "vae_decoder"

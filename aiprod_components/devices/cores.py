@@ -1,4 +1,7 @@
-"""Count the CPU cores and the RAM that this process may use. In a container or a Slurm job, the system counts the host's."""
+"""Find how many CPU cores and how much RAM this process may use.
+
+In a container or a Slurm job, the usual system calls report the whole host, so the cgroup limits are read too.
+"""
 
 import math
 import os
@@ -8,9 +11,10 @@ from pathlib import Path
 
 CGROUPS = Path("/sys/fs/cgroup")
 OWN_CGROUPS = Path("/proc/self/cgroup")
-# The files with a quota and its period, in cgroup v2 and v1. No limit is "max" or -1.
+# The files that hold the CPU quota and its period, in cgroup v2 and v1. "max" or -1 means no limit.
 QUOTA_FILES = (("cpu.max",), ("cpu.cfs_quota_us", "cpu.cfs_period_us"))
-# The files with a limit in bytes. Above `memory.high` the kernel stalls a process. No limit is "max", or a huge number.
+# The files that hold a RAM limit in bytes. Above `memory.high` the kernel stalls a process. "max" or a huge number
+# means no limit.
 MEMORY_FILES = ("memory.max", "memory.high", "memory.limit_in_bytes")
 THREADS = "OMP_NUM_THREADS"
 
@@ -40,7 +44,9 @@ def limit_default_threads() -> None:
 
 
 def environment_without_limit() -> dict[str, str]:
-    """Return the environment without that default, which would override Ray's for each worker."""
+    """Return the environment without the default of `limit_default_threads`, which would override Ray's setting for
+    each worker.
+    """
     return {name: value for name, value in os.environ.items() if _defaults.get(name) != value}
 
 

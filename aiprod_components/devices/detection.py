@@ -1,4 +1,4 @@
-"""Find the GPU that torch computes on, and say what is needed where it cannot."""
+"""Choose the device that torch computes on, and explain which driver or torch build is needed if a GPU is unusable."""
 
 import os
 import platform
@@ -12,17 +12,18 @@ from torch.nn.attention import SDPBackend, sdpa_kernel
 
 from aiprod_components.errors import ConfigError, UnsupportedOptionError
 
-ALLOCATOR = ("PYTORCH_ALLOC_CONF", "PYTORCH_CUDA_ALLOC_CONF", "PYTORCH_HIP_ALLOC_CONF")  # torch reads only one of them
+# Variables that configure torch's allocator; it reads only one.
+ALLOCATOR = ("PYTORCH_ALLOC_CONF", "PYTORCH_CUDA_ALLOC_CONF", "PYTORCH_HIP_ALLOC_CONF")
 CPU = torch.device("cpu")
-CHOICE = "AIPROD_DEVICE"  # the variable that names the type of device in the place of a GPU
-DRIVERS = {"11": 450, "12": 525, "13": 580}  # major version of CUDA -> the oldest driver of NVIDIA that runs it
+CHOICE = "AIPROD_DEVICE"  # environment variable that overrides the device type, such as "cpu"
+DRIVERS = {"11": 450, "12": 525, "13": 580}  # the oldest NVIDIA driver for each major version of CUDA
 DRIVER_FILE = Path("/proc/driver/nvidia/version")
-WITH_BFLOAT16 = (8, 0)  # the least compute capability
+WITH_BFLOAT16 = (8, 0)  # min compute capability with native bfloat16
 BUILDS = "https://pytorch.org/get-started/locally/"
 
 
 def chosen_device() -> torch.device | None:
-    """Return the device that the operator has chosen in the place of a GPU, or None. Raises ConfigError for an unknown one."""
+    """Return the device that AIPROD_DEVICE names, or None if it is not set. Raises ConfigError for an unknown device."""
     if not (name := os.environ.get(CHOICE)):
         return None
     built = torch.accelerator.current_accelerator()
@@ -39,7 +40,7 @@ def usable_gpu() -> torch.device:
         kind = "MPS; use a Python for arm64" if sys.platform == "darwin" else f"CUDA; install its build for CUDA ({BUILDS})"
         raise ConfigError(f"torch {torch.__version__} is built without {kind}")
     try:
-        # Counting the cards is not enough: a build may have no kernels for them.
+        # Counting the GPUs is not enough: this build of torch may have no kernels for them.
         torch.ones(1, device=device).add(1).item()
     except (RuntimeError, torch.cuda.DeferredCudaCallError) as error:
         said = str(error).strip().partition("\n")[0].partition(". ")[0]
@@ -48,16 +49,19 @@ def usable_gpu() -> torch.device:
 
 
 def lacks_bfloat16(device: str | torch.device) -> bool:
-    """Return whether this is a card of this machine that would emulate bfloat16, such as a GTX 1070 or a T4.
+    """Return whether this is a local GPU that would emulate bfloat16, such as a GTX 1070 or a T4.
 
-    PyTorch has no fused attention for that, so memory would grow with the square of the tokens. In float32 it has one from Maxwell on.
+    PyTorch has no fused attention for emulated bfloat16, so memory would grow with the square of the tokens. For
+    float32 it has one from Maxwell on.
     """
-    is_nvidia = torch.device(device).type == "cuda" and torch.version.hip is None  # ROCm numbers its cards in another way
+    is_nvidia = torch.device(device).type == "cuda" and torch.version.hip is None  # ROCm numbers its GPUs differently
     return is_nvidia and torch.cuda.is_available() and torch.cuda.get_device_capability(device) < WITH_BFLOAT16
 
 
 def attention_for_any_length(device: torch.device) -> AbstractContextManager[object]:
-    """Keep cuDNN's attention out of a block that generates text. It would build a plan for each token, in up to half a second."""
+    """Disable cuDNN attention while text is generated. It would build a plan for each token, which takes up to half a
+    second.
+    """
     backends = [SDPBackend.FLASH_ATTENTION, SDPBackend.EFFICIENT_ATTENTION, SDPBackend.MATH]
     return sdpa_kernel(backends) if device.type == "cuda" else nullcontext()
 
@@ -89,14 +93,17 @@ def _way_out(device: torch.device) -> str:
     if not torch.cuda.is_initialized():
         return f"{needs} (here: {driver or 'none found'}), and a container needs the GPU passed in; see what nvidia-smi says in this place"
     (major, minor), built = torch.cuda.get_device_capability(), torch.cuda.get_arch_list()
-    if not any(re.fullmatch(rf"sm_{major}[0-{minor}][a-z]?", each) for each in built):  # kernels run on later cards of their major
+    # Kernels also run on later GPUs of the same major version.
+    if not any(re.fullmatch(rf"sm_{major}[0-{minor}][a-z]?", each) for each in built):
         gpu = f"{torch.cuda.get_device_name()} is sm_{major}{minor}"
         return f"it has kernels for {', '.join(built)}, and {gpu}; install a build of torch for this card ({BUILDS})"
     return "see with nvidia-smi whether another process has filled or locked the card"
 
 
 def expand_segments() -> None:
-    """Configure the allocator before the first use of a GPU, unless the user has. Under WSL some cards refuse such segments."""
+    """Turn on the allocator's expandable segments before the first use of a GPU, unless the user has configured it.
+    Under WSL some GPUs refuse them.
+    """
     is_wsl = "microsoft" in platform.release().lower()
     if not is_wsl and not any(name in os.environ for name in ALLOCATOR):
         os.environ[ALLOCATOR[0]] = "expandable_segments:True"  # videos of changing sizes would leave unusable gaps

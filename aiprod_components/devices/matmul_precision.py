@@ -1,6 +1,7 @@
-"""Choose how float32 matrices are multiplied, for a block of code only.
+"""Set the precision of float32 matrix products (TF32 or full) for one block of code.
 
-torch has one such setting for the whole process, which other models and a caller's code share.
+torch has only one such setting per process, which other models and the caller's code share, so it is restored
+afterwards.
 """
 
 import threading
@@ -15,7 +16,7 @@ TF32: Precision = "high"
 FULL: Precision = "highest"
 
 _lock = threading.Lock()
-_open_blocks: dict[object, Precision] = {}  # those of several threads may end in any order
+_open_blocks: dict[object, Precision] = {}  # active blocks; those of different threads may end in any order
 _restore = ExitStack()
 
 

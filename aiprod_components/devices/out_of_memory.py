@@ -1,24 +1,24 @@
-"""Tell that memory has run out, in all the ways in which PyTorch and the libraries below it say so."""
+"""Recognize out-of-memory errors in all the forms in which PyTorch and its libraries raise them."""
 
 import re
 
 import torch
 
-# The allocator of CUDA raises OutOfMemoryError, but for these. It is sure that they do not come from an exchange between ranks.
+# The CUDA allocator raises OutOfMemoryError, except in these cases. They never come from communication between ranks.
 OF_ALLOCATOR = (
-    # To word its error the allocator asks NVML, and a MIG slice refuses.
+    # The allocator queries NVML for its error message, and a MIG slice refuses the query.
     r"NVML_SUCCESS == r INTERNAL ASSERT FAILED",
-    # No engine of cuDNN has had room for its workspace.
+    # No cuDNN engine could allocate its workspace.
     r"(GET|FIND) was unable to find an engine",
 )
-# The driver, its libraries, Apple's GPUs and the CPU raise a RuntimeError.
+# The driver, its libraries, Apple's GPUs and the CPU allocator raise a plain RuntimeError.
 OF_OTHERS = (
     r"(CUDA|HIP)( driver)? error: out of memory",
     r"CUDA driver error: device not ready",  # under WSL
     r"CUDA_ERROR_OUT_OF_MEMORY",
     r"Triton Error \[(CUDA|HIP)\]:.*out of memory",
     r"_STATUS_\w*ALLOC\w*_FAILED",
-    # A library that has no room for its handle. In other calls these codes have other causes.
+    # A library could not allocate its handle. In other calls these codes have other causes.
     r"_STATUS_(INTERNAL_ERROR|NOT_INITIALIZED),? when calling `\w+Create\(",
     r"MPS backend out of memory",
     r"DefaultCPUAllocator: ",
@@ -28,12 +28,14 @@ ANY_SAYS = re.compile("|".join((*OF_ALLOCATOR, *OF_OTHERS)))
 
 
 def is_out_of_memory(error: BaseException | None) -> bool:
-    """Return whether memory has run out, also where that was reported as the fault of a file, a LoRA or a rank."""
+    """Return whether an error or one of its causes is out of memory, even if it was wrapped as an error of a file, a
+    LoRA or a rank.
+    """
     return _is_said(ANY_SAYS, error)
 
 
 def has_allocator_refused(error: BaseException | None) -> bool:
-    """Return whether the device's allocator had no room. No operation has begun then."""
+    """Return whether the device's allocator ran out of memory. In that case the failed operation has not started."""
     return _is_said(ALLOCATOR_SAYS, error)
 
 

@@ -1,4 +1,5 @@
-"""The mathematics of sampling, as pure functions.
+"""Implement the mathematics of sampling as pure functions: schedules, samplers, guidance, conditioning and noise.
 
-Rectified flow (Liu et al. 2022, Lipman et al. 2022): x_sigma = (1 - sigma) data + sigma noise, velocity = noise - data.
+Start with `samplers.py`. All modules use rectified flow (Liu et al. 2022, Lipman et al. 2022): x_sigma = (1 - sigma)
+data + sigma noise, and velocity = noise - data.
 """

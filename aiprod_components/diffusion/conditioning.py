@@ -1,4 +1,8 @@
-"""pinned and appended latents -> what each token starts from, and how much of the noise it gets"""
+"""Condition a sampling run on given latents, such as an input image or a reference video.
+
+Pinned latents replace part of the video's latents, and get less noise or none. Guides are appended to the video as
+extra tokens.
+"""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -29,7 +33,7 @@ class GuideTokens:
 def guide_tokens(
     latents: Float[Tensor, "B C T H W"], positions: Float[Tensor, "N 3"], *, level: float = 0.0, patch: int = 1
 ) -> GuideTokens:
-    """Turn the latents of a guide into tokens. Its rows are filled up, so that no `patch` of them spans two rows."""
+    """Turn the latents of a guide into tokens. Rows are padded, so that no group of `patch` tokens spans two rows."""
     _, _, frames, height, width = latents.shape
     values = whole_patches(rearrange(latents, "b c t h w -> b (t h w) c"), width=width, patch=patch)
     places = whole_patches(repeat(positions, "n c -> b n c", b=len(latents), n=frames * height * width), width=width, patch=patch)
@@ -37,7 +41,7 @@ def guide_tokens(
 
 
 def join_guides(guides: Sequence[GuideTokens]) -> GuideTokens:
-    """Put the tokens of several guides one after the other."""
+    """Concatenate the tokens of several guides."""
     return GuideTokens(
         torch.cat([guide.values for guide in guides], dim=1),
         torch.cat([guide.positions for guide in guides], dim=1),
@@ -68,5 +72,5 @@ def pin_latents(free: Float[Tensor, "1 C T *place"], pins: Iterable[tuple[Float[
 def add_noise(
     clean: Float[Tensor, "*shape"], *, noise: Float[Tensor, "*shape"], sigma: Float[Tensor, "*levels"]
 ) -> Float[Tensor, "*shape"]:
-    """The point on the straight path from data to noise."""
+    """Return the point on the straight path from data to noise."""
     return (1 - sigma) * clean + sigma * noise

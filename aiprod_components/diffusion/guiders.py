@@ -1,4 +1,4 @@
-"""Combine the predictions of several passes through the network into one: guidance."""
+"""Apply guidance: combine the predictions of several forward passes, such as those with and without the prompt."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass

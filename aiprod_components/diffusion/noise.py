@@ -1,4 +1,4 @@
-"""Draw noise from a seed, equal on every device."""
+"""Draw seeded noise that is the same on every device."""
 
 import hashlib
 

@@ -23,12 +23,14 @@ def grid_positions(video: VideoShape, *, grid: LatentGrid) -> Float[Tensor, "N 3
 
 
 def guide_positions(guide: VideoShape, *, video: VideoShape, frame: int, grid: LatentGrid) -> Float[Tensor, "N 3"]:
-    """Return the positions of a guide that starts at frame `frame` of `video`. A smaller guide is stretched over the same view."""
+    """Return the positions of a guide that starts at frame `frame` of `video`. A smaller guide is stretched to cover
+    the whole frame.
+    """
     stretch = torch.tensor([1.0, video.height / guide.height, video.width / guide.width])
     return grid_positions(guide, grid=grid) * stretch + torch.tensor([frame / video.frame_rate, 0.0, 0.0])
 
 
 def audio_positions(count: int, *, rate: float) -> Float[Tensor, "L 3"]:
-    """Return the time of each audio latent's centre. A sound has no place in the picture."""
+    """Return the time of each audio latent's centre. Audio has no spatial position, so the other two coordinates are 0."""
     seconds = (torch.arange(count, dtype=torch.float32) + 0.5) / rate
     return torch.stack([seconds, torch.zeros(count), torch.zeros(count)], dim=-1)

@@ -20,12 +20,12 @@ from jaxtyping import Float
 from torch import Tensor
 
 X = Float[Tensor, "*shape"]
-Levels = Float[Tensor, "*levels"]  # they broadcast against x
+Levels = Float[Tensor, "*levels"]  # noise levels, broadcastable against x
 DrawNoise = Callable[[], Tensor]
 
 
 class Query(NamedTuple):
-    """Asks for the velocity at `x`; `sigma` broadcasts against it."""
+    """A sampler's request for the network's velocity at `x` and noise level `sigma`."""
 
     x: Tensor
     sigma: Tensor
@@ -33,7 +33,7 @@ class Query(NamedTuple):
 
 @dataclass(frozen=True)
 class Memory:
-    """What a multistep sampler remembers of the last step: the prediction that it extrapolates (velocity or data), and its level."""
+    """A multistep sampler's history: the previous step's prediction (velocity or data), and its noise level."""
 
     prediction: Float[Tensor, "..."]
     sigma: Float[Tensor, "..."]
@@ -41,7 +41,7 @@ class Memory:
 
 @dataclass(frozen=True)
 class Point:
-    """The result of a step, and what the next one remembers."""
+    """The latents after a step, and the history for the next step."""
 
     x: Float[Tensor, "..."]
     memory: Memory | None

@@ -13,7 +13,7 @@ from aiprod_components.errors import InvalidRequestError
 
 @runtime_checkable
 class Scheduler(Protocol):
-    """Returns num_inference_steps + 1 sigmas, from exactly 1 to exactly 0. Not all heed `shift`."""
+    """Returns num_inference_steps + 1 sigmas, from exactly 1 to exactly 0. Some schedulers ignore `shift`."""
 
     def __call__(self, num_inference_steps: int, *, shift: float) -> tuple[float, ...]: ...
 
@@ -94,7 +94,9 @@ def karras(
 
 
 def explicit(sigmas: Sequence[float]) -> tuple[float, ...]:
-    """Check a client's sigmas, which must fall at every step, from at most 1 to 0. Raises InvalidRequestError naming the one at fault."""
+    """Check a client's sigmas, which must fall at every step, from at most 1 to 0. Raises InvalidRequestError naming
+    the invalid one.
+    """
     numbers = tuple(sigmas)
     if len(numbers) < 2:
         raise _refused(f"must hold at least 2 numbers, got {len(numbers)}", hint="for one step ask for [1.0, 0.0]")

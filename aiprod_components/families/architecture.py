@@ -1,6 +1,7 @@
-"""The record by which the rest of the code knows an architecture. Each folder under `architectures/` fills in one.
+"""Define `Architecture`, the record that connects a kind of model to its stages, pipelines and options.
 
-A record is read without torch. So it names its code by paths, which are imported at their first use.
+Each folder under `architectures/` fills in one. Records must be readable without torch, so they name their code by
+import paths, which are imported at first use.
 """
 
 from collections.abc import Callable, Mapping
@@ -20,7 +21,7 @@ T = TypeVar("T")
 
 LORA_BUDGETS = ("lora_gpu_bytes", "lora_host_bytes")
 ACCELERATION_ARGS = ("acceleration", "magnitudes")
-# What an operator can add to any family, beside the options of its architecture.
+# The args that an operator can give to any family, in addition to the options of its architecture.
 EXTRAS = (
     *LORA_BUDGETS,
     *("weights", "loras", "prompt_enhancer", "depth_estimator", "pose_estimator", "flow_estimator", "reward", "watermark"),
@@ -28,7 +29,7 @@ EXTRAS = (
     *ACCELERATION_ARGS,
     "tiny_decoder",
 )
-# The pipelines for stages that take AIPROD's own samplers, conditioning and guidance.
+# The pipelines of architectures that use AIPROD's own samplers, conditioning and guidance.
 SAMPLED = (
     *("ti2vid_two_stages", "ti2vid_one_stage", "distilled", "ic_lora", "keyframe_interpolation"),
     *("retake", "audio_to_video", "text_to_audio", "optical_flow"),
@@ -37,7 +38,7 @@ SAMPLED = (
 
 @dataclass(frozen=True)
 class Lazy(Generic[T]):
-    """A function, class or value, named `package.module:name`."""
+    """A function, class or value that is imported on demand. `path` has the form `package.module:name`."""
 
     path: str
 
@@ -47,14 +48,14 @@ class Lazy(Generic[T]):
 
 @dataclass(frozen=True)
 class StageCode:
-    """How an architecture computes a stage.
+    """The code and networks with which an architecture computes one stage.
 
-    code      the class, which takes a family and `device`
-    networks  what it loads from the family's folder; the first is required, the others are used where they exist
-    exists    whether a family has the stage
-    batches   whether requests of one shape share its sampler steps
-    shards    whether several GPUs can share the work of one request
-    form      what it changes in its networks for good; only stages of equal form share a network
+    - `code`: the stage's class, which takes a family and `device`.
+    - `networks`: the networks that it loads from the family's folder. The first is required, the others are optional.
+    - `exists`: whether a family has this stage.
+    - `batches`: whether requests of the same shape can be sampled in one batch.
+    - `shards`: whether several GPUs can work on one request.
+    - `form`: how it permanently changes its networks. Only stages of equal form share a network.
     """
 
     code: str | Callable[..., Any]
@@ -72,23 +73,24 @@ class StageCode:
 class Architecture(Generic[F]):
     """A kind of model, with the code that serves it. `F` is the class of its families.
 
-    names             the names that only its families may have
-    claims            whether it serves the family with these args, judged by the content of its weights
-    default_name      weights that it claims -> their name, if the user gives none (None: that of their folder)
-    options           what a family's args can say beside `EXTRAS`
-    extras            those of `EXTRAS` that it takes
-    refusal           the message for an argument that it does not take
-    make              name, folder of weights, options -> a family; reads configs and headers, never weights
-    stages            by their names in `stage_table.py`
-    pipelines         by their names in `pipelines/__init__.py`
-    without_weights   a hint at the version, options -> a family that can be planned but not run (None: it has random weights, or none)
-    outline           a family -> the same on the meta device, for `aiprod fit` (None: it computes nothing here)
-    training          what `aiprod train` needs of it (None: it cannot be trained)
-    trained           the short names of published models that it trains, beside `names`
-    convert           turns a single checkpoint file into a folder, for `aiprod convert`
-    warnings          a family, a request and its plan -> what the client should know
-    audio_is_optional whether pools without the stages for sound are planned silent
-    preloads          slow imports that its stages share; the tests' clusters make them once for all workers
+    - `names`: the family names that are reserved for it.
+    - `claims`: whether it serves the family with these args, judged by the content of its weights.
+    - `default_name`: returns the name for weights that it claims, if the user gives none (None: that of their folder).
+    - `options`: the args that a family takes in addition to `EXTRAS`.
+    - `extras`: those of `EXTRAS` that it takes.
+    - `refusal`: the message for an argument that it does not take.
+    - `make`: builds a family from name, weights folder and options. It reads configs and headers, never weights.
+    - `stages`: by their names in `stage_table.py`.
+    - `pipelines`: by their names in `pipelines/__init__.py`.
+    - `without_weights`: builds, from a hint at the version and options, a family that can be planned but not run (None:
+      it has random weights, or none).
+    - `outline`: returns a family on the meta device, for `aiprod fit` (None: it computes nothing here).
+    - `training`: what `aiprod train` needs (None: it cannot be trained).
+    - `trained`: the short names of published models that it trains, in addition to `names`.
+    - `convert`: turns a single checkpoint file into a folder, for `aiprod convert`.
+    - `warnings`: returns the client's warnings for a family, a request and its plan.
+    - `sound_is_optional`: whether videos are planned without audio when the pools lack the audio stages.
+    - `preloads`: slow imports that its stages share; the tests' clusters make them once for all workers.
     """
 
     name: str

@@ -1,6 +1,7 @@
-"""Describe a model family: its latent grid, limits, sampling defaults and LoRAs. Each architecture has a subclass that knows its weights.
+"""Define `Family`, the description of a served model: its latent grid, limits, sampling defaults and LoRAs.
 
-Planning needs only this description. torch is loaded when a stage loads the first network.
+Each architecture has a subclass that knows its weights. Planning needs only this description, so torch is not imported
+until a stage loads its first network.
 """
 
 import math
@@ -45,12 +46,12 @@ if TYPE_CHECKING:
 
 F = TypeVar("F", bound="Family")
 
-RANDOM = "random"  # the name that selects random weights, which are good for measurements only
+RANDOM = "random"  # the value of `weights` that selects random weights, for measurements only
 EXACT, FAST = ACCELERATIONS = ("none", "regular")  # the values of a request's `acceleration`
 VIDEO_REWARD_FILES = ("model_config.json", "checkpoint-*/model.pth", "prompt_template.py", "base/config.json", "base/tokenizer.json")
-REFINING = ("upsampler", "refiner")  # the stages that only some pipelines use; a family can be served without their weights
+REFINING = ("upsampler", "refiner")  # stages that only some pipelines use; a family can be served without their weights
 FLOW = "optical_flow"
-# The args that name a helper model -> the stage that computes with it.
+# The stage that runs each helper model, keyed by the arg that names the model.
 HELPERS = {"prompt_enhancer": "prompt_enhancer", "depth_estimator": "vae_encoder", "pose_estimator": "vae_encoder", "reward": "reward"}
 
 
@@ -59,8 +60,8 @@ class Family(LoraLookup):
     """Everything that stages and pipelines need to know about a model."""
 
     architecture: ClassVar[Architecture[Any]]
-    encodes_alone: ClassVar[bool] = False  # whether a prompt's embeds differ when a negative prompt is encoded with it
-    antialiases_keyframes: ClassVar[bool] = True  # whether pictures beside other conditions are downscaled so, as in training
+    encodes_alone: ClassVar[bool] = False  # whether encoding a negative prompt alongside changes a prompt's embeddings
+    antialiases_keyframes: ClassVar[bool] = True  # whether keyframes are downscaled with antialiasing, as in training
 
     name: str
     title: str
@@ -68,50 +69,56 @@ class Family(LoraLookup):
     grid: LatentGrid
     limits: Limits
     sampling: SamplingDefaults
-    video: VideoShape  # the default video, and the shape of drafts that the model makes best
+    video: VideoShape  # the default video, and the shape at which the model drafts best
     options: Options
-    weights: Path | None = None  # its folder; None: random weights, or none
+    weights: Path | None = None  # the folder of weights; None: random weights, or none
     chaining: Chaining = UNCHAINED
-    attention_blocks: int = 0  # of the denoiser, that skip guidance can choose from
-    frame_rates: tuple[float, ...] = ()  # that the model was trained at (empty: any)
+    attention_blocks: int = 0  # how many blocks of the denoiser skip guidance can choose from
+    frame_rates: tuple[float, ...] = ()  # the frame rates that the model was trained at (empty: any)
     refined: VideoShape | None = None  # the default video of pipelines that refine a draft (None: `video`)
     prompt_enhancer: Path | None = None  # a `transformers` folder with a causal language model; None: prompts are not enhanced
-    depth_estimator: Path | None = None  # a `transformers` folder with a depth estimation model; None: control `depth` takes pictures of it
-    pose_estimator: Path | None = None  # the same with ViTPose, for control `pose`
+    # A `transformers` folder with a depth model; None: control `depth` needs ready-made depth maps.
+    depth_estimator: Path | None = None
+    pose_estimator: Path | None = None  # a `transformers` folder with ViTPose, for control `pose`
     flow_estimator: PublishedRAFT | None = None  # None: the network `raft` estimates optical flow
-    has_flat_world: bool = False  # whether its videos show flat things on a ground, whose depth and poses are found without a model
+    has_flat_world: bool = False  # whether its videos show flat shapes, whose depth and poses are found without a model
     reward: Path | None = None  # a folder of VideoReward; None: the network `reward` of the weights scores drafts, if they have it
     tiny_decoder: Path | None = None  # a file of TAEHV, for accelerated requests, drafts and previews
     lora_folder: Path | None = None  # NAME.safetensors in PEFT's or diffusers' format
-    lora_gpu_bytes: int = 2_000_000_000  # of the LoRAs that each transformer keeps on its device
-    lora_host_bytes: int = 4_000_000_000  # of those that each process keeps in main memory
+    lora_gpu_bytes: int = 2_000_000_000  # max bytes of LoRAs that each transformer caches on its device
+    lora_host_bytes: int = 4_000_000_000  # max bytes of LoRAs that each process caches in RAM
     watermark: str | None = None  # a name that `make_watermark` knows; None: no watermark
-    acceleration: str = EXACT  # of requests that name none
-    magnitudes: tuple[Magnitudes, ...] = ()  # the operator's tables, by which fast requests skip passes
+    acceleration: str = EXACT  # the default for requests that do not set it
+    magnitudes: tuple[Magnitudes, ...] = ()  # the operator's MagCache tables, for step skipping
     encoding: Encoding = field(default_factory=Encoding)
-    has_one_size: bool = False  # whether it makes only frames as large as those of `video`
-    has_one_rate: bool = False  # whether it makes only the frame rate of `video`
-    largest_size: tuple[int, int] | None = None  # the width and the height up to which it has positions, beside `limits`
+    has_one_size: bool = False  # whether it generates only the frame size of `video`
+    has_one_rate: bool = False  # whether it generates only the frame rate of `video`
+    # Max width and height of its position embeddings, in addition to `limits`.
+    largest_size: tuple[int, int] | None = None
     is_distilled: bool = False  # whether the denoiser samples in a few predefined steps without a LoRA
-    warning: str | None = None  # what the operator should know at start
-    replaced: Mapping[str, Path] = field(default_factory=dict[str, Path])  # network -> its folder, where that is not `weights`
-    # The folders and files above that come from the hub. Only the nodes whose stages compute with them fetch their tensors.
+    warning: str | None = None  # shown to the operator at startup
+    # The folders of networks that are not in `weights`, by network.
+    replaced: Mapping[str, Path] = field(default_factory=dict[str, Path])
+    # The Hub names of those paths above that come from the Hub. A node downloads their tensors only if its stages use
+    # them.
     named: Mapping[Path, HubName] = field(default_factory=dict[Path, HubName])
-    room: Room | None = None  # of the stage that is made of it, for a VAE's tiles; None: as `vae_room.room_of` finds it
+    room: Room | None = None  # the stage's memory budget for VAE tiles; None: it is measured on the device
 
     @property
     def absent_fields(self) -> Mapping[str, str]:
-        """Fields of requests that this model has no use for, each with the way out. They are refused, and not described to clients."""
+        """Request fields that this model does not support, each with advice. They are refused, and not described to
+        clients.
+        """
         return {}
 
     @property
     def required_fields(self) -> frozenset[str]:
-        """Fields that requests must have for this model, though its pipelines do without."""
+        """Request fields that this model requires, although they are optional in its pipelines."""
         return frozenset()
 
     @property
     def embeds_guidance(self) -> bool:
-        """Whether the network reads the scale of guidance, and needs no second pass for it."""
+        """Whether the network takes the guidance scale as an input, and so needs no unconditional pass."""
         return False
 
     @property
@@ -126,12 +133,12 @@ class Family(LoraLookup):
 
     @property
     def always_encodes(self) -> bool:
-        """Whether sampling needs the VAE encoder's result even where no picture is given."""
+        """Whether sampling needs the VAE encoder's result even without an input image."""
         return False
 
     @property
     def max_references(self) -> Mapping[str, int]:
-        """Each list of references that the model may take -> how many it may have."""
+        """The max length of each list of references that the model takes, by field."""
         return {"reference_images": 5}
 
     @property
@@ -140,27 +147,29 @@ class Family(LoraLookup):
         return False
 
     def check_images(self, images: Images) -> None:
-        """Raise InvalidRequestError for pictures that the model cannot read."""
+        """Raise InvalidRequestError for input media that the model cannot read."""
 
     def warn_of_images(self, images: Images) -> list[str]:
-        """Say which references the model can read, but was not made for."""
+        """Return warnings for references that the model can read, but was not trained on."""
         return []
 
     @property
     def prompt_form(self) -> str | None:
-        """The name of the sections that its prompts should have (`text/prompt_sections.py`). None: it reads plain sentences."""
+        """The name of the sectioned format that its prompts should have (see `prompt_sections.py`). None: plain
+        sentences.
+        """
         return None
 
     def image_tokens(self, images: Images) -> int:
-        """Estimate the tokens that the VAEs make of pictures, where they encode each by itself. Otherwise return 0."""
+        """Estimate the latent tokens of the input media, if the model encodes each separately. Otherwise return 0."""
         return 0
 
     def seen_tokens(self, images: Images) -> int:
-        """Estimate the tokens that the text encoder makes of them."""
+        """Estimate the tokens that the input media add in the text encoder."""
         return 0
 
     def published_settings(self, pixels: float) -> Mapping[str, Any]:
-        """Return defaults of requests beside those of `sampling`, for frames of this size."""
+        """Return request defaults in addition to those of `sampling`, for frames of this size."""
         return {}
 
     @property
@@ -177,7 +186,7 @@ class Family(LoraLookup):
 
     @property
     def tiny_latents(self) -> TinyLatents | None:
-        """The latents that a tiny decoder would read. None: the family can have none."""
+        """The kind of latents that a tiny decoder would read. None: the family cannot use one."""
         return None
 
     def fetch_tiny_decoder(self) -> Path:
@@ -201,7 +210,7 @@ class Family(LoraLookup):
         return self.named.get(self.replaced[network]) if network in self.replaced else None
 
     def count_weights(self, name: str) -> int:
-        """Count the numbers in a network's weights, by the headers of its files."""
+        """Count a network's parameters from the headers of its files."""
         return sum(map(math.prod, self.describe(name, self.folder_of(name)).shapes.values()))
 
     def content_of(self, name: str) -> Content:
@@ -219,7 +228,7 @@ class Family(LoraLookup):
         return self.grid.audio_rate > 0
 
     def without_audio(self) -> "Family":
-        """Return the family as it is served by weights, or planned for pools, that have no sound."""
+        """Return the family without audio, for weights or pools that lack the audio stages."""
         return replace(self, grid=replace(self.grid, audio_rate=0.0))
 
     @cached_property
@@ -232,22 +241,22 @@ class Family(LoraLookup):
         return replace(self, reward=None)
 
     def recast(self, kind: type[F], **changes: Any) -> F:
-        """Return the family as one of a subclass, with these fields changed."""
+        """Return the family as an instance of a subclass, with these fields changed."""
         return kind(**{each.name: getattr(self, each.name) for each in fields(self)} | changes)
 
     @property
     def float8_shares(self) -> Mapping[str, float]:
-        """The share of its bytes in bfloat16 that each stage keeps in float8. Stages that keep all are left out."""
+        """Each stage's size in float8, as a fraction of its size in bfloat16. Stages that do not shrink are left out."""
         return IN_FLOAT8
 
     @property
     def offload_shares(self) -> Mapping[str, float]:
-        """The share of its weights that each stage has on the card at a time with `offload: group`."""
+        """The fraction of each stage's weights that is on the GPU at a time with `offload: group`."""
         return OFFLOADED
 
     @cached_property
     def precomputed_share(self) -> float:
-        """The share of the denoiser's weights that `offload: conditioning` leaves in main memory."""
+        """The fraction of the denoiser's weights that `offload: conditioning` leaves in RAM."""
         return 0.0
 
     @property
@@ -278,7 +287,7 @@ class Family(LoraLookup):
 
     @property
     def guides_in_rows(self) -> bool:
-        """Whether both passes of guidance are one call of the network, so that neither can be skipped alone."""
+        """Whether both guidance passes run as one batch, so that neither can be skipped alone."""
         return False
 
     def shipped_magnitudes(self, call: Denoise | Sample) -> tuple[Magnitudes, ...]:
@@ -293,12 +302,12 @@ class Family(LoraLookup):
 
     @property
     def division(self) -> Division:
-        """How the ranks of a sampling stage divide a step, if it takes any."""
+        """How the ranks of a sampling stage divide a step."""
         return Division()
 
     @property
     def unshared_error(self) -> str | None:
-        """What is wrong with its options where no denoiser has ranks (None: nothing)."""
+        """The error in its options if no denoiser has several ranks, or None."""
         return None
 
     def language_model(self) -> Path:
@@ -333,12 +342,12 @@ class Family(LoraLookup):
         return files if self.tiny_decoder is None or self.tiny_decoder in self.named else [*files, ("tiny_decoder", self.tiny_decoder)]
 
     def hashed_files(self) -> list[Path]:
-        """Return the user's files that the fingerprint stands for."""
+        """Return the user's files that the fingerprint covers."""
         return [file for _, file in self._helper_files()]
 
     @cached_property
     def seen_files(self) -> SeenFiles:
-        """The `hashed_files` as they were when this was first asked for."""
+        """The state of the `hashed_files` at the first access of this property."""
         return SeenFiles(self.hashed_files())
 
     def depth_model(self) -> Path:
@@ -414,12 +423,14 @@ class Family(LoraLookup):
 
     @property
     def template_tokens(self) -> int:
-        """The most tokens that the model's pipeline puts before a prompt, and counts among those that it reads."""
+        """The max number of template tokens that the model's pipeline puts before a prompt. They count against
+        `text_window`.
+        """
         return 0
 
     def truncation(self, text: str) -> str | None:
-        """Return a sentence on a prompt whose end is not read, or None."""
-        # Only a text with more bytes than tokens are read can have too many; tokenizers add two at most.
+        """Return a warning if the prompt is too long and would be truncated, or None."""
+        # A text has at most one token per byte, plus two special tokens, so a short one need not be tokenized.
         if self.text_window is None or len(text.encode()) + 2 <= self.text_window[1] - self.template_tokens:
             return None
         tokenizer, maximum = self.text_window[0], self.text_window[1] - self.template_tokens
@@ -437,5 +448,5 @@ class Family(LoraLookup):
         }
 
     def missing_for(self, stages: Iterable[str]) -> str:
-        """Say what these stages lack together, and the way to get it; an empty text if nothing."""
+        """Describe the weights that these stages lack and how to get them. Returns an empty string if none are missing."""
         return ", and ".join(self.missing_weights[stage] for stage in stages if stage in self.missing_weights)

@@ -9,9 +9,10 @@ from aiprod_components.values import LatentGrid
 class Chaining:
     """How long videos are split into chunks.
 
-    A chunk has `window` frames, lasts at most `seconds`, and begins with the last `overlap` latent frames of the chunk before.
-    The frames that are decoded for that are kept for the video, up to `decoded_bytes` in all; the chunks beyond are decoded again.
-    With `has_equal_chunks` a video has as many chunks, but they share its frames evenly: attention costs the square of a chunk's length.
+    A chunk has `window` frames, lasts at most `seconds`, and begins with the last `overlap` latent frames of the
+    previous chunk. Chunks that are decoded for this overlap are reused for the final video, up to `decoded_bytes` in
+    total; later ones are decoded again. With `has_equal_chunks`, the same number of chunks divides the frames evenly,
+    because attention is quadratic in a chunk's length.
     """
 
     window: int

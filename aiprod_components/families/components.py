@@ -1,4 +1,7 @@
-"""Networks of our own (`models/`), as NAME.safetensors and NAME.json in a folder, or with random weights where the folder is None."""
+"""Describe and load the networks of our own models.
+
+Each network is stored in a folder as NAME.safetensors and NAME.json. Without a folder, it gets random weights.
+"""
 
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass

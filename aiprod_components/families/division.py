@@ -1,6 +1,7 @@
-"""Say how the ranks of a sampling stage divide a step: its tokens, the two passes of guidance, or both.
+"""Decide how the ranks (GPUs) of a sampling stage divide one step.
 
-The stages follow this rule, and the planner prices it.
+They split the tokens (sequence parallelism), the two guidance passes (CFG parallelism), or both. The stages follow this
+rule, and the capacity planner estimates costs by it.
 """
 
 from dataclasses import dataclass
@@ -12,20 +13,21 @@ SEQUENCE, GUIDANCE, BOTH = "sequence", "guidance", "both"
 
 @dataclass(frozen=True)
 class Division:
-    """`parallel` is what ranks divide; with `auto` the tokens, and the passes too where only half of the ranks can divide the heads.
+    """A parallelism setting, and the number of attention heads that limits it.
 
-    `heads` are those of the transformer's attention. 0: they are not known, and any number of ranks counts as dividing them.
+    `parallel` says what the ranks split. `auto` splits the tokens, and also the passes if only half the number of ranks
+    divides `heads`. With `heads` 0 (unknown), any number of ranks is accepted.
     """
 
     parallel: str = SEQUENCE
     heads: int = 0
 
     def can_share_tokens(self, ranks: int) -> bool:
-        """Return whether so many ranks can divide the tokens of one pass."""
+        """Return whether this many ranks can split the tokens of one pass."""
         return ranks == 1 or (self.parallel != GUIDANCE and self.heads % ranks == 0)
 
     def divides_passes(self, ranks: int) -> bool:
-        """Return whether so many ranks give each pass of guidance to one half of them."""
+        """Return whether this many ranks form two halves, one for each guidance pass."""
         if ranks % 2:
             return False
         if self.parallel == AUTO:
@@ -33,14 +35,16 @@ class Division:
         return self.parallel != SEQUENCE
 
     def ranks_of_pair(self, ranks: int) -> int:
-        """Return how many of so many ranks compute each of the two passes of a guided step."""
+        """Return how many ranks compute each of the two passes of a guided step."""
         return ranks // 2 if self.divides_passes(ranks) else ranks
 
     def ranks_of_single(self, ranks: int) -> int:
-        """Return how many of them divide a step's only pass. If that is half of them, both halves compute the same."""
+        """Return how many ranks split an unguided step's only pass. If that is half of them, both halves compute the
+        same.
+        """
         return ranks if self.can_share_tokens(ranks) else self.ranks_of_pair(ranks)
 
     def takes(self, ranks: int) -> bool:
-        """Return whether a group can have so many ranks."""
+        """Return whether a group may have this many ranks."""
         needs_halves = self.parallel in (GUIDANCE, BOTH)
         return self.can_share_tokens(self.ranks_of_pair(ranks)) and (self.divides_passes(ranks) or not needs_halves)

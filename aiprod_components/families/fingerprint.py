@@ -20,16 +20,17 @@ from aiprod_components.models.tensor_file import LONGEST_HEADER
 CODE = Path(__file__).parents[1]
 # These make calls and hold weights, and both are hashed by themselves.
 NOT_EXECUTED_BY_STAGES = ("miniature", "pipelines")
-# The packages whose arithmetic, pictures and videos end up in results.
+# The packages whose versions can change a result.
 PACKAGES = ("torch", "numpy", "transformers", "tokenizers", "av", "pillow", "diffusers", "ftfy")
-WHOLE, BLOCK, STRIDE = 16 << 20, 4 << 10, 2 << 20  # see `sample_of_file`
+# Bytes, for `sample_of_file`: max size that is hashed whole, size of a sampled block, and stride between blocks.
+WHOLE, BLOCK, STRIDE = 16 << 20, 4 << 10, 2 << 20
 READERS = 16
 
 Files = Iterable[tuple[str, Path]]
 
 
 def fingerprint_of(tables: dict[str, Any], files: Files) -> str:
-    """Hash a family's tables (as JSON), its named files whole, the code and its packages."""
+    """Hash a family's tables (as JSON), the full content of its files, our code and the package versions."""
     versions = {package: _version_of(package) for package in PACKAGES}
     contents = sorted(hash_files(files).items())
     return hashlib.sha256(json.dumps([tables, versions, digest_of_code(CODE), contents], sort_keys=True).encode()).hexdigest()
@@ -49,7 +50,9 @@ def files_in(kind: str, folder: Path | None, *patterns: str) -> Iterator[tuple[s
 
 
 def files_below(kind: str, folder: Path | None, *endings: str) -> Iterator[tuple[str, Path]]:
-    """Yield the files of a folder and its subfolders (None: no files) whose names end so, named `kind/path`. Links are followed."""
+    """Yield the files with these suffixes in a folder and its subfolders (None: no files), named `kind/path`. Links are
+    followed.
+    """
     if folder is not None:
         files = (file for file in walk(folder) if file.name.endswith(endings) and file.is_file())
         yield from ((f"{kind}/{file.relative_to(folder).as_posix()}", file) for file in files)
@@ -59,7 +62,7 @@ def files_of_package(name: str) -> Files:
     """Return the Python files of a top-level package or module, without importing it; none if it is not installed."""
     try:
         found = find_spec(name)
-    except ValueError:  # it is no name
+    except ValueError:  # not a valid module name
         return []
     if found is None:
         return []
@@ -69,10 +72,11 @@ def files_of_package(name: str) -> Files:
 
 
 def sample_of_file(file: Path) -> str:
-    """Hash a file of up to 16 MiB whole, and a larger one by samples. This tells files apart cheaply, but names no result.
+    """Hash a file of up to 16 MiB whole, and a larger one by samples. This tells files apart cheaply, but must not
+    identify a result.
 
-    The samples are the header of a safetensors file, the first 4 KiB of each of its tensors, and 4,096 or more blocks of 4 KiB
-    from all over it. Stored keys are made of this hash, so it must stay as it is.
+    The samples are the header of a safetensors file, the first 4 KiB of each of its tensors, and 4,096 or more blocks
+    of 4 KiB from all over it. Stored keys are made of this hash, so it must not change.
     """
     stamp = Stamp.of(file)
     return digest_of_file(file) if stamp.size <= WHOLE else _sample(file.resolve(), stamp)
@@ -92,7 +96,7 @@ def _sample(file: Path, stamp: Stamp) -> str:
                 digest.update(content.read(BLOCK))
         return digest.digest()
 
-    with ThreadPoolExecutor(READERS) as readers:  # on a network disk each read waits for its answer
+    with ThreadPoolExecutor(READERS) as readers:  # parallel reads hide the latency of a network disk
         return hashlib.sha256(b"".join([str(size).encode(), header, *readers.map(read, range(READERS))])).hexdigest()
 
 
@@ -114,7 +118,8 @@ def digest_of_code(folder: Path) -> str:
 
 
 def walk(folder: Path, above: frozenset[Path] = frozenset()) -> Iterator[Path]:
-    """Yield all files below a folder, and links that lead nowhere, but no hidden ones: in .cache `hf download` notes when it fetched each.
+    """Yield all files below a folder, including broken links. Hidden ones are skipped: `hf download` stores timestamps
+    in .cache.
 
     `above` are the folders on the way here: a link back to one of them is not followed.
     """

@@ -1,4 +1,4 @@
-"""The largest and smallest videos that a family accepts, and their check."""
+"""Define the largest and smallest videos that a model family accepts, and check requests against these limits."""
 
 from dataclasses import dataclass
 

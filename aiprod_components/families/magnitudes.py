@@ -1,7 +1,8 @@
-"""a table of magnitudes and the passes of a sampling -> the passes that are skipped
+"""Choose the forward passes that step skipping leaves out, by a calibrated table.
 
-This is MagCache (Ma et al. 2025, https://arxiv.org/abs/2506.09045). What the blocks of a transformer add to its tokens changes little from
-step to step, and its magnitude changes alike for all prompts. So a table of these changes tells in advance where it can be used again.
+This is MagCache (Ma et al. 2025, https://arxiv.org/abs/2506.09045). A transformer's residual (what its blocks add to
+the tokens) changes little from step to step, and its magnitude changes alike for all prompts. So a table of these
+changes says in advance where the last residual can be reused.
 """
 
 import json
@@ -21,13 +22,13 @@ Share = Annotated[float, Field(ge=0, le=1)]
 
 
 class Magnitudes(BaseModel, frozen=True, extra="forbid"):
-    """A table of one model for one number of steps, with the rule for its skips.
+    """A MagCache table for one model and one number of steps, with the rule for skipping.
 
-    threshold      a pass is skipped while the estimated error since the last computed one stays below this
-    most_in_a_row  of skipped steps
-    retention      the share of its first passes that the first and the second transformer always compute
-    conditional    for each step, the magnitude of what the blocks add, relative to the step before; the first is 1
-    unconditional  the same for the second pass of guidance; None: the table is for sampling without guidance
+    - `threshold`: a pass is skipped while the estimated error since the last computed one stays below this.
+    - `most_in_a_row`: the max number of consecutive skipped steps.
+    - `retention`: the fraction of their first passes that the first and the second transformer always compute.
+    - `conditional`: each step's residual magnitude, relative to the previous step. The first is 1.
+    - `unconditional`: the same for the unconditional pass. None: the table is for sampling without guidance.
     """
 
     source: str = ""
@@ -53,7 +54,9 @@ class Magnitudes(BaseModel, frozen=True, extra="forbid"):
 
     @property
     def fewest_steps(self) -> int:
-        """The fewest steps that the table serves: three fifths of its own. Longer steps change more than it says."""
+        """The min number of steps that the table is valid for: three fifths of its own. Longer steps change more than
+        it predicts.
+        """
         return -(-3 * self.steps // 5)
 
     def choose_skips(self, guided: Sequence[bool], *, second_from: int | None = None) -> Skips:
@@ -79,7 +82,7 @@ class Magnitudes(BaseModel, frozen=True, extra="forbid"):
     def _skipped(self, ratios: Sequence[float], free: Iterable[int]) -> tuple[int, ...]:
         """Return those of the `free` steps in which the last computed magnitude is still near enough to the true one."""
         skipped: list[int] = []
-        drifts: list[float] = []  # of each step since the last computed one: its magnitude, relative to that one's
+        drifts: list[float] = []  # the magnitude of each step since the last computed one, relative to that one
         for step in free:
             drifts.append(ratios[step] * (drifts[-1] if drifts else 1.0))
             if len(drifts) <= self.most_in_a_row and sum(abs(1 - drift) for drift in drifts) < self.threshold:
@@ -105,7 +108,7 @@ TABLES = TypeAdapter(tuple[Magnitudes, ...])
 
 
 def read_tables(file: Path) -> tuple[Magnitudes, ...]:
-    """Read a JSON list of tables. Raises ConfigError naming the file and the value at fault."""
+    """Read a JSON list of tables. Raises ConfigError naming the file and the invalid value."""
     try:
         return TABLES.validate_python(read_json(file, refuse=ConfigError))
     except ValidationError as error:

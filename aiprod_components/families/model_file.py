@@ -1,4 +1,7 @@
-"""`model.json`: what a folder of AIPROD v2 says about its model, beside the configs of its networks."""
+"""Read and write `model.json`, which holds the request defaults of a trained AIPROD v2 model.
+
+The file lies in the model's folder, beside the configs of its networks.
+"""
 
 import json
 from pathlib import Path
@@ -11,9 +14,9 @@ from aiprod_components.errors import CheckpointError, InvalidRequestError
 from aiprod_components.files.written_values import Strict, describe
 
 MODEL_FILE = "model.json"
-MAGNITUDES_FILE = "magnitudes.json"  # the table by which `acceleration: regular` skips passes
-FAMILY = "aiprod"  # the default name of such a model, and the family in the headers of its LoRAs
-# What the folder's subfolders hold of the model.
+MAGNITUDES_FILE = "magnitudes.json"  # the table for step skipping (`acceleration: regular`)
+FAMILY = "aiprod"  # the default name of an AIPROD v2 model, and the family in its LoRAs' headers
+# The model's files in subfolders.
 LORA_FILES = ("loras/*.safetensors",)
 TOKENIZER_FILES = (
     "tokenizer/tokenizer.json",
@@ -82,5 +85,5 @@ class ModelFile(Strict):
 
 
 def damaged(folder: Path, error: str) -> CheckpointError:
-    """Return the error for a folder whose file has this fault."""
+    """Return the error for a damaged `model.json` in this folder."""
     return CheckpointError(f"{folder / MODEL_FILE} is damaged ({error}); correct it, or copy it again")

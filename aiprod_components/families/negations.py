@@ -1,7 +1,8 @@
-"""Find the words that deny or forbid something in a prompt, in the languages that camera LoRAs have phrases in.
+"""Find negations in a prompt, so that "no dolly in" does not select a camera LoRA.
 
-A prompt's language is unknown. A word that denies in one language and is common in another may keep a LoRA from being guessed; the
-answer then says so, and the field `camera` decides.
+The word lists cover the languages that camera LoRAs have phrases in. A prompt's language is unknown, so a negation of
+one language that is a common word in another may prevent the selection. The response then says so, and the field
+`camera` can force it.
 """
 
 import re
@@ -23,11 +24,11 @@ OTHER_SCRIPTS = """
 לא בלי ללא אין ניט נישט لا بدون دون لن لم ليس بلا نه نہیں بغیر بێ नहीं न बिना मत नाही छैन না নয় ছাড়া নহয় નથી વગર ਨਹੀਂ ਬਿਨਾਂ ନାହିଁ
 இல்லை இல்லாமல் வேண்டாம் లేదు లేకుండా వద్దు ಇಲ್ಲ ಬೇಡ ഇല്ല വേണ്ട නැත නෑ 안 말고 금지
 """
-# These are common words in English or another language, so they count only next to what they deny.
+# These negations are also common words in English or another language, so they count only right next to the phrase.
 ALSO_OTHER_WORDS = "ba chan dim ei gun hindi mai mana net ní non nun ora pa sem sense sin sine stop stops tak"
 ONLY_NEXT_TO = frozenset(ALSO_OTHER_WORDS.split())
 WORDS = frozenset((ENGLISH + OTHER_LATIN + OTHER_SCRIPTS).split())
-# English n't, French n', and the scripts that join their words.
+# Negations that are not single words: English n't, French n', and scripts without spaces.
 JOINED = re.compile(
     r"n ['’] t | n ['’] | instead of | rather than "
     r"|不|没|沒|无|無|禁止|避免|勿|别|別|唔|冇|ない|なし|なく|せず|ません|않|없|하지 마|ไม่|ห้าม|ບໍ່|មិន|គ្មាន|မပါ"
@@ -35,7 +36,9 @@ JOINED = re.compile(
 
 
 def find_negation(before: str, after: str) -> str | None:
-    """Return a word that may deny what stands between two texts, which are in the form of `cameras.spaced`."""
+    """Return a word that may negate the phrase between `before` and `after`, or None. Both texts are normalized by
+    `cameras.spaced`.
+    """
     if joined := JOINED.search(f" {before} {after} "):
         return joined[0].strip().replace(" ' ", "'")
     earlier, later = before.split(), after.split()

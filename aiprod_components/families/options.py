@@ -1,4 +1,7 @@
-"""What the options of all architectures have in common. Each has a subclass, whose fields are the words of a family's `args`."""
+"""Define the base class of a model family's options, such as precision and offloading.
+
+Each architecture has a subclass, whose fields are the keys of the family's `args` in the Serve config.
+"""
 
 import math
 from collections.abc import Mapping
@@ -10,11 +13,12 @@ from pydantic import Field, ValidationError, ValidatorFunctionWrapHandler, WrapV
 from aiprod_components.errors import ConfigError
 from aiprod_components.files.written_values import SWITCHES
 
-FLOAT8 = "float8"  # weights are stored as float8 with a scale for each row, and widened for each call
-PRODUCTS = "float8_products"  # the transformer's are multiplied as float8 too
+FLOAT8 = "float8"  # weights are stored in float8 with a scale per row, and upcast for each call
+PRODUCTS = "float8_products"  # the transformer's matrix products run in float8 too
 AUTO, GROUP = "auto", "group"
-CONDITIONING = "conditioning"  # offloads what a video needs once: its text encoder, and the layers that read only noise levels
-# Stage -> the share of its bytes in bfloat16 that float8 leaves, unless the family knows better. Stages that keep all are left out.
+# Offloads what a video needs only once: the text encoder, and the layers that read only noise levels.
+CONDITIONING = "conditioning"
+# Each stage's default size in float8, as a fraction of its size in bfloat16. Stages that do not shrink are left out.
 IN_FLOAT8: Mapping[str, float] = {"text_encoder": 0.65, "denoiser": 0.5, "refiner": 0.5}
 
 
@@ -34,7 +38,7 @@ class Saving:
 class Options:
     """The options of a family. Subclasses raise ConfigError for values that they cannot take."""
 
-    on_the_hub: ClassVar[tuple[str, ...]] = ()  # those that can name something there
+    on_the_hub: ClassVar[tuple[str, ...]] = ()  # the options whose values may name something on the Hugging Face Hub
 
     @classmethod
     def names(cls) -> tuple[str, ...]:
@@ -42,12 +46,12 @@ class Options:
 
     @property
     def dtype_name(self) -> str:
-        """The dtype in which stages pass on their results, and may keep their weights."""
+        """The dtype of the stages' results, and possibly of their weights."""
         return "float32"
 
     @property
     def can_offload(self) -> bool:
-        """Whether `offload: group` is off, and goes with the other options."""
+        """Whether `offload: group` is off, and is compatible with the other options."""
         try:
             return "offload" in self.names() and self.changed(offload=GROUP) != self
         except ConfigError:
@@ -61,14 +65,14 @@ class Options:
         return self
 
     def savings(self) -> list[Saving]:
-        """Return the options with which a family would take less memory than it does.
+        """Return the options that would reduce the family's memory.
 
-        No two help the same stage, and each works on every CUDA card on which the present options do.
+        No two help the same stage, and each works on every CUDA GPU on which the present options do.
         """
         return []
 
     def error_without_bfloat16(self, gpu: str) -> str | None:
-        """Return why a card of this name, which lacks bfloat16, cannot sample with these options, or None."""
+        """Return why the named GPU, which lacks bfloat16, cannot sample with these options, or None."""
         return None
 
 

@@ -1,4 +1,7 @@
-"""What the families of all architectures have in common on the meta device."""
+"""Give a family on the meta device LoRAs that have shapes but no data.
+
+`aiprod fit` runs such an "outline" of a model to estimate its memory without its weights.
+"""
 
 from dataclasses import replace
 from pathlib import Path
@@ -12,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class OutlinedLoras(Family):
-    """Makes LoRAs from the headers of their files, so that none is downloaded or read."""
+    """A family that builds LoRAs from their files' headers, so that no tensor is downloaded or read."""
 
     def lora(self, name: str) -> LoraFile:
         return replace(super().lora(name), origin=None)

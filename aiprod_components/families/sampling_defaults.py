@@ -1,11 +1,11 @@
-"""A family's sampling settings for requests that leave them out."""
+"""Define a model family's default sampling settings, for requests that leave them out."""
 
 from dataclasses import dataclass
 
 from aiprod_components.calls import Guidance
 from aiprod_components.diffusion.schedulers import TokenShift
 
-# For models with a schedule of their own, which AIPROD's samplers never see.
+# A placeholder for models that use their own scheduler instead of AIPROD's.
 UNSHIFTED = TokenShift(few_tokens=1, few_shift=1.0, many_tokens=2, many_shift=1.0)
 
 

@@ -1,6 +1,6 @@
-"""Give one stage of a family weights from a folder of its own.
+"""Load one stage's weights from a folder other than the family's, such as a fine-tuned denoiser.
 
-The networks must be the same, with the same configs and shapes. Only headers are read, never weights.
+The replacing networks must have the same configs and shapes. This check reads only headers.
 """
 
 import json
@@ -18,7 +18,7 @@ from aiprod_components.models.tensor_file import copy_errors
 
 F = TypeVar("F", bound=Family)
 
-MAX_VALUE = 60  # characters of a value in an error message
+MAX_VALUE = 60  # max characters of a value in an error message
 
 
 def with_weights(family: F, stage: str, folder: Path) -> F:
@@ -43,7 +43,7 @@ def with_weights(family: F, stage: str, folder: Path) -> F:
 
 
 def fetch_stage_weights(family: Family, stage: str, weights: str) -> Path:
-    """Return a folder that is here, or fetch a stage's networks from one on the hub. Raises CheckpointError."""
+    """Return a local folder as it is, or download a stage's networks from the Hub. Raises CheckpointError."""
     if (name := find_name(weights)) is None:
         return Path(weights)
     networks = family.networks_of(stage)

@@ -1,4 +1,7 @@
-"""The record by which `aiprod train` knows an architecture. One that can be trained fills it in, in its `training.py`."""
+"""Define `Training`, the record that tells `aiprod train` how to train an architecture.
+
+Each trainable architecture fills it in, in its own `training.py`.
+"""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -15,19 +18,19 @@ from aiprod_components.values import VideoShape
 
 F = TypeVar("F")
 
-LATENTS = "latents"  # the name of a clip's own tensor, among those that are encoded of it
+LATENTS = "latents"  # key of a clip's video latents, among the tensors that a `Codec` returns
 NOTHING_GIVEN: Mapping[str, Tensor] = {}
 ALL_LEVELS = (0.0, 1.0)
 
 
 @dataclass(frozen=True)
 class Placement:
-    """Says where a network keeps its weights while it is trained."""
+    """Where a network's weights are stored while it is trained."""
 
     device: torch.device
-    checkpointing: bool = False  # blocks are computed again in the backward pass
-    offloaded: bool = False  # the frozen weights stay in main memory
-    sharded: bool = False  # they wait there until FSDP moves them block by block: no GPU may have room for all
+    checkpointing: bool = False  # activation checkpointing: blocks are recomputed in the backward pass
+    offloaded: bool = False  # the frozen weights stay in RAM
+    sharded: bool = False  # weights stay in RAM until FSDP moves them block by block, since they may not fit on one GPU
 
 
 class TrainedNetwork(Protocol):
@@ -49,8 +52,9 @@ class TrainedNetwork(Protocol):
     ) -> Float[Tensor, "B N C"]:
         """Return the velocity of each token. The reference's tokens are clean, and nothing is predicted for them.
 
-        `sound` are tokens at the highest of each clip's `levels`, for a network that trains sound. Their velocities follow the video's.
-        `given` is what the architecture's `Codec` has encoded of the clips beside their latents.
+        A network that trains audio gets audio tokens at the highest of each clip's `levels`. Their velocities follow
+        the video's. `given` holds what the architecture's `Codec` has encoded of the clips in addition to their
+        latents.
         """
         ...
 
@@ -71,9 +75,9 @@ class Codec(Protocol):
 
 @dataclass(frozen=True)
 class Expert(Generic[F]):
-    """A denoiser that is trained by itself, at the noise `levels` that it is asked at. `family` has no other one.
+    """A denoiser that is trained on its own, at the noise `levels` that it serves. `family` has only this denoiser.
 
-    `noise` tells the two of Wan 2.2 A14B apart: high or low.
+    `noise` tells the two experts of Wan 2.2 A14B apart: high or low.
     """
 
     family: F
@@ -91,7 +95,9 @@ class Expert(Generic[F]):
 
 @dataclass(frozen=True)
 class Defaults:
-    """The settings of a run, by default for a large model. Each clip is seen `steps_a_clip` times, within `fewest` and `most` steps."""
+    """The default settings of a run, chosen for a large model. Each clip is seen `steps_a_clip` times, within a min and
+    a max number of steps.
+    """
 
     learning_rate: float = 1e-4
     rank: int = 32

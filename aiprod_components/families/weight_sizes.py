@@ -1,4 +1,4 @@
-"""Add up the bytes of stages' weights without loading them, and find those that stages share."""
+"""Estimate the memory that each stage's weights take, without loading them, and find the networks that stages share."""
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
@@ -7,22 +7,22 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.options import CONDITIONING, FLOAT8, GROUP, PRODUCTS
 from aiprod_components.stage_table import SAMPLING
 
-BYTES = 2  # of a weight in bfloat16
+BYTES = 2  # bytes per parameter in bfloat16
 
 
 @dataclass(frozen=True, eq=False)
 class StageNetwork:
-    """A network as a stage of a family loads it."""
+    """One network of one stage of a model family."""
 
     family: Family
     stage: str
     name: str
 
     def equals(self, other: object, *, is_exact: bool) -> bool:
-        """Return whether one loaded network serves for both. `is_exact` is as for `Content.equals`."""
+        """Return whether both can use the same loaded network. `is_exact` is as for `Content.equals`."""
         if not isinstance(other, StageNetwork) or self.name != other.name or self._form() != other._form():
             return False
-        if is_exact and other.family.seen_files.find_changed():  # the loaded one has what its files were
+        if is_exact and other.family.seen_files.find_changed():  # its files have changed since it was loaded
             return False
         if self._origin() == other._origin():
             return True
@@ -37,17 +37,17 @@ class StageNetwork:
         return self.family.name, self.family.options, self.family.folder_of(self.name)
 
     def weight_bytes(self) -> int:
-        """Return its bytes in bfloat16, unless it is quantized."""
+        """Return the network's size in bfloat16, or its quantized size if it is quantized."""
         return self.family.quantized_bytes(self.name) or BYTES * self.family.count_weights(self.name)
 
     def resident_bytes(self) -> float:
-        if (quantized := self.family.quantized_bytes(self.name)) is not None:  # in any precision
+        if (quantized := self.family.quantized_bytes(self.name)) is not None:  # the same in every precision
             return quantized * resident_shares(self.family).get(self.stage, 1)
         return self.weight_bytes() * _resident_factor(self.family, self.stage)
 
 
 def networks_in(family: Family, stage: str) -> list[StageNetwork]:
-    """Return the networks that a stage loads; of a model whose folder is not here, the required one."""
+    """Return the networks that a stage loads. If the model's folder is missing, return only the required one."""
     names = () if stage in family.missing_weights else family.networks_of(stage)
     return [StageNetwork(family, stage, name) for name in list(filter(family.has, names)) or names[:1]]
 
@@ -59,7 +59,7 @@ def weight_bytes(family: Family, stage: str) -> int:
 
 
 def added_shares(process: Sequence[tuple[Family, str]]) -> list[float]:
-    """Return for each stage of one process the share of its weights that no earlier stage has loaded."""
+    """Return, for each stage of one process, the fraction of its weights that no earlier stage has loaded."""
     loaded: list[StageNetwork] = []
     shares: list[float] = []
     for family, stage in process:
@@ -80,7 +80,7 @@ def added_by_stage(family: Family, stages: Collection[str]) -> dict[str, float]:
 
 
 def loras_on_gpu(family: Family, stage: str) -> int:
-    """Return the most bytes of LoRAs that a stage keeps on its card between calls."""
+    """Return the max bytes of LoRAs that a stage caches on its GPU between calls."""
     if stage not in SAMPLING:
         return 0
     transformers = len(family.networks_of(stage)) if family.has_two_transformers else 1
@@ -88,7 +88,7 @@ def loras_on_gpu(family: Family, stage: str) -> int:
 
 
 def loras_on_host(family: Family) -> int:
-    """Return the most bytes of LoRAs that a process which samples keeps in main memory."""
+    """Return the max bytes of LoRAs that a sampling process caches in RAM."""
     return min(_lora_file_bytes(family), family.lora_host_bytes)
 
 
@@ -99,12 +99,14 @@ def _lora_file_bytes(family: Family) -> int:
 
 
 def stored_shares(family: Family) -> Mapping[str, float]:
-    """Return the share of its bytes in bfloat16 that each stage stores in the family's precision. Stages that store all are left out."""
+    """Return each stage's size in the family's precision, as a fraction of bfloat16. Stages that do not shrink are left
+    out.
+    """
     return family.float8_shares if getattr(family.options, "precision", None) in (FLOAT8, PRODUCTS) else {}
 
 
 def resident_shares(family: Family) -> Mapping[str, float]:
-    """Return the share of its weights that each offloaded stage has on the card at a time."""
+    """Return the fraction of each offloaded stage's weights that is on the GPU at a time."""
     offload = getattr(family.options, "offload", None)
     if offload == CONDITIONING:
         return {"text_encoder": family.offload_shares["text_encoder"], "denoiser": 1 - family.precomputed_share}
@@ -112,12 +114,12 @@ def resident_shares(family: Family) -> Mapping[str, float]:
 
 
 def is_streamed(family: Family, stage: str) -> bool:
-    """Return whether a stage's weights travel to the card in every pass."""
+    """Return whether a stage's weights are copied to the GPU in every pass."""
     return stage in resident_shares(family) and (stage == "text_encoder" or getattr(family.options, "offload", None) == GROUP)
 
 
 def resident_bytes(family: Family, stage: str) -> float:
-    """Return about how many bytes of weights a stage has on its card, with the family's options."""
+    """Estimate the bytes of weights that a stage has on its GPU, with the family's options."""
     if stage in family.missing_weights or stage not in family.architecture.stages:
         return 0.0
     names = filter(family.has, family.networks_of(stage))
@@ -125,7 +127,9 @@ def resident_bytes(family: Family, stage: str) -> float:
 
 
 def arriving_bytes(family: Family, stage: str) -> float:
-    """Return about how many bytes of an offloaded stage's weights are on its card only while it computes; of any other stage 0."""
+    """Estimate the bytes of an offloaded stage's weights that are on its GPU only while it computes. Other stages have
+    0.
+    """
     return resident_bytes(family, stage) if is_streamed(family, stage) else 0.0
 
 

@@ -1,6 +1,7 @@
 """Read the YAML and JSON files that people write: configs, recipes and traffic files.
 
-An error is one line that names the file, the line, what is wrong and the way out. It has the type that the caller names as `refuse`.
+Each error is one line with the file, the line number, the problem and the fix. Callers choose the exception type with
+`refuse`.
 """
 
 import json
@@ -15,12 +16,13 @@ import yaml
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.files.text_files import Refusal, read_text, same_name
 
-# Word processors and web pages have these where a YAML file needs plain spaces: in front of a key, and after its colon.
+# No-break spaces before a key or after its colon. Text pasted from word processors and web pages has them; YAML needs
+# plain spaces.
 WIDE_SPACES = re.compile(r"(?m)^[ -]*[\u00a0\u202f][\u00a0\u202f -]*|(?<=:)[\u00a0\u202f]+")
 # Ten times as fast as yaml.SafeLoader; a PyYAML that was built without libyaml lacks it.
 FAST_LOADER: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
-MERGE = "tag:yaml.org,2002:merge"  # of the key <<, each of which adds to a mapping
-# What to do, by a part of the parser's message.
+MERGE = "tag:yaml.org,2002:merge"  # the tag of YAML's merge key `<<`, which a mapping may repeat
+# Advice for the user, keyed by a fragment of the parser's error message.
 YAML_ADVICE = {
     "mapping values are not allowed": "give each key a line of its own, and put a value that contains ': ' in quotes",
     "could not find expected ':'": "write KEY: VALUE, with a space after the colon",
@@ -77,7 +79,7 @@ def _check_keys(node: yaml.Node, *, seen: set[yaml.Node]) -> None:
 
 @dataclass(frozen=True)
 class YamlFile:
-    """The content of a YAML file, and the lines where it stands."""
+    """The content of a YAML file, with the line numbers of its values."""
 
     path: str
     content: Any
@@ -114,7 +116,7 @@ def read_yaml(path: str | Path, *, refuse: Refusal = InvalidRequestError) -> Yam
         except RepeatedKeyError as error:
             raise refuse(f"{path}: {error}", field=str(path)) from error
         except (yaml.YAMLError, ValueError):
-            content, node = _parse(text, yaml.SafeLoader)  # says better what is wrong
+            content, node = _parse(text, yaml.SafeLoader)  # the slower loader has better error messages
         if node is None:
             raise refuse(f"{path} is empty but for comments; write its keys", field=str(path))
         return YamlFile(str(path), content, node)
@@ -147,7 +149,7 @@ def _filled(path: str | Path, refuse: Refusal) -> str:
 
 
 def _advice(text: str, line: int, otherwise: str) -> str:
-    """Say what to do about a text that cannot be parsed: causes that people do not see come first."""
+    """Return advice for a text that cannot be parsed. Causes that are invisible in an editor come first."""
     lines = text.split("\n")
     if fence := next((number for number, each in enumerate(lines, 1) if each.lstrip().startswith("```")), None):
         return f"line {fence} is a Markdown fence: remove it and its counterpart"

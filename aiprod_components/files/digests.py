@@ -1,7 +1,7 @@
-"""Hash whole files once, and remember each SHA-256 for as long as its file is unchanged.
+"""Compute the SHA-256 of files, and cache it on disk for as long as a file is unchanged.
 
-A file is unchanged while it has the same size, mtime and ctime. Programs can restore the mtime, but not the ctime.
-Processes that ask together divide the large files among them, by a lock for each.
+A file counts as unchanged while its size, mtime and ctime are the same. Programs can restore the mtime, but not the
+ctime. Each large file has a lock, so processes that start together divide the hashing among them.
 """
 
 import hashlib
@@ -27,15 +27,16 @@ from aiprod_components.start_cache import locked, start_cache_folder
 
 log = logging.getLogger(__name__)
 
-LARGE = 16 << 20  # bytes; a smaller file of a model is hashed once in each process, which is as fast as looking it up
-ANNOUNCED = 10e9  # bytes of a file whose hashing is logged
+LARGE = 16 << 20  # bytes; smaller model files are hashed in each process, which is as fast as a cache lookup
+ANNOUNCED = 10e9  # hashing a file of this many bytes is logged
 BLOCK = 1 << 20
 READERS = 8
-BESIDE = ".aiprod-digests"  # the list that `aiprod pull FOLDER` leaves beside large files, for all machines that mount them
+# Digest cache that `aiprod pull FOLDER` writes beside large files, for all machines that mount them.
+BESIDE = ".aiprod-digests"
 SHA256 = re.compile(r"[0-9a-f]{64}")
-DOWNLOAD_SECONDS = 1.0  # between the last change of a downloaded file and the note of its digest
-TICK_SECONDS = 0.02  # of a file system's clock
-SLOW_TICK_SECONDS = 2.0  # of one that stores whole seconds
+DOWNLOAD_SECONDS = 1.0  # max delay between a download's last write and its metadata file, for that digest to be trusted
+TICK_SECONDS = 0.02  # resolution of a file system's timestamps
+SLOW_TICK_SECONDS = 2.0  # the same, for file systems that store whole seconds
 
 _is_planning = ContextVar("is_planning", default=False)
 _progress = Counter[str]()
@@ -54,7 +55,7 @@ class Stamp(NamedTuple):
 
 
 class Note(NamedTuple):
-    """What `hf download --local-dir ROOT` has noted of the file at `path`."""
+    """The metadata that `hf download --local-dir ROOT` recorded for the file at `path`."""
 
     root: Path
     path: str
@@ -64,9 +65,10 @@ class Note(NamedTuple):
 
 
 class Digests:
-    """Stores a list for each folder of files in the first of `caches` that can be written. Threads may share it.
+    """A thread-safe digest cache. It stores one list per folder, in the first of `caches` that is writable.
 
-    Files below `min_bytes` are not listed. With `trusts_downloads`, a file that is as the hub sent it is not read.
+    Files below `min_bytes` are not listed. With `trusts_downloads`, a file that is unchanged since its download is not
+    read: the Hub's digest is used.
     """
 
     def __init__(self, *caches: Path | None, min_bytes: int = 0, trusts_downloads: bool = False) -> None:
@@ -96,7 +98,7 @@ class Digests:
         return [self.of(file) for file in files]
 
     def given_below(self, folder: Path) -> dict[Path, str]:
-        """Return the digests that were last given for the files of a folder."""
+        """Return the digests that this object last returned for the files of a folder."""
         return {file: digest for file, (_, digest) in self._known.copy().items() if file.is_relative_to(folder)}
 
     def _take_if_free(self, file: Path) -> None:
@@ -124,12 +126,12 @@ class Digests:
             return self._lists[file.parent].get(stamp)
 
     def _add(self, file: Path, stamp: Stamp, digest: str) -> str:
-        if Stamp.of(file) != stamp:  # the digest is of no version of it
+        if Stamp.of(file) != stamp:  # the file changed while it was hashed
             return digest
         with self._lock:
             self._lists[file.parent][stamp] = digest
             for folder in self._caches:
-                with suppress(OSError):  # the file is not at fault for a full or read-only cache
+                with suppress(OSError):  # a full or read-only cache is no error
                     folder.mkdir(parents=True, exist_ok=True)
                     _append(_list_in(folder, file), stamp, digest)
                     break
@@ -137,7 +139,9 @@ class Digests:
 
     @contextmanager
     def _turn(self, file: Path, *, waits: bool) -> Iterator[Callable[[], None]]:
-        """Be the one process that reads a file, if a cache has locks. Gives the call that keeps the others waiting."""
+        """Lock a file for hashing, if a cache supports locks. Yields a heartbeat function, which keeps the other
+        processes waiting.
+        """
         with ExitStack() as stack:
             show_life = _count_block
             for folder in self._caches:
@@ -169,19 +173,21 @@ def digests_of_files(files: Sequence[Path]) -> list[str]:
 
 
 def checked_digests(files: Sequence[Path]) -> list[str]:
-    """Return the SHA-256 of files that have been read here, whatever the hub has said of them. Raises OSError."""
+    """Return the SHA-256 of files as computed on this machine, never taken from the Hub's metadata. Raises OSError."""
     return _of_models(trusts_downloads=False).of_all(files)
 
 
 def check_as_hashed(folder: Path) -> None:
-    """Raise CheckpointError if the files of a model that is loaded late are not those that this process has hashed."""
+    """Raise CheckpointError if a model's files have changed since this process hashed them. Call it before a late load."""
     for file, digest in _of_models().given_below(folder).items():
         if not file.is_file() or checked_digests([file]) != [digest]:
             raise CheckpointError(f"{file} has changed since the server started; restart it to use the new file")
 
 
 def store_beside(files: Iterable[Path]) -> None:
-    """List the digests of large files in their own folders, for machines that share these but no cache. Raises OSError."""
+    """Store the digests of large files in the files' own folders, for machines that share the files but no cache.
+    Raises OSError.
+    """
     stamps = {file.resolve(): Stamp.of(file.resolve()) for file in files if file.stat().st_size >= LARGE}
     for (file, stamp), digest in zip(stamps.items(), digests_of_files(list(stamps)), strict=True):
         if Stamp.of(file) == stamp and stamp not in dict(_read(file.with_name(BESIDE))):
@@ -190,7 +196,9 @@ def store_beside(files: Iterable[Path]) -> None:
 
 @contextmanager
 def only_planning() -> Iterator[None]:
-    """Read no large file inside the block. Its digest is then that of its path and stamp, which no other content has."""
+    """Skip the hashing of large files inside the block. Their digests then come from path, size and timestamps, and
+    match no real content.
+    """
     token = _is_planning.set(True)
     try:
         yield
@@ -208,7 +216,7 @@ def is_as_downloaded(link: Path) -> bool:
 
 
 def read_note(file: Path) -> Note | None:
-    """Return the note of a file's download, or None."""
+    """Return the metadata of a file's download, or None."""
     file = file.absolute()
     for root in file.parents:
         path = file.relative_to(root).as_posix()
@@ -255,7 +263,8 @@ def _find_downloaded(file: Path, stamp: Stamp) -> str | None:
         return blob
     if (note := read_note(file)) is None or not SHA256.fullmatch(note.digest):
         return None
-    # A later note has been renewed by a download that left the file as it was, also if it was edited.
+    # A later download renews the metadata without touching the file, even an edited one, so later metadata proves
+    # nothing.
     return note.digest if 0 <= note.time - stamp.changed / 1e9 <= DOWNLOAD_SECONDS else None
 
 

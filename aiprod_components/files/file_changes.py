@@ -1,4 +1,4 @@
-"""Notice that a user's file changes while it is read, or is still being copied."""
+"""Detect that a user's file changes while it is read, or is still being copied."""
 
 import time
 from collections.abc import Iterable, Iterator
@@ -7,11 +7,11 @@ from pathlib import Path
 
 from aiprod_components.errors import CheckpointError, FileChangingError
 
-COPY_SECONDS = 60.0  # without a write, after which a copy counts as ended
+COPY_SECONDS = 60.0  # a file that has not been written for this long counts as completely copied
 
 
 class SeenFiles:
-    """Files as they were when this was made."""
+    """A snapshot of some files' state, for detecting later changes."""
 
     def __init__(self, files: Iterable[Path]) -> None:
         self._states = {file: _state_of(file) for file in files}
@@ -46,7 +46,9 @@ def cut_off_error(file: Path, problem: str, *, way_out: str) -> CheckpointError:
 
 
 def _state_of(file: Path) -> tuple[int, int, int] | None:
-    """Leave out the time of the last change of status: Kubernetes sets the owner of a volume's files for every new pod."""
+    """Return what identifies a file's version. The ctime is left out: Kubernetes sets the owner of a volume's files for
+    every new pod.
+    """
     try:
         status = file.stat()
     except OSError:

@@ -1,7 +1,7 @@
-"""Mark the files that commands generate, so that one which is written among clips is not trained on by mistake.
+"""Mark the files that our commands generate, so that training does not mistake them for clips of a dataset.
 
-The mark is the extended attribute in which curl and desktops note a file's creator. It leaves the file's bytes and its folder as they
-are, and a copy lacks it.
+The mark is the extended attribute in which curl and desktops record a file's creator. It changes neither the file's
+bytes nor its folder, and is not copied with the file.
 """
 
 import os

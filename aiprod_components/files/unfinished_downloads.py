@@ -1,4 +1,4 @@
-"""Recognize a file that a downloader has not finished, or has put in the place of the real one."""
+"""Detect model files that are not what they seem: unfinished downloads, git-lfs pointers and web pages."""
 
 import os
 from contextlib import suppress
@@ -7,14 +7,17 @@ from pathlib import Path
 from aiprod_components.errors import CheckpointError
 from aiprod_components.files.file_changes import cut_off_error
 
-# Programs that write under the final name, out of order -> the ending of the file that they keep beside it until all has come.
+# These downloaders write out of order under the final name. Until they finish, a control file with this suffix lies
+# beside the file.
 CONTROL_FILES = {"aria2c": ".aria2", "axel": ".st", "lftp": ".lftp-pget-status"}
 LFS_POINTER = b"version https://git-lfs."
 WEB_PAGE = b"<!doctype html"
 
 
 def check_download(file: Path) -> None:
-    """Raise CheckpointError for an unfinished download, a pointer of git-lfs or a web page. A missing file is its reader's to report."""
+    """Raise CheckpointError for an unfinished download, a git-lfs pointer or a web page. The caller reports a missing
+    file.
+    """
     for program, ending in CONTROL_FILES.items():
         for control in dict.fromkeys((f"{file}{ending}", f"{os.path.realpath(file)}{ending}")):
             if os.path.lexists(control):

@@ -1,7 +1,7 @@
-"""Read and amend huggingface_hub's cache without the hub: which commit a name has kept, and whether files are as the hub has them.
+"""Read and update huggingface_hub's cache offline: which commit a name is pinned to, and whether files match the Hub's.
 
-A name's commit is a ref of our own, `refs/aiprod/PATH@REVISION`. Other programs move the library's refs, and `hf cache prune` spares
-every commit that has a ref.
+A pin is a ref of our own, `refs/aiprod/PATH@REVISION`, because other programs move the library's refs. `hf cache prune`
+spares every commit that has a ref.
 """
 
 import hashlib
@@ -23,7 +23,7 @@ TENSOR_ENDINGS = (".safetensors", ".bin", ".gguf", ".pth")
 
 
 class Listed(NamedTuple):
-    """What the hub says of a file. `git_id` hashes the content, or for a file in LFS its pointer."""
+    """The Hub's metadata of a file. `git_id` hashes the content, or for a file in LFS its pointer."""
 
     size: int
     git_id: str
@@ -36,7 +36,9 @@ def cache_of(repository: str) -> Path:
 
 
 def cached_list(repository: str, commit: str, *, local_dir: Path | None = None) -> dict[str, Listed]:
-    """Return the hub's list of a commit's files; nothing where the cache has none, as an older library leaves it."""
+    """Return the cached list of a commit's files. It is empty if the cache has none, as after an older library's
+    download.
+    """
     from huggingface_hub import errors, get_cached_repo_tree
 
     with suppress(errors.CachedRepoTreeNotFoundError, errors.HFValidationError):
@@ -46,14 +48,16 @@ def cached_list(repository: str, commit: str, *, local_dir: Path | None = None) 
 
 
 def kept_commit(cache: Path, path: str, revision: str) -> str | None:
-    """Return the commit that a name has kept, or else the one whose weights another program has fetched for it."""
+    """Return the commit that a name is pinned to, or else one whose weights another program has downloaded for it."""
     if own := _read_ref(_own_ref(cache, path, revision)):
         return own
     return _fetched_by_others(cache, path, revision)
 
 
 def brought_commit(repository: str, path: str, revision: str, *, kept: str) -> str | None:
-    """Return a commit that another program has fetched for a name, if it lacks none of its files that the `kept` one has here."""
+    """Return a commit that another program has downloaded for a name, if it has every file that the pinned commit has
+    locally.
+    """
     cache = cache_of(repository)
     if (theirs := _fetched_by_others(cache, path, revision)) is None or theirs == kept:
         return None
@@ -70,7 +74,7 @@ def _fetched_by_others(cache: Path, path: str, revision: str) -> str | None:
 
 
 def keep_commit(cache: Path, path: str, revision: str, commit: str) -> None:
-    """Note a name's commit, if the cache can be written."""
+    """Pin a name to a commit, if the cache is writable."""
     if _read_ref(ref := _own_ref(cache, path, revision)) != commit:
         _write_ref(ref, commit)
 
@@ -82,7 +86,7 @@ def note_newest(cache: Path, revision: str, commit: str, *, replaces: bool) -> N
 
 
 def fullest_commit(cache: Path, path: str, revision: str) -> str | None:
-    """Return the commit that has the most of a name here. A branch or a tag is never taken for another."""
+    """Return the commit for which the most files of a name are cached. One branch or tag never stands in for another."""
     newest = _read_ref(cache / "refs" / revision)
     refs = [ref for ref in (cache / "refs").rglob("*") if ref.name != MAIN and not ref.name.endswith(f"@{MAIN}")]
     others = {each.name for each in cache.glob("snapshots/*")} - set(map(_read_ref, refs)) if revision == MAIN else set[str]()
@@ -116,7 +120,9 @@ def link_unchanged(repository: str, commit: str, listed: Mapping[str, Listed]) -
 
 
 def find_wrong(root: Path, paths: Iterable[str], listed: Mapping[str, Listed], *, reads_all: bool) -> list[str]:
-    """Return the files of a snapshot that are not as the hub has them. Unless it `reads_all`, only those that have changed are read."""
+    """Return the files of a snapshot that differ from the Hub's. Without `reads_all`, only files that have changed are
+    read.
+    """
     wrong = [path for path in paths if path in listed and (root / path).stat().st_size != listed[path].size]
     doubted = [path for path in paths if path not in wrong and (reads_all or not (is_planning() or is_as_downloaded(root / path)))]
     digests = checked_digests([root / path for path in doubted]) if doubted else []
@@ -124,7 +130,7 @@ def find_wrong(root: Path, paths: Iterable[str], listed: Mapping[str, Listed], *
 
 
 def are_of_two_versions(shards: Iterable[Path]) -> bool:
-    """Return whether `hf download` has broken off while it replaced these files of a folder: none of their commits has them all."""
+    """Return whether an interrupted `hf download` has left these shards mixed from different commits."""
     notes = [note for file in shards if (note := read_note(file)) is not None]
     if len(commits := {note.commit for note in notes}) < 2:
         return False

@@ -1,4 +1,4 @@
-"""The published models that have a short name, and the pretrained parts that are defaults."""
+"""List the published models that have a short name, such as `wan2.2-5b`, and the default auxiliary models."""
 
 import os
 from collections.abc import Mapping
@@ -21,7 +21,7 @@ from aiprod_components.hub.licences import (
     Licence,
 )
 
-# What LTX-2 refines with, where its folders lack it.
+# Upsampler and distilled LoRAs for stage 2 of LTX-2, for the repositories that do not include them.
 UPSAMPLER_23 = "dg845/LTX-2.3-Spatial-Upsampler-Diffusers"
 DISTILLED_20 = "Lightricks/LTX-2/ltx-2-19b-distilled-lora-384.safetensors"
 DISTILLED_23 = "Lightricks/LTX-2.3/ltx-2.3-22b-distilled-lora-384-1.1.safetensors"
@@ -29,13 +29,16 @@ DISTILLED_23 = "Lightricks/LTX-2.3/ltx-2.3-22b-distilled-lora-384-1.1.safetensor
 
 @dataclass(frozen=True)
 class Published:
-    """A model's name on the Hugging Face Hub, and the gigabytes of its networks as they are served, computed from their widths."""
+    """A model on the Hugging Face Hub. `gigabytes` is the size of its weights as they are served, computed from its
+    dimensions.
+    """
 
     repository: str
     gigabytes: int
     licence: Licence
-    architecture: str | None = None  # that serves it, where that is not told by its args
-    args: Mapping[str, str] = field(default_factory=dict[str, str])  # defaults of its family's, for parts that are published elsewhere
+    architecture: str | None = None  # set only if the family's args do not determine it
+    # Default args of the family, for parts in other repositories.
+    args: Mapping[str, str] = field(default_factory=dict[str, str])
 
 
 CATALOGUE = {
@@ -50,7 +53,8 @@ CATALOGUE = {
     "wan2.1-vace-1.3b": Published("Wan-AI/Wan2.1-VACE-1.3B-diffusers", 16, APACHE),
     "wan2.1-vace-14b": Published("Wan-AI/Wan2.1-VACE-14B-diffusers", 47, APACHE),
     "fastwan2.2-5b": Published("FastVideo/FastWan2.2-TI2V-5B-FullAttn-Diffusers", 24, APACHE),
-    # Named as `aiprod serve ORG/NAME` names them. TurboWan's authors publish only pickles; these are the conversions that SGLang serves.
+    # These have the names that `aiprod serve ORG/NAME` gives them. TurboWan's authors publish only pickle files, so its
+    # entries are the conversions that SGLang serves.
     "fastwan2.1-t2v-1.3b": Published("FastVideo/FastWan2.1-T2V-1.3B-Diffusers", 15, APACHE),
     "fastwan2.1-t2v-14b": Published("FastVideo/FastWan2.1-T2V-14B-Diffusers", 43, APACHE),
     "turbowan2.1-t2v-1.3b": Published("IPostYellow/TurboWan2.1-T2V-1.3B-Diffusers", 15, APACHE),
@@ -77,14 +81,15 @@ CATALOGUE = {
     "flux.2-dev": Published("black-forest-labs/FLUX.2-dev", 113, FLUX_2),
 }
 
-# Gigabytes of the files that are fetched, added up from their published lists of tensors. Many are stored in float32.
+# Download sizes in GB, summed from the published lists of tensors. Many tensors are stored in float32.
 LISTED_DOWNLOADS = {"wan2.2-t2v": 126, "z-image-turbo": 33}
-# For models that are taken to be stored like Wan 2.2 T2V, or like LTX-2.3 distilled, whose list has 95 GB without the upsampler.
+# Estimated download sizes in GB. They assume the storage format of Wan 2.2 T2V, or of LTX-2.3 distilled (95 GB without
+# the upsampler).
 ESTIMATED_DOWNLOADS = {"wan2.2-i2v": 126, "wan2.2-5b": 34, "ltx2.3-distilled": 96, "ltx2.3": 104}
 
-# What the name `default` stands for, by the arg, recipe's key or option that takes it. All are Apache-2.0.
+# The model that the value `default` selects, for each arg, recipe key or option that accepts it. All are Apache-2.0.
 DEFAULT_PARTS = {
-    "prompt_enhancer": "Qwen/Qwen3-1.7B",  # 4 GB; writes over a hundred languages, and has room beside a video model
+    "prompt_enhancer": "Qwen/Qwen3-1.7B",  # 4 GB; writes over a hundred languages, and fits beside a video model
     "pretrained": "google/mt5-base",  # 2.3 GB; as large as the text encoder of AIPROD v2, and reads 101 languages
     "depth_estimator": "depth-anything/Depth-Anything-V2-Small-hf",  # 0.1 GB; its larger sizes are not for commercial use
     "pose_estimator": "usyd-community/vitpose-base-simple",  # 0.3 GB
@@ -94,7 +99,7 @@ DEFAULT_PARTS = {
 
 @dataclass(frozen=True)
 class Download:
-    """The gigabytes that fetching a model takes."""
+    """The size of a model's download, in GB."""
 
     least_gb: int
     most_gb: int
@@ -110,7 +115,9 @@ def download_of(name: str) -> Download:
 
 
 def or_default(text: str, *, part: str) -> str:
-    """Return the name on the hub that `default` stands for; any other text, and a folder that is called so, as it is."""
+    """Resolve `default` to its repository on the Hub. Return any other text unchanged, also `default` if a folder has
+    that name.
+    """
     return DEFAULT_PARTS.get(part, text) if text == "default" and not os.path.lexists(text) else text
 
 

@@ -1,4 +1,4 @@
-"""The licences of the catalogue's models, with their limits on who may use the weights.
+"""List the licences of the catalogue's models, with their limits on who may use the weights.
 
 docs/models/models.md, "Licences", says where each summary comes from.
 """

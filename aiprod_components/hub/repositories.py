@@ -1,7 +1,7 @@
-"""Resolve a name on the Hugging Face Hub to one commit, and fetch its files into huggingface_hub's cache.
+"""Resolve a name on the Hugging Face Hub to one commit, and download its files into huggingface_hub's cache.
 
-A name keeps its commit until `aiprod pull`, so what is here starts without the hub.
-The library's token, mirror (HF_ENDPOINT) and offline mode apply. Only operators name models: a server never fetches what a request names.
+A name stays pinned to its commit until `aiprod pull`, so a cached model starts without the Hub. The library's token,
+mirror (HF_ENDPOINT) and offline mode apply. Only operators name models: a server never downloads what a request names.
 """
 
 import errno
@@ -51,16 +51,17 @@ PAGE = re.compile(
     r"(https?://(www\.)?(huggingface|hf)\.co/|hf://)(?P<repository>[^/?#]+/[^/?#]+)"
     r"(/(tree|blob|resolve)/(?P<revision>[^/?#]+))?(?P<path>/[^?#]*)?([?#].*)?"
 )
-LARGE_BYTES = 1e9  # from which on a download is announced
+LARGE_BYTES = 1e9  # downloads of at least this size are announced
 ROOM = "free some with `hf cache rm`, or set HF_HOME to a folder on a larger disk"
-WEIGHTS, PICKLES = ".safetensors", ".bin"  # older models, such as mT5, have only the second; their tensors alone are read
-# What `transformers` reads of a model: weights without the same in other formats, and the configs of its parts.
+# Older models, such as mT5, have only pickles; these are read as tensors only.
+WEIGHTS, PICKLES = ".safetensors", ".bin"
+# The files that `transformers` needs: configs, tokenizers, and the weights in one format only.
 MODEL_FILES = ("*.json", "*.safetensors", "*.model", "*.txt", "*.jinja")
 
 
 @dataclass(frozen=True)
 class HubName:
-    """A repository at one commit, or a folder or a file in it. Methods raise CheckpointError with the way out."""
+    """A Hub repository at one commit, or a folder or file in it. Methods raise CheckpointError with advice."""
 
     repository: str
     commit: str
@@ -80,7 +81,7 @@ class HubName:
 
     @cached_property
     def sizes(self) -> Mapping[str, int]:
-        """The bytes of each file below `path`, by its path from there; for a file, by an empty one."""
+        """The size of each file below `path`, by its relative path. If `path` is a file, its key is empty."""
         own = {
             f"{path}/".removeprefix(f"{self.path}/")[:-1]: size
             for path, size in self.list_sizes().items()
@@ -96,7 +97,9 @@ class HubName:
 
     @cached_property
     def _listed(self) -> Mapping[str, Listed]:
-        """The hub's list of all files. It is empty for a cache that an older library has filled, while the hub fails."""
+        """The Hub's list of all files. It is empty if the Hub fails and an older library, which stored no list, filled
+        the cache.
+        """
         from huggingface_hub import RepoFile, list_repo_tree
 
         if listed := cached_list(self.repository, self.commit):
@@ -125,9 +128,9 @@ class HubName:
         return {path.name: each for path, each in hashes.items() if path.parent == PurePosixPath(self.path, folder)}
 
     def fetch(self, files: Collection[str]) -> Path:
-        """Fetch those of these files that are not here, and return the place of `path`.
+        """Download those of these files that are missing, and return the local path of `path`.
 
-        One that is not as the hub has it is refused, since it may be its user's edit; `pulling` replaces it.
+        A file that differs from the Hub's is refused, since the user may have edited it; `pulling` replaces it.
         """
         paths = [str(PurePosixPath(self.path, file)) for file in files]
         if missing := [path for path in paths if not (self.root / path).is_file()]:
@@ -143,7 +146,9 @@ class HubName:
         return self.place
 
     def fetch_notes(self, files: Collection[str]) -> None:
-        """Fetch those of these files that are published, such as the model card. Nothing computes with them, so they may fail."""
+        """Download those of these files that exist, such as the model card. Nothing depends on them, so the download
+        may fail.
+        """
         if not is_silent() and (wanted := [file for file in files if file in self.sizes]):
             with suppress(CheckpointError):
                 self.fetch(wanted)
@@ -161,7 +166,7 @@ class HubName:
 
     def _fetch_missing(self, paths: Collection[str]) -> None:
         link_unchanged(self.repository, self.commit, {path: self._listed[path] for path in paths if path in self._listed})
-        has_list = bool(cached_list(self.repository, self.commit))  # which the library stores with any download
+        has_list = bool(cached_list(self.repository, self.commit))  # the library stores it with any download
         if not has_list or not all((self.root / path).is_file() for path in paths):
             self._download(paths)
 
@@ -171,7 +176,7 @@ class HubName:
         _warn_of_licence(self.root)
         size = sum(self._listed[path].size for path in paths if path in self._listed and (replaces or not (self.root / path).is_file()))
         with _errors(self.repository):
-            under_way = clear_parts(cache_of(self.repository))  # which another process fetches for all
+            under_way = clear_parts(cache_of(self.repository))  # files that another process is downloading
             _check_room(self, size - under_way)
             if size >= LARGE_BYTES:
                 CHECK_DOWNLOAD.get()(self.repository, size)
@@ -191,7 +196,7 @@ class Pull:
     former: dict[HubName, HubName] = field(default_factory=dict[HubName, HubName])
 
     def note(self, name: HubName, revision: str, *, kept: str | None) -> HubName:
-        """Note the new commit of a name in place of the `kept` one, and return the name."""
+        """Record a name's new commit in place of the pinned one, and return the name."""
         self.newest[name.repository, name.path, revision] = name
         if kept:
             self.former[name] = replace(name, commit=kept)
@@ -215,7 +220,7 @@ def pulling() -> Iterator[Pull]:
 
 
 class Fallback(Protocol):
-    """Describes models that neither the hub nor its cache can give, for commands that only plan."""
+    """Describes models that are neither on the Hub nor in its cache, for commands that only plan."""
 
     is_used: bool
 
@@ -239,13 +244,17 @@ def plain_name(text: str) -> str:
 
 
 def is_named(text: str) -> bool:
-    """Return whether a text stands for something on the hub. What is here, or begins with a folder that is here, does not."""
+    """Return whether a text names something on the Hub. A path that exists, or starts with an existing folder, does
+    not.
+    """
     has_form = text.partition("@")[0] in CATALOGUE or any(form.fullmatch(text) for form in (NAME, PAGE))
     return has_form and not os.path.lexists(text.partition("/")[0])
 
 
 def find_name(text: str) -> HubName | None:
-    """Resolve ORG/NAME[/PATH][@REVISION], or a short name, to a commit. None: the text is a path here. Raises CheckpointError."""
+    """Resolve ORG/NAME[/PATH][@REVISION], or a short name, to a commit. None: the text is a local path. Raises
+    CheckpointError.
+    """
     if not is_named(text):
         return None
     text = plain_name(text)
@@ -261,7 +270,9 @@ def find_name(text: str) -> HubName | None:
 
 
 def _resolve(repository: str, revision: str, path: str) -> HubName:
-    """Return the commit that a branch or tag has kept, or else ask the hub. Where that fails, ask its cache and the fallback."""
+    """Return the commit that a branch or tag is pinned to, or else ask the Hub. If that fails, try its cache and the
+    fallback.
+    """
     from huggingface_hub import constants
 
     cache, pull = cache_of(repository), _PULL.get()
@@ -304,7 +315,9 @@ def _resolve(repository: str, revision: str, path: str) -> HubName:
 
 
 def _ask_for_newest(repository: str, revision: str, path: str) -> HubName:
-    """Return a name at the hub's newest commit. Raises CheckpointError, also if that lacks its path, so that it is not kept."""
+    """Return a name at the Hub's newest commit. Raises CheckpointError, also if that commit lacks the path, so that it
+    is not pinned.
+    """
     from huggingface_hub import model_info
 
     with _errors(repository):
@@ -342,7 +355,7 @@ def pinned(text: str) -> str:
 
 
 def fetch_folder(text: str, *, with_weights: bool = True) -> Path:
-    """Return a folder that is here, or fetch the files of a model on the hub, without those in its subfolders."""
+    """Return a local folder as it is, or download the top-level files of a model on the Hub."""
     return Path(plain_name(text)) if (name := find_name(text)) is None else fetch_model(name, with_weights=with_weights)
 
 
@@ -377,7 +390,7 @@ def fetch_headers(name: HubName) -> tuple[Path, dict[Path, HubName]]:
 
 
 def fetch_header(name: HubName) -> Path:
-    """Return a safetensors file if it is here, and otherwise a file with its header alone."""
+    """Return a cached safetensors file, or else a file that holds only its header."""
     from huggingface_hub import cached_assets_path, constants
 
     if name.place.is_file():
@@ -405,7 +418,9 @@ def _list_files(name: HubName, patterns: Collection[str]) -> tuple[HubName, list
 
 
 def _write_header(name: HubName, file: Path) -> None:
-    """Write a safetensors file with the header of one on the hub. Its tensors are a hole, which takes no room on the disk."""
+    """Write a safetensors file with the header of one on the Hub. The file is sparse, so its tensors take no disk
+    space.
+    """
     from huggingface_hub import errors, parse_safetensors_file_metadata
 
     limit_requests()

@@ -1,4 +1,4 @@
-"""Give every request of huggingface_hub a time limit. By itself it limits only those for files."""
+"""Give every HTTP request of huggingface_hub a timeout. The library itself sets one only for file downloads."""
 
 import copy
 import math
@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from httpx2 import Request
 
-WRITE_SECONDS = 120.0  # the hub checks all files of a commit before it answers
-SILENT_SECONDS = 60.0  # after a timeout, for which the cache answers in the hub's place
+WRITE_SECONDS = 120.0  # timeout for uploads: the Hub checks all files of a commit before it responds
+SILENT_SECONDS = 60.0  # after a timeout, only the cache is used for this long
 
 _installing = Lock()
-_timed_out_at: dict[str, float] = {}  # by the hub's URL
+_timed_out_at: dict[str, float] = {}  # time of the last timeout, by the Hub's URL
 
 
 def limit_requests() -> None:
-    """Add the limits to the library's HTTP client, which may be the user's own."""
+    """Add the timeouts to the library's HTTP client, which may be the user's own."""
     from huggingface_hub import get_session, set_client_factory
 
     with _installing:
@@ -31,7 +31,7 @@ def limit_requests() -> None:
 
 
 def _add_timeouts(request: "Request") -> None:
-    """Fill in the limits that a request lacks. They limit each silence, not a whole transfer."""
+    """Fill in the timeouts that a request lacks. They limit each idle period, not a whole transfer."""
     from huggingface_hub import constants
 
     if request.method in ("GET", "HEAD"):
@@ -44,7 +44,7 @@ def _add_timeouts(request: "Request") -> None:
 
 
 def _note_silence(event: str, info: Mapping[str, Any]) -> None:
-    """Remember a timeout until the next answer. The library hides one where it has a cache."""
+    """Record a timeout until the next response. The library hides timeouts when it can fall back on its cache."""
     from huggingface_hub import constants
 
     if type(info.get("exception")).__name__.endswith("Timeout"):
@@ -54,7 +54,7 @@ def _note_silence(event: str, info: Mapping[str, Any]) -> None:
 
 
 def is_silent() -> bool:
-    """Return whether the hub has just timed out. A start would else wait again for each name."""
+    """Return whether the Hub has just timed out. Otherwise startup would wait again for each name."""
     from huggingface_hub import constants
 
     return time.monotonic() - _timed_out_at.get(constants.ENDPOINT, -math.inf) < SILENT_SECONDS

@@ -1,4 +1,8 @@
-"""Describe a LoRA file: what it changes, what it is for, and whether it fits its family. Only headers are read."""
+"""Describe a LoRA file: what it changes, what it is for, and whether it fits its model family.
+
+Only the file's header is read, and an optional NAME.json beside it, which overrides the header and can set request
+defaults.
+"""
 
 import hashlib
 import os
@@ -23,23 +27,24 @@ from aiprod_components.lora.layers import SECOND
 from aiprod_components.lora.names import find_halves, stage_1_kind, steps_in_name
 from aiprod_components.media.controls import KNOWN
 
-DISTILLED = "distilled"  # the LoRA for sampling in few steps
+DISTILLED = "distilled"  # name of the LoRA for few-step sampling
 REFERENCE_FACTOR = "reference_downscale_factor"  # LTX-2's name for `downscale`
 COMPONENTS = ("denoiser", "refiner")  # the stages whose networks take LoRAs
 
-BESIDE = ("component", "refines", "control", "downscale", "camera", "transformer")  # the fields of a header that NAME.json overrides
+# Header fields that NAME.json may override.
+BESIDE = ("component", "refines", "control", "downscale", "camera", "transformer")
 BOTH = "both"
 NOISES = ("high", "low", BOTH)
-ANSWERS = {"yes": True, "true": True, "no": False, "false": False}  # of `refines`
-DIGITS = 12  # of a digest
+ANSWERS = {"yes": True, "true": True, "no": False, "false": False}  # accepted values of the field `refines`
+DIGITS = 12  # hex digits of a LoRA's digest
 
 SAMPLERS = tuple(dict.fromkeys((*OWN_SAMPLERS, *EVALUATIONS)))
 MOTION_TRACK = "motion-track"
-SEVERAL = "+"  # between the controls of a LoRA for several, and between those that it needs
+SEVERAL = "+"  # separates several controls, or several required LoRAs, in one field
 
 
 class Settings(BaseModel, allow_inf_nan=False):
-    """The fields of requests whose defaults NAME.json can set."""
+    """The request fields whose defaults a LoRA's NAME.json can set."""
 
     num_inference_steps: int | None = Field(default=None, ge=1, le=100)
     sigmas: tuple[float, ...] | None = None
@@ -52,27 +57,27 @@ class Settings(BaseModel, allow_inf_nan=False):
 
 @dataclass(frozen=True)
 class LoraFile:
-    """A LoRA of a family. `fault` says why it cannot be used (None: it can).
+    """A LoRA of a family, and the reason why it cannot be used, if there is one.
 
-    With a `control` it makes the denoiser follow a reference video, which is seen through that control and is `downscale` times smaller
-    than the draft.
+    A LoRA with a `control` makes the denoiser follow a reference video. That video is converted to control images, and
+    is `downscale` times smaller than the draft.
     """
 
     name: str
     path: Path
-    stages: tuple[str, ...]  # in which it acts
+    stages: tuple[str, ...]  # the stages that apply it
     control: str | None
     downscale: int
     fault: str | None
-    taken_for: str | None = None  # what its name says that it is, where only that keeps it out of stage 2
-    camera: str | None = None  # the move that it makes
-    phrases: tuple[str, ...] = ()  # by which a prompt asks for that move
-    needs: tuple[str, ...] = ()  # names of the LoRAs that it was trained beside
+    taken_for: str | None = None  # the kind that its name suggests, if only that keeps it out of stage 2
+    camera: str | None = None  # the camera move that it makes
+    phrases: tuple[str, ...] = ()  # prompt phrases that ask for that move
+    needs: tuple[str, ...] = ()  # the LoRAs that it was trained together with
     noise: str = BOTH  # which of two transformers it changes: that for high noise, that for low noise, or both
     states_noise: bool = False  # whether its file or NAME.json says so
     partner: str | None = None  # the name of its other half, where only the two names together say so
-    skipped: tuple[str, ...] = ()  # its layers that are not applied
-    few_steps: int | None = None  # that its name says it samples in, without guidance
+    skipped: tuple[str, ...] = ()  # the layers in its file that are not applied
+    few_steps: int | None = None  # the unguided step count that its name states
     settings: Mapping[str, Any] = field(default_factory=dict[str, Any], compare=False)  # defaults of requests that name it
     origin: HubName | None = None  # its name on the hub; then `path` may hold only its header
     changing: str | None = None  # why its file seems to be still being copied
@@ -98,7 +103,9 @@ class LoraFile:
 
     @property
     def digest(self) -> str:
-        """A hash of its transformer, the file and those beside it as they are now; of one on the hub, of its name with the commit."""
+        """Hash its target transformer, its file and the files beside it as they are now. For a LoRA on the Hub, hash
+        name and commit.
+        """
         if self.origin is not None:
             return hashlib.sha256(str(self.origin).encode()).hexdigest()[:DIGITS]
         files = (self.path, *map(self.path.with_name, names_beside(self.path.stem)))
@@ -160,7 +167,9 @@ def _read_fields(file: Path, beside: Mapping[str, Any]) -> dict[str, str]:
 
 
 def _wished_stages(metadata: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the stages that a LoRA is for, if it fits them. One that says nothing is for all: stage 2 draws the final picture."""
+    """Return the stages that a LoRA is meant for. Without metadata it is for all, since stage 2 produces the final
+    frames.
+    """
     component = metadata.get("component", BOTH)
     if component not in (BOTH, COMPONENTS[0]):
         return (component,)
@@ -189,7 +198,9 @@ def _read_settings(beside: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def stamp_of(file: Path) -> object:
-    """Return what changes when a LoRA's file does, or one beside it. Every request asks, so nothing is read."""
+    """Return a stamp that changes when a LoRA's file or one beside it does. Every request calls this, so no content is
+    read.
+    """
     folder, name = os.path.split(file)
     stamps: list[tuple[int, int]] = []
     for each in (name, *names_beside(file.stem)):
@@ -201,7 +212,7 @@ def stamp_of(file: Path) -> object:
 
 @contextmanager
 def lora_errors(lora: LoraFile) -> Iterator[None]:
-    """Raise InvalidRequestError, naming the LoRA, for a fault that shows only when its factors are read."""
+    """Raise InvalidRequestError, naming the LoRA, for an error that shows only when its tensors are read."""
     try:
         yield
     except CheckpointError as error:

@@ -19,12 +19,13 @@ from aiprod_components.lora.trained import LoraRun, find_run, key_of_weights, pu
 if TYPE_CHECKING:
     from aiprod_components.lora.files import Lora
 
-_listed = ContextVar[dict[int, tuple["LoraLookup", dict[str, LoraFile]]]]("listed")  # the family is held, so that its id stays its own
+# LoRA listings by id(family); each holds its family, so that the id is not reused.
+_listed = ContextVar[dict[int, tuple["LoraLookup", dict[str, LoraFile]]]]("listed")
 
 
 @contextmanager
 def listing_loras_once() -> Iterator[None]:
-    """Let all of a block see the LoRAs that it saw first. Planning asks often, and each listing looks at every file."""
+    """List each family's LoRAs only once inside the block. Planning asks often, and each listing checks every file."""
     token = _listed.set(_listed.get({}))
     try:
         yield
@@ -33,7 +34,7 @@ def listing_loras_once() -> Iterator[None]:
 
 
 class LoraLookup:
-    """The part of `Family` that knows its LoRAs."""
+    """The base class of `Family` that finds and reads its LoRAs."""
 
     architecture: ClassVar[Architecture[Any]]
     name: str
@@ -47,12 +48,12 @@ class LoraLookup:
 
     @property
     def lora_family(self) -> str:
-        """The family that the header of a LoRA names when it was trained on this model."""
+        """The family name in the header of a LoRA that was trained on this model."""
         return self.name
 
     @cached_property
     def lora_keys(self) -> tuple[str, ...]:
-        """The keys under which training publishes its LoRAs: for its name, and for its weights by any name."""
+        """The keys under which training publishes LoRAs for this model: its name, and a key of its weights."""
         if self.weights is None:
             return (self.name,)
         source = repository_of(self.weights) or str(self.weights.resolve())
@@ -70,9 +71,11 @@ class LoraLookup:
 
     @property
     def loras(self) -> dict[str, LoraFile]:
-        """All LoRAs by name, also those that do not fit. Files may come, change and go while the family is served.
+        """All LoRAs by name, including incompatible ones. Files may be added, changed and removed while the family is
+        served.
 
-        One for several controls is there once for each. A trained one whose name is taken is there by the name of its version.
+        A LoRA for several controls is listed once for each. A trained LoRA whose name is taken is listed under the name
+        of its version.
         """
         listed = _listed.get({})
         if id(self) not in listed:
@@ -84,7 +87,7 @@ class LoraLookup:
         return listed[id(self)][1]
 
     def other_lora(self, name: str) -> str:
-        """Say how a trained LoRA is called whose name another one has; an empty text if there is none."""
+        """Return a hint at the version name of a trained LoRA whose plain name is taken, or an empty string."""
         other = next((version for version in self.loras if version.rpartition("@")[0] == name), None)
         return "" if other is None else f"; the one that was trained here is {other!r}"
 

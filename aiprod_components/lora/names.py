@@ -1,4 +1,8 @@
-"""Read what the name of a LoRA's file says, by whole words: downloaded files seldom say it anywhere else."""
+"""Infer a LoRA's properties from the words in its file name, since downloaded files seldom have metadata.
+
+A name may say which of Wan 2.2's two transformers the LoRA is for (high or low noise), whether it is distilled, and for
+how many steps. A "mark" is a word such as `high` or `ln`; the two LoRAs of a high/low pair are its "halves".
+"""
 
 import re
 from collections.abc import Container, Iterator, Mapping
@@ -9,31 +13,37 @@ from pathlib import Path
 Words = tuple[str, ...]
 
 WORD = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])|\d+|[^\W\d_A-Za-z]")
-OWN_WORD = re.compile(r"(?i)noise|lo(ra|kr|ha|con)")  # whatever stands beside it, and whatever its case: LoRA has no `Lo`
+# Always a word of its own, in any case, so that "LoRA" is not split into the mark "Lo" and "RA".
+OWN_WORD = re.compile(r"(?i)noise|lo(ra|kr|ha|con)")
 IN_CHINESE = str.maketrans({"高": "_hi_", "低": "_lo_", "噪": "_noise_"})
 OTHER = {"high": "low", "low": "high"}
 MARKS = {**dict.fromkeys(("high", "hi", "hn", "h"), "high"), **dict.fromkeys(("low", "lo", "ln", "l"), "low")}
-GLUED = re.compile(r"(.*?)(high|low|hi|lo)")  # a mark that ends a word
-# What may follow `high` or `low` at the end of a name. Any other word makes it part of what the LoRA shows, as in low_angle.
+GLUED = re.compile(r"(.*?)(high|low|hi|lo)")  # a mark at the end of a longer word, as in "stylehigh"
+# Words that may follow `high` or `low` at the end of a name. Any other word makes the mark part of the subject, as in
+# low_angle.
 TECHNICAL = {"lora", "model", "rank", "r", "v", "e", "epoch", "step", "steps", "fp", "bf", "wan", "t", "i", "a", "b"}
-SHORT = 2  # letters of a word that may only tell two files apart, as in style_a and style_b
-MAX_STEPS = 16  # that are few
+SHORT = 2  # max letters of a word that merely tells two files apart, as in style_a and style_b
+MAX_STEPS = 16  # max step count that a few-step LoRA's name can state
 FEW = "|".join(str(steps) for steps in range(1, MAX_STEPS + 1))
 STEPS = re.compile(rf"(?<![a-z\d.])(?P<steps>{FEW})[ _-]?steps?(?![a-z\d])|cfg[_-]step[_-]distill")
-# A number of steps alone may name a dance, as in texas_2_step. These are methods and makers of LoRAs for few steps.
+# Methods and authors of few-step LoRAs. A step count needs one of them: alone it may name a dance, as in texas_2_step.
 SPEEDERS = re.compile(
     r"distil(?!ler)|lightning|lightx2v|seko|turbo|causvid|accvid|fusionx|self.?forcing|fast.?(wan|video|h3)|schnell"
     r"|(?<![a-z])(hyper|flash|acc|lcm|pcm|tcd|tdm|rcm|dmd)(?![a-z])"
 )
-CHECKPOINT = re.compile(r"(epoch|rank|dim)[ _-]?\d+|[ _-]steps?[ _-]\d+")  # these count the steps of training
-DISTILLED_STEPS = 4  # of lightx2v's `cfg_step_distill`
-# What a name can say of a LoRA that belongs in stage 1 alone: a refiner is distilled already, and sees no reference video.
+# Numbers that describe training, not sampling steps.
+CHECKPOINT = re.compile(r"(epoch|rank|dim)[ _-]?\d+|[ _-]steps?[ _-]\d+")
+DISTILLED_STEPS = 4  # the steps of lightx2v's `cfg_step_distill` LoRAs
+# Names that mark a LoRA as for stage 1 only: the refiner is already distilled, and sees no reference video.
 FOR_STAGE_1 = {"distilled": re.compile(r"(?<!un)(?<!de)(?<!non.)distil(?!ler)"), "in-context": re.compile(r"(?<![a-z])ic[ _-]?lora")}
 
 
 @dataclass(frozen=True)
 class Half:
-    """The transformer that a name stands for: `high`, `low` or `both`. `partner` is the other name, where only the two together say so."""
+    """The transformer that a LoRA's name indicates: `high`, `low` or `both`.
+
+    `partner` names the pair's other half, if only the two names together indicate it.
+    """
 
     noise: str = "both"
     partner: str | None = None
@@ -41,9 +51,10 @@ class Half:
 
 @dataclass(frozen=True)
 class _Mark:
-    """A word that may name a transformer. `is_clear`: it needs no other half.
+    """A word that may name a transformer. `is_clear` says that it does so even without the other half.
 
-    The other half's name has the same `rest`, and as many marks `before` its own: two versions of HIGH_low_angle are no pair.
+    The other half's name has the same `rest`, and as many marks `before` its own: two versions of HIGH_low_angle are
+    not a pair.
     """
 
     noise: str
@@ -52,7 +63,7 @@ class _Mark:
     is_clear: bool
 
 
-@lru_cache(maxsize=16)  # every request asks
+@lru_cache(maxsize=16)  # every request calls this
 def find_halves(names: frozenset[str]) -> Mapping[str, Half]:
     """Find the LoRAs of one of Wan 2.2's two transformers among these names."""
     marks = {name: [*_marks(name)] for name in sorted(names)}
@@ -105,7 +116,7 @@ def _words(name: str) -> list[str]:
 
 
 def _is_telling(word: str) -> bool:
-    """Return whether the halves of a pair have a word in common. They are often of different epochs or versions."""
+    """Return whether both halves of a pair must have this word. They are often of different epochs or versions."""
     return word not in ("", "noise", *TECHNICAL) and not word.isdigit()
 
 
@@ -126,12 +137,12 @@ def names_meant(name: str, *, known: Container[str]) -> list[str]:
 
 
 def steps_in_name(file: Path) -> int | None:
-    """Return in how few steps a LoRA samples, if its name says so beside a method or a maker of such LoRAs."""
+    """Return the step count in a LoRA's name, if the name also has a few-step method or author."""
     return possible_steps(file) if SPEEDERS.search(_full_name(file)) else None
 
 
 def possible_steps(file: Path) -> int | None:
-    """Return a few steps that a LoRA's name has, whatever they mean."""
+    """Return a small step count in a LoRA's name, whatever it means."""
     found = STEPS.search(CHECKPOINT.sub("", _full_name(file)))
     return None if found is None else int(found["steps"] or DISTILLED_STEPS)
 

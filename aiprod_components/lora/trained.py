@@ -1,7 +1,8 @@
-"""LoRAs that `aiprod train` has finished, in the user's own folder: known at once to every process of this machine.
+"""Publish the LoRAs that `aiprod train` has finished, so that every server on this machine finds them at once.
 
-Each is named by its content, NAME@HASH.safetensors, and so in plans: a video that was planned with an older version still gets it.
-It lies in a folder for each of its family's `lora_keys`: a name, or a key of the weights.
+They are copied to the user's data folder as NAME@HASH.safetensors. Plans use that full name, so a video that was
+planned with an older version still gets it. Each of a family's `lora_keys` (its name, and a key of its weights) has a
+subfolder.
 """
 
 import hashlib
@@ -18,9 +19,9 @@ from aiprod_components.files.digests import digest_of_file
 from aiprod_components.files.private_files import make_private_folder
 from aiprod_components.files.user_files import replacing, write_file
 
-DIGITS = 12  # of the hash
-HOLDER = ".run"  # NAME.run has the folder of the run that the name belongs to
-KEPT_SECONDS = 24 * 3600  # of older versions, for videos that were planned with them
+DIGITS = 12  # hex digits of HASH
+HOLDER = ".run"  # the file NAME.run holds the folder of the training run that owns the name
+KEPT_SECONDS = 24 * 3600  # how long a replaced version stays, for videos that were planned with it
 
 
 class LoraRun(NamedTuple):
@@ -31,12 +32,12 @@ class LoraRun(NamedTuple):
 
     @property
     def halves(self) -> tuple[str, ...]:
-        """The names of its LoRAs if it trains a pair."""
+        """The names of its two LoRAs, if it trains a high-noise and a low-noise one."""
         return f"{self.name}_high_noise", f"{self.name}_low_noise"
 
 
 def find_run(folder: Path) -> LoraRun | None:
-    """Return the run that a folder is, or whose `checkpoints` it is or lies in."""
+    """Return the training run of a folder, which may be the run's own, its `checkpoints`, or one checkpoint."""
     nearby = (folder, *(each.parent for each in (folder, folder.parent) if each.name == "checkpoints"))
     for place in nearby:
         if (place / "recipe.yaml").is_file() and (place / "data.jsonl").is_file():
@@ -45,12 +46,12 @@ def find_run(folder: Path) -> LoraRun | None:
 
 
 def key_of_weights(identity: str) -> str:
-    """Return a key that no model can have as its name."""
+    """Return a folder name for a model's weights that cannot collide with a model's name."""
     return f"@{hashlib.sha256(os.fsencode(identity)).hexdigest()[:DIGITS]}"
 
 
 def publish(file: Path, *, family: str, run: Path | None = None) -> None:
-    """Make a copy of a LoRA known to running servers. `run` is the folder that has its name from now on."""
+    """Copy a LoRA to where running servers find it. `run` is the training run that owns its name from now on."""
     folder = _folder_of(family)
     for each in (folder.parents[1], folder.parent, folder):  # from the data folder down
         make_private_folder(each)

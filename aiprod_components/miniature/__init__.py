@@ -1,4 +1,8 @@
-"""What serving the miniature needs: its weights, the words that it knows, and warnings of what it cannot draw. `lab/` trains it."""
+"""Provide what serving the miniature needs: its weights, its vocabulary, and warnings about what it cannot draw.
+
+The miniature is the small demo model that ships with AIPROD. It draws one coloured shape on a simple background.
+`aiprod/training/miniature/` trains it.
+"""
 
 from pathlib import Path
 

@@ -1,4 +1,8 @@
-"""Tell a client which prompts the miniature cannot draw, with one that it can in the same language. Needs no torch."""
+"""Warn a client about prompts that the miniature demo model cannot draw, and suggest one that it can, in the same
+language.
+
+This module does not import torch.
+"""
 
 import json
 from collections.abc import Iterable, Sequence
@@ -10,9 +14,10 @@ from aiprod_components.miniature.prompts import language_of, patterns_in, read_p
 from aiprod_components.miniature.vocabulary import lexicons, other_grounds, other_things, unknown_words
 from aiprod_components.words import words_in
 
-# By language, the first of the page's ideas and its sentence on the model. `aiprod/training/miniature/playground_greetings.py` writes it.
+# An example prompt and a sentence about the model, for each language.
+# `aiprod/training/miniature/playground_greetings.py` generates this file.
 EXAMPLES = Path(__file__).with_name("examples.json")
-FOR_SCENES, FOR_FOOTAGE = "wan2.2-5b", "ltx2.3"  # of the catalogue
+FOR_SCENES, FOR_FOOTAGE = "wan2.2-5b", "ltx2.3"  # real models to recommend, by their catalogue names
 MAX_NAMED = 12
 
 
@@ -26,7 +31,9 @@ def serve_real(model: str) -> str:
 
 
 def warn_of_prompts(prompts: Sequence[str], *, loras: Iterable[str] = ()) -> str | None:
-    """Return sentences on unknown words and on several things, or None. `loras` teach what their names say."""
+    """Return a warning about unknown words or several objects, or None. The words in the names of `loras` count as
+    known.
+    """
     taught = {word.casefold() for name in loras for word in words_in(name)}
     grounds = {prompt: list(other_grounds(prompt)) for prompt in prompts}
     said = {prompt: read_prompt(prompt) for prompt in prompts}  # once, since finding the language may try a hundred lexicons
@@ -51,7 +58,9 @@ def warn_of_prompts(prompts: Sequence[str], *, loras: Iterable[str] = ()) -> str
 
 
 def warn_of_camera(prompt: str, *, is_given_plain: bool | None) -> str | None:
-    """Return sentences if a moving camera would see a plain ground, else None. `is_given_plain` is None without a given picture."""
+    """Return a warning if a camera move would be invisible on a plain background, else None. `is_given_plain` is None
+    without an input image.
+    """
     said = read_prompt(prompt)
     if is_given_plain is False or (is_given_plain is None and said.values("pattern")):
         return None

@@ -1,4 +1,7 @@
-"""Tell whether a plan's draft is too small or too large for the miniature to draw in. Needs no torch."""
+"""Warn if a plan's stage 1 (the draft) is too small or too large for the miniature demo model.
+
+This module does not import torch.
+"""
 
 from collections.abc import Sequence
 
@@ -6,13 +9,16 @@ from aiprod_components.calls import Denoise
 from aiprod_components.plan import Plan
 from aiprod_components.values import VideoShape
 
-MIN_SIDE = 48  # pixels of a draft; at 32x32 most videos show the ground alone, also after a given first frame
-# The best side and the largest. Stage 1 was trained mostly at 64 and seldom at 128; a given picture or clip holds its shape together.
+MIN_SIDE = 48  # min side of a draft in pixels; at 32x32 most videos show only background, even with a first frame
+# The best and the max side of a draft, in pixels. Stage 1 was trained mostly at 64 and seldom at 128. An input image or
+# video stabilizes the shape, and so allows more.
 SIDES_FROM_TEXT, SIDES_FROM_MEDIA = (64, 96), (96, 128)
 
 
 def warn_of_draft(plan: Plan, *, video: VideoShape, sides: Sequence[int], has_media: bool) -> str | None:
-    """Return a sentence if the draft's size spoils the video, else None. `sides` are the heights and widths that the pipeline can make."""
+    """Return a warning if the draft's size spoils the video, else None. `sides` are the heights and widths that the
+    pipeline can make.
+    """
     draft = next((step.call.video for step in plan.steps if isinstance(step.call, Denoise) and step.other is None), None)
     if draft is None:
         return None

@@ -1,4 +1,8 @@
-"""Tell whether the miniature can use a picture or a video: whether it shows coloured shapes on one of the world's grounds. No torch."""
+"""Warn if an uploaded image or video is unlike the miniature demo model's training data.
+
+The model knows only coloured shapes on a few backgrounds, so the check counts the pixels of those colours. It does not
+import torch.
+"""
 
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
@@ -13,11 +17,11 @@ from aiprod_components.miniature.advice import FOR_FOOTAGE, FOR_SCENES, one_of, 
 from aiprod_components.miniature.palette import BACKGROUNDS, COLOURS, lighter
 from aiprod_components.values import Footage, InputImage, Upload
 
-SIDE = 64  # pixels of the square that is looked at: enough for the dots of a pattern
-NEAR = 24.0  # levels between a pixel and the colour that it counts as; JPEG moves colours by about ten
-MIN_GROUND, MAX_OTHER = 0.5, 0.3  # shares of the pixels; edges between two colours are other ones
-MIN_TONE = 0.08  # of the pixels, that each tone of a pattern has
-FRAMES, SECONDS = 3, 2.0  # that are looked at of a video, from its beginning: the first frame may be black
+SIDE = 64  # uploads are checked at this size in pixels: enough for the dots of a pattern
+NEAR = 24.0  # max distance in 8-bit levels between a pixel and a known colour; JPEG shifts colours by about 10
+MIN_GROUND, MAX_OTHER = 0.5, 0.3  # fractions of pixels: background, and unknown colours (such as edges)
+MIN_TONE = 0.08  # min fraction of pixels for each tone of a patterned background
+FRAMES, SECONDS = 3, 2.0  # a video is checked in 3 frames of its first 2 s, since the first may be black
 MAX_KEPT = 1000
 DRAWS = f"This demo model draws coloured shapes on a ground of {one_of(BACKGROUNDS)}"
 WARNING = f"{DRAWS}; photos need {serve_real(FOR_SCENES)}. It cannot continue a picture of anything else, which will fall apart"
@@ -29,21 +33,21 @@ class _Look(NamedTuple):
     is_plain: bool
 
 
-_looks: dict[str, _Look] = {}  # by digest, since the page plans a request again whenever a field changes
+_looks: dict[str, _Look] = {}  # results by digest: the playground plans again whenever a field changes
 
 
 def warn_of_images(images: Iterable[InputImage]) -> str | None:
-    """Return sentences if the model cannot continue one of the pictures, else None. Decodes them in the sandbox."""
+    """Return a warning if the model cannot continue one of the images, else None. Decodes them in the sandbox."""
     return None if all(_look_at_image(image).is_known for image in images) else WARNING
 
 
 def is_plain(image: InputImage) -> bool:
-    """Return whether a picture shows the world with a ground of one tone."""
+    """Return whether an image has a known background without a pattern."""
     return _look_at_image(image).is_plain
 
 
 def warn_of_footage(footage: Footage) -> str | None:
-    """Return sentences if the model cannot use a video, else None. Decodes its beginning in the sandbox."""
+    """Return a warning if the model cannot use a video, else None. Decodes its beginning in the sandbox."""
 
     def read() -> UInt8[np.ndarray, "T H W 3"]:
         seconds = min(probe_footage(footage).seconds, SECONDS)
@@ -51,7 +55,7 @@ def warn_of_footage(footage: Footage) -> str | None:
 
     try:
         return None if _look(footage, read).is_known else FOOTAGE_WARNING
-    except InvalidMediaError:  # the job says so, if it needs the damaged part
+    except InvalidMediaError:  # the job reports this, if it needs the damaged part
         return None
 
 
@@ -71,7 +75,7 @@ def _look(upload: Upload, read: Callable[[], UInt8[np.ndarray, "T H W 3"]]) -> _
 
 
 def shows_world(pixels: UInt8[np.ndarray, "H W 3"]) -> bool:
-    """Whether most pixels have the tones of one background, and nearly all others the colours of things."""
+    """Return whether most pixels have the tones of one background, and nearly all others the colours of shapes."""
     ground = np.logical_or(*_tones(pixels))
     other = ~(ground | _is_near(pixels, np.array([*COLOURS.values()], float)).any(axis=-1))
     return bool(ground.mean() >= MIN_GROUND and other.mean() <= MAX_OTHER)

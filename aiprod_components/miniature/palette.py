@@ -1,4 +1,7 @@
-"""The colours of the procedural world. Needs no torch."""
+"""Define the colours of the shapes and backgrounds in the miniature demo model's training videos.
+
+This module does not import torch.
+"""
 
 from typing import TYPE_CHECKING, TypeVar
 
@@ -29,5 +32,5 @@ BACKGROUNDS: dict[str, tuple[int, int, int]] = {
 
 
 def lighter(tones: "Tones") -> "Tones":
-    """Return the second tones of patterned backgrounds, from their first ones."""
+    """Return the lighter second tones of patterned backgrounds, given their base tones."""
     return tones * 1.2 + 22

@@ -1,4 +1,8 @@
-"""a prompt -> its language, and the shapes, colours and patterns that it names, by the miniature's lexicons. Needs no torch."""
+"""Parse a prompt for the miniature demo model: detect its language, and find the shapes, colours and patterns that it
+names.
+
+The words come from the files in `lexicon/`, one per language. This module does not import torch.
+"""
 
 import unicodedata
 from collections.abc import Iterator
@@ -9,15 +13,18 @@ from aiprod_components.miniature.vocabulary import JOINT, SMALL_WORDS, UNSPACED,
 from aiprod_components.models.text.languages import find_language
 from aiprod_components.words import WORDS
 
-# Evidence for a language, in letters of words that it knows. Short words are known in many by chance.
+# A language's score is the number of letters in the words that it knows, since short words match many languages by
+# chance. These adjust the score: for the detected language, for English, and for each letter that is not in a
+# language's alphabet.
 FOUND, ENGLISH, FOREIGN_LETTER = 6, 4, -2
-# Of two phrases that read alike, the later slot's counts. The first three are read since they contain others: "dark blue", "in a circle".
+# A slot is a category of phrases. If a phrase is in two slots, the later one wins. The first three are parsed only
+# because their phrases contain others: "dark blue", "in a circle".
 SLOTS = ("camera", "motion", "relation", "background", "pattern", "colour", "shape")
 
 
 @dataclass(frozen=True)
 class Said:
-    """A prompt's language, and the slots with their values that it names, in their order."""
+    """A parsed prompt: its language, and the (slot, value) pairs that it names, in order."""
 
     language: str
     named: tuple[tuple[str, str], ...]
@@ -33,7 +40,7 @@ class Said:
 
 
 def read_prompt(prompt: str) -> Said:
-    """Find the phrases of the prompt's language in it, at each place the longest."""
+    """Find the lexicon's phrases in a prompt, taking the longest match at each position."""
     language = language_of(prompt)
     phrases, tokens = _phrases(language), _tokens(prompt, language)
     longest, named, at = max(map(len, phrases)), list[tuple[str, str]](), 0
@@ -123,5 +130,5 @@ def _alphabet(language: str) -> frozenset[str]:
 
 
 def _letters(text: str) -> frozenset[str]:
-    """Return the letters and accents of a text that English has not."""
+    """Return the letters and accents of a text that English lacks."""
     return frozenset(letter for word in WORDS.findall(unicodedata.normalize("NFD", text.casefold())) for letter in word if letter > "z")

@@ -1,4 +1,7 @@
-"""Find the words of a prompt that the miniature has never seen: those that no lexicon has. Needs no torch."""
+"""Find the words of a prompt that the miniature demo model has never seen, because no file in `lexicon/` has them.
+
+This module does not import torch.
+"""
 
 import re
 import tomllib
@@ -11,7 +14,7 @@ from typing import Any
 
 from aiprod_components.words import WORDS
 
-Parts = list[tuple[int, str]]  # of a prompt, each with its place
+Parts = list[tuple[int, str]]  # pieces of a prompt, each with its offset
 
 # Scripts without spaces between words: Thai, Lao, Burmese, Khmer, Chinese characters, kana and their marks.
 UNSPACED = re.compile(
@@ -19,11 +22,11 @@ UNSPACED = re.compile(
     r"\u3005\u3040-\u30ff\u31f0-\u31ff\u3400-\u9fff\uff66-\uff9f\U00020000-\U0003ffff]+"
 )
 TEMPLATE_MARKS = re.compile(r"(\{[^}]*\})|[][|]")
-SINDHI = "۽۾"  # "and" and "in": symbols to Unicode
-JOINT = "\0"  # where a template puts another text
+SINDHI = "۽۾"  # "and" and "in", which Unicode classifies as symbols
+JOINT = "\0"  # marks a placeholder in a lexicon's template
 GROUND = re.compile(r"\b(?:(\w+) )?((\w+) (?:background|backdrop))\b", re.IGNORECASE)
 NOT_WORDS = ("name", "stop", "forms", "classes", "class", "rules", "paradigms", "capitals")
-# Small words that say nothing by themselves, beside those in the lexicons.
+# Stop words that count as known, in addition to the lexicons' words.
 SMALL_WORDS = {
     "en": "an the and or from by with for into onto over under through across along around away its it's this that these there then than "
     "are be been being was were has have some one very just so also both each other another while it they them we you make show please "
@@ -47,7 +50,7 @@ SMALL_WORDS = {
     "隣 横 画面",
     "rw": "bw",  # bwa before a vowel
 }
-# Everyday words that no caption has, and that the text encoder reads as the right thing or motion all the same.
+# Everyday words that no training caption has, but that the text encoder still reads as the right shape or motion.
 SYNONYMS = {
     "de": "rollt rollen fliegt fliegen gleitet schwebt schweben springt",
     "es": "balón esfera bolita rueda salta",
@@ -62,9 +65,10 @@ SYNONYMS = {
 
 
 def unknown_words(prompt: str, language: str | None = None) -> list[str]:
-    """Return the words that the prompt's language has not in its lexicon, in their order.
+    """Return the words that are not in the lexicon of the prompt's language, in order.
 
-    Without a `language` it is the one that knows most of them; scripts with and without spaces are judged by themselves.
+    Without a `language`, the one that knows most of them is used. Scripts with and without spaces are judged
+    separately.
     """
     text = unicodedata.normalize("NFC", prompt)
     words = [match for match in WORDS.finditer(UNSPACED.sub(lambda run: " " * len(run[0]), text)) if len(match[0]) > 1]
@@ -85,7 +89,7 @@ def unknown_words(prompt: str, language: str | None = None) -> list[str]:
 
 
 def _minimum(unknown: Iterable[Parts], size: Callable[[Parts], int] = len) -> Parts:
-    """Return the least that a language leaves unknown. Once one knows all, the others are not asked."""
+    """Return the smallest of the languages' lists of unknown words. Stops at the first language that knows all."""
     seen: list[Parts] = []
     for parts in unknown:
         if not parts:
@@ -213,5 +217,5 @@ def texts_in(value: object, paradigms: Mapping[str, object]) -> Iterator[str]:
 
 
 def plain(word: str) -> str:
-    """Without case and accents, which many leave out."""
+    """Remove case and accents, which many people leave out."""
     return "".join(letter for letter in unicodedata.normalize("NFKD", word.casefold()) if not unicodedata.combining(letter))

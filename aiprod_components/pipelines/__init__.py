@@ -1,6 +1,8 @@
-"""fields of a request -> the pipeline that they name, the family's defaults -> a request that can be planned
+"""Choose the pipeline for a request, fill in the model's defaults, and validate its fields.
 
-A new pipeline joins `PIPELINES`.
+A pipeline is a subclass of `VideoRequest` whose `record` method builds a plan. Each has a module here and an entry in
+`PIPELINES`; `ti2vid_two_stages.py` is a good start. `request/` holds the pipelines' common fields and checks, and
+`features/` what several pipelines offer, such as long videos and drafts.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -30,7 +32,7 @@ from aiprod_components.pipelines.text_to_audio import TextToAudio
 from aiprod_components.pipelines.ti2vid_one_stage import TI2VidOneStage
 from aiprod_components.pipelines.ti2vid_two_stages import TI2VidTwoStages
 
-# A family's default is the first that it has weights for.
+# All pipelines by name. A family's default is the first one that it has weights for.
 PIPELINES: dict[str, type[VideoRequest]] = {
     "ti2vid_two_stages": TI2VidTwoStages,
     "ti2vid_one_stage": TI2VidOneStage,
@@ -44,8 +46,8 @@ PIPELINES: dict[str, type[VideoRequest]] = {
     "remote": Remote,
     "optical_flow": OpticalFlow,
 }
-# Field -> the pipeline of a request that has the field and names no pipeline, unless the default one has it.
-# The first field that is there decides.
+# If a request names no pipeline, the first of these fields that it has selects one, unless the default pipeline takes
+# that field.
 PIPELINE_BY_FIELD: dict[str, str] = {
     "sound": "audio_to_video",
     "from_seconds": "retake",
@@ -54,35 +56,37 @@ PIPELINE_BY_FIELD: dict[str, str] = {
     "flow": "ic_lora",
     "keyframes": "keyframe_interpolation",
 }
-# Pipelines that cannot be planned from a prompt alone -> what they need besides.
+# The pipelines that need more than a prompt, and what they need.
 WITH_MEDIA = {
     "keyframe_interpolation": "pictures",
     "audio_to_video": "a sound",
     **dict.fromkeys(("ic_lora", "retake", "optical_flow"), "a video"),
 }
 SCHEDULE = {"num_inference_steps", "scheduler", "flow_shift"}  # the fields that `sigmas` replaces
-# A default -> the fields beside which it does not count, when a LoRA or the request sets one of them.
+# Each default is dropped when a LoRA or the request sets one of the fields listed for it.
 YIELDS_TO: dict[str, set[str]] = {"sigmas": SCHEDULE, "guidance_scale_2": {"guidance_scale"}}
 
 
 def pipelines_of(family: Family) -> dict[str, type[VideoRequest]]:
-    """The pipelines that a family has weights for."""
+    """Return the pipelines that a family has weights for."""
     return {name: request for name, request in PIPELINES.items() if request.family_error(family) is None}
 
 
 def default_pipeline(family: Family) -> str:
-    """The pipeline of requests that name none."""
+    """Return the pipeline for requests that name none."""
     return next(iter(pipelines_of(family)))
 
 
 def fields_of(pipeline: str, family: Family | None = None) -> dict[str, FieldInfo]:
-    """The fields that a request of this pipeline may have, for one family or for any."""
+    """Return the fields that a request of this pipeline may have, for one family or for any."""
     absent = {} if family is None else PIPELINES[pipeline].absent_fields(family)
     return {name: info for name, info in PIPELINES[pipeline].model_fields.items() if name not in absent}
 
 
 def defaults_of(family: Family, pipeline: str | None = None, given: Mapping[str, Any] | None = None) -> dict[str, Any]:
-    """The defaults of a pipeline's fields (None: of the default pipeline's): the family's, and those that follow from `given` fields."""
+    """Return the defaults of a pipeline's fields (None: the default pipeline): the family's, and those that follow from
+    `given` fields.
+    """
     pipeline = pipeline or default_pipeline(family)
     request, known, guidance = PIPELINES[pipeline], fields_of(pipeline, family), family.sampling.guidance
     video = family.refined if request.refines and family.refined is not None else family.video
@@ -134,7 +138,9 @@ def _lora_defaults(given: Mapping[str, Any], family: Family) -> list[tuple[LoraF
 
 
 def warn_of_guessed_settings(request: VideoRequest, given: Mapping[str, Any], family: Family) -> Iterator[str]:
-    """Say what a request has, or lacks, for the steps in the name of a LoRA. `given` are the fields that it was parsed from."""
+    """Warn about the settings that were guessed, or not, from a step count in a LoRA's name. `given` are the request's
+    raw fields.
+    """
     own = dict(request)
     named = {*given}
     for file, settings in _lora_defaults({**given, "loras": own.get("loras")}, family):
@@ -187,7 +193,9 @@ def choose_pipeline(
 
 
 def parse_request(record: dict[str, Any], *, family: Family) -> VideoRequest:
-    """Validate a request's fields by name. Raises InvalidRequestError naming the first field at fault, its value and the way out."""
+    """Validate a request's fields by name. Raises InvalidRequestError with the first invalid field, its value and the
+    fix.
+    """
     _, pipeline = choose_pipeline(family.name, named=record.get("pipeline"), fields=record.keys(), families={family.name: family})
     known = fields_of(pipeline, family)
     if unknown := [name for name in record if name not in known]:

@@ -1,4 +1,7 @@
-"""Make pictures that go with a given sound. Its audio latents are pinned in both stages, and the video carries the sound unchanged."""
+"""Define the pipeline `audio_to_video`, which generates a video for given audio.
+
+The audio's latents are pinned in both stages, and the result carries the original audio unchanged.
+"""
 
 import math
 from collections.abc import Mapping
@@ -34,9 +37,9 @@ class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
 
     @classmethod
     def derived_defaults(cls, given: Mapping[str, Any], family: Family) -> dict[str, Any]:
-        """The length of the shortest video that covers the sound, as far as the family can make it. Silence fills the rest.
+        """Default to the shortest video that covers the audio, within the family's limits. Silence fills the rest.
 
-        At least two latent frames: `check` refuses a sound that is too short for them.
+        The video has at least two latent frames; `check` refuses audio that is too short for them.
         """
         try:
             seconds = probe_audio(GivenAudio.model_validate(given["sound"]).sound)
@@ -49,7 +52,9 @@ class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
 
     @property
     def source_frames(self) -> int:
-        """The frames that go with the given sound. Later ones belong to an extension, whose sound is generated."""
+        """The number of frames that go with the given audio. Later ones belong to an extension, whose audio is
+        generated.
+        """
         return self.extends[0] if self.extends else self.num_frames
 
     def timed_media(self) -> dict[str, Footage | InputAudio]:
@@ -94,10 +99,12 @@ class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
         return EncodeAudio(self.sound.sound, start, chunk.video)
 
     def _audio(self) -> AudioSource | None:
-        """The given sound, unchanged. An extension's sound is decoded from the latents, and the given one copied over it."""
+        """The given audio, unchanged. For an extension the audio is decoded from the latents, and the given part is
+        copied over it.
+        """
         return None if self.extends else lambda steps: steps.add("sound", ReadAudio(self.sound.sound, self.video))
 
 
 def _covering(seconds: float, rate: float, grid: LatentGrid) -> int:
-    """Return the shortest length of the grid that a sound fits into."""
+    """Return the smallest frame count on the latent grid that covers the audio."""
     return covering_length(math.ceil((seconds - SMALL_CUT) * rate), grid)

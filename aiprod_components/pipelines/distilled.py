@@ -1,4 +1,6 @@
-"""The fastest pipeline: a draft in a few fixed steps, then upsampled and refined."""
+"""Define `distilled`, the fastest pipeline: stage 1 takes a few fixed steps, then its latents are upsampled and
+refined.
+"""
 
 from typing import Literal
 

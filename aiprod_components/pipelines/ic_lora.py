@@ -1,4 +1,8 @@
-"""Follow a reference: stage 1 sees what a control, such as edges or motion, shows of a video, or drawn tracks."""
+"""Define the pipeline `ic_lora`: video-to-video with an in-context LoRA.
+
+Stage 1 follows a control signal: the edges, depth, pose or motion of a reference video, or motion tracks that the
+client draws.
+"""
 
 import math
 from collections.abc import Collection, Mapping
@@ -29,8 +33,8 @@ from aiprod_components.values import Footage, FootageShape, InputAudio, VideoSha
 if TYPE_CHECKING:
     from aiprod_components.tensors import Latents
 
-HAVE_EDGES = ("flow", "depth")  # controls whose pictures have the outlines of things
-SMALLEST_FLOW = 128  # shortest side in pixels at which motion is estimated
+HAVE_EDGES = ("flow", "depth")  # controls whose images show the outlines of objects
+SMALLEST_FLOW = 128  # min side in pixels at which optical flow is estimated
 
 
 class ICLora(Upscaled, frozen=True):
@@ -66,7 +70,9 @@ class ICLora(Upscaled, frozen=True):
 
     @classmethod
     def derived_defaults(cls, given: Mapping[str, Any], family: Family) -> dict[str, Any]:
-        """Take size, frame rate and length of a control's pictures, or the nearest that the family supports."""
+        """Default to the size, frame rate and length of an uploaded control video, or the nearest that the family
+        supports.
+        """
         control = next(({"control": name} for name in ("tracks", "flow") if given.get(name)), {})
         shape = defaults_of_reference(given, family) if given.get("reference_shows") == "control" else {}
         return {"keep_sound": True, **control, **shape}
@@ -89,7 +95,7 @@ class ICLora(Upscaled, frozen=True):
         return {"reference_video": self.reference_video.footage, **super().framed_media()}
 
     def size_for_media(self, family: Family) -> Size | None:
-        """Keep the size of a control's pictures, and that in whose pixels tracks or a flow are given."""
+        """Keep the size of a control video, and the size in whose pixels tracks or a flow are given."""
         if self.tracks or self.flow or self.reference_shows == "control":
             return None
         return super().size_for_media(family)
@@ -131,7 +137,9 @@ class ICLora(Upscaled, frozen=True):
             raise InvalidRequestError(f"tracks are for control tracks, and control is {self.control}; leave one out", field="tracks")
 
     def _find_lora(self, family: Family) -> LoraFile | None:
-        """Return the LoRA that `control` names by its name, or else by what it follows. One for edges follows those of pictures, too."""
+        """Return the LoRA that `control` names, by its name or else by its control. One for edges also serves the
+        controls in `HAVE_EDGES`.
+        """
         controls = {name: lora for name, lora in family.loras.items() if lora.control is not None}
         if lora := controls.get(self.control) or _following(self.control, controls):
             return lora
@@ -155,7 +163,7 @@ class ICLora(Upscaled, frozen=True):
         return lora
 
     def _moves_images(self, family: Family) -> bool:
-        """Whether tracks move things of the first frame, for want of a LoRA that follows them."""
+        """Return whether tracks are followed by moving objects of the first frame, because there is no LoRA for tracks."""
         return bool(self.tracks) and self.control == "tracks" and self.image is not None and self._find_lora(family) is None
 
     def _check_reference(self, lora: LoraFile, family: Family) -> None:
@@ -171,7 +179,7 @@ class ICLora(Upscaled, frozen=True):
             family.depth_model()
 
     def _check_shown(self, shape: FootageShape, family: Family) -> None:
-        """Refuse pictures of a control that are not for this video: they would be cut."""
+        """Refuse a control video whose shape does not match this video: it would be cut."""
         frames = shape.frames_at(self.frame_rate) - 1  # without the one that may be missing
         if frames >= self.num_frames + family.grid.time:
             raise InvalidRequestError(
@@ -236,7 +244,7 @@ class ICLora(Upscaled, frozen=True):
     def _reference(
         self, steps: PlanBuilder, footage: Footage, chunk: Chunk, size: VideoShape, family: Family, *, control: str
     ) -> "Ref[Latents]":
-        """Add the steps that show a control's view of a chunk of the reference video."""
+        """Add the steps that encode the control images for one chunk of the reference video."""
         name, (follows, *edges) = chunk.name("reference"), control.split(SEVERAL)
         finds_poses = family.pose_estimator is not None or family.has_flat_world
         is_shown = self.reference_shows == "control" or follows == "tracks" or (follows == "pose" and not finds_poses)

@@ -1,4 +1,7 @@
-"""Show given pictures at given frames. Both stages see them beside the prompt."""
+"""Define the pipeline `keyframe_interpolation`, which generates the video between given images.
+
+Each image has a frame number, and conditions both stages.
+"""
 
 import math
 from dataclasses import replace
@@ -58,9 +61,10 @@ class KeyframeInterpolation(Upscaled, GuidedVideo, frozen=True):
         ChunkRecorder(self, steps, family).two_stages(stage1, upscale=self.upscale, condition_refiner=condition)
 
     def _condition(self, steps: PlanBuilder, target: StageChunk, *, antialias: bool) -> Conditioning:
-        """Pin a picture for the first frame, and add the others as guides.
+        """Pin the image for the first frame, and add the others as guides.
 
-        A video's first latent frame stands for a single frame, which a picture can replace. Later ones stand for several frames each.
+        A video's first latent frame stands for a single frame, which an image can replace. Later ones stand for several
+        frames each.
         """
         chunk, video, given = target.chunk, target.video, Conditioning()
         encoded: dict[InputImage, Ref[Latents]] = {}
@@ -81,6 +85,6 @@ class KeyframeInterpolation(Upscaled, GuidedVideo, frozen=True):
         return given
 
     def _images(self) -> list[Keyframe]:
-        """All pictures in the order of their frames, with `image` for frame 0."""
+        """All images in the order of their frames, with `image` for frame 0."""
         first = [] if self.image is None else [Keyframe(picture=self.image.picture, frame=0, strength=self.image.strength)]
         return sorted([*first, *self.keyframes], key=lambda keyframe: keyframe.frame)

@@ -1,4 +1,4 @@
-"""Choose the LoRA that moves the camera, by the field `camera` or by the prompt."""
+"""Choose the LoRA that moves the camera, from the request's field `camera` or from phrases in the prompt."""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -13,9 +13,10 @@ from aiprod_components.lora.description import LoraFile
 CAMERAS = ("auto", "none", *MOVES)
 STATIC = "static"
 SENTENCE_END, CLAUSE_END = re.compile(r"[.!?;。؟।]"), re.compile(r"[,、،]| but ")
-# Shows that a negation before a comma goes on, as in "no pan, tilt or dolly in".
+# Words that show a list, in which a negation carries on past a comma: "no pan, tilt or dolly in".
 IS_LIST = re.compile(r" (n?or|oder|noch|ou|ni|или|pans?|panning|tilts?|zooms?|zooming|dolly|jib|avoid|negative|without) |或")
-# A dolly and a jib are things too, and Dolly is a name. These words show that a phrase with them is a move.
+# A dolly and a jib are also objects, and Dolly is a name. A phrase with them counts as a move only if `AFTER_MOVE`
+# follows.
 ALSO_THINGS = (" dolly ", " jib ", " dollies ", " jibs ")
 AFTER_MOVE = re.compile(
     r"$|\W|(shots?|moves?|movement|motion|camera|on|onto|to|towards?|from|as|while|and|then|over|past|with|\w+ly"
@@ -28,7 +29,7 @@ ARTICLE = re.compile(r" (the|his|her|their|my|its)$")
 
 @dataclass(frozen=True)
 class CameraGuess:
-    """The LoRA that a prompt asks for, if it clearly asks for one. `note` tells the client what was made of its words."""
+    """The LoRA that a prompt clearly asks for, if any. `note` tells the client how the prompt was interpreted."""
 
     lora: LoraFile | None = None
     note: str | None = None
@@ -36,7 +37,7 @@ class CameraGuess:
 
 @dataclass(frozen=True)
 class _Mention:
-    """A phrase of a LoRA at the characters [start, end) of a text."""
+    """A LoRA's phrase, found at the characters [start, end) of a text."""
 
     lora: LoraFile
     phrase: str
@@ -45,7 +46,7 @@ class _Mention:
 
 
 def cameras_of(family: Family) -> dict[str, LoraFile]:
-    """Return the family's LoRA of each move that it has one for, with all that it needs."""
+    """Return the family's usable LoRA for each camera move that it has one for."""
     usable = {name: lora for name, lora in family.loras.items() if lora.fault is None and lora.control is None}
     found = {lora.camera: lora for lora in usable.values() if usable.keys() >= set(lora.needs)}
     return {move: found[move] for move in MOVES if move in found}
@@ -67,7 +68,7 @@ def choose_camera(camera: str, *, prompt: str, named: Sequence[LoraFile], family
 
 
 def guess_camera(prompt: str, family: Family) -> CameraGuess:
-    """Find the one move that a prompt names and does not deny. A move counts before a camera that stands still."""
+    """Find the one move that a prompt names and does not negate. A move takes precedence over a static camera."""
     loras = cameras_of(family)
     text = spaced(prompt.replace("\n", ";")) if loras else ""
     asked: dict[str | None, _Mention] = {}
@@ -102,7 +103,9 @@ def _find_mentions(text: str, loras: Sequence[LoraFile]) -> Iterator[_Mention]:
 
 
 def _is_about_camera(mention: _Mention) -> bool:
-    """A LoRA for a camera that stands still may have phrases for what it draws, such as a pattern."""
+    """Return whether a phrase is about the camera. A static-camera LoRA may also have phrases for what it draws, such
+    as a pattern.
+    """
     return mention.lora.camera != STATIC or mention.phrase in searchable(usual_phrases(STATIC))
 
 

@@ -1,6 +1,7 @@
-"""Plan videos of any length as chunks of the length that a family was trained on.
+"""Plan a video of any length as a series of chunks, each as long as the clips that the model was trained on.
 
-Each chunk but the first begins with the last frames of the one before. They are pinned, and appear in the video once.
+Each chunk after the first is pinned to the last frames of the previous one; these frames appear in the video once.
+`ChunkRecorder` adds the calls of stage 1 and stage 2 for every chunk, also if there is only one.
 """
 
 import hashlib
@@ -41,7 +42,7 @@ from aiprod_components.values import Footage, VideoShape
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import DecodedClip, Latents, PromptEmbeds, Waveform
 
-LETTERS = "abcdefgh"[:MAX_DRAFTS]  # of the drafts of a chunk
+LETTERS = "abcdefgh"[:MAX_DRAFTS]  # suffixes for the step names of a chunk's drafts
 
 
 @dataclass(frozen=True)
@@ -53,7 +54,7 @@ class Chunk:
     video: VideoShape
 
     def name(self, step: str) -> str:
-        """Name a step of this chunk."""
+        """Return the name of a plan step for this chunk."""
         return step if self.index == 0 else f"{step}_{self.index + 1}"
 
     def shows(self, frame: int) -> bool:
@@ -62,7 +63,7 @@ class Chunk:
 
 @dataclass(frozen=True)
 class StageChunk:
-    """A chunk at the size at which one of the two stages makes it. `suffix` distinguishes the stages in names of steps."""
+    """A chunk at the resolution of stage 1 or stage 2. `suffix` tells the two stages apart in step names."""
 
     chunk: Chunk
     video: VideoShape
@@ -71,7 +72,7 @@ class StageChunk:
 
 @dataclass(frozen=True)
 class Conditioning:
-    """Pictures, footage and sound that a stage follows besides the prompt."""
+    """The images, videos and audio that condition a stage, in addition to the prompt."""
 
     pins: tuple[Pin, ...] = ()
     guides: tuple[Guide, ...] = ()
@@ -79,7 +80,7 @@ class Conditioning:
 
     @property
     def first_image(self) -> "Input[Latents] | None":
-        """The picture that a chunk begins with, where it should stay as it is."""
+        """The latents of the image that is fully pinned as the chunk's first frame, if any."""
         return next((pin.latents for pin in self.pins if (pin.frame, pin.strength, pin.part) == (0, 1.0, None)), None)
 
 
@@ -101,9 +102,10 @@ class Stage1:
 
 
 def distilled_stage1(request: Chunked, family: Family, *, condition: Conditioner) -> Stage1:
-    """Stage 1 in the family's predefined steps, without guidance: with weights that were distilled for them, or a LoRA.
+    """Return a stage 1 that samples in the family's predefined steps without guidance, using distilled weights or a
+    LoRA.
 
-    It is a LoRA on the denoiser's own weights, so that one pool of replicas serves every pipeline.
+    The LoRA applies to the denoiser's own weights, so that one pool of replicas serves every pipeline.
     """
     if not family.is_distilled and DISTILLED not in family.loras:
         raise InvalidRequestError(
@@ -122,13 +124,13 @@ def distilled_stage1(request: Chunked, family: Family, *, condition: Conditioner
 
 
 def chunks_of(request: Chunked, family: Family) -> list[Chunk]:
-    """The chunks of a video: as few as cover it."""
+    """Split a video into as few chunks as cover it."""
     spans = enumerate(request.spans(family))
     return [Chunk(index, start, replace(request.video, num_frames=end - start)) for index, (start, end) in spans]
 
 
 def first_frame(request: Chunked, *, antialias: bool = True) -> Conditioner:
-    """Pin the request's picture, if it has one, to the video's first frame. `antialias`: whether it is filtered when it is made smaller."""
+    """Pin the request's image, if it has one, to the video's first frame. `antialias` applies when it is downscaled."""
 
     def condition(steps: PlanBuilder, target: StageChunk) -> Conditioning:
         if request.image is None or target.chunk.index > 0:
@@ -157,9 +159,9 @@ class ChunkRecorder:
         self._chunks = chunks_of(request, family)
         self._texts = request.texts(steps, family)
         self._prompts = request.encode_texts(steps, self._texts)
-        self._image: Input[Latents] | None = None  # that the video begins with
-        self._chosen: list[Ref[Latents]] = []  # drafts, by their scores
-        self._decoded: list[Ref[DecodedClip]] = []  # the first chunks
+        self._image: Input[Latents] | None = None  # the image that the video begins with
+        self._chosen: list[Ref[Latents]] = []  # the drafts that were chosen by score
+        self._decoded: list[Ref[DecodedClip]] = []  # the first chunks, as far as they are decoded already
         self._decoded_bytes = 0
 
     def one_stage(self, stage1: Stage1, *, sound: AudioSource | None = None) -> None:
@@ -276,9 +278,10 @@ class ChunkRecorder:
         return replace(given, pins=(Pin(tail, 0, 1.0), *given.pins), audio_pins=(*audio, *given.audio_pins))
 
     def _decode(self, chunk: Chunk, clip: Ref["Latents"]) -> Ref["DecodedClip"] | None:
-        """Decode a chunk both for its tail and for the video. None: the video's frames would take too much room.
+        """Decode a chunk once for both its tail and the video. Returns None if the frames would take too much memory.
 
-        That depends on no later chunk and not on `double_frame_rate`, so that an extension or a doubled video finds the same steps.
+        That depends on no later chunk and not on `double_frame_rate`, so that an extension or a doubled video finds the
+        same steps.
         """
         overlap = self._family.grid.frames_in(self._family.chaining.overlap)
         call = DecodeClip(clip, chunk.video, overlap if chunk.index else 0, overlap)

@@ -1,6 +1,7 @@
-"""the plan of a video -> the plan of its draft: the first steps of the same plan, and a video of what they have made
+"""Turn a video's plan into the plan of a cheap draft, which stops sampling early and decodes what it has.
 
-The draft's steps are those of the video, with the same identities. So whoever has their results can finish it with the ordinary plan.
+The draft's steps have the same identities as the video's. So the ordinary plan can later finish the video from their
+cached results.
 """
 
 import math
@@ -13,14 +14,16 @@ from aiprod_components.pipelines.features.tiny_decoder import with_tiny_decoder
 from aiprod_components.plan import Input, Plan, Ref, Step, cost_of, uses_uploads
 from aiprod_components.values import Footage, VideoShape
 
-MAX_COST = 1 / 3  # of the video's, by the plans
-MAX_COST_WITH_UPLOADS = 0.3  # plans do not price the process that decodes an upload, which the draft has to start
-FEWEST_STEPS = 1 / 5  # of the sampler's, whatever they cost
-STILL = "still"  # the step that makes a first frame; the names of those before it begin so too
+MAX_COST = 1 / 3  # max estimated cost of a draft, as a fraction of the video's
+MAX_COST_WITH_UPLOADS = 0.3  # lower, since the estimate omits starting the process that decodes uploads
+FEWEST_STEPS = 1 / 5  # min fraction of the sampler steps, whatever they cost
+STILL = "still"  # name of the step that generates a first frame, and prefix of the steps before it
 
 
 def as_draft(plan: Plan, family: Family) -> Plan:
-    """Return the draft with the most sampler steps that MAX_COST allows. Of a long video it has the first chunk."""
+    """Return the draft with the most sampler steps that its cost limit allows. A long video's draft covers the first
+    chunk.
+    """
     step = sampled_step(plan)
     call = cast(Denoise | Sample, step.call)
     share = MAX_COST_WITH_UPLOADS if uses_uploads(plan)[step.name] else MAX_COST
@@ -39,7 +42,7 @@ def sampled_step(plan: Plan) -> Step:
 
 
 def lasting_steps(draft: Plan) -> tuple[Step, ...]:
-    """Return the steps of a draft that its video has too. The others only show it."""
+    """Return the steps that a draft shares with its video. The others only decode the draft."""
     sampled, showing = sampled_step(draft).name, set[str]()
     for step in draft.steps:
         if sampled in step.inputs or not showing.isdisjoint(step.inputs):
@@ -53,7 +56,7 @@ def draft_shape(draft: Plan) -> VideoShape:
 
 
 def without_pause(plan: Plan) -> Plan:
-    """Return the plan with the whole call in the place of a paused one."""
+    """Return the plan with each paused call replaced by the whole call."""
     return replace(plan, steps=tuple(replace(step, call=step.call.call) if isinstance(step.call, Pause) else step for step in plan.steps))
 
 
@@ -72,7 +75,7 @@ def _cut(plan: Plan, sampled: Step, *, steps: int) -> Plan:
 
 
 def _given_audio(plan: Plan, video: DecodeVideo) -> Input[Any] | None:
-    """Return the video's sound if it was uploaded. A draft decodes none."""
+    """Return the video's audio if it was uploaded. A draft decodes no generated audio."""
     if isinstance(video.sound, Footage):
         return video.sound
     return next((video.sound for step in plan.steps if Ref(step.name) == video.sound and isinstance(step.call, ReadAudio)), None)

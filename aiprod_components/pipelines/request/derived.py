@@ -1,7 +1,7 @@
-"""Make requests from the request of an earlier video: the same with another prompt, or a longer video.
+"""Derive a new request from that of an earlier video: a remix with another prompt, or an extension.
 
-An extension is the request of the longer video. Its first chunks are those of the source, with the same identities, so the step cache has
-their results.
+An extension is simply the request for the longer video. Its first chunks have the same step identities as the source's,
+so their results come from the result cache.
 """
 
 from aiprod_components.errors import InvalidRequestError
@@ -20,8 +20,8 @@ def remix_request(request: VideoRequest, *, prompt: str) -> VideoRequest:
 def extend_request(request: VideoRequest, *, prompt: str, num_frames: int, family: Family) -> VideoRequest:
     """Return the request for a longer video: the request's own chunks, then `num_frames` more with `prompt`.
 
-    `num_frames` is rounded down to the family's grid, and counts frames before `double_frame_rate`. Raises InvalidRequestError when that is
-    none, when the family makes no video of that length, or for an invalid prompt.
+    `num_frames` is rounded down to the family's grid, and counts frames before `double_frame_rate`. Raises
+    InvalidRequestError if that leaves no frames, if the video would be too long, or for an invalid prompt.
     """
     if not request.has_images:
         raise InvalidRequestError("extends: a sound file cannot be extended; ask for a longer one with the same seed", field="extends")

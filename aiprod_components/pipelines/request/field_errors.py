@@ -1,4 +1,4 @@
-"""Say what is wrong with a request's fields, with the way out: "steps: did you mean num_inference_steps?"."""
+"""Turn validation errors of a request into messages with advice, such as "steps: did you mean num_inference_steps?"."""
 
 import re
 from collections.abc import Iterable, Mapping
@@ -10,7 +10,7 @@ from pydantic_core import ErrorDetails
 
 from aiprod_components.errors import InvalidRequestError, Subcode, shown
 
-# Field -> what other servers and libraries call it.
+# The names that other servers and libraries use for each of our fields.
 OTHER_NAMES: dict[str, str] = {
     "prompt": "text description caption input_text",
     "negative_prompt": "negative neg_prompt uncond_prompt",
@@ -30,7 +30,7 @@ OTHER_NAMES: dict[str, str] = {
     "webhook_url": "webhook callback callback_url",
 }
 NOTHING: Mapping[str, str] = {}
-MAX_LISTED = 8  # fields in an error; the way to longer lists is `GET /v1/models`
+MAX_LISTED = 8  # max fields that an error lists; `GET /v1/models` has them all
 WAYS_OUT: dict[str, str] = {
     "n": "a request makes one video; leave it out, and send a request for each",
     "draft": "only a video that this server denoises itself can stop early and go on later; leave it out",
@@ -43,7 +43,7 @@ Model = TypeVar("Model", bound=BaseModel)
 
 
 def validated(model: type[Model], fields: Mapping[str, Any]) -> Model:
-    """Validate fields by a model. Raises InvalidRequestError with the first fault."""
+    """Validate fields with a pydantic model. Raises InvalidRequestError for the first error."""
     try:
         return model.model_validate(fields)
     except ValidationError as error:
@@ -53,10 +53,11 @@ def validated(model: type[Model], fields: Mapping[str, Any]) -> Model:
 def explain(
     error: ValidationError, *, known: list[str], absent: Mapping[str, str] = NOTHING, missing: Iterable[str] = ()
 ) -> InvalidRequestError:
-    """Describe the first fault by its field, its value and the way out. If it is a missing field, name all that are.
+    """Describe the first validation error with its field, value and fix. If a field is missing, name all missing ones.
 
-    `absent` are fields that the model has not, with the way out; `missing` are fields that it needs and that the error may not name. An
-    unknown field comes before a missing one, since it often is that one under another name.
+    `absent` are the fields that the model does not support, with advice; `missing` are required fields that the error
+    may not name. An unknown field is reported before a missing one, since it often is the same field under another
+    name.
     """
     errors = error.errors(include_url=False)
     first = min(errors, key=lambda fault: fault["type"] != "extra_forbidden")
@@ -77,14 +78,14 @@ def _name_of(error: ErrorDetails) -> str:
 
 
 def missing_fields(names: Iterable[str]) -> InvalidRequestError:
-    """Say which fields are required, all at once."""
+    """Return the error that names all missing required fields."""
     first, *others = dict.fromkeys(names)
     said = f"{', '.join([first, *others[:-1]])} and {others[-1]} are" if others else f"{first} is"
     return InvalidRequestError(f"{said} required", field=first, subcode=Subcode.FIELD_MISSING)
 
 
 def no_field(field: str, *, known: list[str], absent: Mapping[str, str] = NOTHING) -> InvalidRequestError:
-    """Say that there is no such field, and which is meant, or why this model has none."""
+    """Return the error for an unknown field, with the field that was probably meant, or why this model lacks it."""
     if field in absent:
         return InvalidRequestError(f"{field}: {absent[field]}", field=field)
     if (name := field.rpartition(".")[2]) in WAYS_OUT:
@@ -99,7 +100,9 @@ def no_field(field: str, *, known: list[str], absent: Mapping[str, str] = NOTHIN
 
 
 def near_fields(name: str, known: list[str]) -> str:
-    """Return the known field that other servers call so, else those that are written alike, such as `seed or seconds`."""
+    """Return our name for another server's field, or else the fields with a similar spelling, such as `seed or
+    seconds`.
+    """
     plain = re.sub(r"(?<=[a-z])(?=[A-Z])|[^A-Za-z0-9]+", "_", name).lower()  # negativePrompt, negative-prompt
     meant = next((field for field, others in OTHER_NAMES.items() if plain in others.split() and field in known), None)
     return meant or (plain if plain in known else "") or " or ".join(get_close_matches(plain, known, n=3, cutoff=0.7))

@@ -1,4 +1,4 @@
-"""The types of request fields: pictures, footage, sounds, LoRAs and settings of guidance."""
+"""Define the pydantic types of request fields: images, videos, audio, LoRAs and guidance settings."""
 
 import unicodedata
 from collections.abc import Callable
@@ -71,7 +71,7 @@ FrameRate = Annotated[float, Field(ge=1, le=120, allow_inf_nan=False)]
 Strength = Annotated[float, Field(gt=0, le=1, allow_inf_nan=False)]
 
 
-# How much larger a video is than its draft -> the factor as a fraction, and the upsampler that does it.
+# For each upscale factor from draft to video: its numerator, its denominator and its upsampler network.
 UPSCALES: dict[float, tuple[int, int, str]] = {
     2.0: (2, 1, "upsampler"),
     1.5: (3, 2, "upsampler_3_2"),
@@ -96,14 +96,16 @@ class Part(BaseModel):
 
 
 class FirstFrame(Part):
-    """A picture for the first frame. At strength 1 the frame equals it."""
+    """An image for the first frame. At strength 1 the frame equals it."""
 
     picture: ImageField
     strength: Strength = 1.0
 
 
 class Keyframe(Part):
-    """A picture for the frame number `frame`, counted from 0. At strength 1 the frame matches it as closely as the model can."""
+    """An image for the frame number `frame`, counted from 0. At strength 1 the frame matches it as closely as the model
+    can.
+    """
 
     picture: ImageField
     frame: int = Field(ge=0)
@@ -118,7 +120,7 @@ class Reference(Part):
 
 
 class GivenAudio(Part):
-    """A sound that the video goes with."""
+    """Audio that the video goes with."""
 
     sound: AudioField
 
@@ -131,7 +133,7 @@ class LoraChoice(Part):
 
 
 def _omit_default(schema: JsonDict) -> None:
-    """No default stands in the schema of a list that must not be empty."""
+    """Remove the default from the schema of a list that must not be empty."""
     schema.pop("default")
 
 

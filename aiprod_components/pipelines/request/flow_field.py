@@ -1,4 +1,7 @@
-"""The flow of a request: for each frame a grid of how far its parts move until the next one."""
+"""Validate the request field `flow`, and plan its use as a guide.
+
+The field is an optical flow: for each frame, a grid of how far the pixels move until the next frame.
+"""
 
 from typing import Annotated
 
@@ -21,7 +24,7 @@ FlowField = Annotated[str, Field(max_length=LONGEST), AfterValidator(_check_file
 
 
 def check_flow(flow: str, video: VideoShape) -> None:
-    """Raises InvalidRequestError for the flow of a video of another length."""
+    """Raise InvalidRequestError if the flow is for a video of another length."""
     if (frames := len(read_flow(flow))) != video.num_frames - 1:
         message = f"flow must have a grid for each frame but the last: {video.num_frames - 1} for this video, got {frames}"
         message += "; send a new request with a flow of that length"
@@ -29,6 +32,6 @@ def check_flow(flow: str, video: VideoShape) -> None:
 
 
 def guide_by_flow(steps: PlanBuilder, flow: str, chunk: Chunk, size: VideoShape, *, control: str, strength: float) -> Guide:
-    """Guide a chunk by pictures of its flow, of this `size`."""
+    """Add the step that draws and encodes a chunk's flow at this `size`, and return it as a guide."""
     call = EncodeFlow(flow, chunk.start, size.height / chunk.video.height, size, control)
     return Guide(steps.add(chunk.name("reference"), call), size, 0, strength)

@@ -1,4 +1,4 @@
-"""Requests of pipelines whose stage 1 has guidance, and a number of steps that the client chooses."""
+"""Define the request fields for pipelines whose stage 1 uses guidance and a number of steps that the client chooses."""
 
 from collections.abc import Callable, Collection
 from dataclasses import replace
@@ -16,7 +16,7 @@ from aiprod_components.pipelines.request.mixins import Chunked, Prompted
 from aiprod_components.pipelines.request.video_request import check_interval, check_steps, check_text, warn_of_untrained_levels
 from aiprod_components.values import VideoShape
 
-ROUNDS_TO_ONE = 1 - 2**-25  # the least noise level that is 1 in float32, in which samplers compute
+ROUNDS_TO_ONE = 1 - 2**-25  # the lowest noise level that rounds to 1 in float32, in which samplers compute
 
 
 class GuidedRequest(Prompted, frozen=True):
@@ -127,7 +127,7 @@ class GuidedRequest(Prompted, frozen=True):
 
 
 class GuidedVideo(GuidedRequest, Chunked, frozen=True):
-    """Pictures with guidance, and their sound with its own."""
+    """A guided video request, with separate guidance for its audio."""
 
     modality_guidance_scale: float = Field(
         default=1.0, ge=1, le=30, allow_inf_nan=False, description="How closely the video follows the audio; 1 turns this off."

@@ -1,4 +1,4 @@
-"""Say what is left out of the LoRAs that a request names, and what was guessed from their names."""
+"""Warn a client about its LoRAs: which layers or stages are left out, and what was guessed from file names."""
 
 from collections.abc import Iterator, Sequence
 from itertools import combinations
@@ -28,7 +28,7 @@ def warn_of_loras(names: Sequence[str], family: Family, *, refines: bool) -> Ite
 
 
 def skipped_layers(lora: LoraFile, *, field: str) -> list[Loss]:
-    """Return the loss of a LoRA with layers that are not applied, if it has any."""
+    """Return a warning if some of a LoRA's layers are not applied."""
     if not lora.skipped:
         return []
     loss = f"lora {lora.name!r} is applied without {len(lora.skipped)} of its layers, such as {lora.skipped[0]}"

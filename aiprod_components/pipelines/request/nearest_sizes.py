@@ -1,4 +1,4 @@
-"""Find the possible length or size that is nearest to a requested one, or to a medium's shape."""
+"""Find the supported length or size that is nearest to a requested one, or to the aspect ratio of an upload."""
 
 import math
 from bisect import bisect_right
@@ -8,11 +8,11 @@ from itertools import product
 
 Size = tuple[int, int]  # width and height
 
-SAME_SHAPE = 0.05  # how far the logarithms of two aspect ratios may be apart
-SHAPE_WEIGHT = 2  # cropping 1 % of a medium is as bad as giving up 2 % of the area
-LARGE_CROP = 0.15  # of a medium's width or height
-MAX_GROWTH = 3  # of an area that is only a few steps of the grid wide, so that no size in it has a medium's shape
-# OpenAI's clients offer only these, so they are fitted even where they exceed a model's limits.
+SAME_SHAPE = 0.05  # aspect ratios count as equal if their logarithms differ by at most this
+SHAPE_WEIGHT = 2  # cropping 1 % of an upload is as bad as losing 2 % of the area
+LARGE_CROP = 0.15  # a crop counts as large from this fraction of the width or height
+MAX_GROWTH = 3  # max factor by which an area may grow if it is too small for any size of the upload's shape
+# OpenAI's clients offer only these sizes, so they get the nearest supported size even if they exceed a model's limits.
 OPENAI_SIZES = {
     *((1280, 720), (1536, 1024), (1792, 1024)),
     *((720, 1280), (1024, 1536), (1024, 1792)),
@@ -21,13 +21,13 @@ OPENAI_SIZES = {
 
 
 def nearest(value: float, choices: Iterable[int]) -> int:
-    """Return the choice that is nearest to a value; of two, the larger."""
+    """Return the choice that is nearest to a value; in a tie, the larger one."""
     return min(choices, key=lambda choice: (abs(choice - value), -choice))
 
 
 @dataclass(frozen=True)
 class Sizes:
-    """The sizes that a pipeline of a model can make. Widths and heights are in rising order."""
+    """The frame sizes that a model's pipeline supports. Widths and heights are in ascending order."""
 
     widths: Sequence[int]
     heights: Sequence[int]
@@ -42,7 +42,7 @@ class Sizes:
         )
 
     def nearest(self, width: int, height: int) -> Size:
-        """Return the nearest size of about this shape; failing that, one of the nearest shape."""
+        """Return the nearest size of about this aspect ratio, or else one with the nearest aspect ratio."""
 
         def distance(size: Size) -> tuple[float, float]:
             shape = _apart(size[0] / size[1], width / height)
