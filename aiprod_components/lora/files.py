@@ -1,4 +1,4 @@
-"""Read and write LoRAs. `lora_headers` knows the formats of files, `weight_changes` their mathematics, and `lora_fuser` applies them."""
+"""Read and write LoRA files. `headers.py` knows their formats, `weight_changes.py` their mathematics, and `fuser.py` applies them."""
 
 import json
 from collections.abc import Callable, Iterator, Mapping
@@ -16,12 +16,12 @@ from aiprod_components.lora.layers import LayerNames
 from aiprod_components.lora.weight_changes import Bias, Change, Decomposed, Difference, Kronecker, KroneckerRows, LowRank
 from aiprod_components.models.tensor_file import TensorFile
 
-BY_OUTPUT = ("up", "diff", "bias", "magnitude")  # the roles whose tensors have a row for each output of their layer
+BY_OUTPUT = ("up", "diff", "bias", "magnitude")  # kinds of tensors that have one row for each output of their layer
 
 
 @dataclass(frozen=True, eq=False)
 class Lora:
-    """Low-rank factors by the name of the module that they change, and the changes of other forms, each with its module."""
+    """A loaded LoRA: its low-rank `factors` by module name, and its `others` changes (LoKr, DoRA, differences) with their modules."""
 
     name: str
     factors: Mapping[str, LowRank]
@@ -37,7 +37,7 @@ class Lora:
 
 
 def count_bytes(change: Change) -> int:
-    """Add up the tensors of a change."""
+    """Return the total bytes of a change's tensors."""
     parts = [part for part in vars(change).values() if isinstance(part, Tensor | Change)]
     return sum(part.nbytes if isinstance(part, Tensor) else count_bytes(part) for part in parts)
 
@@ -49,7 +49,7 @@ def read_lora(path: Path, naming: LayerNames | None = None) -> Lora:
 
 
 def lora_of(layout: Layout, tensor: Callable[[str], Tensor], alphas: Alphas, path: Path) -> Lora:
-    """Make the LoRA of a file, whose tensors `tensor` gives by their keys. Raises CheckpointError for numbers that are not finite."""
+    """Build a file's LoRA; `tensor` reads a tensor by its key. Raises CheckpointError for values that are not finite."""
     return _assemble(layout, lambda key: _checked(tensor(key), key, path), alphas, path)
 
 

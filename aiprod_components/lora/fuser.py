@@ -1,4 +1,4 @@
-"""Apply LoRAs to a network of any architecture: added to its weights, or computed beside them with a scale for each row of a batch."""
+"""Apply LoRAs to a network of any architecture: fused into its weights, or unfused with a separate scale for each batch row."""
 
 import math
 from collections.abc import Iterator, Sequence
@@ -17,7 +17,7 @@ from aiprod_components.lora.hooks import LayerHooks
 from aiprod_components.lora.placement import Placed, PlacedLoras
 from aiprod_components.lora.weight_changes import Bias, Change, Difference
 
-LAYERS = (nn.Linear, nn.Conv2d, nn.Conv3d)  # whose changes are computed beside them; other parameters are small, and are replaced
+LAYERS = (nn.Linear, nn.Conv2d, nn.Conv3d)  # unfused LoRAs hook these layers; other parameters are small, and are replaced
 
 
 class LoraFuser:
@@ -44,7 +44,7 @@ class LoraFuser:
         self._fused: list[tuple[Lora, float]] | None = []
         self._has_written = False
         self._hooks: dict[str, LayerHooks] = {}
-        self._owners: dict[str, tuple[nn.Module, str]] = {}  # each pass asks for a thousand, while the device waits
+        self._owners: dict[str, tuple[nn.Module, str]] = {}  # cached, since a pass looks up a thousand modules while the device waits
         self._is_compiled = False
 
     @torch.no_grad()

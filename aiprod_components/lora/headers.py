@@ -1,4 +1,4 @@
-"""Check LoRA files by their headers, layer by layer: what a file changes, in which shapes, and how strongly.
+"""Parse and validate a LoRA file from its header alone: which layers it changes, in which shapes, and how strongly.
 
 A key is a prefix, a layer's name and one of `ROLES`. Alphas are tensors, fields of the header, or PEFT's config in the header or in a JSON
 file beside it. Planning reads these, so nothing here imports torch.
@@ -28,11 +28,11 @@ ROLES = {
     **dict.fromkeys(("diff_b", "lora_B.bias", "b_norm"), "bias"),
     **{f"lokr_{factor}": factor for factor in ("w1", "w1_a", "w1_b", "w2", "w2_a", "w2_b")},
     **dict.fromkeys(("alpha", "lora_alpha"), "alpha"),
-    "lora_rank": "rank",  # which the factors' shapes say too
+    "lora_rank": "rank",  # redundant with the factors' shapes
 }
-NUMBERS = ("alpha", "rank")  # the roles that change no weight
+NUMBERS = ("alpha", "rank")  # roles that are scalars, not weight changes
 PLAIN = ("down", "up", *NUMBERS)
-ADAPTER = r"(\.(?P<adapter>(?!weight$|bias$)[^.]+))?"  # PEFT's name of one, such as `default`
+ADAPTER = r"(\.(?P<adapter>(?!weight$|bias$)[^.]+))?"  # PEFT's adapter name, such as `default`
 KEY = re.compile(rf"(?P<layer>.+)\.(?P<role>{'|'.join(map(re.escape, ROLES))}){ADAPTER}(\.weight)?")
 # Not kohya's `ss_network_alpha`: its files have a tensor for each alpha, and converters that fold those in may keep the header.
 ALPHA_FIELDS = ("lora_alpha", "alpha", "network_alpha")
@@ -43,12 +43,12 @@ Rows = slice | list[int]
 
 @dataclass(frozen=True)
 class Layer:
-    """What a file has for one layer: its own name of it, the shape that it changes, and its keys by their roles."""
+    """One layer of a LoRA file: its name in the file, the shape of the weight that it changes, and its tensors' keys by role."""
 
     name: str
     shape: Shape
     keys: Mapping[str, str]
-    rows: Rows | None = None  # of the file's layer, where that joins several of the network's, or has another order
+    rows: Rows | None = None  # the rows to use, if the file fuses several of the network's layers or orders rows differently
 
 
 @dataclass(frozen=True)

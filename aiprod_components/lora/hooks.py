@@ -1,4 +1,4 @@
-"""Apply the active LoRAs to one layer while it computes, and leave its weight as it is."""
+"""Apply the active LoRAs to one layer through forward hooks, without changing its weight."""
 
 from collections.abc import Iterator
 from itertools import groupby
@@ -10,14 +10,14 @@ from torch import Tensor, nn
 
 from aiprod_components.lora.weight_changes import Bias, Change, LowRank
 
-Scales = tuple[float, ...]  # for each row of a batch, or one for all
+Scales = tuple[float, ...]  # one scale for each batch row, or a single one for all
 
 
 class LayerHooks:
     """Adds the `active` changes to a layer's result, as PEFT does.
 
-    With `lean`, low-rank changes of a linear layer move less memory, and round in other places. Where the tokens outweigh the weight,
-    they go into a copy of the weight that lasts for one call. Otherwise their second product adds itself to the result.
+    With `lean`, low-rank changes of a linear layer move less memory, but round differently. If the input is larger than the weight,
+    they are merged into a temporary copy of the weight. Otherwise their second matmul accumulates into the layer's result.
     """
 
     def __init__(self, layer: nn.Module, *, lean: bool) -> None:
@@ -29,7 +29,7 @@ class LayerHooks:
         layer.register_forward_hook(self._add, prepend=True)
 
     def _merge(self, layer: Any, given: tuple[Tensor, ...]) -> None:
-        """Hide the parameter behind an attribute of its name, since offloading knows the parameter by its identity."""
+        """Shadow the weight with a merged copy. The parameter itself is not replaced, since offloading tracks it by identity."""
         if not self.active or torch.compiler.is_compiling():  # compiled code would not see that attribute
             return
         weight: Tensor = layer.weight

@@ -1,6 +1,6 @@
-"""a layer's name in a LoRA's file -> the network's name of it, for every family and trainer
+"""Map the layer names in a LoRA file to the network's own names, for every model family and training tool.
 
-A name is compared with those of the network word by word, from its end. So separators do not count, and neither does what stands before it.
+Names are compared word by word, from the end. So neither separators nor prefixes matter.
 """
 
 import re
@@ -18,10 +18,10 @@ WRAPPER = re.compile(r"(?<![^._])(orig_mod|(checkpoint|fsdp)_wrapped_module|modu
 FLATTENED = ("lora_", "lycoris_")  # these trainers join their prefix to a name by underscores
 # Prefixes of these words alone name the same network, so a file may mix them.
 USUAL = {"base", "model", "diffusion", "transformer", "pipe", "dit", "unet", "lora", "lycoris"}
-# These words make other layers of what follows them: `vace_blocks` are not `blocks`.
+# These words change which layer a name means: `vace_blocks` are not `blocks`.
 QUALIFIERS = {"single", "double", "audio", "vace", "refiner", "temporal", "spatial"}
 SECOND = re.compile(r"(?<![a-z])(transformer|dit)_?2(?![^._])")  # diffusers' and DiffSynth's name of the transformer for low noise
-# The other parts of a model, which compute without LoRAs.
+# The other parts of a model, to which LoRAs are not applied.
 OTHER_PARTS = re.compile(
     r"(?<![^_])(text_(encoders?|model|embedding_projection)|te\d?|clip_[lg]|u?m?t5(xxl)?|gemma\d?|language_model"
     r"|connectors?|vae|vocoder|controlnet)(?![^_])"
@@ -40,7 +40,7 @@ class LayerNames:
 
     `aliases` maps the names in the model's original code to the network's. `fixed` are weights of the network that no LoRA changes.
     `optional` matches the layers in which versions of the model differ, with underscores for dots.
-    With `takes_only_pairs`, the network applies no other form than pairs of low rank.
+    With `takes_only_pairs`, the network supports only plain pairs of low-rank factors.
     """
 
     known: Shapes

@@ -1,6 +1,6 @@
-"""Keep LoRAs on the device up to a budget, and drop them when their room is needed.
+"""Cache LoRAs in GPU memory up to a budget, and evict them when that memory is needed.
 
-Dropping copies nothing: a LoRA is placed again from main memory at its next use.
+Evicting copies nothing back: a LoRA is copied from RAM again at its next use.
 """
 
 from collections.abc import Callable, Iterable
@@ -27,11 +27,11 @@ class PlacedLoras:
             _all.add(self)
 
     def begin_pass(self, loras: Iterable[Lora]) -> None:
-        """Note which LoRAs the next pass needs. All others are spare."""
+        """Note which LoRAs the next pass needs. All others are "spare", and may be evicted."""
         self._needed = set(map(ref, loras))
 
     def get(self, lora: Lora, place: Callable[[Lora], Placed]) -> Placed:
-        """Return a LoRA on the device. Spare ones leave before it arrives."""
+        """Return a LoRA on the device. Spare ones are evicted before it is copied there."""
         if (placed := self._kept.get(ref(lora))) is None:
             self._kept.shrink(self._kept.max_bytes - lora.nbytes, needed=self._needed)
             placed = place(lora)

@@ -1,6 +1,7 @@
-"""The forms in which a LoRA changes one layer. Each computes what it adds to the layer's result, without the layer's weight.
+"""Define the ways in which a LoRA can change one layer: low rank, Kronecker product, and others.
 
-So the weight may be quantized or offloaded, and nothing is left of a change that is taken out.
+Each computes what it adds to the layer's output without using the layer's weight. So the weight may be quantized or offloaded, and
+removing a change leaves no trace.
 """
 
 from collections.abc import Callable
@@ -20,7 +21,7 @@ Place = Callable[[Tensor], Tensor]  # moves a tensor to where a layer computes, 
 
 @dataclass(frozen=True)
 class LowRank:
-    """up @ down (Hu et al. 2021). For a convolution, `down` has the kernel's shape and `up` is 1x1x1."""
+    """The classic LoRA, up @ down (Hu et al. 2021). For a convolution, `down` has the kernel's shape and `up` is 1x1x1."""
 
     down: Float[Tensor, "r *rest"]
     up: Float[Tensor, "o r *ones"]

@@ -1,4 +1,4 @@
-"""Read a whole film once, in the sandbox (`archive_reader`): its frames as planes of YUV, its sound, and where it is damaged."""
+"""Read a long video in one pass: its frames as YUV planes, its audio, and where it is damaged. It is decoded by `archive_reader`."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -13,28 +13,28 @@ from aiprod_components.media.audio import Block, cut_audio, receive_block
 from aiprod_components.media.films import MAX_SIDE, SAMPLE_RATE, reading
 from aiprod_components.media.sandbox.client import Answers, Task, unreadable
 
-MAX_PADDING = 256  # bytes after a line of a plane
+MAX_PADDING = 256  # max bytes of padding after each row of a plane
 
 Plane = UInt8[np.ndarray, "_ _"]
-Planes = tuple[Plane, Plane, Plane]  # of BT.709 in limited range: Y, and U and V at half its sides
+Planes = tuple[Plane, Plane, Plane]  # Y, U and V in limited-range BT.709; U and V have half the width and height
 
 
 class Frame(NamedTuple):
-    """An upright frame, and the second at which it is shown."""
+    """An upright frame, and its timestamp in seconds."""
 
     planes: Planes
     at: float
 
 
 class Trouble(NamedTuple):
-    """What is wrong from here on: the `video` up to the next frame, or the `sound`."""
+    """Reports damage that begins here: in the `video` track up to the next frame, or in the audio track."""
 
     track: str
     reason: str
 
 
 class Archive:
-    """An open film. `tick` and `stated_rate` are those of its header, and are known from its first frame on."""
+    """An open video file. `tick` (the time base) and `stated_rate` come from its header, and are set when the first frame is read."""
 
     def __init__(self, task: Task, answers: Answers, *, side: int) -> None:
         self.tick = 0.0
@@ -46,7 +46,7 @@ class Archive:
         self._matrix = (1, 0, 0, 1)
 
     def __iter__(self) -> Iterator[Frame | Block | Trouble]:
-        """Yield all in the order of the file. Raises InvalidMediaError when it has no frame, or the decoder dies."""
+        """Yield frames, audio and damage in file order. Raises InvalidMediaError when it has no frame, or the decoder dies."""
         while True:
             match header := self._answers.header(self._task):
                 case {"end": True}:

@@ -1,4 +1,4 @@
-"""Check uploaded sounds, and read them as stereo samples of a given rate and length.
+"""Validate uploaded audio, and read it as stereo samples of a given rate and length.
 
 The sandbox decodes the bytes (`sound_probe`); this process sees only numbers and samples.
 """
@@ -22,10 +22,10 @@ from aiprod_components.values import Footage, InputAudio
 FIELD = "sound"  # named in errors about a sound that was already checked
 REMEDY = "make it shorter, or save it again as wav"
 STEREO = 2
-PLAYED_RATE = 48_000  # of uploaded sound in a finished video
+PLAYED_RATE = 48_000  # sample rate of uploaded audio in a finished video
 PAUSE = 0.05  # seconds between two blocks that count as silence; smaller gaps come from coarse timestamps
 MARGIN = 1.0  # seconds that are read beyond those asked for, since resampling looks ahead
-# Sample format -> NumPy type, the value of silence, and the distance from silence to full scale.
+# For each sample format: the NumPy type, the value of silence, and the distance from silence to full scale.
 SAMPLE_FORMATS: dict[str, tuple[type, float, float]] = {
     "u8": (np.uint8, 128.0, 128.0),
     "s16": (np.int16, 0.0, 2.0**15),

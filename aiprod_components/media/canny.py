@@ -1,8 +1,8 @@
-"""Detect the edges of frames (Canny 1986) on the host.
+"""Detect edges in frames with Canny's algorithm (1986), on the CPU.
 
-OpenCV's detector computes in integers, and finds other edges than those that LoRAs are trained on here.
+OpenCV is not used: it computes in integers, and finds different edges than those that our LoRAs are trained on.
 
-frames -> gradients -> ridges one pixel wide -> strong edges, and weak ones that are connected to them
+Gradients are thinned to ridges one pixel wide. Strong ridges are edges, and so are weak ones that are connected to them.
 """
 
 import math
@@ -22,9 +22,9 @@ BLUR = 1.0  # standard deviation of the Gaussian, in pixels
 RADIUS = 3
 # Gradient magnitudes are rounded to 1/64 level per pixel, so that the two sides of an ideal step tie on every machine.
 FINENESS = 64
-# Direction of the gradient, in steps of 45 degrees modulo 180 -> offset (down, right) of the neighbour in that direction.
+# For each gradient direction (0, 45, 90 and 135 degrees), the offset (down, right) of the neighbour in that direction.
 AHEAD = ((0, 1), (1, 1), (1, 0), (1, -1))
-NEIGHBOURS = np.pad(np.ones((1, 3, 3), bool), ((1, 1), (0, 0), (0, 0)))  # eight, in the same frame
+NEIGHBOURS = np.pad(np.ones((1, 3, 3), bool), ((1, 1), (0, 0), (0, 0)))  # a pixel's eight neighbours, within its own frame
 
 
 def canny_edges(frames: UInt8[Tensor, "B T H W 3"], *, low: float = 5.0, high: float = 12.0) -> Float[Tensor, "B T H W"]:

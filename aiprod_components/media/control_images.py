@@ -1,4 +1,4 @@
-"""Draw what the controls of `ic_lora` show: tracks and poses as coloured lines, depth as greys, and a clip without its detail."""
+"""Draw control videos for `ic_lora`: tracks and poses as coloured lines, depth as grey levels, and a clip without its fine detail."""
 
 import colorsys
 import math
@@ -14,22 +14,22 @@ from torch import Tensor
 
 from aiprod_components.values import Track, VideoShape
 
-# Of the first track, the second and so on; then again from the first.
+# Each track gets the next colour; the list repeats.
 TRACK_COLOURS = ((255, 64, 64), (64, 255, 64), (64, 128, 255), (255, 255, 64), (255, 64, 255), (64, 255, 255))
 HEAD, TRAIL = 0.045, 0.012  # radius of a track's end and of its line, in frame heights
-REACH = 0.2  # how far a thing reaches from its middle, in frame heights
-FAINT = 32.0  # difference in levels from the ground from which on a pixel is wholly of a thing
-SHRINK = 4  # times that `detail` makes a clip smaller
-PATTERNED = 52  # levels by which the pattern of a ground differs from it at most
-CORNERS, ROUND = (3, 4, 5), 0.15  # corners of shapes whose turning is found; a thing with a smaller moment of each is round
+REACH = 0.2  # how far a tracked object extends from its centre, in frame heights
+FAINT = 32.0  # a pixel that differs from the background by this many levels belongs fully to an object
+SHRINK = 4  # downscaling factor of the `detail` control
+PATTERNED = 52  # max levels by which a background's pattern differs from its base colour
+CORNERS, ROUND = (3, 4, 5), 0.15  # rotation is detected for shapes with 3 to 5 corners; with all moments below ROUND, a shape is round
 # OpenPose's 18 joints, each as the middle of two of COCO's, and its limbs. LoRAs for poses have learned this order by its colours.
 JOINTS = ((0, 0), (5, 6), *((joint, joint) for joint in (6, 8, 10, 5, 7, 9, 12, 14, 16, 11, 13, 15, 2, 1, 4, 3)))
 CHAINS = ((1, 2), (1, 5), (2, 3, 4), (5, 6, 7), (1, 8, 9, 10), (1, 11, 12, 13), (1, 0, 14, 16), (0, 15, 17))
-LIMB, LIMB_BRIGHTNESS = 0.008, 0.6  # radius in frame heights; brightness beside that of joints
+LIMB, LIMB_BRIGHTNESS = 0.008, 0.6  # radius in frame heights; brightness relative to the joints
 
 
 def place_at(track: Track, frame: int) -> tuple[float, float]:
-    """Return where a track is. Between two points it is straight; before its first point and after its last one it stands still."""
+    """Return a track's position at a frame. It is interpolated linearly, and constant before the first point and after the last."""
     times, xs, ys = zip(*sorted(track), strict=True)
     return float(np.interp(frame, times, xs)), float(np.interp(frame, times, ys))
 

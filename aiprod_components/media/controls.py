@@ -1,7 +1,7 @@
-"""Controls for `ic_lora`.
+"""List the controls of `ic_lora`: the functions that turn reference frames into a control signal, such as edges.
 
-`CONTROLS`: name -> function that turns reference frames into control frames. `video` leaves them as they are, for references that already
-show the control signal (a video to restore), and `flow` is for pictures of optical flow. What the others show is not found in frames alone:
+The control `video` leaves frames unchanged, for references that already are the control signal (such as a video to restore).
+`flow` brightens rendered optical flow. Three more controls are not in `CONTROLS`, because frames alone are not enough for them:
 `tracks` are drawn, `depth` and `pose` need a model.
 
 A function gets a few frames at a time, on the host, and must treat each frame by itself.
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def _lazily(module: str, function: str) -> Callable[[Any], Any]:
-    """Import a function at its first call: it loads torch, which planning does without."""
+    """Import a function at its first call: it loads torch, which planning must not import."""
 
     def see(frames: Any) -> Any:
         return getattr(import_module(f"aiprod_components.media.{module}"), function)(frames)

@@ -1,6 +1,6 @@
-"""Watch and read files of any length, which the sandbox decodes (`film_reader`); this process sees only numbers, pixels and samples.
+"""Scan and read local video files of any length ("films"), such as training data. An image counts as a film of one frame.
 
-Pictures are films of one frame.
+The sandbox decodes them (`film_reader`); this process sees only numbers, pixels and samples.
 """
 
 import re
@@ -31,15 +31,15 @@ from aiprod_components.values import InputImage, VideoShape, exact_rate
 REMEDY = "save it again as mp4"
 DAY = 24 * 3600
 PATIENT = Limits(cpu_seconds=DAY, wall_seconds=float(DAY))
-MAX_SIDE = 65_536  # of a size that the sandbox reports
+MAX_SIDE = 65_536  # max width or height accepted from the sandbox
 IMAGE_ENDINGS = (".png", ".jpg", ".jpeg", ".webp", ".avif", ".heic", ".heif")
 # The first bytes of a picture, and of a film. The first box of an mp4 names its brand, as does that of HEIC and AVIF.
 IMAGE_START = re.compile(rb"\x89PNG|\xff\xd8\xff|RIFF.{4}WEBP|.{4}ftyp(?:he[iv][cxms]|m[is]f1|avi[fs])", re.DOTALL)
 FILM_START = re.compile(rb".{4}ftyp|\x1aE\xdf\xa3", re.DOTALL)
-BEGINNING = 16  # bytes
-UNEVEN = 1.9  # how much longer some frames stay than others where the rate is variable
+BEGINNING = 16  # bytes that are read to recognize a file's type
+UNEVEN = 1.9  # the frame rate is variable if some frames last this many times longer than others
 SAMPLE_RATE = 48_000
-MAX_TOGETHER = 256  # files that one process reads
+MAX_TOGETHER = 256  # max files that one sandbox process reads
 
 T = TypeVar("T")
 See = Callable[[float, UInt8[np.ndarray, "h w 3"]], None]
@@ -47,7 +47,7 @@ See = Callable[[float, UInt8[np.ndarray, "h w 3"]], None]
 
 @dataclass(frozen=True)
 class Film:
-    """What a file's frames say, whatever its header claims: its size as it is shown, its length, and the mean number of frames a second.
+    """A file's properties, measured from its frames and not its header: displayed size, duration, and mean frame rate.
 
     A picture lasts 0 seconds. `misstated_seconds` is the length that the header claims, where the file has another.
     """
@@ -63,7 +63,7 @@ class Film:
     has_sound: bool = False
     misstated_seconds: float | None = None
     is_interlaced: bool = False
-    is_animated: bool = False  # of a picture, whose first frame alone is read
+    is_animated: bool = False  # set for an animated image, of which only the first frame is read
 
 
 def watch_film(path: Path, *, side: int, see: See = lambda at, image: None) -> Film:

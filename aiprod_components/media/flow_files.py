@@ -1,4 +1,4 @@
-"""Read a flow that a request gives in numbers: a NumPy file in base64. Needs no torch."""
+"""Parse the optical flow that a request sends as a base64-encoded NumPy file. This does not import torch."""
 
 import base64
 import io
@@ -7,8 +7,8 @@ from tokenize import TokenError
 import numpy as np
 from jaxtyping import Float
 
-LONGEST = 400_000  # characters, enough for 32 x 32 x 32 vectors in float32; it is stored with its job
-FARTHEST = 10_000  # pixels
+LONGEST = 400_000  # max characters, since the text is stored with its job; enough for 32 x 32 x 32 vectors in float32
+FARTHEST = 10_000  # max displacement in pixels
 
 
 def read_flow(text: str) -> Float[np.ndarray, "T H W 2"]:

@@ -1,4 +1,4 @@
-"""Draw optical flow as pictures, in torch: for people, and as a control that a video can follow."""
+"""Render optical flow as colour images, for viewing and as a control signal that a video can follow."""
 
 import math
 
@@ -11,7 +11,7 @@ from torch.nn.functional import interpolate
 from aiprod_components.values import VideoShape
 
 FULL_SPEED = 2.0  # frame heights per second that are shown at full brightness, as is everything faster
-GAIN = 2.5  # of `brighten`
+GAIN = 2.5  # max factor by which `brighten` scales colours
 HUES = (0, 4, 2)  # where red, green and blue are on the circle of hues, in sixths of a turn
 
 

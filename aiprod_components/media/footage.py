@@ -1,4 +1,4 @@
-"""Check uploaded videos, and read them as frames of a given number, size and rate.
+"""Validate uploaded videos ("footage"), and read them at a given frame count, size and frame rate.
 
 The sandbox reads the bytes (`video_probe`, `frame_picker`); this process sees only numbers and pixels.
 """
@@ -18,7 +18,7 @@ from aiprod_components.values import Footage, FootageShape, VideoShape, exact_ra
 
 FIELD = "reference_video"  # named in errors about footage that was already checked
 REMEDY = "make it smaller or shorter, or save it again as mp4"
-READ_PIXELS = 5e9  # for which the time of `READING` is enough, several times over
+READ_PIXELS = 5e9  # the time limits of `READING` suffice for this many pixels, several times over
 
 
 def check_footage(data: bytes, *, field: str) -> Footage:

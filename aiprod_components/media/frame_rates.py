@@ -1,6 +1,7 @@
-"""the times of a video's frames -> the rate that it was recorded at, and how many frames do not fit that
+"""Infer a video's nominal frame rate from its timestamps, and count the frames that do not fit that rate.
 
-A header's rate is a mean, which dropped frames lower, and Matroska rounds times to milliseconds. Runs in the sandbox.
+The header's rate is not enough: it is a mean, which dropped frames lower. Matroska also rounds timestamps to milliseconds.
+This runs in the sandbox.
 """
 
 from fractions import Fraction
@@ -9,14 +10,14 @@ from statistics import fmean
 
 from aiprod_components.values import NTSC, exact_rate
 
-ROUNDING = 0.002  # seconds by which containers round a time, at most
-JITTER = 1 / 3  # of a period, by which a gap between two frames may be off
-REGULAR = 0.9  # the share of the gaps that must be whole periods
-DRIFT = 0.005  # by which the clock of a phone or a browser may miss its rate
+ROUNDING = 0.002  # max seconds by which containers round a timestamp
+JITTER = 1 / 3  # a gap between two frames may be off by this fraction of a frame period
+REGULAR = 0.9  # the fraction of the gaps that must be whole periods
+DRIFT = 0.005  # relative error allowed for the clock of a phone or a browser
 
 
 def measure_rate(times: list[float], *, stated: float, tick: float) -> Fraction | None:
-    """Return the nominal rate of frames at these rising times in seconds, which are multiples of `tick`. None: they are one frame.
+    """Return the nominal rate of frames at these rising times in seconds, which are multiples of `tick`. None means a single frame.
 
     `stated` is the header's rate. Frames that follow no rate get their mean.
     """
@@ -40,7 +41,7 @@ def measure_rate(times: list[float], *, stated: float, tick: float) -> Fraction 
 
 
 def count_crowded(times: list[float], rate: float) -> int:
-    """Return how many frames share their place at this rate with another, and so are left out."""
+    """Return how many frames fall into the same time slot as another at this rate, and so are dropped."""
     shown = _shown(times)
     return len(shown) - len({round((time - shown[0]) * rate) for time in shown})
 

@@ -10,12 +10,12 @@ from torch import Tensor
 
 from aiprod_components.tensors import Frames
 
-SENT_PIXELS = 2**23  # that go to a device at a time: four frames of 1080p
-HOST_PIXELS = 2**19  # that the host computes with at a time, so that its caches hold them
+SENT_PIXELS = 2**23  # pixels copied to a device at a time: four frames of 1080p
+HOST_PIXELS = 2**19  # pixels that the CPU processes at a time, few enough to fit its caches
 
 
 def split_frames(frames: UInt8[Tensor, "T H W C"], *, pixels: int) -> tuple[Tensor, ...]:
-    """Split frames into views of at most so many pixels, but at least one frame."""
+    """Split frames into views of at most `pixels` pixels, but at least one frame."""
     return frames.split(max(pixels // (frames.shape[1] * frames.shape[2]), 1))
 
 
@@ -35,18 +35,18 @@ def _as_fractions(pixels: Tensor) -> Tensor:
 
 
 def to_unit(pixels: UInt8[Tensor, "B T H W 3"]) -> Float[Tensor, "B 3 T H W"]:
-    """Bytes -> [0, 1], channels first in shape and last in memory, which convolutions are fastest with."""
+    """Convert bytes to floats in [0, 1], in the channels-last memory format, with which convolutions are fastest."""
     return _as_fractions(rearrange(pixels, "b t h w c -> b c t h w")).contiguous(memory_format=torch.channels_last_3d)
 
 
 def to_bytes(unit: Float[Tensor, "B 3 T H W"]) -> UInt8[Tensor, "B T H W 3"]:
-    """[0, 1] -> bytes, rounded in float32 and clipped."""
-    # In place, and under one name, so that each tensor is freed when the next is made: a device needs room for one float32 copy.
+    """Convert floats in [0, 1] to bytes, rounded in float32 and clipped."""
+    # In place, and under one name, so that each tensor is freed when the next is made: a device needs memory for one float32 copy.
     unit = unit.to(torch.float32, copy=True).mul_(255).round_().clamp_(0, 255)
     unit = unit.to(torch.uint8)
     return rearrange(unit, "b c t h w -> b t h w c").contiguous()
 
 
 def digest_of(frames: Frames) -> str:
-    """SHA-256 of the raw frames."""
+    """Return the SHA-256 of the raw frames."""
     return hashlib.sha256(frames.pixels.numpy().tobytes()).hexdigest()

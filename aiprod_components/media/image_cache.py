@@ -1,4 +1,4 @@
-"""Keep the pictures that a stage has read last: a video in two stages needs each at two sizes."""
+"""Cache the images that a stage decoded most recently. Two-stage generation needs each image twice, at two sizes."""
 
 from collections.abc import Callable, Hashable
 
@@ -7,15 +7,15 @@ import numpy as np
 from aiprod_components.byte_cache import ByteCache
 
 MAX_BYTES = 128_000_000  # one picture of 8K, or three of 12 megapixels
-MIN_BYTES = 1_000_000  # that a picture counts for, so that tiny ones do not pile up
+MIN_BYTES = 1_000_000  # each image counts as at least this many bytes, so that tiny ones do not pile up
 
 
 class ImageMemory:
-    """Decoded pictures, for several threads. Beyond `max_bytes` the longest unused are dropped."""
+    """A thread-safe LRU cache of decoded images, limited to `max_bytes`."""
 
     def __init__(self, max_bytes: int = MAX_BYTES) -> None:
         self._kept = ByteCache[Hashable, np.ndarray](max_bytes)
 
     def get(self, key: Hashable, read: Callable[[], np.ndarray]) -> np.ndarray:
-        """Return the pixels, which nobody may change."""
+        """Return the cached pixels, or call `read` for them. Callers must not modify them."""
         return self._kept.get_or_read(key, read, measure=lambda pixels: max(pixels.nbytes, MIN_BYTES))

@@ -1,4 +1,4 @@
-"""Check uploaded pictures, and read them as frames of a given size.
+"""Validate uploaded images, and read them as frames of a given size.
 
 The sandbox decodes the bytes (`picture_decoder`); this process sees only pixels.
 """
@@ -15,11 +15,11 @@ from aiprod_components.values import InputImage, Video
 
 FIELD = "image"  # named in errors about a picture that was already checked
 REMEDY = "make it smaller, or save it again as PNG or JPEG"
-PIXELS_PER_BYTE = 4  # in a photo's file, roughly
+PIXELS_PER_BYTE = 4  # rough compression ratio of a photo
 
 
 def as_image(given: InputImage | Input[Video]) -> InputImage:
-    """Return the picture of a call, which another model may have made."""
+    """Return a call's input image, which is an upload or another model's result."""
     image = cast(InputImage | Video, given)
     return image if isinstance(image, InputImage) else InputImage(image.data)
 

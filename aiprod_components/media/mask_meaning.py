@@ -1,6 +1,6 @@
-"""how often each level and alpha occurs in a mask -> what its pixels select, and what is doubtful about that
+"""Decide which pixels a mask selects, from its histogram of level and alpha, and warn if the mask is ambiguous.
 
-People draw masks in three ways: white on black, strokes on a transparent layer, and a transparent hole in the picture. One reading holds
+People draw masks in three ways: white on black, strokes on a transparent layer, and a transparent hole in the picture. One choice holds
 for all frames of a video. A level is the brightest channel of a pixel, so that a colour on black counts as white does.
 """
 
@@ -12,7 +12,7 @@ from jaxtyping import Int, UInt8
 LEVELS = np.arange(256)
 HALF = 128  # from this weight on a pixel is selected
 DARK, BRIGHT = 32, 224  # levels below and above these are black and white, with the noise of compression
-FEW_LEVELS = 8  # in a drawing, as opposed to a photo
+FEW_LEVELS = 8  # a drawing has at most this many levels, unlike a photo
 NOISE = 10  # levels by which compression changes a flat colour
 PLAIN = "to be sure, send white on black, without transparency"
 
@@ -23,7 +23,7 @@ Weights = UInt8[np.ndarray, "256 256"]  # by alpha and level
 
 @dataclass(frozen=True)
 class Meaning:
-    """How much a pixel is selected, from 0 to 255. `doubt` continues a sentence that begins with the mask's name."""
+    """A mask's interpretation: a weight from 0 to 255 for each alpha and level. `doubt` is a warning, to follow the mask's name."""
 
     weights: Weights
     doubt: str | None = None
@@ -31,7 +31,7 @@ class Meaning:
 
 
 def find_meaning(counts: Counts) -> Meaning:
-    """Decide how a mask is read."""
+    """Choose a mask's interpretation from its histogram."""
     lowest, highest = _ends(counts.sum(axis=1))
     if highest - lowest >= DARK:
         meaning = _by_transparency(counts, lowest=lowest, highest=highest)

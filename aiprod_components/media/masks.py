@@ -1,4 +1,4 @@
-"""Read a picture or a video as a mask: which pixels of each frame it selects.
+"""Read an image or a video as a mask, which selects pixels in each frame.
 
 The sandbox sends level and alpha as they are stored, without colour management. `mask_meaning` decides what they select.
 """
@@ -15,7 +15,7 @@ from aiprod_components.media.mask_meaning import Counts, Meaning, find_meaning
 from aiprod_components.media.sandbox.client import CHECKING, Answers, Limits, Task, read_in_sandbox
 from aiprod_components.values import Footage, InputImage, Loss, VideoShape, exact_rate
 
-JUDGING = Limits(cpu_seconds=60, wall_seconds=180.0)  # for a video, while its client waits
+JUDGING = Limits(cpu_seconds=60, wall_seconds=180.0)  # limits for validating a mask video while its client waits
 
 Layers = UInt16[np.ndarray, "H W"]  # 256 times alpha, plus the level
 Shown = tuple[Layers, int]  # with the number of consecutive frames that show it

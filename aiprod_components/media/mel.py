@@ -1,4 +1,4 @@
-"""samples -> log-mel spectrogram, the form in which audio VAEs read sound"""
+"""Compute log-mel spectrograms, the input of audio VAEs."""
 
 from functools import cache
 from typing import Any, cast

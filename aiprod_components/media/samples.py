@@ -1,4 +1,4 @@
-"""Pick the frames that moderation looks at: the first, so many of each second, and the last. Each is at most SIDE pixels wide and high."""
+"""Sample the frames that content moderation checks: the first, a given number per second, and the last."""
 
 import io
 from collections.abc import Iterable, Iterator
@@ -13,7 +13,7 @@ from aiprod_components.media.images import read_whole_picture
 from aiprod_components.media.readers.colours import as_rgb
 from aiprod_components.values import Footage, InputImage
 
-SIDE = 512
+SIDE = 512  # max width and height of a sampled frame
 
 T = TypeVar("T")
 Sampled = Iterator[tuple[float, Image.Image]]  # each with its time in seconds
@@ -34,7 +34,7 @@ def sample_upload(upload: InputImage | Footage, *, per_second: float, seconds: f
 
 
 def sample_made(data: bytes, media_type: str, *, per_second: float) -> Sampled:
-    """Sample a video, a still or an animated preview. Never use it for uploads."""
+    """Sample a generated video, still or an animated preview. Never use it for uploads."""
     if media_type != "video/mp4":
         yield from ((at, _shrink(image)) for at, image in _spaced(_images(data), per_second))
         return

@@ -1,4 +1,4 @@
-"""Check all media of a request with one child of the sandbox."""
+"""Validate all uploads of a request in a single sandbox process."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -19,7 +19,7 @@ class MakeTask(Protocol):
 
 @dataclass(frozen=True)
 class Media:
-    """Checked uploads by the request's field."""
+    """A request's validated uploads, by field name."""
 
     pictures: dict[str, InputImage]
     footage: dict[str, Footage]

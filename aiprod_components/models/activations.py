@@ -1,4 +1,4 @@
-"""What AIPROD's backbone keeps on a card for the backward pass, in bytes for each token and unit of width.
+"""Estimate the GPU memory that AIPROD's backbone saves for the backward pass, in bytes per token and per channel of its width.
 
 The figures are counted on the meta device, and a test compares them with the real steps. bfloat16 saves only a third, since the sum of the
 blocks and their norms stay in float32.
@@ -9,11 +9,11 @@ from typing import NamedTuple
 
 from aiprod_components.models.configs import BackboneConfig
 
-BLOCK_INPUT = 4  # which is all that a block keeps with checkpointing
+BLOCK_INPUT = 4  # bytes of a block's input, which is all that it saves with gradient checkpointing
 
 
 class Kept(NamedTuple):
-    """The bytes of each kind of block, and those beside the blocks at the peak: without checkpointing, and beside a recomputed block."""
+    """Saved bytes: per attention block, per convolution block, and outside the blocks at the peak, without and with checkpointing."""
 
     attention: float
     convolution: float
@@ -21,14 +21,14 @@ class Kept(NamedTuple):
     beside_recomputed: float
 
 
-# By precision, and by whether the weights are trained: a frozen layer does not keep its input.
+# For tokens that share a noise level, by precision and by whether the weights are trained: a frozen layer does not save its input.
 SHARED_LEVELS: Mapping[tuple[str, bool], Kept] = {
     ("float32", True): Kept(136, 84, 32, 13),
     ("float32", False): Kept(110, 69, 28, 24),
     ("bfloat16", True): Kept(103, 58, 30, 9),
     ("bfloat16", False): Kept(80, 49, 18, 6),
 }
-# Where each token has a noise level, and so a modulation, of its own.
+# The same for tokens that each have their own noise level, and so their own modulation.
 OWN_LEVELS: Mapping[tuple[str, bool], Kept] = {
     ("float32", True): Kept(152, 100, 76, 89),
     ("float32", False): Kept(126, 85, 56, 52),
@@ -38,7 +38,7 @@ OWN_LEVELS: Mapping[tuple[str, bool], Kept] = {
 
 
 def kept_by_pass(config: BackboneConfig, precision: str, *, is_trained: bool, checkpointing: bool, levels: float) -> float:
-    """Return the bytes of a whole pass at its peak. It has so many noise `levels` for each token, from 0 to 1."""
+    """Return the peak bytes of a whole pass. `levels` is the number of distinct noise levels per token, from 0 to 1."""
     pairs = zip(SHARED_LEVELS[precision, is_trained], OWN_LEVELS[precision, is_trained], strict=True)
     kept = Kept(*(shared + levels * (own - shared) for shared, own in pairs))
     if checkpointing:

@@ -13,11 +13,11 @@ from aiprod_components.errors import UnsupportedOptionError
 from aiprod_components.models.pretrained import load_pretrained
 from aiprod_components.models.text.tokenizer_files import read_tokenizer
 
-WINDOW, SHARED_TOKENS = 512, 32  # tokens that are read at once, at most; that two windows of a longer text have in common
+WINDOW, SHARED_TOKENS = 512, 32  # max tokens in a window; tokens by which the windows of a longer text overlap
 
 
 class Classifier:
-    """Making it raises CheckpointError or UnsupportedOptionError, which name the `option`.
+    """A text or image classifier. Loading raises CheckpointError or UnsupportedOptionError, which name the `option`.
 
     `is_exclusive`: exactly one of the labels holds, so their scores add up to 1.
     """

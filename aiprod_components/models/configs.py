@@ -21,7 +21,7 @@ Stride = tuple[int, int, int]
 class BackboneConfig:
     """Sizes of a backbone.
 
-    `patch` latents side by side share a token. With `passes_latents`, the noisy latents also reach the velocity beside the blocks.
+    A token covers `patch` x `patch` latents. With `passes_latents`, a skip connection leads from the noisy latents to the output.
     Each block weights its input by `skip`. With `cross_gate`, cross-attention has a learnt gate too, which begins at zero.
     Tokens enter the first block times `input_scale`. All blocks are pre-norm, so that divides every update by it.
     """
@@ -46,9 +46,9 @@ class BackboneConfig:
 
 @dataclass(frozen=True)
 class AudioStreamConfig:
-    """The backbone of the sound (no convolution blocks), and the widths of the pictures' backbone and of the attention between both.
+    """Sizes of the audio stream: its backbone (no convolution blocks), and the widths of the video backbone and of the bridge to it.
 
-    The odds of the sound's noise level are `lag` times those of the pictures: what is heard is decided after what is seen, so that it fits.
+    The audio's noise odds, sigma / (1 - sigma), are `lag` times the video's: audio is decided after the video, so that it fits.
     """
 
     network: ClassVar[str] = "SoundStream"

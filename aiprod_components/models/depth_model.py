@@ -1,4 +1,4 @@
-"""Run a depth estimation model from a `transformers` folder: frames -> how near each pixel is."""
+"""Estimate how near each pixel of a frame is, with a depth model from a `transformers` folder."""
 
 from collections.abc import Callable
 from functools import lru_cache, partial
@@ -12,9 +12,9 @@ from torch import Tensor
 from aiprod_components.files.digests import check_as_hashed
 from aiprod_components.models.pretrained import load_pretrained
 
-# Types of models that say how far things are. The others say how near, unless their config says that they are metric.
+# Model types that predict distance. The others predict inverse depth, unless their config says that they are metric.
 METRIC = ("depth_pro", "glpn", "prompt_depth_anything", "zoedepth")
-# The first fusion layer of DPT has nothing to add to its input, so the published weights lack what would.
+# DPT's first fusion layer has no residual input, so published checkpoints lack these weights.
 UNUSED = "fusion_stage.layers.0.residual_layer1."
 
 

@@ -1,4 +1,4 @@
-"""Describe frames by the features of DINOv2, from a `transformers` folder."""
+"""Compute DINOv2 features of frames, with a model from a `transformers` folder."""
 
 from pathlib import Path
 
@@ -11,11 +11,11 @@ from aiprod_components.errors import CheckpointError
 from aiprod_components.models.pretrained import load_pretrained
 
 KINDS = ("dinov2", "dinov2_with_registers")
-MEAN, DEVIATION = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)  # ImageNet's, with which all of them were trained
+MEAN, DEVIATION = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)  # ImageNet's normalization, with which DINOv2 was trained
 
 
 class DINOv2:
-    """Making it raises CheckpointError for a folder with anything else."""
+    """A DINOv2 model. Loading raises CheckpointError if the folder holds another model."""
 
     def __init__(self, folder: Path, *, device: torch.device) -> None:
         from transformers import AutoConfig, AutoModel

@@ -1,4 +1,4 @@
-"""Open the tensors of a file so that only the one in use takes main memory."""
+"""Open a file's tensors lazily, so that only the one in use takes RAM."""
 
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
@@ -12,9 +12,9 @@ from aiprod_components.models.tensor_file import TensorFile
 
 
 class LazyTensor(Tensor):
-    """A tensor whose numbers `read` computes. Operations on it are recorded, and give lazy tensors.
+    """A tensor whose values are computed only when `read` is called. Operations on it are recorded, and return lazy tensors.
 
-    `outline` is the same on the meta device. `is_stored`: it is no result of an operation.
+    `outline` is a meta tensor of its shape and dtype. `is_stored` is true if it comes straight from the file, not from an operation.
     """
 
     outline: Tensor
@@ -43,7 +43,7 @@ class LazyTensor(Tensor):
         return made
 
     def load(self, dtype: torch.dtype) -> Tensor:
-        """Return the numbers to keep. The result of an operation is copied, since it may be a part of a larger tensor."""
+        """Read the values. The result of an operation is copied, since it may be a view of a larger tensor."""
         return self.read().to(dtype, copy=not self.is_stored)
 
 

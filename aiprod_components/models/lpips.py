@@ -1,4 +1,4 @@
-"""two pictures -> how different they look to people: LPIPS (Zhang et al. 2018) with AlexNet, whose weights are the user's file"""
+"""Measure the perceptual distance between two images with LPIPS (Zhang et al. 2018). The user provides AlexNet's weights."""
 
 import importlib.util
 import pickle
@@ -13,15 +13,15 @@ from aiprod_components.errors import CheckpointError, ConfigError
 from aiprod_components.extras import install_command
 from aiprod_components.files.unfinished_downloads import check_download
 
-# Layer of torchvision's `alexnet.features` after which its activations are compared.
+# The layers of torchvision's `alexnet.features` whose activations are compared, and their numbers of channels.
 COMPARED = (1, 4, 7, 9, 11)
 CHANNELS = (64, 192, 384, 256, 256)
 WAY_OUT = "fetch https://download.pytorch.org/models/alexnet-owt-7be5be79.pth"
-MEAN, DEVIATION = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)  # of ImageNet's colours
+MEAN, DEVIATION = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)  # ImageNet's normalization
 
 
 class LPIPS(nn.Module):
-    """`features` has the names of torchvision's AlexNet, `weights` are those of the channels of each compared layer."""
+    """The LPIPS network. `features` is torchvision's AlexNet, and `weights` scale the channels of each compared layer."""
 
     def __init__(self) -> None:
         super().__init__()

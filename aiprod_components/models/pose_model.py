@@ -1,4 +1,4 @@
-"""Run a pose estimation model (ViTPose) from a `transformers` folder: frames -> the joints of the person in each."""
+"""Find the joints of the person in each frame, with a ViTPose model from a `transformers` folder."""
 
 from collections.abc import Callable
 from functools import lru_cache, partial
@@ -13,8 +13,8 @@ from aiprod_components.errors import CheckpointError
 from aiprod_components.files.digests import check_as_hashed
 from aiprod_components.models.pretrained import load_pretrained
 
-JOINTS = 17  # of COCO
-SEEN = 0.3  # score from which on a joint counts as found
+JOINTS = 17  # COCO's keypoints
+SEEN = 0.3  # min score at which a joint counts as found
 
 
 class PoseModel:

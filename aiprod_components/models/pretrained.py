@@ -1,4 +1,4 @@
-"""Load a `transformers` model, and what prepares its input, from a local folder, whose own code is never run."""
+"""Load a `transformers` model with its tokenizer or processor from a local folder, without ever running code from that folder."""
 
 import json
 from collections.abc import Callable
@@ -21,7 +21,7 @@ WEIGHTS = ("model.safetensors", "pytorch_model.bin")  # in the order in which th
 
 
 def load_pretrained(folder: Path, *, reader: Load, network: Any, what: str, option: str, unused: str = "") -> tuple[Any, Any]:
-    """Return the reader and one of the class `network`, for inference. Weights whose names contain `unused` may be missing.
+    """Return what `reader` loads, and the model of class `network` in eval mode. Weights whose names contain `unused` may be missing.
 
     Raises CheckpointError: the family's `option` must name a folder of `what`.
     """
@@ -46,7 +46,7 @@ def load_pretrained(folder: Path, *, reader: Load, network: Any, what: str, opti
 
 
 def load_unmapped(network: Any, folder: Path, **options: Any) -> tuple[Any, Any]:
-    """Return a network whose weights are no views of their files, and the library's report. Raises CheckpointError and `FAULTS`."""
+    """Return a network whose weights are not memory-mapped, and the library's report. Raises CheckpointError and `FAULTS`."""
     import torch
     from transformers import AutoConfig, GenerationConfig
 

@@ -9,9 +9,9 @@ from aiprod_components.models.configs import PreviewConfig
 
 
 class LatentPreview(nn.Module):
-    """Predicts the pixels around each corner of four latent positions from these four, which is 1.2 dB better than from one position.
+    """Predicts each patch of pixels from the 2 x 2 latents around it, which is 1.2 dB better than from a single latent.
 
-    A latent frame of several video frames gives one preview frame.
+    Each latent frame gives one preview frame.
     """
 
     def __init__(self, config: PreviewConfig) -> None:

@@ -1,4 +1,4 @@
-"""The reward model of the miniature: frames -> features -> the faults of each frame, and where its thing is -> a score of the clip."""
+"""Define the reward model of `miniature`, the small test model: it finds each frame's object and defects, and scores the clip."""
 
 from itertools import pairwise
 from typing import NamedTuple
@@ -12,14 +12,14 @@ from torch import Tensor, nn
 from aiprod_components.models.configs import RewardConfig
 from aiprod_components.values import VideoShape
 
-CELL = 4  # side in pixels of a place in the map of the cover
+CELL = 4  # side in pixels of a cell of `cover`, the map of where the object is
 MIN_CONTRAST = 0.2  # so that the noise of an empty frame is not amplified
-WORST = 6  # one in so many frames counts among the worst
-STATISTICS = 8  # that `summarize` returns
+WORST = 6  # the worst sixth of the frames has statistics of its own
+STATISTICS = 8  # number of statistics that `summarize` returns
 
 
 class FrameReading(NamedTuple):
-    """What the network sees in frames. `faults` are logarithms: of the outline, of stray colours, then the distance from each shape."""
+    """The network's outputs for frames. Defects are log-scaled: the outline's, stray colours, then the distance from each shape."""
 
     features: Float[Tensor, "N D"]
     cover: Float[Tensor, "N h w"]

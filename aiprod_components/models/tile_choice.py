@@ -1,4 +1,4 @@
-"""a video, what its VAE needs, and the room for it -> the size of its tiles"""
+"""Choose the size of a VAE's tiles, from the video's size, the VAE's memory footprint and the memory budget."""
 
 import math
 from collections.abc import Callable, Sequence
@@ -10,16 +10,16 @@ from aiprod_components.devices.vae_memory import Room
 
 Size = tuple[int, int, int]  # latent frames, height and width
 
-WORKSPACE = 1.25  # for each counted byte: cuDNN's workspaces are not counted, nor the states of other requests
-FRAME_BYTES = 12  # of a pixel of the video that tiles are blended into
+WORKSPACE = 1.25  # safety factor, since neither cuDNN's workspaces nor other requests' states are counted
+FRAME_BYTES = 12  # bytes per pixel of the buffer that tiles are blended into
 
 
 @dataclass(frozen=True)
 class Footprint:
-    """How many numbers a VAE holds at a time for each pixel of a frame, as the meta device counts them at its published widths.
+    """A VAE's peak number of activation values per pixel of a frame, counted on the meta device at its published widths.
 
-    That is `first` for one latent frame, and `later` for each further one, of which it takes `at_once` at most. `pairs` are the
-    numbers for each pair of latents, where an attention mask can outgrow the rest.
+    It is `first` for one latent frame, plus `later` for each further one, up to `at_once` frames. `pairs` is the number of values
+    for each pair of latents, for VAEs whose attention mask can outgrow the rest.
     """
 
     first: int
@@ -28,7 +28,7 @@ class Footprint:
     pairs: int = 0
 
     def numbers(self, tile: Size, *, space: int) -> int:
-        """Return the numbers for a tile whose latents are `space` pixels wide."""
+        """Return the peak number of values for a tile whose latents are `space` pixels wide."""
         frames = min(tile[0], self.at_once or tile[0])
         area = tile[1] * tile[2]
         return max(area * space**2 * (self.first + self.later * (frames - 1)), self.pairs * (frames * area) ** 2)

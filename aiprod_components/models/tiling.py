@@ -24,8 +24,8 @@ from aiprod_components.models.tile_choice import WORKSPACE, Size
 POSITIONS_AT_ONCE = 1024
 SMALL_TILE = 32  # latent positions: 512 pixels
 OVERLAP = 4
-# Bytes for each pixel of a tile and each channel of the first level, as the meta device counts them: every tile keeps so many
-# between two chunks, and the one that is computed takes as many again.
+# Bytes per pixel of a tile and per channel of the VAE's first level, counted on the meta device. Every tile caches this much
+# between two chunks, and the tile that is being computed takes as much again.
 TILE_BYTES = 25
 
 
@@ -51,14 +51,14 @@ def fit_tiling(height: int, width: int, *, largest: int = SMALL_TILE) -> Tiling:
 
 
 def tiling_in(room: Room, vae: VideoVAE, height: int, width: int) -> Tiling:
-    """Choose the largest tiles that fit into the room, or else small ones."""
+    """Choose the largest tiles that fit the memory budget, or else small ones."""
     sides = range(max(height, width), SMALL_TILE, -1)
     fitting = (side for side in sides if _count_bytes(vae, height, width, side=side) <= room.planned)
     return fit_tiling(height, width, largest=next(fitting, SMALL_TILE))
 
 
 def working_bytes(room: Room, vae: VideoVAE, size: Size) -> float:
-    """Estimate the memory for a video with so many latents, in the tiles that it gets."""
+    """Estimate the memory for a video of this latent `size`, in the tiles that it gets."""
     frames, height, width = size
     tiling = tiling_in(room, vae, height, width)
     return min(tiling.chunk, frames) * _count_bytes(vae, height, width, side=tiling.tile)

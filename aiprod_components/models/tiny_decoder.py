@@ -1,5 +1,6 @@
-"""normalized latents -> three levels of plain convolutions -> frames from 0 to 1
+"""Define the tiny decoder: a fast approximation of a VAE's decoder, with three levels of plain convolutions.
 
+It maps normalized latents to frames in [0, 1].
 The network is the decoder of Ollin Boer Bohan's TAEHV. Each block sees a frame and the one before, so a video is decoded one latent frame
 at a time, in memory that does not depend on its length. Inside, frames are the batch: time first, with their channels last in memory.
 """
@@ -22,8 +23,8 @@ from aiprod_components.models.tiny_decoder_file import BLOCKS, LEVELS, SAFETENSO
 Planes = Float[Tensor, "_frames _channels _height _width"]
 Past = dict[nn.Module, Tensor]  # the last frame that each block has read
 
-LATENT_LIMIT = 3.0  # to which the forms `base` and `wide` squash latents
-GROUP_WIDTH = 64  # of the grouped convolutions in the form `wide`
+LATENT_LIMIT = 3.0  # the variants `base` and `wide` squash latents to plus or minus this
+GROUP_WIDTH = 64  # channels per group in the grouped convolutions of the variant `wide`
 
 
 def _convolution(given: int, made: int, side: int = 3, *, groups: int = 1, bias: bool = True) -> nn.Conv2d:

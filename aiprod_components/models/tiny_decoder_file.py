@@ -1,4 +1,4 @@
-"""a file of TAEHV (github.com/madebyollin/taehv) -> the sizes of its decoder, if it is one for a model's latents
+"""Infer a tiny decoder's sizes from its TAEHV file (github.com/madebyollin/taehv), and check that it fits a model's latents.
 
 These files have no config: the sizes follow from the shapes of their tensors. Nothing here imports torch.
 """
@@ -18,7 +18,7 @@ Form = Literal["base", "wide", "super"]
 SAFETENSORS, PICKLE = ENDINGS = (".safetensors", ".pth")
 OWN_FILE = f"tiny_decoder{SAFETENSORS}"  # in the folder of a model that was trained here
 LEVELS, BLOCKS = 3, 3  # each level doubles height and width
-# The author's name for some latents -> the published files for them. Many have equal shapes, so only their names tell them apart.
+# The published files for each latent space, by TAEHV's name for it. Many have equal shapes, so only their names tell them apart.
 PUBLISHED: Mapping[str, tuple[str, ...]] = {
     "taew2_1": ("taew2_1",),
     "taew2_2": ("taew2_2", "taew2_2_super"),
@@ -26,13 +26,13 @@ PUBLISHED: Mapping[str, tuple[str, ...]] = {
     "taeltx2_3": ("taeltx2_3", "taeltx2_3_wide"),
     "taeh3": ("taeh3",),
 }
-# For other models, and LightX2V's, some of which read latents that are not normalized.
+# Files for other models, and LightX2V's files, some of which expect latents that are not normalized.
 UNSUPPORTED = ("taehv", "taehv1_5", "taehv1_5_super", "taecvx", "taeos1_3", "lighttaew2_1", "lighttaew2_2", "lighttaehy1_5")
 COPY_SUFFIX = re.compile(r"([ ._-]+(b?fp?\d+|float\d+|comfy(ui)?|copy|v\d+|\(\d+\)))+$")  # what converters and browsers add to a name
 
 
 class _Places(NamedTuple):
-    """The numbers of layers in a file. `widen` and `grow` count from a level's first block."""
+    """The indices of layers in a file's keys. `widen` and `grow` count from a level's first block."""
 
     enter: int
     first_block: int
@@ -48,7 +48,7 @@ PLACES: Mapping[Form, _Places] = {"base": _BASE, "wide": _BASE, "super": _Places
 
 @dataclass(frozen=True)
 class TinyDecoderConfig:
-    """`grid` is that of the latents. `widths` are those of the three levels and of the last layer's input.
+    """Sizes of a tiny decoder: the latents' `grid`, and the `widths` of the three levels and of the last layer's input.
 
     A clip's first latent frame stands for one frame. Each has `clip_latents`; None: the video is one clip.
     """

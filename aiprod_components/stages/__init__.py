@@ -1,5 +1,6 @@
-"""Stages hold the weights of some networks and answer calls. Here is what architectures share of them, and the way to make one.
+"""Provide the stage code that all architectures share. A stage holds the weights of some networks and answers calls.
 
+Start with `base.py` for the interfaces, and `make_stage` below. Each architecture subclasses these stages in its own package.
 Importing this package does not load torch; `make_stage` imports the stage that it makes.
 """
 
@@ -23,24 +24,24 @@ OPTICAL_FLOW = StageCode(f"{__name__}.optical_flow:FlowEstimator", ("raft",), ex
 
 
 def stages_of(family: Family) -> tuple[str, ...]:
-    """Return the stages that a family has, in the order of the work."""
+    """Return the stages that a family has, in the order in which they run."""
     own = family.architecture.stages
     return tuple(stage for stage in STAGES if stage in own and own[stage].exists(family))
 
 
 def stages_on_ranks(family: Family, stages: Iterable[str]) -> list[str]:
-    """Return those stages of a shared process that use all of its ranks. The others compute on the first."""
+    """Return the stages of a shared process that run on all of its ranks. The others run on rank 0."""
     return [stage for stage in stages if family.sharing_error(stage) is None]
 
 
 class IdleStage:
-    """Stands for a stage without weights, so that the family's other stages are served by the same config."""
+    """Replaces a stage whose weights are missing, so that the same config still serves the family's other stages."""
 
     def __init__(self, missing: str) -> None:
         self._missing = missing
 
     def run(self, call: Any, progress: Any) -> Any:
-        """Raises CheckpointError. Requests that need the stage are refused before."""
+        """Raise CheckpointError. Requests that need this stage are refused before they get here."""
         raise CheckpointError(f"this stage needs {self._missing}; then start it again")
 
 

@@ -1,4 +1,4 @@
-"""Read the signs that a computing thread advances, in this process or in another rank's."""
+"""Measure whether a computing thread still makes progress, in this process or on another rank, so that a hung stage is noticed."""
 
 import json
 import threading
@@ -12,12 +12,12 @@ from typing import Any, NamedTuple
 import torch
 import torch.distributed as dist
 
-REPORT_SECONDS = 0.5  # between two reports of a rank; a shorter step makes none
+REPORT_SECONDS = 0.5  # interval between a rank's reports; a step that is shorter sends none
 STORE_TIMEOUT = timedelta(seconds=30)
 
 
 class Activity(NamedTuple):
-    """A thread's CPU time, and a number that grows while its device is given work (None: nothing counts that)."""
+    """A thread's CPU time, and a counter that grows while its device receives work (None if the device has no such counter)."""
 
     cpu_seconds: float = 0.0
     operations: int | None = None
@@ -33,21 +33,21 @@ def watch_this_thread(count_operations: Callable[[], int | None]) -> Callable[[]
 
 
 def count_allocations(memory: Any, device: torch.device) -> int | None:
-    """Count the tensors that torch's module for a device has allocated there. None: it does not count them."""
+    """Return how many allocations torch has made on a device, or None if it does not count them. `memory` is a module like `torch.cuda`."""
     if not hasattr(memory, "memory_stats"):
         return None
     return memory.memory_stats(device).get("allocation.all.allocated") or None  # 0 with `backend:cudaMallocAsync`
 
 
 class ActivityBoard:
-    """Carries the ranks' activity through their group's store, on a connection of its own: the group's waits for slow ranks."""
+    """Exchanges the ranks' activity through their TCPStore. It has its own connection, because the group's blocks on slow ranks."""
 
     def __init__(self, host: str, port: int) -> None:
         self._store = dist.TCPStore(host, port, timeout=STORE_TIMEOUT)  # pyright: ignore[reportPrivateImportUsage]
 
     @contextmanager
     def reporting(self, rank: int, device: torch.device) -> Iterator[None]:
-        """Report this thread's activity while it is inside."""
+        """Report this thread's activity until the `with` block ends."""
         memory = torch.cuda if device.type == "cuda" else None
         read = watch_this_thread(partial(count_allocations, memory, device))
         ended = threading.Event()

@@ -1,4 +1,4 @@
-"""Decode audio latents into sound."""
+"""Decode audio latents into a waveform, with the audio VAE and the vocoder."""
 
 from typing import Any, cast
 
@@ -16,7 +16,7 @@ from aiprod_components.values import Video
 
 
 class BaseAudioDecoder:
-    """Each architecture with sound has a subclass with `_decode`."""
+    """The audio decoder stage. Each architecture with audio subclasses it and implements `_decode`."""
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
         self._vae: Any = load_shared(family, "audio_decoder", "audio_vae", device=device)
@@ -28,7 +28,7 @@ class BaseAudioDecoder:
 
     @torch.inference_mode()
     def compute(self, call: DecodeAudio | DecodeSound, progress: Progress) -> Waveform | Unfinished[Video]:
-        """Decode the sound. One without a video is still to be encoded."""
+        """Decode the audio. For an audio-only request, the result is unfinished: it must still be encoded as a file."""
         audio = self._decode(_audio_of(call))
         progress.advance(1, 1)
         if not isinstance(call, DecodeSound):
@@ -41,9 +41,9 @@ class BaseAudioDecoder:
 
 
 def _audio_of(call: DecodeAudio | DecodeSound) -> Float[Tensor, "1 A L F"]:
-    """Return the latents to decode: those of consecutive clips as one, without what repeats the clip before.
+    """Return the latents to decode. Consecutive clips are concatenated without their overlaps.
 
-    Each clip by itself would begin and end as if in silence, which is heard as clicks.
+    Decoded separately, each clip would begin and end as if in silence, which is heard as clicks.
     """
     if isinstance(call, DecodeSound):
         return cast(AudioLatents, call.audio).audio

@@ -1,4 +1,4 @@
-"""Encode uploaded sound as audio latents, or read it for the finished video."""
+"""Encode uploaded audio as latents, or read its samples for the soundtrack of the finished video."""
 
 from dataclasses import dataclass
 from functools import partial
@@ -19,14 +19,14 @@ from aiprod_components.values import VideoShape
 
 @dataclass(frozen=True)
 class PreparedAudio:
-    """A call with its stereo samples."""
+    """A call, with the stereo samples that were read from its upload."""
 
     call: EncodeAudio | ReadAudio
     samples: Float[Tensor, "2 N"]
 
 
 class BaseAudioEncoder:
-    """Each architecture with sound has a subclass with `_seconds_of` and `_encode`."""
+    """The audio encoder stage. Each architecture with audio subclasses it and implements `_seconds_of` and `_encode`."""
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
         self._vae: Any = load_shared(family, "audio_encoder", "audio_vae", device=device)
@@ -34,11 +34,11 @@ class BaseAudioEncoder:
         self._rate = int(self._vae.config.sample_rate)
 
     def prepared_bytes(self, call: EncodeAudio | ReadAudio) -> int:
-        """Count the file too, which the sandbox copies."""
+        """Estimate the RAM for the samples and for the file, which the sandbox copies."""
         return int(call.video.seconds * AUDIO_BYTES) + len(call.sound.data)
 
     def prepare(self, call: EncodeAudio | ReadAudio, progress: Progress) -> PreparedAudio:
-        """Read the sound; silence follows where it is shorter. A cancelled call ends at the next block."""
+        """Read the audio, and pad it with silence if it is too short. A cancelled call ends at the next block."""
         read = partial(read_sound, call.sound, watch=lambda: progress.advance(0, 1))
         if isinstance(call, ReadAudio):
             samples = read(sample_rate=PLAYED_RATE, start=0.0, seconds=call.video.seconds)
@@ -57,7 +57,7 @@ class BaseAudioEncoder:
         return made
 
     def _seconds_of(self, video: VideoShape) -> float:
-        """Return how much sound a video's audio latents are made of."""
+        """Return how many seconds of audio a video's audio latents cover."""
         raise NotImplementedError
 
     def _encode(self, samples: Float[Tensor, "2 N"], video: VideoShape) -> Float[Tensor, "1 A L F"]:

@@ -1,4 +1,4 @@
-"""Encode sound without a video."""
+"""Encode the result of an audio-only request as a file."""
 
 import hashlib
 
@@ -11,7 +11,7 @@ from aiprod_components.values import AUDIO_TYPES, Video
 
 
 def make_audio_file(audio: Waveform, call: DecodeSound) -> Video:
-    """Cut the sound, or pad it with silence, to the length of `call.video`, and encode it. The digest is that of the samples."""
+    """Trim the audio, or pad it with silence, to the length of `call.video`, and encode it. The digest is that of the samples."""
     length = round(call.video.seconds * audio.sample_rate)
     samples = audio.samples[:, :, :length]
     fitted = torch.nn.functional.pad(samples, (0, length - samples.shape[2]))

@@ -1,7 +1,7 @@
-"""The interfaces of stages, and of the progress that they report.
+"""Define the interfaces of stages, and of the progress that they report.
 
 A call has up to three phases: prepare, compute and finish. Only the second needs the device.
-`run` does all of them; a server gives the first and the last to other threads.
+`run` does all three. A server runs the first and the last in other threads, so that the GPU stays busy.
 """
 
 from collections.abc import Callable, Generator, Hashable, Iterable, Iterator, Sequence
@@ -38,17 +38,17 @@ class Stage(Protocol[C, R]):
 
 @runtime_checkable
 class PreparingStage(Protocol):
-    """A stage that can read a call's uploads and LoRAs before its turn. It takes unprepared calls too."""
+    """A stage that can read a call's uploads and LoRAs while the call waits for the device. It accepts unprepared calls too."""
 
     def prepared_bytes(self, call: Any) -> int:
-        """Return about how much main memory the prepared call holds; 0: there is nothing to prepare.
+        """Estimate the RAM that the prepared call holds, or return 0 if there is nothing to prepare.
 
         This must not wait for a file.
         """
         ...
 
     def prepare(self, call: Any, progress: Progress) -> Any:
-        """Return what `run` or `start` takes in place of the call, and may take more than once.
+        """Return the prepared call, which `run` or `start` accepts in place of the call, possibly more than once.
 
         This runs in any thread, beside other calls, and must not touch the device.
         """
@@ -57,7 +57,7 @@ class PreparingStage(Protocol):
 
 @runtime_checkable
 class SizedStage(Protocol):
-    """A stage whose memory grows with its calls, so that room must be made before them."""
+    """A stage whose memory grows with its calls, so that GPU memory must be freed before a call runs."""
 
     def working_bytes(self, call: Any) -> float | None:
         """Estimate the most bytes that a call takes on the device beside the weights, workspaces included, or return None.

@@ -1,8 +1,8 @@
-"""Run a pass through a transformer's blocks, or add what they added in an earlier pass instead.
+"""Skip a transformer's blocks by reusing the residual that they added in an earlier forward pass.
 
-A plan skips all blocks of a pass (`calls/skips.py`). The block cache computes the first block, and skips the others if that one changes
-the tokens nearly as it did in the last full pass. A request remembers that pass in its state, for each kind of pass.
-diffusers' own caches remember it in the transformer, where requests that take turns would read each other's.
+Either the plan names the steps that skip all blocks (`calls/skips.py`), or the block cache decides: it computes the first block, and
+skips the others if its residual is close to that of the last full pass. The residuals are stored in the request's state, for each
+guidance pass. diffusers' own caches store them in the transformer, where interleaved requests would read each other's.
 """
 
 from collections.abc import Sequence
@@ -17,14 +17,17 @@ Streams = tuple[Tensor, ...]  # the tokens of video, audio or both, as blocks se
 
 @dataclass(frozen=True)
 class Computed:
-    """A row's last full pass: what the first block changed, and what the others added. For a plan's skips, all blocks are in `added`."""
+    """The residuals of a row's last full pass: the first block's (`changed`) and the others' (`added`).
+
+    For planned skips, `added` covers all blocks.
+    """
 
     changed: Streams
     added: Streams
 
 
 class TokenShares(Protocol):
-    """Divides the first stream's tokens among ranks."""
+    """Shards the first stream's tokens across ranks, for sequence parallelism."""
 
     def of(self, whole: Tensor, *, dim: int) -> Tensor: ...
 
@@ -32,12 +35,12 @@ class TokenShares(Protocol):
 
 
 class BlockRunner:
-    """One pass of a batch. Call `choose_rows`, compute the remaining blocks for these rows, and call `finish`.
+    """Runs one forward pass of a batch. Call `choose_rows`, compute the remaining blocks for these rows, and call `finish`.
 
     computed   each row's last full pass; after `finish` that is this one, unless the row has skipped. The rows divide the batch evenly
     threshold  the option `cache`. With 0 the plan has decided, and each row with `computed` skips
     remembers  whether a later step needs this pass
-    shares     is given if the blocks see only this rank's tokens. A request remembers all, so that it can go on with other ranks
+    shares     set if the blocks see only this rank's tokens. A request stores all tokens, so that it can resume on other ranks
     """
 
     def __init__(

@@ -1,7 +1,7 @@
-"""drafts of a prompt -> the best of them, by the denoiser's own error
+"""Choose the best of a prompt's drafts (candidate videos), scored by the denoiser's own reconstruction error.
 
-A draft gets noise, and the denoiser takes it away in one step. It learned from true videos, so what it changes is unlike them: an outline
-that wobbles, a thing that melts into another.
+Noise is added to a draft, and the denoiser removes it in one step. The denoiser was trained on real videos, so it changes what looks
+unreal: an outline that wobbles, an object that melts into another.
 """
 
 import math
@@ -17,11 +17,11 @@ from aiprod_components.calls import JUDGING_LEVELS, ChooseDraft, Guidance, Refin
 from aiprod_components.stages.base import Progress, S, SteppedStage
 from aiprod_components.tensors import AudioLatents, Latents
 
-WORST = 20  # one in so many places counts, the worst: a thing that melts fills a small part of the video
+WORST = 20  # only the worst 1/20 of the latent positions count, since an artifact fills a small part of the video
 
 
 def choose_draft(stage: SteppedStage[Refine, S, Latents | AudioLatents], call: ChooseDraft, progress: Progress) -> Latents:
-    """Return the draft with the highest score. Those that were judged before keep theirs."""
+    """Return the draft with the highest score. Drafts that already have a score keep it."""
     drafts = cast(tuple[Latents, ...], call.drafts)
     judged, new = ([draft for draft in drafts if (draft.score is None) == is_new] for is_new in (False, True))
     passes, total = count(1), len(new) * len(JUDGING_LEVELS)
@@ -37,8 +37,8 @@ def choose_draft(stage: SteppedStage[Refine, S, Latents | AudioLatents], call: C
 def _error_at(
     level: float, stage: SteppedStage[Refine, S, Latents | AudioLatents], draft: Latents, call: ChooseDraft
 ) -> Float[Tensor, "1 T H W"]:
-    """Return the squared error of the velocity that the stage predicts at a noise level, in each place."""
-    sampling = Sampling((level, 0.0), Guidance(), seed=round(100 * level))  # other noise at each level, the same for all drafts
+    """Return the squared error of the velocity that the stage predicts at a noise level, at each latent position."""
+    sampling = Sampling((level, 0.0), Guidance(), seed=round(100 * level))  # different noise for each level, the same for all drafts
     noisy = Refine(call.prompt_embeds, replace(draft, noise_state=None), call.video, sampling, call.pins, call.guides, call.loras)
     (state,) = stage.step([stage.start(noisy)])
     cleaned = cast(Latents, stage.finish(state))

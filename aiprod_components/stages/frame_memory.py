@@ -1,6 +1,6 @@
-"""Copy frames from a device into main memory that earlier frames have used.
+"""Copy decoded frames from the GPU into reused RAM buffers.
 
-The device idles during this copy. Into new memory it takes several times as long, because the
+The device idles during this copy. A copy into newly allocated memory takes several times as long, because the
 system must first map and clear each page.
 """
 
@@ -13,23 +13,23 @@ from numpy.typing import NDArray
 from torch import Tensor
 
 MAX_SPARE_BYTES = 800_000_000  # five seconds of 1080p
-SMALL_BYTES = 1_000_000  # the allocator itself reuses such blocks
+SMALL_BYTES = 1_000_000  # smaller buffers are not pooled: the allocator reuses them anyway
 
-# By id, the oldest first. No lock: the garbage collector may return a block at any time, in any thread.
+# Free buffers by id, the oldest first. No lock: the garbage collector may return a block at any time, in any thread.
 _spare: dict[int, NDArray[np.uint8]] = {}
 
 
 def to_host(pixels: UInt8[Tensor, "*shape"]) -> UInt8[Tensor, "*shape"]:
-    """Return the frames in main memory."""
+    """Return the frames in RAM."""
     if pixels.is_cpu or pixels.nbytes < SMALL_BYTES:
         return pixels.cpu()
     return borrow(pixels.nbytes).view(pixels.shape).copy_(pixels)
 
 
 def borrow(nbytes: int) -> UInt8[Tensor, "N"]:
-    """Return memory with any content. It is lent again when no tensor or array views it any more."""
+    """Return an uninitialized buffer. It goes back to the pool when no tensor or array views it any more."""
     block = _take(nbytes)
-    lent = block.view()  # which lives as long as the tensor's storage
+    lent = block.view()  # this view lives as long as the tensor's storage
     weakref.finalize(lent, _give_back, block)
     return torch.from_numpy(lent)
 

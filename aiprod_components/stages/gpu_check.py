@@ -1,4 +1,4 @@
-"""Refuse to serve a stage on a card that cannot compute it."""
+"""Refuse to serve a stage on a GPU that lacks the precision it needs."""
 
 import torch
 
@@ -9,10 +9,10 @@ from aiprod_components.stage_table import SAMPLING
 
 
 def check_gpu(family: Family, stage: str, device: torch.device) -> None:
-    """Raise UnsupportedOptionError for a sampler in bfloat16 on a card without it.
+    """Raise UnsupportedOptionError for a sampling stage in BF16 on a GPU without BF16 support.
 
     Its warm-up would pass, and a video's attention would then ask for tens of gigabytes. The other
-    stages attend over few tokens, so a pool of such cards can serve them.
+    stages attend over few tokens, so a pool of such GPUs can serve them.
     """
     if stage not in SAMPLING or not lacks_bfloat16(device):
         return

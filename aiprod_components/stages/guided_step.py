@@ -1,4 +1,8 @@
-"""samplers' questions -> a row for each pass of guidance -> the network's velocities -> guided answers, until the step has ended"""
+"""Run one sampler step with guidance, for all architectures.
+
+A sampler is a generator that yields queries (latents and a noise level). Each query becomes one batch row for each guidance pass,
+such as the positive and the negative prompt. The network's velocities are combined and sent back, until the sampler ends the step.
+"""
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -17,7 +21,7 @@ Velocities = Mapping[Pass, Tensor]
 
 
 class Predicted(NamedTuple):
-    """A row's velocities, and its last full pass through the blocks if that is remembered."""
+    """The network's video and audio velocities for one batch row, and its block residuals if step skipping caches them."""
 
     pictures: Tensor | None
     sound: Tensor | None
@@ -25,7 +29,7 @@ class Predicted(NamedTuple):
 
 
 class StreamStep:
-    """The step of video or audio. `query` is the sampler's last question, and `point` its result once it has ended.
+    """One sampler step of the video or the audio. `query` is the sampler's latest query, and `point` its result once it has ended.
 
     `stream` is a family's dataclass with `x`, `memory` and `momentum`. `guide` returns the one velocity that the sampler gets.
     """
@@ -44,7 +48,7 @@ class StreamStep:
         """Return the guided estimate of the clean latents."""
         x, sigma = self.query
         denoised: Velocities = {kind: x - sigma * velocity for kind, velocity in velocities.items()}
-        # Always the last step's momentum, however often this step asks: it accumulates over steps, not questions.
+        # Always use the previous step's momentum: it accumulates over steps, not over the queries within a step.
         guided = combine(self._guidance, denoised, momentum=self.stream.momentum, free=free)
         self._momentum = guided.momentum
         return guided.denoised

@@ -1,4 +1,4 @@
-"""the LoRAs that calls name -> their files, each read once -> main memory, up to a budget"""
+"""Cache LoRAs in RAM, up to a budget of bytes, so that each file is read only once."""
 
 import math
 from collections.abc import Sequence
@@ -11,15 +11,15 @@ from aiprod_components.families.base import Family
 from aiprod_components.lora.description import DISTILLED, LoraFile, lora_errors
 from aiprod_components.lora.files import Lora
 
-USUAL_BYTES = 300_000_000  # of a LoRA, until one has been read: rank 32 for Wan 14B
+USUAL_BYTES = 300_000_000  # assumed size of a LoRA until one has been read: rank 32 for Wan 14B
 Key = tuple[str, str]  # name and digest
 
 
 class LoraCache:
-    """The LoRAs of a family in main memory, for any thread.
+    """Caches a family's LoRAs in RAM. It is thread-safe.
 
-    A LoRA that has left the budget is still found for as long as a call holds it.
-    The distilled LoRA is kept outside the budget, which that of LTX-2 exceeds by itself.
+    An evicted LoRA is still found for as long as a call holds it.
+    The distilled LoRA does not count towards the budget, since LTX-2's alone would exceed it.
     """
 
     def __init__(self, family: Family) -> None:
@@ -30,12 +30,12 @@ class LoraCache:
         self._latest_bytes = USUAL_BYTES
 
     def unread_bytes(self, uses: Sequence[LoraUse]) -> int:
-        """Estimate the bytes of the LoRAs that are not kept, without looking at a file."""
+        """Estimate the bytes of the LoRAs that are not cached, without looking at a file."""
         unread = {_key_of(use) for use in uses if self._cache_for(use).get(_key_of(use)) is None}
         return len(unread) * self._latest_bytes
 
     def placed_bytes(self, uses: Sequence[LoraUse]) -> int:
-        """Estimate what LoRAs take on a device, without looking at a file."""
+        """Estimate the device memory that LoRAs take, without looking at a file."""
         loras = (self._alive.get(key) for key in {_key_of(use) for use in uses})
         return sum(self._latest_bytes if lora is None else lora.nbytes for lora in loras)
 
@@ -53,7 +53,7 @@ class LoraCache:
         def read() -> Lora:
             lora = self._alive[key] = self._alive.get(key) or self._read(use)
             if use.name == DISTILLED:
-                self._distilled.shrink(0)  # its earlier version
+                self._distilled.shrink(0)  # evict its earlier version
             return lora
 
         return self._cache_for(use).get_or_read(key, read, measure=lambda lora: lora.nbytes)

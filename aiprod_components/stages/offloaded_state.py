@@ -1,4 +1,4 @@
-"""the state of a request that waits for its next step <-> the same in main memory, which leaves the device's to the one that runs"""
+"""Offload a waiting request's sampler state to RAM and restore it, so that the running request has the GPU memory."""
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, nullcontext
@@ -11,10 +11,10 @@ from torch import Tensor
 
 
 class ParkedState:
-    """A state whose tensors are in main memory. One of the CPU stays where it is.
+    """A sampler state whose tensors are in RAM. CPU tensors are not copied.
 
-    Another rank can restore it, since each sees only its own card, and so has the same name for it.
-    One without values has only the shapes of its tensors: it tells how far a request is, and cannot be restored.
+    Any rank can restore it: each sees only its own GPU, so the device has the same name on all.
+    With `has_values=False` only the tensors' shapes are stored. Such a state shows a request's progress, but cannot be restored.
     """
 
     def __init__(self, state: Any, *, has_values: bool = True) -> None:
@@ -35,7 +35,7 @@ class ParkedState:
     def restored_aside(self) -> Iterator[Any]:
         """Restore the state for a short computation whose result goes to the host.
 
-        On a GPU that has a stream of its own, so its copies do not wait for another video's step.
+        On a GPU this uses a separate CUDA stream, so its copies do not wait for another video's step.
         """
         gpu = next((device for device in self._devices if device.type == "cuda"), None)
         with nullcontext() if gpu is None else torch.cuda.stream(_side_stream(gpu)):

@@ -1,8 +1,8 @@
-"""Estimate optical flow, and draw it. Long clips are estimated a few pairs of frames at a time.
+"""Estimate optical flow with RAFT, and render it as frames. Long clips are processed a few frame pairs at a time.
 
-RAFT compares every position with every other one, so large frames do not fit it. torchvision's networks see them in tiles that overlap, and
-their flow is left as it is published. Our own small one sees them reduced, which brings fast motion within its reach; its flow is then
-refined at each size up to the whole.
+RAFT compares every position with every other one, so large frames do not fit in memory. torchvision's networks get overlapping tiles,
+and their flow is not refined. Our own small network gets downscaled frames, which brings fast motion within its reach; its flow is then
+refined at each scale up to the full resolution.
 """
 
 import hashlib
@@ -35,21 +35,21 @@ from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.tensors import OpticalFlow
 from aiprod_components.values import Video
 
-LARGEST_TILE, OVERLAP = 64, 16  # in positions of the network, which are `STRIDE` pixels wide
+LARGEST_TILE, OVERLAP = 64, 16  # in feature-map positions, each `STRIDE` pixels wide
 MATCHES_AT_ONCE = LARGEST_TILE**4  # every position is compared with every other one
-MATCHED_PIXELS = 384**2  # of the frames that our own network sees
-OWN_UPDATES = 6  # more change nothing that refining does not
-HALVINGS = 3  # of these frames, at which refining begins
+MATCHED_PIXELS = 384**2  # frames are downscaled to this many pixels for our own network
+OWN_UPDATES = 6  # RAFT iterations of our own network; more add nothing that refinement does not
+HALVINGS = 3  # refinement begins at frames that are halved this many times
 PAIRS_AT_ONCE = 16
-WAYS = ((slice(None, -1), slice(1, None)), (slice(1, None), slice(None, -1)))  # frames from and to which the flow leads: forward, back
+WAYS = ((slice(None, -1), slice(1, None)), (slice(1, None), slice(None, -1)))  # source and target frames of forward and of backward flow
 DRAWN_AT_ONCE = 16
-# A pixel is hidden where the way there and back misses its start by more than this (Sundaram et al. 2010).
+# A pixel is occluded if forward plus backward flow misses its start by more than these tolerances (Sundaram et al. 2010).
 SLACK, SHARE = 0.5, 0.01
 
 
 @dataclass(frozen=True)
 class PreparedClip:
-    """An `EstimateFlow` whose frames are read."""
+    """An `EstimateFlow` whose frames have been read."""
 
     frames: UInt8[Tensor, "1 T H W 3"]
     both_ways: bool
@@ -68,6 +68,8 @@ _Call = EstimateFlow | PreparedClip | DrawFlow
 
 
 class FlowEstimator:
+    """The optical flow stage."""
+
     def __init__(self, family: Family, *, device: torch.device) -> None:
         self._raft = _load(family, device).to(device)
         self._is_published = self._raft.config in SIZES.values()

@@ -1,4 +1,4 @@
-"""What a denoiser does on the host before a call's turn: it reads the LoRAs, draws the first noise, and estimates its memory."""
+"""Prepare a denoiser's call on the CPU while it waits for the GPU: read its LoRAs, draw its initial noise, and estimate its memory."""
 
 import math
 from collections.abc import Iterable
@@ -14,13 +14,13 @@ from aiprod_components.lora.files import Lora
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.lora_cache import lora_cache_of
 
-FLOAT = 4  # bytes
-WIDEST_AT_ONCE = 4  # a block holds its widest tensor twice, and some of a quarter of that width
+FLOAT = 4  # bytes of a float32
+WIDEST_AT_ONCE = 4  # peak memory of a block, in multiples of its widest tensor: two copies, and several narrower tensors
 
 
 @dataclass(frozen=True)
 class PreparedSampling:
-    """A call with what its stage has `drawn` for it, or None. Its `loras` stay in main memory while this is held."""
+    """A call with its initial noise (`drawn`, or None) and its `loras`, which stay in RAM while this object lives."""
 
     call: Any
     drawn: Any = None
@@ -28,7 +28,7 @@ class PreparedSampling:
 
     @classmethod
     def of(cls, call: Any) -> "PreparedSampling":
-        """Take a call whether or not it was prepared."""
+        """Wrap a call, unless it is already prepared."""
         return call if isinstance(call, cls) else cls(call)
 
 
@@ -37,7 +37,7 @@ class PreparesSampling:
 
     _family: Any
     _token_bytes: int  # see `count_token_bytes`
-    _arriving_bytes = 0.0  # of offloaded weights
+    _arriving_bytes = 0.0  # GPU memory for offloaded weights while they are copied in
 
     def working_bytes(self, call: Any) -> float:
         asked = call.call if isinstance(call, Pause) else call
@@ -46,7 +46,7 @@ class PreparesSampling:
         return self._token_bytes * asked.work(family.grid).tokens * self._rows_at_once(asked) + loras + self._arriving_bytes
 
     def _rows_at_once(self, call: Any) -> int:
-        """Return how many passes of a step go through the network together, at most."""
+        """Return the max number of guidance passes that go through the network in one batch."""
         if isinstance(call, Denoise | DenoiseAudio | Refine):
             return max(len(call.sampling.passes_at(sigma)) for sigma in call.sampling.sigmas)
         return call.passes if isinstance(call, Sample) else 1

@@ -1,4 +1,4 @@
-"""Copy the frames and the audio that an edit keeps from its source into the decoded ones."""
+"""Copy the parts of a source video that an edit preserves, frames and audio, over the decoded result."""
 
 from collections.abc import Iterator
 from dataclasses import asdict, replace
@@ -17,12 +17,12 @@ from aiprod_components.tensors import Waveform
 from aiprod_components.values import InputImage, VideoShape
 
 Pixels = UInt8[Tensor, "1 t H W 3"]
-READ_BYTES = 500_000_000  # of the source's frames that are in memory at a time
-FADE = 0.01  # seconds of generated audio that blend with the source's, since a hard cut clicks
+READ_BYTES = 500_000_000  # max bytes of source frames in RAM at a time
+FADE = 0.01  # seconds of crossfade between generated and source audio, since a hard cut clicks
 
 
 def with_kept_frames(chunks: Iterator[Pixels], kept: KeptFrames | None, video: VideoShape, *, start: int = 0) -> Iterator[Pixels]:
-    """Yield the chunks of `video` with the source's pixels where they are kept. `start` is the number of its first frame."""
+    """Yield the chunks of `video` with the source's pixels where they are preserved. `start` is the number of its first frame."""
     if kept is None:
         yield from chunks
         return
@@ -41,7 +41,7 @@ def with_kept_frames(chunks: Iterator[Pixels], kept: KeptFrames | None, video: V
 
 
 def _read_kept(kept: KeptFrames, video: VideoShape, *, start: int) -> Iterator[UInt8[Tensor, "H W 3"]]:
-    """Yield the kept frames among those of `video` from `start` on. No reader stays open meanwhile: its time is limited."""
+    """Yield the preserved frames of `video` from `start` on. No reader stays open between pieces, because readers time out."""
     at_once = max(READ_BYTES // (3 * video.height * video.width), 1)
     for first, end in kept.spans:
         numbers = range(max(first, start), min(end, start + video.num_frames))
@@ -51,7 +51,7 @@ def _read_kept(kept: KeptFrames, video: VideoShape, *, start: int) -> Iterator[U
 
 
 def with_kept_audio(made: Waveform, kept: KeptAudio, *, start: float, end: float) -> Waveform:
-    """Return the audio from second `start`, at which `made` begins, to `end`: the source's where it is kept."""
+    """Return the audio from second `start`, at which `made` begins, to `end`: the source's audio where it is preserved."""
     source = read_sound(kept.source, sample_rate=PLAYED_RATE, start=start, seconds=end - start)
     generated = to_played(made.samples[0].float().numpy(), rate=made.sample_rate, count=source.shape[1])
     times = start + np.arange(source.shape[1]) / PLAYED_RATE

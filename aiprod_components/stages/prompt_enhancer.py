@@ -21,7 +21,10 @@ log = logging.getLogger(__name__)
 
 
 class PromptEnhancer:
-    """Making it raises InvalidRequestError when the family has no language model, and CheckpointError when that cannot be loaded."""
+    """The prompt enhancer stage.
+
+    Raises InvalidRequestError if the family has no language model, and CheckpointError if that cannot be loaded.
+    """
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
         folder = family.language_model()
@@ -30,7 +33,7 @@ class PromptEnhancer:
         self._form = None if family.prompt_form is None else FORMS[family.prompt_form]
 
     def run(self, call: EnhancePrompt, progress: Progress) -> str:
-        """Return the enhanced prompt, or the original one when the model fails, so that the video is made all the same."""
+        """Return the enhanced prompt, or the original one when the model fails, so that the video is still generated."""
         prompt, before = cast(str, call.prompt), cast(tuple[str, ...], call.before)
         try:
             enhanced, fault = self._enhance(prompt, before, progress)
@@ -47,7 +50,7 @@ class PromptEnhancer:
         return kept
 
     def _enhance(self, prompt: str, before: tuple[str, ...], progress: Progress) -> tuple[str, str | None]:
-        """Return the model's prompt, and why it cannot be used (None: it can)."""
+        """Return the model's prompt, and the reason why it is unusable, or None."""
         if self._form is not None and self._form.is_met_by(prompt):
             return prompt, None
         tokens, room = self._instruction(prompt, before)

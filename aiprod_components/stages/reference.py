@@ -1,6 +1,6 @@
-"""Read the frames that the VAE encoder gets: of a video as a control sees them, drawn, or moved.
+"""Produce the conditioning frames for the VAE encoder: read a video and apply controls (edges, depth, pose), or draw tracks or motion.
 
-call --prepare_frames, on the host--> bytes --apply_estimators, on the device--> bytes
+`prepare_frames` does the work that needs only the CPU. `apply_estimators` then runs the controls that need a network on the device.
 """
 
 from dataclasses import dataclass
@@ -41,7 +41,7 @@ Pixels = UInt8[Tensor, "1 T H W 3"]
 
 @dataclass(frozen=True)
 class PreparedFrames:
-    """Frames in main memory. `controls` are still to be applied, since the first of them needs a network."""
+    """Frames in RAM. `controls` are still to be applied, since the first of them needs a network."""
 
     pixels: Pixels
     controls: tuple[str, ...] = ()
@@ -60,7 +60,7 @@ def video_of(call: Any) -> VideoShape:
 
 
 def prepare_frames(call: FramesCall, progress: Progress, *, family: Family) -> PreparedFrames:
-    """Do all that needs no device. A cancelled call ends at the next frame."""
+    """Read or draw the frames, and apply the controls that need no device. A cancelled call ends at the next frame."""
     frames = _read_or_draw(call, progress)
     if not isinstance(call, EncodeFootage | EncodeFlow) or not call.control:
         return PreparedFrames(frames)
@@ -72,7 +72,7 @@ def prepare_frames(call: FramesCall, progress: Progress, *, family: Family) -> P
 
 
 def apply_estimators(prepared: PreparedFrames, progress: Progress, *, family: Family, device: torch.device) -> Pixels:
-    """Return the frames as their remaining controls see them. The prepared ones stay as they are."""
+    """Apply the remaining controls, and return the result. The prepared frames are not modified."""
     frames = prepared.pixels
     for name in prepared.controls:
         if not _needs_estimator(name, family):

@@ -1,4 +1,4 @@
-"""drafts of a prompt -> their frames -> the scores of a reward model -> the best draft"""
+"""Choose the best of a prompt's drafts (candidate videos): decode each, and score its frames with a reward model."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
@@ -25,7 +25,7 @@ class Scorer(Protocol):
     """A reward model."""
 
     def frames_of(self, video: VideoShape) -> list[int]:
-        """Return the numbers of the frames that it looks at."""
+        """Return the numbers of the frames that the model scores."""
         ...
 
     def score(self, frames: UInt8[Tensor, "T H W 3"], prompt: str) -> float:
@@ -34,7 +34,7 @@ class Scorer(Protocol):
 
 
 class Reward:
-    """Chooses by the operator's VideoReward where the family names one, else by the network `reward` of its weights."""
+    """The reward stage. It scores with VideoReward if the family names its folder, else with the family's own `reward` network."""
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
         self._decoder: VideoDecoder = make_stage("vae_decoder", replace(family, watermark=None, tiny_decoder=None), device=device)
@@ -49,7 +49,7 @@ class Reward:
 
     @torch.inference_mode()
     def run(self, call: ChooseByReward, progress: Progress) -> Latents:
-        """Return the draft with the highest score. Those that were judged before keep theirs."""
+        """Return the draft with the highest score. Drafts that already have a score keep it."""
         drafts = cast(tuple[Latents, ...], call.drafts)
         judged, new = [draft for draft in drafts if draft.score is not None], [draft for draft in drafts if draft.score is None]
         for index, draft in enumerate(new):

@@ -1,4 +1,4 @@
-"""What sampler steps have changed in a request <-> a value that can be kept, so that another process goes on from there."""
+"""Save a request's sampler state as a checkpoint, and restore it, so that another process can resume from that step."""
 
 from dataclasses import replace
 from typing import Any
@@ -8,16 +8,16 @@ import torch
 from aiprod_components.diffusion.samplers import Memory
 from aiprod_components.tensors import TensorTree
 
-CHANGED = ("x", "momentum", "velocity")  # of a stream, besides what its sampler remembers
+CHANGED = ("x", "momentum", "velocity")  # the fields of a video or audio stream that steps change, besides the sampler's `memory`
 
 
 def keep(state: Any, **more: Any) -> TensorTree:
-    """Keep how many steps are done, what they have changed in the state's streams of pictures and sound, and more values."""
+    """Return a checkpoint: the number of finished steps, what they changed in the video and audio streams, and the values in `more`."""
     return TensorTree.of({"done": state.done, "pictures": _changed(state.pictures), "sound": _changed(state.sound), **more})
 
 
 def resume(state: Any, kept: TensorTree, *, device: torch.device) -> tuple[Any, dict[str, Any]]:
-    """Return the state of a request that has just started as it was kept, and the other values."""
+    """Apply a checkpoint to a newly started state. Return that state, and the checkpoint's extra values."""
     more: dict[str, Any] = kept.open(device)
     streams = {name: _restored(getattr(state, name), more.pop(name)) for name in ("pictures", "sound")}
     return replace(state, done=more.pop("done"), **streams), more

@@ -1,6 +1,6 @@
-"""Load equal networks once for all stages and models of a process.
+"""Load identical networks only once for all stages and models of a process.
 
-Networks are shared only inside `SharedNetworks.loading`. Training and the exchange of weights load
+Networks are shared only inside `SharedNetworks.loading`. Training and weight swaps load
 outside it, and get networks of their own, which they may change or drop.
 """
 
@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class HelperModel:
-    """A model that an arg names by its folder, such as the prompt enhancer."""
+    """A model that a config argument names by its folder, such as the prompt enhancer."""
 
     folder: Path
 
@@ -40,16 +40,16 @@ class Holder(Protocol):
     """Manages the device on which a stage is being loaded."""
 
     def expect(self, source: Source) -> None:
-        """Make room for a network that is loaded next."""
+        """Free device memory for the network that is loaded next."""
         ...
 
     def hold(self, network: object) -> None:
-        """Have a network on the device until the stage is loaded."""
+        """Pin a network to the device until the stage is loaded."""
         ...
 
 
 class Resident:
-    """The holder of a device from which no weights leave."""
+    """A `Holder` for a device that never offloads weights, and so has nothing to do."""
 
     def expect(self, source: Source) -> None:
         pass
@@ -59,7 +59,7 @@ class Resident:
 
 
 class SharedNetworks:
-    """The networks on one device, each for as long as a stage has it."""
+    """Tracks the networks on one device, each for as long as a stage uses it."""
 
     def __init__(self) -> None:
         self._loaded: list[tuple[Source, weakref.ref[Any]]] = []

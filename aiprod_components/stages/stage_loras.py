@@ -1,4 +1,4 @@
-"""the LoRAs that a call names -> a stage's network with them"""
+"""Apply the LoRAs that a call names to a stage's network, either fused into its weights or separately for each batch row."""
 
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
@@ -16,7 +16,7 @@ class StageLoras:
     def __init__(self, family: Family, fuser: LoraFuser) -> None:
         self._fuser = fuser
         self._cache = lora_cache_of(family)
-        self._in_use: dict[tuple[str, str], Lora] = {}  # a batch may have more than are kept
+        self._in_use: dict[tuple[str, str], Lora] = {}  # a batch may use more LoRAs than the cache holds
 
     def load(self, uses: Sequence[LoraUse]) -> None:
         """Hold the LoRAs of the next passes, and read those that were not read ahead."""
@@ -30,7 +30,7 @@ class StageLoras:
         self._fuser.fuse([(self.get(use), use.scale) for use in uses])
 
     def beside(self, rows: Sequence[Sequence[LoraUse]]) -> AbstractContextManager[None]:
-        """Give each row of a batch its own LoRAs and scales. A single row stands for all."""
+        """Give each row of a batch its own LoRAs and scales. A single row applies to the whole batch."""
         scales: dict[Lora, list[float]] = {}
         for number, row in enumerate(rows):
             for use in row:

@@ -1,4 +1,4 @@
-"""normalized latents -> a family's tiny decoder -> the frames of a video, or a few small ones for a preview"""
+"""Decode latents with a family's tiny decoder, a fast approximation of its VAE, into a whole video or a few small preview frames."""
 
 import math
 from collections.abc import Iterator, Sequence
@@ -22,10 +22,10 @@ from aiprod_components.values import VideoShape
 
 Clip = Float[Tensor, "1 C T h w"]
 
-PREVIEW_FRAMES, PREVIEW_SIDE = 9, 384  # at most
-# How many times its input a block holds at once, by the network's form.
+PREVIEW_FRAMES, PREVIEW_SIDE = 9, 384  # a preview's max number of frames, and its max side in pixels
+# Peak memory of a block in multiples of its input, for each variant of the network.
 BLOCK_COPIES = {"base": 6, "wide": 6, "super": 10}
-OUTPUT_BYTES = 8  # of a number of the frames while they are rounded
+OUTPUT_BYTES = 8  # bytes for each output value while frames are rounded to uint8
 
 
 class TinyDecoding:

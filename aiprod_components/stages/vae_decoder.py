@@ -22,7 +22,7 @@ from aiprod_components.watermarks import make_watermark
 
 
 class VideoDecoder:
-    """Each architecture has a subclass with its VAE and `vae_frames`."""
+    """The VAE decoder stage. Each architecture subclasses it, loads its VAE and implements `vae_frames`."""
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
         self._device = device
@@ -44,7 +44,7 @@ class VideoDecoder:
         return finish_here(self.compute(call, progress))
 
     def compute(self, call: DecodeVideo | EncodePart, progress: Progress) -> Unfinished[Video | StreamPart]:
-        """Return the frames, which are decoded as they are taken, and the way to encode them."""
+        """Return a lazy iterator of decoded frames, and the function that encodes them as a file."""
         decode = call.chunk if isinstance(call, EncodePart) else call
         video = decode.video
         nbytes = 3 * video.num_frames * video.height * video.width

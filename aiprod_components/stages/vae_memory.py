@@ -1,4 +1,4 @@
-"""Find the room of a stage with a VAE, from its device and the stages that share it."""
+"""Compute the memory budget of a stage with a VAE, from its device's size and the other stages on that device."""
 
 from collections.abc import Sequence
 
@@ -10,12 +10,12 @@ from aiprod_components.families.weight_sizes import added_shares, resident_bytes
 from aiprod_components.stage_table import SAMPLING
 from aiprod_components.stages import stages_of, stages_on_ranks
 
-REHEARSED = 80e9  # bytes of the card that the meta device stands for, where none is named
-OF_MAIN_MEMORY = 0.25  # the rest is for weights, other processes, and the copies that a CPU's convolutions make
+REHEARSED = 80e9  # GPU memory in bytes that a dry run on the meta device assumes, unless a GPU is named
+OF_MAIN_MEMORY = 0.25  # budget on a CPU, as a fraction of RAM; the rest is for weights, other processes and convolutions' copies
 
 
 def room_of(family: Family, device: torch.device) -> Room:
-    """Return the room that the family was given. Without one, all of its stages are on the device; a rehearsed one is alone there."""
+    """Return the family's assigned budget. Without one, assume that all its stages share the device; in a dry run, that none does."""
     if family.room is not None:
         return family.room
     if device.type == "cpu":
@@ -26,7 +26,7 @@ def room_of(family: Family, device: torch.device) -> Room:
 
 
 def total_memory(device: torch.device) -> float:
-    """Return the bytes of a GPU, or of main memory where it has none of its own."""
+    """Return the size of a GPU's memory, or of RAM for a device without memory of its own."""
     if device.type == "mps":
         return float(torch.mps.recommended_max_memory())
     module = torch.get_device_module(device)
@@ -34,12 +34,12 @@ def total_memory(device: torch.device) -> float:
 
 
 def room_alone(family: Family, memory: float) -> Room:
-    """Return the room of the family's VAE on a card of its own."""
+    """Return the budget of the family's VAE on a GPU of its own."""
     return room_in_pool(memory, weights=resident_bytes(family, "vae_decoder"))
 
 
 def room_among_pools(family: Family, stage: str, *, memory: float, share: float, beside: Sequence[str]) -> Room:
-    """Return the room of a stage beside others of its family. Where their weights exceed the card, the largest must be elsewhere."""
+    """Return a stage's budget beside others of its family. If their weights exceed the GPU, assume that the largest are elsewhere."""
     sizes = sorted(size for other in beside if other != stage and (size := resident_bytes(family, other)))
     own = resident_bytes(family, stage)
     while sizes and own + sum(sizes) > memory:
@@ -48,7 +48,7 @@ def room_among_pools(family: Family, stage: str, *, memory: float, share: float,
 
 
 def room_in_group(process: Sequence[tuple[Family, str]], *, memory: float, ranks: int) -> Room:
-    """Return the room of a decoder that shares its ranks with the samplers, whose weights stay on all ranks but the first."""
+    """Return the budget of a decoder that shares its ranks with the samplers, whose weights stay on all ranks but the first."""
     on_ranks = [(family, stage) for family, stage in process if stages_on_ranks(family, [stage])]
     return room_in_shared_process(memory - exchange_bytes(ranks), weights=_weights_of(process), own=_weights_of(on_ranks))
 

@@ -1,4 +1,4 @@
-"""Watermark frames, hash them, look at them, and encode them with their sound."""
+"""Turn decoded frames into the finished file: watermark, hash and check them, take thumbnails, and encode them with their audio."""
 
 import hashlib
 from collections.abc import Callable, Iterator
@@ -26,8 +26,8 @@ from aiprod_components.watermarks import Watermark
 
 Pixels = UInt8[Tensor, "1 t H W 3"]
 CHUNK = 16  # frames that are copied from the device at a time
-PIECE_BYTES = 100_000_000  # that threads work on at a time: a chunk of 1080p
-CACHED_BYTES = 4_000_000  # so much stays in the processor's cache while it is watermarked
+PIECE_BYTES = 100_000_000  # bytes of frames that the threads process at a time: one chunk of 1080p
+CACHED_BYTES = 4_000_000  # bytes that are watermarked at a time, few enough to stay in the CPU's cache
 
 
 def make_video(chunks: Iterator[Pixels], call: DecodeVideo, *, watermark: Watermark | None, encoder: Encoder) -> Video:

@@ -1,4 +1,4 @@
-"""Run VideoReward (Liu et al. 2025, arXiv 2501.13918) from the operator's folder: frames, prompt -> a score.
+"""Score a video against its prompt with VideoReward (Liu et al. 2025, arXiv 2501.13918), loaded from a folder that the operator provides.
 
 It is a Qwen2-VL that reads a video and an instruction with three special tokens. A linear head turns their hidden states into visual
 quality, motion quality and text alignment. docs/videos/judging.md lists the files of the folder.
@@ -25,14 +25,14 @@ from aiprod_components.values import VideoShape
 
 ASPECTS = ("VQ", "MQ", "TA")
 TOKENS = [f"<|{aspect}_reward|>" for aspect in ASPECTS]
-INSTRUCTION, PROMPT = "DETAILED_PROMPT_WITH_SPECIAL_TOKEN", "{text_prompt}"  # its name in prompt_template.py, and the prompt's place in it
+INSTRUCTION, PROMPT = "DETAILED_PROMPT_WITH_SPECIAL_TOKEN", "{text_prompt}"  # its name in prompt_template.py, and its placeholder
 # Qwen2-VL's chat up to the end of the instruction. Attention is causal, so what would follow changes no score.
 CHAT = "<|im_start|>system\nYou are a helpful assistant.<|im_end|>\n<|im_start|>user\n<|vision_start|>{video}<|vision_end|>{instruction}"
-FEWEST_FRAMES, FEWEST_PIXELS = 4, 128 * 28 * 28  # of a video, and of each frame, that Qwen2-VL is shown
+FEWEST_FRAMES, FEWEST_PIXELS = 4, 128 * 28 * 28  # Qwen2-VL's minimum: frames of a video, and pixels of a frame
 
 
 class Settings(BaseModel, frozen=True):
-    """What scoring needs of model_config.json. The rest of the file describes the training."""
+    """The fields of model_config.json that scoring needs. The rest of the file describes the training."""
 
     fps: PositiveFloat = Field(validation_alias=AliasPath("data_config", "fps"))
     num_frames: PositiveInt | None = Field(default=None, validation_alias=AliasPath("data_config", "num_frames"))
@@ -46,7 +46,7 @@ class Settings(BaseModel, frozen=True):
 
 
 class VideoReward:
-    """The model of a folder, on a device. Raises CheckpointError naming the folder, its fault and the way out."""
+    """Loads VideoReward from a folder onto a device. Raises CheckpointError, which names the folder, the problem and the fix."""
 
     def __init__(self, folder: Path, *, device: torch.device) -> None:
         def refuse(why: str) -> CheckpointError:

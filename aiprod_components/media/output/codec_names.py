@@ -1,4 +1,4 @@
-"""the header of an mp4 -> its media type with the codecs, as a browser's MediaSource needs it (RFC 6381)"""
+"""Build an mp4's media type with its codecs string (RFC 6381) from its header. A browser's MediaSource needs it to play a stream."""
 
 
 def media_type_of(header: bytes) -> str:
@@ -15,7 +15,7 @@ def _name_h264(header: bytes) -> str:
 
 
 def _name_h265(header: bytes) -> str:
-    """Read the same from the box `hvcC`. The name has the bits of the compatible profiles in reverse."""
+    """Read profile, tier and level from the box `hvcC`. The name has the bits of the compatible profiles in reverse."""
     record = header.partition(b"hvcC")[2]
     profile = record[1] & 0x1F
     tier = "H" if record[1] & 0x20 else "L"

@@ -1,4 +1,4 @@
-"""Encode frames and sound: mp4 (H.264 or H.265, and AAC), png, webp or jpeg for stills, m4a (AAC) or wav for sound alone."""
+"""Encode frames and audio as files: mp4 (H.264 or H.265, with AAC) for videos, png, webp or jpeg for stills, m4a or wav for audio."""
 
 import io
 import tempfile
@@ -25,12 +25,12 @@ from aiprod_components.values import exact_rate
 # For videos that a model reads again, such as controls: no config changes them.
 FOR_MODELS = Encoding(video_preset="medium")
 
-# With FFmpeg's default coder of AAC. Its `fast` one takes a third less time, but distorts loud tones.
+# FFmpeg's default AAC coder is used. Its `fast` coder takes a third less time, but distorts loud tones.
 AUDIO_BITS_PER_SECOND = "192000"
-# Number of channels -> FFmpeg's channel layout.
+# FFmpeg's channel layout for each number of channels.
 LAYOUTS: dict[int, str] = {1: "mono", 2: "stereo"}
 
-# Format of a still -> media type.
+# The media type of each still-image format.
 STILL_TYPES: dict[str, str] = {"png": "image/png", "webp": "image/webp", "jpeg": "image/jpeg"}
 STILL_OPTIONS: dict[str, dict[str, int]] = {"webp": {"lossless": True}, "jpeg": {"quality": 95, "subsampling": 0}}
 

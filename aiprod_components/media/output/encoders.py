@@ -1,4 +1,4 @@
-"""an operator's encoding, a frame size -> an open mp4 with its video stream, encoded by the GPU or the CPU"""
+"""Open an mp4 for writing and set up its video encoder: NVENC on the GPU, or x264 or x265 on the CPU."""
 
 import io
 import logging
@@ -27,10 +27,10 @@ BT709_MATRIX = 1  # FFmpeg's AVCOL_SPC_BT709
 # machine. Threads beyond the cores sleep.
 LINES_PER_THREAD = 64
 MAX_THREADS = 8
-MAX_SESSIONS = 2  # of NVENC at once: each has a CUDA context, and so takes GPU memory
+MAX_SESSIONS = 2  # concurrent NVENC sessions: each has a CUDA context, and so takes GPU memory
 
 CRF = 14.0  # visually lossless
-SMALL_PIXELS = 256 * 256  # up to here `auto` means `medium`, which costs little for such frames
+SMALL_PIXELS = 256 * 256  # up to this frame size the preset `auto` means `medium`, which costs little for such frames
 # Without cpu-independent, x264's result depends on what its memory held before.
 X264 = "cpu-independent=1"
 # Chosen on real footage (benchmarks/server.md). At this quality, a finer search for motion gains less

@@ -1,4 +1,4 @@
-"""Encode a span of a video as one fragment of an mp4. Spans can be encoded anywhere and in any order, and still join without a gap."""
+"""Encode a span of a video as one mp4 fragment, for streaming. Spans can be encoded anywhere, in any order, and still join seamlessly."""
 
 import io
 from collections.abc import Iterable, Iterator
@@ -21,7 +21,7 @@ from aiprod_components.values import exact_rate
 # A header without samples, then one fragment that keeps the times that its packets have.
 MUXING = {"movflags": "empty_moov+frag_custom+frag_discont+default_base_moof+skip_trailer", "avoid_negative_ts": "disabled"}
 BLOCK, OVERLAP = 1024, 2  # samples in a packet of AAC; packets before and after it that it depends on
-# The end of a span's sound goes with the next span, which knows how it continues.
+# The last audio of a span is held back and encoded with the next span, which knows how it continues.
 HELD_SECONDS = 0.25
 
 

@@ -1,4 +1,4 @@
-"""The threads that watermark, hash, check and convert large frames beside the one that feeds the encoder."""
+"""Provide the thread pool that watermarks, hashes, checks and converts large frames while another thread feeds the encoder."""
 
 from collections.abc import Callable
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
@@ -14,6 +14,8 @@ T = TypeVar("T")
 
 
 class ThisThread(Executor):
+    """An executor that runs each task at once, in the calling thread."""
+
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         done = Future[T]()
         done.set_result(fn(*args, **kwargs))
@@ -27,5 +29,5 @@ def threads_for(*, height: int, width: int) -> Executor:
 
 @cache
 def _shared_threads() -> Executor:
-    """All videos of a process share them, so no task may wait for another."""
+    """Return the pool. All videos of a process share it, so no task may wait for another."""
     return ThreadPoolExecutor(min(usable_cores(), MAX_THREADS), "frames", initializer=take_one_core)

@@ -1,4 +1,4 @@
-"""What an operator chooses about the encoding of videos. Families read it without torch or FFmpeg."""
+"""Define the operator's options for video encoding. Model families import this, so it loads neither torch nor FFmpeg."""
 
 from dataclasses import dataclass, fields
 
@@ -6,7 +6,7 @@ from aiprod_components.errors import ConfigError
 
 CODECS = ("h264", "h265")
 AUTO = "auto"
-# Our own choice, and the presets of x264 and x265 -> the preset of NVENC that stands for each.
+# The NVENC preset that corresponds to `auto` and to each preset of x264 and x265.
 PRESETS = {
     AUTO: "p4",
     "ultrafast": "p1",
@@ -26,7 +26,7 @@ WORST_CRF = 51
 
 @dataclass(frozen=True)
 class Encoding:
-    """How a family's videos are encoded, in the words of its `args`. Raises ConfigError."""
+    """How a family's videos are encoded, with the fields named as in the config's `args`. Raises ConfigError."""
 
     video_codec: str = "h264"
     video_preset: str = AUTO

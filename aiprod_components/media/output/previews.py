@@ -1,4 +1,4 @@
-"""Encode the small animated picture that shows a video while it is being made."""
+"""Encode the small animated image that previews a video while it is being generated."""
 
 import io
 

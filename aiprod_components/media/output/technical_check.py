@@ -1,6 +1,6 @@
-"""frames of a finished video, chunk by chunk; its sound; the picture that it begins with -> what a viewer may stumble over
+"""Check a finished video for technical defects: black or frozen frames, flicker, cuts, silence, or a first frame unlike the input image.
 
-It says what is seen and heard, not whose fault that is: a prompt may ask for a black screen, or for a ball that stays still.
+Findings are observations, not errors: a prompt may ask for a black screen, or for a ball that stays still.
 """
 
 from collections.abc import Callable, Sequence
@@ -15,17 +15,17 @@ from torch import Tensor
 from aiprod_components.tensors import Waveform
 from aiprod_components.values import Finding
 
-# A frame is seen as CELLS x CELLS mean colours. Of frames larger than SAMPLED_SIDE only every second, third, … row and column is read.
+# A frame is reduced to CELLS x CELLS mean colours. Of frames larger than SAMPLED_SIDE only every second, third, … row and column is read.
 CELLS = 32
 SAMPLED_SIDE = 256
 
-# What is reported, and why from there on. Levels are from 0 to 255; a difference is the root mean square over all cells.
-BLACK_LEVEL = 24.0  # no cell is brighter: in a lit room a display shows nothing of it
-BLACK_SECONDS = 0.25  # shorter ones are flicker
-STILL_LEVEL = 1.5  # difference from where the rest began: a VAE changes an unmoved scene by up to 1, slow motion by 3.5 within a second
-STILL_SECONDS = 1.0  # what turns round at the top of its path rests for less
-FLICKER_LEVEL = 4.0  # the whole frame turns brighter by so much, and back at once: eyes notice 1.5 % at ten times a second
-CUT_LEVEL, CUT_RATIO = 4.0, 4.0  # a change so large, and so many times those beside it: motion goes on, a cut is over
+# The thresholds, each with its reason. Levels are from 0 to 255; a difference is the root mean square over all cells.
+BLACK_LEVEL = 24.0  # a frame is black if no cell is brighter; in a lit room a display shows nothing of it
+BLACK_SECONDS = 0.25  # shorter black spans count as flicker
+STILL_LEVEL = 1.5  # max drift of a frozen span: a VAE changes an unmoved scene by up to 1, slow motion by 3.5 within a second
+STILL_SECONDS = 1.0  # a thrown object pauses for less at the top of its path
+FLICKER_LEVEL = 4.0  # the whole frame's brightness jumps by this much and back; eyes notice 1.5 % at 10 Hz
+CUT_LEVEL, CUT_RATIO = 4.0, 4.0  # a cut is a change this large, and this many times its neighbours; motion would go on
 SILENCE_LEVEL = 0.001  # root mean square of the samples, from 0 to 1: -60 dB, below the noise of a quiet room
 OTHER_IMAGE_LEVEL = 25.0  # difference between picture and first frame: encoding and decoding alone cause less than 10
 
@@ -35,7 +35,7 @@ Span = tuple[int, int]  # the first frame, and the one after the last
 
 @dataclass(frozen=True)
 class Seen:
-    """What is kept of a frame: its brightest cell, its mean colour, its difference from the frame before, and since when nothing moves."""
+    """A frame's statistics: its brightest cell, mean colour, difference from the previous frame, and since when nothing has moved."""
 
     brightest: float
     colour: tuple[float, ...]
@@ -44,14 +44,14 @@ class Seen:
 
 
 class TechnicalCheck:
-    """Looks at the frames of one video as they pass, and keeps a few numbers of each."""
+    """Checks the frames of one video as they stream past, and stores only a few numbers for each."""
 
     def __init__(self, frame_rate: float) -> None:
         self._rate = frame_rate
         self._frames: list[Seen] = []
         self._first: Cells | None = None
         self._last: Cells | None = None
-        self._at_rest: Cells | None = None  # where nothing has moved since
+        self._at_rest: Cells | None = None  # the frame since which nothing has moved
 
     def see(self, frames: UInt8[Tensor, "1 t H W 3"]) -> None:
         """Look at the next frames."""

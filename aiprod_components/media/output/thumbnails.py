@@ -15,13 +15,13 @@ from PIL import Image
 from aiprod_components.media.readers.colours import as_rgb
 
 THUMBNAIL_WIDTH = 640
-FRAMES_ACROSS = 5  # and down
+FRAMES_ACROSS = 5  # max columns and rows of a sprite sheet
 FRAME_WIDTH, SHEET_SIDE = 160, 2048
 QUALITY = 80
 
 
 class Thumbnails:
-    """Takes the pictures of a video of `count` frames as these pass, and keeps no frame."""
+    """Builds the thumbnail and sprite sheet of a video of `count` frames as they stream past, without storing the frames."""
 
     def __init__(self, count: int) -> None:
         self.wanted = _evenly_spaced(count)

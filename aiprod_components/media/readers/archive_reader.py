@@ -1,6 +1,6 @@
-"""Decode a whole film once, for dividing it: its frames, progressive and in BT.709, with its sound and its damage in between.
+"""Decode a long video in one pass, so that it can be split into clips: yield deinterlaced BT.709 frames, audio, and reports of damage.
 
-Runs in the sandbox, like `film_reader`. Times count from the file's own start, and only rise.
+Runs in the sandbox, like `film_reader`. Timestamps count from the start of the file, and never decrease.
 """
 
 from collections import deque
@@ -30,33 +30,37 @@ from aiprod_components.media.readers.frame_picker import as_image
 from aiprod_components.media.readers.video_probe import check_whole, damaged, decoder_of, display_matrix
 from aiprod_components.media.sandbox.image_tasks import Answer
 
-JUMP = 0.5  # seconds by which times fall where recordings were joined
-USUAL_RATE = 25
+JUMP = 0.5  # seconds; timestamps that jump back by more than this mark where two recordings were joined
+USUAL_RATE = 25  # frames a second, assumed if the file states no rate
 
 F = TypeVar("F", VideoFrame, AudioFrame)
 
 
 class Shown(NamedTuple):
+    """A decoded video frame, and its timestamp in seconds."""
+
     frame: VideoFrame
     at: float
 
 
 class Heard(NamedTuple):
+    """A decoded audio frame, and its timestamp in seconds."""
+
     frame: AudioFrame
     at: float
 
 
 class Trouble(NamedTuple):
-    """What is wrong from here on: the `video` up to its next keyframe, or the `sound`."""
+    """Reports damage that begins here: in the `video` track up to its next keyframe, or in the audio track."""
 
     track: str
     reason: str
 
 
 def read_archive(descriptor: int, *, field: str, side: int) -> Iterator[Answer | Heard]:
-    """Yield the film's facts, then its frames, sound and troubles as they lie in the file, then the end.
+    """Yield the video's properties, then its frames, audio and damage reports in file order, then an end marker.
 
-    A frame's shorter side has at most `side` pixels. It is not turned. Raises InvalidMediaError if no frame can be decoded.
+    A frame's shorter side has at most `side` pixels. Rotation is not applied. Raises InvalidMediaError if no frame can be decoded.
     """
     with open_film(descriptor, field=field, with_sound=True) as (container, stream):
         converter: _Converter | None = None

@@ -1,6 +1,6 @@
-"""Measure and decode the sound of uploaded files, with limits.
+"""Measure and decode the audio of uploaded files, within limits on length, sample rate and channels.
 
-Runs in the sandbox, like `video_probe`: without torch and NumPy.
+This runs in the sandbox, like `video_probe`, so it imports neither torch nor NumPy.
 """
 
 import io
@@ -42,7 +42,7 @@ PCM_CODECS = (
 MIN_SECONDS, MIN_SAMPLE_RATE = 0.01, 4000  # anything below is inaudible
 MAX_SAMPLE_RATE, MAX_CHANNELS = 192_000, 8
 MAX_SAMPLES = MAX_SECONDS * 48_000 * 2  # of all channels together
-# First bytes of a file -> name of FFmpeg's demuxer.
+# FFmpeg's demuxer for each file signature.
 STARTS: tuple[tuple[re.Pattern[bytes], str], ...] = (
     (MP4_START, "mov"),
     (re.compile(re.escape(MATROSKA_START)), "matroska"),
@@ -54,7 +54,7 @@ STARTS: tuple[tuple[re.Pattern[bytes], str], ...] = (
     (re.compile(rb"\xff[\xf0\xf1\xf8\xf9]"), "aac"),
     (re.compile(rb"ID3|\xff[\xe2-\xe7\xf2-\xf7\xfa-\xff]"), "mp3"),
 )
-# Sample format of a decoder -> bytes per sample.
+# Bytes per sample for each of FFmpeg's sample formats.
 SAMPLE_BYTES: dict[str, int] = {"u8": 1, "s16": 2, "s32": 4, "flt": 4, "dbl": 8}
 
 

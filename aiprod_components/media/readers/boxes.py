@@ -3,7 +3,7 @@
 import io
 from collections.abc import Iterator
 
-MAX_BOXES = 10_000  # of one level that are parsed
+MAX_BOXES = 10_000  # max boxes parsed at one nesting level
 
 File = io.BytesIO | io.FileIO
 

@@ -1,4 +1,4 @@
-"""Convert pictures to sRGB by their ICC profile. Without torch and NumPy, since the sandbox runs it too."""
+"""Convert images to sRGB by their ICC profile. The sandbox runs this too, so it imports neither torch nor NumPy."""
 
 import io
 import struct
@@ -11,7 +11,7 @@ Xyz = tuple[float, float, float]
 Primaries = tuple[Xyz, Xyz, Xyz]
 
 SRGB = ImageCms.ImageCmsProfile(ImageCms.createProfile("sRGB"))
-# Colour space of a profile -> the picture's mode that it is for. Viewers ignore a profile of another kind.
+# The Pillow mode that each ICC colour space applies to. Viewers ignore a profile that does not match the image's mode.
 MODES = {"GRAY": "L", "RGB": "RGB", "CMYK": "CMYK"}
 D50: Xyz = (0.9642, 1.0, 0.8249)
 CURVE_POINTS = 1024
@@ -39,7 +39,7 @@ def _largest_change(transform: ImageCms.ImageCmsTransform) -> int:
 
 
 def make_profile(primaries: Primaries, light_of: Callable[[float], float]) -> bytes:
-    """Return an RGB profile (ICC.1:2001-04): `light_of` turns the signal of each channel into light, both from 0 to 1."""
+    """Return an RGB profile (ICC.1:2001-04): `light_of` maps each channel's signal to linear light, both from 0 to 1."""
     levels = [round(65_535 * min(light_of(point / (CURVE_POINTS - 1)), 1.0)) for point in range(CURVE_POINTS)]
     curve = struct.pack(f">4sII{CURVE_POINTS}H", b"curv", 0, CURVE_POINTS, *levels)
     tags = {b"wtpt": _xyz(D50)}

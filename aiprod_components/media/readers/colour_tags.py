@@ -1,6 +1,6 @@
-"""colour tags of a video or a picture (ITU-T H.273) -> the colour profile that makes it sRGB
+"""Turn the colour tags of a video or an image (ITU-T H.273) into an ICC profile, with which it is converted to sRGB.
 
-Without FFmpeg, whose library takes longer to load than a picture to read.
+This avoids FFmpeg, which takes longer to load than an image takes to read.
 """
 
 from collections.abc import Callable
@@ -9,15 +9,15 @@ from math import exp
 
 from aiprod_components.media.readers.colour_profiles import Primaries, make_profile
 
-UNSPECIFIED = 2  # of matrices, primaries and transfer curves
+UNSPECIFIED = 2  # the tag for an unspecified matrix, primaries or transfer curve
 BT709, PAL, NTSC, SMPTE_240, BT2020, DCI_P3, DISPLAY_P3 = 1, 5, 6, 7, 9, 11, 12  # primaries
-WIDE = (BT2020, DCI_P3, DISPLAY_P3)  # the others are close to sRGB
+WIDE = (BT2020, DCI_P3, DISPLAY_P3)  # wide gamuts; the other primaries are close to sRGB
 LINEAR, PQ, HLG = 8, 16, 18  # transfer curves
 
-# The white of a page in HDR, which becomes the white of SDR (ITU-R BT.2408).
+# HDR reference white, which is mapped to SDR white (ITU-R BT.2408).
 PQ_WHITE_NITS = 203.0
-HLG_WHITE = 0.265  # of the scene's brightest light; a signal of 75 %
-KNEE = 0.8  # of that white: light above it is compressed, so that skies and lamps keep their shape
+HLG_WHITE = 0.265  # as a fraction of the scene's peak light; a signal of 75 %
+KNEE = 0.8  # as a fraction of reference white: light above it is compressed, so that skies and lamps keep their shape
 
 # Red, green and blue as ICC profiles have them: XYZ adapted to D50.
 PRIMARIES: dict[int, Primaries] = {

@@ -1,4 +1,4 @@
-"""Convert decoded video frames to the sRGB pixels that a viewer sees. Without torch and NumPy, since the sandbox runs it too.
+"""Convert decoded video frames to the sRGB pixels that a player shows. The sandbox runs this too, so it imports neither torch nor NumPy.
 
 swscale converts the matrix and the range; a colour profile does the rest for HDR and for wide primaries, also of pictures.
 """
@@ -10,14 +10,14 @@ from PIL import Image
 from aiprod_components.media.readers.colour_profiles import to_srgb
 from aiprod_components.media.readers.colour_tags import UNSPECIFIED, profile_of
 
-# Players take a video without tags for BT.709 from this many lines up, and for BT.601 below.
+# For an untagged video, players assume BT.709 from this height up, and BT.601 below it.
 HD_LINES = 720
 # Without these flags swscale darkens the picture by one level on average.
 EXACT = Interpolation.BILINEAR | Interpolation.ACCURATE_RND | Interpolation.FULL_CHR_H_INT
 
 
 def matrix_of(frame: VideoFrame) -> Colorspace | None:
-    """Return the matrix that players assume for a frame without tags. None: its own."""
+    """Return the matrix that players assume for a frame without tags. None means the frame's own."""
     return Colorspace.ITU709 if frame.colorspace == UNSPECIFIED and frame.height >= HD_LINES else None
 
 

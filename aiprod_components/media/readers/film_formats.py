@@ -1,4 +1,4 @@
-"""What is read of a user's own films, beyond what is accepted of uploads: the formats of cameras, broadcasters and editors."""
+"""List the formats that are read from a user's local video files: those of uploads, plus those of cameras, broadcasters and editors."""
 
 from aiprod_components.media.readers.audio_probe import AUDIO_CODECS, PCM_CODECS
 from aiprod_components.media.readers.video_probe import CODECS, DECODERS, READERS

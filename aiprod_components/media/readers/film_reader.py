@@ -1,6 +1,6 @@
-"""Read films from an open file, frame by frame. Runs in the sandbox, like `video_probe`.
+"""Decode a local video file (a "film") frame by frame, from an open descriptor. This runs in the sandbox, like `video_probe`.
 
-Films are files that the user of a command named. They may be longer and larger than uploads, since memory does not grow with their length.
+Films are named on the command line. They may be longer and larger than uploads, since memory does not grow with their length.
 """
 
 import io
@@ -41,14 +41,14 @@ from aiprod_components.media.sandbox.image_tasks import Answer
 
 BUFFER = 1 << 20
 SEEK_MARGIN = 2  # seconds; frames that are shown right after a keyframe may need those before it
-# Version of an mp4's movie header -> where it has its ticks a second and its length in ticks, and the length that means "unknown".
+# For each version of an mp4's movie header: the layout of its timescale and duration, and the duration that means "unknown".
 MOVIE_HEADERS = {b"\0": (struct.Struct(">12xII"), 2**32 - 1), b"\1": (struct.Struct(">20xIQ"), 2**64 - 1)}
 
 
 def watch_film(descriptor: int, *, field: str, side: int) -> Iterator[Answer]:
-    """Decode every frame once: first facts about the file, then for each frame its time and a small picture, then the end.
+    """Decode every frame once. Yield the file's properties, then each frame's time and thumbnail, then an end marker.
 
-    The end comes with the length that the header states, if that is wrong. The longer side of the pictures is `side`.
+    The marker has the duration that the header states, if that is wrong. A thumbnail's longer side is `side`.
     Raises InvalidMediaError for a damaged or truncated file.
     """
     with open_film(descriptor, field=field) as (container, stream):

@@ -1,4 +1,4 @@
-"""Pick the frames of an uploaded video that are nearest to given times, and bring them to a given size.
+"""Pick the frames of an uploaded video that are nearest to given times, and resize them.
 
 Runs in the sandbox, like `video_probe`.
 """
@@ -17,14 +17,14 @@ from aiprod_components.media.readers.image_decoder import fit_image, fit_mask, o
 from aiprod_components.media.readers.video_probe import MAX_DECODED, damaged, decoder_of, display_matrix, is_turned, open_video, too_large
 
 Picked = Iterator[tuple[Image.Image, int]]
-Fit = Callable[[VideoFrame, tuple[int, int], float], Image.Image]  # a frame, width and height, and the stretch of its pixels
+Fit = Callable[[VideoFrame, tuple[int, int], float], Image.Image]  # takes a frame, (width, height) and its pixel aspect ratio
 SKIPPED = Image.new("RGB", (0, 0))
 
 
 def fit_frame(frame: VideoFrame, size: tuple[int, int], stretch: float) -> Image.Image:
-    """Convert a frame to sRGB of `size`, rotated and mirrored as its display matrix says. `stretch` is that of its pixels.
+    """Convert a frame to sRGB of `size`, rotated and mirrored as its display matrix says. `stretch` is its pixel aspect ratio.
 
-    It is resized before all else, since few pixels are quicker to convert and to turn.
+    Resizing comes first, since fewer pixels are quicker to convert and rotate.
     """
     width, height = reversed(size) if is_turned(frame) else size
     image = fit_image(as_image(frame), height=height, width=width, stretch=stretch)
@@ -32,7 +32,7 @@ def fit_frame(frame: VideoFrame, size: tuple[int, int], stretch: float) -> Image
 
 
 def fit_mask_frame(frame: VideoFrame, size: tuple[int, int], stretch: float) -> Image.Image:
-    """Do the same for the frame of a mask, with `fit_mask`."""
+    """Resize and rotate a frame of a mask video, with `fit_mask`."""
     width, height = reversed(size) if is_turned(frame) else size
     return turn_upright(fit_mask(_with_alpha(frame), height=height, width=width, stretch=stretch), frame)
 

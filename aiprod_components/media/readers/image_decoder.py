@@ -1,6 +1,6 @@
-"""Decode uploaded pictures to upright sRGB, with limits.
+"""Decode uploaded images to upright sRGB, within limits on their size.
 
-Runs in the sandbox: without torch and NumPy. All of Pillow's plugins that it needs are imported here, at the start.
+This runs in the sandbox, so it imports neither torch nor NumPy, and imports all Pillow plugins that it needs up front.
 """
 
 import copy
@@ -27,16 +27,16 @@ from aiprod_components.media.readers.image_metadata import Metadata, orientation
 from aiprod_components.media.readers.jpeg_segments import JPEG_START, count_scans, with_endings
 
 FORMATS = ("PNG", "JPEG", "WEBP", "AVIF", "HEIF", "GIF")
-# A phone's photo of 64 megapixels, or its panorama. Beyond the next two limits it is read at half size.
+# The largest accepted image: a phone's 64-megapixel photo or panorama. Above MAX_SIDE or MAX_PIXELS it is read at half size.
 PHOTO_SIDE = 16384
 PHOTO_PIXELS = 8192 * 8192
 MAX_SIDE = 8192
 MAX_PIXELS = 7680 * 4320  # an 8K frame
-MAX_PIXELS_TOGETHER = 2 * MAX_PIXELS  # of all pictures of a body
+MAX_PIXELS_TOGETHER = 2 * MAX_PIXELS  # for all images of one request
 MAX_BYTES = 32_000_000
 MAX_SCANS = 100  # in a JPEG: each scan decodes all pixels again; progressive files have about ten
 
-# EXIF's orientation -> what makes the picture upright.
+# For each EXIF orientation, the transpose that makes the image upright.
 TURNS = {
     2: Image.Transpose.FLIP_LEFT_RIGHT,
     3: Image.Transpose.ROTATE_180,
@@ -55,7 +55,7 @@ PARTS = (copy, ImageColor, ImagePalette, TiffImagePlugin, WebPImagePlugin)
 
 
 def load_heic() -> None:
-    """Teach Pillow HEIC. Only processes that get such a file load its libraries."""
+    """Register Pillow's HEIC plugin. Only processes that get such a file load its libraries."""
     from pillow_heif import register_heif_opener
 
     register_heif_opener(decode_threads=0, thumbnails=False, depth_images=False, aux_images=False)

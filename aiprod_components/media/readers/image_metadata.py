@@ -1,4 +1,4 @@
-"""a picture's file -> the same without metadata, and what the metadata says about orientation and colours
+"""Strip the metadata from an image file, and extract its orientation and colour profile.
 
 Decoders give up on a whole file for metadata that they cannot parse, so they never see any. What cannot be used is skipped here.
 Runs in the sandbox, like `picture_decoder`.
@@ -41,7 +41,7 @@ VERSION_BYTES = 4  # with which the content of many boxes begins
 
 
 class Metadata(NamedTuple):
-    """What a file says beside its pixels. `profile` is an ICC profile."""
+    """An image file's metadata. `profile` is an ICC profile."""
 
     exif: bytes = b""
     xmp: bytes = b""
@@ -56,7 +56,7 @@ def split_metadata(data: bytes) -> tuple[bytes, Metadata]:
 
 
 def orientation_of(*, exif: bytes, xmp: bytes) -> int:
-    """Return EXIF's number for the way in which a picture is stored."""
+    """Return the image's EXIF orientation, from 1 to 8."""
     with suppress(Exception):  # Pillow's parser raises all kinds of exceptions
         tags = Image.Exif()
         tags.load(exif)

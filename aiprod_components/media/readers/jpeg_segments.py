@@ -1,4 +1,4 @@
-"""Walk the segments of a JPEG (ITU-T T.81), and end one that lacks its end marker. Runs in the sandbox."""
+"""Parse the segments of a JPEG (ITU-T T.81), and complete a file that lacks its end marker. This runs in the sandbox."""
 
 import re
 from collections.abc import Iterator
@@ -10,8 +10,8 @@ SEGMENT = re.compile(rb"\xff([^\x00\x01\xd0-\xd7\xff])")
 SCAN, END, FIRST_RESTART = 0xDA, 0xD9, 0xD0
 SEQUENTIAL, PROGRESSIVE = (0xC0, 0xC1, 0xC9), (0xC2, 0xCA)  # markers of a frame's header
 COEFFICIENTS, RESTARTS = 64, 8
-UNWRITTEN = bytes(64)  # how a file ends that got its size before its content
-# Two kinds of nonsense for a decoder that reads on after the end. Neither has a marker in it.
+UNWRITTEN = bytes(64)  # zeros, which end a file that was preallocated but not fully written
+# Two different paddings without markers, for a decoder that reads past the end of the data. See `with_endings`.
 FILLERS = tuple(bytes((step * place + start) % 251 for place in range(256)) for step, start in ((37, 5), (101, 203)))
 
 
@@ -25,7 +25,7 @@ class Segment(NamedTuple):
 
 
 def walk_segments(data: bytes) -> Iterator[Segment]:
-    """Yield the segments up to the end marker, and that too. Cameras append other data after it."""
+    """Yield the segments up to and including the end marker. Cameras append other data after it."""
     at = len(JPEG_START)
     while found := SEGMENT.search(data, at):
         marker, after = found[1][0], found.end()
@@ -41,7 +41,7 @@ def count_scans(data: bytes) -> int:
 
 
 def with_endings(data: bytes) -> list[bytes]:
-    """Return a whole file alone, and one without its end marker with two different endings. Raises ValueError if scans are missing.
+    """Return a complete file as it is, or two differently padded copies if its end marker is missing. Raises ValueError for lost scans.
 
     A decoder makes up what is missing before an end marker. So the pixels are all there only if both endings give the same.
     """

@@ -1,6 +1,7 @@
 """Open uploaded videos with limits, and measure their size, length and frame rate by their packets.
 
-Runs in the sandbox: without torch and NumPy. Files are read from memory by two named demuxers; nothing that a file refers to is opened.
+This runs in the sandbox, so it imports neither torch nor NumPy.
+Files are read from memory by two named demuxers; nothing that a file refers to is opened.
 """
 
 import io
@@ -38,7 +39,7 @@ PARTS = (SubtitleCodecContext, SubtitleStream)
 ACCEPTED = "an mp4, mov or webm"
 CODECS = {"h264": "H.264", "hevc": "H.265", "vp8": "VP8", "vp9": "VP9", "av1": "AV1"}
 DECODERS = (*CODECS, "libdav1d")
-SEE_THROUGH = {"vp8": "libvpx", "vp9": "libvpx-vp9"}  # decoders for transparent videos: FFmpeg's own pass over what is transparent
+SEE_THROUGH = {"vp8": "libvpx", "vp9": "libvpx-vp9"}  # decoders for transparent videos: FFmpeg's built-in ones ignore alpha
 # The limits admit the videos that the served models make.
 MAX_BYTES = 500_000_000  # a minute at 66 Mbit a second
 MAX_SECONDS = 600  # models make up to 481 frames at one a second

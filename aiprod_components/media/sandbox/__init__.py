@@ -1,1 +1,1 @@
-"""Decode uploads in a child process that has no rights. `client.py` starts it, and `child.py` is its program."""
+"""Decode uploads in a child process without privileges. `client.py` starts it, and `child.py` is its program."""

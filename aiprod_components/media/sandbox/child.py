@@ -1,6 +1,6 @@
-"""The sandbox's child process: read tasks from stdin, write answers to stdout, in order.
+"""Run the sandbox's child process: read tasks from stdin, and write their answers to stdout in order.
 
-It imports everything first, then gives up its rights, reports that it is ready, and only then sees an uploaded byte.
+It imports everything first, then drops its privileges, reports that it is ready, and only then sees an uploaded byte.
 """
 
 import os

@@ -1,10 +1,10 @@
-"""Read uploads in a child process without rights: decoders are where hostile files do harm.
+"""Decode uploads in an unprivileged child process, because hostile files attack decoders.
 
 Each request with media gets one child, which reads all of its files and then exits. The child has no environment and no open files but
 its pipes; `confine` limits what it can do. The parent also limits its wall-clock time, kills and reaps it however the conversation ends
 (also when the caller raises), and accepts only data whose size it knows in advance.
 
-A file is blamed for a failed decoder only after a trial, in which the same reader has read an intact file.
+When a decoder fails, the upload is blamed only if the same reader then succeeds on a known intact file (a "trial").
 """
 
 import io
@@ -34,7 +34,7 @@ IMAGE_TASKS = ("check_image", "read_image", "read_whole_picture", "read_mask", "
 HEIC_START = re.compile(rb".{4}ftyp(?:he[iv][cxms]|mif1|msf1)", re.DOTALL)
 INTACT_IMAGE = Path(__file__).with_name("intact.png")
 INTACT_VIDEO = Path(__file__).with_name("intact.mp4")  # H.264 and AAC, so that it serves the readers of audio too
-# By which native code dies of what it reads. Any other signal was sent from outside.
+# Signals that mean that a decoder crashed on its input. Any other signal was sent from outside.
 CRASH_SIGNALS = (signal.SIGSEGV, signal.SIGBUS, signal.SIGFPE, signal.SIGABRT, signal.SIGILL, signal.SIGTRAP)
 REPEAT = "repeat the command or request"
 CHILD = """

@@ -1,4 +1,4 @@
-"""Take away a process's rights, so that it can compute and use its open pipes, and do nothing else.
+"""Drop this process's privileges with rlimits and seccomp, so that it can only compute and use its open pipes.
 
 Call it when all imports are done. On every POSIX system it limits CPU seconds and forbids core dumps, writing to files and opening
 anything (files, directories, pipes, sockets); what is open stays open. On Linux it also limits memory. Root could raise these limits
@@ -18,7 +18,7 @@ import signal
 import struct
 import sys
 
-# What remains allowed: memory, time, open pipes and exit. Name -> call number on x86-64 and on ARM.
+# The allowed system calls (memory, time, open pipes and exit), each with its number on x86-64 and on ARM.
 SYSTEM_CALLS: dict[str, tuple[int, int]] = {
     "read": (0, 63),
     "readv": (19, 65),
@@ -51,7 +51,7 @@ SYSTEM_CALLS: dict[str, tuple[int, int]] = {
     "exit": (60, 93),
     "exit_group": (231, 94),
 }
-THREAD_CALLS = {"set_robust_list": (273, 99), "rseq": (334, 293)}  # by which a new thread begins
+THREAD_CALLS = {"set_robust_list": (273, 99), "rseq": (334, 293)}  # a new thread makes these calls when it starts
 CLONE = (56, 220)
 CLONE3 = 435
 CLONE_THREAD = 0x00010000

@@ -1,4 +1,4 @@
-"""What the sandbox's child does for pictures, for which it needs no FFmpeg."""
+"""Implement the sandbox child's tasks for images. They need no FFmpeg, so a child that reads only images starts faster."""
 
 import io
 from collections.abc import Iterator
@@ -9,7 +9,7 @@ from aiprod_components.media.readers.image_decoder import MAX_PIXELS_TOGETHER, d
 Answer = tuple[dict[str, Any], bytes]
 
 
-class Upload(NamedTuple):  # no dataclass: their module takes a third of the child's start to load
+class Upload(NamedTuple):  # not a dataclass: importing that module would take a third of the child's startup time
     """The bytes of a task, and the name of the request's field they came in."""
 
     data: bytes
@@ -36,7 +36,7 @@ class ImageReaders:
         yield {"is_animated": has_more}, mask.tobytes()
 
     def watch_image(self, upload: Upload, *, descriptor: int, side: int) -> Iterator[Answer]:
-        """Answer as for a film of one frame."""
+        """Answer as `watch_film` does, for a video of one frame."""
         data = io.FileIO(descriptor, closefd=False).readall()
         image = decode_image(data, field=upload.field)
         facts = {"width": image.width, "height": image.height, "is_animated": is_animated(data)}

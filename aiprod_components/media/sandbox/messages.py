@@ -1,4 +1,4 @@
-"""Messages between the sandbox and its child process.
+"""Send and receive the messages between the sandbox's parent and child processes.
 
 A message is the length of its header, the header as JSON, and a payload whose size both sides know. The parent never unpickles what a
 child sends, and never allocates more than it asked for.

@@ -1,4 +1,4 @@
-"""What the sandbox's child does for videos and sound, beside pictures."""
+"""Implement the sandbox child's tasks for video and audio, on top of those for images."""
 
 from collections.abc import Iterator
 from dataclasses import asdict, replace

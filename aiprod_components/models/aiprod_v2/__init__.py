@@ -1,1 +1,1 @@
-"""The networks of AIPROD v2: text encoder, backbone, VAEs, upsampler and vocoder."""
+"""Define the networks of AIPROD v2: text encoder, backbone, VAEs, upsampler and vocoder. Start with `backbone.py`."""

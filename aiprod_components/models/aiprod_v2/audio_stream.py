@@ -1,13 +1,13 @@
-"""The sound beside the pictures: noisy tokens of both -> velocities of both.
+"""Define the audio stream, which runs beside the video backbone, so that both predict their velocities together.
 
-The sound has a small backbone of its own, without convolutions. After each of its blocks it looks at the pictures of its time, and they
-listen to the sound of theirs. The pictures' backbone knows nothing of this, so its weights, its LoRAs and silent videos stay what they are.
+Audio has a small backbone of its own, without convolutions. After each of its blocks, audio and video exchange features between
+tokens of the same time. The video backbone knows nothing of this, so its weights, its LoRAs and silent videos are unchanged.
 
-    pictures ── … ── attention block ──●── attention block ──●── convolution blocks ── velocity
+    video ─── … ──── attention block ──●── attention block ──●── convolution blocks ── velocity
                                        ↕                     ↕
-    sound ────────── attention block ──●── attention block ──●── velocity
+    audio ────────── attention block ──●── attention block ──●── velocity
 
-Attention between the streams would have to learn first which moments belong together, and took many times longer to hear a bounce.
+Attention between the streams would have to learn first which moments belong together, and took many times longer to learn a bounce's sound.
 """
 
 import math
@@ -25,9 +25,9 @@ from aiprod_components.kernels.blocks import plain_norm
 from aiprod_components.models.aiprod_v2.backbone import Context, HybridBackbone, Shared, Tokens, patch_grid
 from aiprod_components.models.configs import AudioStreamConfig
 
-RASTER = 4  # cells along a side, in which the sound sees a frame of any size
-WAVES = 4  # by which it knows how far its time is from that of a latent frame
-SPAN = 0.25  # seconds; the longest of these waves
+RASTER = 4  # frames of any size are pooled to RASTER x RASTER cells for the audio stream
+WAVES = 4  # sinusoids that encode the time between an audio latent and its nearest latent frame
+SPAN = 0.25  # seconds; half the period of the slowest sinusoid
 
 
 class Velocities(NamedTuple):
@@ -36,7 +36,7 @@ class Velocities(NamedTuple):
 
 
 class Moments(NamedTuple):
-    """Which latent frame is nearest in time to each audio latent, how far it is in waves, and the reverse."""
+    """Aligns the streams in time: each audio latent's nearest latent frame and encoded offset, and each frame's nearest audio latent."""
 
     frames: Int[Tensor, " L"]
     distance: Float[Tensor, "L F"]
@@ -54,7 +54,7 @@ class Moments(NamedTuple):
 
 
 class Look(nn.Module):
-    """What the sound takes from the latent frame of its time and both beside it. Nothing before training."""
+    """Feeds the audio stream from the nearest latent frame and its two neighbours. Its output is zero before training."""
 
     def __init__(self, width: int, video_width: int, *, inner: int) -> None:
         super().__init__()

@@ -1,7 +1,7 @@
-"""The audio VAE: log-mel spectrogram -> mean and log variance -> latents -> log-mel spectrogram.
+"""Define the audio VAE, which encodes stereo log-mel spectrograms as latents and decodes them again.
 
-Convolutions run over time alone; the bands of both ears are their channels, since a pitch means something at one height only. Each latent
-stands for `AudioVAEConfig.compression` frames of the spectrogram.
+Convolutions run over time only. The mel bands of both stereo channels are their channels, since sounds are not invariant to pitch.
+Each latent covers `AudioVAEConfig.compression` frames of the spectrogram.
 """
 
 import torch
@@ -13,12 +13,12 @@ from torch import Tensor, nn
 from aiprod_components.media.mel import log_mel, mel_filters
 from aiprod_components.models.configs import AudioVAEConfig
 
-EARS = 2
-CENTRE, SPREAD = -8.0, 3.0  # of log-mel values, which lie between -11.5 (silence) and 0
+EARS = 2  # stereo channels
+CENTRE, SPREAD = -8.0, 3.0  # normalize log-mel values, which lie between -11.5 (silence) and 0
 
 
 class ResidualBlock(nn.Module):
-    """Two convolutions over time. The norm is over channels, so a part of a sound is encoded like the whole."""
+    """Two convolutions over time. The norm is over channels, so an excerpt is encoded as it is within the whole audio."""
 
     def __init__(self, width: int) -> None:
         super().__init__()

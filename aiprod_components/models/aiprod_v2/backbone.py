@@ -1,4 +1,4 @@
-"""The backbone of denoiser and refiner: noisy latent tokens, noise levels, positions, prompt embeds -> velocity.
+"""Define the transformer of the denoiser and the refiner, which predicts velocities from noisy latent tokens and prompt embeddings.
 
 Attention blocks relate tokens across the clip, then convolution blocks add local detail. All blocks are pre-norm with a weighted skip
 around them, and share one timestep MLP, with a table of their own on top (AdaLN-single, Chen et al. 2023).
@@ -20,7 +20,7 @@ from aiprod_components.kernels.blocks import Rotation, added_and_modulated, adde
 from aiprod_components.kernels.convolution import Conv3d
 from aiprod_components.models.configs import BackboneConfig
 
-READ_AT_ONCE = ["cpu"]  # types of devices where reading a number does not wait for all that was computed before
+READ_AT_ONCE = ["cpu"]  # device types on which reading a tensor's value does not wait for queued work
 # On a GPU, prompts are padded to a multiple of this: cuDNN's attention builds a plan for each new length, in up to a second.
 PROMPT_MULTIPLE = 128
 

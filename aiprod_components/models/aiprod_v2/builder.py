@@ -19,7 +19,7 @@ from aiprod_components.models.flow.raft import RAFT
 from aiprod_components.models.preview import LatentPreview
 from aiprod_components.models.reward import RewardHead
 
-# By the names that configs give as `network`.
+# The network classes, by the name in a config's `network`.
 NETWORKS: dict[str, Any] = {
     network.__name__: network
     for network in (AudioVAE, HybridBackbone, LatentPreview, LatentUpsampler, RAFT, RewardHead, SoundStream, TextEncoder, VideoVAE, Vocoder)

@@ -1,6 +1,6 @@
-"""Recognize the words that a text encoder has learnt as wholes: a byte-level transformer spells, which takes it long to learn.
+"""Give the byte-level text encoder embeddings for whole words, since it would take long to learn words from their letters alone.
 
-A word is known by its hash. Scripts without spaces count every two neighbouring characters as one.
+Words are looked up by their hash. In scripts without spaces, each pair of neighbouring characters counts as a word.
 """
 
 import re
@@ -16,12 +16,12 @@ from torch import Tensor, nn
 _MARKS = r"""\s!-/:-@\[-`{-~\u00a1-\u00bf\u2010-\u205e\u3000-\u303f\uff01-\uff0f\uff1a-\uff20"""
 _UNSPACED = r"\u0e01-\u0eff\u1000-\u109f\u1780-\u17ff\u3040-\u30ff\u3400-\u9fff"
 _WORD = re.compile(rf"(?P<pair>[{_UNSPACED}](?=(?P<next>[{_UNSPACED}]?)))|[^{_MARKS}{_UNSPACED}]+")
-NO_WORD = 1 << 32  # higher than any hash: a place that is free
-GAIN = 10.0  # Adam moves a weight by little more than the learning rate, and a rare word is seen few times
+NO_WORD = 1 << 32  # marks a free slot of the table; higher than any hash
+GAIN = 10.0  # scales the embeddings up: Adam's steps are about the learning rate, and a rare word gets few of them
 
 
 class Word(NamedTuple):
-    """A place in a text and the hash of the word there, which is never 0."""
+    """A word's span in a text, and its hash, which is never 0."""
 
     start: int
     end: int
@@ -36,7 +36,7 @@ def words_in(text: str) -> Iterator[Word]:
 
 
 class KnownWords(nn.Module):
-    """Embeds known words by their hashes; those of others become zero."""
+    """Embeds known words by their hashes. Unknown words get zeros."""
 
     hashes: Tensor
 

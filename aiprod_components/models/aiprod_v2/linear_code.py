@@ -1,4 +1,4 @@
-"""A linear code for blocks of pixels, beside which a VAE's networks learn only what is left.
+"""Encode blocks of pixels by their principal components (a "linear code"), so that the VAE's networks learn only the residual.
 
 A convolutional VAE takes days to reach what the principal components of its blocks give at once. So these are computed from the clips
 before the first step (`training/objectives/least_squares.py`), and are not trained.

@@ -1,4 +1,4 @@
-"""Any text model of `transformers` as an encoder: BERT and its kin, the encoder of a translator, CLIP's text tower, a language model."""
+"""Use any `transformers` text model as the text encoder: a BERT variant, a translator's encoder, CLIP's text tower, or a language model."""
 
 import json
 from collections.abc import Mapping
@@ -18,7 +18,7 @@ RESERVED_POSITIONS = 2  # RoBERTa counts its positions from after the padding to
 
 
 class PublishedEncoder(nn.Module):
-    """The part that reads text, of the model with this `config.json`."""
+    """The text part of the `transformers` model whose `config.json` is `published`."""
 
     def __init__(self, published: Mapping[str, Any]) -> None:
         from transformers import AutoConfig

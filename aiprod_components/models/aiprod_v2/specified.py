@@ -1,4 +1,4 @@
-"""The networks of AIPROD v2 at the size of its specification, as new models have them."""
+"""Define the sizes of AIPROD v2's networks as its specification gives them. New models are created with these configs."""
 
 from aiprod_components.models.configs import (
     AudioStreamConfig,

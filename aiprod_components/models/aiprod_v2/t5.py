@@ -1,6 +1,6 @@
-"""The encoder of T5 1.1 and mT5 (Raffel et al. 2020), with the names that published weights have.
+"""Implement the encoder of T5 1.1 and mT5 (Raffel et al. 2020), with the parameter names of their published weights.
 
-transformers has it too, but importing that would double the start of a text encoder's replica. Tests compare the two bit for bit.
+transformers has it too, but importing that would double the startup time of a text encoder's replica. Tests compare the two bit for bit.
 """
 
 import math
@@ -14,7 +14,7 @@ from torch import Tensor, nn
 from aiprod_components.models.configs import TextEncoderConfig
 
 EPSILON = 1e-6
-BUCKETS = 16  # of distances, in each direction
+BUCKETS = 16  # buckets of relative positions, in each direction
 EXACT = 8  # shorter distances have a bucket each; then the buckets widen
 FARTHEST = 128  # longer distances share the last bucket
 

@@ -1,7 +1,7 @@
-"""Encode prompts: text -> tokens and video terms -> hidden states -> prompt embeds.
+"""Define AIPROD's text encoder and its tokenizers, which turn prompts into embeddings.
 
-A T5 encoder (mt5 for `aiprod`, a small byte-level one for `miniature`) with embeddings for 500 terms of filming: each is added to the
-tokens of the prompt that name it. The byte-level one also has embeddings for the words that it has learnt. A new model may have
+It is a T5 encoder (mT5 for `aiprod`, a small byte-level one for `miniature`). Embeddings of 500 filming terms are added to the
+prompt's tokens that spell them. The byte-level one also has embeddings for the words that it has learnt. A new model may have
 another encoder (`published_encoder.py`).
 """
 
@@ -27,12 +27,12 @@ from aiprod_components.models.text.token_counts import can_count, locate_tokeniz
 from aiprod_components.models.text.tokenizer_files import read_tokenizer
 from aiprod_components.models.text.video_vocabulary import NUM_TERMS, match_terms
 
-OWN_KINDS = ("t5", "mt5")  # that `t5.py` computes. UMT5's weights would load, without the position biases of its later layers
+OWN_KINDS = ("t5", "mt5")  # model types that `t5.py` implements. Not UMT5: it would load, but lose its later layers' position biases
 ANOTHER_T5 = "name one such as google/flan-t5-small, or `default`"
 
 
 class Tokens(NamedTuple):
-    """Token ids, a mask of those that are not padding, and what each token is in: a video term (its id + 1) and a word (its hash), or 0."""
+    """Token ids, their attention mask, and each token's filming term (its id + 1) and word (its hash), or 0 for none."""
 
     ids: Int[Tensor, "B S"]
     mask: Bool[Tensor, "B S"]

@@ -1,4 +1,4 @@
-"""Resize latents in space by a fraction, or double their frame rate."""
+"""Define the latent upsampler, which enlarges latents in space by a rational factor, or doubles their frame rate."""
 
 from math import comb
 from typing import cast
@@ -26,9 +26,10 @@ class ResidualBlock(nn.Module):
 
 
 class LatentUpsampler(nn.Module):
-    """Residual blocks, pixel shuffle, residual blocks. The result is added to the latents, which are repeated or mapped linearly.
+    """Applies residual blocks, a pixel shuffle and more residual blocks, and adds the result to repeated or linearly mapped latents.
 
-    The channels of a linear code are patterns within a block, which repeating would not enlarge. The map is fitted before the first step.
+    A VAE with a linear code (`linear_code.py`) needs the map: its channels are patterns within a block, which repeating would not
+    enlarge. The map is fitted before the first training step.
     """
 
     linear_map: Tensor

@@ -1,4 +1,4 @@
-"""The causal video VAE: frames -> mean and log variance -> latents -> frames.
+"""Define the causal video VAE, which encodes frames as latents and decodes them again.
 
 It compresses space 16 times and time 4 times. The first frame has a latent frame of its own, then each group of four has one: 4k + 1
 frames give k + 1 latent frames. Layers look back a fixed distance and never ahead, so decoding in chunks with a `History` gives exactly
@@ -41,7 +41,7 @@ class History:
         self._past: dict[nn.Module, Tensor] = {}
 
     def window(self, layer: nn.Module, x: Tensor, *, start: Tensor, keep: int) -> Tensor:
-        """Return the frames kept for `layer` (or `start`) followed by `x`, and keep the last `keep` frames of them."""
+        """Return the frames cached for `layer` (or `start`) followed by `x`, and keep the last `keep` frames of them."""
         seen = torch.cat([self._past.get(layer, start), x], dim=2)
         # Cloned, since a view would keep the whole chunk's activations in memory.
         self._past[layer] = seen[:, :, max(seen.shape[2] - keep, 0) :].clone()

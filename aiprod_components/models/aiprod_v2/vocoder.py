@@ -1,6 +1,6 @@
-"""The vocoder: log-mel spectrogram -> samples.
+"""Define the vocoder, which turns a log-mel spectrogram into a waveform.
 
-A small network sharpens the bands to frequencies. Phases follow from these: between two frames each peak turns by its own frequency, and a
+A small network predicts STFT magnitudes from the mel bands. Initial phases advance each peak by its own frequency per frame, and a
 few rounds of Griffin and Lim (1984), with the momentum of Perraudin et al. (2013), make neighbouring frames agree.
 """
 
@@ -15,7 +15,7 @@ from torch import Tensor, nn
 from aiprod_components.models.aiprod_v2.audio_vae import CENTRE, SPREAD, ResidualBlock
 from aiprod_components.models.configs import VocoderConfig
 
-ROUNDS, MOMENTUM = 12, 0.9
+ROUNDS, MOMENTUM = 12, 0.9  # Griffin-Lim's iterations and momentum
 FAINTEST = -9.0  # logarithm of the lowest magnitude that the network tells apart
 
 

@@ -1,7 +1,7 @@
 """Estimate optical flow with RAFT (Teed & Deng 2020). Weights have the names and shapes of torchvision's `raft_large` and `raft_small`.
 
-frames -> features -> correlation of every position with every other one ─┐
-first frame -> context ───────────────────────────────────────────────────┴─> updates of a coarse flow -> flow of every pixel
+Both frames are encoded as features, and every position is correlated with every other one. A recurrent block then updates a coarse
+flow from these correlations and the first frame's context. At the end, the flow is upsampled to every pixel.
 """
 
 import math
@@ -18,15 +18,15 @@ from torch import Tensor, nn
 
 from aiprod_components.models.configs import RAFTConfig
 
-STRIDE = 8  # pixels along a side of a position
-UPDATES = 12
+STRIDE = 8  # side in pixels of one position of the feature map
+UPDATES = 12  # iterations of the recurrent block
 MASK_SCALE = 0.25  # keeps the gradients of the mask small beside those of the flow
 Norm = type[nn.Module]
 
 
 @dataclass(frozen=True)
 class FlowState:
-    """What an update changes: the coarse flow in positions, and what the network remembers."""
+    """The state of the recurrent block: the coarse flow, measured in positions, and the hidden state."""
 
     flow: Float[Tensor, "B 2 h w"]
     hidden: Float[Tensor, "B D h w"]

@@ -1,4 +1,4 @@
-"""a name of torchvision's weights of RAFT -> their file in torch's cache, where torchvision keeps it too"""
+"""Find torchvision's RAFT weights by name in torch's cache, which torchvision uses too, and download them if they are missing."""
 
 import hashlib
 from dataclasses import dataclass
@@ -12,7 +12,7 @@ ADDRESS = "https://download.pytorch.org/models"
 TIMEOUT = 30  # seconds without an answer
 SIZES = {"raft_large": RAFT_LARGE, "raft_small": RAFT_SMALL}
 DEFAULTS = {"raft_large": "raft_large_C_T_SKHT_V2", "raft_small": "raft_small_C_T_V2"}
-# Name -> how the SHA-256 of its file begins.
+# The first digits of each file's SHA-256.
 DIGESTS = {
     "raft_large_C_T_V1": "22a6c225",
     "raft_large_C_T_V2": "1bb1363a",
@@ -27,6 +27,8 @@ DIGESTS = {
 
 @dataclass(frozen=True)
 class PublishedRAFT:
+    """One of torchvision's RAFT checkpoints, by its name in `DIGESTS`."""
+
     name: str
 
     @property

@@ -10,18 +10,18 @@ from einops import rearrange
 from jaxtyping import Bool, Float
 from torch import Tensor
 
-WARPS = 3  # at each size; each linearizes the frames around the flow so far
-SWEEPS = 16  # of Jacobi's iteration in each warp
-MOMENTUM = 1.85  # of the sweeps; below 2
+WARPS = 3  # warps at each scale; each linearizes the frames around the current flow
+SWEEPS = 16  # Jacobi iterations in each warp
+MOMENTUM = 1.85  # accelerates the Jacobi iterations; must be below 2
 # The weights of the terms. Gradients count more than colours, since they stay when the light changes.
 COLOUR, GRADIENT, SMOOTHNESS = 0.25, 0.5, 0.45
-# What is given as slower than `AT_REST` pixels is held at rest with the weight `REST`, or a plain ground would follow the things on it.
+# Input flow below `AT_REST` pixels is pulled to zero with weight `REST`; otherwise a plain background would follow moving objects.
 REST, AT_REST = 0.3, 0.06
 DAMPING = 0.001  # keeps the equations of plain areas solvable
-FAINT = 0.005  # a change from pixel to pixel, of 1 from black to white, below which a frame shows mostly noise
+FAINT = 0.005  # image gradients below this are mostly noise (black to white is 1)
 # In pixels: the mismatch of the frames, and the step in the flow, from which their penalties grow more slowly than squares.
 MISMATCH, STEP = 1.0, 0.08
-EDGE = 0.1  # a change from pixel to pixel at which the flow is held together half as strongly
+EDGE = 0.1  # the image gradient at which the smoothness term has half its weight
 
 Frames = Float[Tensor, "B 3 H W"]
 Flow = Float[Tensor, "B 2 H W"]

@@ -1,4 +1,4 @@
-"""Run a causal language model from a `transformers` folder: instruction -> tokens -> greedy continuation -> answer."""
+"""Answer an instruction by greedy decoding, with a causal language model from a `transformers` folder. The prompt enhancer uses it."""
 
 from collections.abc import Callable, Iterable
 from contextlib import nullcontext
@@ -18,8 +18,8 @@ from aiprod_components.errors import CheckpointError
 from aiprod_components.models.pretrained import load_pretrained
 from aiprod_components.models.text.tokenizer_files import read_tokenizer
 
-TURN_ENDS = ("<|im_end|>", "<|eot_id|>")  # with which only chat models end a text
-LOOP, LAPS = 12, 3  # so many tokens, written so often, are a loop: small models do not leave one
+TURN_ENDS = ("<|im_end|>", "<|eot_id|>")  # end-of-turn tokens of chat models
+LOOP, LAPS = 12, 3  # 12 tokens that occur 3 times count as a loop, which small models never leave
 
 
 @dataclass(frozen=True)

@@ -13,7 +13,7 @@ from importlib.resources import files
 
 _FILE = "languages.toml"
 _WORD = re.compile(r"[^\W\d_]+")
-# Groups the scripts of Unicode's character names. Chinese characters with even a little kana are Japanese.
+# Maps the first word of a Unicode character name to its script. Chinese characters with even a little kana are Japanese.
 _SCRIPTS = {
     "CJK": "HAN",
     "HIRAGANA": "KANA",
@@ -25,7 +25,7 @@ _SCRIPTS = {
 KANA_SHARE = 0.1
 # Evidence per word below this is chance, since related languages share small words.
 EVIDENCE_PER_WORD = 0.2
-FOREIGN_LETTER = -2.0
+FOREIGN_LETTER = -2.0  # evidence of a letter that the language does not have
 
 
 @dataclass(frozen=True)

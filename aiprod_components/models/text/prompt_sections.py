@@ -1,4 +1,4 @@
-"""a prompt -> an instruction that asks for labelled lines -> the prompt in the sections that a model was trained on"""
+"""Have a language model rewrite a prompt into the labelled sections that a video model was trained on."""
 
 import re
 from collections.abc import Mapping
@@ -11,7 +11,7 @@ MARKUP = "*_#`- \t"
 
 @dataclass(frozen=True)
 class Section:
-    """`heading` is what the model reads. The language model writes the section after a `label`, as its `request` says."""
+    """One section of a prompt. The video model reads it after `heading`; the language model gets `request`, and answers after `label`."""
 
     heading: str
     label: str
@@ -20,7 +20,7 @@ class Section:
 
 @dataclass(frozen=True)
 class PromptForm:
-    """The sections of a model's prompts. Only the first is needed."""
+    """The sections of a model's prompts. Only the first is required."""
 
     sections: tuple[Section, ...]
 

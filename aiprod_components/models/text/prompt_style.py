@@ -15,15 +15,15 @@ from aiprod_components.models.text.languages import find_language, find_script
 
 _FILE = "prompt_style.toml"
 _MARKUP = "*_`\"'“”„«»「」『』 \t"  # what language models put around an answer
-BEGINNING = 3  # letters that the forms of a word have in common
+BEGINNING = 3  # words that begin with this many equal letters count as forms of one word
 WORD = re.compile(rf"[^\W\d_]{{{BEGINNING},}}")
 SPACED = ("LATIN", "CYRILLIC", "GREEK")
 SENTENCE = re.compile(r".+?(?:[.!?।؟][\"”]?(?:\s+|$)|[。！？]\s*|$)")
-LABEL = re.compile(r"^(?:\d+[.)]\s|[-•#]+\s|(?:\w+ ){0,2}prompt\W*:)[\s*_\"“]*", re.IGNORECASE)  # of a list's item, or of the answer
-# What a model says to its reader, or copies from the instruction, in the instruction's language.
+LABEL = re.compile(r"^(?:\d+[.)]\s|[-•#]+\s|(?:\w+ ){0,2}prompt\W*:)[\s*_\"“]*", re.IGNORECASE)  # a bullet, number or "Prompt:"
+# Matches remarks that a model addresses to its reader or copies from the instruction, in the instruction's language.
 ASIDE = re.compile(r"\b(?:I|[Aa]s an AI|Hope|[Pp]rompts?|[Ss]orry|Sure|[Ll]et me)\b|<\w+>|^Style\b|[:：]$")
-MIN_KEPT = 0.5  # share of a prompt's words without which an answer is about something else
-SAFETY = 0.9  # share of the allowed bytes that is asked for, since a language model does not count its letters
+MIN_KEPT = 0.5  # an answer with a smaller fraction of the prompt's words is off topic
+SAFETY = 0.9  # fraction of the byte limit that the instruction asks for, since a language model does not count its letters
 
 
 def make_instruction(prompt: str, *, before: Sequence[str], max_bytes: int) -> str:

@@ -6,9 +6,9 @@ from typing import Any
 from aiprod_components.errors import CheckpointError
 from aiprod_components.files.unfinished_downloads import check_download
 
-WHOLE = "tokenizer.json"  # has the vocabulary in any tokenizer's form
+WHOLE = "tokenizer.json"  # a complete tokenizer of any kind, with its vocabulary
 SETTINGS = ("tokenizer_config.json", "special_tokens_map.json", "added_tokens.json", "chat_template.jinja")
-SEPARATE = ("*.model", "vocab.json", "vocab.txt", "merges.txt", "tekken.json")  # are read only where `WHOLE` is missing
+SEPARATE = ("*.model", "vocab.json", "vocab.txt", "merges.txt", "tekken.json")  # vocabulary files, read only if `WHOLE` is missing
 
 
 def read_tokenizer(folder: Path | str, **options: Any) -> Any:

@@ -1,4 +1,4 @@
-"""Find the terms of filming in a prompt ("dolly zoom", "golden hour"), each with its id.
+"""Find filming terms in a prompt ("dolly zoom", "golden hour"), and return each with its id.
 
 The ids are rows of a learned embedding, which is added to the prompt's tokens at the characters of the term.
 """

@@ -1,8 +1,8 @@
-"""Let one vote cover a pass's exchanges, which the ranks know from earlier passes.
+"""Save synchronization between ranks: vote once for all all-to-all exchanges of a forward pass, instead of before each.
 
-With that vote every rank promises to take part in all of them. One that cannot go on keeps its promise
-with a spare buffer, and reports its failure at the next vote, before any result is used. If a pass
-takes another course than promised, all ranks do the same, and then go on with it.
+Ranks vote to learn whether one of them has failed (`rank_votes.py`). They know a pass's exchanges from earlier passes, and with one
+vote each rank promises to take part in all of them. A rank that fails keeps its promise with a spare buffer, and reports the failure
+at the next vote, before any result is used. If a pass deviates from the promise, all ranks first fulfil it in that way, then continue.
 """
 
 import math
@@ -13,11 +13,11 @@ import torch
 import torch.distributed as dist
 from torch import Tensor
 
-KNOWN_PASSES = 64
+KNOWN_PASSES = 64  # how many passes' sequences of exchanges are remembered
 
 
 class Exchange(NamedTuple):
-    """An all-to-all: the rows for each rank and from each rank, and the shape of a row."""
+    """Describes an all-to-all: the number of rows sent to and received from each rank, and the shape of a row."""
 
     sent: tuple[int, ...]
     received: tuple[int, ...]
@@ -26,7 +26,7 @@ class Exchange(NamedTuple):
 
     @property
     def nbytes(self) -> int:
-        """The bytes of its larger side."""
+        """Return the bytes sent or the bytes received, whichever are more."""
         return max(sum(self.sent), sum(self.received)) * math.prod(self.row) * self.dtype.itemsize
 
     def run(self, group: dist.ProcessGroup, parts: Tensor, out: Tensor) -> None:
@@ -34,11 +34,11 @@ class Exchange(NamedTuple):
 
 
 class PromisedExchanges:
-    """What one rank of a group knows and has promised. All its ranks learn the same passes, from calls that all have finished."""
+    """Tracks one rank's known and promised exchanges. All ranks learn the same passes, from calls that all of them finished."""
 
     def __init__(self) -> None:
         self._known = deque[list[Exchange]](maxlen=KNOWN_PASSES)
-        self._passes: list[list[Exchange]] = [[]]  # of this call; the last is under way
+        self._passes: list[list[Exchange]] = [[]]  # the passes of this call; the last is under way
         self._promised = deque[Exchange]()
         self._spare = torch.empty(0, dtype=torch.uint8)
 

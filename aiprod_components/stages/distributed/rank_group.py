@@ -1,4 +1,4 @@
-"""Share a network's work among several processes (ranks), each with a device of its own.
+"""Run one network on several GPUs, with one process (rank) for each.
 
 Rank 0 is the stage's process. It starts the others and sends them every call, which all ranks execute together. Between calls ranks wait
 without limit, within a call at most `timeout`. If a rank runs out of device memory or refuses the call, only that call fails
@@ -40,9 +40,9 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-LEAVE_TIMEOUT = 10.0  # seconds
+LEAVE_TIMEOUT = 10.0  # seconds that ranks get to exit
 NO_PEER_ACCESS = "peer access is not supported"  # CUDA's error 217
-LOCAL = "127.0.0.1"  # all ranks are on one node: they exchange too much in every block for a network between nodes
+LOCAL = "127.0.0.1"  # all ranks are on one node: each block exchanges too much data for a network between nodes
 
 _is_eager = ContextVar("is_eager", default=False)
 
@@ -60,10 +60,10 @@ def without_compiling() -> Iterator[None]:
 
 @runtime_checkable
 class Shared(Protocol):
-    """The object that every rank has, usually a network. It calls `agree` before each of its exchanges."""
+    """The object that every rank holds a copy of, usually a network. It calls `agree` before each collective operation."""
 
     def share(self, group: dist.ProcessGroup) -> None:
-        """Do only this rank's share from now on. Raises AiprodError when this many ranks cannot share the work."""
+        """Compute only this rank's shard from now on. Raises AiprodError when this many ranks cannot share the work."""
         ...
 
 

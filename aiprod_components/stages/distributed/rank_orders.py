@@ -1,4 +1,4 @@
-"""a call's arguments on rank 0 -> an order and broadcast tensors -> the same arguments on every rank"""
+"""Send a call's arguments from rank 0 to all other ranks: tensors by broadcast, and the rest pickled in an `Order`."""
 
 import io
 import pickle
@@ -12,7 +12,7 @@ from torch import Tensor
 
 from aiprod_components.stages.distributed.rank_votes import agree
 
-Arguments = tuple[tuple[Any, ...], dict[str, Any]]  # by place, and by name
+Arguments = tuple[tuple[Any, ...], dict[str, Any]]  # positional and keyword arguments
 
 
 @dataclass(frozen=True)
@@ -23,7 +23,7 @@ class Order:
     arguments: bytes
     tensors: tuple[tuple[torch.Size, torch.dtype], ...]
     is_eager: bool = False
-    number: int = 0  # of the shared object
+    number: int = 0  # which of the group's shared objects is called
 
 
 def pack_order(method: str, arguments: Arguments, *, number: int, is_eager: bool, device: torch.device) -> tuple[Order, list[Tensor]]:
@@ -31,7 +31,7 @@ def pack_order(method: str, arguments: Arguments, *, number: int, is_eager: bool
     packed = io.BytesIO()
     pickler = _Pickler(packed)
     pickler.dump(arguments)
-    # Copies: a single number that was expanded counts as contiguous, and still has no view as bytes.
+    # Always copy: an expanded scalar counts as contiguous, but cannot be viewed as bytes.
     tensors = [tensor.to(device, memory_format=torch.contiguous_format, copy=True) for tensor in pickler.tensors]
     outlines = tuple((tensor.shape, tensor.dtype) for tensor in tensors)
     return Order(method, packed.getvalue(), outlines, is_eager, number), tensors

@@ -1,7 +1,7 @@
-"""Let ranks leave a call together when one of them cannot go on.
+"""Let all ranks abandon a call together when one of them fails, so that none hangs in a collective operation.
 
 A rank that runs out of device memory or refuses the call tells the others at their next vote (`agree`).
-They vote before each exchange, or once for all those of a pass that they know (`promised_exchanges.py`).
+Ranks vote before each exchange of tensors, or once for a whole forward pass whose exchanges they know (`promised_exchanges.py`).
 """
 
 from collections.abc import Callable
@@ -18,7 +18,7 @@ from aiprod_components.stages.distributed.subgroups import Subgroup, computing_s
 
 T = TypeVar("T")
 
-WELL, REFUSES, FULL = range(3)  # votes, of which the highest counts
+WELL, REFUSES, FULL = range(3)  # a rank's vote: healthy, refuses the call, or out of memory; the highest wins
 
 
 class RankMemoryError(torch.OutOfMemoryError):
@@ -38,9 +38,9 @@ def agree(group: dist.ProcessGroup | None = None) -> None:
 
 
 def all_to_all(group: dist.ProcessGroup, parts: Tensor, *, sent: list[int], received: list[int]) -> Tensor:
-    """Send so many rows to each rank, and return those received. Raises as `agree` does.
+    """Send `sent[i]` rows to rank i, and return the rows received. Raises as `agree` does.
 
-    They may be meaningless until the ranks have agreed again.
+    The rows may be garbage from a failed rank; that is only known after the next `agree`.
     """
     exchange = Exchange(tuple(sent), tuple(received), tuple(parts.shape[1:]), parts.dtype)
     parts = parts.contiguous()
@@ -57,7 +57,7 @@ def all_to_all(group: dist.ProcessGroup, parts: Tensor, *, sent: list[int], rece
 
 
 def together(subgroup: Subgroup, work: Callable[[], T]) -> T:
-    """Do this rank's part of a call. Its failure answers the others' next `agree`; the last one is at the call's end."""
+    """Run this rank's part of a call. The others learn of its failure at their next `agree`, at the latest when the call ends."""
     try:
         with computing_with(subgroup):
             answer = _work_and_agree(subgroup, work)

@@ -1,4 +1,4 @@
-"""Say how a group of ranks divides into subgroups, which compute for different videos at once."""
+"""Divide a group of ranks into subgroups, which work on different videos at the same time."""
 
 from functools import cache
 

@@ -1,8 +1,8 @@
-"""a state from rank 0 -> sampler steps on a subgroup, which holds the state between them -> what rank 0 needs of it
+"""Run sampler steps on a subgroup of ranks, which holds the request's state between steps and sends rank 0 only what it needs.
 
 Every rank of the subgroup runs the whole step, and they share its passes. So a step needs nothing from rank 0's device,
-which may be computing for another video. States travel through main memory. The cards wait meanwhile, so a state's values
-travel only when rank 0 reads them.
+which may be computing for another video. States travel through RAM. The GPUs idle meanwhile, so a state's tensors
+are sent only when rank 0 reads them.
 """
 
 import io
@@ -48,7 +48,7 @@ class Stepped:
 
 
 def dump_message(value: Any) -> Message:
-    """Pickle what may hold a parked state. The cards wait for this, and PyTorch's own way copies each tensor several times."""
+    """Pickle a value that may hold an offloaded state. PyTorch's own pickling would copy each tensor several times while the GPUs wait."""
     packed = io.BytesIO()
     _HostPickler(packed, pickle.HIGHEST_PROTOCOL).dump(value)
     return np.frombuffer(packed.getbuffer(), np.uint8)
@@ -60,7 +60,7 @@ def load_message(message: Message) -> Any:
 
 class _HostPickler(pickle.Pickler):
     def reducer_override(self, obj: Any) -> Any:
-        # A single number that was expanded counts as contiguous, and still has no view as bytes.
+        # An expanded scalar counts as contiguous, but cannot be viewed as bytes.
         if type(obj) is not torch.Tensor or not (obj.is_cpu and obj.is_contiguous() and obj.numel() > 1):
             return NotImplemented
         return _from_bytes, (obj.view(-1).view(torch.uint8).numpy(), obj.dtype, obj.shape)

@@ -1,4 +1,4 @@
-"""Make the process groups of a rank, and say which of them computes at the moment."""
+"""Create a rank's torch.distributed subgroups, and track which of them is computing."""
 
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -17,7 +17,7 @@ from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes, 
 
 @dataclass(eq=False)
 class Subgroup:
-    """Ranks that compute together, as one of them sees them. `smaller` is its subgroup of the next smaller size."""
+    """A process group that this rank belongs to. `smaller` is the rank's subgroup of the next smaller size."""
 
     group: dist.ProcessGroup
     device: torch.device
