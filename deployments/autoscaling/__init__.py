@@ -1,7 +1,7 @@
-"""Scale deployments by the work that live jobs still need.
+"""Autoscale stage deployments by the seconds of work that queued and running ("live") jobs still need.
 
-dispatcher: jobs in the database -> seconds of work per stage (`demand`) -> Ray's key-value store (`publisher`, `live_work`)
-controller: Ray's key-value store -> replicas per stage (`policy`), within fixed cards (`board`, `division`)
+Dispatchers estimate that work for each stage (`demand.py`), and publish it in Ray's key-value store (`publisher.py`, `live_work.py`).
+Serve's controller reads it and sets each stage's replica count (`policy.py`), within a fixed number of GPUs (`board.py`, `division.py`).
 
 Configs name `deployments.autoscaling:WorkPolicy`. Serve pickles that class by value for its controller, so it must stay picklable.
 """

@@ -1,7 +1,7 @@
-"""What the policies of all applications know of each other, and the cards that they divide.
+"""Coordinate the autoscaling policies of all Serve applications, so that they can divide a fixed number of GPUs.
 
-Serve gives each application a policy of its own, and calls them one after the other in its
-controller. So they meet in this module. A new controller begins with Serve's present targets.
+Serve gives each application its own policy object, and calls them one after the other in its controller. Each posts its state to a
+shared board in this module. A new controller begins with Serve's current targets.
 Deployments are named APPLICATION.DEPLOYMENT.
 """
 
@@ -18,17 +18,17 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-GONE_SECONDS = 30.0  # without a post, after which a deployment counts as deleted
-OVERDUE_STARTS = 10  # without a first replica, after which some of the cards count as lost
-HOLD_SECONDS = 600.0  # at most, for which a new cluster's other applications wait for a deployment's first replicas
-BACKOFF = 8  # times as long a wait, after each freed card on which a deployment did not start
+GONE_SECONDS = 30.0  # a deployment without a post for this long counts as deleted
+OVERDUE_STARTS = 10  # after this many start times without a first replica, some GPUs count as lost
+HOLD_SECONDS = 600.0  # max time that a new cluster's other applications wait for a deployment's first replicas
+BACKOFF = 8  # the wait grows by this factor each time a deployment fails to start on a freed GPU
 
 
 @dataclass(frozen=True)
 class Post:
-    """A deployment as its policy has last seen it. The numbers of replicas are as in `Bid`.
+    """Describes a deployment as its policy last saw it. The replica counts mean the same as in `Bid`.
 
-    `work` has its pending seconds by their horizon; None: they are not known. It starts with `first` replicas.
+    `work` maps each horizon (time until due) to seconds of pending work, or is None if unknown. It starts with `first` replicas.
     """
 
     at: float
@@ -43,7 +43,7 @@ class Post:
 
 
 class Start:
-    """Knows which deployments wait for their first replicas.
+    """Tracks which deployments still wait for their first replicas.
 
     Replicas that are added meanwhile compete with these, and Serve counts an application as running only when they run too.
     So an upgrade under a backlog would need every GPU before it had proven that its stages load.

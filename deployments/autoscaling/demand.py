@@ -1,4 +1,4 @@
-"""Estimate the seconds of work that live jobs still need of each stage, from the receipts of completed jobs.
+"""Estimate the seconds of work that queued and running jobs still need of each stage, from the timings of completed jobs.
 
 Work is counted in the units of `deployments/jobs/work.py`. The capacity planner does not use these estimates: it needs times of a stage
 alone on its device, while these are the times of today's replicas, slowed down by whatever shares their machines.
@@ -13,12 +13,12 @@ from deployments.jobs.records import StepReceipt
 from deployments.jobs.work import Task
 
 NEWEST = 0.05  # weight of the latest call in the average
-FLOOR_SECONDS = 0.02  # the shortest time of a call
+FLOOR_SECONDS = 0.02  # min time of a call
 
 
 @dataclass
 class Rates:
-    """Seconds per unit of work, by family and stage: a moving average over finished calls."""
+    """Tracks seconds per unit of work, by family and stage, as a moving average over finished calls."""
 
     floor: float = FLOOR_SECONDS
     _sums: dict[tuple[str, str], tuple[float, float]] = field(default_factory=dict)  # seconds, units
@@ -29,7 +29,7 @@ class Rates:
             self._sums[family, stage] = spent + NEWEST * (seconds - spent), done + NEWEST * (units - done)
 
     def learn(self, tasks: Iterable[Task], receipts: Iterable[StepReceipt]) -> None:
-        """Add the calls of a job. Results from the step cache are left out, because they took no time."""
+        """Add the calls of a job. Cached results are left out, because they took no time."""
         by_step = {task.step: task for task in tasks}
         for receipt in receipts:
             if not receipt["cache_hit"] and (task := by_step.get(receipt["step"])) is not None:

@@ -1,18 +1,18 @@
-"""a fixed number of cards, and each deployment's pending seconds -> the replicas of each
+"""Divide a fixed number of GPUs among deployments, according to each one's seconds of pending work.
 
 The rules, in this order:
 
 1. A deployment that a job needs has a replica.
-2. No card is left empty.
-3. A card moves to the deployment that would finish last, if that repays the start of a replica.
-4. Cards that no job needs move to batches that are not due yet.
+2. No GPU is left empty.
+3. A GPU moves to the deployment that would finish last, if that repays the start of a replica.
+4. GPUs that no job needs move to batches that are not due yet.
 """
 
 import math
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
-# A move is repaid so many starts later: one to start, and as long again at work.
+# A move must pay off within this many replica start times: one to start, and as long again at work.
 PAYBACK_STARTS = 2
 
 Shares = dict[str, int]  # replicas by deployment
@@ -20,7 +20,7 @@ Shares = dict[str, int]  # replicas by deployment
 
 @dataclass(frozen=True)
 class Bid:
-    """What a deployment asks of the cards.
+    """Describes a deployment's demand for GPUs.
 
     cards     that one replica takes
     ready     its replicas that serve
@@ -43,7 +43,7 @@ class Bid:
 
 
 def divide(gpus: int, bids: Mapping[str, Bid], shares: Shares, *, start: float) -> Shares:
-    """Return the shares that follow the present ones. A replica takes `start` seconds to start."""
+    """Return the next replica counts, given the current ones. A replica takes `start` seconds to start."""
     due = _Division(gpus, bids, start)
     shares = due.fill(due.bound(shares))
     shares = due.balance(shares, givers=bids.keys())

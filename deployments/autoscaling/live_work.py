@@ -1,7 +1,7 @@
-"""The record of live work in Ray's key-value store: dispatchers write it, Serve's controller reads it.
+"""Pass the pending work of queued and running jobs from dispatchers to Serve's controller, through Ray's key-value store.
 
-Each application has a record. It names its own deployments as they are, and those of other
-applications that its jobs need as APPLICATION.DEPLOYMENT.
+Each application has one record. It names its own deployments by their plain names, and those of other applications that its jobs need as
+APPLICATION.DEPLOYMENT.
 
 The controller has no access to the database, and imports this module: keep it free of torch and plans.
 """
@@ -19,7 +19,7 @@ log = logger(__name__)
 
 
 class Group(NamedTuple):
-    """Jobs that still need the same stages: how many, and the seconds of work that they need of each stage together.
+    """Describes jobs that still need the same stages: their number, and their total seconds of work at each stage.
 
     The jobs of a batch have a `horizon` of their own: the seconds in which they should be done.
     """

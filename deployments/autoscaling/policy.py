@@ -1,4 +1,4 @@
-"""The autoscaling policy that serve_config.yaml can name for an application: live work -> replicas of each deployment.
+"""Compute each deployment's replica count from the pending work. This is the autoscaling policy that serve_config.yaml can name.
 
 It is a policy of the application, not of single deployments, because how many replicas a stage needs depends on what the others let
 through. Serve pickles this module by value for its controller.
@@ -19,7 +19,7 @@ from deployments.config.autoscaling import PolicyArgs
 from deployments.config.defaults import FAMILY
 
 READ_SECONDS = 1.0
-SLACK = 0.1  # replicas: a need that is larger by less than this starts no further one
+SLACK = 0.1  # a need that exceeds the replica count by less than this starts no further replica
 EDGE = 1e-9  # rounding error of sums
 NEED, AT = "aiprod_need", "aiprod_at"  # keys in Serve's state of a deployment: the smoothed need, and its time
 
@@ -28,7 +28,7 @@ Contexts = Mapping[str, AutoscalingContext]  # by the name of the deployment
 
 @dataclass(frozen=True)
 class Stage:
-    """A stage's target of replicas, their limits, and what smoothing has left of an earlier, larger need."""
+    """Holds a stage's target replica count, its limits, and the smoothed remainder of an earlier, larger need."""
 
     replicas: int
     min_replicas: int
@@ -43,7 +43,7 @@ def needs_of(work: LiveWork, limits: Mapping[str, int], *, horizon: float) -> di
     not affected. A stage never needs more replicas than it has jobs, because a job is at one stage at a time.
     """
     spans = [max(horizon, group.horizon, max(group.seconds.values()) / group.jobs) for group in work]  # seconds until each is done
-    for _ in limits:  # each round settles the narrowest stage that is left
+    for _ in limits:  # each round settles the tightest remaining bottleneck
         loads = {stage: _load(stage, work, spans) / limit for stage, limit in limits.items()}
         narrowest = max(loads, key=loads.__getitem__)
         if loads[narrowest] <= 1 + EDGE:

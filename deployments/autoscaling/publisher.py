@@ -1,4 +1,4 @@
-"""Publish, for the autoscaling policy, the seconds of work that live jobs still need of each stage."""
+"""Publish the seconds of work that queued and running jobs still need of each stage, for the autoscaling policy."""
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
@@ -11,8 +11,8 @@ from deployments.jobs.live import LiveJobs, NewJobs, StartedJob, Unread
 from deployments.jobs.work import Task, from_text
 from deployments.scheduling.policy import family_of
 
-LEARNED_AT_ONCE = 200  # completed jobs; a new dispatcher learns from the latest so many
-SHARE = 0.9  # of the time until a batch's deadline in which it should be done; the rest is for wrong estimates
+LEARNED_AT_ONCE = 200  # completed jobs read at once; a new dispatcher learns stage speeds from this many
+SHARE = 0.9  # aim to finish a batch within this fraction of the time to its deadline; the rest covers wrong estimates
 NO_HOSTS: Mapping[str, str] = {}
 
 

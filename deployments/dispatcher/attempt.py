@@ -1,4 +1,4 @@
-"""The state of one try at a job: the task that works on it, and whether the job may still be changed."""
+"""Track one attempt at a job: the asyncio task that works on it, and whether this dispatcher may still change the job."""
 
 import asyncio
 import time
@@ -15,22 +15,22 @@ from deployments.scheduling.job_priority import JobClass, Standing
 
 
 class State(Enum):
-    """How far an attempt is."""
+    """Says how far an attempt has got."""
 
     WORKING = auto()  # a cancellation or a lost lease stops it
-    ENDING = auto()  # its end is being written: nothing is left to stop, though the next heartbeat finds that the row is not held any more
+    ENDING = auto()  # its outcome is being written; the next heartbeat finds the lease gone, but nothing is left to stop
     LOST = auto()  # the job belongs to another attempt, or has ended
 
 
 class Attempt:
-    """One try at a job. `run` is there once the job is planned; before, `asked` is the place of a stage whose answer it waits for."""
+    """Holds one attempt at a job. `run` is set once the job is planned. Before that, `asked` names the stage that it waits for."""
 
     def __init__(self, job: Job, standing: Standing, work: Callable[["Attempt"], Coroutine[Any, Any, None]]) -> None:
         self.job, self.claim = job, Claim.of(job)
         self.run: JobRun | None = None
         self.standing = standing
         self.workers_lost = job.workers_lost
-        self.failed_tries = job.workers_lost  # with those of this attempt that do not count
+        self.failed_tries = job.workers_lost  # includes this attempt's tries that do not count
         self.state = State.WORKING
         self.began_at = time.monotonic()
         self.has_reported = False

@@ -1,4 +1,7 @@
-"""the preview that a replica wrote last -> the moderator -> the file that the ingress reads where pictures are moderated"""
+"""Have the moderator check a job's latest preview, and copy it to the file that the ingress serves if it passes.
+
+This is used only where images are moderated.
+"""
 
 import asyncio
 from collections.abc import Callable
@@ -39,12 +42,12 @@ class CheckedPreviews:
             self._checking.cancel()
 
     async def _check(self) -> None:
-        """A preview that is refused or gets no verdict is left out. The job goes on: early previews are mostly noise."""
+        """Check the latest preview, and skip it if it is refused or gets no verdict. The job continues: early previews are mostly noise."""
         job = self._job
         with suppress(AiprodError, RayError, RayServeException):
             data = await in_store_thread(self._artifacts.get, preview_key(job.id, job.attempt))
             verdict: Verdict = await self._moderator.check_preview.remote(InputImage(data), self._standing)  # type: ignore[misc]
             if not verdict["flagged"]:
-                # These bytes, and not a copy of the file: the replica may have written the next one.
+                # Write the checked bytes instead of copying the file: the replica may have written the next preview.
                 await in_store_thread(self._artifacts.put, preview_key(job.id, job.attempt, is_checked=True), data)
                 self._on_shown()

@@ -1,8 +1,7 @@
-"""free slots -> a look at the queue -> the tenants' turns, claimed side by side -> jobs to begin
+"""Poll the job queue, and claim jobs for a dispatcher's free slots in fair order among tenants.
 
-A dispatcher claims only as many jobs as it has slots for, and only those whose stages are there, so
-the others wait in the table. Each class has slots of its own, and so has each family: one whose
-stages do not answer holds up no other.
+A dispatcher claims only as many jobs as it has slots, and only jobs whose stages are available. The others wait in the database.
+Each job class and each model family has its own slots, so a family whose stages do not respond blocks no other.
 """
 
 import asyncio
@@ -25,10 +24,10 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-# The next look is fair only if it sees what the last one has charged. After so long it goes on
-# without the tenants whose claims have not committed.
+# The next poll is fair only if it sees what the previous one has charged. After this long it continues without the tenants whose claims
+# have not committed.
 TIMEOUT_SECONDS = 0.2
-REMINDER_SECONDS = 60.0  # between two lines about a pause, which outlasts restarts
+REMINDER_SECONDS = 60.0  # interval between log reminders that the queue is paused, since a pause outlasts restarts
 
 
 class ClaimLoop:
@@ -60,7 +59,7 @@ class ClaimLoop:
         self._remind_at = 0.0
 
     def expect_jobs(self) -> None:
-        """Look at the queue with the next poll. All dispatchers hear of each job, and one is woken for it."""
+        """Check the queue at the next poll. Every dispatcher is notified of a new job, but only one is woken at once."""
         self._may_find_jobs = True
 
     def wake(self) -> None:

@@ -1,6 +1,6 @@
-"""job table -> a claimed job -> its plan run on the stages -> where its video is, written into its row
+"""Define the Serve deployment that claims jobs from the database, runs their plans on the stages, and records their outcome.
 
-`claim_loop.py` claims the jobs of a dispatcher, and `job_worker.py` makes its attempts at them.
+`claim_loop.py` claims the jobs, and `job_worker.py` runs them.
 Heartbeats renew its claims. Once a claim is lost, the database refuses what the dispatcher writes, and the job's calls are cancelled.
 """
 
@@ -50,10 +50,10 @@ from deployments.telemetry.span_export import flush
 
 log = logger(__name__)
 
-POLL_SECONDS = 0.5  # between two looks at the queue when no `wake` comes
-FLUSH_SECONDS = 0.5  # between two writes of the jobs' progress; a job that ends sooner writes none
-SURVEY_SECONDS, MISSING_SECONDS = 5.0, 1.0  # between two looks at the cluster; while a stage is missing
-LAST_SECONDS = 2.0  # for the ends of jobs that are being written while the dispatcher stops: milliseconds, unless the database is away
+POLL_SECONDS = 0.5  # interval between polls of the queue, unless `wake` is called
+FLUSH_SECONDS = 0.5  # interval between writes of the jobs' progress; a job that ends sooner writes none
+SURVEY_SECONDS, MISSING_SECONDS = 5.0, 1.0  # interval between cluster surveys: normally, and while a stage is missing
+LAST_SECONDS = 2.0  # at shutdown, max wait for job outcomes that are being written; they take milliseconds unless the database is down
 
 
 class Dispatcher(Stoppable):
@@ -72,7 +72,7 @@ class Dispatcher(Stoppable):
         self._attempts: dict[Claim, Attempt] = {}
         self._loops: list[asyncio.Task[None]] = []
         self._heart: asyncio.Task[None] | None = None
-        self._heart_thread = ThreadPoolExecutor(1, "heart")  # of its own: whatever else hangs, claims are renewed
+        self._heart_thread = ThreadPoolExecutor(1, "heart")  # a dedicated thread, so that claims are renewed whatever else hangs
         self._telemetry = DispatcherTelemetry(self.owner, loaded.families.values())
         self._load = StageLoad()
         self._ingress = cluster.peer(INGRESS)

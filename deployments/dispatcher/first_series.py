@@ -14,13 +14,13 @@ from deployments.jobs.spans import LOST
 from deployments.telemetry import metric_table
 from deployments.telemetry.metric_table import FINDING_KINDS, OF_DISPATCHERS, Metric
 
-PUT_BACK = "put_back"  # the outcome of an attempt whose job is queued again
+PUT_BACK = "put_back"  # outcome label of an attempt whose job is requeued
 
 Series = tuple[Metric, dict[str, str]]
 
 
 def _failure_codes() -> set[str]:
-    """Return the codes that a job can fail with: of its request, or of a transient error."""
+    """Return the error codes that a job can fail with: those of bad requests and of transient errors."""
     transient = [kind for kind, failure in FAILURES.items() if failure is not Failure.PERMANENT]
     codes = {errors.AiprodError.code, "worker_lost"}
     kinds = [errors.InvalidRequestError, *transient]

@@ -1,4 +1,4 @@
-"""a job's row -> its request, loaded -> its plan, ready to run with the weights that its family has now"""
+"""Load a claimed job's request, and have its pipeline plan it for the weights that its model family has now."""
 
 from collections.abc import Mapping
 

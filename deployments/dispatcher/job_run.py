@@ -1,4 +1,4 @@
-"""a planned job -> its plan walked over the stages, from the results that are kept -> its output; meanwhile its progress"""
+"""Run a planned job's steps on the stages, reusing cached results, and track its progress and output."""
 
 import time
 from collections.abc import Iterable, Mapping, Sequence
@@ -33,7 +33,7 @@ from deployments.storage.threads import in_store_thread
 
 
 class JobRun:
-    """The work on one attempt at a job. Holds no tensors; the dispatcher writes its progress and receipts into the job's row."""
+    """Runs one attempt at a job. Holds no tensors. The dispatcher writes its progress and receipts (step timings) into the job's row."""
 
     def __init__(
         self, results: JobResults, standing: Standing, *, args: ApiArgs, storage: Storage, handles: Mapping[str, DeploymentHandle]
@@ -45,9 +45,9 @@ class JobRun:
         self._args, self._storage, self._handles = args, storage, handles
         self.prefix = video_prefix(job.id, job.attempt)
         self.receipts: list[StepReceipt] = list(job.receipts)
-        self.hits: list[StepReceipt] = []  # of steps whose results were kept, an earlier attempt's own too
+        self.hits: list[StepReceipt] = []  # receipts of cache hits, including an earlier attempt's results
         self.progress: dict[str, Any] = dict(job.progress)
-        self.is_dirty = False  # whether the row lacks some of the progress
+        self.is_dirty = False  # whether some progress is not written to the row yet
         context = attempt_of(job)
         self._traceparent = None if context is None else str(context)
         works = {step.name: plan.work_of(step) for step in plan.steps}
@@ -57,21 +57,21 @@ class JobRun:
         self._previews: dict[str, int] = {}
         self._begun, self._ended, self._kept = set[str](), set[str](), set[str]()
         self._sent: set[str] = set()
-        self._carriers: dict[str, str] = {}  # of each step the first that takes its result, and with it its unsent reports
-        self.unrecorded: list[Report] = []  # ends of steps that came with the last result
+        self._carriers: dict[str, str] = {}  # for each step, the first consumer of its result, which forwards its unsent reports
+        self.unrecorded: list[Report] = []  # final reports of steps that arrived with the last result
         self.is_watched, self.dispatcher = job.watched, ""
-        self.gates: BatchGates | None = None  # for the job of a batch
+        self.gates: BatchGates | None = None  # set only for a batch job
         self.is_suspect = job.workers_lost > 0
-        self._is_to_blame = False  # in this try, for a broken replica
+        self._is_to_blame = False  # whether this try has broken a replica
         self._left: set[str] = set()  # steps of this try that have left their replica unharmed
         self._tries = 0
-        self._output: dict[str, Any] | None = None  # once the video is published; a later try only checks it
+        self._output: dict[str, Any] | None = None  # set once the video is published; a later try only checks it
         self._checked_previews: CheckedPreviews | None = None
         self.advanced_at = time.monotonic()
         self.times = StepTimer(job.family)
 
     def order(self, step: Step) -> Order:
-        """The message that asks a stage for a step."""
+        """Build the message that asks a stage to run a step."""
         name, job = step.name, self.job
         to = Publish(self.prefix, job.id, job.family, job.pipeline, self._args.provenance) if name == self.plan.output else None
         seconds, other_cost = self._age_and_other_cost(step)

@@ -1,4 +1,4 @@
-"""a claimed job -> tries at its plan -> its end, or its return to the queue, written into its row"""
+"""Run a claimed job's plan, retry transient errors, and write the outcome to the database: completed, failed or requeued."""
 
 import asyncio
 import time
@@ -49,12 +49,12 @@ from deployments.telemetry.logs import log_context, logger
 
 log = logger(__name__)
 
-RETRY_SECONDS = 1.0  # after a loop or a write has failed
-UPLOAD_BYTES = 4_000_000_000  # of the jobs that run; a job beyond it waits in the queue
+RETRY_SECONDS = 1.0  # pause after a loop or a write has failed
+UPLOAD_BYTES = 4_000_000_000  # max total size of the running jobs' uploads; a job beyond it waits in the queue
 
 
 class JobWorker:
-    """Makes the attempts of one dispatcher. `on_settled` is called with each attempt whose end was written, or was refused."""
+    """Runs the attempts of one dispatcher. `on_settled` gets each attempt once the database has accepted or refused its outcome."""
 
     def __init__(
         self,
@@ -81,7 +81,7 @@ class JobWorker:
             lambda place: stages.now.spare.get(place, 1),
             host_of=lambda place: stages.now.hosts.get(place),  # noqa: PLW0108 - `now` changes
         )
-        # Apart, since a batch's job holds its uploads while it waits behind interactive ones.
+        # One gate per job class, since a batch job holds its uploads while it waits behind interactive ones.
         self._rooms = {job_class: UploadRoom(UPLOAD_BYTES, small_bytes=MAX_BYTES) for job_class in JobClass}
         self._replica = replica_id()
         self._started_at = time.time()

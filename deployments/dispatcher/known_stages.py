@@ -1,6 +1,6 @@
-"""surveys of the cluster -> handles to the stages, and the stages for which this dispatcher takes no jobs
+"""Track which stages of the cluster are available, so that a dispatcher claims only jobs that it can run. Hold handles to them.
 
-Another cluster may share the job table, as during an upgrade, and can do what this one cannot.
+Another cluster may share the job table, as during an upgrade, and may run the jobs that this one cannot.
 """
 
 import math
@@ -19,18 +19,18 @@ from deployments.head.last_answer import LastAnswer
 from deployments.head.stages import not_running
 from deployments.head.survey import Survey
 
-SILENT_SECONDS = 10.0  # after which the head counts as lost
+SILENT_SECONDS = 10.0  # Ray's head counts as lost after this long without a response
 
 
 @dataclass(frozen=True)
 class Stages:
-    """What the cluster can do. Stages are named FAMILY.STAGE.
+    """Describes which stages are available. Stages are named FAMILY.STAGE.
 
-    absent    stages that cannot answer, each with the reason: a job that waits for one is given back
-    missing   these, and stages that load for the first time: a job that needs one is not claimed
+    absent    stages that cannot respond, each with the reason: a job that waits for one is requeued
+    missing   the absent stages, and those that load for the first time: a job that needs one is not claimed
     empty     stages without a replica, which only the head can start
-    families  those of which some stage is not missing
-    spare     the calls that this dispatcher's batch jobs may have at each stage
+    families  the families with at least one stage that is not missing
+    spare     how many calls this dispatcher's batch jobs may have at each stage
     hosts     the application of each stage that is in a shared process
     """
 
@@ -44,14 +44,14 @@ class Stages:
 
 
 class KnownStages:
-    """The last answer about the stages of these families."""
+    """Caches the latest survey of these families' stages."""
 
     def __init__(self, families: Mapping[str, Family], cluster: Cluster) -> None:
         self._cluster = cluster
         self._answer = LastAnswer(self._look, unknown=Stages())
         self._stages = {name: stages_of(family) for name, family in families.items()}
         self._handles: dict[str, dict[str, DeploymentHandle]] = {}
-        self._hosts: dict[str, dict[str, str]] = {}  # with which the handles were found
+        self._hosts: dict[str, dict[str, str]] = {}  # the applications in which the handles were looked up
         self._started: set[str] = set()
 
     async def get(self) -> Stages:

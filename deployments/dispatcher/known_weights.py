@@ -1,8 +1,12 @@
-"""what a dispatcher knows of the weights of a family's stages -> the weights that its next jobs are planned for
+"""Track which weights a family's stages have loaded, so that a dispatcher plans its next jobs for those weights.
 
-It has three sources, because each can be wrong. A replica is asked for the family's fingerprint, which also shows that the family answers.
-Stages publish their own weights, and during a rollout one replica's word replaces the other's. So a stage that refuses a call is believed
-first: until it publishes something new, or for REFUSAL_SECONDS. Only the second source needs the head; without it, its last answer counts.
+There are three sources, because each can be wrong:
+
+1. A replica is asked for the family's fingerprint, which also shows that the family responds.
+2. Stages publish their own weights. During a rollout, replicas overwrite each other's entry.
+3. A stage refuses a call for other weights. This wins until the stage publishes something new, or for REFUSAL_SECONDS.
+
+Only the second source needs Ray's head. While the head is down, the last value is used.
 """
 
 import time
@@ -16,13 +20,13 @@ from deployments.head.cluster import RAY, Cluster
 from deployments.head.last_answer import LastAnswer
 from deployments.messages.weights import StageWeights, Weights
 
-FAMILY_SECONDS, PUBLISHED_SECONDS = 10.0, 1.0  # after which each source is asked again
+FAMILY_SECONDS, PUBLISHED_SECONDS = 10.0, 1.0  # how long the values of sources 1 and 2 are cached
 REFUSAL_SECONDS = 10.0
 LONG_AGO = float("-inf")
 
 
 def asked_stage(stages: Container[str]) -> str:
-    """Return the stage that is asked for the fingerprint: it has room for that beside its work. A model on other servers has only one."""
+    """Return the stage to ask for the fingerprint, one with capacity to spare. A model on remote servers has only one stage."""
     return "engine" if "engine" in stages else "text_encoder"
 
 

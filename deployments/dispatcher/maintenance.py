@@ -1,4 +1,4 @@
-"""what every dispatcher does beside its jobs: remove what has expired, deliver webhooks, publish the live work for autoscaling"""
+"""Run a dispatcher's periodic background work: delete expired data, deliver webhooks, and publish pending work for autoscaling."""
 
 import asyncio
 import time
@@ -21,7 +21,8 @@ from deployments.storage.threads import in_store_thread
 from deployments.telemetry.logs import logger
 
 REAP_SECONDS, SWEEP_SECONDS, DELIVERY_SECONDS, CLEARING_SECONDS, PUBLISHING_SECONDS = 2.0, 30.0, 1.0, 3600.0, 1.0
-PUBLISHING_PAUSES, LONGEST_PAUSE = 30, 6.0  # times as long as it took; seconds, well below the `stale_seconds` of autoscaling
+# Pause after publishing: this multiple of the time it took, up to seconds well below autoscaling's `stale_seconds`.
+PUBLISHING_PAUSES, LONGEST_PAUSE = 30, 6.0
 DELIVERIES_KEPT_SECONDS = 7 * 86_400.0
 
 log = logger(__name__)
@@ -30,7 +31,7 @@ Round = tuple[Callable[[], Awaitable[object]], float]
 
 
 class Maintenance:
-    """All dispatchers do the same: what another has removed already is no error."""
+    """Holds the periodic tasks. Every dispatcher runs them, so finding something already deleted is no error."""
 
     def __init__(self, args: ApiArgs, storage: Storage, telemetry: DispatcherTelemetry, *, cluster: Cluster, stages: KnownStages) -> None:
         self._args = args
@@ -42,13 +43,13 @@ class Maintenance:
         self._stranded = StrandedJobs(storage, configured=families)
         self._deliverer = Deliverer(storage.outbox, Outgoing(args.outgoing), storage.webhook_secret, telemetry.delivered)
         self._publisher = LiveWorkPublisher(storage.live, families, cluster.publish_work)
-        self._publishing = ThreadPoolExecutor(1, "live-work")  # of its own: it waits for a lost head until there is a new one
+        self._publishing = ThreadPoolExecutor(1, "live-work")  # a dedicated thread: it blocks while Ray's head is down
         self._was_cut_off = False
         self.config, self.is_draining = DispatcherConfig(), False
 
     @property
     def rounds(self) -> tuple[Round, ...]:
-        """The methods to call again and again, and the seconds between two calls."""
+        """Return the methods to call periodically, each with its interval in seconds."""
         rounds = (self.reap, REAP_SECONDS), (self.sweep, SWEEP_SECONDS), (self._deliverer.deliver_due, DELIVERY_SECONDS)
         return (*rounds, (self.fail_stranded, SWEEP_SECONDS), (self.clear, CLEARING_SECONDS), (self.publish, PUBLISHING_SECONDS))
 

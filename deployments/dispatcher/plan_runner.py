@@ -1,4 +1,7 @@
-"""plan -> a call to a stage for each step -> the last result, sealed; the results between go from replica to replica"""
+"""Run a plan on Ray Serve: call a stage for each step, and return the last result.
+
+Intermediate results, such as latents, pass from replica to replica through Ray's object store.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
@@ -20,17 +23,17 @@ from deployments.messages.orders import KeptStep, Order
 
 REPLICA_LOST = (RayActorError, ObjectLostError, NodeDiedError, WorkerCrashedError, ReplicaUnavailableError)
 NODE_ENDED = "node was terminated expectedly"  # Ray has no other sign of a node that got SIGTERM
-MAX_SENT_BYTES = 1_000_000_000  # of uploads, in the unanswered calls of one plan
-STOP_SECONDS = 30.0  # that cancelled stages have to end their current step
+MAX_SENT_BYTES = 1_000_000_000  # total size of the uploads in one plan's pending calls
+STOP_SECONDS = 30.0  # time that cancelled stages get to end their current step
 
 
 def plain_order(step: Step) -> Order:
-    """The order for a step of a plan that belongs to no job."""
+    """Return the order for a step of a plan that belongs to no job."""
     return Order(step.name, step.call)
 
 
 async def admit_at_once(place: str, cost: float) -> Callable[[], None]:
-    """Let a call pass without a gate. `BatchGates.enter` is the other way."""
+    """Admit a call without waiting. Batch jobs use `BatchGates.enter` instead."""
     return lambda: None
 
 
@@ -46,10 +49,11 @@ async def run_plan(
 ) -> Sealed:
     """Run a plan on Ray Serve, whose router chooses a replica for each call.
 
-    `handles` are the stages by the `place` of their steps, `kept` the steps that were finished before. `order` is called when a step
-    is sent, which is when its inputs are there, and `ended` when its call has ended, perhaps with an error of its stage. Each step
-    waits for `admit` first. `take` gets the results of the output and of the steps aside, before any step begins that waits
-    for them; what it raises ends the plan.
+    `handles` are the stages, keyed by the `place` of their steps. `kept` are the steps whose results are already stored.
+    `order` is called when a step's inputs are ready and it is sent. Each step waits for `admit` first.
+    `ended` is called when a step's call has ended, perhaps with its stage's error.
+    `take` gets the results of the output step and of the side steps, before any step that waits for them begins. If it raises, the plan
+    ends.
 
     Raises what a stage raised, and ReplicaLostError when any call has lost its replica.
     Raises NotReadyError when a stage is full or not deployed, or its node was drained.

@@ -1,8 +1,8 @@
-"""a transient error that ended a try at a job -> who tries again, when, and whether the try counts
+"""Decide how to retry a job after a transient error: when, in this attempt or through the queue, and whether the try counts.
 
 A job fails when `max_attempts` tries have counted, or when it has waited for `max_wait_hours`.
-After its first loss a job is a suspect, and gets each replica to itself (`execution/suspects.py`). A loss while it waits for that
-is another's.
+A job that has lost a replica is a suspect, and gets each replica to itself (`replica/execution/suspects.py`).
+If a replica dies while the suspect still waits for it, another job is to blame.
 """
 
 from dataclasses import dataclass
@@ -16,13 +16,13 @@ WAIT_SECONDS = 3.0
 REPLAN_SECONDS = 0.1  # doubled for every attempt
 REPLICA_SECONDS = 1.0  # tripled for every try: a lost replica is back after two seconds and the time to load its weights
 MAX_SECONDS = 30.0
-MAX_EXCUSES = 20  # in one attempt: a call may end its replica before that can say that it begins
-MAX_PAUSES = 20  # of `refused_seconds`, between two tries
+MAX_EXCUSES = 20  # lost replicas per attempt that are blamed on others: a call may kill its replica before that reports its start
+MAX_PAUSES = 20  # max pause between two tries, as a multiple of `refused_seconds`
 
 
 @dataclass(frozen=True)
 class Retry:
-    """A further try after so many seconds. `is_here`: the same attempt goes on; else the job goes back to the queue."""
+    """Describes the next try, after a delay in seconds. With `is_here` the same attempt continues; otherwise the job is requeued."""
 
     seconds: float
     counts: bool
@@ -32,9 +32,9 @@ class Retry:
 def retry_after(
     error: Exception, job_class: JobClass, *, attempt: int, tries: int, config: DispatcherConfig, was_bystander: bool = False
 ) -> Retry:
-    """Return the next try of a job that has had so many failed `tries` before this one."""
+    """Return how to retry a job that had `tries` failed tries before this one."""
     if was_bystander and tries < MAX_EXCUSES:
-        return Retry(REPLICA_SECONDS, counts=False, is_here=True)  # before the job that was to blame
+        return Retry(REPLICA_SECONDS, counts=False, is_here=True)  # sooner than the job that was to blame
     if isinstance(error, MissingArtifactError) and error.location is not None:
         # That result was dropped, so the next try gets further. A power cut may damage more than a job has attempts.
         return Retry(REPLAN_SECONDS, counts=False, is_here=True)

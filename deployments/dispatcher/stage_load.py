@@ -1,8 +1,7 @@
-"""the steps that a dispatcher sends, and their reports -> how busy each stage is, its waits, and what it feeds
+"""Measure each stage's utilization, waiting times and downstream stages, from the steps that a dispatcher sends and their reports.
 
-Receipts alone would not do: a large model's step takes minutes, and a cancelled one leaves none.
-Nor are replicas asked, since any call wakes a stage that is scaled to zero.
-All times are of the dispatcher's own clock.
+The timings of finished steps would not be enough: a large model's step takes minutes, and a cancelled one leaves none.
+Replicas are not queried, since any call wakes a stage that is scaled to zero. All times use the dispatcher's clock.
 """
 
 import time
@@ -16,14 +15,14 @@ from aiprod_components.plan import split_place
 from deployments.jobs.records import StepReceipt
 from deployments.messages.activity import WINDOW_SECONDS, Activity, SentStep, StepState
 
-# A step says late that it has begun, so only its receipt can tell of a shorter wait.
+# A step reports its start with a delay, so a shorter wait shows only in its receipt.
 SURE_WAIT_SECONDS = 1.0
 
 Location = tuple[str, str]  # a family and its stage
 
 
 class Mark(NamedTuple):
-    """The seconds for which a step had held its device, at a time."""
+    """Records how many seconds a step had spent on its device at a given time."""
 
     at: float
     worked: float

@@ -1,4 +1,4 @@
-"""Fail queued jobs that wait for a model or a stage which does not come.
+"""Fail queued jobs that have waited too long for a model or stage that this cluster lacks.
 
 Another cluster may share the queue and have what this one lacks, as during an upgrade. So a wait counts only while no such job is
 worked on anywhere. It also counts only while this dispatcher runs, so a server that was stopped for days fails nothing at its start.
@@ -27,7 +27,7 @@ AT_ONCE = 200
 
 @dataclass(frozen=True)
 class Lack:
-    """Something that this cluster lacks, the jobs that need it, and the hours after which they fail."""
+    """Describes a model or stage that this cluster lacks, the jobs that need it, and the hours after which they fail."""
 
     code: str
     reason: str
@@ -36,13 +36,13 @@ class Lack:
 
 
 class StrandedJobs:
-    """Knows since when each model or stage has been lacking."""
+    """Tracks since when each model or stage has been missing."""
 
     def __init__(self, storage: Storage, *, configured: Collection[str]) -> None:
         self._storage = storage
         self._configured = configured
         self._since: dict[str, float] = {}
-        self.unserved: list[str] = []  # models that had queued jobs at the last look
+        self.unserved: list[str] = []  # missing models that had queued jobs at the last check
 
     def fail_overdue(self, stages: Stages, config: DispatcherConfig) -> list[Job]:
         """Fail the jobs that have waited too long, and return them. Blocks."""

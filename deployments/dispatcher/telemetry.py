@@ -1,4 +1,4 @@
-"""Metrics and spans of a dispatcher: it reports here what happens to its jobs."""
+"""Record a dispatcher's metrics and trace spans. The dispatcher reports here what happens to its jobs."""
 
 import time
 from collections.abc import Iterable, Sequence

@@ -1,4 +1,4 @@
-"""events that are due -> signed (Standard Webhooks) -> posted to their receivers -> delivered, or due again later"""
+"""Deliver the webhook events that are due: sign them (Standard Webhooks), post them, and schedule a retry if that fails."""
 
 import asyncio
 import base64
@@ -21,11 +21,11 @@ from deployments.telemetry.traces import is_recorded, record
 
 log = logger(__name__)
 
-MAX_CONCURRENT = 128  # deliveries; a receiver that does not answer keeps its place until the timeout
+MAX_CONCURRENT = 128  # concurrent deliveries; a receiver that does not respond holds its slot until the timeout
 TIMEOUT_SECONDS = 15.0
-LEASE_SECONDS = 60.0  # for which no other dispatcher takes a delivery: the timeout, and time for the database
-MAX_TRIES = 12  # within about five hours, unless the receiver asks for longer pauses
-GONE = 410  # the status by which a receiver asks for no further try of an event
+LEASE_SECONDS = 60.0  # no other dispatcher takes a delivery for this long: the timeout, plus time for the database
+MAX_TRIES = 12  # spread over about five hours, unless the receiver asks for longer pauses
+GONE = 410  # the HTTP status by which a receiver stops the retries of an event
 
 
 def sign(payload: bytes, *, id: str, timestamp: int, secret: str) -> dict[str, str]:

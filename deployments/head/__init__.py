@@ -1,1 +1,4 @@
-"""What the processes of a cluster ask Ray's head and Serve's controller. Requests and jobs never wait for either without a limit."""
+"""Talk to Ray's head node and Serve's controller, and route calls to replicas. Start with `cluster.py`.
+
+Requests and jobs never wait for the head or the controller without a timeout.
+"""

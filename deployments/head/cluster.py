@@ -1,4 +1,4 @@
-"""All that the ingress, dispatchers and replicas need of Ray Serve, as one interface. Each gets it when it is made."""
+"""Wrap everything that the ingress, dispatchers and replicas need from Ray Serve in one class, which they get as an argument."""
 
 from collections.abc import Iterable, Mapping
 
@@ -15,7 +15,7 @@ from deployments.messages.weights import StageWeights, fetch_weights, publish_we
 
 
 class Cluster:
-    """The Ray cluster of this process. All methods but `peer` wait for its head, so call them at the start or in a thread."""
+    """Represents this process's Ray cluster. All methods but `peer` block on its head, so call them at startup or in a thread."""
 
     def survey(self) -> Survey:
         return take_survey()

@@ -1,6 +1,6 @@
-"""an operator's order to drain -> a note in the head's store -> dispatchers of this cluster finish their jobs and claim no more
+"""Store an operator's order to drain the cluster: its dispatchers then finish their jobs and claim no more.
 
-The note belongs to one cluster, and outlives its dispatchers and, with Redis, its head.
+The flag is in the key-value store of this cluster's head. It outlives the dispatchers and, with Redis, the head.
 """
 
 from typing import NamedTuple
@@ -11,7 +11,7 @@ KEY = "draining"
 
 
 class DrainState(NamedTuple):
-    """Whether a dispatcher has stopped claiming, and the number of jobs that it holds."""
+    """Says whether a dispatcher has stopped claiming, and how many jobs it still holds."""
 
     is_draining: bool
     jobs: int

@@ -1,6 +1,6 @@
-"""a question to the head -> its last answer, shared by all who ask
+"""Cache the result of a query to Ray's head, so that callers can continue with the last value while the head is down.
 
-Ray's calls wait for a lost head until a new one is there, and `serve.status()` is not thread-safe. So a question has one thread of its own.
+Ray's calls block until a lost head is replaced, and `serve.status()` is not thread-safe. So each query has its own thread.
 """
 
 import asyncio
@@ -14,13 +14,13 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-ANSWER_SECONDS = 1.0  # after a question was sent, its callers go on with the last answer
+ANSWER_SECONDS = 1.0  # callers wait this long after a query was sent, then use the last value
 
 T = TypeVar("T")
 
 
 class LastAnswer(Generic[T]):
-    """Asks one question at a time. `value` is `unknown` until the first answer comes. Use it in one event loop."""
+    """Runs one query at a time. `value` is `unknown` until the first response. Use it in one event loop."""
 
     def __init__(self, ask: Callable[[], T], *, unknown: T) -> None:
         self._ask, self.value = ask, unknown

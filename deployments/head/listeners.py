@@ -9,24 +9,24 @@ from functools import cache
 
 from deployments.addresses import is_wildcard
 
-HOST = "AIPROD_LISTEN_HOST"  # set in a cluster of one machine, whose replicas call each other through Ray itself
+HOST = "AIPROD_LISTEN_HOST"  # environment variable; set in a single-machine cluster, whose replicas call each other through Ray itself
 
 
 def own_host() -> str | None:
-    """Return the one address at which this cluster's API may listen, or None in a cluster that is not ours."""
+    """Return the one address at which the API may listen, or None in a cluster that AIPROD did not start."""
     return os.environ.get(HOST) or None
 
 
 @cache
 def close_replica_port() -> None:
-    """Close this replica's port for calls by gRPC, which nobody uses in a cluster of ours."""
+    """Close this replica's gRPC port, which is unused in a cluster that AIPROD started."""
     if own_host() is not None:
         close_wide_listeners()
 
 
 def close_wide_listeners() -> set[int]:
     """Close the sockets of this process that listen on all addresses, and return their ports."""
-    import psutil  # Ray brings it
+    import psutil  # installed with Ray
 
     listening = [each for each in psutil.Process().net_connections("tcp") if each.status == psutil.CONN_LISTEN]
     wide = [each for each in listening if each.laddr and is_wildcard(each.laddr.ip)]

@@ -1,4 +1,4 @@
-"""ids of jobs -> one call at a time to another deployment of the API, for all that came meanwhile"""
+"""Notify another deployment of the API about changed jobs. Ids that arrive during one call are batched into the next."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -12,11 +12,11 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 ANSWER_SECONDS = 2.0
-PAUSE_SECONDS = 0.05  # after a call: in a busy server, many jobs share the next one
+PAUSE_SECONDS = 0.05  # pause after a call, so that a busy server batches many jobs into the next one
 
 
 class Notices:
-    """Tells of jobs without waiting. A receiver that does not hear it looks into the database by itself, a moment later."""
+    """Sends job ids without waiting. A receiver that misses them finds the change in its next poll of the database."""
 
     def __init__(self, call: Callable[[list[str]], Awaitable[object]], *, about: str) -> None:
         self._call, self._about = call, about

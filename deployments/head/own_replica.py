@@ -1,4 +1,4 @@
-"""Read what Serve says of the replica that this process is."""
+"""Read this process's own replica context from Serve: its id, rank and deployment options."""
 
 import os
 from typing import Any
@@ -11,7 +11,7 @@ from deployments import ray_internals
 
 
 def replica_context() -> ReplicaContext | None:
-    """Return None where a replica is made by hand, in a test or a notebook."""
+    """Return Serve's context, or None for a replica that was created directly, as in a test or a notebook."""
     try:
         return serve.get_replica_context()
     except RayServeException:

@@ -1,15 +1,15 @@
-"""a stage's report -> the dispatcher that has claimed its job; any other call -> any dispatcher"""
+"""Route a stage's progress report to the dispatcher that has claimed its job, and any other call to any dispatcher."""
 
 import random
 import time
 
 from ray.serve.request_router import PendingRequest, RequestRouter, RunningReplica
 
-OWNER_SECONDS = 2.0  # after which another dispatcher takes a report: one that hangs must not hold up the reports of other jobs
+OWNER_SECONDS = 2.0  # after this long any dispatcher takes a report, so that a hung one does not block other jobs' reports
 
 
 class OwnerRouter(RequestRouter):
-    """Serve's router for the deployment `dispatcher`, in each of its callers."""
+    """Routes calls to the deployment `dispatcher`. Serve runs it in each caller."""
 
     async def choose_replicas(
         self, candidate_replicas: list[RunningReplica], pending_request: PendingRequest | None = None

@@ -1,4 +1,4 @@
-"""the name of one of the API's deployments -> a handle to it, made while the head is there
+"""Get a handle to one of the API's deployments early, so that it keeps working while Ray's head is down.
 
 Finding a deployment and the first use of a handle both ask the head. Once it is connected, a handle works without it.
 """
@@ -18,7 +18,7 @@ from ray.serve.handle import DeploymentHandle
 from deployments import ray_internals
 from deployments.config.defaults import API
 
-LOOK_SECONDS = 2.0  # between two looks for a deployment that does not exist yet
+LOOK_SECONDS = 2.0  # interval between lookups of a deployment that does not exist yet
 
 
 def connected(handle: DeploymentHandle) -> DeploymentHandle:

@@ -1,7 +1,7 @@
-"""a call to a stage -> an idle replica, else the one with the least work left
+"""Route a call to one of a stage's replicas: an idle one, or else the one with the least work left.
 
-Each caller keeps what it knows of the replicas' loads. That comes from its own calls, from what the replicas
-publish through Serve's controller, and from asking the likeliest replicas for their number of calls.
+Each caller tracks the replicas' loads. It learns them from its own calls, from the stats that replicas publish through Serve's
+controller, and by asking the likeliest replicas for their number of calls.
 Only the publishing needs the head, and no further actor takes part. Serve's controller imports this module: keep its imports small.
 Serve's `CapacityQueueRouter` would need an actor for each deployment, and knows neither remaining work nor LoRAs.
 """
@@ -22,16 +22,16 @@ from deployments.head.own_replica import replica_rank
 from deployments.scheduling.routing import Demand, Load, divide_replicas, routing_key
 
 ASKED_AT_ONCE = 8
-FRESH_SECONDS = 0.25  # for which a busy replica's answer counts
+FRESH_SECONDS = 0.25  # how long a busy replica's reported load is trusted
 ANSWER_SECONDS = 1.0
-SILENT_SECONDS = 10.0  # for which a replica that did not answer comes last
-ARRIVAL_SECONDS = 5.0  # after which a call without an answer from its replica is taken to be cancelled
-YIELD_SECONDS = 0.05  # that a call waits before it takes an idle replica of another caller's share
+SILENT_SECONDS = 10.0  # how long a replica that did not respond is ranked last
+ARRIVAL_SECONDS = 5.0  # a call that its replica has not confirmed after this long counts as cancelled
+YIELD_SECONDS = 0.05  # how long a call waits before it takes an idle replica that is assigned to another caller
 
 
 @dataclass(eq=False)
 class _Known:
-    """What a caller knows of a replica. `unconfirmed` has the times of the calls that are on their way to it."""
+    """Holds what a caller knows about a replica. `unconfirmed` has the send times of the calls that are on their way to it."""
 
     replica: RunningReplica
     load: Load = field(default_factory=Load)

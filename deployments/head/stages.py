@@ -1,4 +1,4 @@
-"""the name of a family -> handles to its stages"""
+"""Look up the Serve handles of a model family's stages."""
 
 from collections.abc import Iterable, Mapping
 

@@ -1,4 +1,4 @@
-"""Have Serve replace a replica that it has shut down, but not ended.
+"""Make Serve replace a replica that it has shut down but never killed.
 
 Serve's controller asks a replica to shut down, and kills its process afterwards. If the controller dies in between, the next one
 takes the replica for running, and may stop a working one instead. The replica then rejects every call, but passes Serve's own checks.
@@ -10,7 +10,7 @@ from deployments.head.listeners import close_replica_port
 
 
 class Stoppable:
-    """A deployment's class that fails its health check once Serve has shut it down."""
+    """Makes a deployment fail its health check once Serve has shut it down. Use it as a base class."""
 
     _is_stopped = False
 

@@ -1,4 +1,4 @@
-"""what Serve's controller and Ray's head know -> the states of the applications, and which stages can take calls"""
+"""Query Serve's controller and Ray's head for the status of the applications, and for which stages can take calls."""
 
 import time
 from collections import Counter
@@ -20,9 +20,9 @@ SERVING = ("RUNNING", "UPDATING", "RECOVERING", "PENDING_MIGRATION")
 
 @dataclass(frozen=True)
 class Survey:
-    """The cluster at one time. Deployments are named APPLICATION.DEPLOYMENT.
+    """Holds a snapshot of the cluster. Deployments are named APPLICATION.DEPLOYMENT.
 
-    A family in shared processes looks like one in pools: it is among the applications, and its stages are among the deployments.
+    A family is listed among the applications, and its stages among the deployments, even if they run in shared processes.
 
     applications  Serve's status of each
     weakened      applications that have lost replicas, while all of their deployments still serve

@@ -1,4 +1,4 @@
-"""Find stages whose replicas have no node, and tell why.
+"""Find stages whose replicas Ray cannot schedule on any node, and explain why.
 
 The reason is worked out from labels and sizes: Serve's own message comes after half a minute, leaves labels out, and says nothing of a pool
 whose machines are yet to come.
@@ -7,8 +7,8 @@ whose machines are yet to come.
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-TIMEOUT_SECONDS = 30.0  # in which a replica starts where there is room; Serve does not know its node before
-NAMES = {"num_cpus": "CPU", "num_gpus": "GPU"}  # options -> resources
+TIMEOUT_SECONDS = 30.0  # time for a replica to start on a node with capacity; Serve does not know its node before that
+NAMES = {"num_cpus": "CPU", "num_gpus": "GPU"}  # Ray's resource name for each actor option
 
 
 def unplaced(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]], *, now: float) -> Iterator[tuple[str, str]]:

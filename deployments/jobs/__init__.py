@@ -1,10 +1,9 @@
-"""Jobs in SQL. A request becomes a row; a dispatcher claims it, holds it by a lease, and ends it once.
+"""Store jobs in SQL. A request becomes a row; a dispatcher claims it, holds it by a lease, and ends it once. Start with `store.py`.
 
     store.py        JobStore, the interface for the rest of the server
     admission.py    create a job, within the limits of the queue and its tenant
-    claims.py     read the front of the queue, and claim a tenant's next jobs
+    claims.py       read the front of the queue, and claim a tenant's next jobs
     transitions.py  change a claimed job, if the claim still holds
-    announcer.py   tell other processes of changed jobs, through PostgreSQL; notifications.py: listen to that
     pages.py        list jobs, files and batches
     outbox.py       webhooks to deliver
     batches.py      batches and their lines; files.py: the files of their requests and results
@@ -15,8 +14,9 @@
     oversight.py    list all tenants' jobs, and pause the queue; selection.py: an operator's filters
     bulk.py         cancel or retry many jobs; retries.py: requeue ended ones; audit_log.py: the log of that
     traces.py       find and remove the rows of a tenant or its end users, for an erasure
-    leftovers.py    the places where a crash may have left files
-    tables.py       all tables; database.py: SQLite or PostgreSQL, and migrations
+    leftovers.py    the locations where a crash may have left files
+    tables.py       all tables; migrations/: their history
+    db/             connections to SQLite or PostgreSQL, transactions and notifications
 
 Plain SQL without a broker. Everything here blocks: call it in a thread.
 """

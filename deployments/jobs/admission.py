@@ -3,8 +3,8 @@
 Each creation first locks its tenant's row, and nothing that another tenant needs. So the tenant's
 limits are exact, a key is used once, and no job is older than one that the tenant has listed.
 
-Counting reads the queue, so it is left out while a bound shows that the tenant has room: each
-creation raises the bound, and each count sets it to the number of live jobs.
+Counting live jobs scans the queue, so it is skipped while an upper bound shows that the tenant is below its limit.
+Each creation raises the bound, and each count resets it to the true number.
 The jobs of batches are outside the queue's limits, but not outside the quota.
 """
 
@@ -27,9 +27,9 @@ from deployments.jobs.tenants import NEXT_TIME
 from deployments.jobs.transitions import JOB
 from deployments.scheduling.job_priority import JobClass
 
-HOURS = 24  # that a quota covers
+HOURS = 24  # the period that a quota covers
 QUOTA_RETRY_SECONDS = 120  # the longest `Retry-After` of the API; the quota itself takes hours
-UNCOUNTED_SHARE = 0.01  # of the room in the whole queue, which a process may fill before it counts again
+UNCOUNTED_SHARE = 0.01  # fraction of the queue's free capacity that a process may fill before it counts again
 UNCOUNTED_SECONDS = 10.0
 INITIAL: dict[str, Any] = {"status": QUEUED, "attempt": 0, "lost": 0, "begun": False, "progress": {}, "stages": [], "version": 1}
 
@@ -54,7 +54,7 @@ ADD_JOB = insert(jobs).returning(*JOB)
 
 
 class QueueRoom:
-    """Keeps one process to the limit of all tenants' queued jobs, without a lock in the database.
+    """Enforces the limit on all tenants' queued jobs in one process, without a lock in the database.
 
     The queue can exceed it by UNCOUNTED_SHARE for each process, and by the jobs that are being
     committed during a count: one for each other tenant.
@@ -67,7 +67,7 @@ class QueueRoom:
         self._lock = threading.Lock()
 
     def take(self, connection: Connection) -> None:
-        """Take the room for one job. Raises QueueFullError."""
+        """Reserve capacity for one job. Raises QueueFullError."""
         with self._lock:
             if self._allowance > 0 and time.monotonic() < self._valid_until:
                 self._allowance -= 1

@@ -1,4 +1,4 @@
-"""Analytics of ended jobs: their number, times, GPU seconds, cost and errors.
+"""Record and query statistics of ended jobs: their number, times, GPU seconds, cost and errors.
 
 When a job ends, rows for it, its steps and its findings are written in the same transaction; they outlive the job. Every question is
 answered from these rows: percentiles cannot be added up, and a new price applies to old jobs too.

@@ -1,4 +1,4 @@
-"""The log of what operators have done, with the key that each has used."""
+"""Log what operators have done, and with which API key. One entry of this audit log is called an act."""
 
 import secrets
 from collections.abc import Sequence
@@ -18,7 +18,7 @@ READS = ("list", "show")
 
 @dataclass(frozen=True)
 class NewAct:
-    """An act to log. `tenant` is that of the key, and `selection` has the request's filters."""
+    """Describes an act to log. `tenant` is the API key's tenant, and `selection` has the request's filters."""
 
     tenant: str
     key_id: str | None
@@ -44,7 +44,7 @@ ACTS = select(
 
 
 class ActLog:
-    """Operators' acts. Write one before its change, or in the same transaction."""
+    """Stores operators' acts. Write an act before its change, or in the same transaction."""
 
     def __init__(self, database: Database) -> None:
         self._database = database

@@ -1,11 +1,10 @@
-"""The rows of batches: how far each has read its file, and what became of the lines that it has taken.
+"""Store batches (OpenAI's Batch API): how far each has read its input file, and the outcome of each line, which is one request.
 
-    line in the file ──► taken: open, with a job ──► ended, with a result
-                           ▲ ▼                        ▲
-                         deferred ────────────────────┘
+    A line is first "taken" from the file: it gets a job, and is open. It ends with a result.
+    An open line can also be deferred, and is then either opened again or ended.
 
-A line is taken, and its job created, in the transaction that raises the batch's version. So none is lost or taken twice,
-whoever dies. Transactions that take or end a batch's lines lock its row first.
+A line is taken, and its job created, in the transaction that raises the batch's version. So no crash loses a line or takes it twice.
+Transactions that take or end a batch's lines lock its row first.
 """
 
 import secrets
@@ -26,12 +25,12 @@ from deployments.jobs.tenants import lock_tenant
 
 EXPIRED = "expired"
 AT_ONCE = 500  # lines that are read or deleted in one transaction
-# The `place` of a deferred line. An older release takes it neither for open nor for ended, and leaves it alone.
+# The `place` column of a deferred line. An older release treats it as neither open nor ended, and leaves it alone.
 DEFERRED = 0
 
 
 class Obstacle(TypedDict):
-    """A transient error, as the client sees it. `line` has met it; None: the batch as a whole."""
+    """Describes a transient error for the client. `line` is the line that met it, or None for the batch as a whole."""
 
     code: str
     message: str
@@ -40,7 +39,7 @@ class Obstacle(TypedDict):
 
 
 class FailingHost(TypedDict):
-    """A host of a batch's media, with its `failures` in a row and the last of them."""
+    """Describes a host from which a batch's media cannot be downloaded: its consecutive `failures`, and the last error."""
 
     failures: int
     paused_until: float

@@ -1,9 +1,9 @@
-"""Cancel or retry the jobs of a selection, one page in each call.
+"""Cancel or retry the jobs that match an operator's filters, one page per call.
 
 Pages go from the newest job to the oldest. So a pass ends even while jobs arrive or fail again, and
 the slot of a cancelled job does not go to one that is about to be cancelled.
 
-A transaction changes the jobs of one tenant, and notes them in the log of acts.
+Each transaction changes the jobs of one tenant, and records them in the audit log.
 """
 
 from collections import defaultdict
@@ -23,21 +23,21 @@ from deployments.jobs.selection import Selection, error_code, is_live
 from deployments.jobs.store import JobStore
 from deployments.jobs.tables import batches, is_failed, is_unended, jobs
 
-AT_ONCE = 500  # jobs of one call
+AT_ONCE = 500  # jobs per call
 
 Change = Callable[[Collection[str]], list[Job]]
 
 
 @dataclass(frozen=True)
 class Outcome:
-    """The jobs that a call has changed, and the `after` of the next call if one is needed."""
+    """Holds the jobs that a call has changed, and the cursor (`after`) for the next call if more remain."""
 
     jobs: list[Job]
     next_after: str | None
 
 
 class BulkChanges:
-    """Changes the jobs of any tenant. An `act` is the id of an act that is logged already."""
+    """Changes the jobs of any tenant. `act` is always the id of an existing entry in the audit log."""
 
     def __init__(self, database: Database, store: JobStore, batch_store: BatchStore) -> None:
         self._database = database

@@ -1,10 +1,10 @@
-"""the front of the queue -> turns, by `scheduling/queue.py` -> a transaction for each turn
+"""Claim queued jobs for a dispatcher: read the front of the queue, let `scheduling/queue.py` choose tenants, and claim their jobs.
 
-Reading the queue takes no lock. A turn locks its tenant's account and jobs, and nothing that
-another tenant needs. So dispatchers that read at the same moment may give the same tenant a turn.
-Each then claims that tenant's next jobs and charges it, and the other tenants catch up afterwards.
+Reading the queue takes no lock. Each tenant's claims are one transaction, which locks only that tenant's account and jobs.
+So dispatchers that read at the same moment may choose the same tenant. Each then claims that tenant's next jobs and charges it, and the
+other tenants catch up afterwards.
 
-The virtual time has no row of its own: it is the latest that any account of the class has noted.
+Fair queueing's virtual time has no row of its own: it is the latest that any account of the job class has recorded.
 """
 
 import math
@@ -58,9 +58,9 @@ from deployments.jobs.work import mark_of
 from deployments.scheduling.job_priority import JobClass
 from deployments.scheduling.queue import Account, Candidate, ClassQueue, Slots, Turn
 
-AT_ONCE = 16  # jobs that a dispatcher claims after one look at the queue
-FRONT = 1000  # of a long queue, so many jobs are listed
-SAMPLED = 100  # and behind them, one in so many of each tenant
+AT_ONCE = 16  # max jobs that a dispatcher claims per poll
+FRONT = 1000  # jobs that are listed from the front of a long queue
+SAMPLED = 100  # behind the front, one in this many jobs of each tenant is listed
 
 ONE = literal_column("1", Integer)  # as a parameter, a limit makes PostgreSQL plan at each call
 WEIGHT = func.coalesce(tenants.c.weight, 1.0)

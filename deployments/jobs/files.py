@@ -1,4 +1,4 @@
-"""The rows of tenants' files: the requests and the results of batches, and media. Their content is in the artifact store."""
+"""Store the metadata of tenants' files: batch inputs, batch outputs and uploaded media. Their content is in the artifact store."""
 
 import secrets
 from collections.abc import Collection
@@ -15,10 +15,10 @@ from deployments.jobs.pages import read_page
 from deployments.jobs.tables import batches, files, is_unended
 from deployments.jobs.tenants import lock_tenant
 
-INPUT, OUTPUT = "batch", "batch_output"  # purposes; any other is that of a medium
-MAX_FILES = 10_000  # of a tenant
-MONTH = 30 * 86_400  # the most seconds that a client may name, and for which a batch with expiring results is kept
-FOREVER = 50 * 365 * 86_400  # seconds; every file has a time in the tables, and a batch's must fit 32 bits
+INPUT, OUTPUT = "batch", "batch_output"  # values of a file's `purpose`; any other value means media
+MAX_FILES = 10_000  # per tenant
+MONTH = 30 * 86_400  # max expiry in seconds that a client may ask for, and how long a batch with expiring results is stored
+FOREVER = 50 * 365 * 86_400  # seconds until "never": every file has an expiry time in the tables, and a batch's must fit 32 bits
 
 _is_read = select(batches.c.id).where(is_unended, batches.c.input_file == files.c.id).exists()
 
@@ -55,7 +55,7 @@ def new_file_id() -> str:
 
 
 class FileStore:
-    """The files of all tenants. One that has expired, or is another tenant's, is not found: methods raise NotFoundError."""
+    """Stores the files of all tenants. Methods raise NotFoundError for a file that has expired or is another tenant's."""
 
     def __init__(self, database: Database, *, max_bytes: int, has_retention: bool = False) -> None:
         self.default_seconds = MONTH if has_retention else FOREVER  # for a file whose client names no time

@@ -1,4 +1,4 @@
-"""Read from the tables what Prometheus calls gauges: how much waits, for how long, and how much is kept."""
+"""Read the values of Prometheus gauges from the database: how many jobs wait, for how long, and how much is stored."""
 
 from collections import defaultdict
 from dataclasses import dataclass
@@ -25,7 +25,7 @@ from deployments.jobs.tables import (
 )
 
 WAITING, GIVEN_UP = "waiting", "given_up"
-RECENT_SECONDS = 900  # as in the alert on failures
+RECENT_SECONDS = 900  # the same window as the alert on failures
 
 
 class ModelJobs(TypedDict):
@@ -51,7 +51,7 @@ class Flow:
 
 @dataclass(frozen=True)
 class Gauges:
-    """Jobs by (family, status), seconds that each family's oldest queued job has waited, webhooks by state, bytes of the step cache.
+    """Holds jobs by (family, status), the wait of each family's oldest queued job, webhooks by state, and the result cache's bytes.
 
     `batch_lines` have no result yet; their jobs are not among the others. `file_bytes` are those of the batches' files.
     `oldest_claimed` has the seconds since the first claim of each family's oldest claimed job.

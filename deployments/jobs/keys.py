@@ -1,4 +1,4 @@
-"""API keys and webhook secrets. The database has a keyed hash of each API key; webhook secrets are derived when they are needed."""
+"""Manage API keys and webhook secrets. The database has a keyed hash of each API key; webhook secrets are derived on demand."""
 
 import base64
 import hashlib

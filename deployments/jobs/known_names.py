@@ -1,4 +1,4 @@
-"""The tenants, keys, end users, models and error codes that the database has any record of."""
+"""Look up the tenants, keys, end users, models and error codes that the database has any record of."""
 
 from typing import Literal
 
@@ -20,7 +20,7 @@ COLUMNS: dict[Kind, tuple[Column[str], ...]] = {
 
 
 class KnownNames:
-    """The names in one tenant's records, or in all. A query may read all usage records."""
+    """Searches one tenant's records, or all. A query may read all usage records."""
 
     def __init__(self, database: Database, tenant: str | None = None) -> None:
         self._database = database

@@ -1,7 +1,7 @@
-"""Note the places in the artifact store where this database may leave files that no other row names.
+"""Record the locations in the artifact store where a crash could leave orphaned files, so that they can be cleaned up safely.
 
-A place is noted before a file is written ahead of its row, and when a row is deleted ahead of a file or a late write.
-The hourly clearing removes such files at noted places only. Any other file may be the user's own, or newer than a restored backup.
+A location is noted before a file is written ahead of its row, and when a row is deleted ahead of its file or of a late write.
+The hourly cleanup deletes orphans only at noted locations. Any other file may be the user's own, or newer than a restored backup.
 """
 
 from collections.abc import Collection
@@ -16,7 +16,7 @@ NOTE = Upsert(leftovers, lambda new: {"noted_at": new.noted_at}, noted_at=Clock(
 
 
 class Leftovers:
-    """The notes of one database. Times are those of its clock."""
+    """Stores the noted locations. Times are by the database's clock."""
 
     def __init__(self, database: Database) -> None:
         self._database = database

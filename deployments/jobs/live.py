@@ -1,4 +1,4 @@
-"""Read live jobs and finished ones, for autoscaling, estimates and timelines."""
+"""Read queued and running ("live") jobs, and finished ones, for autoscaling, estimates and timelines."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass

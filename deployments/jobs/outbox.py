@@ -1,4 +1,4 @@
-"""Webhooks to deliver. An event is written in the transaction that ends its job, and retried until it is delivered or given up."""
+"""Queue webhook events for delivery. An event is written in the transaction that ends its job, and retried until delivered or given up."""
 
 import random
 import secrets
@@ -29,7 +29,7 @@ class Delivery:
     payload: dict[str, Any]
     created_at: float
     tries: int  # this one included
-    error: str | None  # of the try before
+    error: str | None  # the previous try's error
     traceparent: str | None = None
 
 

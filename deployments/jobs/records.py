@@ -1,4 +1,4 @@
-"""Frozen records of jobs and claims, which the rest of the server passes around."""
+"""Define the immutable records of jobs and claims, which the rest of the server passes around."""
 
 from dataclasses import dataclass
 from typing import Any, Literal, NotRequired, TypedDict
@@ -9,11 +9,11 @@ from deployments.scheduling.queue import Turn
 QUEUED, IN_PROGRESS, COMPLETED, FAILED, CANCELLED = "queued", "in_progress", "completed", "failed", "cancelled"
 LIVE = (QUEUED, IN_PROGRESS)
 FINAL = (COMPLETED, FAILED, CANCELLED)
-KEPT_SECONDS = 7 * 86_400.0  # how long failed and cancelled jobs are kept at most
+KEPT_SECONDS = 7 * 86_400.0  # max retention of failed and cancelled jobs
 
 
 class Verdict(TypedDict):
-    """What the moderator found in the texts and frames that it `checked`: the highest score of each label, and the `subject` it refused."""
+    """Holds what the moderator found in the texts and frames that it `checked`: each label's highest score, and the refused `subject`."""
 
     flagged: bool
     subject: str | None
@@ -28,7 +28,7 @@ EXTENDED_FROM = "extended_from_video_id"
 STREAM_BROKEN = "stream_broken"
 METADATA = "metadata"
 DEADLINE_SECONDS = "deadline_seconds"
-IS_PARTIAL = "is_partial"  # its request needs `allow_partial`; no answer has this key
+IS_PARTIAL = "is_partial"  # its request needs `allow_partial`; no response has this key
 
 
 class AppliedLora(TypedDict):
@@ -40,9 +40,9 @@ class AppliedLora(TypedDict):
 
 
 class StepReceipt(TypedDict):
-    """What a step took, as it is stored in a job's row: on which replica, how long it waited and ran, and on how many GPUs (0: a CPU).
+    """Records a step in its job's row: the replica, how long it waited and ran, and on how many GPUs (0 for a CPU).
 
-    `queued_seconds` begin when all of its inputs are there. `cache_hit`: its result was kept from before, and nothing ran.
+    `queued_seconds` begin when all of its inputs are ready. `cache_hit` means that its result was cached, and nothing ran.
     `run_seconds` are those on the device, and `host_seconds` those of work before and after.
     `text`: what a language model wrote. `warning`: why the prompt stayed as it is. `verdict`: what the moderator found.
     `shape`: the VideoShape of a file that another server made.

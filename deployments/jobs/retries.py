@@ -1,6 +1,6 @@
 """Return failed or cancelled jobs to the queue, under their own ids.
 
-Such a job still has its uploads and owns its results, so it goes on after its last stored step.
+Such a job still has its uploads and owns its results, so it resumes after its last stored step.
 It was admitted once, so no limit refuses it, and its cost counts once.
 """
 
@@ -14,7 +14,7 @@ from deployments.jobs.records import CANCELLED, FAILED, Job
 from deployments.jobs.tables import ended_jobs, ended_steps, is_interactive, jobs
 from deployments.jobs.transitions import WAITING, apply, change
 
-# A batch has stored its line's result for good, and an expired job may have lost its files.
+# Batch jobs and expired jobs cannot be retried: a batch has stored its line's result, and an expired job may have lost its files.
 can_be_retried = and_(
     jobs.c.status.in_((FAILED, CANCELLED)),
     is_interactive,

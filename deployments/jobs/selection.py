@@ -1,4 +1,4 @@
-"""an operator's filters -> the SQL condition for the jobs that match them"""
+"""Turn an operator's filters into the SQL condition for the jobs that match them."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -9,7 +9,7 @@ from deployments.jobs.records import FAILED, LIVE
 from deployments.jobs.store import shown_status
 from deployments.jobs.tables import is_claimed, is_failed, is_queued, jobs
 
-# PostgreSQL reads no field of a JSON text with \u0000 or half a surrogate, as a message may have.
+# PostgreSQL cannot read any field of a JSON text that contains \u0000 or a lone surrogate, as an error message may.
 _error_text = func.replace(cast(jobs.c.error, Text), "\\u", "\\n")
 _error = type_coerce(cast(_error_text, Text().with_variant(JSON(), "postgresql")), JSON)
 error_code = _error["code"].as_string()
@@ -25,7 +25,7 @@ is_live = and_(
 
 @dataclass(frozen=True)
 class Selection:
-    """Filters for the jobs of all tenants. None matches any value.
+    """Holds filters for the jobs of all tenants. None matches any value.
 
     `status` is the one that clients see. `since` and `until`, which is excluded, limit the time at
     which a job ended, or at which a live job was created. `id` is the beginning of an id.

@@ -1,4 +1,4 @@
-"""Record the spans of a job: the job itself, its time in the queue, and each attempt."""
+"""Record a job's trace spans: the job itself, its time in the queue, and each attempt."""
 
 import time
 from collections.abc import Sequence
@@ -8,7 +8,7 @@ from deployments.telemetry import span_names
 from deployments.telemetry.spans import Span, TraceContext
 from deployments.telemetry.traces import attempt_context, is_recorded, job_context, record
 
-LOST = "lost"  # the outcome of an attempt whose job another dispatcher has
+LOST = "lost"  # outcome of an attempt whose job another dispatcher has taken over
 
 
 def record_job(job: Job) -> None:

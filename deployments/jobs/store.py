@@ -1,4 +1,4 @@
-"""JobStore: all queries and changes of jobs, each in one transaction."""
+"""Query and change jobs through `JobStore`, the interface for the rest of the server. Each method is one transaction."""
 
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Literal
@@ -40,7 +40,7 @@ from deployments.scheduling.job_priority import JobClass
 from deployments.scheduling.queue import Slots, Turn, choose_turns
 
 shown_status = case((and_(is_claimed, not_(jobs.c.begun)), QUEUED), else_=jobs.c.status)  # as `Job.shown_status`
-MAX_PARAMETERS = 10_000  # of a statement; SQLite takes 32,766
+MAX_PARAMETERS = 10_000  # per statement; SQLite allows 32,766
 _after_keeping = Clock() + bindparam("kept_seconds", type_=Double)
 FAILURE = {"status": FAILED, "expires_at": _after_keeping}
 
@@ -63,7 +63,7 @@ LEASE_EXPIRED = select(jobs.c.id).where(is_claimed, jobs.c.lease_until < Clock()
 
 
 class JobStore:
-    """The jobs of all tenants, for any number of threads and processes.
+    """Stores the jobs of all tenants, for any number of threads and processes.
 
     Methods that take a claim return the changed job. They change nothing, and return None or False, if the claim has been lost.
     With `retention_hours`, failed and cancelled jobs expire as videos do, since they have uploads; after a week at the latest.

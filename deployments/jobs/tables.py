@@ -1,6 +1,6 @@
-"""All tables of the job database.
+"""Define all tables of the job database.
 
-A change here needs a revision in `migrations/versions`; a test holds the two equal.
+A change here needs a revision in `migrations/versions`; a test checks that the two agree.
 Outside the database a job is the record in `records.py`.
 """
 

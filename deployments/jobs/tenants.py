@@ -1,4 +1,4 @@
-"""Weights and limits of single tenants, and the lock that orders what a tenant creates."""
+"""Store each tenant's scheduling weight and limits, and provide the lock that serializes what a tenant creates."""
 
 import math
 from dataclasses import asdict, dataclass
@@ -10,8 +10,8 @@ from deployments.jobs.db.clock import Clock, later
 from deployments.jobs.db.database import Database, Upsert
 from deployments.jobs.tables import api_keys, tenants
 
-LARGEST = 2**31 - 1  # that an integer column holds
-TICK = 1e-6  # seconds between two creations of a tenant at least, so that no two have the same time
+LARGEST = 2**31 - 1  # the largest value of an integer column
+TICK = 1e-6  # min seconds between two creation times of a tenant, so that no two are equal
 
 
 @dataclass(frozen=True)

@@ -1,4 +1,4 @@
-"""Find and remove the rows that name a tenant or its end users. `deployments/erasure.py` has the order."""
+"""Find and delete the rows that name a tenant or its end users, for an erasure request. `deployments/erasure.py` sets the order."""
 
 import re
 from collections import defaultdict
@@ -27,8 +27,8 @@ from deployments.jobs.tables import (
     tenants,
 )
 
-ERASED = "(erased)"  # in place of an end user in the log of acts
-DIGEST = re.compile(r'"([0-9a-f]{64})"')  # of an upload, in a stored request
+ERASED = "(erased)"  # replaces an end user's name in the audit log
+DIGEST = re.compile(r'"([0-9a-f]{64})"')  # an upload's SHA-256 in a stored request
 ROWS_AT_ONCE = 500
 OF_TENANT = (outbox, api_keys, spending, accounts, deleted_rows, tenants)
 
@@ -53,7 +53,7 @@ class BatchFiles(NamedTuple):
 
 
 class Traces:
-    """The rows of one tenant."""
+    """Finds and deletes the rows of one tenant."""
 
     def __init__(self, database: Database, tenant: str) -> None:
         self._database = database

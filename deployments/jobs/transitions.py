@@ -1,8 +1,7 @@
-"""The changes of a job's status, each as one UPDATE that only works while the claim holds.
+"""Change a job's status, each time with one UPDATE that only works while the dispatcher's claim holds.
 
-    claim ──► in_progress ──► finish, fail, cancel ──► an operator's retry (`retries.py`)
-      ▲           │
-      └─ release, retry, reap
+    A claim makes a job `in_progress`. It then finishes, fails or is cancelled; an operator may retry the last two (`retries.py`).
+    Release, retry and reap return a claimed job to the queue instead.
 
 `store.py` has a method for each, and `claims.py` chooses the job that is claimed. If a row has another attempt, owner or status than the
 claim, the UPDATE matches nothing, and its caller knows that the job is lost.
@@ -20,7 +19,7 @@ from deployments.jobs.outbox import announce
 from deployments.jobs.records import IN_PROGRESS, QUEUED, Claim, Job
 from deployments.jobs.tables import jobs
 
-COLUMNS = {"receipts": "stages", "workers_lost": "lost"}  # those of a job's fields that the table calls otherwise
+COLUMNS = {"receipts": "stages", "workers_lost": "lost"}  # the job's fields whose columns have other names
 JOB = [jobs.c[COLUMNS.get(field.name, field.name)].label(field.name) for field in fields(Job)]
 # A job that waits again keeps the receipts of what is done, which a later attempt need not do again.
 WAITING: dict[str, Any] = {"status": QUEUED, "owner": None, "lease_until": None, "begun": False, "progress": {}}

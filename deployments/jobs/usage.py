@@ -18,7 +18,7 @@ from deployments.jobs.db.database import Database
 from deployments.jobs.records import FINAL
 from deployments.jobs.tables import api_keys, ended_jobs, ended_steps
 
-MAX_ROWS = 100_000  # of a report, which is held in memory
+MAX_ROWS = 100_000  # per report, since it is held in memory
 GROUPS = {
     "tenant": ended_jobs.c.tenant,
     "key": ended_jobs.c.key_id,
@@ -31,7 +31,7 @@ DECIMALS = 6
 
 
 class UsageRow(TypedDict):
-    """What a group of jobs has used. Of the first six fields it has those of `group_by`."""
+    """Holds what a group of jobs has used. Of the first six fields, only those in `group_by` are present."""
 
     tenant: NotRequired[str]
     key: NotRequired[Annotated[str | None, Field(description="The id of the API key.")]]

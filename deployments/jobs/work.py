@@ -1,4 +1,4 @@
-"""The work of a plan, step by step, and its text in a job's row. The capacity planner and autoscaling use the same units."""
+"""Describe the work of a plan, step by step, and serialize it for a job's row. The capacity planner and autoscaling use its units."""
 
 import json
 from dataclasses import dataclass

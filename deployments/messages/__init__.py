@@ -1,1 +1,1 @@
-"""What crosses from process to process: orders, sealed results, weights in use."""
+"""Define the messages between dispatchers and replicas: orders (`orders.py`), results (`envelope.py`) and weight fingerprints."""

@@ -1,14 +1,14 @@
-"""What a dispatcher tells the ingress about the stages and its jobs' steps, as plain data."""
+"""Define the statistics on stages and running steps that a dispatcher sends to the ingress."""
 
 from typing import Literal, TypedDict
 
-WINDOW_SECONDS = 60.0  # over which busy shares and waits are measured
+WINDOW_SECONDS = 60.0  # utilization and waiting times are measured over this sliding window
 
 StepState = Literal["waiting", "running", "done"]
 
 
 class StageActivity(TypedDict, total=False):
-    """A stage's load by one dispatcher's jobs. Those of several dispatchers add up.
+    """Describes the load that one dispatcher's jobs put on a stage. The loads of several dispatchers add up.
 
     running, queued   the steps that have begun, and those that wait to begin
     busy_seconds      the time on the device, within the window
@@ -29,7 +29,7 @@ Activity = dict[str, dict[str, StageActivity]]  # by family and stage
 
 
 class SentStep(TypedDict):
-    """A step that was sent to its stage `age` seconds ago, and has taken `seconds` with its wait."""
+    """Describes a step that was sent to its stage `age` seconds ago, and has taken `seconds`, waiting included."""
 
     step: str
     stage: str

@@ -1,4 +1,6 @@
-"""a stage's result -> raw bytes beside their description -> shared memory -> a copy for the receiver, and the receipts of its steps
+"""Pack a stage's result (latents, embeds) for Ray's object store, and unpack it in the next stage.
+
+A packed result is "sealed": raw tensor bytes, their description, and the receipts (timings) of the steps that made it.
 
 Ray sends a tensor through torch's own pickling, which copies it twice; raw buffers go out of band, six times as fast. What arrives
 maps shared memory that looks writable: an in-place operation of one consumer would change what the next one reads. So `open`, which
@@ -23,14 +25,14 @@ if TYPE_CHECKING:
 
     from deployments.messages.orders import Report
 
-# The version of what travels: replicas of two versions meet during a rolling update, and must refuse what they cannot read.
+# Version of the message format: replicas of two versions meet during a rolling update, and must refuse what they cannot read.
 SCHEMA = 4
-LARGE_BYTES = 1_000_000  # less is copied faster than a thread is woken for it
+LARGE_BYTES = 1_000_000  # smaller tensors are copied inline, which is faster than waking a thread
 
 
 @dataclass(frozen=True)
 class TensorBytes:
-    """A CPU tensor as its bytes, in the order in which they lie in memory: kernels choose their order of summation by it."""
+    """Holds a CPU tensor's bytes in their memory layout. The layout matters: kernels choose their order of summation by it."""
 
     dtype: "torch.dtype"
     shape: tuple[int, ...]

@@ -1,6 +1,6 @@
-"""short texts that the processes of a cluster leave for each other, in the key-value store of Ray's head
+"""Share short strings between a cluster's processes through the key-value store of Ray's head node (GCS).
 
-Every call waits for the head, so call none in an event loop.
+Every call blocks until the head responds, so never call these functions in an event loop.
 """
 
 from collections.abc import Iterable
@@ -13,7 +13,7 @@ NAMESPACE = "aiprod"
 
 
 def is_there() -> bool:
-    """Whether this process is in a cluster, and so has a head."""
+    """Return whether this process is connected to a Ray cluster."""
     return ray.is_initialized()
 
 
@@ -26,6 +26,6 @@ def get(key: str) -> bytes | None:
 
 
 def get_all(keys: Iterable[str]) -> dict[str, bytes]:
-    """Return those texts that are there, in one call."""
+    """Return the values of the keys that exist, in one round trip."""
     found = ray_internals.kv_client.load()().internal_kv_multi_get([key.encode() for key in keys], NAMESPACE.encode())
     return {key.decode(): text for key, text in found.items()}

@@ -1,4 +1,4 @@
-"""what a stage is asked to do and for which job, and what it reports to the dispatcher meanwhile"""
+"""Define the order that a dispatcher sends to a stage for one step of a job, and the progress reports that come back."""
 
 import time
 from dataclasses import dataclass, field
@@ -16,7 +16,7 @@ from deployments.storage.artifacts import step_key
 
 @dataclass(frozen=True)
 class Publish:
-    """Where a finished video goes, and what its provenance says: signed into it where there is a certificate."""
+    """Says where to store a finished video, and its provenance, which is signed into the file if a certificate is configured."""
 
     prefix: str
     title: str
@@ -27,7 +27,11 @@ class Publish:
 
 @dataclass(frozen=True)
 class ForDraft:
-    """What a step does for a draft. Its result `lasts`, and so does its state at the key `paused`. It goes on from the state at `begun`."""
+    """Tells a step what to store for a draft, or where to resume one.
+
+    If `lasts` is set, its result is retained. Its sampler state is saved at the key `paused`. It resumes from the state at the key
+    `begun`.
+    """
 
     lasts: bool = False
     paused: str | None = None
@@ -36,11 +40,12 @@ class ForDraft:
 
 @dataclass(frozen=True)
 class ForJob:
-    """The job that a step belongs to.
+    """Identifies the job that a step belongs to.
 
-    `fingerprint` is of the weights that the step was planned for, `identity` and `scope` say where in `artifacts` its result is kept.
-    `is_repeated`: an earlier try may have left the state of a step. `dispatcher` is the replica that gets the reports, and `carries` the
-    inputs whose unsent reports this step takes on.
+    `fingerprint` identifies the weights that the step was planned for. `identity` and `scope` locate its result in the store
+    `artifacts`.
+    `is_repeated` means that an earlier attempt may have left a sampler checkpoint.
+    `dispatcher` is the replica that gets the progress reports. `carries` names the inputs whose unsent reports this step forwards.
     """
 
     claim: Claim

@@ -1,4 +1,4 @@
-"""a call -> what its receipt says of it, whether a replica has answered it or the step cache"""
+"""Describe a call's LoRAs for its receipt, the record of what a step used. Computed and cached steps share this code."""
 
 from typing import Any
 

@@ -1,7 +1,7 @@
-"""sealed result <-> bytes in the artifact store, for the job's next attempt and for other requests
+"""Serialize a step's result for the artifact store, where the job's next attempt and other requests can reuse it.
 
-A safetensors file: the tensors as they lie in memory, and in its header the value that they are parts of. Nothing in it is ever unpickled.
-Kept results are not synced to the disk, so a power cut may leave a file of the right length with other bytes. A checksum tells.
+The format is safetensors: the tensors in their memory layout, with the enclosing value described in the header. Nothing is unpickled.
+Files are not fsynced, so a power cut may leave one with the right length and wrong bytes. A checksum detects that.
 """
 
 import json
@@ -18,9 +18,9 @@ from aiprod_components.errors import MissingArtifactError
 from aiprod_components.tensors import AudioLatents, Latents, OpticalFlow, PromptEmbeds, TensorTree, Waveform
 from deployments.messages.envelope import Sealed, TensorBytes
 
-# The values that can be kept; a video is published instead.
+# The types of result that can be stored. A video is published instead.
 KINDS: dict[str, type] = {kind.__name__: kind for kind in (PromptEmbeds, Latents, AudioLatents, Waveform, OpticalFlow, TensorTree, str)}
-# By their names in safetensors.
+# The supported dtypes, with their names in safetensors.
 DTYPES: dict[str, torch.dtype] = {
     "F64": torch.float64,
     "F32": torch.float32,
@@ -35,9 +35,9 @@ NAMES = {dtype: name for name, dtype in DTYPES.items()}
 
 
 def to_bytes(sealed: Sealed) -> memoryview:
-    """Copy each tensor once, without the interpreter's lock: the result is on its way to the next stage meanwhile.
+    """Serialize a result. Each tensor is copied once, without the GIL, because the result is being sent to the next stage meanwhile.
 
-    Raises KeyError for a kind of value that is not kept.
+    Raises KeyError for a type of value that cannot be stored.
     """
     kind = KINDS[sealed.kind.__name__].__name__
     tensors = {name: part for name, part in sealed.parts.items() if isinstance(part, TensorBytes)}

@@ -1,4 +1,4 @@
-"""work in a thread -> its result; cancelled, its caller waits until the thread is free"""
+"""Await work that runs in a thread. A cancelled caller still waits until the thread has stopped that work."""
 
 import asyncio
 from collections.abc import Callable

@@ -1,7 +1,7 @@
-"""the weights that each stage of a family has: published by its replicas in Ray's key-value store, pinned in a job's row
+"""Track which weights each stage has loaded. Replicas publish fingerprints in Ray's key-value store, and a job pins them in its row.
 
-All stages have the family's weights, except those with weights of their own (`weights` in a stage's `user_config`). A replica cannot be
-asked for them: the question would wait behind its work.
+A stage uses its family's weights unless `weights` in its `user_config` overrides them.
+Replicas publish instead of being queried, because a query would wait behind their work.
 """
 
 import json
@@ -14,7 +14,7 @@ from deployments.messages import head_store
 
 @dataclass(frozen=True)
 class Weights:
-    """Fingerprints: the family's, and those of stages with weights of their own, by the `place` of their steps."""
+    """Holds the fingerprint of a family's weights, and those of the stages that override them, keyed by the `place` of their steps."""
 
     family: str
     own: Mapping[str, str] = field(default_factory=dict[str, str])
@@ -27,7 +27,7 @@ class Weights:
         return replace(self, own={**self.own, **{f"{other}.{stage}": weights.of(stage) for stage in stages}})
 
     def to_text(self) -> str:
-        """The text that is pinned in a job's row."""
+        """Return the string that is stored in a job's row."""
         return json.dumps(asdict(self), sort_keys=True) if self.own else self.family
 
     @classmethod
@@ -36,9 +36,9 @@ class Weights:
 
 
 class StageWeights(NamedTuple):
-    """What the replica of a stage published that last changed its weights: the fingerprints of its family and of its own weights.
+    """Holds the fingerprints of a stage's family and of its own weights, as published by the replica that last changed weights.
 
-    `asked` are the weights that its config names, `fault` says why it does not serve them, `at` is the time by its own clock.
+    `asked` names the weights in its config. `fault` says why it does not serve them. `at` is the time by the replica's clock.
     """
 
     family: str
@@ -49,7 +49,7 @@ class StageWeights(NamedTuple):
 
 
 def publish_weights(family: str, stage: str, weights: StageWeights) -> None:
-    """Ask Ray's head, so not in an event loop. Outside of a cluster nothing happens."""
+    """Publish a stage's fingerprints. This blocks on Ray's head, so avoid event loops. Outside a cluster it does nothing."""
     if not head_store.is_there():
         return
     known = fetch_weights(family, [stage]).get(stage)

@@ -1,4 +1,4 @@
-"""The classes that Serve deploys for stages. Each hands its calls to a replica (`replica.py`).
+"""Define the classes that Serve deploys for stages. Each forwards its calls to a replica (`replica.py`).
 
 Serve's builder imports these classes, and no replica starts before it has ended.
 So a replica's code, which needs torch, is imported only in the replica's own process.

@@ -1,4 +1,4 @@
-"""Keep the one state of a replica, which says what becomes of a call that arrives."""
+"""Track whether a replica is serving, updating its weights or broken, and admit, hold or refuse calls accordingly."""
 
 import asyncio
 import threading
@@ -12,21 +12,21 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-LOOK_SECONDS = 1.0  # between two looks for a hang, at most
+LOOK_SECONDS = 1.0  # max interval between checks for a hung thread
 
 
 class State(Enum):
     """What a replica does with a new call."""
 
-    SERVING = auto()  # it answers it
-    UPDATING = auto()  # its weights are being exchanged, and the call waits
-    BROKEN = auto()  # it refuses it at no cost for the job, until Serve has replaced the replica
+    SERVING = auto()  # the call runs
+    UPDATING = auto()  # the call waits until the weights are swapped
+    BROKEN = auto()  # the call is refused, at no cost to its job, until Serve replaces the replica
 
 
 class Health:
-    """The state of the replica `name`. A replica that is broken stays so.
+    """Holds the state of the replica `name`. A broken replica stays broken.
 
-    `faults` say what is broken, or None. They are asked for each call and each step, so they only read a value.
+    `faults` are probes that return what is broken, or None. They run for each call and each step, so they must only read a value.
     `look_for_hang` is called every `period` seconds while there is work, since Serve checks no replica that it updates.
     `refuse_work` is called once, in any thread, with the reason why the replica is broken.
     """
@@ -39,7 +39,7 @@ class Health:
         self._refuse_work = refuse_work
         self._lock = threading.Lock()
         self._reason: str | None = None
-        self._update: asyncio.Event | None = None  # is set at its end
+        self._update: asyncio.Event | None = None  # set when the weight update ends
         self._answers = set[asyncio.Future[None]]()  # one for each call that is not answered yet
         self._watched = 0
         self._timer: asyncio.TimerHandle | None = None

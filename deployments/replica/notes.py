@@ -1,4 +1,4 @@
-"""the notes of a job's step -> the artifact store, where the job's next attempt finds them on any machine"""
+"""Store a step's notes, such as the id of a remote request, in the artifact store for the job's next attempt on any machine."""
 
 from collections.abc import Callable
 
@@ -7,7 +7,7 @@ from deployments.storage.artifacts import ArtifactStore
 
 
 class StepNotes:
-    """Implements `Notes`. `is_over` says whether the job has ended. Removed with the job. `open_store` is called when they are needed."""
+    """Implements `Notes`, which are removed with the job. `is_over` says whether the job has ended. `open_store` is called lazily."""
 
     def __init__(self, open_store: Callable[[], ArtifactStore], key: str, *, is_over: Callable[[], bool]) -> None:
         self._open_store, self._key, self.is_over = open_store, key, is_over

@@ -1,4 +1,4 @@
-"""Encode an operator's prompts before any request asks for them, and keep their embeds in a replica's main memory."""
+"""Encode the prompts that an operator has configured ahead of any request, and cache their embeds in the replica's RAM."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -17,7 +17,7 @@ class PresetPrompts:
         self._embeds: dict[tuple[str, EncodePrompt], Any] = {}
 
     def choose(self, prompts: Sequence[str]) -> list[EncodePrompt]:
-        """Keep these prompts alone, each without guidance and with the family's negative prompt. Return the calls that are missing."""
+        """Cache only these prompts, each both without guidance and with the family's negative prompt. Return the calls still to run."""
         stage, family = self._stage, self._stage.family
         is_guided = family.sampling.guidance.scale != 1 and "negative_prompt" not in family.absent_fields
         negatives = (None, family.sampling.negative_prompt) if is_guided else (None,)
@@ -26,7 +26,7 @@ class PresetPrompts:
         return [call for call in dict.fromkeys(calls) if self.find(call) is None]
 
     def encode(self, call: EncodePrompt) -> None:
-        """Call it in the stage's thread."""
+        """Encode a prompt and cache its embeds. Call it in the stage's thread."""
         self._embeds[self._stage.fingerprint, call] = self._stage.stage.run(call, NoProgress())
 
     def find(self, call: Call[Any], *, fingerprint: str | None = None) -> Any:

@@ -1,4 +1,4 @@
-"""the steps of a call -> reports and previews now and then, and an end between two steps"""
+"""Track a call's progress: send throttled reports and previews, and stop a cancelled call between two steps."""
 
 import threading
 import time
@@ -8,19 +8,19 @@ from typing import Any
 from aiprod_components.errors import CancelledError
 from aiprod_components.stages.base import Preview
 
-REPORT_SECONDS = 0.5  # between two reports of one call, at least
-SHARE, MAX_SECONDS = 0.1, 5.0  # of the work so far, between two reports that nobody watches
-MAX_MARKS = 8  # in the trace of a call
+REPORT_SECONDS = 0.5  # min interval between two reports of one call
+SHARE, MAX_SECONDS = 0.1, 5.0  # an unwatched call reports after this fraction of its work so far, or these seconds at most
+MAX_MARKS = 8  # max spans of steps in a call's trace
 
 
 class CallProgress:
-    """The progress of one call.
+    """Tracks the progress of one call.
 
-    `report` gets `done` and `total` now and then, by the seconds that the call has `worked`: one that mostly waits for its turns costs few
-    reports. While it `is_watched` they come every REPORT_SECONDS, and `show` gets the preview frames before.
+    `report` gets `done` and `total`. Reports are spaced by the seconds that the call has `worked`, so a waiting call sends few.
+    While the call `is_watched`, they come every REPORT_SECONDS, and `show` first gets the preview frames.
     `count` is called after each step.
-    `marks` are for the call's trace: a few spans of steps, each with its first and its last step, how many there are in all, and the time.
-    `batches` says of each sampler step how many requests took it together, and `ranks` on how many ranks, if its replica has several.
+    `marks` are spans of steps for the call's trace: each has its first and last step, the total number of steps, and the time.
+    `batches` lists each sampler step's batch size, and `ranks` its number of ranks in a multi-GPU replica.
     """
 
     def __init__(
@@ -37,10 +37,10 @@ class CallProgress:
         self.worked: Callable[[], float] = lambda: 0.0
         self._reported_at, self._reported_work = time.monotonic(), 0.0
         self.marks: list[tuple[int, int, int, float]] = []
-        self._first = 1  # step of the next mark
+        self._first = 1  # the first step of the next mark
         self.batches: list[int] = []
         self.ranks: list[int] = []
-        self.share_left = 1.0  # of its steps
+        self.share_left = 1.0  # fraction of its steps still to run
 
     def stop(self) -> None:
         """End the call after its current step."""

@@ -1,4 +1,4 @@
-"""a finished file -> the same file with a signed statement of what made it (a C2PA manifest)
+"""Sign a finished file with a C2PA manifest, a statement of what made it.
 
 The statement names the model that generated the file, and is void when the file is changed. No time authority is asked, so a signature is
 valid for as long as its certificate.
@@ -26,7 +26,7 @@ GENERATOR = {"name": "AIPROD", "version": RELEASE}
 TRAINED = "http://cv.iptc.org/newscodes/digitalsourcetype/trainedAlgorithmicMedia"  # IPTC's term for "made by a generative model"
 SETTINGS = {"builder": {"thumbnail": {"enabled": False}}, "verify": {"verify_after_sign": False}}
 
-# A certificate's curve -> the algorithm that C2PA prescribes for it.
+# The signature algorithm that C2PA prescribes for each elliptic curve.
 CURVES = {"secp256r1": "es256", "secp384r1": "es384", "secp521r1": "es512"}
 
 

@@ -1,4 +1,4 @@
-"""a finished video -> signed, and put into the artifact store with a thumbnail and a sprite sheet; a sound has no pictures"""
+"""Sign a finished video and put it into the artifact store, with a thumbnail and a sprite sheet unless it is only audio."""
 
 from aiprod_components.media.output.thumbnails import thumbnail_and_sheet
 from aiprod_components.values import AUDIO_TYPES, Video
@@ -8,7 +8,7 @@ from deployments.storage.artifacts import ArtifactStore, file_key
 
 
 def publish(video: Video, *, store: ArtifactStore, to: Publish) -> Published:
-    """Write the video last: where it is, all files are."""
+    """Store a video and its images. The video is written last, so its presence means that all files are there."""
     data = video.data
     if to.provenance is not None:
         data = sign_video(data, video.media_type, to=to, by=to.provenance)

@@ -1,4 +1,4 @@
-"""a replica's placement group -> the processes that share its stage: the replica in the first bundle, an actor in each of the others
+"""Start the ranks of a multi-GPU replica: the replica itself is rank 0, and each further placement group bundle gets an actor.
 
 `serve_config.yaml` says how many there are: `placement_group_bundles: [{CPU: 1, GPU: 1}, {CPU: 1, GPU: 1}]`, `placement_group_strategy:
 STRICT_PACK`, and `ray_actor_options: {num_cpus: 1, num_gpus: 1}` for the replica, which is in the first.
@@ -26,7 +26,7 @@ from deployments.replica.gpu.device import granted_device
 
 
 def ranks_here() -> Ranks | None:
-    """Return one rank for each bundle of this process's placement group. None: it works alone. Raises ConfigError for several nodes."""
+    """Return one rank per bundle of this process's placement group, or None if it works alone. Raises ConfigError for several nodes."""
     group = get_current_placement_group() if ray.is_initialized() else None
     if group is None or group.bundle_count == 1:
         return None
@@ -41,7 +41,7 @@ def _share(message: Message) -> Any:
 
 
 class RankActor:
-    """One rank other than 0."""
+    """Runs one rank other than 0."""
 
     def __init__(self, factory: bytes, setup: RankSetup) -> None:
         device = granted_device()  # before the factory's imports, which may use the GPU
@@ -61,7 +61,7 @@ class RankActor:
         return answer
 
     def be(self) -> None:
-        """Return never: a waiting caller learns from the error that the process has ended."""
+        """Block forever, so that a waiting caller gets an error as soon as this process dies."""
         threading.Event().wait()
 
 

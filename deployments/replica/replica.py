@@ -1,4 +1,4 @@
-"""The adapter to Ray Serve: a process that loads stages, follows its config, and answers calls (`call_run.py`)."""
+"""Implement a Serve replica: load its stages, apply config updates, and run calls (`execution/call_run.py`)."""
 
 import asyncio
 import threading
@@ -62,7 +62,7 @@ class _Count:
 
 
 class Replica:
-    """A process with stages, one device and one thread that computes. Loads its weights before it is ready."""
+    """Runs stages on one device, in one compute thread. Loads their weights before it reports ready."""
 
     _config: type[StageConfig] = StageConfig
 
@@ -87,7 +87,7 @@ class Replica:
         self._presets = {stage: PresetPrompts(stage) for stage in self._stages}
         configured = _read_user_config(self._config)
         load_stages(self._stages, configured, thread=self._thread, card=self._gpu)
-        # After loading, which at a low priority would not end in time on a busy machine.
+        # Only after loading, which at a low CPU priority would time out on a busy machine.
         if not self._gpus and configured is not None and configured.threads == "auto":
             self._thread.submit(yield_to_later_stages, [stage.name for stage in self._stages])
         self._steps = _Count()

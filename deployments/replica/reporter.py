@@ -1,7 +1,7 @@
-"""the progress of a job's step -> reports to the job's dispatcher, which the stage does not wait for; its answer can stop the work
+"""Report a step's progress to the job's dispatcher, without waiting. The dispatcher's response can cancel the step.
 
-A report costs as much as a call. So a short step sends none: its end travels with its result, until QUIET_SECONDS of work have gathered or
-a later step reports. The dispatcher sees by itself that a call has ended.
+A report costs as much as a call, so a short step sends none. Its final report travels with its result instead, until QUIET_SECONDS of
+work have accumulated or a later step reports. The dispatcher sees by itself that a call has ended.
 """
 
 import asyncio
@@ -26,14 +26,14 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-ANSWER_SECONDS = 10.0  # for the dispatcher to take a report
+ANSWER_SECONDS = 10.0  # timeout for the dispatcher to accept a report
 QUIET_SECONDS = 0.5
 
 
 class JobReporter:
     """Reports one step of one job, and has its `progress`. It sends from the event loop in which it was made.
 
-    `write` makes a file and puts it into an artifact store, under a key, some time later. `count` is called after each sampler step.
+    `write` creates a file and stores it under a key, in the background. `count` is called after each sampler step.
     """
 
     def __init__(
@@ -51,7 +51,7 @@ class JobReporter:
         self.progress = CallProgress(self._send_progress, show=self._show, count=count, is_watched=job.is_watched)
         self.began_at = time.monotonic()
         self._previews, self._is_quiet = 0, True
-        self._preview: Future[None] | None = None  # the write of the newest
+        self._preview: Future[None] | None = None  # the pending write of the latest preview
         self._unsent: list[Report] = []
         self._sending: set[asyncio.Task[None]] = set()
         self._timer: asyncio.TimerHandle | None = None

@@ -1,4 +1,7 @@
-"""Keep a replica's results in the artifact store, and read those of earlier steps; `results/index.py` finds them."""
+"""Write a replica's results to the result cache in the artifact store, and read those of earlier steps.
+
+`deployments/results/index.py` indexes them.
+"""
 
 import threading
 import time
@@ -18,23 +21,23 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-# Before a large result is written. Writing takes two processors and the memory, while the same bytes are on their way to the next stage:
-# begun at once, a file of 13 MB made that way half as long again.
+# Delay before a large result is written. Writing takes two cores and memory bandwidth while the same bytes travel to the next stage:
+# without the delay, a 13 MB file made that transfer take 50% longer.
 HAND_OVER_SECONDS = 0.025
-FILE_SECONDS, BYTES_A_SECOND = 0.002, 1e9  # what it takes to write, index and later remove a result
-WRITERS = 4  # of results: a bucket takes tens of milliseconds for each
-MAX_UNWRITTEN_BYTES = 500_000_000  # of results that wait for a slow store
+FILE_SECONDS, BYTES_A_SECOND = 0.002, 1e9  # estimated cost of writing, indexing and later removing a result
+WRITERS = 4  # threads that write results: a bucket takes tens of milliseconds for each
+MAX_UNWRITTEN_BYTES = 500_000_000  # total size of the results that may wait for a slow store
 
 Content = Callable[[], bytes | memoryview]  # makes a file, in the thread that writes it
 
 
 def is_worth_keeping(sealed: Sealed, *, seconds: float, is_needed: bool = False) -> bool:
-    """Return whether a result can be stored, and either `is_needed` later or took longer to compute than that takes."""
+    """Return whether to store a result: it must be storable, and either `is_needed` later or slower to compute than to store."""
     return sealed.kind.__name__ in KINDS and (is_needed or seconds > FILE_SECONDS + sealed.nbytes / BYTES_A_SECOND)
 
 
 class StepCache:
-    """Writes results in threads of its own: only another attempt or request may need them."""
+    """Writes results in background threads, since only a later attempt or request may need them."""
 
     def __init__(self) -> None:
         self._memory, self._stores = ResultMemory(), dict[str, ArtifactStore]()

@@ -1,14 +1,14 @@
-"""the latest results of a replica, in memory by location, up to a number of bytes"""
+"""Cache a replica's latest results in RAM, keyed by their location in the artifact store."""
 
 from aiprod_components.byte_cache import ByteCache
 from deployments.messages.envelope import Sealed
 
 MAX_BYTES = 128_000_000
-ENTRY_BYTES = 2_000  # of each entry beside its value: the location, the envelope and Python's own objects
+ENTRY_BYTES = 2_000  # overhead per entry: the key, the envelope and Python's own objects
 
 
 class ResultMemory:
-    """Forgets the result that was used longest ago."""
+    """Holds the latest results in RAM, up to `max_bytes`, and evicts the least recently used."""
 
     def __init__(self, max_bytes: int = MAX_BYTES) -> None:
         self._kept = ByteCache[str, Sealed](max_bytes)

@@ -1,4 +1,4 @@
-"""the state of a long call between two steps -> the artifact store -> the replica that goes on when this one was killed"""
+"""Checkpoint a long call's sampler state to the artifact store, so that another replica can resume if this one dies."""
 
 from concurrent.futures import Future
 from contextlib import suppress
@@ -11,11 +11,11 @@ from deployments.messages.step_file import to_bytes
 from deployments.replica.result_cache import StepCache
 from deployments.storage.artifacts import state_key
 
-SECONDS = 10.0  # of work on a call between two writes: at most so much is lost with a replica
+SECONDS = 10.0  # seconds of work between checkpoints, and so the most that a crash loses
 
 
 class KeptState:
-    """The state of one call, beside the place of its result. It has the owners of that result."""
+    """Reads and writes one call's checkpoint. It is stored beside the call's result, and has the same owners."""
 
     def __init__(self, job: ForJob, cache: StepCache) -> None:
         self._artifacts, self._key, self._cache = job.artifacts, state_key(job.scope, job.identity), cache
@@ -24,7 +24,7 @@ class KeptState:
         self.found: TensorTree | None = None
 
     def find(self) -> None:
-        """Look for what an earlier try at the job has left, or else the draft that the job finishes. Without both the call begins anew."""
+        """Look for an earlier attempt's checkpoint, or else that of the draft which the job finishes. Without either, start over."""
         if self._is_there:
             with suppress(MissingArtifactError, UnavailableError):
                 self.found = self._read(self._key)
@@ -41,7 +41,7 @@ class KeptState:
             self._cache.store(self._artifacts).put(self._draft.paused, to_bytes(Sealed.of(paused, receipts=())))
 
     def is_due(self, seconds: float) -> bool:
-        """Whether the state should be written after so many seconds of work."""
+        """Return whether a checkpoint is due after this many seconds of work."""
         return seconds - self._written_at >= SECONDS
 
     def write(self, state: TensorTree | None, *, seconds: float) -> None:
@@ -51,7 +51,7 @@ class KeptState:
             self._cache.put_later(self._artifacts, self._key, lambda: to_bytes(Sealed.of(state, receipts=())))
 
     def remove(self, *, after: Future[int] | None = None) -> None:
-        """Remove the state of a call that has been answered, `after` its result is written: until then a retry needs the state."""
+        """Remove a finished call's checkpoint, `after` its result is written: until then a retry needs the checkpoint."""
         if after is not None:
             after.add_done_callback(lambda written: self.remove())
         elif self._is_there:

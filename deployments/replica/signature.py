@@ -1,4 +1,4 @@
-"""a finished video and the operator's certificate -> the signed video; its library is an extra, imported when it is needed"""
+"""Sign a finished video with the operator's certificate. The C2PA library is optional, so it is imported on first use."""
 
 from functools import lru_cache
 from pathlib import Path

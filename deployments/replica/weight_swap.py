@@ -1,4 +1,4 @@
-"""a stage and other weights -> the stage with these, exchanged between two calls; with the old ones again when that fails"""
+"""Replace a stage's weights between two calls, and roll back to the old ones if loading fails."""
 
 import gc
 import traceback
@@ -21,7 +21,7 @@ from aiprod_components.warm_up import warm_up
 class SwappableStage:
     """A stage whose weights can be replaced.
 
-    `weights` is the folder with weights of its own, None: it has the family's.
+    `weights` is the folder with the stage's own weights, or None if it uses its family's.
     """
 
     def __init__(self, family: Family, name: str, *, device: torch.device, ranks: Ranks | None, room: Room | None = None) -> None:
@@ -48,7 +48,7 @@ class SwappableStage:
         """Check a folder of weights, and return the family with them in this stage. Call it in any thread. Raises CheckpointError."""
         family = self.family
         if family.seen_files.find_changed():
-            family = replace(family)  # which forgets the fingerprint of what the files were
+            family = replace(family)  # a fresh copy, without the cached fingerprint
             if self.stage is None:
                 self.family = family
         if weights is not None:

@@ -1,4 +1,4 @@
-"""Remove jobs with all that only they own, results beyond the cache's size, and the files that a crash has left."""
+"""Delete jobs with the results that only they own, evict results beyond the cache's size, and clean up files left by a crash."""
 
 import math
 import secrets
@@ -15,11 +15,11 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-AT_ONCE = 200  # rows of one transaction
-JOBS_AT_ONCE = 20  # a long video has hundreds of results
-SWEPT_AT_ONCE = 60  # jobs that one sweep takes from the others
-FOLDERS_AT_ONCE = 10_000  # of videos, that one clearing looks at
-LEFTOVER_SECONDS = 3600.0  # after which a file has got its row, and a stage has stopped writing for a deleted job
+AT_ONCE = 200  # rows per transaction
+JOBS_AT_ONCE = 20  # jobs erased together; few, since a long video has hundreds of results
+SWEPT_AT_ONCE = 60  # jobs that one sweep claims, so that other dispatchers skip them
+FOLDERS_AT_ONCE = 10_000  # video folders that one cleanup examines
+LEFTOVER_SECONDS = 3600.0  # after this long, any file has its row, and no stage still writes for a deleted job
 
 
 class Eraser:
@@ -29,15 +29,15 @@ class Eraser:
         self._storage = storage
         self._index = ResultIndex(storage.database)
         self._cleared_at = -math.inf
-        self._last_video = f"video_{secrets.token_hex(16)}"  # each dispatcher begins at another place
+        self._last_video = f"video_{secrets.token_hex(16)}"  # each dispatcher starts its scan at a random id
 
     def erase(self, ids: Sequence[str]) -> bool:
-        """Remove those of the jobs that have ended, and return whether all have.
+        """Delete those of these jobs that have ended, and return whether all had.
 
         Their rows go last, so that a deletion which fails halfway can be repeated.
         """
         storage = self._storage
-        with suppress(StorageFullError):  # the files below make room
+        with suppress(StorageFullError):  # deleting the files below frees space
             storage.jobs.expire(ids)
         # Only now: until a job has expired, an operator can retry it.
         live = storage.jobs.live_among(ids)

@@ -1,10 +1,10 @@
-"""The index of results: where each one is, and which jobs own it.
+"""Index the stored results of steps in the database: where each one is, and which jobs own it.
 
 A job owns the results of its plan before any is computed, so no file is written without an owner.
 The row of a result is written after its file, and deleted before it.
 
-Whoever finds results locks their rows, and so does whoever drops them. So either the finder's ownership
-is seen and the result stays, or the finder does not find it.
+Looking results up and deleting them both lock their rows. So either the deletion sees the new owner and spares the result, or the lookup
+misses it.
 """
 
 import hashlib
@@ -25,20 +25,20 @@ from deployments.storage.artifacts import job_folder, state_key, step_key
 
 STEPS = "steps/"  # results below this prefix may have several owners; others lie in their job's folder
 HIGHEST = "\U0010ffff"
-IN_USE_SECONDS = 600.0  # for which a result without an owner stays: an older release, which notes no owners, may be reading it
+IN_USE_SECONDS = 600.0  # a result without an owner stays this long: an older release, which records no owners, may be reading it
 
 
 class Role(StrEnum):
-    """Why a job owns a result. No result is evicted while one of its owners is live."""
+    """Says why a job owns a result. No result is evicted while one of its owners is queued or running."""
 
     USED = "used"  # its plan has the step
-    INHERITED = "inherited"  # the draft or video that it goes on from had the step
+    INHERITED = "inherited"  # the draft or video that it continues had the step
     LASTING = "lasting"  # it is a draft, and needs the result until it is deleted
     RELEASED = "released"  # it is being deleted
 
 
 class Key(NamedTuple):
-    """The name of a result. Its scope says whose requests it may answer: a tenant's, all, or one job's."""
+    """Names a result. The scope says who may reuse it: one tenant, all tenants, or one job."""
 
     scope: str
     identity: str
@@ -50,13 +50,13 @@ class Key(NamedTuple):
 
     @property
     def files(self) -> tuple[str, str]:
-        """Return where the result is stored, and the sampler's state on the way to it."""
+        """Return the locations of the result and of its sampler checkpoint."""
         return step_key(*self), state_key(*self)
 
 
 @dataclass(frozen=True)
 class Kept:
-    """The location of a result, and its bytes in the step cache: none where it lies in a job's folder."""
+    """Holds a stored result's location, and the bytes that it counts in the result cache: none if it is in a job's folder."""
 
     location: str
     bytes: int

@@ -1,4 +1,4 @@
-"""the plan of an attempt -> its results, owned by the job -> those that need not be computed, and warnings about those that are gone"""
+"""Register a job as the owner of its plan's results, find those that are already cached, and warn about needed ones that are gone."""
 
 from collections.abc import Collection, Mapping, Sequence
 
@@ -31,9 +31,9 @@ OTHER_STREAM = (
 
 
 class JobResults:
-    """The results of one attempt at a job. `keys` names them by their steps, and `job` is the row as it was read last.
+    """Manages the results of one attempt at a job. `keys` has each step's cache key, and `job` is the row as last read.
 
-    `source_chunks` are the steps whose frames the client of an extension has already.
+    `source_chunks` matter when a video is extended: they are the steps whose frames the client already has.
     """
 
     def __init__(
@@ -47,13 +47,13 @@ class JobResults:
         self._index = ResultIndex(storage.database)
         self._source_chunks = source_chunks
         self._lasting = {step.name for step in lasting_steps(plan)} if job.is_draft else set[str]()
-        # A part belongs to the job and not to an attempt: its clients go on at the same byte, whoever dies.
+        # Stream parts belong to the job, not the attempt, so clients resume at the same byte after any crash.
         numbers = {step.name: step.call.number for step in plan.steps if isinstance(step.call, EncodePart)}
         self._parts = {name: part_key(job.id, number, is_checked=args.checks_frames) for name, number in numbers.items()}
         self.part_count = len(self._parts)
         self.keys = self._name_results(plan, args)
         self._sampled = sampled_step(plan) if job.is_draft or job.finished_from else None
-        self._paused: Key | None = None  # the state between two sampler steps in which a draft ends
+        self._paused: Key | None = None  # the sampler checkpoint at which a draft ends
         self._has_paused_state = False
         if self._sampled is not None:
             whole = self._name_results(without_pause(plan), args)[self._sampled.name]

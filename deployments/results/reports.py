@@ -1,4 +1,4 @@
-"""reports of finished steps -> the index in which other attempts and requests find their results"""
+"""Add the results in finished steps' reports to the index, where other attempts and requests can find them."""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict
@@ -35,7 +35,7 @@ def take_reports(reports: Sequence[Report], storage: Storage) -> None:
         if any(report.published is not None for report in reports):
             storage.artifacts.delete_under(video_prefix(claim.id, claim.attempt))
         reports = [report for report in reports if report.published is None]
-    # Recorded first: an owner that is deleted after the look below then finds the rows.
+    # Record first: if an owner is deleted after the check below, that deletion finds the rows.
     record_reports(reports, storage)
     index = ResultIndex(storage.database)
     keys = set(map(_key_of, reports))
@@ -45,7 +45,7 @@ def take_reports(reports: Sequence[Report], storage: Storage) -> None:
 
 
 def shape_in(receipts: Sequence[StepReceipt | None]) -> dict[str, Any]:
-    """Return the part of a job's output that says what another server has made."""
+    """Return the shape of a video that a remote server made, as fields for the job's output."""
     return next(({"shape": receipt["shape"]} for receipt in reversed(receipts) if receipt and "shape" in receipt), {})
 
 

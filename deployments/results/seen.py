@@ -1,4 +1,4 @@
-"""Find the steps behind frames that a client already has.
+"""Find the steps that produced frames which a client already has, such as the beginning of an extended video.
 
 Such frames must not be sampled again unnoticed. Other weights give other frames, and even the same ones differ by
 rounding in another batch, which a sampler magnifies.
@@ -15,7 +15,7 @@ from aiprod_components.plan import Plan, Ref
 
 
 def source_chunks(plan: Plan, request: VideoRequest, family: Family) -> tuple[str, ...]:
-    """Return the steps of an extension that yield the pictures and the sound of the video which it extends."""
+    """Return the steps in an extension's plan that yield the frames and audio of the video which it extends."""
     assert isinstance(request, Chunked), "only such a video is extended"
     source = request.model_copy(update={"num_frames": request.extends[-1], "extends": request.extends[:-1]})
     count = len(source.spans(family))
@@ -27,7 +27,7 @@ def source_chunks(plan: Plan, request: VideoRequest, family: Family) -> tuple[st
 
 
 def samples_anew(plan: Plan, names: Iterable[str], *, kept: Container[str]) -> bool:
-    """Return whether the results of these steps cannot be had from those that are kept without a sampler."""
+    """Return whether computing these steps from the stored results would run a sampler."""
     needed = set(names)
     for step in reversed(plan.steps):
         if step.name in needed and step.name not in kept:

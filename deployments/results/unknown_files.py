@@ -1,4 +1,4 @@
-"""Find the files with names of ours that the database does not know, as after the restore of an older backup.
+"""Find files in the artifact store that are named like ours but unknown to the database, as after restoring an older backup.
 
 The server never deletes them, since it cannot show that they are its own. An operator can.
 """
@@ -14,7 +14,7 @@ from deployments.storage.stores import Storage
 
 @dataclass(frozen=True)
 class UnknownFiles:
-    """The ids of `videos`, and the keys of uploaded `files` and of cached `results`."""
+    """Lists the ids of unknown `videos`, and the keys of unknown uploaded `files` and cached `results`."""
 
     videos: set[str]
     files: set[str]
@@ -22,7 +22,7 @@ class UnknownFiles:
 
 
 def find_unknown(storage: Storage) -> UnknownFiles:
-    """List the store. What a running server is about to add or remove has a note, and is left out."""
+    """Scan the store for unknown files. Skip those that a running server is about to add or remove (`jobs/leftovers.py`)."""
     artifacts = storage.artifacts
     index = ResultIndex(storage.database)
     find_noted = storage.leftovers.find

@@ -1,1 +1,1 @@
-"""The policy that says whose work goes next."""
+"""Decide whose work runs next. Start with `queue.py` (which job is claimed) and `policy.py` (which call gets the GPU)."""

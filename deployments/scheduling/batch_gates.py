@@ -1,7 +1,7 @@
-"""Keep room in the replicas for interactive calls.
+"""Limit how many calls of batch jobs are sent to a stage, so that its replicas have free slots for interactive calls.
 
-A replica ranks only the calls that it has accepted. The rest wait in Serve's router, in the order
-of their arrival. So the calls of batches wait here instead, in the order of the policy.
+A replica prioritizes only the calls that it has accepted. The rest wait in Serve's router, first come, first served.
+So batch calls wait here instead, ordered by the scheduling policy.
 """
 
 import asyncio
@@ -11,11 +11,11 @@ from collections.abc import Callable
 from deployments.scheduling.gate import Gate
 from deployments.scheduling.job_priority import Standing
 
-LOOK_SECONDS = 1.0  # between two looks for new replicas
+LOOK_SECONDS = 1.0  # interval between checks for new replicas
 
 
 class BatchGates:
-    """A dispatcher's gate before each FAMILY.STAGE. `size_of` says how many calls may pass it now.
+    """Holds one gate (a fair semaphore) for each FAMILY.STAGE. `size_of` returns how many calls may pass it now.
 
     Stages for which `host_of` names the same shared process have the same replicas, and one gate.
     """

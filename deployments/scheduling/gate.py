@@ -1,4 +1,4 @@
-"""Let a number of tasks work at a time, and choose the next one by the policy."""
+"""Limit how many asyncio tasks run at once, and admit the waiting ones in the order of the scheduling policy."""
 
 import asyncio
 import time
@@ -36,7 +36,7 @@ class Gate:
 
     @asynccontextmanager
     async def turn(self, standing: Standing, *, cost: float = 1.0) -> AsyncIterator[None]:
-        """Surround a piece of work. Its `cost` is positive, in any unit that all callers use."""
+        """Hold a slot for the duration of the `async with` block. `cost` is positive, in any unit that all callers use."""
         await self.enter(standing, cost=cost)
         try:
             yield
@@ -44,7 +44,7 @@ class Gate:
             self.leave()
 
     async def enter(self, standing: Standing, *, cost: float = 1.0, size: int = 1) -> None:
-        """Wait for a turn, which lasts until `leave`."""
+        """Wait for a slot, and hold it until `leave`."""
         waiter = _Waiter(standing, time.monotonic(), cost, size)
         self._waiters.append(waiter)
         self._admit()

@@ -1,11 +1,11 @@
-"""Describe a job as the policy sees it."""
+"""Define what the scheduling policy knows about a job: its tenant, class and priority."""
 
 from dataclasses import dataclass
 from enum import IntEnum
 
 
 class JobClass(IntEnum):
-    """Whether somebody waits for a job. The lower class goes first."""
+    """Says whether a job is interactive or part of a batch. The lower value goes first."""
 
     INTERACTIVE = 0
     BATCH = 1
@@ -13,9 +13,9 @@ class JobClass(IntEnum):
 
 @dataclass(frozen=True)
 class Standing:
-    """A job's tenant with that tenant's weight, and its class.
+    """Holds a job's tenant, that tenant's fair-share weight, and the job's class.
 
-    By its priority, the job counts as having waited `head_start` seconds longer among its tenant's jobs.
+    Priority is a head start: among its tenant's jobs, the job counts as having waited `head_start` seconds longer.
     """
 
     tenant: str = ""

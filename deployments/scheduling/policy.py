@@ -1,14 +1,14 @@
-"""waiting calls and steps, the device, the history -> whose work goes next
+"""Choose which waiting call gets a replica's GPU next.
 
-Each rule chooses among what the rule before has left:
+Each rule chooses among the calls that the previous rule has left:
 
-1. Class. The calls of batches go on only while no interactive call waits.
-2. Loaded weights. While a call needs weights moved, one family has the device for a round of jobs.
-3. Tenant. The one goes first that has had the fewest seconds for its weight.
-4. Urgency, within that tenant: the time waited, with the priority's head start, over the work left.
-   On a shared device these are the job's, and elsewhere the call's.
+1. Class. Batch calls run only while no interactive call waits.
+2. Loaded weights. While some call needs a weight swap, one model family keeps the GPU for a round of jobs.
+3. Tenant. The tenant with the least GPU time, relative to its weight, goes first.
+4. Urgency, within that tenant: the time waited, plus the priority's head start, divided by the work left.
+On a GPU that several stages share, these figures are the job's; elsewhere the call's.
 
-All functions are pure. A caller asks `choose`, does one piece of work, and books it with `charge`.
+All functions are pure. A caller calls `choose`, does one piece of work, and records it with `charge`.
 Where a replica has several ranks, `ranks.py` divides them among the calls in this order.
 """
 
@@ -20,10 +20,10 @@ from typing import TypeVar
 from aiprod_components.stage_table import SAMPLING
 from deployments.scheduling.state import Account, Device, History, Round, Served, Waiting, WholeJob
 
-SLICE_SECONDS = 0.5  # of lead before a job is interrupted: that moves states and changes LoRAs
-LINGER_SECONDS = 1.0  # that a shared device waits for the next call, which is on its way
+SLICE_SECONDS = 0.5  # a tenant is preempted only when this far ahead: a switch moves sampler states and changes LoRAs
+LINGER_SECONDS = 1.0  # how long a shared GPU idles for a job's next call, which is on its way
 TIMEOUT_SECONDS = 30.0
-PATIENCE_MOVES = 10  # so that exchanges of weights take about a tenth of the time at most
+PATIENCE_MOVES = 10  # throughput beats fairness for this many swap durations, so weight swaps take about 10% of the time at most
 
 W = TypeVar("W", bound=Waiting)
 

@@ -1,4 +1,4 @@
-"""waiting jobs and a dispatcher's free slots -> the jobs that it claims next
+"""Choose which queued jobs a dispatcher claims for its free slots.
 
 The order is: class, then tenant by weight, then priority within the tenant.
 In each class, tenants take turns by start-time fair queueing (Goyal, Vin and Cheng, 1997):
@@ -7,8 +7,8 @@ In each class, tenants take turns by start-time fair queueing (Goyal, Vin and Ch
     start tag     the virtual time, or the tenant's finish tag if that is later; the least goes next
     finish tag    the start tag of the tenant's last job + its cost / the tenant's weight
 
-A new tenant is served next, and nobody collects turns by staying away. A job is charged when it is
-claimed, so no tag changes when a waiting job is cancelled.
+A new tenant is served next, and an idle tenant saves up no credit. A job is charged when it is claimed, so no tag changes when a waiting
+job is cancelled.
 """
 
 from collections import Counter
@@ -18,13 +18,13 @@ from typing import NamedTuple
 
 from deployments.scheduling.job_priority import JobClass
 
-Slots = Mapping[JobClass, Mapping[str, int]]  # the free ones, by class and family
+Slots = Mapping[JobClass, Mapping[str, int]]  # free slots, by job class and family
 
 
 class Candidate(NamedTuple):
-    """A job that could run now. A tenant's candidates sort in the order of their claims."""
+    """Describes a job that could run now. A tenant's candidates sort in the order in which they are claimed."""
 
-    deadline: float  # of its batch, else 0
+    deadline: float  # its batch's deadline; 0 without a batch
     rank: float  # its creation time, less the head start of its priority
     created_at: float
     family: str
@@ -32,7 +32,7 @@ class Candidate(NamedTuple):
 
 
 class Account(NamedTuple):
-    """A tenant in one class of jobs. Its limit of running jobs leaves room for `may_start` more."""
+    """Describes a tenant within one job class. Its limit of running jobs allows `may_start` more."""
 
     tenant: str
     weight: float
@@ -46,13 +46,13 @@ class ClassQueue:
 
     length: int
     virtual_time: float
-    last_finish_tag: float  # of all tenants, also those without a waiting job
+    last_finish_tag: float  # the latest among all tenants, including those without a waiting job
     candidates: Mapping[Account, Sequence[Candidate]]
 
 
 @dataclass(frozen=True)
 class Turn:
-    """A tenant's part of a dispatcher's claims: its next job for each entry of `families`."""
+    """Describes one tenant's claims: its next job for each entry of `families`."""
 
     tenant: str
     weight: float

@@ -1,6 +1,6 @@
-"""the calls of a replica with several ranks -> the ranks that take each one's next sampler step
+"""Assign the ranks (GPUs) of a multi-GPU replica to its calls, one sampler step at a time.
 
-The calls of the first class divide all ranks, so a lone one has the whole group.
+The calls of the most urgent job class divide all ranks among them, so a lone call gets the whole group.
 The tenant with the fewest ranks for its weight gets the next ones, and uses them in this order:
 
 1. Its calls with a deadline, the earliest first, each get the fewest ranks that meet it.
@@ -9,7 +9,7 @@ The tenant with the fewest ranks for its weight gets the next ones, and uses the
 3. Its call with the fewest ranks moves to the next larger subgroup.
 
 All functions are pure. A caller asks `assign_ranks` whenever a step ends or a call arrives,
-starts the steps that it returns, and books each with `policy.charge`.
+starts the steps that it returns, and records each with `policy.charge`.
 """
 
 import math
@@ -21,11 +21,11 @@ from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes, 
 from deployments.scheduling.policy import level_leads, rank
 from deployments.scheduling.state import History, Waiting
 
-PACE = 0.8  # of the time until a deadline that is planned with: more ranks are less efficient, and moves take time
+PACE = 0.8  # plan with this fraction of the time until a deadline: more ranks are less efficient, and moves take time
 
 
 class RankedCall(Waiting, Protocol):
-    """A call in a group of ranks. Its `expected` seconds are those on the whole group."""
+    """Describes a call in a multi-GPU replica. Its `expected` seconds assume the whole group."""
 
     @property
     def due(self) -> float:

@@ -9,7 +9,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class Demand:
-    """What a call needs of a replica: a stage, as FAMILY.STAGE, its LoRAs, and work of that `cost`."""
+    """Describes what a call needs: a stage (FAMILY.STAGE), its LoRAs, and its estimated work (`cost`)."""
 
     place: str = ""
     loras: frozenset[str] = frozenset()
@@ -39,7 +39,7 @@ class Load:
         return {"calls": self.calls, "work": self.work, "loras": sorted(self.loras), "unloaded": sorted(self.unloaded)}
 
     def with_calls(self, calls: int, *, cost: float) -> "Load":
-        """Correct the number of calls. Each new one is taken to have this `cost`, and each that has left the mean."""
+        """Correct the number of calls. A new call is assumed to have this `cost`, and a finished one the mean cost."""
         if calls >= self.calls:
             return replace(self, calls=calls, work=self.work + (calls - self.calls) * cost)
         return replace(self, calls=calls, work=self.work * calls / self.calls)

@@ -1,4 +1,4 @@
-"""Describe what the policy decides by: the waiting calls, the device, and the work so far."""
+"""Define the inputs of the scheduling policy (`policy.py`): the waiting calls, the device, and the history of work done."""
 
 from collections.abc import Hashable, Mapping
 from dataclasses import dataclass, field
@@ -38,7 +38,7 @@ class Waiting(Protocol):
 
 @dataclass(frozen=True)
 class WholeJob:
-    """When a job was begun, and the estimated seconds of work that all of its calls have left."""
+    """Holds a job's start time, and the estimated seconds of work left in all its calls."""
 
     since: float
     expected: float
@@ -49,7 +49,7 @@ class Device:
     """The device that the calls wait for.
 
     is_shared     it serves several stages, so a job's next call comes here too
-    unloaded      the places that cannot compute unless weights are moved
+    unloaded      the stages that cannot compute until weights are moved
     moved_at      when weights were last moved
     move_seconds  how long that exchange took
     preparing     the jobs that have a call which the host is preparing

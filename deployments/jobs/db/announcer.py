@@ -1,7 +1,7 @@
-"""committed changes of jobs -> PostgreSQL's notifications, for the listeners of `notifications.py`
+"""Announce committed job changes with PostgreSQL's NOTIFY, for the listeners in `notifications.py`.
 
-A transaction that notifies holds one lock of the whole server until it has committed. So no
-transaction that writes does: a thread notifies afterwards, and its commit waits for no disk.
+A transaction that notifies holds a server-wide lock until it commits. So writing transactions never notify.
+A background thread does so afterwards, with a commit that does not wait for the disk.
 If the process dies in between, listeners see the change with their next poll.
 """
 
@@ -19,8 +19,8 @@ from deployments.jobs.db.database import Database
 from deployments.jobs.db.notifications import CHANGED, QUEUED
 
 NOTIFY = text("SELECT pg_notify(:channel, payload) FROM unnest(CAST(:payloads AS text[])) AS payload")
-# After each transaction, so that a busy server's changes share the next one. Clients wait for
-# changes, but a dispatcher that hears of a queued job looks only with its next poll.
+# The pause after each notification, so that a busy server batches its changes into the next one. Clients wait for changes, but a
+# dispatcher that is notified of a queued job acts only at its next poll.
 PAUSE_SECONDS = {CHANGED: 0.02, QUEUED: 0.25}
 
 

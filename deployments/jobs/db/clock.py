@@ -1,4 +1,4 @@
-"""The database's clock as an SQL expression, in seconds since 1970. All processes use it, because their own clocks differ."""
+"""Provide the database's clock as an SQL expression, in Unix seconds. All processes use it, because their own clocks differ."""
 
 from typing import Any
 
@@ -8,7 +8,7 @@ from sqlalchemy.sql.functions import FunctionElement
 
 
 class Clock(FunctionElement[float]):
-    """The current time of the statement. That of its transaction can be old: the transaction may have waited for a lock."""
+    """Gives the statement's current time. The transaction's start time could be stale, after a wait for a lock."""
 
     inherit_cache = True
     name = "clock"

@@ -33,20 +33,20 @@ log = logger(__name__)
 
 T = TypeVar("T")
 
-CONNECTION_SECONDS = 30.0  # to wait for one of this process's connections
-LOG_SECONDS = 60.0  # between two lines about the database's trouble
+CONNECTION_SECONDS = 30.0  # max wait for one of this process's connections
+LOG_SECONDS = 60.0  # min interval between log messages about database errors
 FULL = f"the disk of the server's job database is full; {WAY_OUT}"
 UNREACHABLE = "the job database cannot be reached or is too busy; try again in a few seconds"
-# By `time.monotonic`. A caller who was told that the database is away must be able to rely on it that nothing was written.
+# The commit deadline, by `time.monotonic`. A caller who got "database unavailable" must be sure that nothing was written.
 COMMIT_BY = ContextVar("commit_by", default=math.inf)
 IDENTITY = select(database_identity.c.name)
 _migrating = threading.Lock()  # alembic has the current migration in a global variable
 
 
 class Database:
-    """Transactions on one database. Only SQLite has a `space` and `backups`: a server's disk cannot be seen from here.
+    """Runs transactions on one database. Only SQLite has `space` and `backups`: a PostgreSQL server's disk is not visible from here.
 
-    `identity` is the one that a server has started with. A database that `is_outdated` awaits its migration, and is only read.
+    `identity` is the database's id when the server started. A database that `is_outdated` awaits its migration, and is only read.
     """
 
     def __init__(self, engine: Engine) -> None:
@@ -67,8 +67,8 @@ class Database:
     def read(self) -> Iterator[Connection]:
         """Run a transaction that only reads. Raises UnavailableError if the database cannot be reached.
 
-        Inside a write of this thread it is a part of that: threads that each hold a connection
-        and wait for a second one could use up the pool.
+        Inside a write of the same thread it joins that transaction: threads that each hold a connection and wait for a second one could
+        exhaust the pool.
         """
         if (outer := getattr(self._open, "connection", None)) is not None:
             yield outer

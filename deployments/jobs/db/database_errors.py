@@ -1,6 +1,6 @@
-"""Tell from a driver's error whether the database is full, is away, or refuses the statement itself.
+"""Classify a database driver's error: the disk is full, the database is unavailable, or the statement itself was refused.
 
-The drivers' classes do not tell: a missing table of SQLite is an OperationalError,
+The drivers' exception classes do not tell: a missing table in SQLite is an OperationalError,
 and a read-only PostgreSQL gives an InternalError.
 """
 
@@ -17,7 +17,7 @@ REPLACED = (
     "the server's operator must put the database in its place, and restart the server"
 )
 POSTGRESQL_FULL = "53100"
-# Codes, and classes of codes by their first two characters.
+# PostgreSQL's SQLSTATE codes for an outage. Two characters stand for a whole class of codes.
 POSTGRESQL_OUTAGES = (
     "08",  # no connection
     "25006",  # a read-only server, as after a failover
@@ -29,7 +29,7 @@ POSTGRESQL_OUTAGES = (
     "53",  # no memory, or too many connections
     "55P03",  # another process holds a lock
     "57",  # a time limit, or a restart
-    "58",  # a fault of the server's disk
+    "58",  # an I/O error on the server's disk
 )
 # A connection that fails has no code.
 POSTGRESQL_REFUSALS = re.compile(r"FATAL|no password|pg_hba\.conf|invalid |certificate|does not support SSL")
@@ -37,10 +37,10 @@ POSTGRESQL_NOT_YET = re.compile(r"the database system is|too many|connection slo
 SQLITE_LOCKS = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE_PROTOCOL)
 SQLITE_DISK_ERRORS = (sqlite3.SQLITE_IOERR, sqlite3.SQLITE_CANTOPEN)
 SQLITE_OUTAGES = (*SQLITE_LOCKS, *SQLITE_DISK_ERRORS, sqlite3.SQLITE_READONLY)
-POSTGRESQL_MISSING = ("42P01", "42703")  # a table; a column
+POSTGRESQL_MISSING = ("42P01", "42703")  # undefined table; undefined column
 SQLITE_MISSING = re.compile("no such (table|column)")
 POSTGRESQL_DROPPED = re.compile(r'database ".*" does not exist')
-POSTGRESQL_QUOTING = ("22", "P0")  # an invalid value; a trigger's own words
+POSTGRESQL_QUOTING = ("22", "P0")  # errors that may quote data: an invalid value; a trigger's own message
 SQLITE_QUOTING = " with text "  # follows the name of a column that cannot be decoded
 
 

@@ -1,4 +1,4 @@
-"""the job database's URL, as a provider or another driver writes it -> SQLAlchemy's URL
+"""Convert a job database URL, as a hosting provider or another driver writes it, into a SQLAlchemy URL.
 
 libpq reads the hosts and checks the options. Password and query are cut off before,
 since libpq refuses characters there that people leave unescaped.
@@ -39,7 +39,7 @@ PARTS = re.compile(
 )
 HOST_AND_PORT = re.compile(r"([\w.-]+):(\d+)")
 
-# Options of Prisma, JDBC, asyncpg and node-postgres, in libpq's words.
+# Options of Prisma, JDBC, asyncpg and node-postgres, with their libpq equivalents.
 NAMES = {
     "ApplicationName": "application_name",
     "connectTimeout": "connect_timeout",

@@ -1,6 +1,6 @@
-"""changes of jobs -> PostgreSQL's notifications -> a process that need not poll. `announcer.py` sends them.
+"""Listen for job changes with PostgreSQL's LISTEN, so that a process need not poll. `announcer.py` sends them.
 
-SQLite has none, and a pooler passes none on: there `is_listening` stays False.
+SQLite has no notifications, and a connection pooler forwards none: there `is_listening` stays False.
 """
 
 import asyncio
@@ -12,9 +12,9 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-QUEUED, CHANGED = "aiprod_queued", "aiprod_changed"  # channels: a job waits; the id of a job whose client would see a change
+QUEUED, CHANGED = "aiprod_queued", "aiprod_changed"  # channels: a job was queued; a job changed visibly (payload: its id)
 RECONNECT_SECONDS = 1.0
-SURE_SECONDS = 5.0  # between two polls of a listener: a link can be dead for so long before its connection knows it
+SURE_SECONDS = 5.0  # a listener still polls at this interval: a link can be dead this long before its connection notices
 
 
 class Listener:

@@ -1,4 +1,4 @@
-"""How many connections a process has to the job database, and for how long."""
+"""Configure how many connections a process holds to the job database, and for how long."""
 
 import threading
 from typing import Any

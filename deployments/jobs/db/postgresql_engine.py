@@ -1,4 +1,4 @@
-"""Connections to PostgreSQL, directly or through a pooler such as PgBouncer."""
+"""Create the SQLAlchemy engine for PostgreSQL, connected directly or through a pooler such as PgBouncer."""
 
 import re
 from collections.abc import Callable, Mapping

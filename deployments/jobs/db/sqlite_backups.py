@@ -1,4 +1,4 @@
-"""Copy SQLite's file before a migration, for a rollback, and let no deleted job live on in such a copy."""
+"""Back up the SQLite file before a migration, for a rollback. Jobs that are deleted later are deleted from the backup too."""
 
 import os
 import re
@@ -25,7 +25,7 @@ DELETIONS = (
 
 
 class SqliteBackups:
-    """The copies beside one database, such as `jobs.sqlite-premigration-2027-01-05-rev0011`: a name that no user's backup has."""
+    """Manages the backups beside one database. No user's backup has a name like `jobs.sqlite-premigration-2027-01-05-rev0011`."""
 
     def __init__(self, file: Path) -> None:
         self._file = file.resolve()

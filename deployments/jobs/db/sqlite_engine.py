@@ -1,4 +1,4 @@
-"""Connections to a SQLite file, which the processes of one machine share."""
+"""Create the SQLAlchemy engine for a SQLite file, which the processes of one machine share."""
 
 import fcntl
 import os
@@ -25,13 +25,14 @@ BUSY_SECONDS = 30.0  # how long a writer waits for another one
 SQLITE_NEEDED = (3, 35)  # has RETURNING
 PAGE_BYTES = 4096
 CACHED_PAGES = 64
-# Of each connection. A list of ids makes another statement for each length, and at some 20 kB each the default of 128 fills for hours.
+# Prepared statements cached per connection. Each length of a list of ids makes another one of about 20 kB, so with the default of 128,
+# memory would grow for hours.
 CACHED_STATEMENTS = 32
-LOG_PAGES = 1000  # after which SQLite reuses its log by default
-LOG_SHARE = 0.05  # of a disk that is too small for those
+LOG_PAGES = 1000  # SQLite's default size of the write-ahead log, after which it reuses the log
+LOG_SHARE = 0.05  # on a disk too small for that, the log gets this fraction of the disk
 MOUNTS = Path("/proc/self/mounts")
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
-NETWORK = re.compile(r"(nfs|cifs|smb|ceph|lustre|gpfs|beegfs|afs|fuse\.)")  # how the names of such file systems begin
+NETWORK = re.compile(r"(nfs|cifs|smb|ceph|lustre|gpfs|beegfs|afs|fuse\.)")  # prefixes of the names of network file systems
 
 
 def make_sqlite_engine(url: URL, to_json: Callable[[Any], str]) -> Engine:

@@ -26,17 +26,17 @@ T = TypeVar("T")
 
 MIB = 1 << 20
 LARGEST_SPARE = 64 * MIB
-SPARE_SHARE = 0.1  # of the disk, at most
-COPIES = 3  # of a page that a deletion may log: one for each of its transactions
-LOAN_SHARE = 0.8  # of the spare file, at most: the rest is for moving the log into the database
+SPARE_SHARE = 0.1  # max fraction of the disk for the spare file
+COPIES = 3  # a deletion may log a page this many times: once for each of its transactions
+LOAN_SHARE = 0.8  # max fraction of the spare file to borrow; the rest is for moving the log into the database
 PIECE_BYTES = 1 << 16
-WAIT_SECONDS = 5.0  # for another user of the spare file, and for readers of the log
-BRIEF_SECONDS = 0.1  # for which emptying the log waits for readers, and so holds up writers
-REWRITE_SECONDS = 60.0  # for which a rewrite waits for a writer, and then for readers
+WAIT_SECONDS = 5.0  # max wait for another user of the spare file, and for readers of the log
+BRIEF_SECONDS = 0.1  # max wait for readers when emptying the log, which blocks writers
+REWRITE_SECONDS = 60.0  # max wait of a rewrite for a writer, and then for readers
 
 
 class SqliteSpace:
-    """The disk space of one SQLite file, for any number of threads and processes."""
+    """Manages the disk space of one SQLite file, for any number of threads and processes."""
 
     def __init__(self, file: Path) -> None:
         self._file = file.resolve()
@@ -56,7 +56,7 @@ class SqliteSpace:
         return replace(space, free=space.free + (self._ask(unused) or 0))
 
     def is_full(self) -> bool:
-        """Try a write. SQLite reports an exceeded quota like any other fault of the disk."""
+        """Return whether the disk is full, by trying a write: SQLite reports an exceeded quota like any other disk error."""
         try:
             with TemporaryFile(dir=self._file.parent) as probe:
                 probe.write(os.urandom(PIECE_BYTES))

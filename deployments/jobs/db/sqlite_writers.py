@@ -1,4 +1,4 @@
-"""Let SQLite's writers take turns. Its own waiters sleep and poll, so newcomers overtake them, and under load some starve.
+"""Queue SQLite's writers fairly. SQLite's own waiters sleep and poll, so newcomers overtake them, and under load some starve.
 
 The writers of one process queue in the order of their arrival. Between processes, the first of each queue passes a turnstile.
 """
@@ -12,7 +12,7 @@ from pathlib import Path
 from filelock import FileLock
 
 POLL_SECONDS = 0.002
-# After so long a writer goes on without the turnstile, in which a frozen process may stand.
+# After this long a writer bypasses the turnstile, since a frozen process may hold it.
 TURNSTILE_SECONDS = 0.5
 
 
@@ -25,7 +25,7 @@ class WriterQueue:
 
     @contextmanager
     def turn(self, seconds: float) -> Iterator[bool]:
-        """Wait for the writers before this one. Give whether they have ended within `seconds`."""
+        """Wait for the writers before this one. Yield whether they ended within `seconds`."""
         own = threading.Event()
         with self._lock:
             self._writers.append(own)
@@ -40,7 +40,7 @@ class WriterQueue:
 
 
 class Turnstile:
-    """Is held while a writer waits for SQLite's lock. So the process that has this lock cannot hand it on to its own next writer."""
+    """Locks a file while a writer waits for SQLite's lock, so that the process with that lock cannot pass it to its own next writer."""
 
     def __init__(self, database: Path) -> None:
         self._lock = FileLock(f"{database.resolve()}-turn", timeout=TURNSTILE_SECONDS, mode=0o600)

@@ -1,4 +1,4 @@
-"""Threads for calls to the job database, and the limit on how long an event loop waits for one."""
+"""Run blocking database calls in threads, and limit how long an event loop waits for them."""
 
 import asyncio
 import time
@@ -15,7 +15,7 @@ from deployments.jobs.db.database import COMMIT_BY, UNREACHABLE, Database
 THREADS = 12  # fewer than the connections of the pool: heartbeats and the artifact store's threads need some too
 WRITING_THREADS = 2  # for SQLite: one writes, and the next waits
 WAIT_SECONDS = 10.0
-COMMIT_SECONDS = 1.0  # of these, for the answer to a commit
+COMMIT_SECONDS = 1.0  # the part of that limit which is reserved for the commit's response
 
 T = TypeVar("T")
 

@@ -1,4 +1,4 @@
-"""Migrate the tables of the job database. Processes that start together take turns.
+"""Migrate the tables of the job database. Processes that start together do so one at a time.
 
 PostgreSQL gets a transaction for each revision. SQLite gets one for all, so that its file is copied once, and as the older release left it.
 
@@ -24,11 +24,11 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-LOCK = 0x61697072  # an arbitrary number, which no other program in the same database should use
-TABLE_SECONDS = 2  # that a revision waits for the users of a table: whoever comes after it has to wait too
-PAUSE_SECONDS = 1.0  # in which these get their turn
+LOCK = 0x61697072  # id of PostgreSQL's advisory lock: arbitrary, but no other program in the same database should use it
+TABLE_SECONDS = 2  # max wait of a revision for a table lock; short, since later queries queue behind it
+PAUSE_SECONDS = 1.0  # pause between tries, in which those queries run
 TRIES = 100
-IN_USE = ("55P03", "40P01")  # a lock was not to be had in time, or only by a deadlock
+IN_USE = ("55P03", "40P01")  # SQLSTATE codes: lock timeout; deadlock
 
 
 def migrate(engine: Engine, *, shown: str, before: Callable[[str], None] | None = None) -> None:

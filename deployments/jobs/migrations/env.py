@@ -1,4 +1,4 @@
-"""Run by alembic: apply the revisions on the connection from `migrate`."""
+"""Apply the revisions on the connection from `migrate`. Alembic runs this file."""
 
 from alembic import context
 

@@ -1,24 +1,24 @@
-"""How many requests of a kind take a sampler step together: as many as pay."""
+"""Choose how many requests to batch into one sampler step, by measuring which batch size raises throughput."""
 
 import time
 from collections import Counter, deque
 from collections.abc import Hashable
 
-GAIN = 1.1  # how many times the requests' steps a second a larger batch must bring
+GAIN = 1.1  # a larger batch must raise throughput by at least this factor
 MAX_KINDS = 1000
-SAMPLES = 4  # the last steps of a size, of which the shortest counts: others may have shared the processor or the card
-AGAIN = 16  # steps, of which one tries the size that did not pay
-LIMIT_SECONDS = 300.0  # for which a batch stays smaller: another stage on the card may have needed the memory for a moment
+SAMPLES = 4  # timed steps per size; the fastest counts, since the others may have shared the CPU or GPU
+AGAIN = 16  # retry a size that brought no gain once in this many steps
+LIMIT_SECONDS = 300.0  # how long a memory limit on the size lasts: another stage on the GPU may have needed the memory briefly
 
 
 class StepTimes:
-    """The seconds of the last steps of each kind; without the first, which also loads kernels or compiles them."""
+    """Records the durations of the latest steps of each kind, except the first, which also loads or compiles kernels."""
 
     def __init__(self) -> None:
         self._steps: dict[Hashable, deque[float]] = {}
 
     def shortest(self, kind: Hashable) -> float:
-        """Return how long a step of the kind takes; 0: it is not known yet."""
+        """Return the fastest recorded step of this kind in seconds, or 0 if none is known yet."""
         return min(self._steps.get(kind, ()), default=0.0)
 
     def note(self, kind: Hashable, seconds: float) -> None:
@@ -31,19 +31,19 @@ class StepTimes:
 
 
 class BatchSizes:
-    """Learns from what steps take by the device's clock (`GPU.clock`).
+    """Learns the best batch size from step durations, measured by the device's clock (`Gpu.clock`).
 
-    Small videos leave a GPU idle, and on a CPU spend their time between operations; large ones would only wait for each other.
+    Small videos gain from batching: they underuse a GPU, and on a CPU are dominated by overhead. Large ones only wait for each other.
     """
 
     def __init__(self, maximum: int = 1) -> None:
         self.most = maximum
         self._steps = StepTimes()  # by kind and size
         self._refusals = Counter[Hashable]()
-        self._limits: dict[Hashable, tuple[int, float]] = {}  # the largest size, and until when
+        self._limits: dict[Hashable, tuple[int, float]] = {}  # by kind: the max size, and when that limit expires
 
     def choose(self, kind: Hashable, waiting: int) -> int:
-        """Return 1, 2, 4 …: the largest size that pays, or the next one while that is not known, and now and then again."""
+        """Return the largest power of two that raises throughput. Try the next one while it is unmeasured, and again periodically."""
         best, size = 1, 2
         limit, until = self._limits.get(kind, (self.most, 0.0))
         while size <= min(waiting, self.most, limit if time.monotonic() < until else self.most):

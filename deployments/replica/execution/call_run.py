@@ -1,7 +1,7 @@
-"""an order and sealed inputs -> fetch, prepare -> a turn on the device -> finish, publish -> a sealed result, kept for the job
+"""Run one call in a replica: fetch and prepare its inputs, compute on the device, then finish, publish or cache the result.
 
 The event loop only waits, so health checks and cancellations are answered in every phase.
-Nothing counts as done before the last one, so a job loses only this call with its process.
+Nothing counts as done before the last phase, so a job loses only this call if the process dies.
 """
 
 import asyncio
@@ -40,7 +40,7 @@ from deployments.storage.artifacts import note_key
 from deployments.telemetry.span_names import FETCH, FINISH, PREPARE, PUBLISH, RUN
 from deployments.telemetry.step_spans import StepSpans
 
-MAX_WAITING = 64  # calls of a stage that waits for other servers
+MAX_WAITING = 64  # max concurrent calls of a stage that only waits for remote servers
 
 T = TypeVar("T")
 Inputs = Mapping[str, Sealed | KeptStep]
@@ -48,7 +48,7 @@ Inputs = Mapping[str, Sealed | KeptStep]
 
 @dataclass(frozen=True)
 class Resources:
-    """What all calls of a replica use. `count` is called after each of their steps."""
+    """Holds what all calls of a replica share. `count` is called after each of their steps."""
 
     replica: str
     gpus: int
@@ -61,7 +61,7 @@ class Resources:
 
 
 class CallRun:
-    """Takes one call through its phases. Make it in the event loop. `in_the_way` asks it to leave for another call."""
+    """Takes one call through its phases. Create it in the event loop. `in_the_way` is set when it should yield to another call."""
 
     def __init__(
         self, order: Order, stage: SwappableStage, resources: Resources, spans: StepSpans, in_the_way: threading.Event | None = None

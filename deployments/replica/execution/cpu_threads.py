@@ -1,7 +1,7 @@
-"""the stages that compute on a machine -> the threads of one of them: all cores for a lone stage, and a share while others work
+"""Set a stage's number of PyTorch CPU threads: all cores while it works alone, and a fraction while other stages work too.
 
-A file has one byte for each core. A stage locks one of them while it has work, and counts those that other processes have locked. That
-takes microseconds, and the system frees the byte of a process that dies.
+The stages of a machine count each other through a lock file with one byte per core. A working stage locks one byte and counts those that
+others have locked. That takes microseconds, and the OS releases the lock of a process that dies.
 """
 
 import os
@@ -18,23 +18,23 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-# Three steps of niceness halve a thread's weight. The small stages between these keep theirs, since they cost little.
+# Three levels of niceness halve a thread's CPU weight. The small stages in between keep normal priority, since they cost little.
 NICENESS = {"denoiser": 6, "denoiser_2": 3, "refiner": 3}
 
 Threads = int | Literal["auto"]
 
 
 class CoreShare:
-    """Sets PyTorch's threads. Use it in the thread that computes, since PyTorch keeps a count for each.
+    """Sets PyTorch's thread count. Use it in the compute thread, since PyTorch's count is thread-local.
 
-    `threads` is the count of the moment; 0 before one is chosen. Any thread may set `wanted`, which the next `follow` applies.
+    `threads` is the current count, or 0 before one is chosen. Any thread may set `wanted`, which the next `follow` applies.
     """
 
     def __init__(self) -> None:
         self.threads = 0
         self.wanted: Threads | None = None
         self._followed: Threads | None = None
-        self._cores = 0  # that are shared; 0 with a fixed count
+        self._cores = 0  # the cores to divide among stages; 0 with a fixed thread count
         self._file: int | None = None
         self._has_byte = False
 
@@ -44,13 +44,13 @@ class CoreShare:
             self.choose(wanted)
 
     def choose(self, threads: Threads) -> None:
-        """Compute with so many threads from now on, or with `auto` with a share of the cores."""
+        """Use this many threads from now on. With `auto`, divide the cores among the working stages."""
         self.release()
         self._cores = usable_cores() if threads == "auto" and hasattr(os, "lockf") else 0  # not on Windows
         self._set(usable_cores() if threads == "auto" else threads)
 
     def adjust(self) -> None:
-        """Count as working until `release`, and take the share that the other working stages leave."""
+        """Count as working until `release`, and use the cores that the other working stages leave."""
         if not self._cores:
             return
         try:

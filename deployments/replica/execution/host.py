@@ -1,4 +1,4 @@
-"""The host's side of a replica: it prepares calls before their turn, and finishes them afterwards.
+"""Run a replica's CPU work: prepare calls before they get the GPU, and finish their output afterwards.
 
 Preparing and finishing each have threads and memory of their own, so neither can starve the other.
 """
@@ -15,14 +15,14 @@ from deployments.scheduling.gate import Gate
 from deployments.scheduling.job_priority import JobClass, Standing
 
 SMALL_BYTES = 2_000_000
-LIGHT_SHARE = 1 / 16  # of `host_bytes`: a call up to this size does not wait behind larger ones
-MAX_THREADS = 64  # that prepare, fetch and store; they start when they are needed
-# An encoder fills every core just when the card's thread must launch the next frames.
+LIGHT_SHARE = 1 / 16  # a call that needs at most this fraction of `host_bytes` does not wait behind larger ones
+MAX_THREADS = 64  # for preparing, fetching and storing; they start on demand
+# A video encoder fills every core just when the compute thread must launch the next frames on the GPU.
 NICENESS = 10
 
 
 class Host:
-    """The threads beside one device. `is_cpu`: that device computes on the same cores."""
+    """Holds the CPU threads that assist one device. `is_cpu` means that the device is the CPU, so both use the same cores."""
 
     def __init__(self, *, is_cpu: bool) -> None:
         niceness = 0 if is_cpu else NICENESS
@@ -30,8 +30,8 @@ class Host:
         self.finishers = Finishers(niceness=niceness)
         self._is_cpu = is_cpu
         self._max_bytes = HOST_BYTES
-        # Apart, so that a long upload holds up neither another stage nor a photo, and a batch's call,
-        # which may wait for the device for hours, no interactive one.
+        # Separate gates, so that a long upload delays neither another stage nor a small image. Likewise a batch call, which may wait
+        # hours for the device, delays no interactive call.
         self._gates = defaultdict[tuple[str, JobClass, bool], Gate](lambda: Gate(self._max_bytes))
 
     def limit(self, max_bytes: int) -> None:

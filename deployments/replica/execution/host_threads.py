@@ -1,4 +1,4 @@
-"""Run a replica's work that needs no device beside the thread that computes, and watch it for hangs."""
+"""Run a replica's CPU work in a thread pool beside the compute thread, and detect work that hangs."""
 
 import contextvars
 import threading
@@ -30,7 +30,7 @@ class HostThreads:
         self._refusal: str | None = None
 
     def submit(self, work: Callable[[], T], *, waits_for_store: bool = False) -> Future[T]:
-        """Run work with the caller's log fields. It must use its thread or call `note_advance`, unless it `waits_for_store`."""
+        """Run work with the caller's log fields. Unless it `waits_for_store`, it counts as hung without CPU use or `note_advance`."""
         answer = Future[T]()
         watchdog = Watchdog()
         with self._lock:

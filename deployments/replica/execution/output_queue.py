@@ -1,7 +1,7 @@
-"""pieces of an answer, from the thread that computes -> main memory, up to a number of bytes -> a host thread -> the answer
+"""Pass a call's output, piece by piece, from the compute thread to a host (CPU) thread that finishes it, such as by encoding video.
 
-The thread that computes waits while that memory is full. This wait ends: all earlier calls have
-their pieces already, and a piece of any size is admitted when no other is held.
+The pieces wait in a queue in RAM, bounded in bytes. The compute thread blocks while it is full. That cannot deadlock: all earlier calls
+have their pieces already, and an empty queue admits a piece of any size.
 """
 
 import threading
@@ -21,7 +21,7 @@ from aiprod_components.stages.base import Unfinished
 from deployments.config.settings import HOST_BYTES
 from deployments.replica.execution.host_threads import HostThreads, note_advance
 
-LOOK_SECONDS = 0.1  # between two looks for a cancellation, while one thread waits for the other
+LOOK_SECONDS = 0.1  # interval between checks for cancellation while one thread waits for the other
 
 
 @dataclass
@@ -34,7 +34,7 @@ class _Backlog:
 
 
 class Finishers:
-    """Finishes the answers of one thread that computes. At most `max_bytes` of their pieces wait."""
+    """Finishes the outputs of one compute thread in host threads. At most `max_bytes` of their pieces are queued."""
 
     def __init__(self, *, niceness: int = 0) -> None:
         self.max_bytes = HOST_BYTES
@@ -45,7 +45,7 @@ class Finishers:
 
     @property
     def is_behind(self) -> bool:
-        """Whether another call would probably have to wait for room."""
+        """Whether another call would probably have to wait for space in the queue."""
         return self._held_bytes > self.max_bytes / 2
 
     @property

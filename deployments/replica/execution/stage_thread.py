@@ -1,9 +1,9 @@
-"""calls -> the one thread of a replica that computes -> answers
+"""Run all of a replica's calls in its single compute thread, interleaving them step by step.
 
-After each whole call and each sampler step, the thread asks who goes next (`task_order.py`).
-Requests of one kind take a step together where that pays (`batch_sizes.py`) and fits
-(`step_memory.py`). What the others have on the device waits in main memory.
-With `min_ranks`, subgroups of the replica's ranks take steps side by side (`subgroup_tasks.py`).
+After each whole call and each sampler step, the thread picks the next call (`task_order.py`).
+Compatible requests are batched into one step if that is faster (`batch_sizes.py`) and fits in memory (`gpu/step_memory.py`).
+The states of the other requests are offloaded to RAM meanwhile.
+With `min_ranks`, subgroups of the replica's ranks run steps in parallel (`subgroup_tasks.py`).
 """
 
 import threading
@@ -37,12 +37,12 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 T = TypeVar("T")
-LOOK_SECONDS = 0.01  # between two looks for a call that the policy waits for
+LOOK_SECONDS = 0.01  # polling interval while the policy waits for a call that is on its way
 
 
 @dataclass(frozen=True, eq=False)
 class _Task:
-    """Work for no call, such as loading weights."""
+    """Holds work that belongs to no call, such as loading weights."""
 
     function: Callable[[], Any]
     answer: Future[Any]
@@ -63,7 +63,7 @@ class StageThread:
         self._memory = StepMemory(self._gpu)
         self._cores = CoreShare()
         self._computing: list[Turn] = []
-        self._task: _Task | None = None  # that is running
+        self._task: _Task | None = None  # the one that is running now
         self._refusal: str | None = None
         self.sizes = BatchSizes()
         self.order = TurnOrder(self._gpu)

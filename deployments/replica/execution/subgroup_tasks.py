@@ -1,7 +1,7 @@
-"""the turns of a replica with `min_ranks` -> steps on several subgroups of its ranks at once
+"""Run the sampler steps of several calls in parallel, each on a subgroup of the replica's ranks. `min_ranks` enables this.
 
-The replica's thread chooses and books the steps (`scheduling/ranks.py`). Each runs in the thread of its subgroup's first rank,
-which on rank 0 computes, and on the others only waits.
+The compute thread chooses the steps and accounts for them (`scheduling/ranks.py`). Each step runs in the thread for its subgroup's first
+rank. The thread for rank 0 computes; the others only wait for their rank's process.
 """
 
 import time
@@ -38,7 +38,7 @@ class _RankThread:
 
 @dataclass(frozen=True)
 class _Held:
-    """The subgroup that holds a turn's state. Unless the turn's own copy `is_whole`, it needs that one to move."""
+    """Records which subgroup holds a call's sampler state. Unless the call's own copy `is_whole`, moving it needs that subgroup."""
 
     ranks: range
     is_whole: bool
@@ -53,9 +53,9 @@ class _Lack:
 
 
 class SubgroupTurns:
-    """The steps that subgroups of `count` ranks take. Use it in the replica's thread. `wake` is called when a step ends.
+    """Runs steps on subgroups of `count` ranks. Use it in the compute thread. `wake` is called when a step ends.
 
-    `min_ranks` are the fewest that take a step.
+    `min_ranks` is the size of the smallest subgroup.
     """
 
     def __init__(self, gpu: GPU, order: TurnOrder, *, count: int, wake: Callable[[], None]) -> None:

@@ -1,4 +1,7 @@
-"""Give a job that has lost a replica the next one to itself. If that is lost too, the job alone is to blame, and takes no other with it."""
+"""Isolate a job that may have crashed a replica (a "suspect"): its next try has the replica to itself.
+
+If that replica dies too, the job is known to be the cause, and no other job fails with it.
+"""
 
 import asyncio
 import threading
@@ -30,7 +33,10 @@ class _Visit:
         return self.job != other.job and (self.is_suspect or other.is_suspect)
 
     def outranks(self, other: "_Visit") -> bool:
-        """A priority counts among a tenant's jobs of one class, until the other job has waited longer than the head start."""
+        """Return whether this call goes first.
+
+        Priority counts within one tenant and class, until the other has waited out the head start.
+        """
         own, theirs = self.standing, other.standing
         if own.job_class != theirs.job_class:
             return own.job_class < theirs.job_class
@@ -47,7 +53,7 @@ class Isolation:
 
     @asynccontextmanager
     async def admitted(self, job: ForJob | None) -> AsyncIterator[threading.Event]:
-        """Surround all phases of a call. Give an event that is set when it keeps a call waiting that outranks it."""
+        """Admit a call for all its phases. Yield an event that is set when it blocks a call that outranks it."""
         visit = _Visit(None) if job is None else _Visit(job.claim.id, job.standing, job.created_at, job.is_suspect)
         self._line_up(visit)
         try:

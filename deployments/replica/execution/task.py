@@ -1,4 +1,4 @@
-"""Hold one call while it is in a replica's thread: its state between two steps, and its answer."""
+"""Represent one call in the replica's compute thread: its sampler state between two steps, and its future result."""
 
 import contextvars
 import math
@@ -47,14 +47,14 @@ NO_ANSWER = object()
 
 @dataclass(frozen=True)
 class _Pausing:
-    """The progress of a whole call, which lets the thread do something between its parts."""
+    """Reports the progress of a call without sampler steps, and lets the thread do other work between the call's parts."""
 
     progress: CallProgress
     between: Callable[[], None]
 
     def advance(self, done: int, total: int) -> None:
         self.progress.advance(done, total)
-        if is_host_thread():  # which finishes the call
+        if is_host_thread():  # a host thread only finishes the call
             note_advance()
         else:
             self.between()
@@ -72,13 +72,13 @@ class _Preparing:
 
 
 class Turn:
-    """A call in the thread. `seconds` is how long the thread has worked for it: of a step that several share, each has its part.
+    """Holds a call in the compute thread. `seconds` is the time spent on it; a batched step's time is split among its calls.
 
     `begin` returns the stage once the thread is ready for the call. `place` is its FAMILY.STAGE,
     and calls of one `job` have the same id. `cost` is its estimated work.
     The job has run for `job_seconds`, and its other unfinished steps have `other_cost`. It should end within `deadline_seconds`.
-    `kept` holds the state of a long call, and `notes` are for a stage whose work goes on without this process.
-    `host` is for a `FinishingStage`. Where it takes the call over, the answer is a future of the result.
+    `kept` checkpoints a long call, and `notes` are for a stage whose work continues outside this process.
+    `host` is for a `FinishingStage`. If it takes the call over, the answer is a future of the result.
     """
 
     def __init__(

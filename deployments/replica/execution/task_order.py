@@ -1,4 +1,4 @@
-"""turns and the card -> what the scheduling policy needs to know -> the turns that go next"""
+"""Choose the compute thread's next tasks (calls): describe them and the device to the scheduling policy, and apply its decision."""
 
 import time
 from collections import defaultdict
@@ -25,12 +25,12 @@ class TurnOrder:
         self._move_seconds = 0.0
         self._preparing = list[Hashable]()
         self._steps = StepTimes()  # by workload, as a client sees them
-        self._rates = StepTimes()  # seconds per unit of cost, by place and type of call
-        self._family_seconds = defaultdict[str, float](float)  # of all answered calls
+        self._rates = StepTimes()  # seconds per unit of cost, by stage and type of call
+        self._family_seconds = defaultdict[str, float](float)  # total seconds of finished calls, by family
         self._family_costs = defaultdict[str, float](float)
 
     def choose(self, turns: Sequence[Turn]) -> list[Turn]:
-        """Return the turn that goes next, then those that may share its step. Empty: wait."""
+        """Return the task that goes next, then those that may be batched with it. An empty list means wait."""
         for turn in turns:
             turn.expected = self._estimate(turn)
         places = {turn.place for turn in turns}
@@ -48,10 +48,10 @@ class TurnOrder:
         return chosen
 
     def assign(self, turns: Sequence[Turn], *, count: int) -> list[tuple[Turn, range]]:
-        """Return the turns that go on now on some of `count` ranks, each with these."""
+        """Return the tasks that run a step now, each with its range of the `count` ranks."""
         for turn in turns:
             turn.expected = max(self._estimate(turn), _left_at_own_pace(turn))
-            # The job's other steps are counted as on one card.
+            # The job's other steps are counted as on one GPU.
             turn.due = turn.deadline - turn.other_cost * self._family_rate(turn) * count
         chosen, self._history = assign_ranks(turns, self._history, count=count, now=time.monotonic())
         return chosen

@@ -1,7 +1,7 @@
-"""Tell a computing thread that hangs from one that takes a long step.
+"""Detect a hung compute thread, without mistaking a long step for a hang.
 
-The thread beats after each step, and after each part of a whole call. Between two beats it must
-show activity. On a GPU, CPU time is no sign of that: a wait for a stuck kernel or for NCCL spins.
+The thread sends a heartbeat after each step, and after each part of a whole call. Between two heartbeats it must show activity.
+On a GPU, CPU time does not count as activity: a wait for a stuck kernel or for NCCL spins.
 """
 
 import time
@@ -12,8 +12,8 @@ from aiprod_components.stages.activity import Activity, watch_this_thread
 from deployments.config.settings import StageConfig
 from deployments.replica.gpu.residency import GPU
 
-BUSY_SHARE = 0.02  # of a core; a thread that only polls takes less
-# Of `hung_seconds`, before activity is read at all: that takes the lock of the GPU's allocator.
+BUSY_SHARE = 0.02  # fraction of a core that counts as activity; a thread that only polls uses less
+# Activity is read only after this fraction of `hung_seconds`, because reading it takes the lock of the GPU's allocator.
 QUIET_SHARE = 0.1
 
 

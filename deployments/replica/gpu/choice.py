@@ -1,9 +1,8 @@
-"""the variables of a deployment -> which of its machine's cards a replica takes, and its room there
+"""Pin a replica to one of the GPUs that its deployment lists in an environment variable.
 
-Ray counts all GPUs of a node as equal, and puts a fraction on the fullest one that has room. So two
-decoders may end up on one card and two denoisers on another. A deployment can therefore name its
-cards. Each replica locks one of them for as long as its process lives. It needs no
-`num_gpus` then, and so can stay beside a rank, to which Ray has given the whole card.
+Ray treats all GPUs of a node as equal, and packs a fractional request onto the fullest one that fits. So two decoders may end up on one
+GPU and two denoisers on another. A deployment can therefore name its GPUs, and each replica locks one of them until it exits. It then
+needs no `num_gpus`, so it can run beside a rank to which Ray has given the whole GPU.
 """
 
 import math
@@ -27,12 +26,12 @@ from aiprod_components.stage_table import STAGES
 
 GPUS = "AIPROD_CARDS"  # such as 0,1,2: positions among the GPUs that the node was started with
 ROOM = "AIPROD_VAE_ROOM_GB"
-KEEP_VISIBLE = "RAY_EXPERIMENTAL_NOSET_CUDA_VISIBLE_DEVICES"  # or Ray hides all but its own choice
-TIMEOUT = 2 * max(stage.drain for stage in STAGES.values())  # for a replaced replica to end
+KEEP_VISIBLE = "RAY_EXPERIMENTAL_NOSET_CUDA_VISIBLE_DEVICES"  # without it, Ray hides all GPUs but its own choice
+TIMEOUT = 2 * max(stage.drain for stage in STAGES.values())  # seconds to wait for a replaced replica to free its GPU
 
 
 def take_gpu() -> str | None:
-    """Return CUDA's name for this replica's card, or None where Ray chooses. Raises ConfigError."""
+    """Return CUDA's name for this replica's GPU, or None where Ray chooses. Raises ConfigError."""
     return _taken_gpu()[0] if os.environ.get(GPUS) else None
 
 
@@ -48,7 +47,7 @@ def _taken_gpu() -> tuple[str, BaseFileLock]:
 
 
 def named_gpus() -> list[str]:
-    """Return CUDA's names for the cards of this deployment. Raises ConfigError."""
+    """Return CUDA's names for the GPUs of this deployment. Raises ConfigError."""
     text = os.environ[GPUS]
     if not re.fullmatch(r"\d+(,\d+)*", text, re.ASCII):
         raise ConfigError(f"{GPUS} is {text!r}; write the numbers of cards, such as 0,1,2")
@@ -65,7 +64,7 @@ def named_gpus() -> list[str]:
 
 
 def lock_gpu(gpus: Sequence[str], folder: Path, *, patience: float) -> tuple[str, BaseFileLock]:
-    """Return the first free card with its lock. Raises ConfigError if none becomes free in time."""
+    """Return the first free GPU with its lock. Raises ConfigError if none becomes free in time."""
     folder.mkdir(parents=True, exist_ok=True)
     deadline = time.monotonic() + patience
     while True:

@@ -1,4 +1,4 @@
-"""what Ray has granted this process -> its device, and the settings that torch reads before its first use of it"""
+"""Select the torch device that Ray has granted this process, and apply the settings that torch reads before first using it."""
 
 import os
 import tempfile
@@ -55,7 +55,7 @@ def granted_device() -> torch.device:
 
 
 def check_given_gpu() -> None:
-    """Raise ConfigError if this process computes on another card than CUDA_VISIBLE_DEVICES names. If that cannot be told, it passes."""
+    """Raise ConfigError if this process uses a different GPU than CUDA_VISIBLE_DEVICES names. Pass if that cannot be determined."""
     own = own_gpu()
     named = own and named_gpu()
     if named is None or named == own:

@@ -1,4 +1,4 @@
-"""the order in which stages have computed -> the weights that leave a full device"""
+"""Choose which weights to offload from a full GPU, by predicting which stages will be needed last."""
 
 from collections.abc import Container, Mapping
 
@@ -7,14 +7,14 @@ from deployments.scheduling.policy import family_of
 
 
 class EvictionOrder:
-    """Predicts which stages are needed last. A place is FAMILY.STAGE.
+    """Predicts the order in which stages will compute. Stages are named FAMILY.STAGE.
 
-    Jobs pass the stages in a cycle, so the stage that has been idle longest is often the next one.
+    Jobs pass through the stages in a cycle, so LRU would fail: the stage that has been idle longest is often the next one.
     """
 
     def __init__(self) -> None:
-        self.waiting: Container[str] = ()  # the places that have calls
-        self._recent: list[str] = []  # the current place is the last
+        self.waiting: Container[str] = ()  # the stages that have waiting calls
+        self._recent: list[str] = []  # stages by their last use; the current one is last
         self._expected: list[str] = []  # the others, in the order of their next use
 
     def note(self, place: str) -> None:
@@ -27,7 +27,7 @@ class EvictionOrder:
         self._recent = [*others, place]
 
     def choose(self, sizes: Mapping[Users, int], *, lacking: float) -> list[Users]:
-        """Return the groups of weights that leave to free so many bytes; all, if they have fewer."""
+        """Return the groups of weights to offload to free `lacking` bytes, or all groups if they add up to less."""
         chosen: list[Users] = []
         for users in sorted(sizes, key=lambda users: min(map(self._distance, users)), reverse=True):
             if lacking > 0:

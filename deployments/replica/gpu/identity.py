@@ -1,8 +1,8 @@
-"""Ask NVIDIA's driver which card a process has.
+"""Ask NVIDIA's driver for the UUID of the GPU that a process uses.
 
-The driver reads CUDA_VISIBLE_DEVICES once, when it starts. What a name in it means is the driver's
-business too: an index depends on CUDA_DEVICE_ORDER, and a UUID may be cut short or name a MIG slice.
-So a new process is asked what the variable means now. It runs this file, which imports no torch.
+The driver reads CUDA_VISIBLE_DEVICES only once, and only it can resolve the names in it: an index depends on CUDA_DEVICE_ORDER, and a
+UUID may be abbreviated or name a MIG slice. So a subprocess resolves the variable's current value. It runs this file, which imports no
+torch.
 """
 
 import ctypes
@@ -10,11 +10,11 @@ import subprocess
 import sys
 from uuid import UUID
 
-TIMEOUT = 30  # seconds for the new process
+TIMEOUT = 30  # seconds to wait for the subprocess
 
 
 def own_gpu() -> str | None:
-    """Return the UUID of this process's first card or MIG slice. None: the driver does not say."""
+    """Return the UUID of this process's first GPU or MIG slice, or None if the driver does not say."""
     device = ctypes.c_int()
     uuid = ctypes.create_string_buffer(16)
     try:
@@ -26,7 +26,7 @@ def own_gpu() -> str | None:
 
 
 def named_gpu() -> str | None:
-    """Return the UUID of the first card in CUDA_VISIBLE_DEVICES as it is now. None: the driver does not say."""
+    """Return the UUID of the first GPU that CUDA_VISIBLE_DEVICES names now, or None if the driver does not say."""
     try:
         asked = subprocess.run([sys.executable, "-I", "-S", __file__], capture_output=True, text=True, timeout=TIMEOUT, check=True)
         return str(UUID(asked.stdout.strip()))

@@ -1,4 +1,4 @@
-"""Tell the errors after which a process cannot use its GPU again."""
+"""Recognize the errors after which a process cannot use its GPU again."""
 
 import re
 
@@ -19,6 +19,6 @@ def is_device_lost(error: BaseException | None) -> bool:
 
 
 def describe_loss(error: BaseException | None) -> str:
-    """Continue the sentence "stage NAME" with the first line of such an error. The others are PyTorch's hints for debugging."""
+    """Return the error's first line, worded to follow "stage NAME". Its other lines are only PyTorch's debugging hints."""
     first_line = str(error).strip().partition("\n")[0]
     return f"has lost its device ({first_line[:200]})"

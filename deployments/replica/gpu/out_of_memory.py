@@ -1,4 +1,4 @@
-"""Word the error of a stage that has run out of memory, with the ways out."""
+"""Build the error message for a stage that ran out of GPU memory, with suggestions for fixing it."""
 
 import torch
 

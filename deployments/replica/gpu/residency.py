@@ -1,8 +1,7 @@
-"""the stages of one process and its device -> room for the stage that computes
+"""Decide which stages' weights stay in GPU memory, and offload the others to RAM when a call needs the space.
 
-Room is made before a call, for what it will need (`working_memory.py`).
-Spare LoRAs leave first. Then the weights that are needed last (`eviction.py`) wait in main memory
-(`weight_groups.py`). Weights that the computing stage shares with others never leave.
+Memory is freed before a call, by its expected need (`working_memory.py`). Unused LoRAs are dropped first. Then the weights that will be
+needed last (`eviction.py`) are offloaded (`weight_groups.py`). Weights that the computing stage shares with others always stay.
 """
 
 import gc
@@ -29,15 +28,15 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-SPARE = 0.1  # of the card, up to MIN_ROOM, for work of which nothing is known
-FOR_COPIES = 0.8  # of the process's main memory; LoRAs, uploads and frames need the rest
+SPARE = 0.1  # fraction of GPU memory, up to MIN_ROOM, to free for work whose need is unknown
+FOR_COPIES = 0.8  # fraction of the process's RAM for offloaded weights; LoRAs, uploads and frames need the rest
 
 T = TypeVar("T")
 
 
 @dataclass(eq=False)
 class _Away:
-    """A group of weights that waits in main memory."""
+    """Holds a group of weights that is offloaded to RAM."""
 
     users: Users
     storages: Storages
@@ -45,13 +44,14 @@ class _Away:
 
 
 class GPU:
-    """A device and the stages on it, each named FAMILY.STAGE. Use it in the thread that computes.
+    """Manages the memory of a device for the stages on it, each named FAMILY.STAGE. Use it in the compute thread.
 
-    `has_neighbours`: other processes use the device too. `memory` is torch's module for the device, or None where the device has no memory
-    of its own (a CPU, Apple's GPU): there nothing is measured or moved. `swaps` counts how often weights came back for another model
-    than the time before. `clock` tells what work costs on the device. On a CPU it is the CPU time of all threads, which stands still while
-    other processes have the cores. On a GPU it is the time that passes until `synchronize` returns.
-    `host_share` is the part of the machine's main memory that the process may plan for.
+    `has_neighbours` means that other processes use the device too.
+    `host_share` is the fraction of the machine's RAM that this process may plan for.
+    `memory` is torch's module for the device. It is None for a CPU or Apple's GPU, where nothing is measured or offloaded.
+    `swaps` counts how often weights were reloaded for a different model than the time before.
+    `clock` times work. On a GPU it is the wall time until `synchronize` returns. On a CPU it is the CPU time of all threads, which
+    excludes the time that other processes have the cores.
     """
 
     def __init__(self, device: torch.device, *, has_neighbours: bool = False, host_share: float = 1.0) -> None:
@@ -64,7 +64,7 @@ class GPU:
         self.copies = HostCopies(FOR_COPIES * host_share * total_bytes())
         self._stages: dict[str, Callable[[], Any]] = {}
         self._networks = SharedNetworks()
-        self._loading = ""  # the place of the stage that is being made
+        self._loading = ""  # the FAMILY.STAGE that is being loaded
         self._held: list[object] = []  # its networks so far
         self._present: set[Users] = set()  # the groups of weights on the device, as last seen
         self._away: list[_Away] = []

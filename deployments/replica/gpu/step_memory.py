@@ -1,4 +1,4 @@
-"""Measure what sampler steps take of a GPU's memory, and admit as many requests to a batch as fit."""
+"""Measure how much GPU memory sampler steps need, and admit as many requests to a batch as fit."""
 
 from collections.abc import Hashable, Iterator, Sequence
 from contextlib import contextmanager
@@ -10,23 +10,23 @@ from deployments.replica.gpu.working_memory import MARGIN
 
 
 class StepMemory:
-    """Knows the bytes that a row of each kind needs. Without a GPU it admits all."""
+    """Tracks the bytes that one batch row needs, for each kind of step. Without a GPU it admits all requests."""
 
     def __init__(self, gpu: GPU) -> None:
         self._gpu = gpu
-        # Of the last step, not the largest: a step that loads a LoRA or compiles takes more than the next one.
+        # Measured on the last step, not the largest: a step that loads a LoRA or compiles needs more than the next one.
         self._row_bytes: dict[Hashable, float] = {}
 
     def admit(self, kind: Hashable, rows: Sequence[int]) -> int:
         """Return how many requests with these rows fit into the memory that is free now. The first is always admitted."""
         if len(rows) == 1 or kind not in self._row_bytes:
             return len(rows)
-        free = self._gpu.free_bytes()  # other stages may share the card
+        free = self._gpu.free_bytes()  # other stages may share the GPU
         return max(sum(MARGIN * self._row_bytes[kind] * total <= free for total in accumulate(rows)), 1)
 
     @contextmanager
     def measure(self, kind: Hashable, *, rows: int) -> Iterator[None]:
-        """Note the peak of the step that is taken inside."""
+        """Record the peak memory of the step that runs inside the `with` block."""
         if (memory := self._gpu.memory) is None:
             yield
             return

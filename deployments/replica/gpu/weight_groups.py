@@ -1,8 +1,8 @@
-"""stages -> the storages of their weights, grouped by the stages that use them <-> main memory
+"""Find the weights of stages, group them by the stages that use them, and move groups between the GPU and RAM.
 
 Weights are moved by their storages, as FSDP does it: the bytes are copied and the storage is emptied.
 So every tensor stays the object that it was, for tied weights, views, hooks and compiled code.
-`Module.to` would also write out weights that only look large (`expand`).
+`Module.to` would also materialize weights that are only broadcast views (`expand`).
 """
 
 from collections import defaultdict
@@ -20,7 +20,7 @@ from aiprod_components.lora.files import Lora
 from aiprod_components.lora.fuser import LoraFuser
 from aiprod_components.stages.distributed.rank_group import RankGroup
 
-OWNERS = (nn.Module, LoraFuser)  # of weights; other tensors may come from a cache that all stages use
+OWNERS = (nn.Module, LoraFuser)  # the types that own weights; other tensors may come from a cache that all stages use
 WITHOUT_WEIGHTS = (
     str,
     int,
@@ -40,7 +40,7 @@ Storages = dict[UntypedStorage, Tensor]  # each with one of its tensors
 
 @dataclass
 class Weights:
-    """Storages of a device, which are empty while they are away, and the fusers of their networks."""
+    """Holds weight storages on a device, which are empty while offloaded, and the LoRA fusers of their networks."""
 
     storages: Storages = field(default_factory=Storages)
     fusers: set[LoraFuser] = field(default_factory=set[LoraFuser])

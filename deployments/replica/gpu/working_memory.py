@@ -1,7 +1,7 @@
-"""a call -> the bytes that it will need on the device beside the weights
+"""Predict how much GPU memory a call needs in addition to the weights.
 
-A call needs the most that a call of its size has needed: cached and unguided steps take less than the others.
-Before there was one, its stage estimates that.
+The prediction is the peak among earlier calls of the same size, since cached and unguided steps need less than the others.
+For the first call of a size, the stage's own estimate is used.
 """
 
 from collections import defaultdict
@@ -14,13 +14,13 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-MARGIN = 1.1  # for the gaps between the allocator's blocks
+MARGIN = 1.1  # safety factor for fragmentation in the allocator
 MAX_SIZES = 1000
 
 
 @dataclass(frozen=True)
 class Need:
-    """Some work of a stage. Work of the same `size` needs equally much. `estimate` is None where the stage makes none."""
+    """Describes a stage's work. Work of the same `size` needs the same memory. `estimate` is None if the stage makes none."""
 
     place: str
     is_step: bool = False
@@ -41,7 +41,7 @@ class WorkingMemory:
 
     def __init__(self) -> None:
         self._measured: dict[Need, int] = {}
-        self._latest = defaultdict[str, dict[bool, int]](dict)  # of each place: its last step, and its last other work
+        self._latest = defaultdict[str, dict[bool, int]](dict)  # by stage: bytes of its last step, and of its last other work
 
     def note(self, need: Need, nbytes: int) -> None:
         if len(self._measured) >= MAX_SIZES:
