@@ -1,4 +1,4 @@
-"""Ask a family's architecture how it is trained."""
+"""Look up a model family's training hooks: the functions by which its architecture tells the trainer how to train it."""
 
 from collections.abc import Sequence
 

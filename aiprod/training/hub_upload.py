@@ -1,4 +1,5 @@
-"""Upload files to a repository on the hub, without making them public by accident, and without replacing what others wrote there."""
+"""Upload files to a repository on the Hugging Face Hub, without making them public by accident, and without replacing what
+others wrote there."""
 
 import hashlib
 import json
@@ -16,12 +17,12 @@ from aiprod.training.model_upload import CARD
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.digests import digest_of_file
 
-MANIFEST = ".aiprod-published.json"  # in the repository: the SHA-256 of each file that we have uploaded
+MANIFEST = ".aiprod-published.json"  # a file in the repository with the SHA-256 of each file that AIPROD uploaded
 
 
 @dataclass(frozen=True)
 class Upload:
-    """What was committed. `kept_model_card` says that the repository has a card of somebody else's, which stays."""
+    """Describes a commit, and whether somebody else's model card in the repository was left as it is."""
 
     commit_url: str
     files: list[str]
@@ -62,7 +63,7 @@ def _digest_of(content: Path | bytes) -> str:
 
 
 class _Remote:
-    """The files of a repository at one commit. Small ones are downloaded into `folder`."""
+    """Reads the files of a repository at one commit. Small ones are downloaded into `folder`."""
 
     def __init__(self, api: HfApi, info: ModelInfo, folder: Path) -> None:
         self._api = api

@@ -1,6 +1,6 @@
-"""The parts that cannot learn from footage, because they need labels which only a rendered world has."""
+"""Explain why some networks cannot be trained on real footage: they need labels that only synthetic scenes have."""
 
-# Part -> the labels that it needs, and the way out.
+# For each such part: the labels that it needs, and what to do instead.
 NEEDED_LABELS = {
     "raft": "the true motion of every pixel; the shipped network serves every model, and so do torchvision's (flow_estimator)",
     "reward": "a verdict on each draft; without it the denoiser's own error chooses between drafts",

@@ -1,11 +1,11 @@
-"""Write the Markdown of model cards, in which a user's text shows as it is."""
+"""Write the Markdown of model cards, escaping the user's text."""
 
 import re
 from collections.abc import Mapping, Sequence
 
 import yaml
 
-# What means something to Markdown or to the hub's formulas: anywhere, and at the begin of a line.
+# Characters that must be escaped for Markdown or the hub's formulas, anywhere or at the start of a line.
 SIGNS = re.compile(r"[\\`*_\[\]<>&~|#$]|^[-+=]|(?<=\d)[.)](?= |$)")
 
 

@@ -1,6 +1,6 @@
-"""List what is published of the folder of a trained model.
+"""List the files of a pretrained model's folder that are uploaded to the Hugging Face Hub.
 
-Only what is listed here leaves the machine. Users may keep their captions or checkpoints in the same folder.
+Only what is listed here leaves the machine: users may keep their captions or checkpoints in the same folder.
 """
 
 import json
@@ -22,14 +22,15 @@ from aiprod_components.lora.headers import ALPHA_FIELDS, CONFIG_KEY, read_metada
 from aiprod_components.models.text.token_counts import BYTES
 from aiprod_components.models.tiny_decoder_file import OWN_FILE
 
-CARD = "README.md"  # training writes it last
-PLACEHOLDER = b"USER/NAME"  # for the repository, in the card
+CARD = "README.md"  # the model card; training writes it last, so it marks a finished model
+PLACEHOLDER = b"USER/NAME"  # stands for the repository's name in the model card
 BESIDE_NETWORKS = (MODEL_FILE, MAGNITUDES_FILE, OWN_FILE, *LORA_FILES, *TOKENIZER_FILES)
-REQUIRED = ("vae", "text_encoder", "denoiser")  # no video is made without them
+REQUIRED = ("vae", "text_encoder", "denoiser")  # networks without which no video can be made
 OWN_TOKENIZER = "./tokenizer"
-VOCABULARIES = ("tokenizer.json", "vocab.json", "added_tokens.json")  # whose words may look like paths
-PATH_FIELD = re.compile(r"(.*_)?(path|file|dir)")  # as transformers notes where it has read something
-# What serving reads of a LoRA's header. Other trainers also write their captions, folders and user there.
+# files that are not stripped of paths, since their tokens may look like paths
+VOCABULARIES = ("tokenizer.json", "vocab.json", "added_tokens.json")
+PATH_FIELD = re.compile(r"(.*_)?(path|file|dir)")  # config fields in which transformers records local paths; they are removed
+# The fields of a LoRA's header that serving reads. Others are removed: trainers write captions, folders and user names there.
 LORA_FIELDS = {*BESIDE, *ALPHA_FIELDS, CONFIG_KEY, REFERENCE_FACTOR, "family", "phrases", "needs", "format"}
 
 

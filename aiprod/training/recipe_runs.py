@@ -1,4 +1,7 @@
-"""Prepare the folders of a recipe of the miniature, so that it loses no weights and resumes no run of another recipe."""
+"""Prepare the folders for running one of the miniature's recipes.
+
+A run backs up the weights that it replaces, and refuses to resume from the checkpoints of another recipe.
+"""
 
 import json
 import os
@@ -12,8 +15,8 @@ from aiprod_components.miniature import SHIPPED_WEIGHTS
 
 DEFAULT_OUTPUT = Path("runs/miniature-weights")
 SETTINGS = "settings.json"
-WAY = "output_from_here"  # in the settings: the path from the run's folder
-BEFORE = "before"  # the folder with the weights that a run replaces
+WAY = "output_from_here"  # key in settings.json: the output's path, relative to the run's folder
+BEFORE = "before"  # subfolder with a backup of the weights that the run replaces
 MACHINE = ("device", "threads", "precision", "checkpointing", "offloaded", "cache")
 
 

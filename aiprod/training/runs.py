@@ -1,4 +1,7 @@
-"""Train a run of any kind. It is a list of parts: a new model has sixteen, and a LoRA one for each denoiser."""
+"""Carry out a planned training run, whether it fine-tunes a model or pretrains a new one.
+
+A run is a list of parts that are trained in turn: a new model has sixteen, and a LoRA one for each denoiser.
+"""
 
 import gc
 from collections.abc import Callable, Generator
@@ -21,9 +24,9 @@ ProgressBar = AbstractContextManager[Callable[[int], None]]
 
 @dataclass(frozen=True)
 class PartToTrain:
-    """A network that has steps left. `train` loads it, takes them inside the progress bar, and writes the result.
+    """Describes a network that has steps left. `train` loads it, takes them under the progress bar, and writes the result.
 
-    Trackers show it by its `name`, after the `earlier_steps` of other parts.
+    Experiment trackers show it by its `name`, after the `earlier_steps` of other parts.
     """
 
     name: str
@@ -36,9 +39,10 @@ class PartToTrain:
 
 @dataclass(frozen=True)
 class Training:
-    """A planned run, which can be sent to workers. One that `is_elastic` fits the GPUs of any number of them.
+    """Holds a planned run, which can be sent to workers. If it `is_elastic`, it fits in GPU memory with any number of workers.
 
-    One process calls `note` to record the start. Every rank then goes through `parts`, which finishes the run after the last one.
+    One process calls `note` to record the start. Every rank then iterates over `parts`, which finishes the run after the last
+    one.
     """
 
     name: str
@@ -54,7 +58,7 @@ class Training:
         self.train_parts(watcher)
 
     def begin(self, watcher: Watcher) -> None:
-        for kind in self.recipe.report_to:  # once it is noted, one that is missing would fail every later start
+        for kind in self.recipe.report_to:  # checked first: a missing tracker in the saved recipe would fail every later start
             load_tracker(kind)
         with full_disk_errors(self.folder):
             self.note(watcher)

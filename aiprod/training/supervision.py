@@ -1,4 +1,4 @@
-"""Keep a run of weeks going when a clip or a cache entry is damaged, and say when it makes no progress."""
+"""Supervise a long run: restart it when a clip or a cache entry is damaged, and warn when it makes no progress."""
 
 import gc
 import threading
@@ -15,8 +15,8 @@ from aiprod_components.errors import DamagedCacheError, DecoderKilledError, Inva
 
 T = TypeVar("T")
 
-SILENT_SECONDS = 900.0  # at least, before a hang is reported
-SILENT_FACTOR = 5  # times the longest pause so far, such as that for samples
+SILENT_SECONDS = 900.0  # min time without progress before a hang is reported
+SILENT_FACTOR = 5  # or this many times the longest pause so far, such as one for samples
 
 
 def outlast_damage(plan_and_train: Callable[[], T], watcher: Watcher) -> T:
@@ -39,7 +39,7 @@ def outlast_damage(plan_and_train: Callable[[], T], watcher: Watcher) -> T:
 
 
 class HangReporter:
-    """A `Watcher` that passes everything on, and warns when a count stands still."""
+    """Wraps a `Watcher`, and warns when a progress bar stands still."""
 
     def __init__(self, watcher: Watcher, *, silent_seconds: float = SILENT_SECONDS) -> None:
         self._watcher = watcher

@@ -1,1 +1,5 @@
-"""Clips of the user's own: folder or table -> rows -> checked clips in buckets -> latents and prompt embeds."""
+"""Prepare the user's clips for training.
+
+`rows` reads a folder or table, `check` validates each clip, `buckets` chooses its size, and `cache` stores its latents and
+prompt embeddings. Other modules split long videos into clips, and write or translate captions.
+"""

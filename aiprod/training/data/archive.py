@@ -1,6 +1,7 @@
-"""a film, or a folder of them -> their clips, made side by side
+"""Split a long video (a "film"), or a folder of them, into clips, several films in parallel.
 
-OUTPUT/.aiprod-split/ has a record for each film, by its content. So a second command resumes, also after films were renamed or added.
+OUTPUT/.aiprod-split/ has a record for each film, named by a hash of its content. So a second command resumes, even after films
+were renamed or added.
 """
 
 import glob
@@ -33,9 +34,11 @@ RECORDS = ".aiprod-split"
 
 
 class Record(Strict):
-    """How a film is divided. Its clips are `PREFIX-0001.mp4` and so on, below the output. `outcome` is there once it has ended.
+    """Records how a film is split. Its clips are `PREFIX-0001.mp4` and so on, below the output. `outcome` is set when it is
+    done.
 
-    `earlier` are the prefixes of its deleted clips of other settings. Captions anywhere may still name these, so no clip gets them again.
+    `earlier` lists the prefixes of deleted clips that were made with other settings. Captions may still name those, so they are
+    never reused.
     """
 
     prefix: str
@@ -47,7 +50,7 @@ class Record(Strict):
 
 @dataclass(frozen=True)
 class Split:
-    """A film's clips, and the `fault` for which it has no more. `was_done` says that an earlier command has made them."""
+    """Holds a film's clips, and the error that stopped the splitting, if any. `was_done` says that an earlier command made them."""
 
     film: Path
     clips: Sequence[Path] = ()
@@ -104,7 +107,7 @@ def split_films(
 
 @dataclass(frozen=True)
 class _Order:
-    """A film that is still to be split, with its record and that one's `file`."""
+    """Holds a film that is still to be split, its record, and the record's `file`."""
 
     film: Path
     output: Path

@@ -1,4 +1,7 @@
-"""Sizes and lengths that clips are trained at: clip -> the bucket of nearest aspect, then most frames used, then largest area"""
+"""Define the buckets (resolutions and lengths) that clips are trained at, and choose one for each clip.
+
+A clip gets the bucket with the nearest aspect ratio; among those the longest, and then the largest.
+"""
 
 import math
 from collections.abc import Iterable
@@ -12,24 +15,24 @@ from aiprod_components.pipelines import parse_request
 from aiprod_components.values import VideoShape, exact_rate
 
 ASPECTS = (21 / 9, 16 / 9, 3 / 2, 4 / 3, 1.0, 3 / 4, 2 / 3, 9 / 16)
-AREAS = (1.0, 0.5, 0.25)  # of the model's own, for clips that are smaller
-SHORTER = 0.75  # each length to the next: at most a quarter of a clip is left out
+AREAS = (1.0, 0.5, 0.25)  # bucket areas, as fractions of the model's native area, for smaller clips
+SHORTER = 0.75  # ratio between successive bucket lengths, so at most a quarter of a clip is dropped
 FEWEST_LATENT_FRAMES = 3
-SAME_ASPECT = 0.05  # the share of a frame that may be cropped before another aspect fits better
-ENLARGED = 1.25  # how much a clip may be enlarged; more would teach blur
+SAME_ASPECT = 0.05  # fraction of a frame that may be cropped before another aspect ratio fits better
+ENLARGED = 1.25  # max upscaling of a clip; more would teach blur
 
 
 @dataclass(frozen=True)
 class Misfit:
-    """Why a clip fits into no bucket."""
+    """Says why a clip fits into no bucket."""
 
     reason: str
 
 
 def trained_shape(family: Family) -> VideoShape:
     """Return the size and length that the family's default pipeline asks the denoiser for."""
-    hooks_of(family)  # a model that cannot be trained has no such shape
-    if family.required_fields:  # it plans nothing without pictures, and has one stage
+    hooks_of(family)  # raises for a model that cannot be trained
+    if family.required_fields:  # such a model needs input images for a plan, and has only one stage
         return family.video
     plan = parse_request({"prompt": "a clip"}, family=family).plan(family)
     return next(step.call.video for step in plan.steps if isinstance(step.call, Denoise | Sample))
@@ -43,7 +46,7 @@ def make_buckets(family: Family, *, largest: VideoShape | None = None) -> tuple[
     while lengths[-1] > FEWEST_LATENT_FRAMES:
         lengths.append(max(round(lengths[-1] * SHORTER), FEWEST_LATENT_FRAMES))
     if "image" not in family.required_fields:  # a model that is given the first frame learns nothing from that alone
-        lengths.append(1)  # for pictures
+        lengths.append(1)  # a bucket for still images
     sizes = dict.fromkeys(
         (_multiple(math.sqrt(area * aspect), grid.space), _multiple(math.sqrt(area / aspect), grid.space))
         for area in (share * shape.height * shape.width for share in AREAS)
@@ -56,7 +59,7 @@ def make_buckets(family: Family, *, largest: VideoShape | None = None) -> tuple[
 
 
 def choose_bucket(film: Film, buckets: Iterable[VideoShape]) -> VideoShape | Misfit:
-    """Return the bucket that a clip is trained in. Pictures have their own."""
+    """Return the bucket that a clip is trained in. Images have their own."""
     buckets = tuple(buckets)
     if film.num_frames == 1 and buckets and all(bucket.num_frames > 1 for bucket in buckets):
         return Misfit("is a picture, and this model learns only what follows one; train its twin for text, whose LoRAs it takes")

@@ -1,6 +1,7 @@
-"""checked clips -> latents and prompt embeds, made by the serving stages once and kept by content
+"""Encode clips and captions once, with the same stages that serve requests, and cache their latents and prompt embeddings.
 
-A file's name is the hash of the clip's content, its bucket and the encoder, so that renamed clips are found and changed ones are not.
+A file's name is a hash of the clip's content, its bucket and the encoder. So renamed clips are found, and changed ones are
+encoded again.
 """
 
 import hashlib
@@ -39,7 +40,7 @@ from aiprod_components.values import InputAudio, LatentGrid, VideoShape
 
 logger = logging.getLogger(__name__)
 
-DECODED_AHEAD = 4  # clips, at most: one of 1280x704x121 takes 330 MB
+DECODED_AHEAD = 4  # max clips decoded ahead of the encoder; one of 1280x704x121 takes 330 MB
 
 Watch = Callable[[int], None]
 
@@ -50,13 +51,13 @@ def default_cache() -> Path:
 
 
 def default_facts() -> Path:
-    """Return the folder for what checks have found out about clips."""
+    """Return the folder in which the results of checking clips are cached."""
     return default_cache() / "facts"
 
 
 @dataclass(frozen=True)
 class Control:
-    """What the reference of an in-context LoRA shows, and by how much it is smaller than the clip."""
+    """Names the control signal of an in-context LoRA (such as edges), and the factor by which its reference is downscaled."""
 
     name: str
     downscale: int = 1
@@ -64,10 +65,10 @@ class Control:
 
 @dataclass(frozen=True)
 class Example:
-    """A clip as it is trained: the files of its latents, of its reference's, and of its mask; and what messages call it.
+    """Describes a training example: its `name` in messages, and the cache files of its latents, its reference and its mask.
 
-    `follows` is the video that the reference was made of. `sound` has the normalized tokens of its sound, where that is trained.
-    `source` is the clip's own file.
+    `follows` is the video that the reference was made from. `sound` is the file of its normalized audio tokens, if audio is
+    trained. `source` is the clip's own file.
     """
 
     name: str
@@ -83,7 +84,7 @@ class Example:
 
 
 class _View(NamedTuple):
-    """A file as it is encoded: in a shape, and perhaps through a control."""
+    """Describes how a file is encoded: at which size, and through which control, if any."""
 
     path: Path
     digest: str
@@ -120,7 +121,7 @@ def read_given(file: Path) -> dict[str, Tensor]:
 
 @dataclass(frozen=True)
 class StageCodec:
-    """The `Codec` of architectures whose stages answer AIPROD's own calls."""
+    """Implements `Codec` with AIPROD's own stage calls."""
 
     stages: LocalStages
 
@@ -135,7 +136,7 @@ class StageCodec:
 
 
 class Cache:
-    """The latents and prompt embeds of one family in a folder."""
+    """Stores the latents and prompt embeddings of one model family in a folder."""
 
     def __init__(self, folder: Path, family: Family, *, device: torch.device) -> None:
         self._folder, self._family, self._device = folder, family, device
@@ -170,7 +171,7 @@ class Cache:
         save_whole({key: tensor.contiguous() for key, tensor in encoded.items()}, self._latents(view))
 
     def _example(self, clip: Clip, control: Control | None, stages: LocalStages) -> Example:
-        """Encode a clip's mask and sound, and name all its files."""
+        """Encode a clip's mask and audio, and name all its files."""
         row = clip.row
         own, followed = _views_of(clip, control)
         reference, follows = (None, None) if followed is None else (self._latents(followed), followed.path)
@@ -182,7 +183,7 @@ class Cache:
         return self._file("latents", [view.digest, asdict(view.shape), view.control, self._fingerprints["vae_encoder"]])
 
     def _audio(self, clip: Clip, video: VideoShape, stages: LocalStages) -> Path:
-        """Keep the sound of the clip's span as the denoiser sees it."""
+        """Cache the audio of the clip's span as the denoiser sees it."""
         file = self._file("sound", [clip.digest, video.num_frames, video.frame_rate, self._fingerprints["audio_encoder"]])
         if not is_cached(file):
             assert self._audio_tokens is not None
@@ -197,7 +198,7 @@ class Cache:
         return file
 
     def _mask(self, path: Path, digest: str, video: VideoShape) -> Path:
-        """Keep how much each latent counts: the share of its pixels that the mask selects."""
+        """Cache each latent's loss weight: the fraction of its pixels that the mask selects."""
         file = self._file("mask", [digest, asdict(video), asdict(self._family.grid), self._fingerprints["vae_encoder"]])
         if not is_cached(file):
             mask = read_film_mask(path, video)

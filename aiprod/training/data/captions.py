@@ -1,4 +1,4 @@
-"""clips without captions -> a few pictures of each -> what a vision-language model says -> NAME.txt beside the clip"""
+"""Caption clips with a vision-language model. It sees a few frames of each clip, and its text is saved as NAME.txt beside it."""
 
 import re
 from collections.abc import Callable, Sequence
@@ -24,18 +24,19 @@ from aiprod_components.media.films import watch_film
 from aiprod_components.models.pretrained import first_sentence, load_unmapped
 from aiprod_components.models.text.tokenizer_files import check_vocabulary
 
-IMAGES = 8  # of a clip, evenly spaced
-SIDE = 448  # pixels
-MAX_TOKENS, MAX_SENTENCES = 300, 5  # of a caption
-MAX_TRANSLATED_TOKENS = 1200  # other scripts take several times those of English
-# Options of image processors that cut a picture into enlarged parts, to read small print. Eight pictures would then fill a context.
+IMAGES = 8  # evenly spaced frames that the model sees of each clip
+SIDE = 448  # size of those frames, in pixels
+MAX_TOKENS, MAX_SENTENCES = 300, 5  # limits of a caption
+MAX_TRANSLATED_TOKENS = 1200  # other scripts take several times as many tokens as English
+# Image processor options that split an image into enlarged tiles. They are turned off: eight tiled frames would fill the context.
 CUTTING = ("do_image_splitting", "crop_to_patches", "split_image")
-# Both are under Apache-2.0. The first is made for sequences of frames and follows instructions, but takes minutes for a clip on a CPU.
+# The default models. Both are under Apache-2.0. The first is made for sequences of frames and follows instructions, but takes
+# minutes for a clip on a CPU.
 LARGE, SMALL = "Qwen/Qwen3-VL-4B-Instruct", "HuggingFaceTB/SmolVLM-256M-Instruct"
 LARGE_WEIGHTS = 9e9  # bytes, in bfloat16
-IMAGES_NEED = 2e9  # bytes of a GPU beside the weights
+IMAGES_NEED = 2e9  # bytes of GPU memory that inference needs beside the weights
 WAY_OUT = f"name another one, such as {SMALL}"
-# Small models answer to a longer list of what to tell with one word, or with the list.
+# The instruction is short, because small models answer a long checklist with one word, or with the list itself.
 INSTRUCTION = (
     "Describe in detail what {happens} in this {medium}, in three to five sentences. Say only what can be seen, such as the place, the "
     "light and the camera. Do not mention the {medium} itself."
@@ -44,7 +45,7 @@ VIDEO = f"These are frames of one video, in their order. {INSTRUCTION.format(hap
 PICTURE = INSTRUCTION.format(happens="is seen", medium="picture")
 MEDIUM = r"(short |brief )?(video|clip|footage|film|scene|image|picture|frame|sequence)s?( clip| sequence| in (this|the) (image|video))?"
 SHOWS = r"((showcase|show|depict|capture|feature|present|display|portray|illustrate)s?|(begin|open|start)s? with|is of|is about)\b"
-# What models begin with; trained on, these phrases would have to stand in every prompt.
+# Openings such as "This video shows". They are removed; otherwise every prompt would have to include them.
 PREAMBLES = re.compile(
     "|".join(
         (
@@ -66,7 +67,7 @@ THINKING, THOUGHT = "<think>", "</think>"
 
 
 class Captioner(Protocol):
-    """Describes a clip by some pictures of it, or answers without any. `at_once` is how many clips it may be asked about at a time."""
+    """Describes a clip from some of its frames, or responds to text alone. `at_once` is the max number of concurrent calls."""
 
     at_once: int
 
@@ -75,7 +76,7 @@ class Captioner(Protocol):
 
 @dataclass(frozen=True)
 class Remarks:
-    """By the names of clips: why some got no caption, and what the captions of others lack of the hint."""
+    """Holds, by clip name, why some clips got no caption, and which parts of the hint other captions lack."""
 
     faults: dict[str, str] = field(default_factory=dict[str, str])
     unheeded: dict[str, str] = field(default_factory=dict[str, str])
@@ -153,9 +154,10 @@ def _has_text(file: Path) -> bool:
 
 
 def clean_caption(text: str) -> str:
-    """Return what a model says of a clip on one line: as many sentences as it was asked for, without phrases about the video itself.
+    """Return what a model says of a clip on one line: as many sentences as it was asked for, without phrases about the video
+    itself.
 
-    Its reasoning is left out. Chat templates open that by themselves, so only its end is marked.
+    Its reasoning is left out. Chat templates open that block by themselves, so only its end is marked.
     """
     text = text.rpartition(THOUGHT)[2].partition(THINKING)[0]
     text = re.sub(r"\s+", " ", ASIDES.sub("", re.sub(r"[*#`]+", "", text))).strip().strip('"“”').strip()
@@ -184,7 +186,8 @@ def images_of(video: Path) -> list[Image.Image]:
 
 
 def _load_processor(folder: Path, **options: Any) -> Any:
-    """Load a model's processor. Its part for videos needs torchvision, and is left empty without that: frames are shown as pictures."""
+    """Load a model's processor. Its part for videos needs torchvision, and is left empty without that: frames are shown as
+    images."""
     from transformers import PROCESSOR_MAPPING, AutoConfig, AutoProcessor
     from transformers.video_processing_utils import VideoProcessorMixin
 
@@ -195,14 +198,14 @@ def _load_processor(folder: Path, **options: Any) -> Any:
 
     class ForImages(whole):
         def check_argument_for_proper_class(self, argument_name: str, argument: Any) -> Any:
-            """Even the check of that part needs torchvision."""
+            """Skip the check of the video processor, which needs torchvision too."""
             return None if argument_name == "video_processor" else super().check_argument_for_proper_class(argument_name, argument)
 
     return ForImages.from_pretrained(folder, **options, video_processor=VideoProcessorMixin())
 
 
 class LocalCaptioner:
-    """A vision-language model from a `transformers` folder. Code in the folder is never executed."""
+    """Runs a vision-language model from a `transformers` folder. Code in the folder is never executed."""
 
     at_once = 1
 
@@ -236,7 +239,7 @@ class LocalCaptioner:
         ).to(self._model.device, self._model.dtype)
         maximum = MAX_TOKENS if pictures else MAX_TRANSLATED_TOKENS
         with attention_for_any_length(self._model.device):
-            # Without the penalty small models end up in a circle.
+            # Without the penalty, small models repeat themselves.
             answer = self._model.generate(**asked, max_new_tokens=maximum, do_sample=False, repetition_penalty=1.1)
         ids = answer[0, asked["input_ids"].shape[1] :]
         text = self._processor.decode(ids, skip_special_tokens=True)

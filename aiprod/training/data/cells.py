@@ -1,4 +1,4 @@
-"""Read the name or the captions in a table's cell, as pandas, NumPy, R or Excel wrote it."""
+"""Parse the file name or the captions in a cell of a dataset's table, as pandas, NumPy, R or Excel wrote it."""
 
 import ast
 import json
@@ -7,7 +7,7 @@ import warnings
 from contextlib import suppress
 from math import isnan
 
-# What programs write for a cell without a value, and Excel in several languages for a formula that failed.
+# Placeholders for an empty cell, and Excel's formula errors in several languages.
 MISSING = {
     *("NA", "N/A", "n/a", "<NA>", "NaN", "nan", "NULL", "null", "None", "\\N"),
     *("#N/A", "#NV", "#N/D", "#N/B", "#REF!", "#BEZUG!", "#VALUE!", "#WERT!", "#VALEUR!", "#NAME?", "#DIV/0!", "#NUM!", "#SPILL!"),
@@ -15,7 +15,8 @@ MISSING = {
 QUOTED = r"""(?:'(?:[^'\\]|\\.)*+'|"(?:[^"\\]|\\.)*+")"""
 ELEMENT = re.compile(rf"b?{QUOTED}|None|null|nan|<NA>", re.DOTALL)
 ELEMENTS = rf"\s*(?:(?:{ELEMENT.pattern}|np\.str_\({QUOTED}\))[\s,]*)*+"
-PRINTED = re.compile(rf"\[{ELEMENTS}\]|\({QUOTED},{ELEMENTS}\)|b{QUOTED}", re.DOTALL)  # a list or an array, a tuple, bytes
+# Python's repr of a list, an array, a tuple or bytes
+PRINTED = re.compile(rf"\[{ELEMENTS}\]|\({QUOTED},{ELEMENTS}\)|b{QUOTED}", re.DOTALL)
 
 
 def name_in(cell: object) -> str:
@@ -33,7 +34,7 @@ def texts_in(cell: object) -> list[object]:
 
 
 def _parse_printed(cell: str) -> object:
-    if cell.startswith("[{'"):  # a captioner's whole answer, which must not pass for a text
+    if cell.startswith("[{'"):  # a captioner's whole response, which must not be taken for a caption
         return ast.literal_eval(cell)
     if not PRINTED.fullmatch(cell):
         return cell

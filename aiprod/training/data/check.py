@@ -1,4 +1,4 @@
-"""rows -> every file decoded once -> for each row its bucket, or why it is left out"""
+"""Check each clip of a dataset by decoding it once, and assign its bucket (training size) or the reason why it is left out."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -17,8 +17,8 @@ from aiprod_components.media.films import Film, measure_peaks
 from aiprod_components.values import VideoShape
 
 SAME_RATE = 0.01
-AUDIBLE = 1e-3  # of full scale, -60 dB: a track that stays below it was muted
-# How the notes begin that a plan warns of.
+AUDIBLE = 1e-3  # peak amplitude (-60 dB) below which an audio track counts as muted
+# The beginnings of the notes on a clip that become warnings in the training plan.
 CUT, BARS, INTERLACED, BLANK = "has a cut", "has black bars", "is interlaced", "shows nothing but one colour"
 ANIMATED = "is animated, and only its first frame is trained"
 DEFECTS = {
@@ -34,10 +34,11 @@ Seen = Mapping[Path, Looked | InvalidMediaError]
 
 @dataclass(frozen=True)
 class Clip:
-    """A checked row. `bucket` is the size, length and rate that it is trained at, None where `reason` says why it is left out.
+    """Holds a checked row. `bucket` is the size, length and rate that it is trained at, or None if `reason` says why it is left
+    out.
 
-    `beside` has the digests of its reference and its mask, by these names. `notes` say what is unusual about a clip that is used;
-    `pictures` are evenly spaced over its span. `with_sound` says that the sound of that span is trained too.
+    `beside` has the digests of its "reference" and its "mask". `notes` say what is unusual about a clip that is used. `images`
+    are evenly spaced frames of the trained span. `with_audio` says that the audio of that span is trained too.
     """
 
     row: Row
@@ -72,7 +73,8 @@ def has_note(clip: Clip, *, beginning: str) -> bool:
 
 
 def trains_audio(family: Family) -> bool:
-    """Return whether the family learns the sound of clips together with their video. Raises InvalidRequestError if it learns nothing."""
+    """Return whether the family learns the audio of clips together with their video. Raises InvalidRequestError if it learns
+    nothing."""
     return hooks_of(family).sound is not None
 
 
@@ -86,10 +88,11 @@ def check_clips(
     with_images: bool = True,
     watch: Callable[[int], None] = lambda done: None,
 ) -> list[Clip]:
-    """Check all rows. `watch` is told how many are done.
+    """Check all rows, and call `watch` with the number that are done.
 
-    The folder `facts` has what earlier checks found out, by content. Clips that are known there are not decoded, and have no pictures.
-    With `sound`, the sound of each clip is checked too. Pictures are for a contact sheet, and take 170 kB of memory for each clip.
+    The folder `facts` caches the results of earlier checks, by content. Clips that are found there are not decoded, and have no
+    images. With `audio`, each clip's audio is checked too. The images are for a contact sheet, and take 170 kB of memory per
+    clip.
     """
 
     videos = [row.video for row in rows if not row.fault]
@@ -132,10 +135,10 @@ def _check(row: Row, seen: Seen, buckets: Sequence[VideoShape], *, needs_referen
 
 
 def _check_audio(clips: Sequence[Clip], *, facts: Path | None) -> list[Clip]:
-    """Mark the clips whose span has sound, and note of the others why their video is trained alone."""
+    """Mark the clips whose span has audio, and note of the others why their video is trained alone."""
 
     def mark_of(clip: Clip) -> Path | None:
-        """Return the file which says that an earlier check has heard the clip."""
+        """Return the marker file which says that an earlier check found the clip audible."""
         return None if facts is None else facts / f"{clip.digest}-{clip.seconds:.3f}.audible"
 
     tracked = [clip for clip in clips if clip.bucket is not None and clip.film is not None and clip.film.has_sound]

@@ -1,6 +1,6 @@
-"""Find the cuts of a film: frames that motion explains much less than it does their neighbours.
+"""Detect the scene cuts of a video: frames that differ from the one before far more than motion explains.
 
-Plain differences between frames miss cuts beside fast motion, and take a dropped frame or a jolt of the camera for one.
+Plain differences between frames miss cuts beside fast motion, and take a dropped frame or a jolt of the camera for a cut.
 """
 
 from bisect import bisect_left
@@ -11,17 +11,17 @@ from jaxtyping import Int16, UInt8
 from numpy.lib.stride_tricks import sliding_window_view
 from PIL import Image
 
-WIDTH, HEIGHT = 64, 32  # at which frames are compared, whatever their aspect is
-BLOCK, REACH = 8, 4  # pixels of the squares that move, and how far they may
-MINIMUM = 4.0  # mean difference in levels; noise and compression stay below
-RATIO = 1.75  # to the differences nearby, which are high too where a light flashes
-NEARBY = 4  # frames on each side: animation and slow cameras show each picture up to four times
-NEARBY_SECONDS = 1 / 6  # where that is more: the same pictures at 60 frames a second
-MAX_NEARBY = 40  # whatever times a file claims
+WIDTH, HEIGHT = 64, 32  # frames are compared at this size, whatever their aspect ratio
+BLOCK, REACH = 8, 4  # block size and search range of the motion compensation, in pixels
+MINIMUM = 4.0  # min mean difference of a cut, in 8-bit levels; noise and compression stay below
+RATIO = 1.75  # a cut must exceed the nearby differences by this factor; flashing lights raise those too
+NEARBY = 4  # frames on each side that count as nearby; animation repeats an image up to four times
+NEARBY_SECONDS = 1 / 6  # the same as a duration, which gives more frames at high frame rates
+MAX_NEARBY = 40  # cap on those frames, whatever timestamps a file claims
 
 
 class CutFinder:
-    """Sees the frames of a film in their order. Fades, dissolves and flashes are no cuts."""
+    """Finds cuts in the frames that it is given in order. Fades, dissolves and flashes are not cuts."""
 
     def __init__(self) -> None:
         self._last: np.ndarray | None = None
@@ -29,12 +29,13 @@ class CutFinder:
         self._changes = list[float]()
 
     def see(self, at: float, image: UInt8[np.ndarray, "h w 3"]) -> None:
-        """Compare a small picture of the frame at this time with the one before."""
+        """Compare a thumbnail of the frame at this time with the one before."""
         seen = np.asarray(Image.fromarray(image).resize((WIDTH, HEIGHT), Image.Resampling.BOX), np.int16)
         if self._last is not None:
             change = float(np.abs(seen - self._last).mean())
             self._times.append(at)
-            self._changes.append(_unexplained(self._last, seen) if change > MINIMUM / RATIO else change)  # less decides nothing
+            # a smaller change cannot matter
+            self._changes.append(_unexplained(self._last, seen) if change > MINIMUM / RATIO else change)
         self._last = seen
 
     def forget(self, *, before: float) -> None:

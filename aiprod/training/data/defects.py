@@ -1,20 +1,20 @@
-"""Find what a model should not learn of a clip's frames: black bars, and the absence of any picture."""
+"""Detect defects of a clip that a model should not learn: black bars, and blank frames."""
 
 from typing import NamedTuple
 
 import numpy as np
 from jaxtyping import UInt8
 
-BLACK = 18  # levels of 255 above black, up to which noise and compression lift a bar
-BAR_SHARE = 0.98  # of a line's pixels that are black in every frame
-EDGE_SHARE = 0.5  # of the picture's first line that is brighter in some frame; around a subject on a black ground it is less
-THINNEST = 0.02  # of a side, for both bars together
-MIN_LEFT = 0.3  # of a side; an upright video in a wide frame has 0.32
-BLANK = 12  # levels between the darkest and the brightest place of a frame that shows nothing
+BLACK = 18  # max brightness of a bar above black, in 8-bit levels; noise and compression lift it
+BAR_SHARE = 0.98  # min fraction of a line's pixels that are black in every frame, for it to be part of a bar
+EDGE_SHARE = 0.5  # min lit fraction of the first line inside the bars; a subject on a black background has less
+THINNEST = 0.02  # min thickness of both bars together, as a fraction of the side
+MIN_LEFT = 0.3  # min fraction of the side that the bars leave; a portrait video in a wide frame leaves 0.32
+BLANK = 12  # max difference between the darkest and the brightest pixel of a blank frame
 
 
 class Bars(NamedTuple):
-    """The lines of black at each border."""
+    """Counts the black lines at each border."""
 
     top: int = 0
     bottom: int = 0
@@ -23,7 +23,7 @@ class Bars(NamedTuple):
 
 
 class DefectFinder:
-    """Sees small pictures of a clip's frames."""
+    """Finds defects in the thumbnails of a clip's frames."""
 
     def __init__(self) -> None:
         self.is_blank = True
@@ -54,7 +54,7 @@ def find_bars(brightest: UInt8[np.ndarray, "H W"], *, black: int = 0) -> Bars:
 
 
 def is_blank(image: UInt8[np.ndarray, "h w 3"]) -> bool:
-    """Return whether a small picture of a frame has one colour."""
+    """Return whether a thumbnail of a frame has one colour."""
     return bool(np.ptp(image.reshape(-1, 3), axis=0).max() <= BLANK)
 
 

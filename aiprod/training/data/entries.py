@@ -1,4 +1,4 @@
-"""Write and read the safetensors files of a cache, so that a damaged one is made again."""
+"""Write and read the safetensors files of the training cache. A damaged file is detected, so that it is encoded again."""
 
 import secrets
 from pathlib import Path
@@ -31,7 +31,7 @@ def is_cached(file: Path) -> bool:
 
 
 def are_finite(tensors: dict[str, Tensor]) -> bool:
-    """Test the extremes, which NaN reaches too. That is 30 times faster than testing each number."""
+    """Return whether all values are finite. Testing only the min and max, which NaN reaches too, is 30 times faster."""
     floating = (tensor for tensor in tensors.values() if tensor.is_floating_point() and tensor.numel())
     return all(extreme.isfinite() for tensor in floating for extreme in tensor.aminmax())
 

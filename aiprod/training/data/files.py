@@ -1,4 +1,4 @@
-"""a folder -> the files that may belong to a dataset, without AIPROD's own output; and names as people mean them"""
+"""List the files of a dataset folder, skipping system files and AIPROD's own output, and find files by loosely spelt names."""
 
 import os
 import unicodedata
@@ -15,13 +15,13 @@ from aiprod_components.media.readers.film_formats import FILM_ENDINGS
 
 MEDIA_ENDINGS = (*FILM_ENDINGS, ".gif", *IMAGE_ENDINGS)
 SYSTEM_FILES = {"thumbs.db", "desktop.ini", "__macosx", "@eadir", "$recycle.bin", "system volume information", "lost+found"}
-CACHES = ("_controls",)  # the depth maps and masks that ai-toolkit computes
-RUN_FILES = ("recipe.yaml", "data.jsonl")  # by which the folder of a run is known
+CACHES = ("_controls",)  # folders of depth maps and masks that ai-toolkit computes
+RUN_FILES = ("recipe.yaml", "data.jsonl")  # a folder with both files is a training run
 RUN_FOLDERS = ("samples", "checkpoints")
-OWN_FILES = ".aiprod-output"  # lists the files beside it that a command wrote to be looked at
-SHEET_MARK = "AIPROD contact sheet"  # stands in its header
+OWN_FILES = ".aiprod-output"  # a file that lists the previews which AIPROD wrote into its folder
+SHEET_MARK = "AIPROD contact sheet"  # written into the header of a contact sheet's image file
 SHEET_ENDING = "-sheet.png"
-# A zip file from Windows has its names in one of these. They serve only to find a file that a table names, by its exact bytes.
+# Code pages of file names in zip files from Windows. They are only tried to find a file that a table names, by its exact bytes.
 ZIP_ENCODINGS = (
     *(f"cp{number}" for number in range(1250, 1258)),
     *("cp866", "gb18030", "cp950", "cp932", "euc_jp", "cp949", "cp874", "koi8_r", "cp437", "cp850"),
@@ -77,7 +77,7 @@ def is_side_file(file: Path, *, has_namesake: bool) -> bool:
     try:
         with file.open("rb") as content:
             beginning = content.read(1024)
-    except OSError:  # which is reported
+    except OSError:  # the check of the clips reports it
         return False
     return has_namesake or (bool(beginning) and b"\0" not in beginning)
 
@@ -102,7 +102,7 @@ def readable(name: str | Path) -> str:
 
 @dataclass(frozen=True)
 class _Listing:
-    """The entries of a folder by their folded names, with and without endings."""
+    """Holds the entries of a folder by their folded names, with and without endings."""
 
     by_name: dict[str, list[Path]]
     by_stem: dict[str, list[Path]]

@@ -1,4 +1,7 @@
-"""a hint such as "The grey rabbit is called zorb." -> what the captioner is told, and what its caption must then have"""
+"""Make generated captions follow the user's hint, such as "The grey rabbit is called zorb."
+
+A name that the captioning model left out is inserted after its noun. What a caption still lacks of the hint is reported.
+"""
 
 import re
 from dataclasses import dataclass
@@ -7,23 +10,23 @@ from aiprod.training.data.triggers import has_word
 from aiprod_components.words import words_in
 
 NAME = r"""(?:(?:an?|the) )?(?P<name>["“'][^"”']+["”']|[^\s,;!?]+(?: (?-i:[A-Z])[^\s,;!?]*)*)"""
-# Ways to say what something is called. The last word of `thing` is the noun that a caption is searched for.
+# Patterns that find a name in a hint. The last word of the group `thing` is the noun to look for in the caption.
 NAMINGS = (
     re.compile(rf"(?:(?P<thing>[^,;]*?),? )?(?<![\w-])(?:called|named) {NAME}", re.IGNORECASE),
     re.compile(rf"(?P<thing>[^,;]*?)(?:['’]s)? name is {NAME}", re.IGNORECASE),
     re.compile(rf"\bcall (?P<thing>[^,;]*?) {NAME}$", re.IGNORECASE),
 )
-# What follows the noun: "the man in the suit", "the man wearing a hat" and "the man is also" are all a man.
+# Words that end a noun phrase: the noun of "the man in the suit", "the man wearing a hat" and "the man is also" is "man".
 PLACES, VERBS = "in|on|at|with|who|that|which|behind|beside|under|near|next to|from", "is|are|was|were|should|must|will"
 AFTER_NOUN = re.compile(rf"['’]s$| (?:{PLACES}|{VERBS}|\w+ing (?:an?|the))(?: .*|$)")
 PRONOUNS = {"it", "he", "she", "they", "him", "her", "his", "its", "them", "this", "that", "is"}
-SHORTEST = 4  # letters of a word by which a hint without a name is recognised
+SHORTEST = 4  # for a hint without a name: min length of the words that its caption is searched for
 EMPTY_WORDS = {"this", "that", "these", "with", "from", "have", "were", "they", "there", "video", "clip", "clips", "about", "mention"}
 
 
 @dataclass(frozen=True)
 class Naming:
-    """A name, and the noun for what has it (empty: the hint has none)."""
+    """Holds a name from a hint, and the noun that it belongs to (empty if the hint has none)."""
 
     name: str
     noun: str

@@ -1,4 +1,7 @@
-"""files -> each content decoded once, or recalled from an earlier check -> its facts, its cuts and a few pictures"""
+"""Decode each video file once, to find its size, length, cuts and defects, and to take a few thumbnails.
+
+The results, except the thumbnails, are cached by the file's content.
+"""
 
 import json
 from collections.abc import Callable, Iterator, Sequence
@@ -21,15 +24,15 @@ from aiprod_components.files.digests import Digests
 from aiprod_components.media.films import Film, See, watch_films
 from aiprod_components.values import VideoShape
 
-SIDE = 160  # of the small pictures that are looked at
-SHEET_IMAGES = 4  # of each clip
+SIDE = 160  # size of the thumbnails that are analysed, in pixels
+SHEET_IMAGES = 4  # thumbnails per clip on the contact sheet
 
 Pixels = UInt8[np.ndarray, "h w 3"]
 
 
 @dataclass(frozen=True)
 class Looked:
-    """What was seen of a file. `has_bars` and `is_blank` are of the frames that may be trained."""
+    """Holds what decoding a file has found. `has_bars` and `is_blank` describe only the frames that may be trained on."""
 
     digest: str
     film: Film
@@ -42,9 +45,9 @@ class Looked:
 def look_at(
     videos: Sequence[Path], beside: Sequence[Path], *, buckets: Sequence[VideoShape], facts: Path | None, watch: Callable[[float], None]
 ) -> dict[Path, Looked | InvalidMediaError]:
-    """Return what was seen of each file, or why it cannot be read. `watch` is told the share of the work that is done.
+    """Inspect each file, and return the result or why it cannot be read. `watch` gets the fraction of the work that is done.
 
-    `videos` get pictures of the span that is trained. The folder `facts` has what was seen before, by content and without pictures.
+    `videos` also get thumbnails of the trained span. The folder `facts` caches results by content, without thumbnails.
     """
     longest = max(map(_seconds, buckets))
     files = list(dict.fromkeys((*videos, *beside)))

@@ -1,4 +1,4 @@
-"""Find where a dataset keeps its files: those that a table names, and the captions, mask and reference of a clip."""
+"""Find a dataset's files in the folder layouts of common trainers: the clips, and each one's captions, mask and reference video."""
 
 import os
 import re
@@ -15,20 +15,20 @@ TABLE_ENDINGS = (".csv", ".tsv", ".jsonl", ".json")
 UNREAD_TABLES = (".xlsx", ".xls", ".ods", ".parquet")
 CONFIG_ENDINGS = (".yaml", ".yml", ".toml")
 CACHED = (".safetensors", ".npz", ".pt", ".arrow")
-# Files beside clips that are none, and are not counted as such: texts, and what trainers cache.
+# Endings of files that are never clips, and are skipped silently: texts, tables, configs, and other trainers' caches.
 OTHER_ENDINGS = (*CAPTION_ENDINGS, *TABLE_ENDINGS, *UNREAD_TABLES, *CONFIG_ENDINGS, ".md", ".html", ".log", *CACHED)
 CLIP_FOLDERS = ("videos", "video", "clips", "images")
 CAPTION_FOLDERS = ("captions", "caption", "prompts")
-REPEATED = re.compile(r"\d+_.+")  # kohya's folders, such as 10_zorb woman
+REPEATED = re.compile(r"\d+_.+")  # kohya's folder names with a repeat count, such as 10_zorb woman
 CLASS_FOLDER = re.compile(r"reg(ulari[sz]ation)?([ _-](images|img|data))?")
-OTHER_SPLITS = ("test", "val", "valid", "validation", "eval")  # Hugging Face's, beside train
+OTHER_SPLITS = ("test", "val", "valid", "validation", "eval")  # the splits of a Hugging Face dataset other than train
 OF_CLASS = "is for regularisation, and would be learnt as the subject; to train on it, rename its top folder, also in tables"
 HELD_OUT = "is held out beside the folder train; to train on it, rename the folder of its split, also in tables"
 
 
 @dataclass(frozen=True)
 class Companion:
-    """A kind of file that belongs to a clip: its field in a row, its folders, and what OneTrainer puts after the clip's name."""
+    """Describes a kind of file that belongs to a clip: its field in `Row`, its usual folders, and OneTrainer's file name suffix."""
 
     name: str
     folders: tuple[str, ...]
@@ -42,7 +42,7 @@ COMPANIONS = (
 
 
 def find_namesake(folder: Path, stem: str, folders: Folders) -> Path | None:
-    """Return the video of this name in a folder, whatever its ending is; else the picture, which may be a video's thumbnail."""
+    """Return the video of this name in a folder, whatever its ending is; else the image, which may be a video's thumbnail."""
     files = (file for file in folders.namesakes(folder, stem) if file.suffix.lower() not in OTHER_ENDINGS)
     return min(files, key=lambda file: (file.suffix.lower() not in MEDIA_ENDINGS, is_image(file)), default=None)
 

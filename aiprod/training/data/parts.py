@@ -1,6 +1,7 @@
-"""Tell whether a row of a table means only some seconds or an area of its file.
+"""Detect whether a row of a dataset's table selects only a time range or a crop of its video file.
 
-The same columns often say where a finished clip was cut from, and seldom name their unit. So the numbers are compared with the file.
+Such rows are left out, since training does not cut files. But columns such as `start` often just say where a finished clip came
+from, and seldom name their unit. So their numbers are compared with the file's length and size.
 """
 
 import re
@@ -17,9 +18,9 @@ CROP = "crop"
 PART_COLUMNS = (*SPANS, CROP, *STARTS, *ENDS)
 NUMBER = re.compile(r"-?\d+(?::\d+)*(?:\.\d+)?")  # also a time, such as 0:01:02.5
 DATE = re.compile(r"\d+[-/.]\d+[-/.]\d+")
-SLACK_SECONDS = 0.25  # since a cut moves to a frame or a keyframe
-SLACK = 0.1  # of a clip's length
-MIN_MILLISECONDS = 500  # of a part; smaller numbers have another unit
+SLACK_SECONDS = 0.25  # tolerance on a clip's length, since a cut snaps to a frame or a keyframe
+SLACK = 0.1  # the same tolerance, as a fraction of the length
+MIN_MILLISECONDS = 500  # a range of fewer units than this is not read as milliseconds
 
 
 def columns_of_part(cells: Mapping[str, str], film: Film) -> list[str]:

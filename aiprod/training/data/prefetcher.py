@@ -1,7 +1,7 @@
-"""Read and decode ahead of the device, in threads.
+"""Prefetch training data in threads, so that the GPU does not wait for it.
 
-Decoders are processes already, and torch releases the GIL. A `DataLoader` would add a process for each, and pass all frames through
-/dev/shm, of which a container has 64 MB. Its forked workers would also keep a second copy of an offloaded optimizer.
+Decoders are processes already, and torch releases the GIL. A `DataLoader` would add a process for each, and pass all frames
+through /dev/shm, of which a container has 64 MB. Its forked workers would also keep a second copy of an offloaded optimizer.
 """
 
 from collections import deque

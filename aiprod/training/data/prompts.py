@@ -1,4 +1,4 @@
-"""captions as they are written -> the prompts that a clip is trained with: with the trigger, and no longer than a request's"""
+"""Turn a clip's captions into training prompts: add the trigger word, and shorten them to the model's prompt limit."""
 
 import re
 from collections.abc import Iterator

@@ -1,6 +1,6 @@
-"""List the clips of a folder, a table or a list: a row for each, with its file, captions, reference video and mask.
+"""Read a dataset (a folder, a table or a list of files) as rows: one per clip, with its captions, reference video and mask.
 
-A row that cannot be read is returned with its fault, so that it costs no other.
+A row that cannot be read is returned with its error, so that the other rows are not lost.
 """
 
 import os
@@ -40,7 +40,7 @@ from aiprod_components.files.tables import read_table
 from aiprod_components.files.tables.records import Record, Table, find_column
 from aiprod_components.files.text_files import read_user_text
 
-# What people call the columns of such tables; other columns are theirs.
+# The accepted column names for each field. Other columns are ignored.
 COLUMNS: dict[str, tuple[str, ...]] = {
     "video": (
         *("video", "file", "file_name", "video_path", "media_path", "path", "media", "clip", "file_path", "video_file_name"),
@@ -54,26 +54,26 @@ FILE_COLUMNS = {
     **{kind: COLUMNS[kind] for kind in ("video", "reference", "mask")},
     "first_frame": ("first_frame", "input_image", "reference_image", "image", "image_path", "image_file_name"),
 }
-SEVERAL_PARTS = re.compile(r"[\])]\s*,\s*[\[(]")  # a cell that lists several spans
+SEVERAL_PARTS = re.compile(r"[\])]\s*,\s*[\[(]")  # matches a cell that lists several time ranges
 SHOWN_COLUMNS = 12
 NUMBERED_CAPTION = re.compile(r"(caption|prompt|text)[ _.-]?\d+", re.IGNORECASE)
-TABLES = ("metadata", "captions", "dataset")  # names of the tables that describe the folder which they are in
+TABLES = ("metadata", "captions", "dataset")  # a table with one of these names is read as the description of its folder
 TEXT_TABLES = tuple(f"{name}.txt" for name in TABLES)
-VIDEO_LISTS, PROMPT_LISTS = ("videos.txt", "images.txt"), ("prompts.txt", "prompt.txt")  # with a line for each clip
+VIDEO_LISTS, PROMPT_LISTS = ("videos.txt", "images.txt"), ("prompts.txt", "prompt.txt")  # text files with one line per clip
 BESIDE = tuple(kind.name for kind in COMPANIONS)  # subfolders whose files belong to the clip of the same name
 GENERATED = "was made by `aiprod generate`; to train on it, give it a .txt, or name this file to `aiprod data caption`"
 UNTRANSLATED = "its translations are left out"
-ON_PURPOSE = {GENERATED, HELD_OUT, OF_CLASS}  # faults that need no repair
-# Colours of a terminal, control characters, and halves of emoji.
+ON_PURPOSE = {GENERATED, HELD_OUT, OF_CLASS}  # reasons for leaving a clip out that need no repair
+# Characters that are removed from captions: terminal colour codes, control characters, and lone surrogates.
 UNPRINTED = re.compile(r"\x1b\[[\d;]*m|[\x00-\x08\x0e-\x1b\x7f-\x84\x86-\x9f\ud800-\udfff]")
 
 
 @dataclass(frozen=True)
 class Row:
-    """A clip as it was given. `name` is how messages call it. Without a caption, `caption` is empty.
+    """Describes a clip as the dataset gives it. `name` is what messages call it. Without a caption, `caption` is empty.
 
-    `fault` says why the row cannot be used, and `notes` what is unusual about its captions. `first_frame` is a picture that its table
-    has for other trainers, and so no clip of its own.
+    `error` says why the row cannot be used, and `notes` what is unusual about its captions. `first_frame` is an image that its
+    table lists for other trainers, which is therefore not a clip of its own.
     """
 
     name: str
@@ -85,9 +85,9 @@ class Row:
     fault: str = ""
     notes: tuple[str, ...] = ()
     first_frame: Path | None = None
-    languages: tuple[str, ...] = ()  # into which `other_captions` translate the caption
+    languages: tuple[str, ...] = ()  # the languages of the translations in `other_captions`
     part: tuple[tuple[str, str], ...] = ()  # its cells in `PART_COLUMNS`, which only the decoded file can explain
-    needs_encoding: bool = False  # its fault is a text that cannot be decoded
+    needs_encoding: bool = False  # its error is a text that cannot be decoded
 
     @property
     def captions(self) -> tuple[str, ...]:
@@ -200,7 +200,7 @@ def _with_companions(rows: Sequence[Row], kind: Companion, root: Path, folders: 
 
 
 def _lists_first_frames(table: Path, folders: Folders) -> bool:
-    """Return whether a table is CogVideoX's images.txt, which has a picture for each line of videos.txt and prompts.txt."""
+    """Return whether a table is CogVideoX's images.txt, which has an image for each line of videos.txt and prompts.txt."""
     has_prompts = any(folders.find(table.parent, name) for name in PROMPT_LISTS)
     videos = folders.find(table.parent, "videos.txt") if has_prompts and table.name.lower() == "images.txt" else None
     return videos is not None and _is_list(videos, folders) and len(_names_in(videos, folders)) == len(_names_in(table, folders))
@@ -226,7 +226,7 @@ def _describes_its_folder(file: Path, folders: Folders) -> bool:
 
 
 def _in_own_table(table: Path, folders: Folders) -> list[Row]:
-    """Return the rows of a table that nobody has named. Its faults are rows too, since the clips may not need it."""
+    """Return the rows of a table that nobody has named. Its errors are rows too, since the clips may not need it."""
     try:
         return _in_table(table, folders)
     except InvalidRequestError as error:
@@ -331,7 +331,7 @@ def _is_of_another(caption: Path, video: Path, folders: Folders) -> bool:
 
 
 def _failed(row: Row, error: InvalidRequestError, *, about: str = "") -> Row:
-    """Give a row the fault of a file that cannot be read. `about` leads up to the file's name."""
+    """Give a row the error of a file that cannot be read. `about` leads up to the file's name."""
     return replace(row, fault=about + readable(error.message), needs_encoding=isinstance(error, EncodingError))
 
 
@@ -359,7 +359,8 @@ def _in_table(table: Path, folders: Folders) -> list[Row]:
 
 
 def _with_parts(rows: Sequence[Row], records: Sequence[Record], table: Path) -> list[Row]:
-    """Give rows their `part`, and a fault to those that mean different parts of one file: all would be trained with the same frames."""
+    """Give rows their `part`, and an error to those that mean different parts of one file: all would be trained with the same
+    frames."""
     parts = defaultdict[Path, set[str]](set)
     headers = {tuple(record.fields) for record in records}
     found = {header: {known: name for known in PART_COLUMNS if (name := find_column(header, (known,)))} for header in headers}
@@ -379,7 +380,7 @@ def _with_parts(rows: Sequence[Row], records: Sequence[Record], table: Path) -> 
 
 
 def _files_of(records: Sequence[Record], folder: Path, folders: Folders) -> dict[str, Path]:
-    """Return the file for each name in a table. First frames are looked for apart: their column may name a picture a second time."""
+    """Return the file for each name in a table. First frames are looked for apart: their column may name an image a second time."""
     cells = [cell for record in records for cell in _file_cells(record).items()]
     needed = [name for kind, name in cells if kind != "first_frame"] + [name for record in records for name in _caption_files(record)]
     return find_files(folder, (name for kind, name in cells if kind == "first_frame"), folders) | find_files(folder, needed, folders)

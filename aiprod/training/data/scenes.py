@@ -1,6 +1,6 @@
-"""a film's frames, as they are decoded -> pieces of its scenes, each as long as a clip may be
+"""Divide a stream of decoded frames into scenes, and the scenes into pieces no longer than a clip.
 
-Frames wait in a file until their piece is known, so memory does not grow with the length or the size of clips.
+Frames wait in a spool file until their piece is complete, so memory does not grow with the length or the size of clips.
 """
 
 import os
@@ -17,17 +17,17 @@ from aiprod.training.data.cuts import HEIGHT, WIDTH, CutFinder
 from aiprod.training.data.defects import is_blank
 from aiprod_components.media.archives import Frame, Planes
 
-PAUSE = 1.0  # seconds without a frame, which end a scene
-AHEAD_SECONDS = 1.5  # that are read beyond a piece: a cut is known by the frames after it, and sound may lie later in the file
+PAUSE = 1.0  # a gap of this many seconds between frames ends a scene
+AHEAD_SECONDS = 1.5  # look-ahead beyond a piece: a cut is found by the frames after it, and audio may come later in the file
 AHEAD_FRAMES = 4
-# BT.709 in limited range: Y, U, V less their offsets -> red, green, blue.
+# Conversion from YUV to RGB (BT.709, limited range): subtract the offsets, then multiply by the matrix.
 OFFSETS = np.array([16, 128, 128], np.float32)
 TO_RGB = np.array([[1.164, 1.164, 1.164], [0.0, -0.213, 2.112], [1.793, -0.533, 0.0]], np.float32)
 
 
 @dataclass(frozen=True)
 class Waiting:
-    """A frame in its `slot` of the file."""
+    """Locates a waiting frame: its time, and its `slot` in the spool file."""
 
     at: float
     slot: int
@@ -36,7 +36,7 @@ class Waiting:
 
 @dataclass(frozen=True)
 class Piece:
-    """Consecutive frames of one scene. They can be read until the next piece is asked for."""
+    """Holds consecutive frames of one scene. They can be read until the next piece is asked for."""
 
     frames: list[Waiting]
     begins_scene: bool

@@ -1,4 +1,4 @@
-"""checked clips -> a picture of what the model will see: a few frames of each clip at its trained size, above its caption"""
+"""Draw a contact sheet of a dataset: a few frames of each clip, as the model will see them, above its caption."""
 
 import os
 from collections.abc import Sequence
@@ -16,11 +16,11 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.user_files import check_output, writing
 from aiprod_components.media.readers.image_decoder import fit_image
 
-ROW = 120  # pixels of a frame's height
+ROW = 120  # height of a frame on the sheet, in pixels
 TEXT = 28
-WIDEST = 640  # of a clip's frames together
-MAX_CLIPS = 300  # of a larger set, evenly chosen ones
-SHAPE = 1.6  # width to height
+WIDEST = 640  # max width of one clip's frames together, in pixels
+MAX_CLIPS = 300  # a larger dataset is sampled evenly
+SHAPE = 1.6  # aspect ratio of the sheet
 
 
 def make_sheet(clips: Sequence[Clip]) -> Image.Image | None:
@@ -50,7 +50,7 @@ def choose_sheet(clips: Path, rows: Sequence[Row], *, named: Path | None) -> Pat
 
 
 def save_sheet(sheet: Image.Image, file: Path) -> None:
-    """Write a sheet with a mark, so that it is never taken for a picture to train on. Raises InvalidRequestError."""
+    """Write a sheet with a mark, so that it is never taken for an image to train on. Raises InvalidRequestError."""
     header = PngImagePlugin.PngInfo()
     header.add_text("Software", SHEET_MARK)
     try:

@@ -1,4 +1,4 @@
-"""a film -> its scenes -> clips, each with its own frame rate and its sound, and without black bars"""
+"""Split one long video into training clips at its scene cuts. Clips keep their frame rate and audio, and lose black bars."""
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterator
@@ -22,14 +22,14 @@ from aiprod_components.media.frame_rates import measure_rate
 from aiprod_components.media.output.encode import write_planes
 from aiprod_components.tensors import Waveform
 
-SHORTEST = 0.5  # seconds; shorter scenes are left out
-LOOKED_AT = 12  # frames of a clip, for its bars
-BLACK = 16  # of Y
+SHORTEST = 0.5  # min length of a clip in seconds; shorter scenes are left out
+LOOKED_AT = 12  # frames per clip that are searched for black bars
+BLACK = 16  # luma of black in limited range
 
 
 @dataclass
 class Outcome:
-    """What a film has given. `short` and `blank` are the seconds at which scenes begin that were left out."""
+    """Summarizes how a film was split. `short` and `blank` list the start times of the scenes that were left out."""
 
     clips: int = 0
     scenes: int = 0

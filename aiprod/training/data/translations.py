@@ -1,4 +1,4 @@
-"""The translations of a clip's caption, in NAME.mp4.translations.json beside it. Training draws them like any other caption."""
+"""Read the file NAME.mp4.translations.json, which holds a caption's translations. Training uses them as further captions."""
 
 from pathlib import Path
 
@@ -13,9 +13,9 @@ ENDING = ".translations.json"
 
 
 class Translations(Strict):
-    """The `caption` that was translated, by which a later correction of it is noticed, and its text in each of some `languages`.
+    """Holds the `caption` that was translated, so that a later edit of it is noticed, and its text in other `languages`.
 
-    `earlier` has the translations of the captions that the clip had before, which the user may have corrected.
+    `earlier` has the translations of the clip's previous captions, which the user may have corrected.
     """
 
     caption: str

@@ -1,4 +1,4 @@
-"""captioned clips -> what the captioning model says in each language -> the file of translations beside each clip"""
+"""Translate captions into other languages with the captioning model, and save the translations in a file beside each clip."""
 
 import re
 from collections.abc import Callable, Sequence
@@ -17,7 +17,8 @@ INSTRUCTION = (
     "Translate this description of a video into {language}. Keep names and words in square brackets as they are. "
     "Answer with the translation alone.\n\n{caption}"
 )
-CODE = re.compile(r"(?!lao$|ewe$|twi$)[a-z]{2,3}([-_]\w+)?", re.IGNORECASE)  # those three are names
+# a language code such as de or pt-BR; Lao, Ewe and Twi are names
+CODE = re.compile(r"(?!lao$|ewe$|twi$)[a-z]{2,3}([-_]\w+)?", re.IGNORECASE)
 ANNOUNCEMENT = re.compile(r"^[^:\n]*\btranslat(ion|ed)\b[^:\n]*:\**", re.IGNORECASE)
 QUOTED = re.compile(r'["“„«「]([^"“”„«»「」]*)["”“»」]')
 
@@ -74,7 +75,7 @@ def _add_language(row: Row, language: str, captioner: Captioner) -> None:
 
 
 def _translation(caption: str, language: str, captioner: Captioner) -> str:
-    """Raises InvalidRequestError where the answer is clearly no translation. Whether it is a good one is not checked."""
+    """Return the model's translation. Raises InvalidRequestError if it is clearly none; its quality is not checked."""
     answer = captioner.describe([], INSTRUCTION.format(language=language, caption=caption))
     text = plain_caption(ANNOUNCEMENT.sub("", answer.rpartition(THOUGHT)[2].partition(THINKING)[0].strip()))
     if quoted := QUOTED.fullmatch(text):

@@ -1,14 +1,14 @@
-"""Put a trigger word into a caption, and take it out. It counts only as a whole word: "asks" does not have the trigger sks."""
+"""Add a LoRA's trigger word to a caption, or remove it. Only whole words match: "asks" does not contain the trigger "sks"."""
 
 import re
 from functools import cache
 
 from aiprod_components.words import MARKS
 
-PLACEHOLDER = re.compile(r"\[trigger\]", re.IGNORECASE)  # as ai-toolkit's captions have it
+PLACEHOLDER = re.compile(r"\[trigger\]", re.IGNORECASE)  # ai-toolkit's placeholder in captions
 # Thai, Lao, Burmese, Khmer, Japanese and Chinese have no spaces between words, and Korean has none before its particles.
 UNSPACED = "\u0e00-\u0eff\u1000-\u109f\u1780-\u17ff\u3040-\u9fff\uac00-\ud7af\uf900-\ufaff\uff66-\uff9f"
-LETTER = rf"(?![{UNSPACED}])[\w{MARKS}]"  # which joins its neighbours to one word
+LETTER = rf"(?![{UNSPACED}])[\w{MARKS}]"  # a letter that continues a word, in scripts that have spaces
 
 
 def with_trigger(caption: str, trigger: str) -> str:

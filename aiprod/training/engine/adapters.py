@@ -1,4 +1,4 @@
-"""Train a LoRA: low-rank factors beside a network's layers, which stay as they are, in whatever precision and place they have."""
+"""Attach trainable LoRA adapters to a network's layers. The layers stay frozen, in whatever precision and on whatever device."""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -14,7 +14,7 @@ from aiprod_components.lora.weight_changes import LowRank
 
 
 class Adapter(nn.Module):
-    """The factors of one layer. `up` starts at zero, so at first nothing changes. A given `down` stays as it is."""
+    """Holds the LoRA factors of one layer. `up` starts at zero, so at first nothing changes. A given `down` stays frozen."""
 
     down: Tensor
 
@@ -29,7 +29,7 @@ class Adapter(nn.Module):
 
 
 class Adapters(nn.Module):
-    """The adapters of all chosen layers of a network."""
+    """Holds the adapters of all chosen layers of a network."""
 
     def __init__(
         self, network: nn.Module, *, modules: str, rank: int, fixed: Mapping[str, Tensor] | None = None, stack: tuple[int, ...] = ()
@@ -60,7 +60,7 @@ class Adapters(nn.Module):
 
     @contextmanager
     def switched_off(self) -> Iterator[None]:
-        """Let the network answer as it does without them."""
+        """Disable the adapters inside the block."""
         self._is_on = False
         try:
             yield

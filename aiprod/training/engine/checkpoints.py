@@ -1,4 +1,4 @@
-"""The checkpoints of a folder: `checkpoint.pt` is the newest, and two older ones stand in for it when it is damaged."""
+"""Write and read a run's checkpoints. `checkpoint.pt` is the newest; two older ones are fallbacks in case it is damaged."""
 
 import hashlib
 import re
@@ -18,11 +18,11 @@ from aiprod_components.files.user_files import remove_partials, replacing
 
 CHECKPOINT = "checkpoint.pt"
 FROZEN = "frozen.pt"
-SHARD_DIGESTS = "shard_digests"  # in a checkpoint: the SHA-256 of each file in its folder of shards
+SHARD_DIGESTS = "shard_digests"  # key in a checkpoint: the SHA-256 of each file in its folder of shards
 KEPT = 3
 OLDER = re.compile(r"checkpoint-(\d+)\.pt")
 SHARDS = re.compile(r"shards-(\d+)")
-NAMES = (CHECKPOINT, FROZEN, "checkpoint-[0-9]*.pt", "shards-[0-9]*")  # of all that is written and deleted here
+NAMES = (CHECKPOINT, FROZEN, "checkpoint-[0-9]*.pt", "shards-[0-9]*")  # patterns of all files that this module writes and deletes
 
 
 def name_of_shards(step: int) -> str:

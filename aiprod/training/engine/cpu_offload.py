@@ -1,4 +1,4 @@
-"""Keep what a step needs only at its end in main memory: gradients -> master weights -> the device's weights"""
+"""Offload gradients and optimizer state to the CPU. The optimizer updates master weights in RAM, which are copied to the GPU."""
 
 from collections.abc import Iterable
 from functools import partial
@@ -10,11 +10,11 @@ from aiprod.training.engine.ranks import count_ranks
 
 
 class MasterWeights(dict[nn.Parameter, nn.Parameter]):
-    """Has a copy in main memory for each trained parameter. An optimizer of the copies keeps its state there too.
+    """Maps each trained parameter to its master copy in RAM. An optimizer of the copies keeps its state there too.
 
-    A gradient is added to that of the copy as soon as the backward pass has it, so the device never holds more than a few.
-    Several workers exchange their gradients on the devices, so there they stay until `collect`.
-    Nothing is pinned: WSL allows little of that, and the copies take a small share of a step on a card that needs them.
+    Each gradient moves to RAM as soon as the backward pass has it, so the device never holds more than a few. With several
+    workers, gradients are exchanged on the devices, and stay there until `collect`. Memory is not pinned: WSL allows little of
+    that, and on a GPU that needs offloading the copies are a small fraction of a step.
     """
 
     def __init__(self, parameters: Iterable[nn.Parameter]) -> None:

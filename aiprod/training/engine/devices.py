@@ -29,7 +29,7 @@ def device_error(name: object, *, gpu_is_elsewhere: bool = False) -> str | None:
 
 
 def check_device(name: object, *, gpu_is_elsewhere: bool = False) -> None:
-    """Raise InvalidRequestError, naming the devices that there are, where `device_error` finds a fault."""
+    """Raise InvalidRequestError, naming the available devices, if nothing can be trained on this device."""
     if error := device_error(name, gpu_is_elsewhere=gpu_is_elsewhere):
         found = torch.accelerator.current_accelerator(check_available=True)
         other = "use device=cuda where torch finds a GPU" if found is None else f"device={found.type}"

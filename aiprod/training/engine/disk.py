@@ -1,4 +1,4 @@
-"""Name a full disk as such."""
+"""Turn the various errors of a full disk into one StorageFullError that says how to resume."""
 
 import errno
 import os

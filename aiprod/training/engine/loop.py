@@ -1,7 +1,7 @@
-"""The training loop, for users' clips and for the miniature's recipes: steps, averaged weights, a log and checkpoints.
+"""Run the training loop of all trainers: gradient accumulation, optimizer steps, EMA weights, the log and checkpoints.
 
-A step depends only on the recipe and its number, so a resumed run gives the same result as an uninterrupted one. A step that is not
-finite, or whose clips cannot be read, is skipped before it reaches the weights.
+A step depends only on the recipe and its number, so a resumed run gives the same result as an uninterrupted one. A step whose
+loss is not finite, or whose clips cannot be read, is skipped before it reaches the weights.
 """
 
 import json
@@ -52,14 +52,14 @@ from aiprod_components.files.written_values import Strict
 
 logger = logging.getLogger(__name__)
 
-LOG_EVERY = 10  # steps
+LOG_EVERY = 10  # steps between two lines of the log
 LOG = "log.jsonl"
 
 Figures = dict[str, float]
 
 
 class Schedule(Strict):
-    """The length of a run, and how far its steps go."""
+    """Configures a run's length, learning rate, gradient clipping, EMA and checkpoint interval."""
 
     steps: PositiveInt
     learning_rate: PositiveFloat
@@ -78,7 +78,8 @@ class Schedule(Strict):
 
 
 class Loss(NamedTuple):
-    """`value` is this rank's share of what a step minimizes. `figures` are logged, and warnings name the `clips`."""
+    """Holds a batch's loss. `value` is this rank's part of what a step minimizes, `figures` are logged, and warnings name
+    `clips`."""
 
     value: Tensor
     figures: Mapping[str, Tensor]
@@ -86,7 +87,7 @@ class Loss(NamedTuple):
 
 
 class _Batch(NamedTuple):
-    """What a rank has found for one batch of a step."""
+    """Holds one rank's result for one batch of a step."""
 
     figures: Figures
     clips: tuple[str, ...]
@@ -96,7 +97,7 @@ class _Batch(NamedTuple):
 
 @dataclass(frozen=True)
 class Observer:
-    """Is told of skipped steps and damaged checkpoints, and of the figures that are logged at a step."""
+    """Receives warnings about skipped steps and damaged checkpoints, and the figures that are logged at a step."""
 
     warn: Callable[[str], None] = logger.warning
     track: Callable[[int, Figures], None] = lambda step, figures: None
@@ -104,10 +105,11 @@ class Observer:
 
 @dataclass
 class Loop:
-    """Trains the parameters of `trained`, and keeps their moving average.
+    """Trains the parameters of `trained`, and maintains their exponential moving average (EMA).
 
-    With `masters`, the optimizer is theirs, and gradients and averages are beside them. Checkpoints are the same with and without.
-    The parameters named in `frozen` are not averaged, and are saved once: a run may overwrite the file that it read them from.
+    With `masters` (CPU offloading), the optimizer, the gradients and the EMA work on those copies. Checkpoints are the same
+    either way. The parameters named in `frozen` are not averaged, and are saved once: a run may overwrite the file that it read
+    them from.
     """
 
     trained: nn.Module
@@ -118,11 +120,11 @@ class Loop:
     device: torch.device
     dtype: torch.dtype
     fills_gradients: bool = False  # whether layers that a step does not use get a gradient of zero, as sharded ones always do
-    kept: Mapping[str, Any] = field(default_factory=dict[str, Any])  # in each checkpoint, for the caller
+    kept: Mapping[str, Any] = field(default_factory=dict[str, Any])  # the caller's own entries in each checkpoint
     accumulation: int = 1  # batches of a step; `loss` gets the number of each in the whole run
     masters: MasterWeights | None = None
     frozen: Collection[str] = ()
-    divides_batches: bool = False  # whether ranks take different batches; otherwise `loss` is each one's share of the same batch
+    divides_batches: bool = False  # whether ranks take different batches; otherwise each computes its part of the same batch
     observer: Observer = field(default_factory=Observer)
 
     def __post_init__(self) -> None:
@@ -226,7 +228,7 @@ class Loop:
 
     @contextmanager
     def averaged(self) -> Iterator[None]:
-        """Let the trained module have the averages, which are the result, instead of its own last state."""
+        """Swap the EMA weights, which are the result, into the trained module inside the block."""
         self._exchange()
         try:
             yield
@@ -295,7 +297,7 @@ class Loop:
             self.masters.download()
         for average, saved in zip(self._averages, state["averages"], strict=True):
             average.copy_(saved)
-        wait_for_all()  # have read their checkpoint
+        wait_for_all()  # all ranks have read the checkpoint
         if is_first():
             drop_damaged(self.folder, warn=self.observer.warn)
             records = [record for record in read_log(self.folder / LOG) if record["step"] <= self.step]

@@ -1,4 +1,4 @@
-"""Let some parts of clips count more than others in a loss."""
+"""Weight a loss towards what a run should learn most: composition, motion, changes of light, or hard clips."""
 
 import torch
 from jaxtyping import Float
@@ -9,12 +9,12 @@ from aiprod_components.files.written_values import Strict
 
 
 class Stress(Strict):
-    """What counts more than the rest in the loss; 0 treats all alike."""
+    """Configures what counts more in the loss; 0 treats everything alike."""
 
     composition: float = 0.0  # added to the mean log-odds of noise levels: more noise teaches composition, less teaches detail
-    motion: float = Field(default=0, ge=0)  # parts of a clip that change
-    light: float = Field(default=0, ge=0)  # frames whose average changes, by the light or the camera
-    hard_clips: float = Field(default=0, ge=0)  # clips with a larger error than the others of a step, as this power of it
+    motion: float = Field(default=0, ge=0)  # extra weight of the regions that change between frames
+    light: float = Field(default=0, ge=0)  # extra weight of frames whose average changes, by light or camera
+    hard_clips: float = Field(default=0, ge=0)  # each clip's weight is its own error raised to this power
 
 
 def weigh_changes(clean: Float[Tensor, "B C T H W"], stress: Stress) -> Float[Tensor, "B 1 T H W"]:

@@ -9,13 +9,13 @@ from torch import Tensor, nn
 
 from aiprod.training.engine.optimizer import Muon
 
-SMALLEST_MATRIX = 8  # smaller ones are not worth orthogonalizing
+SMALLEST_MATRIX = 8  # matrices with a side of at most this length go to AdamW: they are not worth orthogonalizing
 
 
 class MatrixOptimizer(torch.optim.Optimizer):
-    """Muon for matrices and convolution kernels, AdamW for the rest, with one learning rate.
+    """Applies Muon to matrices and convolution kernels, and AdamW to the rest, with one learning rate.
 
-    Parameters that have `masters` stay as they are, and these are optimized instead.
+    For a parameter that has a master copy in `masters` (CPU offloading), the copy is optimized instead.
     """
 
     def __init__(

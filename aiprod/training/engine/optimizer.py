@@ -1,4 +1,4 @@
-"""The optimizer Muon."""
+"""Implement the Muon optimizer, with a choice of the dtype that it computes in."""
 
 import math
 from collections.abc import Iterable
@@ -7,15 +7,16 @@ import torch
 from torch import Tensor, nn
 
 MOMENTUM = 0.95
-ROUNDS = 5  # of the Newton-Schulz iteration, with these coefficients (Jordan et al. 2024)
+ROUNDS = 5  # Newton-Schulz iterations, with the coefficients below (Jordan et al. 2024)
 LINEAR, CUBIC, QUINTIC = 3.4445, -4.7750, 2.0315
 
 
 class Muon(torch.optim.Optimizer):
-    """Muon (Jordan et al. 2024) for matrices and contiguous kernels: each update is the momentum, made orthogonal in `dtype`.
+    """Applies Muon (Jordan et al. 2024) to matrices and contiguous kernels: each update is the momentum, made orthogonal in
+    `dtype`.
 
-    Updates are scaled to AdamW's size (Liu et al. 2025), so both can use one learning rate. PyTorch's own Muon always computes in bfloat16,
-    which some processors only emulate.
+    Updates are scaled to AdamW's size (Liu et al. 2025), so both can use one learning rate. PyTorch's own Muon always computes
+    in bfloat16, which some processors only emulate.
     """
 
     def __init__(self, matrices: Iterable[nn.Parameter], *, weight_decay: float, dtype: torch.dtype) -> None:

@@ -1,4 +1,4 @@
-"""Choose the type in which a device trains fastest."""
+"""Choose the dtype, bfloat16 or float32, in which a device trains fastest."""
 
 from functools import cache
 from timeit import repeat
@@ -9,7 +9,7 @@ from torch import nn
 from aiprod_components.devices.detection import lacks_bfloat16
 from aiprod_components.errors import InvalidRequestError
 
-TIMES = 4  # of which the shortest counts: the first prepares the kernels, and other programs only ever add to one
+TIMES = 4  # timed runs per dtype; the fastest counts, since warm-up and other programs only add time
 
 
 def fastest_dtype(device: str) -> torch.dtype:
@@ -20,7 +20,7 @@ def fastest_dtype(device: str) -> torch.dtype:
 
 
 def check_precision(precision: str, *, device: str, way_out: str = "leave it out, or write precision=float32") -> None:
-    """Raise InvalidRequestError for bfloat16 on a card that lacks it."""
+    """Raise InvalidRequestError for bfloat16 on a GPU that lacks it."""
     if precision == "bfloat16" and lacks_bfloat16(device):
         gpu = torch.cuda.get_device_name(device)
         raise InvalidRequestError(f"precision is bfloat16, which the {gpu} lacks; {way_out}", field="precision")
@@ -45,7 +45,7 @@ def _fastest_on_cpu() -> torch.dtype:
 def autocast(device: str, dtype: torch.dtype) -> torch.autocast:
     """Let networks compute in `dtype`; in float32 they do anyway."""
     kind = torch.device(device).type
-    # On a card, the cache would hold a narrow copy of all weights. The meta device has no autocast of its own.
+    # On a GPU, the cache would hold a narrow copy of all weights. The meta device has no autocast of its own.
     return torch.autocast("cpu" if kind == "meta" else kind, torch.bfloat16, enabled=dtype == torch.bfloat16, cache_enabled=kind == "cpu")
 
 

@@ -1,6 +1,7 @@
-"""Processes that take the steps of a run together, by torch.distributed: each computes some clips of a step, and gradients are added up.
+"""Coordinate the ranks of a distributed run with torch.distributed: DDP, FSDP and a few collectives.
 
-So a run's result does not depend on how many there are. Alone, a process is the first of one, and all of this does nothing.
+Each rank computes some clips of a step, and gradients are summed. So a run's result does not depend on the number of ranks. In a
+single process, all of this does nothing.
 """
 
 import os
@@ -32,7 +33,7 @@ def is_first() -> bool:
 
 
 def own_share(items: Sequence[T]) -> Sequence[T]:
-    """Return this rank's part of what all ranks do together."""
+    """Return this rank's shard of the items."""
     return items[own_rank() :: count_ranks()]
 
 
@@ -42,7 +43,7 @@ def wait_for_all() -> None:
 
 
 def decide(answer: bool, *, device: torch.device) -> bool:
-    """Return the first rank's answer on every rank: clocks differ."""
+    """Return the first rank's decision on every rank: clocks differ."""
     if count_ranks() == 1:
         return answer
     said = torch.tensor(int(answer), device=device)
@@ -119,12 +120,12 @@ def shard(network: nn.Module, blocks: Iterable[nn.Module]) -> None:
     fully_shard(network)
     for module in network.modules():
         if isinstance(module, FSDPModule):
-            module.set_gradient_divide_factor(1.0)  # each rank's loss is its share of the step's
+            module.set_gradient_divide_factor(1.0)  # each rank's loss is already its part of the step's
             module.set_force_sum_reduction_for_comms(True)  # gloo has no other
 
 
 def gathered(tensor: Any) -> Tensor:
-    """Return a sharded tensor whole and in main memory, and any other as it is. All ranks must ask."""
+    """Return a sharded tensor whole and in RAM, and any other as it is. All ranks must ask."""
     return tensor.full_tensor().cpu() if is_sharded(tensor) else tensor
 
 

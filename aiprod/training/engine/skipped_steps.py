@@ -1,4 +1,4 @@
-"""Let a run leave out a few steps that are not finite or cannot be read, and stop it when they recur."""
+"""Let a run skip a few steps whose loss is not finite or whose clips cannot be read, and stop it when that recurs."""
 
 from collections import Counter, deque
 from collections.abc import Iterable
@@ -6,13 +6,13 @@ from typing import NamedTuple
 
 from aiprod_components.errors import InvalidMediaError, NumericalError
 
-WINDOW = 100  # steps
-MAX_SHARE = 0.2  # of them that may be skipped
-MAX_NAMED = 16  # clips
+WINDOW = 100  # recent steps among which skipped ones are counted
+MAX_SHARE = 0.2  # max fraction of the window that may be skipped
+MAX_NAMED = 16  # max clips that a message names
 
 
 class SkipReason(NamedTuple):
-    """Why a step changes no weights, and the clips that may be the cause. `is_unread`: one could not be decoded."""
+    """Says why a step is skipped, and which clips may be the cause. `is_unread` means that one could not be decoded."""
 
     reason: str
     clips: tuple[str, ...]

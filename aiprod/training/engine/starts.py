@@ -1,4 +1,4 @@
-"""Write a run's settings and clips into its folder at each start, and record how they differ from those of the start before."""
+"""Record a run's settings and clips in its folder whenever it starts or resumes, and log what has changed since the last time."""
 
 import json
 import shlex
@@ -17,10 +17,12 @@ from aiprod_components.files.user_files import is_same_file, write_file
 RECIPE = "recipe.yaml"
 ROWS = "data.jsonl"
 CHANGES = "changes.jsonl"
-NAMES = (RECIPE, ROWS, CHANGES, "report.html", "samples", "tensorboard", "workers.jsonl")  # that runs of all kinds write
-NOT_COMPARED = ("video", "reason")  # of a row
+# files and folders that runs of all kinds write
+NAMES = (RECIPE, ROWS, CHANGES, "report.html", "samples", "tensorboard", "workers.jsonl")
+NOT_COMPARED = ("video", "reason")  # fields of a row that may change without changing the training
 
-Row = Mapping[str, Any]  # a line of ROWS: a clip's name as `video`, its `digest`, the `reason` why it is left out, and what is trained
+# a line of data.jsonl: a clip's name (`video`), its `digest`, the `reason` if it is left out, and its captions
+Row = Mapping[str, Any]
 
 
 def is_run(folder: Path) -> bool:

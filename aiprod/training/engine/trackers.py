@@ -1,4 +1,4 @@
-"""Send figures to trackers that people know by name. Each is loaded only when a recipe names it."""
+"""Send training metrics to TensorBoard, Weights & Biases or trackio. Each is imported only when a recipe names it."""
 
 from collections.abc import Callable, Mapping, Sequence
 from importlib import import_module
@@ -30,7 +30,7 @@ class TensorBoard:
 
 
 class _Project:
-    """Weights & Biases and trackio, which has its functions."""
+    """Logs to Weights & Biases, or to trackio, which has the same API."""
 
     def __init__(self, library: Any, *, name: str, settings: Mapping[str, Any]) -> None:
         self._run: Any = library.init(project="aiprod", name=name, config=dict(settings))
@@ -49,7 +49,8 @@ def load_tracker(kind: TrackerName) -> ModuleType:
 
 
 class Trackers:
-    """The trackers of the run with this `name`, on the first rank. Raises InvalidRequestError for one that is not installed."""
+    """Holds the trackers of the run with this `name`, on the first rank. Raises InvalidRequestError for one that is not
+    installed."""
 
     def __init__(
         self, report_to: Sequence[TrackerName], *, name: str, settings: Mapping[str, Any], folder: Path, say: Callable[[str], None]

@@ -1,4 +1,4 @@
-"""the recipe of a new model -> the card that its run is planned for"""
+"""Choose the device that a pretraining run is planned for: a GPU that the recipe names, or one of this machine."""
 
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -16,9 +16,10 @@ from aiprod_components.errors import InvalidRequestError
 
 @dataclass(frozen=True)
 class Target:
-    """What a run is planned for: the `name` of a device, and the bytes that tensors may take on it (None: any).
+    """Describes the device that a run is planned for.
 
-    Its speed is that of a data `sheet`, or is measured on the device `measured`; with neither it is not known.
+    Its speed comes from a data sheet (`sheet`), or from a benchmark on the local device `measured`. With neither, it is unknown.
+    `room` is the number of bytes that tensors may use on it (None: no limit).
     """
 
     name: str
@@ -26,11 +27,11 @@ class Target:
     sheet: GPUKind | None = None
     measured: str | None = None
     has_bfloat16: bool = True
-    workers: int = 1  # each with such a device
+    workers: int = 1  # training workers, each with one such device
 
     @property
     def is_timed(self) -> bool:
-        """Whether a run's steps can be chosen by its speed. That of a CPU differs too much between two measurements."""
+        """Whether the speed is reliable enough to choose the number of steps. A CPU's varies too much between measurements."""
         return self.sheet is not None or self.measured not in (None, "cpu")
 
     def speed(self, precision: str) -> float:
@@ -41,7 +42,7 @@ class Target:
 
 
 def target_of(recipe: ModelRecipe, *, workers: int = 1) -> Target:
-    """Return the recipe's `card`, or else its device. Raises InvalidRequestError for an unknown card."""
+    """Return the recipe's `card`, or else its device. Raises InvalidRequestError for an unknown GPU."""
     return replace(_device_of(recipe), workers=workers)
 
 
@@ -59,7 +60,7 @@ def _device_of(recipe: ModelRecipe) -> Target:
     if (free := free_memory(recipe.device)) is None:
         return Target("a GPU of another machine" if wished is None else f"a card of {recipe.memory:g} GB", wished)
     name = torch.cuda.get_device_name(recipe.device)
-    room = free / MARGIN if wished is None else min(free / MARGIN, wished)  # CUDA has taken its own share by now
+    room = free / MARGIN if wished is None else min(free / MARGIN, wished)  # `free` already excludes CUDA's own overhead
     here = Target(name, room, measured=recipe.device, has_bfloat16=not lacks_bfloat16(recipe.device))
     with suppress(InvalidRequestError):
         if (gpu := find_gpu(name, also=OLDER_GPUS)).tflops:

@@ -1,4 +1,7 @@
-"""a few clips of a new model -> the CPU time that its run spends on each span, measured with the run's own code"""
+"""Measure the CPU time that a pretraining run spends on loading data, by running its own code on a few of its clips.
+
+A span is a piece of a clip that is one training example.
+"""
 
 import hashlib
 import platform
@@ -28,9 +31,10 @@ TIMED_CLIPS = 3
 
 
 class HostCosts(Strict):
-    """CPU seconds for each frame of a span, and the bytes that it takes in its clip.
+    """Holds the CPU seconds per frame of each data-loading task, and a frame's bytes in its video file (`clip_bytes`).
 
-    `halving` and `edges` make those views. `storing` writes its latents at half the sides, and `drawing` reads them and draws their noise.
+    `halving` is downscaling to half resolution, and `edges` is edge detection. `storing` writes the half-resolution latents, and
+    `drawing` reads them back and samples their noise.
     """
 
     checking: float
@@ -43,12 +47,16 @@ class HostCosts(Strict):
     clip_bytes: float
 
 
-# At the specified size, for the clips that `aiprod data split` makes of 1080p: benchmarks/results/training_host.json.
+# Typical costs, for a plan without clips. Measured at the size `SPECIFIED`, on clips that `aiprod data split` makes of 1080p:
+# benchmarks/results/training_host.json.
 USUAL = HostCosts(checking=0.007, decoding=0.02, halving=0.0006, edges=0.009, sound=0.002, storing=4e-5, drawing=1.3e-4, clip_bytes=27_000)
 
 
 def host_costs(recipe: ModelRecipe, footage: Footage | None) -> HostCosts:
-    """Return the costs on this machine, or the usual ones without footage. They are kept, so that a run gets the steps of its plan."""
+    """Measure the costs on this machine, or return the typical ones if there are no clips.
+
+    Measurements are cached, so that a run gets the same number of steps as its plan.
+    """
     if footage is None:
         area = recipe.size.width * recipe.size.height / (SPECIFIED.model.video.width * SPECIFIED.model.video.height)
         return USUAL.model_copy(update={name: area * getattr(USUAL, name) for name in ("halving", "edges", "storing", "drawing")})
@@ -131,7 +139,7 @@ def _count_frames(spans: Sequence[Span]) -> int:
 
 @contextmanager
 def _one_thread() -> Iterator[None]:
-    """Keep out the CPU time in which torch's other threads spin."""
+    """Limit torch to one thread, so that the busy-waiting of its other threads is not counted."""
     threads = torch.get_num_threads()
     torch.set_num_threads(1)
     try:

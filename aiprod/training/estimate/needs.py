@@ -1,4 +1,7 @@
-"""a new model's recipe, its footage and a card -> the time, main memory and disk of each part, and of the run"""
+"""Estimate the time, RAM and disk space of a pretraining run, in total and for each part.
+
+A part is one network or training phase of the new model. A span is a piece of a clip that is one training example.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -24,22 +27,22 @@ from aiprod.training.pretrain.pixels import FITTED_WINDOWS_A_SPAN, HELD_OUT_SPAN
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod_components.models.aiprod_v2.specified import TEXT_ENCODER
 
-# All assumed.
-LAYER_SECONDS = 80e-6  # in which the host starts the kernels of one pass through a layer; a card that is faster waits
-HOST_UPDATE_SECONDS = 3e-9  # for the optimizer and the average of one number in main memory
-DISK_SPEED = 300e6  # bytes a second
-EXCHANGE_SPEED = 100e9  # bytes a second between the GPUs of one machine, as by NVLink
-CAPTION_SECONDS = 0.015  # for the T5's pass over one caption, and its file
-PROCESS_BYTES = 3e9  # of Python, torch and the clips of a step
-TEXT_BYTES = 1.1e9  # of mT5 base in float32
+# Assumed values, except where a measurement is named.
+LAYER_SECONDS = 80e-6  # CPU time to launch the kernels of one layer; a faster GPU waits for it
+HOST_UPDATE_SECONDS = 3e-9  # optimizer and EMA update of one parameter that is offloaded to RAM
+DISK_SPEED = 300e6  # bytes per second
+EXCHANGE_SPEED = 100e9  # bytes per second between the GPUs of one machine (NVLink)
+CAPTION_SECONDS = 0.015  # to encode one caption with T5 and write it to the cache
+PROCESS_BYTES = 3e9  # RAM for Python, torch and the clips of one step
+TEXT_BYTES = 1.1e9  # RAM for the text encoder, mT5 base in float32
 
-SPLITTING = 1.8  # CPU seconds for a second of 1080p, on a 2 GHz Xeon: benchmarks/results/splitting.json
+SPLITTING = 1.8  # CPU seconds to split one second of 1080p, on a 2 GHz Xeon: benchmarks/results/splitting.json
 
 CONTROLS = ("canny", "flow", *OPTIONAL_CONTROLS)
 WITH_OWN_VIEW = (*CONTROLS, *CAMERAS)
 ON_LATENTS = (*PHASES, "refiner", "distilled", *WITH_OWN_VIEW, "sound", "listening")
 ON_WINDOWS = ("vae", "upsampler", "preview", "tiny_decoder")
-HALF_NUMBER = 2  # bytes in the cache
+HALF_NUMBER = 2  # bytes per cached value (float16)
 
 
 def resized(recipe: ModelRecipe, **sizes: int) -> ModelRecipe:
@@ -48,7 +51,7 @@ def resized(recipe: ModelRecipe, **sizes: int) -> ModelRecipe:
 
 @dataclass(frozen=True)
 class Amount:
-    """How much footage is trained: its spans and their mean frames, its seconds, how many spans have sound, and its captions."""
+    """Counts the training data: spans, their mean `num_frames`, total `seconds`, spans with audio (`heard`), and captions."""
 
     spans: float
     num_frames: int
@@ -71,7 +74,7 @@ class Amount:
 
 @dataclass(frozen=True)
 class Time:
-    """The `seconds` of some work, those of them in which a device is `busy`, and the CPU seconds that the `host` spends on its data."""
+    """Holds the duration of some work: wall-clock `seconds`, seconds in which the device is `busy`, and `host` CPU seconds."""
 
     seconds: float = 0.0
     busy: float = 0.0
@@ -86,10 +89,11 @@ class Time:
 
 @dataclass(frozen=True)
 class RunNeeds:
-    """What a run takes on a device that reaches `speed` FLOP/s (nan: not known).
+    """Estimates what a run needs on a device that reaches `speed` FLOP/s (nan: unknown).
 
-    `steps` has a step of each part with the longest clips, which decides its memory, and `mean_steps` one that decides its time.
-    Each of the `workers` has such a device, and they share the recipe's threads. `is_timed` says that `host` is of the run's own clips.
+    `steps` has each part's step with the longest clips, which decides its memory. `mean_steps` has its step with clips of mean
+    length, which decides its time. Each of the `workers` has one device, and they share the recipe's threads. `is_timed` says
+    that `host` was measured on the run's own clips.
     """
 
     recipe: ModelRecipe
@@ -112,7 +116,7 @@ class RunNeeds:
 
     @cached_property
     def passes(self) -> float:
-        """How often the five phases see each clip, on average."""
+        """The number of epochs: how often the denoiser's five phases see each clip, on average."""
         return sum(self.recipe.parts[phase].steps * self.steps[phase].clips for phase in PHASES) / self.amount.spans
 
     @cached_property
@@ -145,7 +149,7 @@ class RunNeeds:
 
     @property
     def checking(self) -> Time:
-        """The time in which the first start decodes each clip and its sound."""
+        """The time that the first start takes to decode each clip and its audio."""
         amount = self.amount
         return self._overlapped(0.0, ahead=amount.num_frames * (amount.spans * self.host.checking + amount.heard * self.host.sound))
 
@@ -159,9 +163,9 @@ class RunNeeds:
 
     @cached_property
     def main_memory(self) -> float:
-        """The most bytes, with a GPU. A network passes through main memory twice while it is loaded or written."""
+        """The peak RAM in bytes, when training on a GPU. A network is in RAM twice while it is loaded or saved."""
         loading = 2 * FLOAT * self.steps["simple"].trained + TEXT_BYTES
-        frames = min(1.5 * KEPT_BYTES, 3 * self._mean.video.pixels * self.amount.spans)  # with those that are being decoded
+        frames = min(1.5 * KEPT_BYTES, 3 * self._mean.video.pixels * self.amount.spans)  # cached frames, and those being decoded
         rows = max(self.recipe.parts["simple"].rows, FULL_TOKENS * self.recipe.parts["refiner"].rows)
         prefetched = 3 * (PREFETCHED + 1) * rows * self._latent_bytes  # as read, stacked, and their noise
         return self.workers * (PROCESS_BYTES + frames + prefetched + max(loading, *(step.on_host for step in self.steps.values())))
@@ -181,7 +185,7 @@ class RunNeeds:
             "latents": frame * (with_stills * (frames + KEYFRAMES) + (controls + lessons) * frames),
             "captions and sounds": amount.captions * CAPTION_TOKENS * TEXT_ENCODER.hidden * FLOAT + audios,
             "checkpoints": KEPT * max(step.checkpoint for step in self.steps.values()),
-            # Each part keeps its own, and the model's folder has the last ones.
+            # Each part stores its own weights, and the model's folder has a copy of the final ones.
             "weights": FLOAT * sum(step.trained for step in self.steps.values()) + 1.5 * denoiser + 3 * TEXT_BYTES,
         }
 
@@ -200,7 +204,7 @@ class RunNeeds:
 
     @cached_property
     def _pass_seconds(self) -> Mapping[bool, float]:
-        """The time of the denoiser's pass over a clip, by whether that has half the sides."""
+        """The time of the denoiser's forward pass over a clip, at half resolution (True) and at full resolution (False)."""
         return {is_half: forward_flops(self._mean, is_half=is_half) / self.speed for is_half in (False, True)}
 
     @property
@@ -219,13 +223,13 @@ class RunNeeds:
 
     @cached_property
     def _latent_bytes(self) -> int:
-        """The bytes of a span's latents in a batch, at half the sides."""
+        """The bytes of a span's latents in a batch, at half resolution."""
         return FLOAT * self.recipe.sized.vae.latent_channels * prod(latents_of(self._mean, is_half=True))
 
     def _overlapped(self, busy: float, *, ahead: float, threads: float = inf) -> Time:
-        """Return the time in which each worker's device is `busy`, while up to so many of its `threads` prefetch."""
+        """Return the time of work in which each device is `busy`, while up to `threads` threads per worker prefetch data."""
         fetching = ahead / min(self.recipe.threads, threads * self.workers)
-        if self.is_on_cpu:  # whose workers share the cores
+        if self.is_on_cpu:  # the workers share the cores with the prefetching
             return Time(busy * self.workers + fetching, busy, ahead)
         return Time(max(busy, fetching), busy, ahead)
 
@@ -238,20 +242,20 @@ class RunNeeds:
         step, settings = self.mean_steps[part], self.recipe.parts[part]
         batches = settings.batch // settings.rows
         workers = 1 if part == "preview" else self.workers
-        share = ceil(batches / workers) / batches  # of the slowest worker
+        share = ceil(batches / workers) / batches  # the slowest worker's fraction of the batches
         busy = share * max(step.flops / self.speed, step.layers * LAYER_SECONDS)
-        unused = busy * (1 - 1 / share / self.workers)  # by those with fewer batches, on average
+        unused = busy * (1 - 1 / share / self.workers)  # mean idle time of the workers that have fewer batches
         waiting = Time(share * step.copied / COPY_SPEED + step.trained * HOST_UPDATE_SECONDS * self.recipe.offloaded, busy=-unused)
         waiting += Time(2 * (1 - 1 / workers) * FLOAT * step.trained / EXCHANGE_SPEED)
         if part in ON_WINDOWS:  # each worker decodes the same spans
             decoded = self._decoded(settings.steps * settings.batch, FITTED_WINDOWS_A_SPAN if part == "preview" else WINDOWS_A_SPAN)
             return self._decoding(workers * decoded / settings.steps, busy=busy) + waiting
         read = self._latents_read(part)
-        uploading = Time(share * 2 * read * self._latent_bytes / COPY_SPEED)  # with their noise
+        uploading = Time(share * 2 * read * self._latent_bytes / COPY_SPEED)  # latents and their noise
         return self._overlapped(busy, ahead=read * self.amount.num_frames * self.host.drawing, threads=PREFETCHED) + uploading + waiting
 
     def _latents_read(self, part: str) -> float:
-        """Count what a step reads, in spans at half the sides. A phase's batch at the full size has as many latents."""
+        """Count the latents that a step reads, in half-resolution spans. A phase's full-resolution batch has as many."""
         each = {"refiner": FULL_TOKENS + 1, **dict.fromkeys(CONTROLS, 2)}.get(part, part in ON_LATENTS)
         return each * self.recipe.parts[part].batch
 
@@ -285,9 +289,9 @@ class RunNeeds:
         return Time()
 
     def _encoding(self, *, is_half: bool, view: float) -> Time:
-        """Return the time for a span with its keyframes. At half the sides a few frames are decoded again.
+        """Return the time to encode a span and its keyframes. At half resolution, a few frames are also decoded again.
 
-        `view` is the host's cost of what is encoded, beside decoding it.
+        `view` is the CPU time per frame that preprocessing takes after decoding.
         """
         size, scale = self._mean.size, 2 if is_half else 1
         sides = (size.height // scale, size.width // scale)

@@ -1,7 +1,7 @@
-"""the config of a network and the size of a clip -> its weights, and the arithmetic and memory of a pass
+"""Count the parameters, FLOPs and activation memory of each network, from its config and the size of a clip.
 
-These are formulas, since a plan tries hundreds of settings and a step on the meta device takes seconds. A test compares them with that
-count. They leave out biases and norms.
+These are formulas, because a plan tries hundreds of settings and tracing one step on the meta device takes seconds. A test
+compares them with such a trace. They leave out biases and norms.
 """
 
 from dataclasses import dataclass
@@ -20,17 +20,17 @@ from aiprod_components.models.configs import (
 )
 from aiprod_components.models.tiny_decoder_file import BLOCKS, TinyDecoderConfig
 
-CAPTION_TOKENS = 128  # assumed
-FLOAT = 4  # bytes
+CAPTION_TOKENS = 128  # assumed length of a caption
+FLOAT = 4  # bytes per float32 value
 Grid = tuple[int, int, int]  # frames, height, width
 
 
 @dataclass(frozen=True)
 class Layers:
-    """Some layers of a network, and their forward pass over one clip.
+    """Holds the cost of some layers, for a forward pass over one clip.
 
-    `weights` and `buffers` count numbers. `kept` are the bytes that wait for the backward pass, and `largest` those of one activation.
-    `count` is that of the layers, each of which costs the host some time.
+    `weights` and `buffers` count values. `kept` is the bytes of activations that are saved for the backward pass, and `largest`
+    the bytes of the largest activation. `count` is the number of layers; launching each takes CPU time.
     """
 
     weights: float = 0
@@ -60,7 +60,7 @@ def _product(weights: float, *, positions: float, kept: float = 0) -> Layers:
 
 
 def _residual(width: int, *, kernel: int, positions: int, number: int, norms: int = 2, padded: float = 1) -> Layers:
-    """Count a block of two convolutions. `number` is the bytes of one in a product; norms are always in float32."""
+    """Count a block of two convolutions. `number` is the bytes per value in matrix products; norms are always in float32."""
     size = width * positions
     kept = size * (norms * 2 * FLOAT + (2 - norms) * number + 2 * padded * number)
     return _product(kernel * width**2, positions=positions) * 2 + Layers(kept=kept, count=2, largest=FLOAT * size)
@@ -119,7 +119,7 @@ def tiny_decoder_layers(config: TinyDecoderConfig, latents: Grid, *, number: int
 
 
 def upsampler_layers(config: UpsamplerConfig, low: Grid, *, number: int) -> Layers:
-    """Count an upsampler that doubles the sides of these latents."""
+    """Count an upsampler that doubles the height and width of these latents."""
     few, wide, latents = prod(low), config.width, config.latent_channels
     many, mapped = 4 * few, AROUND * 4 * latents**2 if config.linear_map else 0
     layers = _product(27 * latents * wide + 4 * wide**2, positions=few, kept=number * few * (latents + wide))
@@ -143,14 +143,14 @@ def audio_vae_layers(config: AudioVAEConfig, *, latents: int, number: int) -> La
 
 
 def vocoder_layers(config: VocoderConfig, *, frames: int, number: int) -> Layers:
-    """Count the vocoder on both ears of a sound."""
+    """Count the vocoder on both channels of stereo audio."""
     wide, positions, bins = config.width, 2 * frames, config.window // 2 + 1
     ends = _product(wide * (5 * config.bands + bins), positions=positions, kept=positions * (number * wide + 5 * FLOAT * bins))
     return ends + _residual(wide, kernel=3, positions=positions, number=number, norms=1) * config.blocks
 
 
 def backbone_layers(config: BackboneConfig, *, tokens: int, guides: int = 0) -> Layers:
-    """Count the linear layers and convolutions of a backbone. `models/activations.py` has what it keeps."""
+    """Count the linear layers and convolutions of a backbone. `models/activations.py` counts its activations."""
     wide, both, numbers = config.width, tokens + guides, config.patch * config.latent_channels
     square, feed_forward = wide**2, 2 * config.feed_forward * wide**2
     attention = _product(6 * square + feed_forward, positions=both) + _product(2 * square, positions=CAPTION_TOKENS) + Layers(count=10)
@@ -171,7 +171,7 @@ def lora_weights(config: BackboneConfig, *, rank: int, with_convolutions: bool) 
 
 
 def bridge_weights(config: AudioStreamConfig) -> tuple[int, int]:
-    """Count the weights by which the sound looks, and those by which the pictures listen."""
+    """Count the parameters of the bridges by which the audio attends to the video, and the video to the audio."""
     images, audio, inner = config.video_width, config.sound.width, config.bridge_width
     look = inner // 4 * (images + 3 * RASTER**2 * inner) + 2 * inner * (inner + audio)
     listen = inner * (7 * audio + images)

@@ -1,7 +1,7 @@
-"""the recipe of a new model, a card and a time -> the recipe that fits both
+"""Adapt a pretraining recipe to a GPU's memory and to a time budget.
 
-Memory decides `checkpointing`, `offloaded` and each part's `at_once`. A time decides the video's sides and the steps. What the command
-wishes stays as it is.
+Memory decides `checkpointing`, `offloaded` and each part's micro-batch size (`at_once`). A time budget decides the resolution
+and the number of steps. Settings that the user gave (`wishes`) are never changed.
 """
 
 from collections.abc import Iterator, Mapping
@@ -23,24 +23,25 @@ from aiprod.training.pretrain.sizes import SIZES
 from aiprod.training.pretrain.times import seconds_in
 from aiprod_components.errors import InvalidRequestError
 
-# A time buys the largest video at which the phases see each clip so often, and take this share of their default steps.
+# For a time budget, choose the largest resolution that allows this many epochs, and this fraction of the default steps.
 FEWEST_PASSES = 2.0
 FEWEST_STEPS = 0.1
-NARROWER = 128  # pixels from one width to the next; at multiples of 64, the rows of stage 1 fill their patches
+NARROWER = 128  # pixels between the widths that are tried; at multiples of 64, the rows of stage 1 fill their patches
 NARROWEST = 256
-SPARE = 1.15  # times the computed peak must fit where fewer clips at once would do: they are hardly slower
-SAVING_SHARE = 0.03  # of the time, at most, for checkpoints and the held-out loss
-LONGEST_UNSAVED = 4 * 3600  # seconds
-SCALES = (1e-6, 1e6)  # between which the factor of the default steps is sought
+SPARE = 1.15  # safety factor on the estimated peak memory of a micro-batch above 1; a smaller one is hardly slower
+SAVING_SHARE = 0.03  # max fraction of the time for checkpoints and the validation loss
+LONGEST_UNSAVED = 4 * 3600  # max seconds between two checkpoints
+SCALES = (1e-6, 1e6)  # bounds of the binary search for the factor on the default steps
 HALVINGS = 16
-UNSCALED = ("preview",)  # more batches than the default do not improve its least squares
-ABOUT_THE_GPU = {"card", "memory", "time", "device"}  # wishes for which memory settings are chosen anew, and not only tightened
+UNSCALED = ("preview",)  # parts that never get more than their default steps: more do not improve a least-squares fit
+# if the user gives one of these, memory settings are chosen afresh, not only tightened
+ABOUT_THE_GPU = {"card", "memory", "time", "device"}
 
 
 def fit_recipe(recipe: ModelRecipe, footage: Footage | None, wishes: Mapping[str, Any], *, workers: int = 1) -> ModelRecipe:
-    """Suit a recipe to its card, and to its `time` if that is wished. With `hours` it needs no footage.
+    """Adapt a recipe to its GPU, and to its `time` if the user gave one. With `hours` it needs no footage.
 
-    Raises InvalidRequestError, with a way out, where the wishes fit neither the card nor the time.
+    Raises InvalidRequestError, with a way out, where the user's settings do not fit the GPU or the time.
     """
     planner = _Planner(target_of(recipe, workers=workers), footage, spread_cameras(wishes))
     recipe = planner.with_precision(recipe)
@@ -86,7 +87,7 @@ class _Planner:
         return fitted
 
     def with_saving(self, recipe: ModelRecipe) -> ModelRecipe:
-        """Save more rarely where a checkpoint takes long. A run that goes on keeps its own pause."""
+        """Save less often where a checkpoint takes long. A resumed run keeps its own interval."""
         is_chosen = recipe.save_every_seconds != ModelRecipe.model_fields["save_every_seconds"].default
         if "save_every_seconds" in self.wishes or (is_chosen and not ABOUT_THE_GPU & self.wishes.keys()):
             return recipe
@@ -95,7 +96,7 @@ class _Planner:
         return recipe.model_copy(update={"save_every_seconds": min(max(60.0 * minutes, recipe.save_every_seconds), LONGEST_UNSAVED)})
 
     def with_time(self, recipe: ModelRecipe, seconds: float) -> ModelRecipe:
-        """Return the largest video for which the time buys enough steps, or else the smallest, with all steps that it buys."""
+        """Return the recipe at the largest resolution that gets enough steps in this time, or else at the smallest."""
         if not self.target.is_timed:
             raise InvalidRequestError(
                 f"time needs the speed of a card, and that of {self.target.name} is not known; name one, such as card=gtx1070, or "
@@ -128,7 +129,7 @@ class _Planner:
         return field in self.wishes or any(isinstance(each, Mapping) and field in each for each in (own, by_parts))
 
     def _sizes(self, recipe: ModelRecipe) -> Iterator[ModelRecipe]:
-        """Yield the recipe with its size's own sides, and with smaller ones of that shape, unless a side is wished."""
+        """Yield the recipe at its default resolution, then at smaller ones of that aspect ratio, unless the user gave one."""
         if {"width", "height"} & self.wishes.get("size", {}).keys():
             yield recipe
             return
@@ -137,7 +138,7 @@ class _Planner:
             yield resized(recipe, width=width, height=round(width * own.height / own.width / SIDE) * SIDE)
 
     def _fitted(self, recipe: ModelRecipe) -> ModelRecipe | None:
-        """Return the recipe with the first way that lets every part fit, and as many clips at once as then do; None without one."""
+        """Return the recipe with the first memory settings under which all parts fit, and the largest micro-batches; or None."""
         room = self.target.room
         if room is None:
             return recipe
@@ -167,7 +168,7 @@ class _Planner:
         return step_needs(recipe, part, workers=self.target.workers).peak
 
     def _with_rows(self, recipe: ModelRecipe, part: str, *, is_anew: bool) -> Iterator[ModelRecipe]:
-        """Yield the recipe with each number of clips that a part can compute at once, the most first."""
+        """Yield the recipe with each possible micro-batch size of a part, the largest first."""
         settings = recipe.parts[part]
         if self._is_wished(part, "at_once"):
             yield recipe

@@ -1,4 +1,4 @@
-"""what a new model's run needs -> the lines of its plan"""
+"""Format the estimates for a pretraining run as the lines, table and warnings of its plan."""
 
 import os
 import shutil
@@ -59,7 +59,7 @@ def little_time(needs: RunNeeds) -> list[str]:
 
 
 def lacks_of_machine(needs: RunNeeds, *, folder: Path) -> list[str]:
-    """Return warnings for the main memory and the disk that this machine lacks for a run that begins in `folder`."""
+    """Return warnings for the RAM and the disk that this machine lacks for a run that begins in `folder`."""
     lacks = list[str]()
     memory = _on_cpu(needs) if needs.recipe.device == "cpu" else needs.main_memory
     is_elsewhere = needs.workers > 1 and "RAY_ADDRESS" in os.environ
@@ -70,7 +70,7 @@ def lacks_of_machine(needs: RunNeeds, *, folder: Path) -> list[str]:
         )
     disk = sum(needs.disk.values())
     free = shutil.disk_usage(next(place for place in (folder.absolute(), *folder.absolute().parents) if place.exists())).free
-    if disk > free and not folder.exists():  # a run that goes on has written some of it
+    if disk > free and not folder.exists():  # a resumed run has already written some of it
         lacks.append(f"the run writes about {format_bytes(disk)}, and {format_bytes(free)} are free; name a --folder on a larger disk")
     return lacks
 

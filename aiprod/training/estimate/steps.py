@@ -1,4 +1,4 @@
-"""the recipe of a new model, and a part -> the memory and the arithmetic of one of its steps"""
+"""Estimate the memory and FLOPs of one training step, for each part (network or phase) of a new model."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
@@ -30,18 +30,19 @@ from aiprod.training.pretrain.sizes import Crop
 from aiprod_components.models.activations import BLOCK_INPUT, kept_by_pass
 from aiprod_components.models.configs import BackboneConfig
 
-MOMENTS = {"adamw": 2, "muon": 1}  # that an optimizer keeps of each trained number
-ATTENTION_BACKWARD = 2.5  # times the forward pass: the kernel computes its scores again
-CAPTION_KEPT = {"float32": 16, "bfloat16": 14}  # bytes of a caption's keys and values in a block, for each token and unit of width
-WITHOUT_GRADIENTS = 56  # bytes of a block that keeps nothing, likewise
+MOMENTS = {"adamw": 2, "muon": 1}  # values of optimizer state per trained parameter
+ATTENTION_BACKWARD = 2.5  # cost relative to the forward pass: the kernel recomputes its scores
+# bytes saved for backward by a block's cross-attention, per caption token and channel
+CAPTION_KEPT = {"float32": 16, "bfloat16": 14}
+WITHOUT_GRADIENTS = 56  # working bytes of a block that runs without gradients, per token and channel
 
 
 @dataclass(frozen=True)
 class Batch:
-    """The forward and backward pass over the clips that are computed at once.
+    """Holds the cost of the forward and backward pass over one micro-batch.
 
-    `kept` are the bytes on the device when the backward pass begins, and `working` those that are left when it ends. `offloaded` bytes
-    wait in main memory. `layers` counts the passes through a layer.
+    `kept` is the bytes of activations on the device when the backward pass begins, and `working` those left when it ends.
+    `offloaded` bytes wait in RAM. `layers` counts the passes through a layer.
     """
 
     clips: float
@@ -52,14 +53,14 @@ class Batch:
     offloaded: float = 0
 
     def mixed(self, other: "Batch", *, share: float) -> "Batch":
-        """Return the mean work, where this `share` of the batches are the other, and the memory of the larger."""
+        """Return the mean cost if a given fraction of the batches are `other`, with the memory of the larger batch."""
         larger = max(self, other, key=lambda each: each.kept)
         return replace(larger, clips=self.clips + share * (other.clips - self.clips), flops=self.flops + share * (other.flops - self.flops))
 
 
 @dataclass(frozen=True)
 class Work:
-    """A part's batch, and the numbers in its `trained` weights and in all others that are on the device."""
+    """Holds a part's micro-batch, and the numbers of `trained` and `frozen` parameters on the device."""
 
     batch: Batch
     trained: float
@@ -68,7 +69,7 @@ class Work:
 
 @dataclass(frozen=True)
 class StepNeeds:
-    """What a step of a part takes. Memory is in bytes: the `peak` on the device, what is `on_host`, and what is `copied` between both."""
+    """Holds the cost of one step. Memory is in bytes: the `peak` on the device, `on_host` in RAM, and `copied` between them."""
 
     clips: float
     flops: float
@@ -77,7 +78,7 @@ class StepNeeds:
     on_host: float
     copied: float
     checkpoint: float
-    trained: float  # numbers
+    trained: float  # parameters
 
 
 def step_needs(recipe: ModelRecipe, part: str, *, workers: int = 1) -> StepNeeds:
@@ -85,13 +86,13 @@ def step_needs(recipe: ModelRecipe, part: str, *, workers: int = 1) -> StepNeeds
     batch, batches = work.batch, settings.batch // settings.rows
     weights = FLOAT * (work.trained + work.frozen)
     gradients = FLOAT * work.trained
-    state = gradients * (1 + MOMENTS[recipe.sized.optimizer])  # with the average
+    state = gradients * (1 + MOMENTS[recipe.sized.optimizer])  # optimizer state and EMA
     if recipe.offloaded:
         peak = weights + batch.kept
         on_host = 2 * gradients + state + batch.offloaded
         copied = gradients + batches * (gradients + 2 * batch.offloaded)
     else:
-        # The gradients of a step's first batch come while its activations go.
+        # The first micro-batch allocates its gradients while it frees its activations.
         peak = weights + state + (batch.kept + gradients if batches > 1 else max(batch.kept, batch.working + gradients))
         on_host = copied = 0
     if workers > 1:
@@ -106,7 +107,7 @@ def latents_of(recipe: ModelRecipe, *, is_half: bool) -> Grid:
 
 
 def forward_flops(recipe: ModelRecipe, *, is_half: bool) -> float:
-    """Return the arithmetic of one pass of the denoiser over a clip."""
+    """Return the FLOPs of one pass of the denoiser over a clip."""
     config = recipe.sized.backbone
     tokens = _tokens(config, latents_of(recipe, is_half=is_half))
     return backbone_layers(config, tokens=tokens).flops + attention_flops(config, tokens=tokens)
@@ -118,7 +119,7 @@ def _tokens(config: BackboneConfig, latents: Grid) -> int:
 
 
 def _number(recipe: ModelRecipe) -> int:
-    """Return the bytes of a number in a product."""
+    """Return the bytes per value in matrix products."""
     return 2 if recipe.precision == "bfloat16" else FLOAT
 
 
@@ -145,7 +146,7 @@ def _vae(recipe: ModelRecipe, part: str) -> Work:
 
 
 def _upsampler(recipe: ModelRecipe, part: str) -> Work:
-    """The VAE encodes each window at both sizes first."""
+    """Count the upsampler's step, in which the VAE first encodes each window at both sizes."""
     size, rows = recipe.sized, recipe.parts[part].rows
     frames, height, width = window = _window(recipe, size.upsampler_crop)
     encoder, decoder = vae_layers(size.vae, window, number=_number(recipe))
@@ -162,7 +163,7 @@ def _upsampler(recipe: ModelRecipe, part: str) -> Work:
 
 
 def _preview(recipe: ModelRecipe, part: str) -> Work:
-    """Only the VAE computes, one window at a time and in float32."""
+    """Count the preview's step, in which only the VAE computes, one window at a time and in float32."""
     window, rows = _window(recipe, recipe.sized.vae_crop), recipe.parts[part].rows
     encoder, decoder = vae_layers(recipe.sized.vae, window, number=FLOAT)
     vae = encoder + decoder
@@ -170,7 +171,7 @@ def _preview(recipe: ModelRecipe, part: str) -> Work:
 
 
 def _tiny_decoder(recipe: ModelRecipe, part: str) -> Work:
-    """The VAE encodes and decodes each window first."""
+    """Count the tiny decoder's step, in which the VAE first encodes and decodes each window."""
     rows = recipe.parts[part].rows
     frames, height, width = window = _window(recipe, recipe.sized.vae_crop)
     encoder, decoder = vae_layers(recipe.sized.vae, window, number=_number(recipe))
@@ -283,7 +284,7 @@ def _camera(recipe: ModelRecipe, part: str) -> Work:
 
 
 def _audio(recipe: ModelRecipe, part: str) -> Work:
-    """The sound learns beside a pass of the pictures without gradients. Listening needs gradients through both."""
+    """Count a step of the audio stream, beside a video pass without gradients. `listening` needs gradients through both."""
     size, rows, stream = recipe.sized, recipe.parts[part].rows, recipe.sized.sound_stream
     latents, heard = latents_of(recipe, is_half=True), (round(recipe.video.seconds * size.audio_vae.latent_rate), 1, 1)
     unit = rows * _tokens(size.backbone, latents) * size.backbone.width
@@ -292,7 +293,7 @@ def _audio(recipe: ModelRecipe, part: str) -> Work:
     frozen = _denoiser_weights(recipe) + audio_vae_layers(size.audio_vae, latents=1, number=FLOAT).weights
     bridges = stream.sound.attention_blocks
     if part == "listening":
-        # Gradients end at the first bridge for the pictures, and at the second for the sound.
+        # Gradients end at the first bridge for the video, and at the second for the audio.
         images = _backbone(recipe, replace(size.backbone, attention_blocks=bridges - 1), latents, rows=rows, lora=0)
         audio = _backbone(recipe, replace(stream.sound, attention_blocks=max(bridges - 2, 0)), heard, rows=rows, lora=0)
         kept = images.kept + audio.kept + unit * bridges * FLOAT + _narrowed(recipe, look + listen)

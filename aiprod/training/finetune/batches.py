@@ -1,4 +1,7 @@
-"""a step's number -> its clips: all of one size, all with sound or all without, and each clip equally often"""
+"""Choose the clips of each fine-tuning step, so that all clips are used equally often.
+
+The clips of a step have one size, and either all or none of them have audio.
+"""
 
 import random
 from collections import Counter
@@ -11,14 +14,14 @@ from aiprod_components.values import VideoShape
 
 
 class Bucket(NamedTuple):
-    """What the clips of a step have in common."""
+    """Holds what the clips of a step have in common."""
 
     video: VideoShape
     has_sound: bool
 
 
 class Batches:
-    """Draws buckets in proportion to their clips, and goes through the clips of each in shuffled rounds."""
+    """Draws buckets in proportion to their clips, and goes through the clips of each in shuffled epochs."""
 
     def __init__(self, examples: Sequence[Example], *, size: int, steps: int, seed: int) -> None:
         self._size, self._seed = size, seed

@@ -1,7 +1,7 @@
-"""The clips of a run: checked with the recipe's captions, noted in its folder, and recognised when it goes on.
+"""Check a fine-tuning run's clips, record them in its folder, and recognize them when the run resumes.
 
-A run knows its dataset by the content, captions and buckets of the clips that are used. Their place, names and order do not count, and
-neither do files that are left out. So a run whose clips are the same takes the same steps.
+A run identifies its dataset by the content, captions and buckets of the clips that it uses. Their paths, names and order do not
+count, and neither do files that are left out. So a run with the same clips takes the same steps.
 """
 
 from collections import Counter, defaultdict
@@ -24,18 +24,18 @@ from aiprod_components.families.base import Family
 from aiprod_components.files.config_files import read_yaml
 from aiprod_components.values import VideoShape
 
-SHOWN_NOTES = 5  # clips whose captions are remarked on; `aiprod data check` has all
+SHOWN_NOTES = 5  # max clips whose notes are printed; `aiprod data check` shows all
 
-Noted = dict[str, Any]  # a line of ROWS
+Noted = dict[str, Any]  # one line of the run's data.jsonl, which describes a clip
 
 
 class Watcher(Protocol):
-    """Shows a run to the one who started it."""
+    """Shows a run's messages and progress to the user."""
 
     def say(self, text: str) -> None: ...
 
     def counted(self, what: str, total: int) -> AbstractContextManager[Callable[[int], None]]:
-        """Show how much of something is done. Gives a function that takes the number."""
+        """Show a progress bar inside the block. It yields a function that takes the number of items done."""
         ...
 
 

@@ -1,4 +1,7 @@
-"""Estimate what a run needs before anything is loaded: memory by the headers of the weights, time by a short measurement."""
+"""Estimate a fine-tuning run's GPU memory and time, before any weights are loaded.
+
+Memory follows from the headers of the weight files, and time from a short benchmark.
+"""
 
 import re
 from collections.abc import Sequence
@@ -16,18 +19,18 @@ from aiprod.training.hooks import hooks_of, pattern_of
 from aiprod_components.families.base import Family
 
 STORED_BYTES = {"float8": 1, "bfloat16": 2, "float32": 4}
-FLOAT = 4  # bytes
-TRAINED_BYTES = FLOAT * 5  # of each trained number: itself, its gradient, two of the optimizer and the average, in float32
+FLOAT = 4  # bytes per float32 value
+TRAINED_BYTES = FLOAT * 5  # per trained parameter: weight, gradient, two optimizer moments and EMA
 DAY = 86_400  # seconds
-PASSES = 3  # one forward, two backward; with recomputation one more forward
-ELSEWHERE = "an H100"  # stands for the GPU of another machine
-ITS_SPEED = {"bfloat16": 989e12, "float32": 67e12}  # operations a second, by its data sheet
-REACHED = 0.4  # of the speed of one large product, by a step's many small ones
+PASSES = 3  # cost of a step in forward passes: backward counts twice; checkpointing adds one
+ELSEWHERE = "an H100"  # the GPU that is assumed when a run is planned for another machine
+ITS_SPEED = {"bfloat16": 989e12, "float32": 67e12}  # that GPU's FLOP/s, from its data sheet
+REACHED = 0.4  # fraction of the peak FLOP/s that a training step reaches
 
 
 @dataclass(frozen=True)
 class Estimate:
-    """Bytes of memory on the device, and seconds of training without samples on the device that `timed_on` names."""
+    """Holds the bytes of device memory, and the seconds of training (without samples) on the device `timed_on`."""
 
     memory: float
     seconds: float
@@ -53,7 +56,7 @@ def estimate(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, wor
         kept = stored * (weights / workers + block)
     trained = weights / share if recipe.kind == "full" else factors
     passes = PASSES + recipe.checkpointing - (0 if recipe.kind == "full" else 1)  # frozen weights need no gradient
-    passes += recipe.preservation.share  # asked once more, without the LoRA
+    passes += recipe.preservation.share  # preserved prompts take one more pass, without the LoRA
     of_pass = fmean(count * (2 * weights + 4 * count * width * len(blocks)) for count in tokens)  # layers, and attention
     work = of_pass * passes * rows * recipe.steps * recipe.accumulation * len(experts_of(recipe, family))
     held = _held(recipe, family, blocks=len(blocks), number=number) * width * rows * max(tokens)
@@ -64,7 +67,7 @@ def estimate(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, wor
 
 
 def _trained_bytes(recipe: TuningRecipe, *, workers: int) -> int:
-    """Return the bytes on the device for each trained number."""
+    """Return the bytes on the device for each trained parameter."""
     is_exchanged = workers > 1 and not (recipe.sharded and recipe.kind == "full")
     if recipe.offloads_optimizer:  # itself, and with DDP its gradient and that one's bucket
         return FLOAT * (3 if is_exchanged else 1)
@@ -99,7 +102,7 @@ def _tokens_of(clip: Clip, recipe: TuningRecipe, family: Family) -> int:
 
 @cache
 def measured_speed(name: str, precision: str) -> float:
-    """Measure how many operations a second a device of this machine does."""
+    """Measure the FLOP/s that training reaches on a device of this machine."""
     device, side = torch.device(name), 4096 if name.startswith("cuda") else 768
     one, other = torch.ones(2, side, side, device=device, dtype=getattr(torch, precision))
 

@@ -1,6 +1,7 @@
-"""trained factors -> one file for AIPROD, diffusers and ComfyUI, which is read again before it counts
+"""Save a fine-tuning run's result: a LoRA in one file that AIPROD, diffusers and ComfyUI load, or all weights.
 
-A LoRA that is not finite, is zero or changes nothing is never written.
+A LoRA is read back and checked before it gets its final name. One that is not finite, is zero or changes nothing is never
+written.
 """
 
 import shutil
@@ -24,14 +25,14 @@ from aiprod_components.lora.description import REFERENCE_FACTOR, describe_lora
 from aiprod_components.lora.files import Lora, save_lora
 
 COMPONENT = "denoiser"
-PREFIX = "diffusion_model."  # ComfyUI and diffusers know the network by this name
-MIN_EFFECT = 1e-4  # of what the network computes; below it nobody would see a difference
+PREFIX = "diffusion_model."  # the prefix that ComfyUI and diffusers expect in a LoRA's keys
+MIN_EFFECT = 1e-4  # min relative change of the network's output; nobody would see a smaller one
 
 Predict = Callable[[], Tensor]
 
 
 def export_lora(adapters: Adapters, file: Path, *, expert: Expert[Family], reference: Reference | None, predict: Predict) -> None:
-    """Write a LoRA, and check it. `predict` asks the network for an answer, which the LoRA must change.
+    """Write a LoRA, and check it. `predict` computes an output of the network, which the LoRA must change.
 
     Raises NumericalError for factors that must not be served, and CheckpointError when the file does not hold what was trained.
     """
@@ -105,7 +106,7 @@ def _check_file(file: Path, lora: Lora, *, family: Family) -> None:
 
 @torch.no_grad()
 def _effect_of(lora: Lora, adapters: Adapters, predict: Predict) -> float:
-    """Return the difference that a LoRA makes, relative to what the network answers without it."""
+    """Return the difference that a LoRA makes, relative to the network's output without it."""
     trained = adapters.as_lora(lora.name)
     adapters.set_lora(lora)
     try:

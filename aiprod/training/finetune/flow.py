@@ -1,11 +1,10 @@
-"""Rectified flow on the user's clips: cached latents, noise levels by the number of tokens -> the error of each clip's velocity
+"""Compute the fine-tuning loss: rectified flow on cached latents, with more noise for clips that have more tokens.
 
-Some clips are shown with prompts that lack the trigger, and their error is the distance to what the network answers without the LoRA. So
-the trigger alone means what is new, and guidance, which steers away from the empty prompt, steers towards it.
+For prior preservation, some clips get prompts without the trigger word, and their target is the network's own output without the
+LoRA. So only the trigger means what is new, and guidance, which steers away from the empty prompt, steers towards it.
 
-Where clips have sound, it gets the noise level of their video, and its mean error is added to the video's.
-
-A step depends on recipe, clips and its number alone.
+A clip's audio gets the noise level of its video, and its mean error is added to the video's. A step depends only on the recipe,
+the clips and its number.
 """
 
 import random
@@ -34,12 +33,12 @@ from aiprod_components.diffusion.conditioning import add_noise
 from aiprod_components.families.base import Family
 from aiprod_components.families.training import ALL_LEVELS, TrainedNetwork
 
-UNPROMPTED = ""  # what a caption is replaced by: guidance steers away from the encoded empty prompt
-OWN_CAPTIONS = 0.3  # of the preserved prompts: captions without the trigger
+UNPROMPTED = ""  # replaces a dropped caption: guidance steers away from the encoded empty prompt
+OWN_CAPTIONS = 0.3  # fraction of preserved prompts that are the clip's own caption without the trigger
 
 
 class Prompt(NamedTuple):
-    """What a clip is shown with. To a `preserved` prompt the network must answer as it does without the LoRA."""
+    """Holds a clip's prompt. For a `preserved` one, the target is the network's output without the LoRA."""
 
     text: str
     preserved: bool
@@ -47,15 +46,16 @@ class Prompt(NamedTuple):
 
 @dataclass(frozen=True)
 class Errors:
-    """The errors of a step: `clips` names all, `each` has those of the `rows` that this rank computes."""
+    """Holds the errors of a step. `clips` names all its clips, and `each` has the errors of the `rows` that this rank computes."""
 
     clips: tuple[str, ...]
     rows: tuple[int, ...]
     each: Float[Tensor, "R"]
-    preserved: tuple[int, ...] = ()  # of the clips, those whose prompt is
+    preserved: tuple[int, ...] = ()  # indices of the clips whose prompt is preserved
 
     def loss(self, of_clips: Float[Tensor, "B"], stress: Stress) -> Float[Tensor, ""]:
-        """Return this rank's share of the mean, in which hard clips count as `stress` says. `of_clips` are the errors of all ranks."""
+        """Return this rank's part of the mean, in which hard clips count as `stress` says. `of_clips` are the errors of all
+        ranks."""
         weights = of_clips.clamp(min=1e-12) ** stress.hard_clips
         weights[list(self.preserved)] = weights.mean()  # their errors are small, however hard the clip is
         return (self.each * weights[list(self.rows)]).sum() / weights.sum()
@@ -100,7 +100,7 @@ class Flow:
     def errors_of(self, examples: Sequence[Example], rng: random.Random) -> Errors:
         """Return the mean squared error of the predicted velocity, over tokens that are neither given nor masked.
 
-        Chance is drawn for all clips, so that each has the same noise whichever rank computes it.
+        Random numbers are drawn for all clips, so that each has the same noise whichever rank computes it.
         """
         shape = (len(examples), *self._grid.shape_of(examples[0].video))
         generator = torch.Generator().manual_seed(rng.getrandbits(62))
@@ -160,7 +160,7 @@ class Flow:
         weights = (levels > 0) * _masks(examples, like=levels) * weigh_changes(clean, self._recipe.stress)
         if compares and self._adapters is not None:
             preserved = [row for row, prompt in enumerate(prompts) if prompt.preserved]
-            rows = preserved or [0]  # a network that is sharded is asked by all of them
+            rows = preserved or [0]  # with a sharded network, every rank must take part
             with torch.no_grad(), self._adapters.switched_off():
                 heard = None if audio is None else audio[rows]
                 answers = self._predict(noisy[rows], heard, levels[rows], [examples[row] for row in rows], [texts[row] for row in rows])
@@ -172,7 +172,7 @@ class Flow:
         return error if audio is None else error + of_audio.mean(dim=1)
 
     def velocity_of(self, examples: Sequence[Example]) -> Float[Tensor, "B N C"]:
-        """Return what the network answers halfway between these clips and noise: the same question every time."""
+        """Return the network's velocity for these clips at noise level 0.5, with the same noise every time."""
         clean = torch.cat([read_latents(example.latents, name=example.name) for example in examples]).float()
         generator = torch.Generator().manual_seed(0)
         noise, levels = torch.randn(clean.shape, generator=generator), torch.full_like(clean[:, :1], 0.5)

@@ -1,4 +1,4 @@
-"""the LoRAs that a run begins with -> the rank and the layers that hold them, and the factors of each denoiser"""
+"""Start fine-tuning from an existing LoRA (`--from-lora`): load it, and give the recipe the rank and layers that it needs."""
 
 import re
 from collections.abc import Collection

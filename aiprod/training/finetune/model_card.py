@@ -1,4 +1,7 @@
-"""List what is published of a finished run: the LoRA, a model card, and those samples that show nothing of the training clips."""
+"""List the files that are published of a finished LoRA run: the LoRA, its model card, and samples.
+
+Samples that reveal a training clip or its caption are left out.
+"""
 
 import shlex
 from collections.abc import Iterator
@@ -19,7 +22,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.hub.catalogue import CATALOGUE
 from aiprod_components.hub.repositories import is_named
 
-NAMES = ("miniature", "aiprod", "ltx2", *CATALOGUE)  # of models, which say nothing about their user
+NAMES = ("miniature", "aiprod", "ltx2", *CATALOGUE)  # built-in model names, which reveal no path of the user's
 IMAGES = {"image": "--image first.png", "last_frame": "--last-frame last.png"}
 # The fields of the recipe that the model card shows. Others may name the user's folders.
 SHOWN = ("steps", "batch", "rank", "layers", "learning_rate", "caption_dropout", "seed")
@@ -27,7 +30,7 @@ SHOWN = ("steps", "batch", "rank", "layers", "learning_rate", "caption_dropout",
 
 @dataclass(frozen=True)
 class Sample:
-    """A sample video and its prompt."""
+    """Holds a sample video and its prompt."""
 
     video: Path
     prompt: str

@@ -1,6 +1,6 @@
-"""encoded prompts with and without a new word -> the direction in which only the word's tokens point
+"""Find the direction in prompt embedding space that sets a new trigger word's tokens apart from all others.
 
-A LoRA that looks along this direction alone changes what the word means, and leaves prompts without it nearly as they are.
+A LoRA whose down-projection is this direction changes what the word means, and leaves prompts without it nearly as they are.
 """
 
 from collections.abc import Iterable
@@ -11,9 +11,9 @@ from torch import Tensor
 
 from aiprod_components.tensors import PromptEmbeds
 
-MINIMUM = 1e-3  # of the average energy: directions with less of it in known prompts are not told from those with none
-OF_THE_WORD = 1 / 12  # of the tokens, about as many as a short word has in a sentence
-REACH = 100.0  # how far the word's tokens lie along the direction; the further, the faster the word gets a meaning
+MINIMUM = 1e-3  # regularization of the known prompts' second moments, relative to their mean energy
+OF_THE_WORD = 1 / 12  # assumed fraction of a prompt's tokens that belong to the word
+REACH = 100.0  # RMS projection of the word's tokens onto the direction; a larger one learns the word faster
 
 
 def word_direction(told: Iterable[PromptEmbeds], known: Iterable[PromptEmbeds]) -> Float[Tensor, "1 E"]:

@@ -1,4 +1,4 @@
-"""Prompts of what a model of the real world knows, whose videos a LoRA for something new leaves as they are"""
+"""List everyday prompts for prior preservation: a LoRA that learns a trigger word is trained to leave their videos unchanged."""
 
 ORDINARY = (
     "a woman walks along a beach at sunset",

@@ -1,4 +1,4 @@
-"""a curriculum -> its phases, each a run that begins with the weights of the one before"""
+"""Plan a curriculum: a series of fine-tuning runs (phases), each of which starts from the weights of the one before."""
 
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -18,18 +18,18 @@ from aiprod_components.files.user_files import sync
 from aiprod_components.files.written_values import Strict, read_model
 from aiprod_components.models.checkpoint import save_model
 
-BEGINNING = "0-beginning"  # the folder of a denoiser that has learnt nothing
+BEGINNING = "0-beginning"  # folder of the randomly initialized denoiser, if the model has none
 
 
 class Phase(Strict, extra="allow"):
-    """A phase: any fields of a run's recipe."""
+    """Configures one phase. It may set any field of a fine-tuning recipe."""
 
     name: Name
     data: str
 
 
 class Curriculum(Strict, extra="allow"):
-    """The fields of all runs, and the phases with their own. The last phase is named as the whole."""
+    """Holds the fields that all phases share, and the phases. The last phase's result gets the curriculum's name."""
 
     name: Name
     model: str

@@ -1,4 +1,7 @@
-"""clips and wishes -> a complete recipe, checked clips, and what the run needs"""
+"""Plan a fine-tuning run: complete its recipe with defaults, check its clips, and fit it into GPU memory.
+
+`wishes` are the settings that the user gave. A folder that already holds a run is resumed, unless they contradict it.
+"""
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -49,18 +52,19 @@ from aiprod_components.pipelines import WITH_MEDIA, default_pipeline, pipelines_
 from aiprod_components.values import VideoShape
 
 NOT_FROM_TEXT = {*WITH_MEDIA, "text_to_audio"}
-CHECKPOINTS = "checkpoints"  # the folder with the results of earlier steps
-SAMPLINGS = 4  # of a run, beside the one before it begins
-# Of the clips, in a run that teaches a trigger. Where the first frame is given, it shows what the word means, and the word is not learnt.
+CHECKPOINTS = "checkpoints"  # subfolder with the results of earlier steps
+SAMPLINGS = 4  # times that a run makes samples, besides once before it begins
+# For a run with a trigger word: the fraction of clips with a preserved prompt, and with a given first frame. The second is low,
+# because a given frame shows the subject, and the word is then not learnt.
 PRESERVED, FIRST_FRAMES = 0.2, 0.1
-LOOKED_AT, GLANCE = 3, VideoShape(1, 64, 64, 16.0)  # clips, and the size at which their first frames are
-SPLIT_SECONDS = 5.5  # a clip of `aiprod data split` is shorter, unless --longest is raised
-AUDIO_LAYERS = {"sound", "both"}  # groups with layers that learn from sound alone
+LOOKED_AT, GLANCE = 3, VideoShape(1, 64, 64, 16.0)  # clips whose first frames are checked for suiting the model, and at what size
+SPLIT_SECONDS = 5.5  # max length of a clip from `aiprod data split`, unless --longest is raised
+AUDIO_LAYERS = {"sound", "both"}  # layer groups with layers that learn only from audio
 
 
 @dataclass(frozen=True)
 class Run:
-    """A run that is planned. `folder` is where everything about it is kept."""
+    """Describes a planned fine-tuning run. All its files are in `folder`."""
 
     recipe: TuningRecipe
     family: Family
@@ -317,7 +321,7 @@ def _check_machine(recipe: TuningRecipe, *, workers: int, begun_in: Path | None 
 
 
 def _with_audio(recipe: TuningRecipe, wishes: Mapping[str, Any], clips: Sequence[Clip]) -> TuningRecipe:
-    """Train sound and its layers where clips have some. Raises InvalidRequestError when that was wished, and none has."""
+    """Train audio and its layers where clips have some. Raises InvalidRequestError when that was wished, and none has."""
     if any(clip.with_sound for clip in clips):
         return recipe if "layers" in wishes else recipe.model_copy(update={"layers": ("both",)})
     if recipe.sound and ("sound" in wishes or AUDIO_LAYERS & set(recipe.layers)):
@@ -396,7 +400,7 @@ def _cut(clip: Clip, frames: int) -> Clip:
 
 
 def fit_memory(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, workers: int = 1) -> tuple[TuningRecipe, Estimate]:
-    """Choose the fastest way to keep the weights that fits the memory. Raises InvalidRequestError when none does."""
+    """Choose the fastest way to store the weights that fits the memory. Raises InvalidRequestError when none does."""
     limits = [limit for limit in (free_memory(recipe.device), recipe.memory and recipe.memory * 1e9) if limit]
     ways = [recipe]
     if workers > 1 and not recipe.offloads_optimizer:

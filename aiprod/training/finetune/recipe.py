@@ -1,4 +1,5 @@
-"""What a run does, complete: written into its folder when it begins, and what counts from then on."""
+"""Define the recipe of a fine-tuning run: all its settings, which are saved as recipe.yaml in its folder and read when it
+resumes."""
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
@@ -23,17 +24,17 @@ from aiprod_components.families.training import Expert
 from aiprod_components.files.written_values import EncodingName, Strict, correct, describe, read_model
 from aiprod_components.media.controls import CONTROLS
 
-FULL_RATE = 0.1  # of a LoRA's learning rate, for all weights
-ALIASES = {"fetched": "offloaded", "divided": "sharded"}  # other names of fields
+FULL_RATE = 0.1  # default learning rate of full fine-tuning, relative to a LoRA's
+ALIASES = {"fetched": "offloaded", "divided": "sharded"}  # field names in the recipes of stored runs, and today's
 PATHS = ("data", "weights", "denoiser")  # fields that may name a file or a folder
-# The fields that may change between two starts. The others decide what the checkpoint holds, or what the result is for.
+# The fields that may change when a run resumes. The others decide what the checkpoint holds, or what the result is for.
 CHANGEABLE = {
     *("data", "caption", "encoding", "long_clips", "steps", "batch", "accumulation", "learning_rate", "warmup", "gradient_clip"),
     *("device", "threads", "precision", "memory", "checkpointing", "stored_as", "offloaded", "sharded"),
     *("save_every_seconds", "samples", "report_to"),
 }
 ONE_STAGE = "ti2vid_one_stage"
-TRAINED = tuple(name for name in CONTROLS if name != "flow")  # controls that a clip's own frames can show: motion is between them
+TRAINED = tuple(name for name in CONTROLS if name != "flow")  # controls that are computed from single frames; flow needs pairs
 
 
 def as_name(text: object) -> str:

@@ -1,4 +1,4 @@
-"""log.jsonl and the samples -> report.html: curves, and each prompt's videos without and with the LoRA, step by step"""
+"""Write a fine-tuning run's report.html: curves from its log, and each prompt's samples without the LoRA and at each step."""
 
 import re
 from collections.abc import Sequence

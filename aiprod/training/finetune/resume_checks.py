@@ -1,4 +1,7 @@
-"""Refuse to go on with a run whose result would not be what the command asks for."""
+"""Refuse to resume a fine-tuning run if its result would not be what the command asks for.
+
+That is so if the command trains something else, or if too few steps are left to learn clips or settings that have changed.
+"""
 
 import shlex
 from collections.abc import Mapping, Sequence
@@ -16,7 +19,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.files.digests import digest_of_file
 from aiprod_components.hub.repositories import is_named
 
-SEEN = "seen"  # in a checkpoint: what `seen_by_steps` returned for its last step
+SEEN = "seen"  # key in a checkpoint: what `seen_by_steps` returned for its last step
 SCHEDULE = {"batch", "accumulation", "learning_rate", "warmup", "gradient_clip"}
 NOT_LEARNT = {*(CHANGEABLE - SCHEDULE), *PATHS, "name", "model", "directory"}
 BASE = "the model's weights"

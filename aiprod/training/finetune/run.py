@@ -1,4 +1,4 @@
-"""A planned run -> cached latents -> steps with samples -> a result that is checked"""
+"""Carry out a planned fine-tuning run: cache the latents, train, make samples along the way, and export the result."""
 
 import fcntl
 import gc
@@ -46,13 +46,13 @@ from aiprod_components.families.training import Expert, Placement, TrainedNetwor
 from aiprod_components.files.user_files import replacing, write_file
 
 LOCK = ".lock"
-EXPORTED = ".exported"  # says that the whole weights in the folder are those of its checkpoint
+EXPORTED = ".exported"  # marker file: the fully fine-tuned weights in the folder are those of its checkpoint
 SMALLER = "lower size.width and size.height"
 
 
 @contextmanager
 def claim_run(folder: Path) -> Iterator[None]:
-    """Hold a run's folder, until the process ends at the latest. Raises InvalidRequestError while another process trains there."""
+    """Lock a run's folder, until the process ends at the latest. Raises InvalidRequestError while another process trains there."""
     folder.mkdir(parents=True, exist_ok=True)
     with (folder / LOCK).open("a") as lock:
         try:
@@ -285,7 +285,7 @@ def _attach_adapters(run: Run, network: TrainedNetwork, prompts: Mapping[str, Pa
 
 
 class _Result:
-    """What is trained: adapters of the network, or the network itself."""
+    """Holds and exports what is trained: the network's adapters, or the network itself."""
 
     def __init__(self, run: Run, expert: Expert[Family], flow: Flow, network: TrainedNetwork, adapters: Adapters | None) -> None:
         self._run, self._flow, self._network, self._adapters = run, flow, network.module, adapters

@@ -1,4 +1,4 @@
-"""Make sample videos while a run trains, by the plans and stages that serve, with and without the LoRA from the same seed"""
+"""Make sample videos during fine-tuning, with and without the LoRA from the same seed. They use the stages that serve requests."""
 
 import gc
 from collections.abc import Sequence
@@ -26,13 +26,14 @@ from aiprod_components.stages import make_stage
 from aiprod_components.values import Footage, InputImage
 
 FOLDER, WITHOUT = "samples", "without"
-FOLLOWING = "ic_lora"  # the pipeline of LoRAs that take a reference
-SETTINGS = {"num_inference_steps": "samples.steps", "prompt": "samples.prompts"}  # a request's field -> the recipe's
+FOLLOWING = "ic_lora"  # the pipeline of LoRAs that follow a reference video
+# the recipe's name for a request's field, for error messages
+SETTINGS = {"num_inference_steps": "samples.steps", "prompt": "samples.prompts"}
 
 
 @dataclass(frozen=True)
 class Trained:
-    """What was trained, as it is served: the family that has it, and the names of its LoRAs (none: the weights were trained)."""
+    """Describes the result as it is served: the family that has it, and the names of its LoRAs (none after full fine-tuning)."""
 
     family: Family
     loras: tuple[str, ...] = ()
@@ -51,7 +52,8 @@ def prompt_of(video: Path) -> str | None:
 
 def for_samples(family: Family, recipe: TuningRecipe) -> Family:
     """Return the family with options by which its stages fit where training does."""
-    options: dict[str, Any] = {"split": True} if family.can_split else {}  # there is room for the one transformer that is trained
+    # memory suffices for only the one transformer that is trained
+    options: dict[str, Any] = {"split": True} if family.can_split else {}
     if recipe.device.startswith("cuda"):
         options |= {"offload": GROUP} if recipe.offloads_weights else {}
         # `auto` decodes short videos whole, and Wan 2.2 5B takes 22 GB for nine of its frames.

@@ -1,4 +1,7 @@
-"""Offer a run's LoRAs to the servers of this machine. A name stays with the run that has it until the user moves it."""
+"""Register a run's LoRAs, so that servers on this machine find them by name.
+
+A name that another run has registered stays with that run until the user moves it.
+"""
 
 import filecmp
 from pathlib import Path
@@ -11,7 +14,7 @@ from aiprod_components.lora.trained import holder_of, publish, published
 
 
 def offer(recipe: TuningRecipe, family: Family, *, folder: Path, takes_name: bool = False) -> Path | None:
-    """Let servers answer the name with this run's LoRAs. If another run has it, return that one's folder, or its served file."""
+    """Serve this run's LoRAs under their name. If another run has it, return that one's folder, or its served file."""
     files = lora_files(recipe, family, folder=folder)
 
     def held_by_others(served: dict[str, Path]) -> list[Path]:

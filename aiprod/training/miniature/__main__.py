@@ -12,7 +12,8 @@ from aiprod_components.extras import explain_import
 from aiprod_components.families.architecture import Lazy
 from aiprod_components.files.user_files import sync
 
-READ_RECIPE = Lazy[Any]("aiprod.training.miniature.recipe_files:read_recipe")  # late, so that a missing extra is explained
+# imported late, so that a missing extra gets a clear message
+READ_RECIPE = Lazy[Any]("aiprod.training.miniature.recipe_files:read_recipe")
 
 
 def main() -> None:

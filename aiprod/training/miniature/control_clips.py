@@ -1,4 +1,7 @@
-"""Show scenes as controls see them: by the world's exact flow, depth and positions where frames alone do not suffice."""
+"""Render the control videos (optical flow, tracks, depth, pose) of the miniature's synthetic scenes.
+
+These come from the renderer's exact ground truth. Other controls, such as edges, are computed from the frames.
+"""
 
 from collections.abc import Callable, Sequence
 
@@ -16,12 +19,12 @@ from aiprod_components.values import Track, VideoShape
 
 
 def track_of(clip: Clip, thing: int = 0) -> Track:
-    """Return the way of a thing's middle, in pixels."""
+    """Return the path of an object's centre, in pixels."""
     return tuple((frame, x, y) for frame, (x, y) in enumerate(clip.positions[0, :, thing].tolist()))
 
 
 def _flow(clip: Clip, frame_rate: float) -> UInt8[Tensor, "1 T H W 3"]:
-    """Like pipeline `optical_flow`: the last frame repeats the one before."""
+    """Draw the flow as the pipeline `optical_flow` does: the last frame repeats the one before."""
     images = draw_flow(clip.flow, frame_rate=frame_rate)
     return CONTROLS["flow"](torch.cat([images, images[:, -1:]], dim=1))
 
@@ -33,12 +36,12 @@ def _tracks(clip: Clip, frame_rate: float) -> UInt8[Tensor, "1 T H W 3"]:
 
 
 def _pose(clip: Clip, frame_rate: float) -> UInt8[Tensor, "1 T H W 3"]:
-    """Each thing's line is as long as its radius."""
+    """Draw each object's pose as a line from its centre, as long as its radius."""
     towards = torch.stack([clip.angles.cos(), clip.angles.sin()], dim=-1) * clip.radii[..., None]
     return draw_poses(clip.positions[0], (clip.positions + towards)[0], height=clip.frames.shape[2], width=clip.frames.shape[3])
 
 
-# Control -> what it shows of a clip and its truth.
+# The function that draws each control from a clip's ground truth.
 VIEWS: dict[str, Callable[[Clip, float], UInt8[Tensor, "1 T H W 3"]]] = {
     "flow": _flow,
     "tracks": _tracks,
@@ -50,7 +53,7 @@ VIEWS: dict[str, Callable[[Clip, float], UInt8[Tensor, "1 T H W 3"]]] = {
 def control_clips(
     control: str, seeds: Sequence[int], *, mix: SceneMix, num_frames: int, size: int, frame_rate: float
 ) -> UInt8[Tensor, "B T H W 3"]:
-    """Render what a control shows of the scenes with these seeds. Several, as in flow+tracks, take turns."""
+    """Render the control videos of the scenes with these seeds. Several controls, as in flow+tracks, alternate."""
     names, shown = control.split("+"), list[Tensor]()
     for seed, scene in zip(seeds, scenes_of(seeds, mix=mix), strict=True):
         clip, name = render([scene], num_frames=num_frames, height=size, width=size, frame_rate=frame_rate), names[seed % len(names)]

@@ -1,4 +1,4 @@
-"""Render training clips on the fly: step number -> seeds -> scenes -> clips."""
+"""Render the miniature's synthetic training clips on the fly. A seed decides each scene."""
 
 import random
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""scenes -> captions -> drafts of the denoiser -> their frames, with what the judge measures in each"""
+"""Generate the reward model's training data: drafts (stage 1 videos) of the miniature, labelled by the rule-based judge."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -31,7 +31,7 @@ BATCH = 8
 
 @dataclass(frozen=True)
 class LabelledDrafts:
-    """Drafts with the judge's measures of each frame (`measure_frames`), and the share of each caption's attributes that is right."""
+    """Holds drafts, the judge's measures of each frame (`measure_frames`), and the fraction of each caption that is `right`."""
 
     frames: UInt8[Tensor, "N T H W 3"]
     cover: UInt8[Tensor, "N T H W"]
@@ -41,7 +41,7 @@ class LabelledDrafts:
 
 @dataclass(frozen=True)
 class DraftSet:
-    """`each` guided drafts of the scenes from seed `first` on. Its `repr` is part of the cache's name."""
+    """Selects `each` guided drafts per scene, from seed `first` on. Its `repr` is part of the cache's name."""
 
     first: int
     each: int
@@ -82,10 +82,10 @@ def label(clips: UInt8[Tensor, "N T H W 3"], captions: list[Caption]) -> dict[st
 
 
 def measure_frames(frames: UInt8[Tensor, "T H W 3"]) -> tuple[Float[Tensor, "T H W"], Float[Tensor, "T F"]]:
-    """Return how much of each pixel the main thing covers, and each frame's faults from 0 to 1.
+    """Return how much of each pixel the main object covers, and each frame's defects from 0 to 1.
 
-    The faults are the wrong pixels of its outline, the pixels of no known colour, and its distance from each shape. Without a thing all
-    are 1.
+    The defects are the wrong pixels of its outline, the pixels of no known colour, and its distance from each shape. Without an
+    object all are 1.
     """
     pixels = pool(frames)
     background = read_background(pixels, t=torch.arange(len(frames)) / FRAME_RATE)

@@ -1,4 +1,4 @@
-"""Render clips, encode them with the VAE once, and keep the latents in a file."""
+"""Render the miniature's synthetic clips, encode them with the VAE once, and cache the latents in a file."""
 
 import hashlib
 import inspect
@@ -28,7 +28,7 @@ CHUNK = 8
 
 @dataclass(frozen=True)
 class ClipSet:
-    """`count` square clips, or what a `control` shows of them. Clip k has seed k, so sets of two sizes show the same scenes."""
+    """Selects `count` square clips, or their `control` videos. Clip k has seed k, so sets of two sizes show the same scenes."""
 
     size: int
     num_frames: int
@@ -45,7 +45,7 @@ class ClipSet:
 
     @property
     def name(self) -> str:
-        """Distinguishes caches of the same scenes and encoder."""
+        """The part of the file name that distinguishes caches of the same scenes and encoder."""
         rate = "" if self.frame_rate == FRAME_RATE else f"@{self.frame_rate:g}"
         return f"{self.control or 'latents'}_{self.size}x{self.num_frames}{rate}x{self.count}"
 

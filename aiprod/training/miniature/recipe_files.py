@@ -1,4 +1,4 @@
-"""recipe.yaml, KEY=VALUE … -> a recipe, and what makes its objective"""
+"""Read one of the miniature's recipe files, apply KEY=VALUE overrides, and find the function that builds its objective."""
 
 from collections.abc import Iterable
 from pathlib import Path
@@ -15,7 +15,7 @@ from aiprod_components.files.written_values import correct, fit
 
 
 class _Head(BaseModel):
-    """What every recipe begins with."""
+    """Holds the one field that every recipe has."""
 
     component: str
 

@@ -1,4 +1,7 @@
-"""Find what the words of captions mean: how much more often a caption states a value when it has the word."""
+"""Compute initial word embeddings for the miniature's text encoder, from the words of synthetic captions.
+
+A word's meaning is how much more often a caption states each attribute value (such as colour = red) when it contains that word.
+"""
 
 import random
 from collections.abc import Iterable
@@ -17,7 +20,7 @@ VALUES = {(slot, value): number for number, (slot, value) in enumerate((slot, va
 
 
 class Meanings(NamedTuple):
-    """The words by their hashes, the most frequent first, and what each says of every value (-1 to 1)."""
+    """Holds the words' hashes, the most frequent first, and each word's association with every attribute value (-1 to 1)."""
 
     hashes: Int[Tensor, " N"]
     values: Float[Tensor, "N V"]

@@ -1,4 +1,4 @@
-"""Name the folder in which the miniature's recipes read and write."""
+"""Name the folder in which the miniature's recipes read and write weights."""
 
 from pathlib import Path
 
@@ -8,5 +8,5 @@ FAMILY = "miniature"
 
 
 def place_in(output: Path) -> Place:
-    """Return the place of a recipe, which trains on the other networks in the folder that it writes to."""
+    """Return the folders of a recipe. It reads the other networks from the folder that it writes to."""
     return Place(FAMILY, weights=output, output=output)

@@ -1,1 +1,4 @@
-"""The objectives that train the networks of AIPROD v2. Each takes its clips from a source (`sources.py`)."""
+"""Define the training objectives of AIPROD's own architecture: each is a network with its loss.
+
+Start with `base.py`. Each objective takes its batches from a source (`sources.py`).
+"""

@@ -16,14 +16,14 @@ from aiprod_components.models.aiprod_v2.vocoder import FAINTEST, Vocoder
 from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.configs import AudioVAEConfig, VocoderConfig
 
-MIN_DEVIATION = 1e-3  # of a channel that the sounds never use
+MIN_DEVIATION = 1e-3  # floor on a latent channel's standard deviation, for channels that stay unused
 
 
 class AudioVAERecipe(BaseRecipe):
     component: Literal["audio_vae"]
     model: AudioVAEConfig
     start_from: Literal["audio_vae"] | None = None
-    kept: float = Field(default=0.0, ge=0)  # weight of how far latents move from those that other networks were trained on
+    kept: float = Field(default=0.0, ge=0)  # loss weight that keeps latents near those that other networks were trained on
     kl_weight: float
     statistics_batches: PositiveInt = 16
 
@@ -36,7 +36,7 @@ class VocoderRecipe(BaseRecipe):
 
 
 class AudioVAEObjective(Objective[AudioVAERecipe, AudioVAE]):
-    """The first `new_rows` of each batch are kinds of sound that the first weights do not know, so their latents are free to move."""
+    """Trains the audio VAE. The first `new_rows` of each batch are new kinds of audio, whose latents are free to move."""
 
     def __init__(self, recipe: AudioVAERecipe, place: Place, source: Source[Samples], *, new_rows: int = 0) -> None:
         super().__init__(recipe, place)

@@ -1,7 +1,7 @@
-"""Train the sound beside the pictures: clips and their sounds -> noisy tokens of both -> velocities.
+"""Train the audio stream, which denoises audio latents beside the frozen video backbone, by flow matching.
 
-First the sound learns to follow the pictures, which needs no gradients through their backbone. Then, with `listening`, the pictures learn
-to follow a given sound. The backbone of the pictures stays as it is all the time, and in the second round so does the sound's.
+First the audio learns to follow the video, which needs no gradients through the video backbone. Then, with `listening`, the
+video learns to follow given audio; that round trains only the bridges from audio to video.
 """
 
 import random
@@ -34,7 +34,7 @@ from aiprod_components.models.aiprod_v2.recomputation import recompute_blocks
 from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.configs import AudioStreamConfig, AudioVAEConfig
 
-AUDIOS_PER_CLIP = 3  # from different noise, while the sound follows: the pictures cost more than it
+AUDIOS_PER_CLIP = 3  # noise draws per clip in the first round, since the video pass costs more than the audio's
 
 
 class AudioStreamRecipe(BaseRecipe):
@@ -43,12 +43,12 @@ class AudioStreamRecipe(BaseRecipe):
     start_from: Literal["sound_stream"] | None
     listening: bool
     sigmas: NoiseLevels
-    given: float = Field(ge=0, le=1)  # share of the clips whose pictures are clean, while the sound learns to follow them
-    apart: float = Field(ge=0, le=1)  # and of those whose sound does not see them
+    given: float = Field(ge=0, le=1)  # first round: fraction of clips whose video is free of noise
+    apart: float = Field(ge=0, le=1)  # first round: fraction of clips whose audio does not see the video
 
 
 class HeardClips(NamedTuple):
-    """A batch with its sound and the noise of its video, in main memory. `generator` draws the rest."""
+    """Holds a batch, its audio and the noise of its video, in RAM. `generator` draws the rest."""
 
     batch: Clips
     captions: list[str]
@@ -98,7 +98,7 @@ class AudioStreamObjective(Objective[AudioStreamRecipe, SoundStream]):
         return HeardClips(batch, captions, samples, noise, levels, audio_levels, generator)
 
     def velocity_error(self, batch: Clips, *, rng: random.Random) -> Float[Tensor, ""]:
-        """Return the mean squared error of the velocity that is learned: the sound's, or with `listening` the pictures'."""
+        """Return the mean squared error of the velocity that is learned: the audio's, or with `listening` the video's."""
         return self._error(self._with_noise(batch, rng))
 
     def _error(self, drawn: HeardClips) -> Float[Tensor, ""]:
@@ -128,7 +128,7 @@ class AudioStreamObjective(Objective[AudioStreamRecipe, SoundStream]):
         return rearrange(self.vae.encode(spectrogram.to(self.device)).float().to(spectrogram.device), "b a l 1 -> b l a")
 
     def _noisy(self, audios: Float[Tensor, "B L A"], levels: Float[Tensor, " B"], generator: torch.Generator) -> tuple[Tokens, Tensor]:
-        """Return the sounds with new noise, and their velocity."""
+        """Return the audio with new noise, and its velocity."""
         noise = torch.randn(audios.shape, generator=generator)
         noisy = add_noise(audios, noise=noise, sigma=levels[:, None, None])
         tokens = audio_tokens_of(noisy, levels=levels[:, None].expand(-1, audios.shape[1]), rate=self.vae.config.latent_rate)

@@ -1,4 +1,4 @@
-"""What the objectives of backbones share: noise levels, low-rank factors, and a pass from latents to their velocity."""
+"""Provide what the diffusion backbones' objectives have in common: noise and LoRA settings, and the velocity prediction."""
 
 import math
 from dataclasses import replace
@@ -17,23 +17,24 @@ from aiprod_components.models.aiprod_v2.backbone import BackboneConfig, Context,
 from aiprod_components.models.checkpoint import load_model
 from aiprod_components.values import LatentGrid, VideoShape
 
-GRID = LatentGrid(time=4, space=16, channels=0)  # for positions and shapes, which do not depend on the channels
+GRID = LatentGrid(time=4, space=16, channels=0)  # used only for positions and shapes, which do not depend on the channels
 
 Latents = Float[Tensor, "B C T H W"]
-Levels = Float[Tensor, "B 1 T H W"]  # of noise; equal within a latent frame
+Levels = Float[Tensor, "B 1 T H W"]  # each latent's noise level (sigma); equal within a latent frame
 
 
 class NoiseLevels(Strict):
-    """sigma = sigmoid(normal(mean, std)); for a refiner, times its first sigma."""
+    """Configures logit-normal noise levels: sigma = sigmoid(normal(mean, std)). A refiner's are scaled by its first sigma."""
 
     mean: float
     std: PositiveFloat
-    # Share of clips at the very first level. What fills the frame, such as a pattern, shows through any less noise: text decides it here.
+    # Fraction of clips at the highest noise level. Only there must the text decide the background: it shows through any less
+    # noise.
     highest: float = Field(default=0, ge=0, le=1)
 
 
 class Factors(Strict):
-    """The low-rank factors of a LoRA."""
+    """Configures a LoRA's rank and layers."""
 
     rank: PositiveInt
     modules: str  # regular expression for the modules that get them

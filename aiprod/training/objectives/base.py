@@ -1,4 +1,4 @@
-"""What all objectives have in common: recipe -> a network and its loss -> the training loop -> weights"""
+"""Define the base class of all objectives, which trains one network by a recipe, resumes from checkpoints and saves the weights."""
 
 import random
 import re
@@ -29,7 +29,8 @@ from aiprod_components.models.checkpoint import load_model, save_model
 
 
 class RecipeSchedule(Schedule):
-    """`share` is how far the result moves from the initial weights to the trained ones.
+    """Adds weight interpolation to the schedule: `share` is how far the result moves from the initial weights to the trained
+    ones.
 
     A short run on new data forgets what the network knew; weights in between keep most of both (Wortsman et al. 2022).
     """
@@ -39,19 +40,19 @@ class RecipeSchedule(Schedule):
 
 
 class BaseRecipe(Strict):
-    """Fields of every recipe that is trained. `seed` determines the data and the noise of all steps.
+    """Holds the fields of every recipe. `seed` determines the data and the noise of all steps.
 
-    A step adds up the gradients of `accumulation` batches. With `checkpointing`, a backbone's blocks are computed again in the backward
-    pass. With `offloaded`, the gradients, the optimizer's state and the averaged weights stay in main memory, and so do the inputs of
-    those blocks until then.
+    A step accumulates the gradients of `accumulation` batches. `checkpointing` recomputes a backbone's blocks in the backward
+    pass. `offloaded` keeps the gradients, the optimizer's state, the EMA weights and the checkpointed blocks' inputs in RAM.
     """
 
-    component: Any  # each recipe says which
+    component: Any  # the network's name; each subclass narrows the type
     schedule: RecipeSchedule
     seed: int = 0
     threads: PositiveInt = 2
     device: str = "cpu"
-    precision: Literal["fastest", "bfloat16", "float32"] = "fastest"  # measured when a run begins; a resumed run keeps its own
+    # "fastest" is measured when a run begins, and kept when it resumes
+    precision: Literal["fastest", "bfloat16", "float32"] = "fastest"
     optimizer: Literal["muon", "adamw"] = "muon"
     accumulation: PositiveInt = 1
     checkpointing: bool = False
@@ -59,13 +60,13 @@ class BaseRecipe(Strict):
 
     @property
     def batches(self) -> int:
-        """How many the whole run draws."""
+        """The number of batches in the whole run."""
         return self.schedule.steps * self.accumulation
 
 
 @dataclass(frozen=True)
 class Place:
-    """The folders from which an objective reads other networks, and to which it writes its own. LoRAs name the `family`."""
+    """Names the folder from which an objective reads other networks, and the one it writes to. `family` goes into LoRA headers."""
 
     family: str
     weights: Path
@@ -77,13 +78,13 @@ M = TypeVar("M", bound=nn.Module)
 
 
 class Objective(Generic[R, M]):
-    """A network, the loss of each step, and where the result goes.
+    """Holds a network, computes its loss, and writes the trained weights.
 
     Several ranks divide the batches of a step, and the first writes the result. It calls `on_checkpoint` with the step of each
-    checkpoint, without gradients, on the averaged weights.
+    checkpoint, without gradients, on the EMA weights.
 
-    One whose batches cost the host much time takes them from its `prefetcher`. So many `prefetch_threads` then draw them ahead;
-    there are none by default, since the sources of the lab use the device.
+    An objective whose batches take much CPU time gets them from its `prefetcher`, with `prefetch_threads` threads. The default
+    is none, since the miniature's sources use the device.
     """
 
     model: M
@@ -148,7 +149,7 @@ class Objective(Generic[R, M]):
     def _open_loop(self, folder: Path, observer: Observer) -> Loop:
         """Return the loop of the run in a folder, at its last checkpoint if it has one."""
         recipe = self.recipe
-        state = read_checkpoint(folder, mmap=True)  # a large one would not fit into main memory beside what is made of it
+        state = read_checkpoint(folder, mmap=True)  # a large one would not fit into RAM beside what is made of it
         dtype = self._dtype(state)
         model = self.model.to(self.device)
         frozen = {name for name, parameter in model.named_parameters() if not parameter.requires_grad}
@@ -160,7 +161,7 @@ class Objective(Generic[R, M]):
                 if is_first():
                     self.prepare()
                 copy_from_first(model)
-            # Kept, since a run may overwrite the weights that it started from.
+            # Stored in the checkpoint, since a run may overwrite the weights that it started from.
             shared = model.named_parameters() if recipe.schedule.share < 1 else ()
             start = {name: each.detach().to("cpu", copy=True) for name, each in shared if name not in frozen}
         masters = MasterWeights(model.parameters()) if recipe.offloaded else None
@@ -248,7 +249,7 @@ class Objective(Generic[R, M]):
     def _make_optimizer(self, model: nn.Module, dtype: torch.dtype, masters: MasterWeights | None) -> torch.optim.Optimizer:
         decay = self.recipe.schedule.weight_decay
         if self.recipe.optimizer == "muon":
-            is_beside_gpu = masters is not None and self.device.type != "cpu"  # whose processor may only emulate the card's type
+            is_beside_gpu = masters is not None and self.device.type != "cpu"  # the CPU may only emulate the GPU's dtype
             return MatrixOptimizer(model, weight_decay=decay, dtype=torch.float32 if is_beside_gpu else dtype, masters=masters)
         trained = [(masters or {}).get(parameter, parameter) for parameter in model.parameters() if parameter.requires_grad]
         return torch.optim.AdamW(trained, betas=(0.9, 0.98), weight_decay=decay, fused=True)

@@ -35,17 +35,17 @@ from aiprod_components.values import VideoShape
 class DistillationRecipe(BaseRecipe):
     component: Literal["distilled"]
     teacher: Literal["denoiser"]
-    start_from: Literal["distilled"] | None = None  # LoRA whose factors are the initial ones
+    start_from: Literal["distilled"] | None = None  # name of a LoRA to start from
     rank: PositiveInt
     modules: str  # regular expression for the modules that get low-rank factors
-    count: PositiveInt  # of trajectories
-    batch: PositiveInt  # as the source draws them
-    pace: PositiveInt  # steps of the teacher for each of the student
+    count: PositiveInt  # teacher trajectories in all
+    batch: PositiveInt  # trajectories per batch, as the source draws them
+    pace: PositiveInt  # teacher steps per student step
     pinned_share: float = Field(ge=0, le=1)
 
 
 class Lesson(NamedTuple):
-    """What the teacher has sampled for a batch of captions."""
+    """Holds the trajectories that the teacher has sampled for a batch of captions."""
 
     trajectories: Trajectories
     captions: list[str]
@@ -53,7 +53,8 @@ class Lesson(NamedTuple):
 
 
 class DistillationObjective(Objective[DistillationRecipe, HybridBackbone]):
-    """`sigmas` are the student's noise levels. The folder `kept` gets the teacher's trajectories, each when it is first needed."""
+    """Trains the distilled LoRA at the noise levels `sigmas`. The teacher's trajectories are sampled on demand, and cached on
+    disk."""
 
     def __init__(
         self,

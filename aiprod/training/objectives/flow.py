@@ -1,12 +1,12 @@
-"""Train the denoiser, the refiner and controls: latents, captions -> noisy tokens -> velocity.
+"""Train the denoiser, the refiner, and control and camera LoRAs by flow matching: predict the velocity of noised latents.
 
-Rectified flow with logit-normal noise levels (Esser et al. 2024). Conditioning is learnt along the way: some clips have their first
-latent frame given, wholly or in part, or the first few frames, as in an extension; some steps append frames as pictures (keyframes).
-Frames that are given wholly are not in the loss.
+This is rectified flow with logit-normal noise levels (Esser et al. 2024). Conditioning is learnt along the way. Some clips have
+their first latent frame given, wholly or in part, or the first few frames, as in an extension. Some steps append frames as
+images (keyframes). Frames that are given wholly are not in the loss.
 
-A refiner starts from a noised draft, x = (1 - first) draft + first noise. Rectified flow from the true latents reaches the same x if its
-noise is noise + (1 - first) / first (draft - true). With that noise the refiner learns to remove the draft's errors; trained on noised true
-latents, it would trust them.
+A refiner starts from a noised draft (the upsampled result of stage 1): x = (1 - first) draft + first noise, where `first` is its
+first sigma. Rectified flow from the true latents reaches the same x if its noise is noise + (1 - first) / first (draft - true).
+With that noise the refiner learns to remove the draft's errors; trained on noised true latents, it would trust them.
 """
 
 import random
@@ -45,24 +45,25 @@ from aiprod_components.models.aiprod_v2.recomputation import recompute_blocks
 from aiprod_components.models.aiprod_v2.upsampler import LatentUpsampler, UpsamplerConfig
 from aiprod_components.models.checkpoint import load_model, save_model
 
-LONGEST_BEGINNING = 4  # latent frames
+LONGEST_BEGINNING = 4  # max latent frames that are given at the start of a clip
 MAX_STILLS = 3
 EVEN = Stress()
-HELD_OUT_LEVELS = (0.6, 0.85)  # for a refiner, times its highest first sigma
+HELD_OUT_LEVELS = (0.6, 0.85)  # noise levels of the validation loss; a refiner's are scaled by its highest first sigma
 
 ByClip = Float[Tensor, "B 1 1 1 1"]
 
 
 class Given(Strict):
-    """Probabilities that frames are given."""
+    """Holds the probabilities that frames are given as conditioning."""
 
     first: float = Field(ge=0, le=1)  # per clip: the first latent frame
     beginning: float = Field(ge=0, le=1)  # per clip: the first two to four latent frames
-    stills: float = Field(ge=0, le=1)  # per batch: one to three frames as pictures
+    stills: float = Field(ge=0, le=1)  # per batch: one to three keyframes
 
 
 class Drafts(Strict):
-    """A refiner's drafts: the same clips at half the size, upsampled. Their first sigma is uniform in lowest...highest."""
+    """Configures a refiner's inputs: the same clips at half resolution, upsampled. The first sigma is uniform in
+    lowest...highest."""
 
     blur: float  # standard deviation of noise on the half-size latents, since generated drafts are imperfect
     lowest: float = Field(gt=0, le=1)
@@ -70,20 +71,20 @@ class Drafts(Strict):
 
 
 class Control(Factors):
-    """An in-context LoRA: low-rank factors learn to follow the control's frames, while the network stays as it is."""
+    """Configures an in-context LoRA, which learns to follow a control video while the network stays frozen."""
 
-    name: str  # as in a LoRA's header; with several, such as flow+tracks, the clips take turns
-    downscale: PositiveInt = 1  # by which the reference is smaller than the clip
-    start_from: str | None = None  # LoRA whose factors are the initial ones
-    noisy: float = Field(default=0, ge=0, le=1)  # share of steps whose references are noisy, for lower strengths
-    own_steps: bool = False  # whether they learn beside the distilled LoRA, in the steps of a request, and not at single noise levels
+    name: str  # as in a LoRA's header; several, such as flow+tracks, alternate between clips
+    downscale: PositiveInt = 1  # factor by which the reference is smaller than the clip
+    start_from: str | None = None  # name of a LoRA to start from
+    noisy: float = Field(default=0, ge=0, le=1)  # fraction of steps with a noised reference, which teaches lower strengths
+    own_steps: bool = False  # train through whole sampling runs with the distilled LoRA, not at single noise levels
 
 
 class Camera(Factors):
-    """A LoRA that learns the one `move` of the camera that all its clips have."""
+    """Configures a LoRA that learns the one camera `move` that all its clips have."""
 
     move: str
-    start_from: str | None = None  # LoRA whose factors are the initial ones
+    start_from: str | None = None  # name of a LoRA to start from
 
 
 class FlowRecipe(BaseRecipe):
@@ -96,12 +97,12 @@ class FlowRecipe(BaseRecipe):
     control: Control | None = None
     camera: Camera | None = None
     stress: Stress = Stress()
-    merged: Factors | None = None  # only these are trained, and then added to the weights
+    merged: Factors | None = None  # train only this LoRA, and then merge it into the weights
     stored_as: Literal["float16", "float32"] = "float16"  # float16 would round away what a next round at a low rate learns
 
 
 class NoisedClips(NamedTuple):
-    """A batch with its random numbers, in main memory. `halves` are what a refiner's drafts are made of, and `rng` draws the captions."""
+    """Holds a batch and its noise, in RAM. `halves` are the half-resolution latents for a refiner, and `rng` draws the captions."""
 
     batch: Clips
     first: ByClip
@@ -113,7 +114,7 @@ class NoisedClips(NamedTuple):
 
 
 class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
-    """`distilled_sigmas` are the steps of a request, for a control that learns in them."""
+    """Trains a backbone or its LoRA by flow matching. `distilled_sigmas` is the schedule for a control with `own_steps`."""
 
     def __init__(
         self, recipe: FlowRecipe, place: Place, source: Source[Clips], prompts: Prompts, *, distilled_sigmas: Sequence[float] = ()
@@ -190,7 +191,7 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
             return
         if recipe.merged is not None:
             del self.model.lora
-            # In main memory, since the fuser copies every weight that it changes.
+            # In RAM, since the fuser copies every weight that it changes.
             LoraFuser(self.model.cpu()).fuse([(self.lora.as_lora(recipe.component), 1.0)])
         if self.prompts.learnt is not None:
             del self.model.prompts
@@ -209,7 +210,7 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         del clean, noise  # the forward pass needs their memory
         velocity = predict(self.model, noisy, levels, context, video=batch.video, guides=appended)
         errors = (velocity - target).square().mean(dim=1, keepdim=True)
-        # Not relative to the other clips of the batch, which a small card computes one at a time.
+        # Not relative to the other clips of the batch, which a small GPU computes one at a time.
         hardness = _mean_by_clip(errors.detach(), counted=weights > 0) ** stress.hard_clips
         return (errors * hardness * weights).sum() / weights.sum()
 
@@ -231,7 +232,7 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         return learn_steps(velocity_at, batch.latents, noise, free, self.distilled_sigmas)
 
     def draw_halves(self, batch: Clips, generator: torch.Generator) -> Latents | None:
-        """Return the blurred latents at half the sides, for a refiner."""
+        """Return the blurred latents at half resolution, for a refiner."""
         if self.recipe.drafts is None:
             return None
         halves = batch.halved()
@@ -247,7 +248,7 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         plain, first, levels, clean = (each.to(self.device) for each in (plain, first, levels, batch.latents))
         with torch.no_grad():
             draft = self.upsampler(halves.to(self.device)).float()
-        # A frame that is partly given starts from its picture, not from the draft.
+        # A frame that is partly given starts from its image, not from the draft.
         given_in_part = levels < levels.amax(dim=(2, 3, 4), keepdim=True)
         return torch.where(given_in_part, plain, plain + (1 - first) / first * (draft - clean))
 
@@ -284,7 +285,7 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         return _noisy(guides, rng) if rng is not None and control.noisy > 0 and rng.random() < control.noisy else guides
 
     def append_stills(self, batch: Clips, rng: random.Random) -> GuideTokens | None:
-        """Append pictures of later frames: clean in 80 % of the cases, otherwise with some noise."""
+        """Append later frames as keyframes: clean in 80 % of the cases, otherwise with some noise."""
         if rng.random() >= self.recipe.given.stills or batch.video.num_frames == 1:
             return None
         still, parts = replace(batch.video, num_frames=1), list[GuideTokens]()

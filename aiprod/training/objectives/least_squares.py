@@ -1,4 +1,4 @@
-"""Fit linear maps in closed form, from sums over batches that are seen a few at a time."""
+"""Fit principal components and linear maps in closed form, by accumulating sums over batches."""
 
 from collections.abc import Iterable, Iterator, Sequence
 
@@ -6,7 +6,7 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-ROWS_AT_ONCE = 4096  # for fewer, adding a product to the sums takes longer than computing it
+ROWS_AT_ONCE = 4096  # min rows per matrix product; with fewer, adding it to the sums takes longer than computing it
 
 Rows = Float[Tensor, "N D"]
 

@@ -1,7 +1,7 @@
-"""Let a network learn in the steps that a request takes, each from where the one before led.
+"""Train a network on its own sampling trajectory, in which each step starts from the result of the one before.
 
-At noise levels of true clips, a network never sees what its own steps leave wrong. Where a reference determines the clip, each step can
-be told the true one.
+Trained only on noised true clips, a network never sees the errors of its own steps. Where a reference video determines the clip,
+the true clip can be the target of every step.
 """
 
 from collections.abc import Callable, Sequence
@@ -11,9 +11,9 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-SHARPEST = 0.3  # noise level below which an error weighs no more than there
+SHARPEST = 0.3  # errors are weighted by 1 / sigma², with sigma clamped to at least this
 
-Predict = Callable[[Tensor, Tensor], Tensor]  # noisy latents, noise levels -> velocity
+Predict = Callable[[Tensor, Tensor], Tensor]  # returns the velocity for noisy latents and their noise levels
 
 
 def learn_steps(

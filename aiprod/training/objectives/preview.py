@@ -1,4 +1,4 @@
-"""Fit the linear preview of latents to frames that the VAE decodes, by least squares."""
+"""Fit the linear map that turns latents into a quick preview, by least squares against the frames that the VAE decodes."""
 
 import random
 from collections.abc import Callable
@@ -24,13 +24,13 @@ from aiprod_components.models.checkpoint import load_model, save_model
 from aiprod_components.models.preview import LatentPreview, PreviewConfig, with_border
 from aiprod_components.values import LatentGrid
 
-SHOWN = 2  # index of the frame, of the four in a latent frame, that a preview shows: the easiest one by PSNR
+SHOWN = 2  # which of a latent frame's four frames the preview shows; this one gives the best PSNR
 
 
 class PreviewRecipe(Strict):
     component: Literal["preview"]
     model: PreviewConfig
-    ridge: PositiveFloat  # relative to the mean square of a latent
+    ridge: PositiveFloat  # L2 penalty, relative to the mean square of a latent
     threads: PositiveInt = 2
     device: str = "cpu"
 

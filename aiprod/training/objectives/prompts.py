@@ -13,7 +13,7 @@ from aiprod_components.values import VideoShape
 
 
 class Prompts(Protocol):
-    """`learnt` has the layers of the text encoder that are trained with the backbone (None: it is frozen)."""
+    """Encodes captions. `learnt` has the text encoder's layers that are trained with the backbone (None: it is frozen)."""
 
     @property
     def learnt(self) -> nn.Module | None: ...

@@ -1,6 +1,6 @@
-"""What objectives ask of the source of their clips.
+"""Define the protocols by which objectives get their batches.
 
-A user's footage is one source (`training/pretrain/sources.py`), and the rendered world of the lab is another.
+The user's footage is one source (`pretrain/sources.py`), and the miniature's synthetic scenes are another.
 """
 
 import random
@@ -16,7 +16,7 @@ from aiprod_components.values import VideoShape
 T_co = TypeVar("T_co", covariant=True)
 
 Pixels = UInt8[Tensor, "B T H W 3"]
-Samples = Float[Tensor, "B 2 N"]  # of sound, for both ears
+Samples = Float[Tensor, "B 2 N"]  # stereo waveforms
 
 
 class Source(Protocol[T_co]):
@@ -33,7 +33,7 @@ class Source(Protocol[T_co]):
 
 @runtime_checkable
 class NamingSource(Protocol):
-    """A source of files, which warnings can name."""
+    """Names the files of a batch, for warnings."""
 
     def name_clips(self, number: int, rng: random.Random) -> tuple[str, ...]:
         """Return the clips of what `draw` returns for the same arguments, without reading them."""
@@ -41,14 +41,14 @@ class NamingSource(Protocol):
 
 
 class Pair(NamedTuple):
-    """The latents of the same clips at a low and at a high size or frame rate."""
+    """Holds the latents of the same clips at a low and at a high size or frame rate."""
 
     low: Float[Tensor, "B C t h w"]
     high: Float[Tensor, "B C T H W"]
 
 
 class Clips(Protocol):
-    """A batch of encoded clips of one shape, for a backbone."""
+    """Provides a batch of encoded clips of one shape, for a backbone."""
 
     @property
     def video(self) -> VideoShape: ...
@@ -61,13 +61,13 @@ class Clips(Protocol):
         ...
 
     def halved(self) -> Float[Tensor, "B C T h w"]:
-        """Return the latents of the clips at half their sides."""
+        """Return the latents of the clips at half resolution."""
         ...
 
     def first_frames(self) -> Float[Tensor, "B C 1 H W"]: ...
 
     def keyframes(self, count: int, rng: random.Random) -> dict[int, Float[Tensor, "B C 1 H W"]]:
-        """Return up to `count` frames after the first by their numbers, each encoded as a picture."""
+        """Return up to `count` frames after the first by their numbers, each encoded as an image."""
         ...
 
     def control(self, name: str, *, downscale: int) -> Float[Tensor, "B C T h w"]:

@@ -1,4 +1,4 @@
-"""Distil a tiny decoder: clips -> the VAE's latents, a little noisy -> the frames that the VAE decodes from them -> MSE + L1."""
+"""Distil the VAE's decoder into a tiny one, which learns to decode the same frames from slightly noised latents (MSE + L1)."""
 
 from typing import Literal
 
@@ -24,7 +24,7 @@ class TinyDecoderRecipe(BaseRecipe):
     model: TinyDecoderConfig
     start_from: Literal["tiny_decoder"] | None = None
     l1_weight: float
-    noise: float  # the largest deviation that is added to latents: a denoiser's are not quite the encoder's
+    noise: float  # max standard deviation of the noise added to latents: a denoiser's differ a little from the encoder's
 
 
 class TinyDecoderObjective(Objective[TinyDecoderRecipe, TinyDecoder]):

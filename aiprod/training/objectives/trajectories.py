@@ -1,4 +1,4 @@
-"""Let a teacher sample with guidance, and keep its latents at the noise levels of a student with fewer steps."""
+"""Sample trajectories for distillation: run the teacher with guidance, and record its latents at the student's noise levels."""
 
 import random
 from collections.abc import Sequence
@@ -17,7 +17,7 @@ from aiprod_components.models.aiprod_v2.backbone import Context, HybridBackbone
 
 @dataclass(frozen=True)
 class Trajectories:
-    """The latents of a batch at each of the student's noise levels. `free` is 0 where a first frame was given."""
+    """Holds the latents of a batch at each of the student's noise levels. `free` is 0 where a first frame was given."""
 
     latents: Float[Tensor, "B K C T H W"]
     free: Levels

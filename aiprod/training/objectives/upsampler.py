@@ -20,9 +20,9 @@ from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfi
 from aiprod_components.models.checkpoint import load_model
 
 RIDGE = 1e-6
-FITTED_BATCHES = 32  # around which a linear map is fitted
-SPREAD = 0.1  # of the noise on them, by which the fit sees all directions
-ROWS_AN_INPUT = 4  # that the fit has for each input of the map
+FITTED_BATCHES = 32  # batches of latents on which the initial linear map is fitted
+SPREAD = 0.1  # standard deviation of the noise added to them, so that the fit covers all directions
+ROWS_AN_INPUT = 4  # rows of the least-squares fit per input dimension
 
 
 class UpsamplerRecipe(BaseRecipe):

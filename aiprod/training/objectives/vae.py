@@ -1,4 +1,7 @@
-"""Train the VAE: clips -> reconstruction and posterior -> MSE + L1 + KL."""
+"""Train the video VAE with an MSE, an L1 and a KL loss.
+
+A VAE may have a linear code: a linear path beside its layers, which is first fitted in closed form, by PCA.
+"""
 
 from collections.abc import Iterator
 from typing import Literal
@@ -17,8 +20,8 @@ from aiprod_components.models.aiprod_v2.linear_code import LinearCode, with_neig
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfig
 
 RIDGE = 1e-4
-STATISTICS_STRIDE = 4  # batches: neighbouring ones are cut from the same clips
-FAINTEST = 1e-2  # standard deviation that a component counts as having at least: plain clips have few
+STATISTICS_STRIDE = 4  # the latents' statistics use every nth batch, since neighbouring ones come from the same clips
+FAINTEST = 1e-2  # floor on a principal component's standard deviation; plain clips have few components
 
 
 class VAERecipe(BaseRecipe):
@@ -30,11 +33,11 @@ class VAERecipe(BaseRecipe):
     l1_weight: float = 0.0
     kl_weight: float = 0.1
     statistics_clips: PositiveInt = 256
-    fitted_batches: PositiveInt = 256  # from which a linear code is computed
+    fitted_batches: PositiveInt = 256  # batches on which the linear code is fitted
 
 
 class VAEObjective(Objective[VAERecipe, VideoVAE]):
-    """The linear code and the latents' statistics come from few batches. A source that is more `varied` may give these."""
+    """Trains the VAE. The linear code and the latents' statistics use few batches, so they may come from a more `varied` source."""
 
     def __init__(self, recipe: VAERecipe, place: Place, source: Source[Pixels], *, varied: Source[Pixels] | None = None) -> None:
         super().__init__(recipe, place)

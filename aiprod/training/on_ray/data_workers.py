@@ -1,4 +1,7 @@
-"""films or clips -> shares of them -> tasks of Ray Data, which read and write a disk that all nodes see"""
+"""Spread the splitting and captioning of videos over a cluster with Ray Data, one shard of files per task.
+
+Tasks read and write a disk that all nodes see.
+"""
 
 import logging
 import pickle
@@ -17,12 +20,15 @@ from aiprod_components.extras import install_command
 T = TypeVar("T")
 R = TypeVar("R")
 
-LARGEST_SHARE = 200  # clips for which a task loads its model; also what a lost worker can cost
+LARGEST_SHARE = 200  # max clips per task: a task loads its model once, and a lost worker costs one shard
 
 
 @dataclass(frozen=True)
 class DataWorkers:
-    """A `MapShares` with so many tasks at a time. One that `runs_model` takes a GPU if the cluster has any; another takes one item."""
+    """Implements `MapShards` with `workers` concurrent tasks.
+
+    A task that `runs_model` takes a GPU, if the cluster has any. Other tasks take one item each.
+    """
 
     workers: int
     runs_model: bool
@@ -41,7 +47,7 @@ class DataWorkers:
         with worker_cluster(self.workers, uses_gpu=False):
             ray.data.DataContext.get_current().enable_progress_bars = False
             logging.getLogger("ray.data").setLevel(logging.ERROR)
-            # Without `max_retries`, a share that kills its worker would be tried for ever. Ray Data takes it until 2.63.
+            # Without `max_retries`, a shard that kills its worker would be tried for ever. Ray Data takes it until 2.63.
             warnings.filterwarnings("ignore", message="`ray_remote_args` is deprecated")
             rows = [{"number": number, "share": pickle.dumps(share)} for number, share in enumerate(shares)]
             results = ray.data.from_items(rows, override_num_blocks=len(rows)).map(

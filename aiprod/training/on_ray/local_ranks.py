@@ -1,6 +1,6 @@
-"""Join the workers of Ray Train on one machine, without a port that another machine or user could talk to.
+"""Connect Ray Train's workers on one machine through a file, without a port that another machine or user could reach.
 
-Ray's own way starts torch's TCPStore, which listens on all addresses and asks for no token.
+Ray's own backend starts torch's TCPStore, which listens on all addresses and asks for no token.
 """
 
 import os
@@ -21,7 +21,7 @@ _TorchBackend: Any = TorchConfig().backend_cls
 
 @dataclass
 class LocalTorchConfig(TorchConfig):
-    """Workers that meet in a file of `folder`, which must be on this machine's own disk."""
+    """Configures workers that rendezvous through a file in `folder`, which must be on this machine's own disk."""
 
     folder: Path = Path()
 

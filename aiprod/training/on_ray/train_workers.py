@@ -1,6 +1,6 @@
-"""a planned run -> workers of a Ray cluster that take its steps together, begun again from the last checkpoint when one is lost
+"""Train a planned run on several workers with Ray Train. When a worker is lost, restart from the last checkpoint.
 
-The run's folder, its clips and the cache must lie where all workers see them.
+The run's folder, its clips and the cache must be on a disk that all workers see.
 """
 
 import json
@@ -29,7 +29,7 @@ from aiprod_components.extras import install_command
 if TYPE_CHECKING:
     from ray.train.torch import TorchTrainer
 
-TIMEOUT = 2 * 3600  # seconds that workers wait for each other: the first also makes the samples
+TIMEOUT = 2 * 3600  # seconds that workers wait for each other; long, since the first also makes the samples
 STORY = "workers.jsonl"
 
 
@@ -84,7 +84,7 @@ def train_together(training: Training, *, workers: int, watcher: Watcher) -> Non
 
 
 def _train(training: Training, folder: Path, directory: Path) -> None:
-    """Be one of the workers."""
+    """Run the training inside one worker."""
     teller = _Teller(folder / STORY, is_heard=is_first())
     try:
         enter_directory(directory)
@@ -95,7 +95,8 @@ def _train(training: Training, folder: Path, directory: Path) -> None:
 
 
 def _fit(trainer: "TorchTrainer", story: "_Story") -> None:
-    """Tell what happens until the run has ended. Ray works in a thread of its own, so that an interrupt ends the command as always."""
+    """Show the workers' progress until the run has ended. Ray works in a thread of its own, so that an interrupt ends the
+    command as always."""
     ended = Future[Any]()
 
     def fit() -> None:
@@ -120,7 +121,7 @@ def _last_save(folder: Path) -> float:
 
 
 class _Teller:
-    """A `Watcher` in the first worker. It writes to a file, since the one who watches is another process."""
+    """Implements `Watcher` in a worker. It appends events to a file, since the user's command is another process."""
 
     def __init__(self, file: Path, *, is_heard: bool) -> None:
         self._file, self._is_heard = file, is_heard
@@ -144,7 +145,7 @@ class _Teller:
 
 
 class _Story:
-    """Tells a watcher what the first worker writes. `error` is the run's own, which no new try would mend."""
+    """Passes the workers' events on to a watcher. `error` is the run's own error, which a restart would not mend."""
 
     def __init__(self, file: Path, watcher: Watcher) -> None:
         self._file, self._watcher, self._read = file, watcher, 0

@@ -1,4 +1,4 @@
-"""The Ray cluster of a command with `--workers`: the one that RAY_ADDRESS names, else one of this machine."""
+"""Connect to the Ray cluster for a command with `--workers`: the one that RAY_ADDRESS names, or a new one on this machine."""
 
 import os
 import signal
@@ -12,8 +12,8 @@ from aiprod_components.errors import ConfigError
 from deployments.local.cluster import make_job_config, start_ray
 from deployments.local.worker_errors import wait_for_worker
 
-LOSSES = 3  # of workers without progress between them; one more ends the command
-SMALL_STORE = 200_000_000  # bytes for what workers send each other by Ray, which is next to nothing
+LOSSES = 3  # max workers lost in a row without progress; one more ends the command
+SMALL_STORE = 200_000_000  # bytes of object store; workers send each other next to nothing through Ray
 
 
 def enter_directory(directory: Path) -> None:

@@ -1,4 +1,4 @@
-"""Read the sound of spans at a model's sample rate, keep it in files, and draw pieces of it."""
+"""Decode the audio of spans (pieces of clips) at the model's sample rate, cache it in files, and draw random excerpts of it."""
 
 import logging
 import random
@@ -26,7 +26,7 @@ from aiprod_components.media.films import SAMPLE_RATE, stream_film_audio
 
 logger = logging.getLogger(__name__)
 
-GAINS = (0.25, 2.0)  # between which a piece is made quieter or louder, so that uploads of any level are encoded
+GAINS = (0.25, 2.0)  # range of an excerpt's random gain, so that the VAE learns to encode uploads of any loudness
 
 
 @dataclass(frozen=True)
@@ -35,13 +35,13 @@ class AudioStore:
     rate: int
 
     def read(self, span: Span, *, seconds: float, start: float = 0.0) -> Float[Tensor, "2 N"]:
-        """Return a piece of a span's sound, with silence after its end."""
+        """Return a piece of a span's audio, with silence after its end."""
         first, count = round(start * self.rate), round(seconds * self.rate)
         samples = read_entry(self._file(span), name=f"the sound of {span.file.name}")["samples"][:, first : first + count].float()
         return F.pad(samples, (0, count - samples.shape[1]))
 
     def is_damaged(self, span: Span) -> bool:
-        """Return whether a span that was added has no sound that could be decoded."""
+        """Return whether a span that was added has no audio that could be decoded."""
         try:
             with safe_open(self._file(span), "pt") as file:
                 return not file.get_slice("samples").get_shape()[1]
@@ -72,7 +72,7 @@ class AudioStore:
 
 
 def _audio_until_damage(file: Path, times: Sequence[tuple[float, float]], warn: Callable[[str], None]) -> Iterator[np.ndarray]:
-    """Yield the sound of each span, and no samples from a damage on: the check has heard only the first."""
+    """Yield the audio of each span, and no samples from a damage on: the check has heard only the first."""
     done = 0
     try:
         for done, samples in enumerate(stream_film_audio(file, times), 1):  # noqa: B007 - the count is read below

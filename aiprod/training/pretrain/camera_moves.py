@@ -1,4 +1,4 @@
-"""Make the moves of a camera from footage: find the spans whose own camera stands still, and move a crop over them."""
+"""Synthesize training clips for camera LoRAs: find the spans (pieces of clips) with a still camera, and move a crop over them."""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
@@ -13,12 +13,12 @@ from torch import Tensor
 from aiprod.training.pretrain.footage import Span
 from aiprod.training.pretrain.pixels import Frames
 
-Box = tuple[float, float, float, float]  # left, top, right and bottom, in shares of the frame
+Box = tuple[float, float, float, float]  # left, top, right and bottom, as fractions of the frame
 
 WHOLE, CENTRE = (0.0, 0.0, 1.0, 1.0), (0.2, 0.2, 0.8, 0.8)
 LEFT, RIGHT = (0.0, 0.15, 0.7, 0.85), (0.3, 0.15, 1.0, 0.85)
 TOP, BOTTOM = (0.15, 0.0, 0.85, 0.7), (0.15, 0.3, 0.85, 1.0)
-# Move -> the crops of a span's first and last frame.
+# For each camera move, the crops of a span's first and last frame.
 CROPS: Mapping[str, tuple[Box, Box]] = {
     "dolly_in": (WHOLE, CENTRE),
     "dolly_out": (CENTRE, WHOLE),
@@ -28,12 +28,12 @@ CROPS: Mapping[str, tuple[Box, Box]] = {
     "jib_down": (TOP, BOTTOM),
     "static": (WHOLE, WHOLE),
 }
-STILL = 0.1  # of a frame's side, up to which a camera that stands still travels during a span
-FEWEST_STILL = 0.25  # the share of the calmest spans that are used even if their camera moves
+STILL = 0.1  # max travel of a still camera during a span, as a fraction of the frame's side
+FEWEST_STILL = 0.25  # this fraction of the calmest spans is used even if their camera moves
 
 
 class CameraMotion(NamedTuple):
-    """How far most of a frame's content moves to the `right`, `down` and `outwards`, in shares of its sides."""
+    """Measures how far most of a frame's content moves to the `right`, `down` and `outwards`, as fractions of its sides."""
 
     right: float
     down: float
@@ -45,7 +45,7 @@ class CameraMotion(NamedTuple):
 
 
 def with_move(frames: Frames, move: str) -> Frames:
-    """Return the frames at half their sides, as a camera with this move would see them in a flat scene."""
+    """Return the frames at half resolution, as a camera with this move would see them in a flat scene."""
     _, height, width, _ = frames.shape
     boxes = np.linspace(*CROPS[move], len(frames)) * (width, height, width, height)
 

@@ -1,4 +1,4 @@
-"""Refuse at the start what would harm a user's folder, or fail only after weeks of training."""
+"""Check a pretraining run before it starts, for what would overwrite a user's files or fail only after weeks of training."""
 
 import filecmp
 from collections.abc import Collection

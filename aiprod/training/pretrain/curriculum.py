@@ -1,4 +1,7 @@
-"""Give each of the five phases its clips: by the user's folders, or by measured motion, light and error."""
+"""Assign clips to the denoiser's five training phases, from easy to hard.
+
+The user's folders decide if there are any. Otherwise clips are ranked by their motion, their light and the VAE's error.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
@@ -12,15 +15,15 @@ from aiprod.training.pretrain.footage import Span
 from aiprod.training.pretrain.pixels import Frames
 from aiprod_components.media.frames import to_unit
 
-# From where to where each phase's clips lie among all, from the easiest to the hardest. These are the specification's hours of 100, and
-# phases 2 and 3 begin with the ten hardest of the phase before.
+# The range of each phase's clips in that ranking, from the easiest (0) to the hardest (1). The ranges follow the specification's
+# split of 100 hours; phases 2 and 3 begin with the hardest ten hours of the phase before.
 SHARES = {"simple": (0.0, 0.3), "compound": (0.2, 0.5), "complex": (0.4, 0.8), "edge_cases": (0.8, 1.0)}
 BEST_SHARE = 0.15
-CELLS = 4  # along a side, in which light is measured
+CELLS = 4  # light is measured on a grid with this many cells per side
 
 
 class Measures(NamedTuple):
-    """How hard a span is: how much its pixels change, how much its light varies in space and time, and the VAE's error."""
+    """Measures how hard a span is: how much its pixels change, how much its light varies in space and time, and the VAE's error."""
 
     motion: float
     light: float
@@ -53,7 +56,7 @@ def spans_of_phase(
     measured = torch.tensor([measures(span) for span in spans])
     if phase in SHARES:
         order, (begin, end) = _ranks(measured).sum(dim=1).argsort(stable=True), SHARES[phase]
-    else:  # the best clips are those that the VAE keeps best, for how much happens in them
+    else:  # the best clips are those that the VAE reconstructs best, for how much happens in them
         ranks = _ranks(measured)
         order, (begin, end) = (ranks[:, 2] - ranks[:, :2].mean(dim=1)).argsort(stable=True), (0.0, BEST_SHARE)
     first = min(round(begin * len(spans)), len(spans) - 1)

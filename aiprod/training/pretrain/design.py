@@ -1,4 +1,7 @@
-"""The settings in which the networks of a new model depart from the specification. `docs/training/own-model.md` has the reasons."""
+"""Define the options by which a new model's networks depart from AIPROD v2's specification.
+
+`docs/training/own-model.md` has the reasons.
+"""
 
 from dataclasses import replace
 
@@ -13,7 +16,7 @@ class Design(Strict):
 
     skip: float = Field(default=0.9, gt=0, le=1)
     cross_gate: bool = False
-    scaled_input: bool = False  # by the number of blocks
+    scaled_input: bool = False  # multiply the backbone's input by its number of blocks
     pixel_filter: bool = False
 
     @staticmethod

@@ -1,4 +1,7 @@
-"""spans -> their latents at two sizes and through controls, each encoded once and kept in a file"""
+"""Encode the spans (pieces of clips) of a pretraining run with its VAE, and cache their latents in files.
+
+A span is encoded in several views: at half or full resolution, as a control video, or with a synthetic camera move.
+"""
 
 import hashlib
 import os
@@ -45,14 +48,14 @@ from aiprod_components.values import VideoShape
 
 HALF = "half"
 FULL = "full"
-CAMERA_MOTION = "camera motion"  # a view with `measures` alone
-FLOW_STRIDE = 4  # frames between those from which that is measured
-KEYFRAMES = 4  # of each span, encoded as pictures
+CAMERA_MOTION = "camera motion"  # a view that stores only the camera's measured motion, and no latents
+FLOW_STRIDE = 4  # that motion is measured on every nth frame
+KEYFRAMES = 4  # frames per span that are also encoded as still images
 MEASURED = 3  # latent frames that are decoded again, to measure the VAE's error
 
 
 class Encoded(NamedTuple):
-    """A span in one view. `stills` are the frames of `keyframe_numbers`."""
+    """Holds a span's latents in one view. `stills` are those of the frames that `keyframe_numbers` returns."""
 
     latents: Float[Tensor, "C T H W"]
     stills: Float[Tensor, "K C 1 H W"] | None = None
@@ -60,7 +63,7 @@ class Encoded(NamedTuple):
 
 
 def keyframe_numbers(num_frames: int) -> list[int]:
-    """Return the frames that are encoded as pictures: evenly spaced, up to the last."""
+    """Return the frames that are encoded as still images: evenly spaced, up to the last."""
     return sorted({round((num_frames - 1) * number / KEYFRAMES) for number in range(1, KEYFRAMES + 1)} - {0})
 
 
@@ -75,7 +78,7 @@ def encode(vae: VideoVAE, frames: Frames, *, device: torch.device) -> Float[Tens
 
 
 def decode(vae: VideoVAE, latents: Float[Tensor, "1 C T H W"]) -> Float[Tensor, "1 3 t h w"]:
-    """Decode in chunks and tiles, into main memory."""
+    """Decode in chunks and tiles, into RAM."""
     tiling = fit_tiling(latents.shape[3], latents.shape[4])
     return torch.cat([chunk.cpu() for chunk in decode_stream(vae, latents, tiling=tiling)], dim=2)
 
@@ -92,9 +95,10 @@ def seen_as(view: str, frames: Frames) -> Frames:
 
 
 class LatentStore:
-    """The latents of the VAE in `weights`. A view is `HALF`, `FULL`, or the part of a control or a camera, which has half the sides.
+    """Caches the latents of the VAE in `weights`. A view is `HALF`, `FULL`, or the name of a control's or a camera's part.
 
-    They are kept by the file `encoder`, which has the same encoder as that VAE, and by the name of a view's model in `estimators`.
+    Those last views have half resolution. The cache's key is the file `encoder`, which has the same encoder as that VAE, and the
+    name of a view's model in `estimators`.
     """
 
     def __init__(

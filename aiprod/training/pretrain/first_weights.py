@@ -1,4 +1,4 @@
-"""Let a run begin with a finished model, instead of untrained networks."""
+"""Start a pretraining run from a finished model (`--weights`), instead of from random weights."""
 
 import shutil
 from collections.abc import Collection

@@ -1,4 +1,7 @@
-"""a folder of clips -> checked clips -> spans of a video's length, of which some are held out"""
+"""Check the clips of a pretraining run, hold some out for validation, and cut them into spans.
+
+A span is a piece of a clip with the model's number of frames. It is one training example.
+"""
 
 import re
 from collections import Counter, defaultdict
@@ -26,20 +29,20 @@ from aiprod_components.families.model_file import FAMILY
 from aiprod_components.models.text.languages import find_language
 from aiprod_components.values import VideoShape
 
-LEFT_OVER = 0.25  # of a span; for fewer frames at a clip's end, another span would only repeat the one before
-MIN_KEPT = 2 / 3  # of a frame after cropping, below which there is a warning
+LEFT_OVER = 0.25  # a clip's remainder gets another span only if it is longer than this fraction of one
+MIN_KEPT = 2 / 3  # warn if cropping leaves less than this fraction of a frame
 HELD_OUT_SHARE = 0.1
-MAX_HELD_OUT = 64  # clips
+MAX_HELD_OUT = 64  # max clips that are held out
 LANGUAGE_SHARE = 0.1
-LANGUAGE_SAMPLE = 1000  # clips
+LANGUAGE_SAMPLE = 1000  # max clips that are sampled to find the captions' languages
 NUMBERED = re.compile(r"^\d+[-_ .]*")
 SHORTENED = "its caption is too long"
-OTHER_NAMES = {"best": "refinement"}  # of the folders of phases
+OTHER_NAMES = {"best": "refinement"}  # accepted aliases in the names of the phases' folders
 
 
 @dataclass(frozen=True)
 class Span:
-    """Consecutive frames of a clip at the model's size and rate. `start` counts frames at that rate."""
+    """Describes consecutive frames of a clip at the model's size and rate. `start` counts frames at that rate."""
 
     file: Path
     digest: str
@@ -60,9 +63,10 @@ def names_of(spans: Iterable[Span]) -> tuple[str, ...]:
 
 @dataclass(frozen=True)
 class Footage:
-    """`clips` are all that were given, also those that are left out. `folders` has the digests in each phase's folder.
+    """Holds a run's checked clips and their spans.
 
-    `unseen` has the digests of all clips that must never be trained; `held_out` are the spans of those that are measured.
+    `clips` also has those that are left out. `folders` has the digests in each phase's folder. `unseen` has the digests of all
+    clips that must never be trained on; `held_out` are the spans of those that are used for validation.
     """
 
     clips: Sequence[Clip]
@@ -70,7 +74,7 @@ class Footage:
     held_out: Sequence[Span]
     folders: Mapping[str, frozenset[str]]
     unseen: frozenset[str] = frozenset()
-    max_spans: int | None = None  # of a clip
+    max_spans: int | None = None  # per clip
 
     @property
     def seconds(self) -> float:
@@ -213,7 +217,8 @@ def _used(clips: Sequence[Clip], place: str) -> list[Clip]:
 
 
 def _set_apart(clips: Sequence[Clip], place: str) -> list[Clip]:
-    """Choose the held-out videos by their content, so that the choice does not depend on names. One has sound, if two clips have."""
+    """Choose the held-out videos by their content, so that the choice does not depend on names. One has audio, if two clips
+    have."""
     videos = list({clip.digest: clip for clip in clips if _is_video(clip)}.values())
     if len(videos) < 2:
         raise InvalidRequestError(

@@ -1,4 +1,4 @@
-"""a finished model -> the table by which its requests with `acceleration: regular` skip passes"""
+"""Calibrate step skipping (MagCache) for a finished model: write the table that `acceleration: regular` uses."""
 
 import torch
 
@@ -14,7 +14,7 @@ from aiprod_components.families.model_file import FAMILY, MAGNITUDES_FILE
 from aiprod_components.files.user_files import write_file
 from aiprod_components.pipelines import parse_request
 
-PROMPTS = 2  # magnitudes hardly depend on the prompt
+PROMPTS = 2  # prompts to calibrate on; the magnitudes hardly depend on the prompt
 
 
 def write_magnitudes(run: ModelRun, watcher: Watcher) -> None:

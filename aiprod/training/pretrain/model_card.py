@@ -1,4 +1,4 @@
-"""a finished run -> the model card, which has no caption and no path of the run"""
+"""Write the model card of a pretrained model. It reveals no caption and no path of the run."""
 
 import shlex
 from collections.abc import Sequence
@@ -15,11 +15,12 @@ from aiprod.training.pretrain.text import count_terms
 from aiprod_components.hub.repositories import is_named
 from aiprod_components.models.text.video_vocabulary import NUM_TERMS
 
-METADATA = {"license": "other", "pipeline_tag": "text-to-video", "tags": ["text-to-video", "image-to-video", "aiprod"]}  # for the hub
+# the card's front matter, which the hub reads
+METADATA = {"license": "other", "pipeline_tag": "text-to-video", "tags": ["text-to-video", "image-to-video", "aiprod"]}
 
 
 def card_of(run: ModelRun, quality: Quality, videos: Sequence[str]) -> str:
-    """Return the card. `videos` are the files that show the recipe's prompts."""
+    """Return the model card. `videos` are the files that show the recipe's prompts."""
     recipe, size, name = run.recipe, run.recipe.sized, PLACEHOLDER.decode()
     backbone, spans = size.backbone, run.footage.trained
     terms = count_terms(caption for span in spans for caption in span.captions)

@@ -1,4 +1,4 @@
-"""Gather the weights of the parts that have ended: in the folder that the next part reads, and in the one that is served."""
+"""Collect the weights of a pretraining run's finished parts: in the folder that the next part reads, and in the output folder."""
 
 import filecmp
 import glob
@@ -14,7 +14,7 @@ from aiprod_components.families.model_file import MAGNITUDES_FILE, MODEL_FILE
 from aiprod_components.files.digests import digest_of_file
 from aiprod_components.files.user_files import PARTIAL, remove_partials, replacing, sync, write_file, write_new
 
-ROUNDS = ("*", "*/round-*", f"{SET_ASIDE}/*/*", f"{SET_ASIDE}/*/*/round-*")  # the folders in a run that have weights
+ROUNDS = ("*", "*/round-*", f"{SET_ASIDE}/*/*", f"{SET_ASIDE}/*/*/round-*")  # patterns of the folders in a run that have weights
 
 
 def files_in(folders: Iterable[Path]) -> dict[Path, Path]:
@@ -40,7 +40,8 @@ def link_all(folders: Iterable[Path], model: Path) -> None:
 
 
 class ModelFolder:
-    """The folder that is served. Only files that the run has written there, and that nobody has edited, are replaced or deleted."""
+    """Manages the output folder, which is served. Only files that the run has written there, and that nobody has edited, are
+    replaced or deleted."""
 
     def __init__(self, output: Path, progress: Progress) -> None:
         self._output = output
@@ -98,7 +99,7 @@ class ModelFolder:
                 (self._output / name).unlink(missing_ok=True)
 
     def replace_samples(self, videos: Iterable[bytes]) -> list[str]:
-        """Write the card's videos in place of the earlier ones, and return their names."""
+        """Write the model card's videos in place of the earlier ones, and return their names."""
         self.remove([name for name in self._digests if name.startswith(f"{SAMPLES}/")])
         names = list[str]()
         for number, video in enumerate(videos):

@@ -1,4 +1,4 @@
-"""the name of a part -> its objective, with a source for which everything is encoded"""
+"""Build the objective (network, loss and data source) of each part of a new model, and encode the clips that it needs."""
 
 import random
 from collections.abc import Callable, Mapping, Sequence
@@ -38,12 +38,12 @@ from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfi
 from aiprod_components.models.checkpoint import load_model
 
 CAPTION_DROPOUT = 0.1
-CONTROL_DROPOUT = 0.5  # of captions: where they tell the whole scene, a control would learn to ignore its reference
-FILLING_SHARE = 0.5  # of the upsampler's windows, which may be whole frames, as the drafts are that it gets in service
-FULL_TOKENS = 4  # times those at half the sides
-AUDIO_LATENTS = 32  # of a piece for the audio VAE and the vocoder
-ENCODED_TOGETHER = 1000  # spans, after which ranks meet: a fast one would give up waiting for hours at the end
-PREFETCHED = 4  # batches, at most
+CONTROL_DROPOUT = 0.5  # caption dropout for controls: with the whole scene in its caption, one would ignore its reference
+FILLING_SHARE = 0.5  # fraction of the upsampler's crops that may be whole frames, as its inputs are when serving
+FULL_TOKENS = 4  # tokens at full resolution, relative to half resolution
+AUDIO_LATENTS = 32  # latent frames per training example of the audio VAE and the vocoder
+ENCODED_TOGETHER = 1000  # spans between two barriers; with only one at the end, a fast rank would time out
+PREFETCHED = 4  # max batches that are prefetched
 
 
 class Trainable(Protocol):
@@ -51,9 +51,10 @@ class Trainable(Protocol):
 
 
 class PartObjectives:
-    """Makes the objectives of a run. What they need of the footage is encoded into the folder `cache` when it is first asked for.
+    """Makes the objectives of a run. What they need of the footage is encoded into the folder `cache` when it is first asked
+    for.
 
-    Several ranks each encode a share. `encoder` is the file of the VAE that decides the latents.
+    Several ranks each encode a shard. `encoder` is the file of the VAE that decides the latents.
     """
 
     def __init__(self, recipe: ModelRecipe, footage: Footage, *, cache: Path, encoder: Path, watcher: Watcher) -> None:
@@ -196,7 +197,7 @@ class PartObjectives:
         return AudioSource(self._audios, *self._heard(part), AUDIO_LATENTS / self._size.audio_vae.latent_rate, self.recipe.parts[part].rows)
 
     def _heard(self, part: str) -> tuple[list[Span], list[Span]]:
-        """Return the trained and the held-out spans that have sound."""
+        """Return the trained and the held-out spans that have audio."""
         trained, unseen = ([span for span in spans if span.has_sound] for spans in (self.footage.trained, self.footage.held_out))
         trained = spread(trained, self.recipe.parts[part].steps * self.recipe.parts[part].batch)
         unseen = spread(unseen, HELD_OUT_SPANS)
@@ -237,7 +238,7 @@ class PartObjectives:
 
 
 def _own_clips(spans: Sequence[Span]) -> list[Span]:
-    """Return this rank's share of some spans. Those of a clip stay together, since they are decoded together."""
+    """Return this rank's shard of some spans. Those of a clip stay together, since they are decoded together."""
     return [span for span in spans if int(span.digest[-8:], 16) % count_ranks() == own_rank()]
 
 

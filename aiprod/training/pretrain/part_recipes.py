@@ -1,4 +1,4 @@
-"""the recipe of a model, and the name of a part -> the recipe of its objective"""
+"""Derive the recipe of each part's objective (its network, loss weights and schedule) from the recipe of a new model."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import replace
@@ -22,11 +22,11 @@ from aiprod_components.models.tiny_decoder_file import TinyDecoderConfig
 
 GIVEN = Given(first=0.15, beginning=0.15, stills=0.2)
 ALL_LAYERS = "attention|feed_forward|convolution|leave"
-FITTED_WINDOWS = 4096  # from which a linear code is computed, unless the part's steps see fewer
+FITTED_WINDOWS = 4096  # max crops on which the VAE's linear code is fitted
 STATISTICS_WINDOWS = 256
 TEACHER_PACE = 3
-ROUND_SEEDS = 1_000_000  # from one round of a part to the next, which draws other clips and noise
-# The specification's 0.1 would pull a linear code towards zero, and the encoder would learn to cancel it.
+ROUND_SEEDS = 1_000_000  # seed offset per round, so that a part that is trained further draws other clips and noise
+# The specification's KL weight of 0.1 would pull the VAE's linear code towards zero, and the encoder would learn to cancel it.
 KL_WEIGHT = 1e-6
 
 

@@ -1,4 +1,4 @@
-"""The parts of a model, in the order in which they are trained."""
+"""List the parts of a new model (its networks, and the denoiser's five phases) in the order in which they are trained."""
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
@@ -8,15 +8,15 @@ from aiprod_components.families.cameras import MOVES
 
 DENOISER = ("simple", "compound", "complex", "edge_cases", "refinement")
 OPTIONAL_CONTROLS = ("depth", "pose", "detail")
-CAMERAS = {f"camera_{move}": move for move in MOVES}  # part -> its move
+CAMERAS = {f"camera_{move}": move for move in MOVES}  # the camera move of each camera LoRA's part
 
 
 @dataclass(frozen=True)
 class Part:
-    """A part trains the `network` of that file name. `batch` and `learning_rate` are those of the specified size.
+    """Describes a part, which trains the `network` of that file name. `batch` and `learning_rate` are for the size `specified`.
 
-    `needs` are the parts whose weights it reads. When one that it `runs_with` takes more steps, it must adapt.
-    A run has a part that `is_optional` only once a command has named it.
+    `needs` are the parts whose weights it reads. When a part that it `runs_with` is trained further, it is trained again
+    briefly, to adapt. A run has a part that `is_optional` only once a command has named it.
     """
 
     title: str

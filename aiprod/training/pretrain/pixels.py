@@ -1,4 +1,4 @@
-"""Read the frames of spans, and cut random windows from them for the VAE, the upsampler and the previews."""
+"""Decode the frames of spans (pieces of clips), and cut random crops from them for the VAE, the upsampler and the previews."""
 
 import random
 from collections import defaultdict
@@ -24,24 +24,25 @@ from aiprod.training.pretrain.sizes import Crop
 from aiprod_components.byte_cache import ByteCache
 from aiprod_components.media.films import read_film
 
-KEPT_BYTES = 4 * 2**30  # of decoded frames
-# Where not all spans fit, each gives so many windows before it leaves: decoding it takes as long as 50 steps of the VAE on an H100.
+KEPT_BYTES = 4 * 2**30  # size of the cache of decoded frames
+# Crops that are cut from a span before it leaves a full cache. Decoding it takes as long as 50 steps of the VAE on an H100.
 WINDOWS_A_SPAN = 128
-FITTED_WINDOWS_A_SPAN = 16  # for least squares, which see few windows
+FITTED_WINDOWS_A_SPAN = 16  # the same for least-squares fits, which see few crops
 HELD_OUT_SPANS = 16
-READ_TOGETHER = 16  # spans of a clip, at most
-MARGIN = 32  # pixels that a latent covers at half the sides
+READ_TOGETHER = 16  # max neighbouring spans of a clip that are decoded together
+MARGIN = 32  # pixels left free for a crop to move in: one latent at half resolution
 
 Frames = UInt8[Tensor, "T H W 3"]
 
 
 def spans_at_once(pixels: int) -> int:
-    """Return how many spans of this size are in use at a time. The rest of the kept frames are those that come next."""
+    """Return how many spans of this size are in use at a time. The rest of the cached frames are those that come next."""
     return max(KEPT_BYTES // 2 // (3 * pixels), 1)
 
 
 class FrameReader:
-    """Decodes neighbouring spans together, up to `threads` groups at a time, and keeps those that were used last. Threads may share it."""
+    """Decodes neighbouring spans together, up to `threads` groups at a time, and caches those that were used last. Threads may
+    share it."""
 
     def __init__(self, spans: Sequence[Span], *, threads: int = 1) -> None:
         self._kept = ByteCache[str, Frames](KEPT_BYTES)
@@ -131,10 +132,10 @@ def halved(frames: Frames) -> Frames:
 
 @dataclass(frozen=True)
 class CropSource:
-    """Draws `rows` windows, mirrored at random. `half_share` of the batches are cut from clips at half their sides.
+    """Draws batches of `rows` crops, mirrored at random. A fraction of the batches is cut from clips at half resolution.
 
-    A window that fills the frame has only one position, and a network would learn the blocks of a still scene by heart. So windows leave a
-    margin to move in, except in `filling_share` of the batches.
+    A crop that fills the frame has only one position, and a network would learn the blocks of a still scene by heart. So crops
+    leave a margin to move in, except in the batches that may fill the frame.
     """
 
     reader: FrameReader

@@ -1,4 +1,7 @@
-"""clips and wishes -> the recipe of a new model, its checked footage, and the parts that are left to train"""
+"""Plan a pretraining run: complete its recipe, check its clips, and find the parts that are left to train.
+
+`wishes` are the settings that the user gave. A folder that already holds a run is resumed, unless they contradict it.
+"""
 
 import os
 from collections.abc import Callable, Mapping, Sequence
@@ -40,19 +43,19 @@ from aiprod_components.hub.catalogue import or_default
 from aiprod_components.hub.repositories import pinned
 from aiprod_components.models.aiprod_v2.text_encoder import frozen_config
 
-# The fields that all parts depend on. The others are about the machine, the report, or one part.
+# The fields that cannot change once a run has begun, since all parts depend on them.
 FIXED = ("new_model", "weights", "text_encoder", "size", "patch", "design", "seed", "sound", "time")
 # The parts that learn videos together with their captions.
 CAPTIONED = {name for name, part in PARTS.items() if part.network in ("denoiser", "refiner") or part.network.startswith("loras/")}
 GONE = "is gone"
 ANEW = "begin another model with another --output"
 
-Fit = Callable[[ModelRecipe, Footage, Mapping[str, Any]], ModelRecipe]  # suits a recipe to a card; it also gets the wishes
+Fit = Callable[[ModelRecipe, Footage, Mapping[str, Any]], ModelRecipe]  # adapts a recipe to a GPU; it also gets the user's settings
 
 
 @dataclass(frozen=True)
 class ModelRun:
-    """A planned run. `left` are the parts that it trains now. `outdated` begin anew, for the sake of those that are `named`."""
+    """Describes a planned run. `left` are the parts that it trains now. `outdated` ones start over, because of the `named` ones."""
 
     recipe: ModelRecipe
     footage: Footage
@@ -287,7 +290,7 @@ def _check_clips_are_there(recipe: ModelRecipe, folder: Path) -> None:
 def _with_footage(
     recipe: ModelRecipe, wishes: Mapping[str, Any], *, named: Sequence[str], noted: Sequence[Row], watcher: Watcher, fit: Fit
 ) -> tuple[ModelRecipe, Footage]:
-    """Check the clips, and suit the recipe to them and to the card."""
+    """Check the clips, and suit the recipe to them and to the GPU."""
     is_asked = wishes.get("sound") is True or any(PARTS[part].is_audio for part in named)
     size = recipe.size
     if "time" in wishes and "size" not in wishes:  # the time chooses the size, and smaller clips may do for that

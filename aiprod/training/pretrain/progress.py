@@ -1,9 +1,11 @@
-"""The folder of a run: which parts have ended, how many steps each has left, and the weights that they make together.
+"""Track a pretraining run's progress in its folder: which parts have ended, their steps left, and their latest weights.
 
-runs/NAME/PART/            checkpoints while it trains, log.jsonl, samples/, then weights/ and result.json
-runs/NAME/PART/round-2/    the same, for the steps that it takes after it has ended once
-runs/NAME/model/           links to the latest weights, from which the next part reads
-runs/NAME/set-aside/1/     parts that were begun anew, with the recipe that they had
+A round is one stretch of training of a part. A part that has ended gets another round when it is given more steps.
+
+    runs/NAME/PART/            checkpoints while it trains, log.jsonl, samples/, then weights/ and result.json
+    runs/NAME/PART/round-2/    the same, for its second round
+    runs/NAME/model/           links to the latest weights, from which the next part reads
+    runs/NAME/set-aside/1/     parts that were started over, with the recipe that they had
 """
 
 import shutil
@@ -26,22 +28,23 @@ SAMPLES = "samples"
 MODEL = "model"
 SET_ASIDE = "set-aside"
 CACHE = "cache"
-CACHED = ("latents", "captions", "sounds")  # its folders
-TRAJECTORIES = "trajectories"  # the folder beside a part's weights
-NEW_MODEL_CARD = "card"  # the folder for the model card while the model's own has been edited
-INSTALLED = "installed.json"  # the digest of each file that the run has written into the model's folder
-PLACE = ".place"  # has the path of the run's folder at its last start, by which a copy is recognized
-ANEW = "anew.txt"  # names the parts for which others were last set aside
-UNTRAINED = "text"  # the folder with the weights that the run begins with: the text encoder, or a whole model
-NAMES = (*PARTS, UNTRAINED, MODEL, CACHE, SET_ASIDE, ANEW, NEW_MODEL_CARD, INSTALLED, PLACE)  # of all that is written here
-ADAPTING_SHARE = 0.1  # of its steps, which a part takes when a network that it runs with has changed
+CACHED = ("latents", "captions", "sounds")  # subfolders of the cache
+TRAJECTORIES = "trajectories"  # folder of the teacher's trajectories, beside the distilled part's weights
+NEW_MODEL_CARD = "card"  # folder for a new model card, if the user has edited the model's own
+INSTALLED = "installed.json"  # digests of the files that the run has written into the model's folder
+PLACE = ".place"  # holds the run's path at its last start, by which a copy of the folder is recognized
+ANEW = "anew.txt"  # lists the parts of the last `--anew`
+UNTRAINED = "text"  # folder of the initial weights: the text encoder, or a whole model
+NAMES = (*PARTS, UNTRAINED, MODEL, CACHE, SET_ASIDE, ANEW, NEW_MODEL_CARD, INSTALLED, PLACE)  # all that a run writes here
+ADAPTING_SHARE = 0.1  # fraction of its steps that a part repeats when a network that it runs with has changed
 
 
 class Result(Strict):
-    """What a round of a part has reached.
+    """Records what a round of a part has reached.
 
-    `steps` are those of the recipe, for all rounds so far. `held_out` has the losses on held-out clips, and `psnr` and `ssim` are a
-    VAE's. `serial` counts the rounds of all parts in the order in which they ended; where it is equal, the order of the parts decides.
+    `steps` are those of the recipe, for all rounds so far. `held_out` has the losses on held-out clips, and `psnr` and `ssim`
+    are a VAE's. `serial` counts the rounds of all parts in the order in which they ended; where it is equal, the order of the
+    parts decides.
     """
 
     steps: int
@@ -53,7 +56,7 @@ class Result(Strict):
 
 @dataclass(frozen=True)
 class Round:
-    """The steps that a part takes next. `number` is 1 for its first."""
+    """Describes the steps that a part takes next. `number` is 1 for its first round."""
 
     part: str
     number: int

@@ -1,4 +1,4 @@
-"""Measure a finished model on held-out clips, with the stages that serve it, and make sample videos."""
+"""Measure a pretrained model's quality on held-out clips, with the stages that serve it, and make sample videos."""
 
 import gc
 from collections.abc import Sequence
@@ -34,12 +34,12 @@ from aiprod_components.tensors import Frames as Pixels
 from aiprod_components.tensors import Latents
 from aiprod_components.values import VideoShape
 
-SHOWN = 4  # captions of held-out clips for which videos are made; FVD takes all
-PAIRED = 64  # held-out spans at most, where FVD or LPIPS is computed
+SHOWN = 4  # held-out captions for which videos are made; FVD needs videos for all
+PAIRED = 64  # max held-out spans (pieces of clips), if FVD or LPIPS is computed
 
 
 class Likeness(NamedTuple):
-    """How near frames are to the true ones."""
+    """Measures how close frames are to the true ones."""
 
     psnr: float
     ssim: float
@@ -50,10 +50,10 @@ class Likeness(NamedTuple):
 
 @dataclass(frozen=True)
 class Quality:
-    """Means over `spans` held-out spans.
+    """Holds the mean metrics over `spans` held-out spans.
 
-    The last three begin with a span's latents at half its sides: decoded and `enlarged` bicubically, `upsampled`, and then `refined`.
-    LPIPS is of the VAE's frames, and FVD of videos for the spans' captions; each is None without its weights.
+    Three start from a span's half-resolution latents: decoded and `enlarged` bicubically, `upsampled`, and then `refined`. LPIPS
+    is of the VAE's reconstructions, and FVD of videos for the spans' captions; each is None without its weights.
     """
 
     spans: int
@@ -78,7 +78,7 @@ def likeness(ours: Frames, true: Frames) -> Likeness:
 
 
 class OneStage:
-    """Keeps only the stage that was used last: at the specified size, all of them together fill a card of 8 GB."""
+    """Keeps only the stage that was used last: at the specified size, all of them together fill a GPU of 8 GB."""
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
         self._make = partial(LocalStages, family, device=device)
@@ -94,7 +94,7 @@ class OneStage:
 
 
 class Examiner:
-    """The stages of a finished model, in this process. On a card that `is_small`, they take turns."""
+    """Runs the stages of a finished model in this process. On a GPU that `is_small`, one is loaded at a time."""
 
     def __init__(self, model: Path, *, device: torch.device, is_small: bool = False) -> None:
         self._family = make_family(FAMILY, weights=str(model))
@@ -106,7 +106,7 @@ class Examiner:
         return self._decode(self._encode(frames, frame_rate))
 
     def enlarge(self, frames: Frames, caption: str, *, frame_rate: float) -> tuple[Frames, Frames, Frames]:
-        """Return what interpolation, the upsampler, and stage 2 after it make of the frames' latents at half their sides."""
+        """Return what interpolation, the upsampler, and stage 2 after it make of the frames' latents at half resolution."""
         video = VideoShape(len(frames), frames.shape[1], frames.shape[2], frame_rate)
         draft = self._encode(halved(frames), frame_rate)
         doubled = self._run(Upsample(draft, video))

@@ -1,4 +1,5 @@
-"""The settings of a new model: written into the folder of its run, and what counts from then on."""
+"""Define the recipe of a pretraining run: all its settings, which are saved as recipe.yaml in its folder and read when it
+resumes."""
 
 from collections.abc import Collection, Mapping
 from dataclasses import replace
@@ -19,12 +20,13 @@ from aiprod_components.files.written_values import EncodingName, Strict, correct
 from aiprod_components.hub.catalogue import DEFAULT_PARTS, or_default
 from aiprod_components.values import VideoShape
 
-SIDE = 32  # of which sides are multiples: stage 1 has half of them, in latents of 16 pixels
+SIDE = 32  # width and height are multiples of this: stage 1 has half resolution, and a latent covers 16 pixels
 SHORTEST_SIDE = 64
-FEWEST_FRAMES = 17  # a chunk of a long video begins with nine frames of the one before
+FEWEST_FRAMES = 17  # min frames: a chunk of a long video begins with nine frames of the one before
 OPTIONAL = tuple(name for name in PARTS if name not in REQUIRED)
-FIRST_SIGMAS = (0.75, 1.25)  # times the first of `refinement_sigmas`, between which the refiner learns to begin
-ESTIMATORS = {"depth": "depth_estimator", "pose": "pose_estimator"}  # part -> the field, and the arg of a family, that names its model
+FIRST_SIGMAS = (0.75, 1.25)  # range of the refiner's starting noise level in training, relative to `refinement_sigmas[0]`
+# the recipe's field (and serving arg) that names each part's estimator
+ESTIMATORS = {"depth": "depth_estimator", "pose": "pose_estimator"}
 PATHS = ("data", "output", "weights", "held_out", "i3d", "alexnet")
 
 
@@ -73,7 +75,7 @@ class ModelRecipe(Strict):
     checkpointing: bool = False
     offloaded: bool = False
     memory: PositiveFloat | None = None  # GB of the GPU that the run may use (None: what is free)
-    card: str | None = Field(default=None, coerce_numbers_to_str=True)  # that the run is planned for (None: the device)
+    card: str | None = Field(default=None, coerce_numbers_to_str=True)  # the GPU that the run is planned for (None: the device)
     time: str | None = Field(default=None, coerce_numbers_to_str=True)  # such as "6 weeks", by which size and steps are chosen
     hours: float | None = Field(default=None, gt=0, allow_inf_nan=False)  # of footage that the run is planned for (None: of the clips)
     save_every_seconds: PositiveFloat = 180

@@ -1,4 +1,4 @@
-"""a run as it stands -> report.html in its folder: figures, the curves and samples of each part, and videos beside the held-out clips"""
+"""Write a pretraining run's report.html: its metrics, each part's curves and samples, and videos beside the held-out clips."""
 
 from html import escape
 from pathlib import Path

@@ -1,6 +1,6 @@
-"""a planned run -> its parts, one after the other -> the model's folder, with a report and a model card
+"""Carry out a planned pretraining run: train its parts in order, then write the model's folder, a report and a model card.
 
-A model's folder that is finished stays as it is until all parts of its successor have ended.
+A finished model in that folder stays as it is until all parts of its successor have ended.
 """
 
 import shutil

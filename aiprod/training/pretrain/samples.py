@@ -1,6 +1,6 @@
-"""Show what a part has learnt while the run goes on: the VAE's reconstructions, and videos of a phase's denoiser.
+"""Make samples during pretraining: the VAE's reconstructions, and videos from the denoiser in each phase.
 
-They use the networks that are on the device already, since a small GPU has no memory for the stages that serve.
+They use the networks that are already on the device, since a small GPU has no memory for the serving stages.
 """
 
 import random
@@ -24,15 +24,15 @@ from aiprod_components.media.output.encode import encode_chunks
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfig
 from aiprod_components.models.checkpoint import load_model
 
-MEASURED = 4  # held-out spans for the VAE
-SHOWN = 2  # videos of each sampling
-SAMPLINGS = 10  # of a phase, at most
+MEASURED = 4  # held-out spans (pieces of clips) on which the VAE is measured
+SHOWN = 2  # videos per sampling
+SAMPLINGS = 10  # max samplings per phase
 TRUE, DECODED = "true", "decoded"
 
 
 @torch.inference_mode()
 def measure_vae(weights: Path, spans: Sequence[Span], reader: FrameReader, *, folder: Path, device: torch.device) -> Likeness:
-    """Return how well the VAE in `weights` keeps held-out spans, and write some of them beside their reconstructions."""
+    """Return how well the VAE in `weights` reconstructs held-out spans, and write some of them beside their reconstructions."""
     vae = load_model(VideoVAE, VideoVAEConfig, weights / "vae").to(device)
     found = list[Likeness]()
     for number, span in enumerate(spread(spans, MEASURED)):

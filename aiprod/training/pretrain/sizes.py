@@ -1,4 +1,4 @@
-"""The three sizes of a new model: its networks, its videos, and how long each part is trained."""
+"""Define the three sizes of a new model (tiny, small, specified): their networks, their videos, and the steps of each part."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -24,7 +24,7 @@ SizeName = Literal["tiny", "small", "specified"]
 
 @dataclass(frozen=True)
 class Crop:
-    """The largest window that is cut from clips, in frames and in pixels of a side."""
+    """Limits the crops that are cut from clips: their frames, and their side in pixels."""
 
     num_frames: int
     side: int
@@ -32,13 +32,15 @@ class Crop:
 
 @dataclass(frozen=True)
 class Size:
-    """A size of model.
+    """Describes a size of model.
 
-    `rate_factor` multiplies the learning rates of the parts, which are those of the specified size. The refiner learns from at most
-    `full_spans` spans of the clips and each control from `control_spans`, since their latents are costly to keep or to make.
-    A camera's LoRA takes `camera_spans`: from a few it learns their content, and not the move.
-    `full_share` of a phase's batches have the full size, at which pipeline `ti2vid_one_stage` asks the denoiser.
-    A recipe's `design` changes the networks. `refinement_sigmas` are those of a new run, and replace the `model`'s and its `drafts`'.
+    `rate_factor` multiplies the parts' learning rates, which are given for the size `specified`. The refiner learns from at most
+    `full_spans` spans (pieces of clips) and each control from `control_spans`, since their latents are costly to store or to
+    make. A camera's LoRA takes `camera_spans`: from a few it would learn their content, and not the move. `full_fraction` of a
+    phase's batches have full resolution, at which the pipeline `ti2vid_one_stage` runs the denoiser.
+
+    A recipe's `design` changes the networks. `refinement_sigmas` are those of a new run, and replace those of `model` and
+    `drafts`.
     """
 
     model: ModelFile

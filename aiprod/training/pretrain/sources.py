@@ -1,4 +1,7 @@
-"""Footage as the source of backbones and of the upsampler."""
+"""Provide batches from the user's footage for pretraining: cached latents for the backbones, and pairs for the upsampler.
+
+A span is a piece of a clip that is one training example.
+"""
 
 import random
 from collections import Counter, defaultdict
@@ -29,7 +32,7 @@ class Stores:
 
 @dataclass(frozen=True)
 class SpanBatch:
-    """Spans of one length, in the view `HALF`, `FULL` or that of a camera. `dropout` is the share that is shown without its caption."""
+    """Holds a batch of spans of one length, in the view `HALF`, `FULL` or that of a camera. `dropout` is the caption dropout."""
 
     stores: Stores
     view: str
@@ -76,7 +79,7 @@ class SpanBatch:
 
 
 class Pool:
-    """Spans from which batches of `rows` are drawn in one view.
+    """Draws batches of `rows` spans in one view.
 
     A span counts by the inverse root of how many have its caption, so that a long scene does not crowd out short ones.
     """
@@ -121,7 +124,7 @@ class SpanSource:
 
 @dataclass(frozen=True)
 class PairSource:
-    """Encodes random windows at two sizes: a small card has no room for the steps of whole spans."""
+    """Encodes random windows at two sizes: a small GPU has no memory for the steps of whole spans."""
 
     crops: CropSource
     vae: VideoVAE

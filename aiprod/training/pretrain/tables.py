@@ -1,4 +1,4 @@
-"""The tables that a run's report and its model card share, as rows of text. The first row names the columns."""
+"""Build the tables that a pretraining run's report and its model card share, as rows of text. The first row is the header."""
 
 from aiprod.training.pretrain.parts import PARTS
 from aiprod.training.pretrain.planner import ModelRun

@@ -1,4 +1,4 @@
-"""The text encoder of a new model: a frozen transformer, whose states are kept for each caption, and the learnt layers after it."""
+"""Set up a new model's text encoder: a frozen transformer, whose output is cached for each caption, and trained layers after it."""
 
 import hashlib
 import shutil
@@ -28,11 +28,12 @@ from aiprod_components.models.text.video_vocabulary import NUM_TERMS, match_term
 from aiprod_components.values import VideoShape
 
 NAME = "text_encoder"
-TOKENIZER = "tokenizer"  # the folder beside the weights
+TOKENIZER = "tokenizer"  # subfolder beside the weights
 
 
 def write_untrained(name: str, folder: Path, *, seed: int) -> None:
-    """Write the encoder with a random projection, and its tokenizer. Terms begin at zero, so those that no caption has add nothing."""
+    """Write the encoder with a random projection, and its tokenizer. The embeddings of filming terms begin at zero, so those
+    that no caption has add nothing."""
     from transformers import logging
 
     logging.set_verbosity_error()  # it would report the T5's decoder, which is not needed, as unexpected
@@ -64,7 +65,7 @@ def count_terms(captions: Iterable[str]) -> int:
 
 
 class StateStore:
-    """What the frozen transformer makes of each caption."""
+    """Caches the frozen transformer's hidden states for each caption."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -90,7 +91,7 @@ class StateStore:
 
 
 class Projection(nn.Module):
-    """The layers of a text encoder that follow its transformer, by the same names."""
+    """Holds the layers of a text encoder that follow its transformer, by the same names."""
 
     def __init__(self, config: TextEncoderConfig) -> None:
         super().__init__()

@@ -1,4 +1,4 @@
-"""Read the time that a run may take."""
+"""Parse a pretraining run's time budget, such as `36h` or `6 weeks`."""
 
 import re
 

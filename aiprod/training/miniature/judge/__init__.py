@@ -1,1 +1,1 @@
-"""Read from a video what it shows of the procedural world."""
+"""Check what a generated video shows of the miniature's synthetic scenes, by classical image processing. Start with `reader`."""

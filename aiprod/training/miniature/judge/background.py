@@ -1,6 +1,7 @@
-"""Read the background of a clip from its pixels: its colour, its pattern and the camera's motion.
+"""Recognize the background of a synthetic clip from its pixels: its colour, its pattern and the camera's motion.
 
-Lengths are fractions of the frame's height, and the frame's centre is the origin, as in `world.py`.
+Lengths are fractions of the frame's height, and the frame's centre is the origin, as in `world/scenes.py`. Colour distances are
+in 8-bit levels. A patterned background has two tones, a dark and a light one.
 """
 
 import math
@@ -14,19 +15,20 @@ from aiprod.training.miniature.world.render import PATTERN_DISTANCES, PATTERN_PE
 from aiprod.training.miniature.world.scenes import BACKGROUNDS, CAMERAS, PATTERNS
 from aiprod_components.miniature.palette import lighter
 
-NEAR = 22.0  # largest colour distance, in levels, between a background pixel and the line between the background's two tones
-OFF_TONE = 20.0  # largest error of a measured tone, in levels; half-blended backgrounds are off by 32
-PACES = (0.5, 0.75, 1.0, 1.25, 1.5)  # a generated camera may be slower or faster than the world's
-_MATCH = 0.5  # lowest correlation with one of the world's patterns
+NEAR = 22.0  # max colour distance between a background pixel and the line between the two tones
+OFF_TONE = 20.0  # max error of a measured tone; a half-and-half blend of two backgrounds is off by 32
+PACES = (0.5, 0.75, 1.0, 1.25, 1.5)  # camera speeds to try, relative to the renderer's: a generated camera may differ
+_MATCH = 0.5  # min correlation with one of the known patterns
 
 Cameras = tuple[tuple[str, float], ...]
 
 
 @dataclass(frozen=True)
 class BackgroundReading:
-    """The background, and the cameras (each with its pace) that explain how it moves.
+    """Describes the background, and the camera moves (each with its speed) that explain how it moves.
 
-    A plain background fits every camera, and diagonal stripes move alike under "jib up" and "dolly left"; then the things decide.
+    A plain background fits every move, and diagonal stripes move alike under "jib up" and "dolly left"; then the objects' motion
+    decides.
     """
 
     name: str
@@ -89,7 +91,7 @@ def _middle(pixels: Float[Tensor, "N 3"], default: Tensor) -> Tensor:
 
 
 def _read_pattern(share: Float[Tensor, "T H W"], behind: Bool[Tensor, "T H W"], *, t: Tensor) -> tuple[str, Cameras, float]:
-    """Return the pattern, the cameras that fit it, and the correlation with the predicted share of the light tone.
+    """Return the pattern, the cameras that fit it, and the correlation with the predicted fraction of the light tone.
 
     The pattern's offset is read from the first frame, in which no camera has moved yet.
     """
@@ -110,7 +112,8 @@ def _read_pattern(share: Float[Tensor, "T H W"], behind: Bool[Tensor, "T H W"], 
 
 
 def _correlation(guess: tuple[str, tuple[float, float], str, float], share: Tensor, behind: Tensor, *, t: Tensor) -> float:
-    """Correlate the light tone's share, where the background is visible, with the prediction of (pattern, offset, camera, pace)."""
+    """Correlate the light tone's fraction, where the background is visible, with the prediction of (pattern, offset, camera,
+    pace)."""
     pattern, (off_x, off_y), camera, pace = guess
     height, width = share.shape[1:]
     shift, zoom = camera_path(camera, t, pace=pace)

@@ -1,12 +1,12 @@
-"""Read what a clip of the procedural world shows, by image processing without learned weights, and score it against a caption.
+"""Recognize what a synthetic clip shows, and score that against its caption. No learned weights are used.
 
-clip -> background, tracks of things -> motions and camera that explain them -> reading -> score; waveform -> onsets of clicks
+The judge finds the background, tracks the objects ("things"), and fits the motions and the camera move that explain the tracks.
+In the audio it finds the clicks. It refuses clips that are not clean; in a refused clip every attribute counts as wrong.
 
-The judge refuses clips that are not clean; in a refused clip every attribute counts as wrong. Invisible attributes are not judged:
-
-- Over a plain background a moving camera looks like moving things. `camera` is "static" there, unless only a moving camera explains the
-  things (one that "spins" and drifts). `score` ignores the stated camera, but reads the motions as they are under it.
-- Diagonal stripes move alike under "jib up" and "dolly left" (and "jib down" and "dolly right"), so the things' motion decides.
+Invisible attributes are not judged. Over a plain background a moving camera looks like moving objects. `camera` is "static"
+there, unless only a moving camera explains the objects (one that "spins" and drifts). `score` ignores the stated camera, but
+reads the motions as they are under it. Diagonal stripes move alike under "jib up" and "dolly left" (and "jib down" and "dolly
+right"), so the objects' motion decides.
 """
 
 import math
@@ -22,19 +22,20 @@ from aiprod.training.miniature.judge.segmentation import find_objects, pool
 from aiprod.training.miniature.judge.tracker import BLURS, SYMMETRY, Track, draw, shape_area, track_things
 from aiprod.training.miniature.world.scenes import MOTIONS, SIZES, SPEEDS
 
-# What still counts as clean. Lengths are in frame heights, colours in levels.
+# The max errors of a clean clip. Lengths are in frame heights, colours in 8-bit levels.
 OFF_COLOUR = 36.0  # an object half blended into the background is off by at least 47
-OFF_PATH, OFF_SCALE, OFF_ANGLE = 0.06, 0.15, 0.9  # angles in phases of the shape's symmetry, where noise has 1.4
+# RMS errors; angles are multiplied by the shape's symmetry, and random ones give 1.4
+OFF_PATH, OFF_SCALE, OFF_ANGLE = 0.06, 0.15, 0.9
 WORST_BLUR = 1.1  # standard deviation in pixels at 64 rows: 2.2 pixels at 128
-WORST_MISFIT, WORST_HIDDEN_MISFIT = 0.15, 0.25  # clearly wrong pixels per covered pixel
+WORST_MISFIT, WORST_HIDDEN_MISFIT = 0.15, 0.25  # fraction of an object's pixels that are clearly wrong
 MAX_DOUBT = 0.2
-UNEXPLAINED, MAX_UNEXPLAINED = 35.0, 0.15  # colour distance from every mixture, and such pixels per covered pixel
+UNEXPLAINED, MAX_UNEXPLAINED = 35.0, 0.15  # colour distance from which a pixel is unexplained; max of those per object pixel
 _PHASES = 40
 
 
 @dataclass(frozen=True)
 class ThingReading:
-    """One object of a clip. `track` is its centre (x, y) in pixels, like `Clip.positions`, and nan where it is lost."""
+    """Describes one object of a clip. `track` is its centre (x, y) in pixels, like `Clip.positions`, and nan where it is lost."""
 
     shape: str
     colour: str
@@ -46,10 +47,11 @@ class ThingReading:
 
 @dataclass(frozen=True)
 class Reading:
-    """What a clip shows. `things[0]` is `relation` `things[1]`; only for "in front of" the farther thing comes first, as in scenes.
+    """Describes what a clip shows. `things[0]` is `relation` `things[1]`; only for "in front of" the farther thing comes first,
+    as in scenes.
 
-    `refused` is the reason why the clip is not clean, or None. `under` maps each camera that a plain background leaves open to the things
-    as they read under it.
+    `refused` is the reason why the clip is not clean, or None. `under` maps each camera that a plain background leaves open to
+    the things as they read under it.
     """
 
     things: tuple[ThingReading, ...]
@@ -61,7 +63,7 @@ class Reading:
     under: dict[str, tuple[ThingReading, ...]] = field(default_factory=dict)
 
 
-# --- tracks -> motions
+# --- fitting motions to tracks
 @dataclass(frozen=True)
 class _MotionFit:
     """The motion that fits a track best under one camera, and the root mean square errors of path, scale and angle."""
@@ -145,7 +147,7 @@ def _fit_cameras(tracks: list[Track], background: BackgroundReading, *, t: Tenso
     return sorted(options, key=rank)
 
 
-# --- faults
+# --- defects
 def _count_missing(track: Track, fit: _MotionFit, explanation: _CameraFit) -> int:
     """Count the frames in which the thing should be visible but is missing or unrecognizable."""
     x, y, log_radius, angle = (fit.origin + fit.offsets).unbind(dim=1)
@@ -197,7 +199,7 @@ def _error(tracks: list[Track], best: _CameraFit, unexplained: Float[Tensor, "T 
     return None
 
 
-# --- clip -> reading
+# --- reading a clip
 def read_clip(frames: UInt8[Tensor, "T H W 3"], *, frame_rate: float) -> Reading:
     """Read a clip of the procedural world."""
     t = torch.arange(len(frames)) / frame_rate
@@ -242,7 +244,7 @@ def _relate(tracks: list[Track]) -> tuple[str | None, tuple[int, ...]]:
     return "left of" if across else "above", (0, 1) if (dx if across else dy) >= 0 else (1, 0)
 
 
-# --- reading -> score
+# --- scoring a reading
 OPPOSITES = {"left of": "right of", "above": "below"}
 
 
@@ -297,7 +299,7 @@ def _score_as(reading: Reading, things: tuple[ThingReading, ...], relation: str 
     return {slot: shows(slot, value) for slot, value in attributes.items()}
 
 
-# --- sound -> onsets
+# --- finding clicks in the audio
 CLICK_BAND = 1500.0  # Hz: clicks ring above it, tones and ambiences lie below
 CLICK_GAP = 0.15  # seconds; no thing bounces faster
 _HOP = 0.0025  # seconds

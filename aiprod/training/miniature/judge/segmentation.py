@@ -1,6 +1,6 @@
-"""Find the things in a clip: unmix every pixel into the background and the colours of at most two things.
+"""Segment the objects of a synthetic clip, by unmixing each pixel into the background and the colours of at most two objects.
 
-Frames are reduced to 64 rows first: the world's shapes are large, and averaging removes an autoencoder's noise.
+Frames are reduced to 64 rows first: the shapes are large, and averaging removes an autoencoder's noise.
 """
 
 import math
@@ -18,13 +18,13 @@ from aiprod.training.miniature.judge.background import BackgroundReading, distan
 from aiprod.training.miniature.world.scenes import COLOURS
 
 WORK_HEIGHT = 64
-FOREGROUND = 30.0  # smallest colour distance from the background's tones, in levels
-PURE = 60.0  # largest colour distance from a palette colour, in levels
+FOREGROUND = 30.0  # min colour distance of an object's pixel from the background, in 8-bit levels
+PURE = 60.0  # max colour distance of an object's pixel from a palette colour
 
 
 @dataclass(frozen=True)
 class ObjectMask:
-    """The share of each pixel that one thing covers, its palette colour, and how far its measured colour is from that."""
+    """Holds the fraction of each pixel that one object covers, its palette colour, and its measured colour's distance from that."""
 
     colour: str
     colour_error: float
@@ -69,7 +69,7 @@ def _is_blend(colour: Tensor, others: list[Tensor]) -> bool:
 
 
 def _mixture(pixels: Tensor, base: Tensor, colour: Tensor) -> tuple[Tensor, Tensor]:
-    """Return the share of `colour` in mixtures with `base`, and the colour distance that remains."""
+    """Return the fraction of `colour` in mixtures with `base`, and the colour distance that remains."""
     line = colour - base
     share = (((pixels - base) * line).sum(-1) / (line * line).sum(-1).clamp(min=1.0)).clamp(0, 1)
     return share, (pixels - base - share[..., None] * line).norm(dim=-1)

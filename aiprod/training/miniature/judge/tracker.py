@@ -1,7 +1,7 @@
-"""Recognize the shape of each thing and track its pose over time.
+"""Recognize the shape of each object in a synthetic clip, and track its pose over time.
 
-A fully visible thing is compared with templates around its centre of mass. One that the frame cuts off or a nearer thing hides is fitted
-by drawing it. Lengths are fractions of the frame's height, and the frame's centre is the origin, as in `world.py`.
+A fully visible object is compared with templates around its centre of mass. One that is cut off or occluded is fitted by drawing
+it. Lengths are fractions of the frame's height, and the frame's centre is the origin, as in `world/scenes.py`.
 """
 
 import math
@@ -20,31 +20,32 @@ from aiprod.training.miniature.judge.segmentation import ObjectMask, grow, keep_
 from aiprod.training.miniature.world.render import SHAPE_DISTANCES
 from aiprod.training.miniature.world.scenes import SHAPES
 
-BLURS = (0.4, 0.7, 1.0, 1.4, 2.0, 2.8)  # standard deviations in pixels at 64 rows, from as rendered to unusable
-HIDDEN_RIM = 1  # pixels around a nearer thing where its colour mixes with others
+BLURS = (0.4, 0.7, 1.0, 1.4, 2.0, 2.8)  # Gaussian blurs to try, from as rendered to unusable: sigma in pixels at 64 rows
+HIDDEN_RIM = 1  # pixels around an occluding object in which its colour mixes with others
 EDGE = 1.2  # width in pixels of a rendered edge
 SYMMETRY = {"ball": 0, "square": 4, "triangle": 3, "star": 5, "ring": 0, "cross": 4}
 _ANGLES, _RINGS, _REACH = 72, 14, 1.75
-_RELATIVE_BLURS = tuple(0.03 * 1.25**step for step in range(14))  # of templates scaled to the area of the unit disc
+# blurs of the templates, relative to the radius of a disc of equal area
+_RELATIVE_BLURS = tuple(0.03 * 1.25**step for step in range(14))
 
 
 @dataclass(frozen=True)
 class Track:
-    """One thing over time. Poses are (x, y, radius, angle), and nan where the thing is not visible."""
+    """Describes one object over time. Poses are (x, y, radius, angle), and nan where the object is not visible."""
 
     colour: str
     colour_error: float
     shape: str
     poses: Float[Tensor, "T 4"]
     mass: Float[Tensor, " T"]  # covered pixels at 64 rows
-    share: Float[Tensor, " T"]  # visible part of the thing
+    share: Float[Tensor, " T"]  # visible fraction of the object
     hidden: Bool[Tensor, "T H W"]
     misfit: Float[Tensor, " T"]  # wrongly covered pixels per covered pixel
     blur: float  # standard deviation in pixels at 64 rows; 0 if it is never fully visible
-    doubt: float  # share of the frames that look more like another shape
+    doubt: float  # fraction of the frames that look more like another shape
 
 
-# --- masks -> shapes and poses
+# --- matching shapes and poses
 @cache
 def shape_area(shape: str) -> float:
     """Return the area of a shape of radius 1."""
@@ -179,7 +180,7 @@ def misfit(shape: str, poses: Float[Tensor, "N 4"], view: View) -> Float[Tensor,
     return (((drawn - view.alpha).abs() > 0.4) * view.known).sum((1, 2)) / (drawn * view.known).sum((1, 2)).clamp(min=12.0)
 
 
-# --- masks -> tracks
+# --- tracking
 def track_things(masks: list[ObjectMask]) -> list[Track]:
     """Return the tracks of one or two things; where they overlap, the farther one first."""
     blobs = [keep_largest_blob(mask.alpha) for mask in masks]

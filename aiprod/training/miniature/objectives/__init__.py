@@ -1,6 +1,7 @@
-"""The recipe of each of the miniature's components, and what makes its objective.
+"""Map each of the miniature's components to its recipe class and to the function that builds its objective.
 
-Most objectives are those of `training/objectives`, with the rendered world as their source. Those defined here need its labels.
+An objective is a network with its loss. Most are those of `training/objectives`, fed with synthetic clips. Those defined here
+need the renderer's ground truth.
 """
 
 from typing import Any

@@ -1,4 +1,4 @@
-"""The sounds of rendered scenes, and the recipes that train the audio VAE and the vocoder on them."""
+"""Train the miniature's audio VAE and vocoder on the synthesized audio of its scenes."""
 
 import math
 import random
@@ -20,13 +20,14 @@ from aiprod.training.objectives.sources import Samples
 from aiprod_components.files.written_values import Strict
 
 SOUNDING = ("bounces", "moves left", "moves right", "moves up", "moves down")
-QUIETEST = 0.25  # of a sound's own level, so that uploads of any level are encoded
+QUIETEST = 0.25  # min random gain, so that the VAE learns to encode uploads of any loudness
 
 
 class Audios(Strict):
-    """Sounds of `latents` audio latents each.
+    """Configures a batch of audio clips, each `latents` latent frames long.
 
-    A share of `sounding` has a motion that is heard. A share of `foreign` is not of the miniature's world: people upload those.
+    `sounding` is the fraction whose scene has an audible motion. `foreign` is the fraction of random noises and tones unlike any
+    scene's, since users upload such audio.
     """
 
     batch: PositiveInt
@@ -56,7 +57,7 @@ class AudioSource:
     rate: int
 
     def draw(self, number: int, rng: random.Random) -> Samples:
-        """Render sounds, each at a level of its own. Foreign ones come first."""
+        """Render audio clips, each at a random gain. Foreign ones come first."""
         audios = self.sounds
         heard = replace(audios.mix, motions=SOUNDING)
         mixes = [heard if rng.random() < audios.sounding else audios.mix for _ in range(audios.batch)]
@@ -86,7 +87,7 @@ def render_audios(scenes: list[Scene], *, seconds: float, rate: int) -> Float[Te
 
 
 def foreign_audio(rng: random.Random, *, seconds: float, rate: int, hits: Sequence[float] | None = None) -> Float[Tensor, "2 N"]:
-    """Make a sound of hits and held tones over noise, each of random colour, level and side.
+    """Synthesize audio of hits and held tones over noise, each of random colour, level and side.
 
     `hits` are their times in seconds, and then there are no tones (None: at any time).
     """

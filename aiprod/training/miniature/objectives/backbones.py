@@ -1,4 +1,7 @@
-"""The recipes that train backbones on the rendered world: denoiser, refiner, controls, the distilled LoRA and the sound."""
+"""Define the recipes that train the miniature's diffusion backbones on synthetic clips.
+
+They cover the denoiser, the refiner, the control LoRAs, the distilled LoRA and the audio stream.
+"""
 
 from pathlib import Path
 
@@ -16,8 +19,8 @@ from aiprod.training.objectives.prompts import FrozenPrompts
 from aiprod_components.architectures import make_family
 from aiprod_components.diffusion.schedulers import shifted_flow
 
-OTHER_HITS = 0.5  # share of the given sounds in which something else is heard at each bounce: people clap
-ATTRIBUTE_DROP = 0.3  # of the captions that a teacher samples for
+OTHER_HITS = 0.5  # fraction of input audio in which each click is replaced by another noise, since users clap
+ATTRIBUTE_DROP = 0.3  # max probability that a caption for the teacher omits an attribute
 
 
 class RenderedFlowRecipe(FlowRecipe):
@@ -38,7 +41,7 @@ class RenderedDistillationRecipe(DistillationRecipe):
     cache: str
     size: PositiveInt
     num_frames: PositiveInt
-    held_out: PositiveInt  # trajectories of scenes that are not trained on
+    held_out: PositiveInt  # validation trajectories, of scenes that are not trained on
     student_steps: PositiveInt
     mix: SceneMix
     english_share: float = Field(ge=0, le=1)
@@ -65,7 +68,7 @@ class RenderedAudioStreamRecipe(AudioStreamRecipe):
     cache: str
     clips: list[CachedClips]
     captions: Captions
-    bouncing: float = Field(ge=0, le=1)  # share of the clips that are drawn among those with bounces: clicks are short and rare
+    bouncing: float = Field(ge=0, le=1)  # fraction of clips drawn from those with bounces: clicks are short and rare
 
 
 def audio_stream_objective(recipe: RenderedAudioStreamRecipe, *, output: Path) -> AudioStreamObjective:

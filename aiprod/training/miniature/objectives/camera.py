@@ -1,6 +1,7 @@
-"""Train the camera's LoRAs: one of each stage for patterned grounds, on which a camera can be seen, and a small one for each move.
+"""Train the miniature's camera LoRAs: a shared one per stage for patterned backgrounds, and a small one per camera move.
 
-What the moves have in common is most of what there is to learn, so they learn it together, from the clips of all of them.
+A camera move is only visible over a pattern. What the moves have in common is most of what there is to learn, so they are
+trained together, on the clips of all of them.
 """
 
 import random
@@ -27,14 +28,15 @@ from aiprod_components.diffusion.conditioning import GuideTokens
 from aiprod_components.families.cameras import usual_phrases
 from aiprod_components.miniature.vocabulary import phrases_for
 
-PLACED = 0.88  # noise level below which it is clear where a thing is. Above it, a weight would make things appear everywhere
+# objects get extra loss weight only below this noise level, where their position is clear; above it they would appear everywhere
+PLACED = 0.88
 
 
 class CameraRecipe(RenderedFlowRecipe):
     component: Literal["patterns", "patterns_refiner"]  # pyright: ignore[reportIncompatibleVariableOverride]
     shared: Factors
-    moves: Factors | None = None  # stage 2 sees the move in its draft
-    things: PositiveFloat = 1  # weight of the tokens that show a thing; a pattern has many more
+    moves: Factors | None = None  # rank and layers of each move's LoRA; stage 2 needs none, since its draft shows the move
+    things: PositiveFloat = 1  # loss weight of the tokens that show an object; a pattern has many more tokens
 
 
 class CameraObjective(FlowObjective):
@@ -71,7 +73,8 @@ class CameraObjective(FlowObjective):
 
 
 def _phrases_of(camera: str) -> str:
-    """Return what asks for a camera's LoRA, a phrase on each line. The model stands still by itself, and needs one only for patterns."""
+    """Return the phrases that trigger a camera's LoRA, one per line. The model stands still by itself, and needs one only for
+    patterns."""
     if camera == "static":
         return "\n".join(sorted({phrase for pattern in PATTERNS[1:] for phrase in phrases_for("pattern", pattern)}))
     return "\n".join(sorted({*phrases_for("camera", camera), *usual_phrases(camera.replace(" ", "_"))}))

@@ -1,4 +1,4 @@
-"""The rendered world as a source for backbones: clips from latent caches, with their captions, stills, controls and sounds."""
+"""Provide batches of synthetic clips for the miniature's backbones: cached latents, captions, keyframes, controls and audio."""
 
 import random
 from dataclasses import dataclass, replace
@@ -25,14 +25,15 @@ from aiprod_components.models.checkpoint import load_model
 from aiprod_components.values import LatentGrid, VideoShape
 
 GRID = LatentGrid(time=4, space=16, channels=64)
-ANY_SHAPE = [motion for motion in MOTIONS if motion != "spins"]  # what captions can say of all things
+# motions that a caption can state of any shape; a ball's spin is invisible
+ANY_SHAPE = [motion for motion in MOTIONS if motion != "spins"]
 
 
 class CachedClips(Strict):
-    """One kind of clip: `batch` of them in a step, which is drawn with probability in proportion to `weight`.
+    """Configures one kind of batch: `batch` clips of one size. A step draws a kind in proportion to its `weight`.
 
-    With `shown`, only the first frames are used; the VAE never looks ahead, so they are a valid shorter clip. `half` is the number of
-    cached clips at half the size, for drafts.
+    With `shown`, only that many frames are used; the VAE is causal, so they are a valid shorter clip. `half` is the number of
+    clips that are also cached at half resolution, as the refiner's inputs.
     """
 
     size: PositiveInt
@@ -54,10 +55,10 @@ class CachedClips(Strict):
 
 
 class Captions(Strict):
-    """Captions: share of English steps (each step has one language), of clips without caption, and of omitted attributes.
+    """Configures the captions: the fraction of steps in English, of clips without a caption, and of omitted attributes.
 
-    `other_motion` is the share that states any motion: where a reference shows another one, that counts. `no_camera` is the share that
-    does not state the camera's move, which a LoRA makes.
+    Each step has one language. `other_motion` is the fraction that states a random motion, so that the model learns to follow
+    the reference video instead. `no_camera` is the fraction that omits the camera move, which a LoRA then has to make.
     """
 
     english_share: float = Field(ge=0, le=1)
@@ -83,7 +84,7 @@ class Captions(Strict):
 
 @dataclass(frozen=True)
 class Batch:
-    """The rendered clips of a step. Their seeds are their `rows` in the caches."""
+    """Holds the rendered clips of a step. Their seeds are their `rows` in the caches."""
 
     source: "ClipSource"
     kind: CachedClips
@@ -138,8 +139,8 @@ class Batch:
 class ClipSource:
     """Draws batches of the rendered world. `weights` is the folder of the VAE that the caches depend on.
 
-    `bouncing` is the share of clips that are drawn among those with bounces, and `other_hits` the share in which something else is heard
-    at each bounce.
+    `bouncing` is the fraction of clips that are drawn among those with bounces, and `other_hits` the fraction in which something
+    else is heard at each bounce.
     """
 
     clips: list[CachedClips]

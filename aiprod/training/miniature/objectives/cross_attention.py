@@ -1,4 +1,7 @@
-"""Compare prompt embeds by what a trained backbone reads in them: by the answers of its cross-attentions to queries as they occur."""
+"""Compare prompt embeddings by the outputs that a trained backbone's cross-attention layers compute from them.
+
+This lets a text encoder be retrained so that existing backbones still understand it.
+"""
 
 import random
 from pathlib import Path
@@ -20,11 +23,11 @@ from aiprod_components.models.checkpoint import load_model
 from aiprod_components.values import VideoShape
 
 VIDEO = VideoShape(33, 64, 64, FRAME_RATE)
-CLIPS, QUERIES = 8, 64  # from which queries are collected; in a comparison
+CLIPS, QUERIES = 8, 64  # clips from which real queries are collected; queries per comparison
 
 
 class BackboneReader:
-    """The cross-attentions of a backbone, and what they ask while it denoises some clips."""
+    """Holds a backbone's cross-attention layers, and the queries that they got while it denoised a few clips."""
 
     def __init__(self, name: str, *, weights: Path, device: torch.device) -> None:
         self._backbone = load_model(HybridBackbone, BackboneConfig, weights / name).to(device)
@@ -40,9 +43,9 @@ class BackboneReader:
         *,
         rng: random.Random,
     ) -> Float[Tensor, ""]:
-        """Return how far what one layer, drawn at random, reads in `embeds` lies from what it reads in `known`.
+        """Return the distance between one random layer's outputs for `embeds` and for `known`.
 
-        1 is as far as captions lie apart.
+        It is scaled so that 1 is the typical distance between different captions.
         """
         layer, asked = rng.choice(list(zip(self._layers, self._asked, strict=True)))
         queries = asked[rng.sample(range(len(asked)), QUERIES)].expand(len(embeds), -1, -1)
@@ -53,14 +56,14 @@ class BackboneReader:
 
     @torch.no_grad()
     def read(self, embeds: Float[Tensor, "B S E"], mask: Bool[Tensor, "B S"], *, queries: int) -> Float[Tensor, "B L A"]:
-        """Return what each layer answers to so many queries, which are always the same."""
+        """Return each layer's output for a fixed sample of `queries` queries."""
         text, picked = self._backbone.text(embeds), random.Random(0).sample(range(len(self._asked[0])), queries)
         pairs = zip(self._layers, self._asked, strict=True)
         return torch.stack([layer(asked[picked].expand(len(text), -1, -1), text, mask).flatten(1) for layer, asked in pairs], dim=1)
 
     @torch.no_grad()
     def _collect(self, weights: Path, device: torch.device) -> list[Float[Tensor, "N W"]]:
-        """Let the backbone denoise clips with English captions, and keep what its cross-attentions get."""
+        """Let the backbone denoise clips with English captions, and record the queries of its cross-attention layers."""
         scenes = scenes_of(range(CLIPS), mix=SceneMix())
         latents = load_vae(weights, device=device).encode(to_unit(clips_of(scenes, num_frames=33, size=64)).to(device))
         generator = torch.Generator().manual_seed(0)

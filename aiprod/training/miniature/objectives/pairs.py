@@ -1,4 +1,4 @@
-"""The rendered world as a source of pairs of latents, and the recipes that train the upsamplers on them."""
+"""Train the miniature's latent upsamplers on pairs of latents: the same synthetic clip at two sizes or frame rates."""
 
 import random
 from pathlib import Path
@@ -18,7 +18,7 @@ from aiprod_components.values import LatentGrid, VideoShape
 
 
 class Clips(Strict):
-    """A cache of the first `count` clips, at one size and frame rate."""
+    """Selects the first `count` clips, at one size and frame rate."""
 
     size: PositiveInt
     num_frames: PositiveInt
@@ -26,14 +26,14 @@ class Clips(Strict):
     frame_rate: PositiveFloat = FRAME_RATE
 
     def grid(self, config: UpsamplerConfig) -> tuple[int, int, int]:
-        """Latent frames, height and width."""
+        """Return the latents' frames, height and width."""
         shape = VideoShape(self.num_frames, self.size, self.size, self.frame_rate)
         _, *grid = LatentGrid(time=4, space=16, channels=config.latent_channels).shape_of(shape)
         return grid[0], grid[1], grid[2]
 
 
 class _PairRecipe(UpsamplerRecipe):
-    """Common fields of both recipes."""
+    """Holds the fields that both recipes share."""
 
     cache: str
     mix: SceneMix
@@ -41,7 +41,7 @@ class _PairRecipe(UpsamplerRecipe):
 
 
 class DoublingRecipe(_PairRecipe):
-    """The upsampler between the two stages, to twice the height and width."""
+    """Configures the upsampler between the two stages, which doubles the height and width."""
 
     component: Literal["upsampler"]
     num_frames: PositiveInt
@@ -59,7 +59,7 @@ class DoublingRecipe(_PairRecipe):
 
 
 class ResamplerRecipe(_PairRecipe):
-    """An upsampler by another factor in space or time. Refused when `model` does not lead from `low` to `high`."""
+    """Configures an upsampler by another factor in space or time. `model` must turn the size of `low` into that of `high`."""
 
     component: Literal["temporal_upsampler", "upsampler_3_2", "upsampler_3_4", "upsampler_4_1"]
     low: Clips

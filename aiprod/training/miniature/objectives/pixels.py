@@ -1,4 +1,4 @@
-"""The rendered world as a source of pixels, and the recipes that train the VAE and its preview on them."""
+"""Train the miniature's VAE and its latent preview on the pixels of synthetic clips."""
 
 import random
 from dataclasses import dataclass
@@ -16,18 +16,18 @@ from aiprod_components.files.written_values import Strict
 
 
 class ClipShape(Strict):
-    """One kind of batch, drawn with probability in proportion to a weight that moves from `weight` to `final_weight` during the run."""
+    """Configures one kind of batch. Its sampling weight moves from `weight` to `final_weight` during the run."""
 
     batch: PositiveInt
     num_frames: PositiveInt
     size: PositiveInt
-    crop: PositiveInt | None = None  # side in pixels of a window around a thing; None for the whole frame
+    crop: PositiveInt | None = None  # side of a square crop around an object, in pixels; None for the whole frame
     weight: float = Field(ge=0)
     final_weight: float = Field(ge=0)
 
 
 class WeightedMix(Strict):
-    """One kind of scene, drawn with probability in proportion to `weight`."""
+    """Configures one kind of scene, which is drawn in proportion to `weight`."""
 
     mix: SceneMix
     weight: float = Field(ge=0)
@@ -61,7 +61,7 @@ def vae_objective(recipe: RenderedVAERecipe, *, output: Path) -> VAEObjective:
 
 
 class PreviewClips(Strict):
-    """The clips of the first `count` seeds, at one size."""
+    """Selects the clips of the first `count` seeds, at one size."""
 
     size: PositiveInt
     num_frames: PositiveInt

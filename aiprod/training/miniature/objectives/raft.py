@@ -1,4 +1,4 @@
-"""Train optical flow on the exact flow of the world's scenes, and of textured layers."""
+"""Train the miniature's optical flow network (RAFT) on the exact flow of synthetic scenes and of moving textured layers."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -26,16 +26,16 @@ from aiprod_components.models.configs import RAFTConfig
 from aiprod_components.models.flow.raft import RAFT, STRIDE
 
 HELD_OUT = 24
-SHOWS_MOTION = ("dots", "checkerboard")  # stripes hide the part of their motion that is along them, plain ground all of it
+SHOWS_MOTION = ("dots", "checkerboard")  # backgrounds whose motion is fully visible; stripes hide the motion along them
 
 
 class Layers(Strict):
-    """Clips of textured layers that a step has beside the world's scenes."""
+    """Configures the clips of textured layers that each step has in addition to the scenes."""
 
     batch: PositiveInt
     textures: PositiveInt
-    top_speed: PositiveFloat  # in pixels a frame
-    weight: PositiveFloat  # of their mean error, where those of things and of the ground have 1 each
+    top_speed: PositiveFloat  # pixels per frame
+    weight: PositiveFloat  # loss weight of their mean error; objects and background have 1 each
 
 
 class RAFTRecipe(BaseRecipe):
@@ -44,14 +44,14 @@ class RAFTRecipe(BaseRecipe):
     start_from: Literal["raft"] | None = None  # component whose weights are the initial ones
     mix: SceneMix
     size: PositiveInt
-    crops: tuple[PositiveInt, ...]  # sides of the windows around things that are learned from, since most of a frame is ground
-    num_frames: int = Field(ge=2)  # of a clip; neighbours are a pair
-    frame_rates: tuple[PositiveFloat, ...]  # low ones have fast motion, from which matching is learned soonest
+    crops: tuple[PositiveInt, ...]  # sides of the crops around objects, since most of a frame is background
+    num_frames: int = Field(ge=2)  # frames per clip; each two neighbours are a training pair
+    frame_rates: tuple[PositiveFloat, ...]  # low rates give fast motion, which teaches matching soonest
     batch: PositiveInt
     updates: PositiveInt
-    coarse_updates: int = Field(default=0, ge=0)  # the first ones, enlarged without the learned mask, which is slow
-    decay: float = Field(gt=0, le=1)  # how much less the result of an update counts than that of the next
-    noise: float = Field(ge=0)  # standard deviation of what is added to the frames, since videos are encoded with losses
+    coarse_updates: int = Field(default=0, ge=0)  # the first updates are upsampled bilinearly: the learned mask is slow
+    decay: float = Field(gt=0, le=1)  # loss weight of each update's result, relative to that of the next
+    noise: float = Field(ge=0)  # standard deviation of the noise added to frames, since real videos are lossy
     layers: Layers | None = None
 
 
@@ -61,7 +61,7 @@ class RAFTObjective(Objective[RAFTRecipe, RAFT]):
         self.begin(RAFT(recipe.model), recipe.start_from)
 
     def loss(self, step: int) -> dict[str, Tensor]:
-        """Things are a small part of a frame, so their mean error counts as much as that of the ground."""
+        """Return the L1 error of the flow. Objects are a small part of a frame, so they get as much weight as the background."""
         rng, recipe = self.rng(step), self.recipe
         self.model.train()
         scenes = scenes_of(draw_seeds(rng, recipe.batch), mix=recipe.mix)

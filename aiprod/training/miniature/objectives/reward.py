@@ -1,7 +1,7 @@
-"""Train the reward model on what the judge measures in drafts.
+"""Train the miniature's reward model on drafts (stage 1 videos) that the rule-based judge has labelled.
 
-The steps teach the convolutions the measures of single frames, of which a draft has many. The verdict on a clip has one label a draft, so
-it has few weights, and is fitted at the end.
+The training steps teach the convolutions to predict the judge's measures of single frames, which are plentiful. The score of a
+whole clip (the verdict) has only one label per draft, so it is a small logistic regression, fitted at the end.
 """
 
 from pathlib import Path
@@ -21,8 +21,9 @@ from aiprod_components.models.reward import CELL, STATISTICS, RewardHead, summar
 if TYPE_CHECKING:
     from aiprod.training.miniature.labelled_drafts import LabelledDrafts
 
-FIRST_SEED, FIRST_VALIDATION_SEED = 1_000_000, 2_000_000  # of scenes; beyond those of the denoiser's clips, and below the report's
-CHOICES = 4  # drafts of each validation prompt
+# scene seeds: above those of the denoiser's clips, and below the quality report's
+FIRST_SEED, FIRST_VALIDATION_SEED = 1_000_000, 2_000_000
+CHOICES = 4  # drafts per validation prompt
 MIN_DEFECT, USUAL_FAULT = 0.02, 0.1
 COVER_WEIGHT = 30.0
 
@@ -34,9 +35,9 @@ class RewardRecipe(BaseRecipe):
     drafts: PositiveInt
     validation_prompts: PositiveInt
     draft_steps: PositiveInt
-    batch: PositiveInt  # frames
-    crops: tuple[PositiveInt, ...]  # sides of the windows around things, multiples of 8; most of a frame is background
-    ridge: PositiveFloat  # penalty on the weights of the verdict
+    batch: PositiveInt  # frames per step
+    crops: tuple[PositiveInt, ...]  # sides of the crops around objects, multiples of 8; most of a frame is background
+    ridge: PositiveFloat  # L2 penalty on the weights of the verdict
 
 
 class RewardObjective(Objective[RewardRecipe, RewardHead]):
@@ -62,7 +63,7 @@ class RewardObjective(Objective[RewardRecipe, RewardHead]):
         return {"loss": outline + 2 * others + COVER_WEIGHT * covered, "outline": outline, "others": others, "cover": covered}
 
     def _batch(self, step: int) -> tuple[Tensor, Tensor, Tensor]:
-        """Return windows that hold a whole thing, mirrored and with exchanged colours, none of which changes a fault; and their labels."""
+        """Return crops that hold a whole object, and their labels. Crops are mirrored and recoloured, which changes no label."""
         rng = self.rng(step)
         frames, cover, faults = (part.flatten(0, 1) for part in (self.drafts.frames, self.drafts.cover, self.drafts.faults))
         sides = self._boxes.diff(dim=2).amax(dim=(1, 2))
@@ -78,7 +79,8 @@ class RewardObjective(Objective[RewardRecipe, RewardHead]):
         return batch[:, :4], F.avg_pool2d(batch[:, 4], CELL), faults[rows].to(self.device)
 
     def held_out(self) -> dict[str, Tensor]:
-        """Return the share of attributes that is right in any validation draft of a prompt, in the chosen one, and in the best."""
+        """Return the fraction of attributes that is right in any validation draft of a prompt, in the chosen one, and in the
+        best."""
         weight, _ = fit_verdict(_statistics(self.model, self.drafts), self.drafts.right, ridge=self.recipe.ridge)
         scores, right = (_statistics(self.model, self.validation) @ weight).view(-1, CHOICES), self.validation.right.view(-1, CHOICES)
         return {"any": right.mean(), "chosen": right.gather(1, scores.argmax(dim=1, keepdim=True)).mean(), "best": right.amax(dim=1).mean()}

@@ -1,7 +1,7 @@
-"""Train the text encoder to keep what captions say: from its embeds alone, a small reader must name the value of every slot.
+"""Train the miniature's text encoder: a small classifier must recover each attribute of a caption from its embeddings.
 
-Networks that were trained on the embeds can go on reading them: what they read in a caption of any language must be what they read in an
-English one that says the same, encoded as before.
+Attributes such as shape and colour are called slots. To keep trained backbones working, a second loss makes their
+cross-attention outputs for a caption in any language match those for the same caption in English, encoded by the old encoder.
 """
 
 import random
@@ -31,14 +31,15 @@ from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.aiprod_v2.text_encoder import TextEncoder, TextEncoderConfig, make_tokenizer, published_config
 from aiprod_components.models.checkpoint import load_model, save_model
 
-MEANING = 3.0  # size of the embeddings that words begin with
+MEANING = 3.0  # scale of the initial word embeddings
 SILENT = 0  # class of a slot that the caption does not state; value k has class k + 1
 
 
 class TextRecipe(BaseRecipe):
-    """`pretrained` is a T5 or mT5 that the transformer begins with: a name on the hub, `default`, or a folder. It replaces `model`.
+    """Configures the text encoder's training.
 
-    `readers` are trained backbones that shall understand the new embeds; the encoder then begins with the weights that they know.
+    `pretrained` is a T5 or mT5 to start from: a name on the hub, `default`, or a folder. It replaces `model`. `readers` are
+    trained backbones that must understand the new embeddings; the encoder then starts from the weights that they know.
     """
 
     component: Literal["text_encoder"]
@@ -46,7 +47,7 @@ class TextRecipe(BaseRecipe):
     pretrained: str | None = None
     readers: tuple[str, ...] = ()
     reading_weight: float = Field(default=1.0, gt=0)
-    scenes_for_words: PositiveInt = 800  # that are described in every language to find what its words mean
+    scenes_for_words: PositiveInt = 800  # scenes captioned in every language, to initialize the word embeddings
     batch: PositiveInt
     pass_size: PositiveInt
     mix: SceneMix

@@ -1,1 +1,1 @@
-"""Measure the shipped weights on held-out seeds, and write the report."""
+"""Measure the miniature's shipped weights on held-out scenes, and write the quality report. Start with `report`."""

@@ -1,4 +1,4 @@
-"""Measure the sound of the shipped weights: how true the audio VAE is, and whether what is heard goes with what is seen."""
+"""Measure the miniature's audio: how well the audio VAE reconstructs it, and whether it is in sync with the video."""
 
 import math
 from collections.abc import Sequence
@@ -26,11 +26,11 @@ from aiprod_components.values import Footage, InputAudio, Video
 RATE = 16_000
 SECONDS = NUM_FRAMES / FRAME_RATE
 
-Moments = tuple[Sequence[float], Sequence[float]]  # at which a thing is seen to bounce, and at which it clicks
+Moments = tuple[Sequence[float], Sequence[float]]  # times in seconds of the visible bounces, and of the audible clicks
 
 
 def audio_reconstruction(examiner: Examiner, *, count: int) -> Figures:
-    """Encode and decode the sounds of held-out scenes: SSIM of their log-mel spectrograms."""
+    """Encode and decode the audio of held-out scenes: SSIM of their log-mel spectrograms."""
     vae, scenes = cast(AudioVAE, examiner.family.load("audio_vae")), held_out_scenes(count, mix=SceneMix(motions=SOUNDING))
     spectrograms = vae.spectrogram(render_audios(scenes, seconds=SECONDS, rate=vae.config.sample_rate))
     with torch.inference_mode():
@@ -40,7 +40,7 @@ def audio_reconstruction(examiner: Examiner, *, count: int) -> Figures:
 
 
 def audio_in_time(examiner: Examiner, *, count: int) -> Figures:
-    """Make videos of bouncing things, whose sound is made too or, for half as many, given: does it click when a thing bounces?"""
+    """Measure whether clicks and bounces coincide: in videos with generated audio, and in half as many with given audio."""
     made, given = list[Moments](), list[Moments]()
     for index, scene in enumerate(held_out_scenes(count, mix=SceneMix(motions=("bounces",)))):
         record = {"prompt": held_out_caption(scene, index).text, "seed": index}

@@ -1,4 +1,7 @@
-"""Measure whether the camera moves as a request says, over patterned grounds, where it can be seen. Prompts do not name the move."""
+"""Measure whether the miniature's camera moves as a request's `camera` field says.
+
+The scenes have patterned backgrounds, since a move is invisible over a plain one. Prompts do not name the move.
+"""
 
 import torch
 
@@ -12,7 +15,7 @@ PIPELINES = ("ti2vid_two_stages", "distilled")
 
 
 def cameras(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
-    """Make `count` videos with each pipeline; the moves take turns."""
+    """Make `count` videos with each pipeline; the camera moves alternate."""
     figures, shown = Figures(), list[Sample]()
     for pipeline in PIPELINES:
         clips, samples = list[Figures](), list[Sample]()
@@ -26,7 +29,7 @@ def cameras(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
 
 
 def patterns(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
-    """Make videos with patterned grounds that ask for no camera; theirs should stand still."""
+    """Make videos with patterned backgrounds and no `camera` field; their camera should stand still."""
     samples = follow_prompts(examiner, count=count, mix=SceneMix(patterns=1.0))
     return summarize(samples) | average([{"camera_still": ground_shows(sample, "static")} for sample in samples]), samples
 

@@ -1,6 +1,6 @@
-"""Measure how closely videos follow the controls of `ic_lora`, by the world's exact truth.
+"""Measure how closely the miniature follows the control videos of `ic_lora`, against the renderer's exact ground truth.
 
-Prompts state another motion than the reference shows, so that only the reference can say where a thing is.
+Each prompt states another motion than the reference video shows, so that only the reference can say where the object is.
 """
 
 import math
@@ -41,21 +41,22 @@ from aiprod_components.tensors import Frames
 from aiprod_components.values import Footage, InputImage
 
 OPPOSITE = {"moves left": "moves right", "moves right": "moves left", "moves up": "moves down", "moves down": "moves up"}
-TOLD = OPPOSITE | {"orbits": "stays still"}  # true motion -> that of the prompt. A thing that is told to stand still does not spin
+# the motion that the prompt states for each true one; "stays still" also rules out a spin
+TOLD = OPPOSITE | {"orbits": "stays still"}
 STRAIGHT = SceneMix(motions=tuple(OPPOSITE))
-# Row of the report -> the control, and the scenes of its clips.
+# The control and the scenes of each row of the report.
 ROWS = {
     "depth": ("depth", STRAIGHT),
     "detail": ("detail", STRAIGHT),
     "pose": ("pose", SceneMix(motions=("orbits",))),
     "pose, turning": ("pose", SceneMix(motions=("spins",), shapes=tuple(shape for shape in SHAPES if shape not in ROUND_SHAPES))),
 }
-NEAR = 2.0  # pixels at 64 rows by which a thing may miss its path
-POSED, TURNED = 1.0, math.radians(10)  # by how much it may miss a pose: pixels at 64 rows, and angle
+NEAR = 2.0  # max distance of an object from its path, in pixels at 64 rows
+POSED, TURNED = 1.0, math.radians(10)  # max errors of a pose: position in pixels at 64 rows, and angle
 
 
 def paths(examiner: Examiner, *, count: int) -> Figures:
-    """Compare the ways to follow a motion with videos that are not told of it: how many are near its path, and how far they are."""
+    """Measure how far objects stray from a given path with the controls `flow` and `tracks`, and with none."""
     missed = defaultdict[str, list[float]](list)
     for index, told, truth in _contradicted(count, STRAIGHT):
         first = {"image": {"picture": InputImage(png(truth.frames[0, 0]))}}
@@ -70,7 +71,7 @@ def paths(examiner: Examiner, *, count: int) -> Figures:
 
 
 def controls(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
-    """Follow each other control, and make the same videos without it."""
+    """Measure the other controls, each against the same videos made without it."""
     figures, samples = Figures(), list[Sample]()
     for row, (control, mix) in ROWS.items():
         compare, clips = COMPARED[control], list[Figures]()
@@ -91,7 +92,7 @@ def _contradicted(count: int, mix: SceneMix) -> Iterator[tuple[int, Scene, Clip]
 
 
 def _given(examiner: Examiner, control: str, truth: Clip) -> dict[str, Any]:
-    """What a client sends: the video, or where nothing here finds the control in a video, its pictures."""
+    """Return the request's fields: the video itself, or its control video where the server cannot compute the control."""
     if control in ("detail", "pose", "flow"):
         return {"reference_video": {"footage": Footage(encode_mp4(Frames(truth.frames, FRAME_RATE)))}}
     shown = VIEWS[control](truth, FRAME_RATE)
@@ -143,7 +144,7 @@ def _overlap(frames: UInt8[Tensor, "T H W 3"], truth: Clip) -> float:
     return ((ours & true).sum() / (ours | true).sum()).item()
 
 
-# Control -> how well a video follows it; `page.CONTROLS` says in which unit.
+# The metric of each control; `page.CONTROLS` gives its unit.
 COMPARED: dict[str, Callable[[UInt8[Tensor, "T H W 3"], Clip], float]] = {
     "depth": _overlap,
     "pose": _is_posed,

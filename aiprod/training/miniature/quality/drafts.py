@@ -1,4 +1,7 @@
-"""Measure what a choice between drafts gains, and what it costs. All measures here read the same videos, which are made once."""
+"""Measure what `best_of` gains and costs with the miniature. It samples several drafts (stage 1 videos) and refines the best.
+
+All measures here read the same videos, which are made once.
+"""
 
 import time
 from collections import defaultdict
@@ -37,7 +40,7 @@ DRAFTS, STEPS = 4, 8
 
 @dataclass(frozen=True)
 class Outcome:
-    """A finished video, and the CPU seconds that each stage took for it."""
+    """Holds a finished video, and the CPU seconds that each stage took for it."""
 
     sample: Sample
     seconds: dict[str, float]
@@ -45,7 +48,7 @@ class Outcome:
 
 @dataclass(frozen=True)
 class Trial:
-    """A prompt's videos by their number of drafts, and the share of attributes that is right in its drafts, by who chooses."""
+    """Holds a prompt's videos by number of drafts, and the fraction of `right` attributes in the draft that each method chooses."""
 
     outcomes: dict[int, Outcome]
     right: dict[str, float]
@@ -66,7 +69,8 @@ def best_of(examiner: Examiner, *, count: int) -> Figures:
 
 
 def choices(examiner: Examiner, *, count: int) -> Figures:
-    """Return the share of attributes that is right in any of four drafts, in the denoiser's choice, in the reward's, and in the best."""
+    """Return the fraction of attributes that is right in any of four drafts, in the denoiser's choice, in the reward's, and in
+    the best."""
     return average([trial.right for trial in _trials(examiner, count)])
 
 

@@ -1,6 +1,7 @@
-"""Measure the quality of the shipped weights on held-out scenes.
+"""Generate videos of held-out scenes with the miniature's shipped weights, and measure their quality.
 
-Training never sees the seeds of these clips. The judge, which knows nothing of the networks, reads what generated clips show.
+Training never sees the seeds of these scenes. The rule-based judge, which knows nothing of the networks, checks what each video
+shows.
 """
 
 import io
@@ -39,7 +40,7 @@ from aiprod_components.values import InputImage, Video
 
 NUM_FRAMES = 33
 SIZE = 128
-# Kind of clip -> size and scenes.
+# The kinds of clips on which the VAE is measured, each with its size and its scenes.
 RECONSTRUCTED = {
     "128x128 plain": (128, SceneMix()),
     "64x64 plain": (64, SceneMix()),
@@ -51,7 +52,7 @@ Figures = dict[str, Any]
 
 @dataclass(frozen=True)
 class Sample:
-    """A prompt, its video, and which of the stated attributes the judge saw.
+    """Holds a prompt, its video, and which of the stated attributes the judge saw.
 
     `legible` also counts what the judge read in a clip that it refused as not clean; `right` counts nothing there.
     """
@@ -112,7 +113,8 @@ def judge_clip(frames: UInt8[Tensor, "T H W 3"], caption: Caption) -> Sample:
 
 
 def summarize(samples: Sequence[Sample]) -> Figures:
-    """Summarize samples: the share of attributes that were right or legible, each and in all, and of clips without any fault."""
+    """Summarize samples: the fraction of attributes that were right or legible, each and in all, and of clips without any
+    mistake."""
     right, legible = [sample.right for sample in samples], [sample.legible for sample in samples]
     return {
         "clips": len(samples),
@@ -141,9 +143,11 @@ def average(clips: Sequence[Mapping[str, float]], **others: Callable[[list[float
 
 
 def reconstruction(examiner: Examiner, *, count: int) -> Figures:
-    """Encode and decode held-out clips: SSIM, PSNR (averaged over frames, then clips) and the share of attributes still legible.
+    """Encode and decode held-out clips: SSIM, PSNR (averaged over frames, then clips) and the fraction of attributes still
+    legible.
 
-    That share is the upper limit for generated clips, and SSIM does not reveal it: 0.9775 once hid that a third of all attributes was lost.
+    That fraction is the upper limit for generated clips, and SSIM does not reveal it: at 0.9775 a third of all attributes can be
+    lost.
     """
     figures = Figures()
     for name, (size, mix) in RECONSTRUCTED.items():
@@ -188,7 +192,7 @@ def _refine(examiner: Examiner, scene: Scene, *, latents: Tensor, index: int) ->
 
 
 def image_to_video(examiner: Examiner, *, count: int) -> Figures:
-    """Animate the first frame of a held-out clip: does the video start with that picture, and move as the caption says?"""
+    """Animate the first frame of a held-out clip: does the video start with that image, and move as the caption says?"""
     clips = list[Figures]()
     for index, scene in enumerate(held_out_scenes(count)):
         first = clips_of([scene], num_frames=1, size=SIZE)[0]

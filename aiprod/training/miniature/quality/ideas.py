@@ -1,6 +1,9 @@
-"""Find the prompts that the page and the warnings recommend: python -m aiprod.training.miniature.quality.ideas [LANGUAGE ...]
+"""Find example prompts that the miniature renders well, in each language. The playground and the warnings recommend them.
 
-example scene -> its phrasings in a language, ranked by how the denoiser reads them -> the first that the judge passes -> ideas.json
+Usage: python -m aiprod_components.lab.quality.ideas [LANGUAGE ...]
+
+The phrasings of each example scene are ranked by how well the denoiser's cross-attention understands them. The first one whose
+video passes the judge is written to ideas.json.
 """
 
 import argparse
@@ -26,12 +29,13 @@ from aiprod_components.models.aiprod_v2.text_encoder import TextEncoder, make_to
 
 FILE = Path(__file__).with_suffix(".json")
 STATED = ("shape", "colour", "size", "motion", "speed", "background")
-PHRASINGS, MAX_JUDGED = 24, 3  # of an example in a language
-# In the units of `misread`. Towards 0.5 the seed decides between two values, so a video that passes says little about the next.
+PHRASINGS, MAX_JUDGED = 24, 3  # per example and language: phrasings that are written, and the max that get a video
+# Thresholds on `IdeaFinder.misread`. Near 0.5 the seed decides between two attribute values, so one good video says little about
+# the next.
 WELL_READ, MAX_MISREAD = 0.2, 0.35
 PLAINEST_BONUS = 0.05
-SEEDS = range(3)  # a phrasing that is well read is judged with the first alone
-FEWEST = 3  # ideas in a language
+SEEDS = range(3)  # a phrasing within `WELL_READ` is judged with the first seed only
+FEWEST = 3  # min number of prompts per language
 
 
 class Example(NamedTuple):
@@ -49,7 +53,7 @@ EXAMPLES = (
     Example("square", "blue", "moves down", "black"),
     Example("ring", "pink", "moves up", "black"),
 )
-# For languages that keep fewer than `FEWEST` of those.
+# Further examples, for languages in which too few of those above pass.
 SPARES = tuple(
     Example("ball", colour, motion, background)
     for colour, background in (("yellow", "black"), ("red", "navy"), ("green", "gray"), ("cyan", "brown"))
@@ -102,7 +106,8 @@ class IdeaFinder:
         return found
 
     def misread(self, texts: list[str], example: Example) -> list[float]:
-        """Return how far the denoiser reads each text on the way from an example to the likeliest other one, from 0 to about 1."""
+        """Return how far the denoiser mistakes each text for another scene: from 0 (the example) to about 1 (the likeliest
+        other)."""
         known = self._neighbours(example)
         ways = known[1:] - known[0]
         return ((self._read(texts) - known[0]) @ ways.T / ways.square().sum(dim=1)).amax(dim=1).tolist()

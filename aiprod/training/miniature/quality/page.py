@@ -1,4 +1,4 @@
-"""Format the figures as tables for benchmarks/miniature.md, and the contact sheets as docs/quality.md."""
+"""Format the miniature's quality figures as tables for benchmarks/miniature.md, and its contact sheets as docs/quality.md."""
 
 import re
 from collections.abc import Callable
@@ -181,7 +181,7 @@ seeing them. No native speakers have checked them.
 | --- | --- |
 | {name:.0%} | {languages} |""",
 }
-# Control -> what is measured, and the goal.
+# The unit and the goal of each control's metric.
 CONTROLS = {
     "depth": {"unit": "the thing's silhouette, intersection over union", "goal": "0.9"},
     "pose": {"unit": "clips within 1 px and 10° of the poses of a thing that orbits; the prompt says that it stays still", "goal": "1"},

@@ -1,4 +1,4 @@
-"""Measure the pipelines that take pictures or videos, frame by frame against the true render."""
+"""Measure the miniature's pipelines that take images or videos, by comparing each frame with the true render."""
 
 from statistics import fmean, median, median_high
 
@@ -31,11 +31,11 @@ from aiprod_components.media.output.encode import encode_mp4
 from aiprod_components.tensors import Frames
 from aiprod_components.values import Footage, InputImage, VideoShape
 
-KEYFRAMES = (0, 16, 32)  # the first is pinned, the others are appended tokens
+KEYFRAMES = (0, 16, 32)  # frame numbers; the first replaces a latent frame, the others are appended as tokens
 EDGE_TOLERANCE = 2  # pixels at 128x128; one pixel of the draft, where the edges are followed
-MOVING = 0.1  # pixels from frame to frame, from which on a thing counts as moving
-LONG = 81  # frames, which take three chunks
-LONG_MOTIONS = ("stays still", "spins", "orbits", "bounces")  # the things stay in the frame for five seconds
+MOVING = 0.1  # min speed of a moving object, in pixels per frame
+LONG = 81  # frames of a video that takes three chunks
+LONG_MOTIONS = ("stays still", "spins", "orbits", "bounces")  # motions that keep an object in the frame for five seconds
 FLOW_MIXES = {
     "plain ground": SceneMix(),
     "patterns": SceneMix(patterns=1.0),
@@ -120,7 +120,7 @@ def chained(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
     return {"frames": LONG, **average(clips, step_at_joins=median_high)}, samples
 
 
-# Upsampler -> (size, frames, frame rate) of its input and of its output.
+# The (size, frames, frame rate) of each upsampler's input and output.
 UPSAMPLERS: dict[str, tuple[tuple[int, int, float], tuple[int, int, float]]] = {
     "upsampler": ((64, 33, 16.0), (128, 33, 16.0)),
     "upsampler_3_2": ((64, 33, 16.0), (96, 33, 16.0)),

@@ -1,4 +1,4 @@
-"""Measure the shipped weights, and write docs/quality.json, and the contact sheets with their page docs/quality.md.
+"""Measure the miniature's shipped weights, and write docs/quality.json, and the contact sheets with their page docs/quality.md.
 
 python -m aiprod.training.miniature.quality.report [--count 100] [--only NAME ...]
 
@@ -40,7 +40,7 @@ from aiprod.training.miniature.world.scenes import SceneMix
 from aiprod_components.architectures import make_family
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 
-# Networks that ordinary videos do not depend on.
+# Networks that plain text-to-video does not use. They are left out of the weights' digest.
 BESIDE = {"controls", "flow", "depth", "detail", "pose", "preview", "raft", "reward", "audio_vae", "sound_stream", "vocoder"}
 SHEET_FRAMES = 9
 DOCS = Path(__file__).parents[4] / "docs"
@@ -51,7 +51,7 @@ def follow(examiner: Examiner, *, count: int, **fields: Any) -> tuple[Figures, l
     return summarize(samples), samples
 
 
-# Name -> by how much `--count` is divided for it, and the function that measures. Some return samples beside the figures.
+# The measures by name: the divisor of `--count`, and the function that measures. Some return samples beside the figures.
 MEASURES: dict[str, tuple[int, Callable[..., Figures | tuple[Figures, list[Sample]]]]] = {
     "reconstruction": (1, reconstruction),
     "english": (1, follow),
@@ -96,7 +96,7 @@ def contact_sheet(sample: Sample) -> Image.Image:
 
 
 def digest_of_weights() -> str:
-    """Hash all shipped weights that influence pictures."""
+    """Hash all shipped weights that influence the frames."""
     digest = hashlib.sha256()
     for file in sorted(SHIPPED_WEIGHTS.rglob("*.safetensors")):
         if file.stem not in BESIDE and not file.stem.startswith(("camera_", "patterns")):

@@ -1,6 +1,6 @@
-"""Compare samplers, schedulers, guidance and languages on drafts of held-out prompts.
+"""Compare samplers, schedulers, guidance and languages on the miniature, with held-out prompts.
 
-Only stage 1 runs, at half the size. Prompts and initial noise are the same for every setup.
+Only stage 1 runs, at half resolution; its result is called a draft. Prompts and initial noise are the same for every setup.
 """
 
 from dataclasses import dataclass, replace
@@ -27,14 +27,15 @@ from aiprod_components.local import NoProgress
 from aiprod_components.media.frames import to_bytes
 
 DRAFT_SIZE = SIZE // 2
-BATCH = 12  # drafts at a time
+BATCH = 12  # drafts per batch
 REFERENCE_SAMPLER, REFERENCE_STEPS = "heun", 100
 GUIDED_STEPS = 30
 SCHEDULED_STEPS = (10, 30)
 BUDGETS = (12, 20, 40, 80)  # network calls per draft, counting each pass of guidance
 FRESH_NOISE = ("euler_ancestral",)  # these samplers add noise, so they do not converge to the reference
-SKIPPING = Guidance(stg_scale=1.0, stg_blocks=(0,))  # of the miniature's blocks, the first is the best to skip
-# The authors' parameters: no component along the prediction, and negative momentum. The guidance is about 0.1 to 0.4 at high noise.
+SKIPPING = Guidance(stg_scale=1.0, stg_blocks=(0,))  # spatio-temporal guidance; the miniature's first block is the best to skip
+# Adaptive projected guidance (APG) with its authors' parameters: no component along the prediction, and negative momentum. The
+# guidance is about 0.1 to 0.4 at high noise.
 PROJECTION = Projection(parallel=0.0, threshold=0.05, momentum=-0.5)
 GUIDERS = {
     "none": Guidance(),
@@ -52,7 +53,7 @@ SHARES = ("attributes_legible", "attributes_right", "all_right")
 
 @dataclass(frozen=True)
 class Setup:
-    """A way to sample a draft."""
+    """Describes one way to sample a draft."""
 
     guidance: Guidance
     steps: int
@@ -62,7 +63,7 @@ class Setup:
 
 
 class Drafts:
-    """The drafts of `count` held-out prompts with one object on a plain background."""
+    """Samples and judges the drafts of `count` held-out prompts, each with one object on a plain background."""
 
     def __init__(self, examiner: Examiner, *, count: int, language: str = "en") -> None:
         self.count, self.guidance = count, examiner.family.sampling.guidance
@@ -91,7 +92,8 @@ class Drafts:
         return self._latents[setup]
 
     def judge(self, setup: Setup) -> Figures:
-        """Return the network calls of a draft, the shares of right and legible attributes, and the saturation relative to true renders."""
+        """Return the network calls of a draft, the fractions of right and legible attributes, and the saturation relative to
+        true renders."""
         with torch.inference_mode():
             frames = torch.cat([to_bytes(self._examiner.vae.decode(few)) for few in self.latents(setup).split(BATCH)])
         figures = summarize([judge_clip(clip, caption) for clip, caption in zip(frames, self._captions, strict=True)])

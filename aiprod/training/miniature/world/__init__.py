@@ -1,1 +1,4 @@
-"""The procedural world that the miniature learns: scenes, their pictures, sounds and captions."""
+"""Generate the synthetic data that the miniature is trained on: moving shapes, with frames, audio and captions.
+
+Start with `scenes`.
+"""

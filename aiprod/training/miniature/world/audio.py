@@ -1,7 +1,7 @@
-"""Synthesize the sound of a scene in stereo.
+"""Synthesize the stereo audio of a synthetic scene.
 
-Bounces click, the pitch of a moving thing follows its height, and a quiet ambience identifies the background's pattern. A sound comes
-from the place of its thing in the world, whatever the camera does.
+Bounces click, the pitch of a moving object follows its height, and a quiet hum identifies the background's pattern. Each object
+is panned by its position in the scene, whatever the camera does.
 """
 
 import math
@@ -16,7 +16,7 @@ CLICK_PITCH, CLICK_DECAY, CLICK_LEVEL = 2400.0, 0.008, 0.6  # Hz, seconds, peak
 TONE_PITCH, TONE_OCTAVES, TONE_LEVEL = 220.0, 2.0, 0.15  # Hz at the frame's bottom, octaves up to its top, peak
 FADE = 0.02  # seconds in which tones fade in, since an abrupt start would click
 AMBIENCE_LEVEL = 0.03
-AMBIENCES: dict[str, tuple[float, float]] = {  # pattern: pitch, and how often per second it swells
+AMBIENCES: dict[str, tuple[float, float]] = {  # per pattern: the hum's pitch in Hz, and its swells per second
     "plain": (70.0, 0.0),
     "stripes": (110.0, 4.0),
     "dots": (150.0, 8.0),
@@ -30,14 +30,14 @@ def bounces_in(scene: Scene, *, num_frames: int, frame_rate: float) -> list[tupl
     for thing in scene.things:
         if thing.motion == "bounces":
             period, first = BOUNCE_PERIOD[thing.speed], math.ceil(thing.phase - 0.5)
-            # At period * (n + 1/2 - phase); see `world._bounce`.
+            # At period * (n + 1/2 - phase); see `scenes._bounce`.
             times = (period * (n + 0.5 - thing.phase) for n in range(first, first + math.ceil(duration / period) + 1))
             found += [(time, 2 * thing.start[0]) for time in times if time < duration]
     return sorted(found)
 
 
 def render_audio(scene: Scene, *, num_samples: int, sample_rate: int) -> Float[Tensor, "2 S"]:
-    """Return the sound of a scene, within -1 and 1. The same scene always gives the same sound."""
+    """Return the audio of a scene, within -1 and 1. The same scene always gives the same audio."""
     t = torch.arange(num_samples, dtype=torch.float64) / sample_rate
     audio = _ambience(scene.pattern, t).expand(2, -1)
     for time, side in bounces_in(scene, num_frames=num_samples, frame_rate=sample_rate):

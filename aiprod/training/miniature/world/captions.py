@@ -1,4 +1,7 @@
-"""Write captions: a scene, a language and random numbers give a text, with the attributes that it states."""
+"""Write a random caption for a synthetic scene, in any language that has a lexicon.
+
+A slot is an attribute that a caption can state, such as the shape or the colour.
+"""
 
 import random
 from collections.abc import Collection, Mapping
@@ -21,13 +24,13 @@ from aiprod.training.miniature.world.grammar import (
 )
 
 DROPPABLE = frozenset(slot for slot in SLOTS if slot.removesuffix(SECOND) not in ("shape", "relation"))
-# Probabilities: that a caption mentions a static camera, and how people type.
+# Probabilities that a caption mentions a static camera, begins with a capital, ends with a full stop, or is all lower case.
 STATIC_CAMERA, CAPITALISED, STOPPED, LOWERED = 0.1, 0.4, 0.3, 0.08
 
 
 @dataclass(frozen=True)
 class Caption:
-    """A text, and the value of every slot that it states."""
+    """Holds a text, and the value of every slot that it states."""
 
     text: str
     attributes: dict[str, str]
@@ -60,7 +63,7 @@ def write_caption(
 
 
 def _draw_slots(facts: Mapping[str, str], *, drop: float, rng: random.Random) -> set[str]:
-    """Choose what a caption states. Of a static camera, few captions speak."""
+    """Choose what a caption states. Few captions mention a static camera."""
     unsaid = {"camera"} if facts["camera"] == "static" and rng.random() >= STATIC_CAMERA else set[str]()
     return {slot for slot in facts if slot not in unsaid and (slot not in DROPPABLE or rng.random() >= drop)}
 

@@ -1,6 +1,7 @@
-"""Render textured layers that move over each other, with their exact flow: what optical flow needs to learn for real footage.
+"""Render textured layers that move over each other, with their exact flow. They prepare optical flow for real footage.
 
-A layer's motion is a function of the place. An earlier frame shows at each pixel what the next one shows where that pixel moves to.
+A layer's motion is a function of the position. Frames are rendered backwards: each pixel shows what the next frame shows where
+that pixel moves to.
 """
 
 import math
@@ -15,9 +16,9 @@ from torch import Tensor
 
 from aiprod.training.miniature.world.textures import SIDE, draw_silhouette, draw_texture
 
-STILL = 0.2  # the share of clips whose camera does not move
+STILL = 0.2  # fraction of clips whose camera does not move
 MAX_THINGS = 3
-Places = Float[Tensor, "H W 2"]  # right and down from the middle of the frame, in pixels
+Places = Float[Tensor, "H W 2"]  # pixel coordinates: right and down from the middle of the frame
 
 
 @dataclass(frozen=True)
@@ -28,7 +29,7 @@ class LayeredClip:
 
 @dataclass(frozen=True)
 class _Motion:
-    """A shift, an affine map around `centre`, and two waves that bend the layer."""
+    """Describes a layer's motion: a shift, an affine map around `centre`, and two waves that bend the layer."""
 
     centre: Float[Tensor, "2"]
     shift: Float[Tensor, "2"]
@@ -73,7 +74,7 @@ class LayeredWorld:
 
 
 def _draw_motion(rng: Random, *, size: int, top_speed: float) -> _Motion:
-    """Most motion is slow, as in videos. Fast layers also turn, grow and bend more."""
+    """Draw a random motion. Most motion is slow, as in videos. Fast layers also turn, grow and bend more."""
     speed, direction = top_speed * rng.random() ** 2.2, rng.uniform(0, math.tau)
     change = min(speed, 6) * rng.random()
     grows, turns = (rng.gauss(0, 0.012 * change) for _ in range(2))
@@ -87,7 +88,8 @@ def _draw_motion(rng: Random, *, size: int, top_speed: float) -> _Motion:
 
 
 def _sample(image: Tensor, places: Float[Tensor, "T H W 2"], rng: Random, *, zoom: float, is_endless: bool) -> Float[Tensor, "T C H W"]:
-    """Return a picture at these places, enlarged and turned at random. An endless one is mirrored at its borders, and begins anywhere."""
+    """Sample an image at these positions, enlarged and turned at random. An endless one is mirrored at its borders, and begins
+    anywhere."""
     turn = rng.choice((rng.uniform(0, math.tau), rng.randrange(4) * math.pi / 2 + rng.gauss(0, 0.03)))  # much of the world is upright
     cos, sin = math.cos(turn), math.sin(turn)
     grid = places @ torch.tensor([[cos, sin], [-sin, cos]]) * (2 / SIDE / zoom)

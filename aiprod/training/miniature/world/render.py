@@ -62,7 +62,7 @@ def _checkerboard(x: Tensor, y: Tensor) -> Tensor:
     return torch.where((across > 0) == (down > 0), 1, -1) * torch.minimum(across.abs(), down.abs())
 
 
-# Pattern -> signed distance to its lighter tone, in world lengths.
+# The signed distance to each pattern's lighter tone, in frame heights.
 PATTERN_DISTANCES: dict[str, Callable[[Tensor, Tensor], Tensor]] = {
     "plain": lambda x, y: torch.ones_like(x),
     "stripes": lambda x, y: _sawtooth((x + y) / math.sqrt(2)).abs() - PATTERN_PERIOD / 4,
@@ -74,10 +74,10 @@ PATTERN_DISTANCES: dict[str, Callable[[Tensor, Tensor], Tensor]] = {
 # --- clips
 @dataclass(frozen=True)
 class Clip:
-    """Rendered scenes and their ground truth.
+    """Holds rendered scenes and their ground truth.
 
-    `flow[:, t]` is the motion in pixels (x, y) from frame t to t + 1. `depth` is 1 for the background and smaller when nearer. `masks` are
-    the visible parts of each object. `positions` (x, y) and `radii` are in pixels, `angles` in radians.
+    `flow[:, t]` is the motion in pixels (x, y) from frame t to t + 1. `depth` is 1 for the background and smaller when nearer.
+    `masks` are the visible parts of each object. `positions` (x, y) and `radii` are in pixels, `angles` in radians.
     """
 
     frames: UInt8[Tensor, "B T H W 3"]
@@ -140,7 +140,7 @@ def _paint_background(scenes: Sequence[Scene], tracks: _Tracks, *, height: int, 
 
 
 def _coverage(distance: Tensor, height: int) -> Tensor:
-    """Return the share of a pixel inside a shape, from the signed distance in frame heights; this antialiases the edges."""
+    """Return the fraction of a pixel inside a shape, from the signed distance in frame heights; this antialiases the edges."""
     return (0.5 - distance * height).clamp(0, 1)
 
 

@@ -1,4 +1,4 @@
-"""The procedural world: one or two flat shapes move over a background, seen by a camera.
+"""Define and sample the miniature's synthetic scenes: one or two flat shapes that move over a background, seen by a camera.
 
 Lengths are fractions of the frame's height, y points down, times are in seconds, and the frame's centre is the origin.
 """
@@ -37,7 +37,7 @@ HELD_OUT_PAIRS: frozenset[tuple[str, str]] = frozenset(
 # --- scenes
 @dataclass(frozen=True)
 class Thing:
-    """One object: its look, its start (x, y) and its motion."""
+    """Describes one object: its look, its start (x, y) and its motion."""
 
     shape: str
     colour: str
@@ -50,7 +50,7 @@ class Thing:
 
 @dataclass(frozen=True)
 class Scene:
-    """What a clip shows. Later things are nearer to the camera."""
+    """Describes what a clip shows. Later things are nearer to the camera."""
 
     things: tuple[Thing, ...]
     background: str
@@ -61,14 +61,14 @@ class Scene:
 
 @dataclass(frozen=True)
 class SceneMix:
-    """Probabilities of extras in a sampled scene, and which (shape, colour) pairs and motions it may have."""
+    """Holds the probabilities of extras in a sampled scene, and which (shape, colour) pairs and motions it may have."""
 
     two_objects: float = 0.0
     patterns: float = 0.0
     cameras: float = 0.0
     pairs: str = "seen"  # "seen" (no held-out pairs), "unseen" (only held-out pairs) or "all"
-    motions: tuple[str, ...] | None = None  # of a single thing; None for all. One that is named twice is twice as likely
-    shapes: tuple[str, ...] = SHAPES  # likewise
+    motions: tuple[str, ...] | None = None  # motions of a single object (None: all); one that is listed twice is twice as likely
+    shapes: tuple[str, ...] = SHAPES  # one that is listed twice is twice as likely
 
 
 # --- motions
@@ -118,7 +118,7 @@ def _orbit(t: Tensor, speed: str, phase: float) -> Pose:
 
 
 HEADINGS = {"moves left": (-1, 0), "moves right": (1, 0), "moves up": (0, -1), "moves down": (0, 1)}
-# Motion -> the pose at some times, of a speed and a phase.
+# The function of each motion, which returns the poses for given times, speed and phase.
 MOTIONS: dict[str, Callable[[Tensor, str, float], Pose]] = {
     **{motion: partial(_travel, *heading) for motion, heading in HEADINGS.items()},
     "bounces": _bounce,
@@ -129,7 +129,7 @@ MOTIONS: dict[str, Callable[[Tensor, str, float], Pose]] = {
     "orbits": _orbit,
 }
 
-# Camera -> shift x, shift y and zoom rate per second of what it sees.
+# The rates of each camera move, per second: the image's shift in x and y, and its zoom.
 CAMERAS: dict[str, tuple[float, float, float]] = {
     "static": (0.0, 0.0, 0.0),
     "dolly in": (0.0, 0.0, 0.22),

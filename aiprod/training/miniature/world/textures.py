@@ -1,4 +1,4 @@
-"""Draw textures with the statistics of photographs, and silhouettes to cut from them. No picture of anyone's is used."""
+"""Generate random textures with the statistics of photographs, and silhouettes to cut from them. No real image is used."""
 
 import math
 from collections.abc import Callable
@@ -11,7 +11,7 @@ from jaxtyping import Float
 from PIL import Image, ImageDraw
 from torch import Tensor
 
-SIDE = 192  # pixels
+SIDE = 192  # side of a texture, in pixels
 Texture = Float[Tensor, "3 SIDE SIDE"]
 
 
