@@ -66,14 +66,14 @@ class Start:
 
 
 class FixedGPUs:
-    """Keeps the division of one set of cards."""
+    """Tracks how one fixed set of GPUs is divided among deployments."""
 
     def __init__(self, args: GPUsArgs) -> None:
         self.args = args
         self.shares: Shares = {}
         self._needed_at: dict[str, float] = {}
         self._served_at: dict[str, float] = {}
-        self._tries = Counter[str]()  # cards freed for a deployment since it last served
+        self._tries = Counter[str]()  # GPUs freed for a deployment since it last served
         self._proven = args.count
         self._doubted_until = -math.inf
 
@@ -84,7 +84,7 @@ class FixedGPUs:
         before = {name: self.shares.get(name, post.target) for name, post in posts.items()}
         bids = {name: self._bid(name, post, before[name], now) for name, post in posts.items()}
         gpus = self._usable(bids, now)
-        if gpus < self.args.count:  # replicas that wait for a node would compete for a freed card
+        if gpus < self.args.count:  # replicas that wait for a node would compete for a freed GPU
             bids = {name: replace(bid, most=max(bid.ready, bid.least)) for name, bid in bids.items()}
         is_incomplete = len(posts) < len(self.args.deployments)  # the others may be about to start on theirs
         if is_starting or is_incomplete:
@@ -114,14 +114,14 @@ class FixedGPUs:
             is_idle=is_idle,
         )
         if post.work is None and not is_idle:
-            # Nobody knows its work yet, so it gives a card only to a deployment that has none.
+            # Nobody knows its work yet, so it gives a GPU only to a deployment that has none.
             return replace(bid, useful=share, seconds=math.inf)
         return bid
 
     def _usable(self, bids: Mapping[str, Bid], now: float) -> int:
-        """Return how many cards to divide.
+        """Return how many GPUs to divide.
 
-        A needed deployment that gets no replica may wait for a lost node. Then only the cards that
+        A needed deployment that gets no replica may wait for a lost node. Then only the GPUs that
         serve are divided for a while, which makes the others give one up. If that does not
         help, the deployment is probably broken, so the next try comes much later.
         """
@@ -162,7 +162,7 @@ class Board:
         self._cards = {key: self._cards[key] for key in self._asked_at}
 
     def divide(self, args: GPUsArgs, *, now: float) -> Shares:
-        """Divide a set of cards by the latest posts."""
+        """Divide a set of GPUs by the latest posts."""
         key = json.dumps(args.model_dump(), sort_keys=True)
         self._asked_at[key] = now
         self._cards.setdefault(key, FixedGPUs(args)).update(self._posts, self._start, now=now)
@@ -178,7 +178,7 @@ class Board:
 
     @property
     def shares(self) -> Shares:
-        """The replicas of the deployments on fixed cards. After a change of config, the new ones."""
+        """The replicas of the deployments on fixed GPUs. After a change of config, the new ones."""
         keys = sorted(self._cards, key=self._asked_at.__getitem__)
         return {name: count for key in keys for name, count in self._cards[key].shares.items()}
 

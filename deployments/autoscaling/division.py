@@ -22,7 +22,7 @@ Shares = dict[str, int]  # replicas by deployment
 class Bid:
     """Describes a deployment's demand for GPUs.
 
-    cards     that one replica takes
+    gpus      the GPUs that one replica takes
     ready     its replicas that serve
     least     the replicas that it keeps
     most      the replicas that it may have
@@ -59,7 +59,7 @@ class _Division:
     start: float
 
     def bound(self, shares: Shares) -> Shares:
-        """Bring each share within its limits, at the cost of those who miss a card least."""
+        """Bring each replica count within its limits, at the cost of the deployments that need a GPU least."""
         bounded = {
             name: min(max(shares[name], bid.least), bid.most)  # `most` wins, as in Serve
             for name, bid in self.bids.items()
@@ -67,7 +67,7 @@ class _Division:
         return self._make_room(bounded, self.bids.keys())
 
     def fill(self, shares: Shares) -> Shares:
-        """Hand out the empty cards: by work, and evenly where there is none."""
+        """Hand out the empty GPUs: by work, and evenly where there is none."""
         shares = dict(shares)
 
         def has_room(name: str) -> bool:
@@ -96,7 +96,7 @@ class _Division:
                 continue
             others = [name for name in givers if name != taker]
             wanted = shares | {taker: shares[taker] + 1}
-            # The margin keeps a card from going back and forth between two busy deployments.
+            # The margin keeps a GPU from going back and forth between two busy deployments.
             moved = self._make_room(wanted, others, within=lags[taker] - self.start)
             if self._free(moved) >= 0:
                 return moved
@@ -104,7 +104,7 @@ class _Division:
 
     def _repays(self, name: str, replicas: int) -> bool:
         bid = self.bids[name]
-        if not bid.ready:  # one that fails to start would draw all cards with its growing queue
+        if not bid.ready:  # one that fails to start would draw all GPUs with its growing queue
             return False
         has_work = replicas <= min(bid.useful, bid.most)
         return has_work and self._finish(name, replicas) >= PAYBACK_STARTS * self.start
@@ -116,7 +116,7 @@ class _Division:
         *,
         within: float | None = None,
     ) -> Shares:
-        """Take replicas until the cards suffice, from givers that still finish `within` seconds."""
+        """Take replicas until the GPUs suffice, from givers that still finish `within` seconds."""
         shares = dict(shares)
         while self._free(shares) < 0:
             able = [name for name in givers if shares[name] > self.bids[name].least]
@@ -128,11 +128,11 @@ class _Division:
         return shares
 
     def _lag(self, name: str, replicas: int) -> float:
-        """Return when so many replicas finish, or 0 if more of them would not help."""
+        """Return when this many replicas finish, or 0 if more of them would not help."""
         return self._finish(name, replicas) if replicas < self.bids[name].useful else 0.0
 
     def _finish(self, name: str, replicas: int) -> float:
-        """Return the seconds in which so many replicas do the work, with their starts."""
+        """Return the seconds in which this many replicas do the work, with their starts."""
         bid = self.bids[name]
         starting = max(replicas - bid.ready, 0)
         return (bid.seconds + starting * self.start) / replicas if replicas else math.inf

@@ -130,7 +130,7 @@ def _bounded(need: float, stage: Stage, *, is_needed: bool) -> int:
 
 
 def faded(need: float, elapsed: float, *, smoothing: float) -> float:
-    """Return what is left of an earlier need after so many seconds."""
+    """Return what is left of an earlier need after this many seconds."""
     return need * math.exp(-elapsed / smoothing) if smoothing else 0.0
 
 
@@ -180,7 +180,7 @@ class WorkPolicy:
         stages: Mapping[str, Stage],
         work: LiveWork | None,
     ) -> dict[str, int]:
-        """Post the deployments on the board, and return the replicas of those on fixed cards."""
+        """Post the deployments on the board, and return the replicas of those on fixed GPUs."""
         board = the_board()
         now = _now(contexts)
         at_once = tuple(group._replace(horizon=0.0) for group in work or ())

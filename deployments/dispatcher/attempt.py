@@ -70,7 +70,7 @@ class Attempt:
             self._calling.reschedule(0)
 
     def limit_wait(self, hours: float) -> None:
-        """Give an interactive job back if no step has advanced for so long. It is overdue then, and fails."""
+        """Requeue an interactive job if no step has advanced within the time limit. It is overdue then, and fails."""
         advanced_at = self.began_at if self.run is None else self.run.advanced_at
         if self.job.job_class is JobClass.INTERACTIVE and time.monotonic() - advanced_at > hours * 3600:
             silent = ", ".join(sorted(self.awaited)) or self.job.family

@@ -91,7 +91,7 @@ class ClaimLoop:
         self._woken.clear()
         if not self.listener.is_listening or time.monotonic() - self._looked_at > SURE_SECONDS:
             self._may_find_jobs = True
-        fruitless: set[str] = set()  # tenants whose turns gave nothing: their jobs may be locked
+        fruitless: set[str] = set()  # tenants whose claims got no job: their jobs may be locked
         while self._may_find_jobs and (slots := self.free_slots()):
             busy = {turn.tenant for turn in self.under_way.values()}
             turns = await self._look(slots, without=fruitless | busy)
@@ -129,7 +129,7 @@ class ClaimLoop:
         return look.turns
 
     def _start(self, turn: Turn) -> asyncio.Task[bool]:
-        """Reserve a turn's slots, and start to claim its jobs."""
+        """Reserve the slots for one tenant's claims, and start to claim its jobs."""
         self._taken[turn.job_class].update(turn.families)
         task = asyncio.create_task(self._claim(turn))
         self.under_way[task] = turn
@@ -137,7 +137,7 @@ class ClaimLoop:
         return task
 
     async def _claim(self, turn: Turn) -> bool:
-        """Claim and begin a turn's jobs, and return whether there were any."""
+        """Claim and begin one tenant's jobs, and return whether there were any."""
         lease_seconds = self.config.lease_seconds
         missing = self._stages().missing
         try:

@@ -170,7 +170,7 @@ class JobRun:
         return [step.place for step in self.plan.steps if step.name in self._sent - self._begun]
 
     def pin(self) -> dict[str, Kept] | None:
-        """Store the job's weights in its row, and return the steps whose results are kept. None: the claim is lost.
+        """Store the job's weights in its row, and return the steps whose results are cached. None: the claim is lost.
 
         Raises UnavailableError when the database or the store is away.
         """
@@ -194,7 +194,7 @@ class JobRun:
         return job
 
     async def walk(self, kept: dict[str, Kept]) -> dict[str, Any]:
-        """Run all steps but those that are kept, and return the job's output. Raises ModerationError, and what `run_plan` raises."""
+        """Run all steps but those that are cached, and return the job's output. Raises ModerationError, and what `run_plan` raises."""
         self._tries += 1
         self._is_to_blame = False
         self._left.clear()

@@ -133,7 +133,7 @@ class JobWorker:
         return True
 
     async def _prepare(self, attempt: Attempt, uploads: ExitStack) -> tuple[JobRun, dict[str, Kept]] | None:
-        """Plan the job and find which results are kept. `uploads` holds the room for its media. None: the claim is lost."""
+        """Plan the job and find which results are cached. `uploads` reserves the memory for its media. None: the claim is lost."""
         job, began = attempt.job, time.time()
         if attempt.run is None:
             try:

@@ -48,7 +48,7 @@ class KnownWeights:
         return self.of_family(self._fingerprint)
 
     def forget(self) -> None:
-        """Ask the family anew before the next job."""
+        """Ask the family again before the next job."""
         self._asked_at = LONG_AGO
 
     def update(self, published: Mapping[str, StageWeights]) -> None:

@@ -86,7 +86,7 @@ class Maintenance:
 
     def _sweep(self) -> None:
         self._storage.database.check_identity()
-        self._eraser.sweep(max_bytes=self._args.cache.max_bytes)  # first: on a full disk it makes room for the others' writes
+        self._eraser.sweep(max_bytes=self._args.cache.max_bytes)  # first: on a full disk it frees space for the others' writes
         self._storage.database.run_deletion(self._storage.outbox.purge, DELIVERIES_KEPT_SECONDS)
         self._storage.database.run_deletion(self._storage.ended.purge, self._args.analytics.kept_days)
         self._storage.database.run_deletion(self._storage.acts.purge, self._args.analytics.kept_days)

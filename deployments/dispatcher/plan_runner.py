@@ -90,7 +90,7 @@ async def run_plan(
                         await take(step, results[step.name])
                 unsent, refused = [*refused, *unsent], []
             elif isinstance(failure, BackPressureError) and any(other.place == step.place for other, _ in calls.values()):
-                refused.append(step)  # until a call of this plan makes room: a plan may be wider than a stage's queue
+                refused.append(step)  # until a call of this plan frees a slot: a plan may be wider than a stage's queue
             else:
                 lost.append(step.name)
                 raise failure
@@ -105,7 +105,7 @@ async def run_plan(
 
 
 def steps_to_run(plan: Plan, *, kept: Iterable[str]) -> list[Step]:
-    """Return the steps that the plan's output and its steps aside need, given the results that are kept."""
+    """Return the steps that the plan's output and its steps aside need, given the results that are cached."""
     there, needed = set(kept), {plan.output, *(step.name for step in plan.steps if step.is_aside)}
     for step in reversed(plan.steps):
         if step.name in needed and step.name not in there:

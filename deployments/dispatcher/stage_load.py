@@ -141,7 +141,7 @@ class StageLoad:
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
         self._ended: deque[tuple[float, StepTimer]] = deque()
-        self._paths: set[tuple[Location, Location]] = set()  # of all ended attempts
+        self._paths: set[tuple[Location, Location]] = set()  # the pairs of stages that results passed between, in all ended attempts
 
     def keep(self, times: StepTimer) -> None:
         """Remember an attempt that has ended."""

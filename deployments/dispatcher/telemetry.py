@@ -63,7 +63,7 @@ class DispatcherTelemetry:
     def attempt_ended(self, job: Job, now: Job | None, began: float, *, hits: Sequence[StepReceipt], is_lost: bool) -> None:
         """Handle the end of an attempt at `job`. `now` is the job's row (None: deleted); `is_lost`: another dispatcher has the claim.
 
-        `hits` are the receipts of the steps whose results were kept.
+        `hits` are the receipts of the steps whose results were cached.
         """
         outcome = _outcome(job, now, is_lost=is_lost)
         job_spans.record_attempt(job, began, outcome, kept=[receipt["step"] for receipt in hits])

@@ -101,7 +101,7 @@ class StageRouter(FIFOMixin, RequestRouter):
         return [[known.replica for known in self.known.values() if known.is_silent][:ASKED_AT_ONCE]]
 
     async def choose_for(self, demand: Demand, *, sent_at: float) -> RunningReplica | None:
-        """Return the best replica that has room, and count the call as its own."""
+        """Return the best replica that has a free slot, and count the call as its own."""
         began_at = time.monotonic()
         # Without the head, only asking shows that another caller's call has ended.
         forgotten = heapq.nsmallest(ASKED_AT_ONCE, self.answering(), key=lambda known: known.asked_at)

@@ -174,7 +174,7 @@ class EndedJobs:
         self._database, self._price = database, gpu_hour_price
 
     def analyse(self, days: int, tenant: str | None = None, last_day: date | None = None) -> Analytics:
-        """Analyse so many days up to today or `last_day`, of one tenant or of all."""
+        """Analyse the given number of days up to today or `last_day`, for one tenant or for all."""
         with self._database.read() as connection:
             until = _today(connection) if last_day is None else (last_day - EPOCH).days
             since = until - days + 1

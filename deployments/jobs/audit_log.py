@@ -82,7 +82,7 @@ class ActLog:
         return [Act(*row) for row in rows], has_more
 
     def purge(self, kept_days: int) -> None:
-        """Delete the acts that are older than so many days."""
+        """Delete the acts that are older than the given number of days."""
         oldest = select(Clock() - kept_days * 86_400).scalar_subquery()  # once, for the index
         with self._database.write(lasts=False) as connection:
             connection.execute(delete(operator_acts).where(operator_acts.c.created_at < oldest))

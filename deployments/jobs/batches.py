@@ -66,7 +66,7 @@ class Result(TypedDict):
 
 @dataclass(frozen=True)
 class NewBatch:
-    """A batch to create. It may take `hours`, and its results are kept for `kept_seconds`."""
+    """A batch to create. It may take `hours`, and its results are stored for `kept_seconds`."""
 
     tenant: str
     input_file: str
@@ -99,7 +99,7 @@ class Batch(NewBatch):
     version: int  # raised whenever a line is taken
     hosts: dict[str, FailingHost] | None
     obstacle: Obstacle | None
-    key_id: str | None  # of the API key that created it
+    key_id: str | None  # the API key that created it
 
     @property
     def failing_hosts(self) -> Mapping[str, FailingHost]:
@@ -131,7 +131,7 @@ class LiveBatch:
     now: float
     queued: int
     over: int
-    next_retry_at: float | None  # of its deferred lines
+    next_retry_at: float | None  # when its deferred lines are tried again
 
     @property
     def is_late(self) -> bool:
@@ -155,7 +155,7 @@ class OpenLine:
 
 @dataclass(frozen=True)
 class Deferral:
-    """Why and until when a line waits for a host of its media, after so many `tries`."""
+    """Records why and until when a line waits for a host of its media, and its number of `tries`."""
 
     host: str
     retry_at: float

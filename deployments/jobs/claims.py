@@ -211,7 +211,7 @@ def _overview() -> CompoundSelect[*tuple[Any, ...]]:
 
     def of(job_class: JobClass) -> Select[*tuple[Any, ...]]:
         queued = select(ONE).select_from(jobs).where(is_queued, IS_OF_CLASS[job_class])
-        in_order = queued.order_by(jobs.c.tenant, jobs.c.family, *ORDER[job_class])  # of the class's index
+        in_order = queued.order_by(jobs.c.tenant, jobs.c.family, *ORDER[job_class])  # the order of the class's index
         front = in_order.limit(literal_column(str(AT_ONCE + 1))).subquery()
         return select(
             literal_column(str(job_class.value)).label("job_class"),

@@ -98,7 +98,7 @@ class LiveJobs:
         return [CompletedJob(*row) for row in reversed(rows)]
 
     def latest(self, tenant: str | None, limit: int) -> list[Job]:
-        """Return so many of the oldest claimed jobs, and of the latest ended ones. None: of all."""
+        """Return up to the given number of the oldest claimed jobs, and of the latest ended ones. None means all."""
         some = select(*JOB).limit(limit)
         recency = jobs.c.completed_at
         if tenant is not None:

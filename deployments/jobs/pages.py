@@ -14,7 +14,7 @@ from deployments.jobs.db.clock import Clock
 from deployments.jobs.db.database import Database
 from deployments.jobs.tables import deleted_rows
 
-CURSOR_DAYS = 7  # for which a list can be continued after a deleted row
+CURSOR_DAYS = 7  # how long a deleted row's id still works as a cursor
 NOUNS = {"jobs": "video", "files": "file", "batches": "batch", "operator_acts": "act"}  # by table
 
 

@@ -64,7 +64,7 @@ class StepReceipt(TypedDict):
     shape: NotRequired[dict[str, Any]]
     loras: NotRequired[list[AppliedLora]]
     left_out: NotRequired[str]  # for `acceleration`
-    ranks: NotRequired[list[int]]  # of each sampler step
+    ranks: NotRequired[list[int]]  # the number of ranks in each sampler step
 
 
 @dataclass(frozen=True)
@@ -85,7 +85,7 @@ class NewJob:
     body_hash: str | None = None
     traceparent: str | None = None  # W3C Trace Context: the trace, and the span of the request
     work: str | None = None  # the work of its steps, from `work.to_text`
-    deadline: float | None = None  # of its batch
+    deadline: float | None = None  # its batch's deadline
     key_id: str | None = None
     end_user: str | None = None
 
@@ -119,7 +119,7 @@ class Job:
     attempt: int  # 0 before the first claim; each claim adds one
     owner: str | None
     lease_until: float | None
-    fingerprint: str | None  # of the weights and code that this attempt was planned for
+    fingerprint: str | None  # identifies the weights and code that this attempt was planned for
     progress: dict[str, Any]
     receipts: list[StepReceipt]
     error: dict[str, Any] | None  # code and message
@@ -134,8 +134,8 @@ class Job:
     workers_lost: int = 0  # attempts that count towards `max_attempts`
     rank: float = 0.0  # its order among its tenant's jobs
     watched: bool = False  # whether a client has asked for previews
-    deadline: float | None = None  # of its batch
-    key_id: str | None = None  # of the API key that asked for it
+    deadline: float | None = None  # its batch's deadline
+    key_id: str | None = None  # the API key that created it
     end_user: str | None = None  # the request's `user`
     retried_at: float | None = None  # when an operator last returned it to the queue
 
@@ -215,7 +215,7 @@ class Claim:
 
 @dataclass(frozen=True)
 class Look:
-    """The turns that a dispatcher should claim, whether other jobs will still wait, a batch is live, and the queue is paused."""
+    """Holds one poll of the queue: what to claim, and whether other jobs will still wait, a batch is live, and the queue is paused."""
 
     turns: list[Turn]
     leaves_jobs: bool

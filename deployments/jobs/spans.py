@@ -55,7 +55,7 @@ def record_assigning(job: Job, started: float) -> None:
 
 
 def record_attempt(job: Job, started: float, outcome: str, *, kept: Sequence[str] = (), by: str | None = None) -> None:
-    """Record an attempt that has ended. `kept` are the steps whose results were in the step cache."""
+    """Record an attempt that has ended. `kept` are the steps whose results were in the result cache."""
     context, parent = attempt_of(job), job_context(job.traceparent, job.id)
     if context is None or not is_recorded(context):
         return

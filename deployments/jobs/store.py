@@ -180,7 +180,7 @@ class JobStore:
         return Look(turns, leaves_jobs=waiting > chosen, has_batches=queues.has_batches, is_paused=queues.is_paused)
 
     def claim_turn(self, turn: Turn, owner: str, lease_seconds: float, missing: frozenset[str]) -> list[Job]:
-        """Claim the jobs of a turn, as far as they are still there. `owner` must end them, or renew their leases in time."""
+        """Claim one tenant's chosen jobs, as far as they are still queued. `owner` must end them, or renew their leases in time."""
         with self._database.write(lasts=False) as connection:
             return claiming.claim_turn(connection, turn, owner=owner, lease_seconds=lease_seconds, missing=missing, limits=self._limits)
 
@@ -317,7 +317,7 @@ class JobStore:
             connection.execute(update(jobs).where(jobs.c.id.in_(ids), jobs.c.status.in_(FINAL)).values(expires_at=Clock()))
 
     def older_than(self, seconds: float) -> list[str]:
-        """Return the ids of the ended jobs that a retention of so many seconds would have erased, oldest first."""
+        """Return the ids of the ended jobs that a retention of this many seconds would have erased, oldest first."""
         retained_from = func.coalesce(jobs.c.deadline, jobs.c.completed_at)
         old = select(jobs.c.id).where(jobs.c.status.in_(FINAL), retained_from <= Clock() - seconds).order_by(jobs.c.completed_at)
         with self._database.read() as connection:

@@ -95,11 +95,11 @@ jobs = Table(
     Column("idempotency_key", Words),
     Column("body_hash", Words),
     Column("version", Integer, nullable=False),
-    Column("traceparent", Words),  # of the request that asked for it
+    Column("traceparent", Words),  # trace context of the request that created it
     Column("work", Words),  # what its plan takes, by step and stage; opaque here
     Column("watched", Boolean, nullable=False, server_default=false()),  # whether a client has asked for previews
-    Column("deadline", Real),  # of its batch; all releases store a job's class by this
-    Column("key_id", Words),  # of the API key that asked for it
+    Column("deadline", Real),  # its batch's deadline; all releases store a job's class by this
+    Column("key_id", Words),  # the API key that created it
     Column("end_user", Words),  # the request's `user`
     Column("retried_at", Real),  # when an operator last returned it to the queue
     CheckConstraint(f"status IN {(*LIVE, *FINAL)}", name="status"),
@@ -137,7 +137,7 @@ tenants = Table(
     Column("max_running", Integer),
     Column("max_cost_per_day", Real),
     Column("finish_tag", Real, nullable=False, server_default="0"),  # unused; 0.4.0 writes it during a rolling upgrade
-    Column("live_bound", BigInteger),  # it has at most so many live jobs; null: unknown
+    Column("live_bound", BigInteger),  # upper bound on its number of live jobs; null: unknown
     Column("last_created_at", Real),
 )
 
@@ -240,7 +240,7 @@ outbox = Table(
     Column("tries", Integer, nullable=False),
     Column("due_at", Real),  # null: given up
     Column("error", Words),
-    Column("traceparent", Words),  # of the job
+    Column("traceparent", Words),  # the job's trace context
 )
 Index(None, outbox.c.due_at)
 

@@ -64,9 +64,9 @@ class ForJob:
     draft: ForDraft = ForDraft()
     retried_at: float | None = None  # by an operator
     seconds: float = 0.0  # since this attempt began
-    other_cost: float = 0.0  # of the job's other unfinished steps
+    other_cost: float = 0.0  # estimated work of the job's other unfinished steps
     is_suspect: bool = False  # the job has lost a worker, so it gets each replica to itself
-    created_at: float = 0.0  # of the job, by the database's clock
+    created_at: float = 0.0  # when the job was created, by the database's clock
     due_at: float | None = None  # by the request's `deadline_seconds`
 
     @property
@@ -76,7 +76,7 @@ class ForJob:
 
 @dataclass(frozen=True)
 class Order:
-    """One call to a stage. Without a job, its result is not kept and nothing is reported.
+    """One call to a stage. Without a job, its result is not cached and nothing is reported.
 
     `family` tells a process with several families which one a call without a job means. The router chooses a replica by its `demand`.
     """
@@ -91,14 +91,14 @@ class Order:
 
 @dataclass(frozen=True)
 class KeptStep:
-    """An input that was finished before: where its result is kept."""
+    """Points to an input that was computed earlier and is in the artifact store."""
 
     location: str
 
 
 @dataclass(frozen=True)
 class Published:
-    """The files of a finished video under its prefix: NAME -> media type and bytes; what was noticed in it; and its draft's score."""
+    """Lists a finished video's files under its prefix (media type and bytes, by name), its findings, and its draft's score."""
 
     prefix: str
     files: dict[str, tuple[str, int]]
@@ -113,7 +113,7 @@ class Report:
 
     `worked` are the seconds for which it has held its device so far.
     With a receipt the step has ended: `batches` says of each sampler step how many requests took it together, and it left `kept_bytes` in
-    the artifact store (0: its result could not be kept) or the files that were `published`.
+    the artifact store (0: its result could not be stored) or the files that were `published`.
     """
 
     job: ForJob

@@ -65,7 +65,7 @@ def to_bytes(sealed: Sealed) -> memoryview:
 
 
 def from_bytes(data: bytes | memoryview) -> Sealed:
-    """Read a kept result; its tensors stay where they are in `data`. Raises MissingArtifactError when it is damaged."""
+    """Read a stored result; its tensors stay where they are in `data`. Raises MissingArtifactError when it is damaged."""
     try:
         first = 8 + int.from_bytes(data[:8], "little")
         header = json.loads(bytes(data[8:first]))

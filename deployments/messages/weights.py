@@ -54,7 +54,7 @@ def publish_weights(family: str, stage: str, weights: StageWeights) -> None:
         return
     known = fetch_weights(family, [stage]).get(stage)
     if weights.fault is None and known is not None and known.asked == weights.asked:
-        weights = weights._replace(fault=known.fault)  # of another replica with the same config
+        weights = weights._replace(fault=known.fault)  # reported by another replica with the same config
     head_store.put(_key(family, stage), json.dumps(weights._asdict()))
 
 

@@ -261,7 +261,7 @@ class StageReplica(Replica):
 
 
 class SharedReplica(Replica):
-    """One process for several stages, of one or more families. The weights of idle ones wait in main memory when the device is full."""
+    """One process for several stages, of one or more families. The weights of idle ones wait in RAM when the device is full."""
 
     _config = SharedConfig
 
@@ -270,7 +270,7 @@ class SharedReplica(Replica):
         super().__init__(SHARED, [(family, stage) for family in families for stage in args.stages_of(family)], cluster)
 
     def _ranks_by_stage(self, stages: Sequence[tuple[Family, str]], ranks: Ranks | None) -> list[Ranks | None]:
-        """Let the stages that take ranks use one group in turn."""
+        """Let all multi-GPU stages share one group of ranks, one stage at a time."""
         joint = ranks and replace(ranks, joint=OneGroup())
         return [joint if stages_on_ranks(family, [stage]) else None for family, stage in stages]
 

@@ -169,7 +169,7 @@ class JobReporter:
             async with asyncio.timeout(ANSWER_SECONDS):
                 wanted = await (await self._dispatcher.handle()).report.remote(*reports)
         except (RayError, RayServeException, TimeoutError) as error:
-            # Progress comes again with the next report; a kept result is also found in the artifact store by the job's next attempt.
+            # Progress comes again with the next report; a stored result is also found in the artifact store by the job's next attempt.
             log.info("a report of step %s of job %s was lost: %s", self._step, self._job.claim.id, type(error).__name__)
             return
         self.progress.is_watched |= wanted is Wanted.PREVIEWS

@@ -94,7 +94,7 @@ class StepCache:
             self._unwritten_bytes += nbytes
 
     def _remember(self, location: str, sealed: Sealed) -> None:
-        """Hold prompts in memory, which many jobs share. Latents may be evicted and sampled anew, so only their file counts."""
+        """Hold prompts in memory, which many jobs share. Latents may be evicted and sampled again, so only their file counts."""
         if sealed.kind in (PromptEmbeds, str):
             self._memory.put(location, sealed)
 

@@ -77,7 +77,7 @@ class Eraser:
         jobs = self._storage.jobs
         try:
             return sorted(jobs.take_expired(SWEPT_AT_ONCE, stuck))
-        except StorageFullError:  # their files make room
+        except StorageFullError:  # their files free space
             return [job.id for job in jobs.expired(SWEPT_AT_ONCE + len(stuck)) if job.id not in stuck]
 
     def _try_to_erase(self, ids: Sequence[str]) -> set[str]:

@@ -188,7 +188,7 @@ class ResultIndex:
             return list(connection.scalars(gone))
 
     def drop_surplus(self, max_bytes: int, limit: int) -> list[str]:
-        """Drop the longest unused results, at most `limit`, until the step cache takes at most `max_bytes`."""
+        """Drop the longest unused results, at most `limit`, until the result cache takes at most `max_bytes`."""
         with self._database.read() as connection:
             excess = int(connection.scalar(cached_bytes) or 0) - max_bytes
         return self._drop_oldest(_is_evictable, limit, enough_bytes=excess) if excess > 0 else []

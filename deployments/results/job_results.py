@@ -87,7 +87,7 @@ class JobResults:
     def find(self, *, is_repeated: bool) -> dict[str, Kept] | None:
         """Own the plan's results, and return those that exist by their steps. None: the claim is lost.
 
-        Adds a warning to the job where frames that its client has must be made anew.
+        Adds a warning to the job where frames that its client has must be made again.
         Raises UnavailableError when the database or the store is away.
         """
         roles = dict.fromkeys(self.keys.values(), Role.USED) | {self.keys[name]: Role.LASTING for name in self._lasting}
@@ -150,7 +150,7 @@ class JobResults:
         return are_this_plans and not samples_anew(self.plan, stored, kept=found.keys() - stored)
 
     def _leave_source(self, found: Mapping[str, Kept], warning: str) -> None:
-        """Warn that the source's results are made anew, and keep later jobs from taking these for the source's own."""
+        """Warn that the source's results are made again, and keep later jobs from taking these for the source's own."""
         absent = {key for name, key in self.keys.items() if name not in found}
         if self._paused is not None and not self._has_paused_state:
             absent.add(self._paused)
@@ -158,7 +158,7 @@ class JobResults:
         self._index.note_lost(absent & self._index.inherited(self.job.id))
 
     def _warn(self, warning: str, **flags: bool) -> None:
-        """Store a warning at once: the next attempt would find what this one makes anew, and notice nothing."""
+        """Store a warning at once: the next attempt would find what this one makes again, and notice nothing."""
         if warning not in (warnings := self.job.shown.get("warnings", [])):
             shown = {**self.job.shown, **flags, "warnings": [*warnings, warning]}
             self.job = self._storage.jobs.amend(self._claim, shown) or self.job

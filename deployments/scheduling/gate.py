@@ -60,11 +60,11 @@ class Gate:
 
     def leave(self, size: int = 1) -> None:
         self._inside -= size
-        # Not at once: a task that asks for its next turn right away takes part in the choice.
+        # Not at once: a task that asks for its next slot right away takes part in the choice.
         asyncio.get_running_loop().call_soon(self._admit)
 
     def resize(self, size: int) -> None:
-        """Admit so many from now on. Those that are inside stay."""
+        """Change the gate's size. Tasks that are already inside stay."""
         self._size = size
         self._admit()
 

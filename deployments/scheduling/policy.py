@@ -63,7 +63,7 @@ def rank(calls: Sequence[W], history: History, *, now: float) -> list[W]:
 
 
 def charge(history: History, call: Waiting, *, seconds: float, now: float) -> History:
-    """Return the history after so many seconds of work for a call."""
+    """Return the history after this many seconds of work for a call."""
     lead = _lead_of(call, history) + seconds / call.standing.weight
     return History(
         leads={**history.leads, _account_of(call): lead},
@@ -76,7 +76,7 @@ def charge(history: History, call: Waiting, *, seconds: float, now: float) -> Hi
 def _rank_on(device: Device, calls: Sequence[W], history: History, *, now: float) -> list[W]:
     """Sort as `rank` does, but first by the urgency of the whole jobs that the device knows.
 
-    Call by call, a job would queue anew at each stage, and all jobs would end late together.
+    Call by call, a job would queue again at each stage, and all jobs would end late together.
     """
     if not device.jobs:
         return rank(calls, history, now=now)
@@ -145,7 +145,7 @@ def _choose_in_round(
 ) -> tuple[list[W], History]:
     """Rank the calls that may go on in this round, or in the next if this one has none left.
 
-    Rounds are counted in jobs: seconds that suit pictures would swap models within one video.
+    Rounds are counted in jobs: seconds that suit images would swap models within one video.
     """
     calls = _drop_outranked(calls, now=now)
     if not any(_is_in_round(call, history, device) for call in calls):
@@ -193,7 +193,7 @@ def _prefer_loaded(calls: list[W], history: History, device: Device, *, now: flo
 
 
 def _fill_round(ranked: list[W], current: Round, device: Device) -> Iterator[W]:
-    """Yield the calls that the round has room for, even if all of them share a step."""
+    """Yield the calls that the round still admits, even if all of them share a step."""
     jobs = set(current.jobs)
     for call in ranked:
         if len(jobs) < device.jobs_per_round:

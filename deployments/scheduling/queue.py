@@ -59,7 +59,7 @@ class Turn:
     job_class: JobClass
     start_tag: float
     families: tuple[str, ...] = ()
-    cost: float = 0.0  # of these jobs, unless another dispatcher claims some of them first
+    cost: float = 0.0  # total for these jobs, unless another dispatcher claims some of them first
     virtual_time: float = 0.0  # once these jobs are claimed
 
 

@@ -7,7 +7,7 @@ from weakref import WeakSet
 from sqlalchemy import Engine, event
 
 CONNECTIONS = 15
-# All stay open: SQLAlchemy's default closes those beyond the fifth, and a busy server would connect anew every few jobs. The one that was
+# All stay open: SQLAlchemy's default closes those beyond the fifth, and a busy server would connect again every few jobs. The one that was
 # used last is taken first, since it has the statements prepared.
 POOL: dict[str, Any] = {"pool_size": CONNECTIONS, "max_overflow": 0, "pool_use_lifo": True}
 

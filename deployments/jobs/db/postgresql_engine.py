@@ -16,7 +16,7 @@ SETTINGS = {
     # A process that hangs in a transaction must not hold its locks for long.
     "lock_timeout": "30s",
     "statement_timeout": "60s",
-    "idle_in_transaction_session_timeout": "5s",  # a host that vanishes while it claims or creates a job holds up that tenant so long
+    "idle_in_transaction_session_timeout": "5s",  # a host that vanishes while it claims or creates a job holds up that tenant this long
     # Every query over many rows has an index in its order. But the planner's statistics are older than a queue that fills quickly: it takes
     # the table for empty, and reads and sorts all of it. With 100,000 jobs a claim read 199,012 rows instead of 6.
     "enable_bitmapscan": "off",

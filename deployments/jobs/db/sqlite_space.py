@@ -72,7 +72,7 @@ class SqliteSpace:
                     self._fill(spare)
 
     def recover(self) -> None:
-        """Make room for the next ordinary write, so that jobs can still end.
+        """Free space for the next ordinary write, so that jobs can still end.
 
         Half of the spare file is left to deletions.
         """
@@ -90,7 +90,7 @@ class SqliteSpace:
             self._truncate_log()
 
     def rewrite(self) -> None:
-        """Write the database anew, and truncate its log. Writers wait meanwhile. Raises DatabaseUnavailableError.
+        """Rewrite the database, and truncate its log. Writers wait meanwhile. Raises DatabaseUnavailableError.
 
         `secure_delete` alone leaves copies of rows that have moved between pages, and what was deleted without it.
         """
@@ -182,7 +182,7 @@ class SqliteSpace:
 
 
 def connect(file: Path, *, seconds: float) -> sqlite3.Connection:
-    """Open a database outside the pool. One that was removed is not created anew."""
+    """Open a database outside the pool. One that was removed is not created again."""
     return sqlite3.connect(f"{file.as_uri()}?mode=rw", timeout=seconds, uri=True)
 
 

@@ -103,7 +103,7 @@ class CallRun:
                     await self._reporter.announce()  # from now on, a loss of this process counts against the job
                 return await self._answer(inputs)
         finally:
-            # Turn and progress refer to each other, and would hold inputs and result until Python collects cycles.
+            # Task and progress refer to each other, and would hold inputs and result until Python collects cycles.
             self._progress.worked = lambda: 0.0
 
     async def leave(self) -> None:
@@ -246,12 +246,12 @@ class CallRun:
         return publish(video, store=self._cache.store(artifacts), to=to)
 
     async def _keep(self, sealed: Sealed, turn: Turn) -> Future[int] | None:
-        """Put the result into the step cache in place of the call's state, and return that write. None: it is not worth keeping."""
+        """Put the result into the result cache in place of the call's state, and return that write. None: it is not worth storing."""
         job = self._order.job
         assert job is not None and self._state is not None, "only a job's steps are kept"
         if job.draft.paused is not None:  # before the result, which says that the call is done
             await self._beside(partial(self._state.keep_for_draft, turn.paused))
-        # A draft that was not needed takes no time. If it were not kept, it would look like one that is lost.
+        # A draft that was not needed takes no time. If it were not stored, it would look like one that is lost.
         is_needed = job.draft.lasts or isinstance(turn.call, DenoiseAgain)
         seconds = turn.seconds + self._spans.seconds(PREPARE, FINISH)
         written = self._cache.keep(sealed, job) if is_worth_keeping(sealed, seconds=seconds, is_needed=is_needed) else None

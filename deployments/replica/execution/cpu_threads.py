@@ -54,7 +54,7 @@ class CoreShare:
         if not self._cores:
             return
         try:
-            # Opened anew after each rest, in case old temporary files have been removed.
+            # Opened again after each rest, in case old temporary files have been removed.
             self._file = _open() if self._file is None else self._file
         except OSError as error:
             log.warning("threads: auto cannot see other stages, so it takes all %d cores: %s; set TMPDIR or a number", self._cores, error)

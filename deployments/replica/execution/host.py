@@ -42,7 +42,7 @@ class Host:
             gate.resize(max_bytes)
 
     def takes(self, nbytes: int) -> bool:
-        """Return whether work on so many bytes goes to a host thread. On a CPU, that would only slow down small work."""
+        """Return whether work of this size goes to a host thread. On a CPU, that would only slow down small work."""
         return not self._is_cpu or nbytes >= SMALL_BYTES
 
     async def reserve(self, nbytes: int, *, place: str, standing: Standing) -> Callable[[], None]:

@@ -91,7 +91,7 @@ class Finishers:
         return answer
 
     def _offer(self, backlog: _Backlog, piece: Tensor) -> bool:
-        """Add a piece, unless nobody wants it. False: there is no room yet."""
+        """Add a piece, unless nobody wants it. False: there is no space yet."""
 
         def has_room() -> bool:
             return not self._held_bytes or self._held_bytes + piece.nbytes <= self.max_bytes

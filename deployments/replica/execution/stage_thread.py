@@ -91,7 +91,7 @@ class StageThread:
         return future
 
     def set_threads(self, threads: Threads) -> None:
-        """Compute with so many threads from the next step on; with `auto`, with a share of the cores that is taken anew for each step."""
+        """Use this many threads from the next step on. With `auto`, use a fraction of the cores that is recomputed for each step."""
         self._cores.wanted = threads
 
     def answer(self, turn: Turn) -> Future[Any]:
@@ -254,7 +254,7 @@ class StageThread:
             if other.place != turn.place:  # before any weights leave, of which a state may hold views
                 other.park()
         with self._working_for([turn]):
-            # A card that is full drops its LoRAs, which a subgroup's step may be using.
+            # A GPU that is full drops its LoRAs, which a subgroup's step may be using.
             turn.begin(None if self.subgroups.uses_first_rank else self._gpu, between=self._between_parts)
 
     def _between_parts(self) -> None:

@@ -75,7 +75,7 @@ class SubgroupTurns:
 
     @property
     def computing(self) -> list[Turn]:
-        """The turns whose steps are under way. Ask from any thread."""
+        """The tasks whose steps are under way. Ask from any thread."""
         return list(self._steps.copy())
 
     @property
@@ -92,7 +92,7 @@ class SubgroupTurns:
         return None
 
     def choose(self, turns: Sequence[Turn]) -> dict[Turn, range]:
-        """Return the turns that go on now, with their ranks. The states of the others leave the cards."""
+        """Return the tasks that go on now, with their ranks. The states of the others leave the GPUs."""
         now = time.monotonic()
         self._too_few = {workload: lack for workload, lack in self._too_few.items() if now < lack.until}
         for turn in turns:
@@ -105,7 +105,7 @@ class SubgroupTurns:
         return {turn: ranks for turn, ranks in chosen.items() if not turn.answer.done()}
 
     def start(self, turn: Turn, ranks: range) -> None:
-        """Begin a step of a turn that has begun."""
+        """Begin a step of a task that has begun."""
         thread = self._threads[ranks[0]]
         state = None if turn in self._held else turn.park()
         turn.ranks = ranks
@@ -161,14 +161,14 @@ class SubgroupTurns:
             self._too_few[turn.workload] = _Lack(max(len(turn.ranks), self._ranks_too_few(turn)), time.monotonic() + LIMIT_SECONDS)
             return
         stepped, seconds = timed
-        part = seconds * len(turn.ranks) / self.count  # of the replica's time, as in a batch
+        part = seconds * len(turn.ranks) / self.count  # its part of the replica's time, as in a batch
         self._held[turn] = _Held(turn.ranks, stepped.is_whole)
         self._order.note_step(turn, part)
         with self._order.charging([turn]):
             turn.advance_parked(stepped.state, seconds=seconds, charged=part)
 
     def _release(self, turns: Collection[Turn]) -> None:
-        """Take these turns' states from their subgroups, which are idle."""
+        """Take these tasks' states from their subgroups, which are idle."""
         for turn in turns:
             held = self._held.pop(turn)
             try:

@@ -116,7 +116,7 @@ class Turn:
         self.answer = Future[Any]()
         self.seconds = 0.0
         self.stage: Any = None
-        self.state: Any = None  # of a stepped stage
+        self.state: Any = None  # the sampler state, if the stage works step by step
         self.paused: TensorTree | None = None  # the state in which a `Pause` has ended
         self.notes: Notes | None = None
         self.host = host
@@ -124,21 +124,21 @@ class Turn:
         self.on_begun: Callable[[], object] = lambda: None  # once the stage has taken the prepared call
         self._prepared: Any = None
         self._parked: ParkedState | None = None
-        self._step_seconds = 0.0  # of its last step on a subgroup
+        self._step_seconds = 0.0  # duration of its last step on a subgroup
         self._uncharged_seconds = 0.0  # by which its steps on subgroups took longer than their part of the replica's time
         self._begin = begin
         self._kept = kept
         self._context = contextvars.copy_context()  # carries the log's fields into the thread
 
     def prepared_bytes(self, stage: Any) -> int:
-        """Return how much main memory `prepare` takes; 0: there is nothing to prepare."""
+        """Return how much RAM `prepare` takes; 0: there is nothing to prepare."""
         if not isinstance(stage, PreparingStage) or self._known_answer() is not None:
             return 0
         return stage.prepared_bytes(self._whole_call)
 
     @torch.inference_mode()
     def prepare(self) -> None:
-        """Have the stage prepare the call. Call it in a host thread, before the turn."""
+        """Have the stage prepare the call. Call it in a host thread, before the task is queued."""
         self.progress.check()
         self._prepared = self._begin().prepare(self._whole_call, _Preparing(self.progress))
 
@@ -155,7 +155,7 @@ class Turn:
     def begin(self, gpu: GPU | None = None, *, between: Callable[[], None] = lambda: None) -> None:
         """Start the call of a stepped stage, and answer that of any other, with `between` after each of its parts.
 
-        The card makes room for the stage first.
+        GPU memory is freed for the stage first.
         """
         self._work(partial(self._start, gpu, _Pausing(self.progress, between)))
 
@@ -262,12 +262,12 @@ class Turn:
         return self.state
 
     def advance(self, state: Any, *, seconds: float, together: int) -> None:
-        """Take the state after a step, which so many requests took together. `seconds` is this call's part of it."""
+        """Take the state after a step, and the size of that step's batch. `seconds` is this call's part of the step."""
         self.seconds += seconds
         self._work(partial(self._note, self.state, state, together))
 
     def advance_parked(self, parked: ParkedState, *, seconds: float, charged: float) -> None:
-        """Take the state after a subgroup's step. It stays in main memory, since the device may be computing for another call.
+        """Take the state after a subgroup's step. It stays in RAM, since the device may be computing for another call.
 
         The step took `seconds`, of which `charged` are this call's part of the replica's time.
         """
@@ -286,7 +286,7 @@ class Turn:
         self.progress.advance(state.done, self.steps)
         if state.done < self.steps:
             if self._kept is not None and not self._has_values:
-                return NO_ANSWER  # if it is to be kept or to leave, the next step brings the values
+                return NO_ANSWER  # if it is to be checkpointed or moved, the next step brings the values
             must_leave = self._must_leave
             if self._kept is not None and (must_leave or self._kept.is_due(self._computed_seconds)):
                 self._kept.write(self.stage.keep(state), seconds=self._computed_seconds)
@@ -337,6 +337,6 @@ class Turn:
                 self.answer.set_result(result)
 
     def fail(self, error: Exception) -> None:
-        """Answer with an error. That of a full device is made anew: its traceback would hold all that the work had there."""
+        """Answer with an error. An out-of-memory error is recreated: its traceback would keep the work's tensors on the device."""
         self.state = self._parked = None
         refuse(self.answer, torch.OutOfMemoryError(str(error)) if is_out_of_memory(error) else error)

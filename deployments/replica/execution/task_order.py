@@ -58,7 +58,7 @@ class TurnOrder:
 
     @contextmanager
     def preparing(self, turn: Turn) -> Iterator[None]:
-        """Surround the host's work before a turn, in any thread."""
+        """Surround the host's work before a task, in any thread."""
         self._preparing.append(turn.job)
         try:
             yield
@@ -67,7 +67,7 @@ class TurnOrder:
 
     @contextmanager
     def charging(self, turns: Sequence[Turn]) -> Iterator[None]:
-        """Surround work for turns, and charge each tenant its part."""
+        """Surround work for tasks, and charge each tenant its part."""
         before = [(turn, turn.seconds) for turn in turns]
         moving = self._gpu.moving_seconds
         yield
@@ -81,12 +81,12 @@ class TurnOrder:
                 self._family_costs[family_of(turn.place)] += turn.cost
 
     def note_step(self, turn: Turn, seconds: float) -> None:
-        """Note the time of a step that a turn has taken alone, before its state advances. One with skipped passes tells nothing."""
+        """Note the time of a step that a task has taken alone, before its state advances. One with skipped passes tells nothing."""
         if not turn.skipped_in(1):
             self._steps.note(turn.workload, seconds)
 
     def _estimate_jobs(self, turns: Sequence[Turn]) -> dict[Hashable, WholeJob]:
-        """Estimate each job by its family's mean rate, and by the turn that knows of the most progress."""
+        """Estimate each job by its family's mean rate, and by the task that knows of the most progress."""
         jobs = dict[Hashable, WholeJob]()
         for turn in sorted(turns, key=lambda turn: turn.job_cost):
             jobs.setdefault(turn.job, WholeJob(turn.job_since, turn.job_cost * self._family_rate(turn)))
@@ -98,7 +98,7 @@ class TurnOrder:
         return self._family_seconds[family] / timed_cost if timed_cost else UNTIMED_RATE
 
     def _estimate(self, turn: Turn) -> float:
-        """Return the seconds that a turn has left: by its steps once they are timed, else by its cost."""
+        """Return the seconds that a task has left: by its steps once they are timed, else by its cost."""
         rate = self._rates.shortest((turn.place, type(turn.call))) or UNTIMED_RATE
         if turn.state is None:
             return turn.cost * rate
@@ -109,6 +109,6 @@ class TurnOrder:
 
 
 def _left_at_own_pace(turn: Turn) -> float:
-    """Return the seconds that a turn has left by its mean step. The shortest would miss a deadline where passes are skipped."""
+    """Return the seconds that a task has left by its mean step. The shortest would miss a deadline where passes are skipped."""
     taken = len(turn.progress.batches)
     return (turn.steps - turn.state.done) * turn.seconds / taken if taken else 0.0

@@ -32,7 +32,7 @@ class _Reading:
 
 
 class Watchdog:
-    """Watches the thread that calls `beat` and `rest`, with the limits of `config`. A host thread has no `card`."""
+    """Watches the thread that calls `beat` and `rest`, with the limits of `config`. A host thread has no `gpu`."""
 
     def __init__(self, gpu: GPU | None = None) -> None:
         self.config = StageConfig()

@@ -80,7 +80,7 @@ def lock_gpu(gpus: Sequence[str], folder: Path, *, patience: float) -> tuple[str
 
 
 def read_room(text: str | None) -> Room | None:
-    """Return the room for a VAE's tiles that a deployment states, if it does. Raises ConfigError."""
+    """Return the memory budget for a VAE's tiles, if the deployment states one. Raises ConfigError."""
     if not text:
         return None
     with suppress(ValueError):

@@ -68,7 +68,7 @@ def check_given_gpu() -> None:
 
 
 def granted_room(family: Family, stage: str, *, process: Sequence[tuple[Family, str]], device: torch.device, ranks: int = 1) -> Room | None:
-    """Return the room on the GPU for the tiles of one of this process's stages. None: it has no VAE, or no GPU."""
+    """Return the GPU memory budget for the VAE tiles of one of this process's stages, or None without a VAE or a GPU."""
     if device.type == "cpu" or stage not in WITH_VAE:
         return None
     if (stated := read_room(os.environ.get(ROOM))) is not None:
@@ -80,7 +80,7 @@ def granted_room(family: Family, stage: str, *, process: Sequence[tuple[Family, 
 
 
 def granted_host_share(device: torch.device) -> float:
-    """Return the part of its machine's main memory that goes with this process's part of the GPUs."""
+    """Return the fraction of its machine's RAM that goes with this process's fraction of the GPUs."""
     if device.type == "cpu":
         return 1.0
     share, gpus = _granted_gpus()

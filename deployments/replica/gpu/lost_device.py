@@ -6,7 +6,7 @@ import torch
 
 from aiprod_components.devices.out_of_memory import is_out_of_memory
 
-# Only PyTorch's own calls raise AcceleratorError. A library that is the first to meet a kernel's fault raises a RuntimeError.
+# Only PyTorch's own calls raise AcceleratorError. A library that is the first to meet a kernel's error raises a RuntimeError.
 SAID = re.compile(
     r"_STATUS_EXECUTION_FAILED"
     r"|(CUDA|HIP)\b.*(illegal memory access|illegal instruction|misaligned address|launch failure|device-side assert|uncorrectable)"

@@ -88,7 +88,7 @@ class GPU:
             self._present.add(Users([place]))
 
     def expect(self, source: Source) -> None:
-        """Make room for the next network of the stage that is loading, and for its warm-up."""
+        """Free GPU memory for the next network of the stage that is loading, and for its warm-up."""
         if self._can_move and self._has_others(self._loading):
             self._free(MARGIN * source.resident_bytes() + self._spare_bytes(), place=self._loading)
 
@@ -143,7 +143,7 @@ class GPU:
         return not self._has_others(place) or self._working.latest(place) <= self.free_bytes() + spare_lora_bytes()
 
     def run(self, place: str, work: Callable[[], T], *, call: Any = None, is_step: bool = False) -> T:
-        """Do a stage's work for a call, with its weights on the device and room beside them.
+        """Do a stage's work for a call, with its weights on the device and free memory beside them.
 
         Work that runs out of memory all the same is done again without the LoRAs of other calls and without CUDA graphs,
         and then without the weights of other stages.
@@ -152,7 +152,7 @@ class GPU:
         try:
             return self._run_or_evict(Need.of(place, stage, call, is_step=is_step), work)
         finally:
-            if self._has_neighbours and not self.is_cpu:  # which cannot ask for their room
+            if self._has_neighbours and not self.is_cpu:  # which cannot ask it to free memory
                 drop_loras(only_spare=True)
 
     def _run_or_evict(self, need: Need, work: Callable[[], T]) -> T:
@@ -183,12 +183,12 @@ class GPU:
         self.memory.reset_peak_memory_stats()
         before = self.memory.memory_allocated()
         made = work()
-        # What the work leaves on the device, such as the weights that it loads, takes its room already.
+        # What the work leaves on the device, such as the weights that it loads, is allocated already.
         self._working.note(need, self.memory.max_memory_allocated() - max(before, self.memory.memory_allocated()))
         return made
 
     def _make_room(self, need: Need) -> None:
-        """Bring a stage's weights to the device, with room for its work beside them."""
+        """Bring a stage's weights to the device, with free memory for its work beside them."""
         place = need.place
         groups = self._away_of(place)
         working = self._working.expect(need, spare=self._spare_bytes())
@@ -215,7 +215,7 @@ class GPU:
         return min(SPARE * self.memory.mem_get_info()[1], MIN_ROOM)
 
     def _free(self, nbytes: float, *, place: str) -> None:
-        """Take what a stage does not use off the device, until so many bytes are free."""
+        """Take what a stage does not use off the device, until this many bytes are free."""
         if nbytes <= self.free_bytes():
             return
         drop_loras(only_spare=True)
@@ -256,7 +256,7 @@ class GPU:
         self._module.synchronize()
 
     def rest(self) -> None:
-        """Give other processes on the device the room of LoRAs and CUDA graphs, and what the allocator has cached."""
+        """Give other processes on the device the memory of LoRAs and CUDA graphs, and what the allocator has cached."""
         if self._has_neighbours and not self.is_cpu:
             drop_loras()
             drop_graphs()

@@ -90,7 +90,7 @@ def count_bytes(storages: Iterable[UntypedStorage]) -> int:
 
 
 class HostCopies:
-    """The copies of weights in main memory. They are kept when the weights return to the device.
+    """The copies of weights in RAM. They are kept when the weights return to the device.
 
     A copy belongs to a tensor, since offloading gives a tensor a new storage in every pass.
     Above `max_bytes`, only weights that are away keep theirs.
@@ -121,7 +121,7 @@ class HostCopies:
             storage.resize_(0)
 
     def move_in(self, storages: Storages) -> None:
-        """Fill the storages again. When the device has no room, all of them stay empty."""
+        """Fill the storages again. When the device is out of memory, all of them stay empty."""
         try:
             for storage, tensor in storages.items():
                 storage.resize_(self._copies[tensor].nbytes())
