@@ -121,6 +121,8 @@ nav:
           - quality.md
       - Internals:
           - architecture.md
+          - graph.md
+          - internals/extending.md
           - contributing.md
           - internals/developing.md
           - internals/scheduling.md

@@ -19,6 +19,7 @@ from deployments.config.defaults import DEFAULTS
 from deployments.config.moderation import ModerationArgs, ScorerArgs
 from deployments.outgoing import OutgoingPolicy
 from deployments.telemetry.metric_table import METRICS
+from docs import graph_map
 from docs.feature_table import FEATURES, derive_rows
 
 DOCS = Path(__file__).parent
@@ -281,3 +282,4 @@ def render(name: str) -> str:
 if __name__ == "__main__":
     for page in PAGES:
         (REFERENCE / page).write_text(render(page), encoding="utf-8")
+    graph_map.FILE.write_text(graph_map.render(), encoding="utf-8")

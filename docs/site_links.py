@@ -13,6 +13,7 @@ OUTSIDE = {
     "README.md": "index.md",
     "ARCHITECTURE.md": "architecture.md",
     "CONTRIBUTING.md": "contributing.md",
+    "deployments/README.md": "graph.md",
     "comfyui/README.md": "comfyui.md",
     **{f"benchmarks/{page.name}": f"benchmarks/{page.name}" for page in (ROOT / "benchmarks").glob("*.md")},
     "benchmarks/speed_growth.png": "benchmarks/speed_growth.png",

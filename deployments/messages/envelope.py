@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from deployments.messages.orders import Report
 
 # Version of the message format: replicas of two versions meet during a rolling update, and must refuse what they cannot read.
-SCHEMA = 4
+SCHEMA = 5
 LARGE_BYTES = 1_000_000  # smaller tensors are copied inline, which is faster than waking a thread
 
 

@@ -5,7 +5,7 @@ from unittest.mock import patch
 
 from typer.testing import CliRunner, Result
 
-import aiprod.cli.videos.generate  # noqa: F401, RUF100 (its help must not name the replaced address)
+import aiprod.cli.videos.generate  # its help must not name the replaced address
 from aiprod.cli.main import app
 from tests.support.nobody import NOBODY
 

@@ -9,7 +9,7 @@ from aiprod_components.errors import CheckpointError
 MODULAR_INDEX = "modular_model_index.json"
 BLOCKS = "_blocks_class_name"
 ELSEWHERE = "run it on another server behind AIPROD (docs/models/other-engines.md)"
-GUIDE = '(ARCHITECTURE.md, "What to edit")'
+GUIDE = '(docs/internals/extending.md)'
 MAX_QUOTED = 80  # characters of a name
 
 

@@ -5,7 +5,7 @@ import re
 import pytest
 
 import aiprod
-from docs import generate
+from docs import generate, graph_map
 from tests.support.docs.pages import MANUAL, PAGES, ROOT, TEXTS
 
 SOURCES = (
@@ -25,6 +25,10 @@ NOT_VARIABLES = {"AIPROD_LORAS"}  # a type of ComfyUI's sockets
 @pytest.mark.parametrize("page", generate.PAGES)
 def test_a_reference_is_current(page):
     assert (generate.REFERENCE / page).read_text(encoding="utf-8") == generate.render(page), "run: python docs/generate.py"
+
+
+def test_the_map_of_the_graph_is_current():
+    assert graph_map.FILE.read_text(encoding="utf-8") == graph_map.render(), "run: python docs/generate.py"
 
 
 def test_the_reference_has_exactly_the_variables_of_the_source():
