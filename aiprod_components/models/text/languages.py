@@ -84,7 +84,7 @@ def _score(words: list[str], language: Language, rivals: list[Language]) -> floa
 @cache
 def languages() -> dict[str, Language]:
     """Return the listed languages by code."""
-    table = tomllib.loads((files("aiprod_components.models") / _FILE).read_text(encoding="utf-8"))
+    table = tomllib.loads((files("aiprod_components.models.text") / _FILE).read_text(encoding="utf-8"))
     return {
         code: Language(
             code,

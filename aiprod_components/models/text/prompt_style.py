@@ -114,7 +114,7 @@ def error_in(enhanced: str, *, prompt: str, max_bytes: int) -> str | None:
 
 @cache
 def _style() -> dict[str, Any]:
-    return tomllib.loads((files("aiprod_components.models") / _FILE).read_text(encoding="utf-8"))
+    return tomllib.loads((files("aiprod_components.models.text") / _FILE).read_text(encoding="utf-8"))
 
 
 @cache

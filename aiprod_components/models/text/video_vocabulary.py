@@ -52,7 +52,7 @@ def match_terms(text: str) -> list[TermMatch]:
 @cache
 def terms() -> tuple[tuple[str, ...], ...]:
     """Return the aliases of every term by id. Raises ValueError when the file misses an id or lists an alias twice."""
-    bands = tomllib.loads((files("aiprod_components.models") / _FILE).read_text(encoding="utf-8"))
+    bands = tomllib.loads((files("aiprod_components.models.text") / _FILE).read_text(encoding="utf-8"))
     if tuple(bands) != tuple(BANDS):
         raise ValueError(f"{_FILE}: the bands must be {', '.join(BANDS)}, got {', '.join(bands)}")
     for band, ids in BANDS.items():
