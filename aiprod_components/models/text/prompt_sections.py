@@ -57,7 +57,7 @@ FORMS: Mapping[str, PromptForm] = {
                 "Scene",
                 "the visual style, the framing, and then what is seen and said from beginning to end, in about eight sentences",
             ),
-            Section("overall_soundscape:", "Audios", "the sounds of the place and of the action, in two sentences"),
+            Section("overall_soundscape:", "Sounds", "the sounds of the place and of the action, in two sentences"),
             Section("non_diegetic_music:", "Music", "the instruments and tempo of the background music, or N/A"),
         )
     ),
