@@ -89,7 +89,7 @@ class Architecture(Generic[F]):
     - `trained`: the short names of published models that it trains, in addition to `names`.
     - `convert`: turns a single checkpoint file into a folder, for `aiprod convert`.
     - `warnings`: returns the client's warnings for a family, a request and its plan.
-    - `sound_is_optional`: whether videos are planned without audio when the pools lack the audio stages.
+    - `audio_is_optional`: whether videos are planned without audio when the pools lack the audio stages.
     - `preloads`: slow imports that its stages share; the tests' clusters make them once for all workers.
     """
 
