@@ -1,4 +1,8 @@
-"""Plans: the steps that make a video and how their results feed each other, as pure data."""
+"""Define plans: the graph of steps that makes one video, as pure data.
+
+A pipeline builds a `Plan` from a request. Each `Step` holds a `Call` to one stage, whose inputs may be a `Ref` to an
+earlier step's result. The server's dispatcher runs plans, and so does `local.py`.
+"""
 
 import hashlib
 import json
@@ -34,7 +38,7 @@ class Work:
 
 
 class Call(Generic[T]):
-    """A request to one stage, generic in its result. Subclasses are frozen dataclasses that name their stage.
+    """A request to one stage; `T` is the type of its result. Subclasses are frozen dataclasses that name their stage.
 
     `weight` is the cost of a token in the stage's network, relative to the denoiser's.
     """
@@ -48,13 +52,13 @@ class Call(Generic[T]):
 
     @property
     def left_out(self) -> str | None:
-        """What the call leaves out for `acceleration`, in words for plans and receipts. None: nothing."""
+        """A description of the work that `acceleration` saves in this call, for plans and receipts, or None."""
         return None
 
 
 @dataclass(frozen=True)
 class OtherFamily:
-    """Another family than the plan's, which takes some of its steps."""
+    """A second model family that runs some of a plan's steps."""
 
     name: str
     grid: LatentGrid
@@ -64,13 +68,15 @@ class OtherFamily:
 class Step:
     name: str
     call: Call[Any]
-    other: OtherFamily | None = None  # None: the plan's family takes the step
-    is_aside: bool = False  # it must run although the video does not need its result, as a check must
-    after: tuple[str, ...] = ()  # steps aside that must end first; they are no part of its identity
+    other: OtherFamily | None = None  # None: the plan's own family runs the step
+    is_aside: bool = False  # it must run although the video does not need its result, like a moderation check
+    after: tuple[str, ...] = ()  # `is_aside` steps that must finish first; they are not part of its identity
 
     @property
     def place(self) -> str:
-        """The stage that takes the step, with its family where that is another one: `denoiser` or `flux.denoiser`."""
+        """The stage that runs the step, prefixed by its family if that is not the plan's: `denoiser` or
+        `flux.denoiser`.
+        """
         return self.call.stage if self.other is None else f"{self.other.name}.{self.call.stage}"
 
     @cached_property
@@ -81,7 +87,7 @@ class Step:
 
 @dataclass(frozen=True)
 class Plan:
-    """Steps, each after those that it needs. The last one that is not aside makes the video."""
+    """A list of steps in dependency order. The last one without `is_aside` produces the video."""
 
     family: str
     pipeline: str
@@ -126,9 +132,9 @@ def split_place(place: str, *, family: str) -> tuple[str, str]:
 
 
 def begin_with(plan: Plan, first: Plan, *, name: str, instead_of: Upload) -> Plan:
-    """Return a plan that runs `first` before: its result, the step `name`, takes the place of an upload.
+    """Return a plan that runs `first` beforehand. Its result, the step `name`, replaces an upload.
 
-    `first` may be another family's. Its other steps are called after `name` too.
+    `first` may be another family's plan. The names of its other steps begin with `name` too.
     """
     family = None if first.family == plan.family else OtherFamily(first.family, first.grid)
     names = {step.name: name if step.name == first.output else f"{name}_{step.name}" for step in first.steps}

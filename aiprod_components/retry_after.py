@@ -1,15 +1,15 @@
-"""Read from another server's answer whether and when to ask it again."""
+"""Decide from an HTTP response whether and when to retry a request."""
 
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 
-LONGEST_PAUSE = 86_400.0  # seconds; a mistaken header must not stop the asking for good
+LONGEST_PAUSE = 86_400.0  # seconds; a wrong Retry-After header must not stop retries forever
 TRANSIENT_REFUSALS = (408, 429)
 
 
 def is_transient_status(status: int) -> bool:
-    """Return whether the same request may get a better answer later."""
+    """Return whether the same request may succeed later."""
     return status in TRANSIENT_REFUSALS or status >= 500
 
 

@@ -1,23 +1,23 @@
-"""The stages that there are, in the order of the work. Calls, deployments and `serve_config.yaml` use these names.
+"""List all stages in the order in which they run, with their default queue sizes and timeouts.
 
-An architecture says which of them it has, and by which class (`families/architecture.py`). Serve's controller imports this module: keep it
-free of other imports.
+Calls, deployments and `serve_config.yaml` use these names. Each architecture says which stages it has, and which class
+computes each (`families/architecture.py`). Serve's controller imports this module, so keep it free of other imports.
 """
 
 from dataclasses import dataclass
 
-HOST_CALLS = 4  # that a replica finishes at a time, and that one of its stages prepares
+HOST_CALLS = 4  # max calls whose CPU work, before or after the GPU's, a replica runs at once
 
 
 @dataclass(frozen=True)
 class StageKind:
-    """What holds for a stage in every architecture.
+    """The settings of a stage that are the same in every architecture.
 
-    ongoing   calls that a replica accepts: one computes while the others are prepared, wait or are finished
-    queued    calls that may wait in each caller
-    drain     seconds that a replica has to finish when it is stopped, which must outlast its longest step
-    is_light  configs may leave the stage out, so it must fit beside what they plan for
-    offloads  whether `offload: group` keeps its weights in main memory
+    - `ongoing`: calls that a replica accepts at once. One computes while the others are prepared, wait or are finished.
+    - `queued`: calls that may wait in each caller.
+    - `drain`: seconds that a stopping replica has to finish its calls. This must outlast its longest step.
+    - `is_light`: configs may leave the stage out, so it must fit beside the stages that they plan for.
+    - `offloads`: whether `offload: group` keeps its weights in RAM.
     """
 
     ongoing: int = 1
@@ -42,7 +42,7 @@ STAGES: dict[str, StageKind] = {
     "optical_flow": StageKind(ongoing=2, queued=64, drain=300, is_light=True),
     "engine": StageKind(ongoing=64, queued=64),  # it only waits for other servers
 }
-# Stage -> the share of its weights that is on the card at a time with `offload: group`, about.
+# The approximate fraction of each stage's weights that is on the GPU at a time with `offload: group`.
 OFFLOADED: dict[str, float] = {name: 0.1 for name, stage in STAGES.items() if stage.offloads}
 SAMPLING = ("denoiser", "denoiser_2", "refiner")  # the stages whose memory grows with their batch
-WITH_VAE = ("vae_encoder", "vae_decoder", "reward")  # the stages whose tiles depend on their room
+WITH_VAE = ("vae_encoder", "vae_decoder", "reward")  # the stages whose tile size depends on their memory budget

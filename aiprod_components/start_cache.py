@@ -1,7 +1,7 @@
-"""Keep what a stage has computed while it loaded, for its next start and for other replicas.
+"""Cache on disk what a stage computes while it loads, so that its next start and other replicas are faster.
 
-An entry is a file that ends with a checksum. One process writes it under a temporary name, while
-the others wait for it. A cache that is read-only, full or damaged only costs time.
+An entry is a file that ends with a checksum. One process writes it under a temporary name, while the others wait for
+it. A cache that is read-only, full or damaged only costs time.
 """
 
 import fcntl
@@ -30,14 +30,15 @@ FOLDER = "AIPROD_START_CACHE"
 LIMIT = "AIPROD_START_CACHE_GB"
 RESERVE = "AIPROD_START_CACHE_RESERVE_GB"
 DEFAULT_GB = 100.0
-FREE_SHARE = 0.2  # of the disk; Kubernetes evicts pods below 0.15
-SMALL = 1 << 16  # bytes of an entry that is written however full the disk is
-# Newer entries stay. Otherwise networks that do not fit together would replace each other at every start.
+FREE_SHARE = 0.2  # min fraction of the disk that stays free; Kubernetes evicts pods below 0.15
+SMALL = 1 << 16  # entries up to this many bytes are written however full the disk is
+# Entries used within this time are not evicted. Otherwise networks that do not fit together would evict each other at
+# every start.
 RECENT_SECONDS = 3600.0
-STALLED_SECONDS = 120.0  # after which a writer that writes nothing is not waited for
-PAGE = 1 << 12  # bytes that are summed
-BLOCK = 1 << 19  # that are read at a time, and stay in the processor's cache
-SHARE = 1 << 26  # that one thread reads in a row
+STALLED_SECONDS = 120.0  # stop waiting for a writer that has made no progress for this long
+PAGE = 1 << 12  # bytes that the checksum adds up into one value
+BLOCK = 1 << 19  # bytes per read, small enough to stay in the CPU cache
+SHARE = 1 << 26  # consecutive bytes that one thread checks
 CHECKSUM = hashlib.sha256().digest_size
 ROOM_LOCK = "room.lock"  # held while files are counted, added or renamed
 OWN_FILE = re.compile(r"[0-9a-f]{64}\.(entry|lock|\w+\.part)")
@@ -55,10 +56,10 @@ class StartCache:
     threads: int = 1
 
     def fetch(self, key: str, make: Pieces, *, size: int) -> memoryview | None:
-        """Map an entry, which is written first if it is missing. Return None if it cannot be kept.
+        """Memory-map an entry, writing it first if it is missing. Return None if it cannot be stored.
 
-        `key` is a SHA-256 in hex, and `size` the most bytes that `make` yields. Changes to the
-        returned memory do not reach the file.
+        `key` is a SHA-256 in hex, and `size` the max number of bytes that `make` yields. Changes to the returned memory
+        do not reach the file.
         """
         if size > self.limit:
             return None
@@ -130,7 +131,7 @@ class StartCache:
             part.unlink(missing_ok=True)
 
     def _make_room(self, size: int) -> None:
-        """Delete the entries that were used longest ago. Raises OSError if that would not be enough."""
+        """Evict the least recently used entries. Raises OSError if that would not free enough space."""
         files = self._list_files()
         lacking = sum(status.st_size for status in files.values()) + size - self.limit
         if size > SMALL:

@@ -1,6 +1,7 @@
-"""Tensors that travel between stages: prompt embeds, latents and sound.
+"""Define the tensors that stages exchange: prompt embeddings, latents, audio and optical flow.
 
-They are on the CPU while they travel; a stage moves them to its device. Planning needs only `values`, which loads without torch.
+They are on the CPU between stages; each stage moves them to its device. Planning needs only `values.py`, which does not
+import torch.
 """
 
 import dataclasses
@@ -16,7 +17,7 @@ from torch import Tensor
 
 @dataclass(frozen=True)
 class PromptEmbeds:
-    """An encoded prompt, with guidance also the negative prompt. Families with sound have separate embeds for it."""
+    """An encoded prompt and, with guidance, the negative prompt. Families with audio have separate embeddings for it."""
 
     embeds: Float[Tensor, "B S E"]
     mask: Bool[Tensor, "B S"]
@@ -55,7 +56,7 @@ class AudioLatents:
 
 @dataclass(frozen=True)
 class Waveform:
-    """Sound as samples from -1 to 1."""
+    """Audio samples from -1 to 1."""
 
     samples: Float[Tensor, "B channels N"]
     sample_rate: int

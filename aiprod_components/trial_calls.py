@@ -1,6 +1,7 @@
-"""a family and one of its stages -> a call for it whose inputs are ones
+"""Build a dummy call for one stage, to warm it up or measure it without running the earlier stages.
 
-Their sizes come from the stages before it, which run without weights on the meta device.
+The call's input tensors are filled with ones. Their shapes come from running the earlier stages on the meta device,
+without weights.
 """
 
 import io
@@ -29,25 +30,26 @@ from aiprod_components.values import Footage, InputImage, VideoShape
 META = torch.device("meta")
 READING = ("cpu", "item", "tolist", "__bool__", "__int__", "__float__", "__index__", "equal", "allclose")
 ONE_STAGE = "ti2vid_one_stage"
-SIDE, SAMPLE_RATE = 64, 16_000  # of the picture and the sound that are given
-# Stage -> the fields without which a request does not reach it.
+SIDE, SAMPLE_RATE = 64, 16_000  # of the dummy uploads: side in pixels, and audio samples per second
+# The request fields that a plan needs in order to include each optional stage.
 REACHING: Mapping[str, Mapping[str, Any]] = {
     "prompt_enhancer": {"enhance_prompt": True},
     "denoiser_2": {"boundary_ratio": 1.0},
     "reward": {"best_of": 2},
 }
-_prompts = deque[tuple[tuple[Family, EncodePrompt], Any]](maxlen=2)  # with and without a negative prompt; families have no hash
+# The last two encoded prompts, with and without a negative one; a deque, since families are not hashable.
+_prompts = deque[tuple[tuple[Family, EncodePrompt], Any]](maxlen=2)
 
 
 def trial_call(family: Family, name: str, *, is_small: bool = True) -> Call[Any]:
-    """Return a stage's call for the smallest or the default video, with ones for the results of other stages."""
+    """Return a stage's call for the smallest or the default video, with ones in place of other stages' results."""
     if name in (FLOW, "audio_encoder"):
         video = VideoShape(2 if name == FLOW else family.grid.frames_in(2), 2 * SIDE, 2 * SIDE, family.video.frame_rate)
         return EstimateFlow(_footage(video), 0, video) if name == FLOW else EncodeAudio(_footage(video), 0.0, video)
     plan = _plan(family, name, is_small=is_small)
     step = next(step for step in plan.steps if step.call.stage == name)
     if isinstance(step.call, DecodeVideo):
-        step = replace(step, call=replace(step.call, sound=None))  # which the device never sees
+        step = replace(step, call=replace(step.call, sound=None))  # audio is muxed on the CPU, so the trial needs none
     return _filled(step, plan, family, {})
 
 

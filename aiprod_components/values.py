@@ -1,4 +1,7 @@
-"""Sizes, uploaded files and finished videos."""
+"""Define the basic value types: video shapes, latent grids, uploaded files and finished videos.
+
+Planning uses them, so this module does not import torch.
+"""
 
 import hashlib
 import math
@@ -9,7 +12,7 @@ from functools import cached_property
 from aiprod_components.errors import InvalidRequestError
 
 NTSC = (24, 30, 48, 60, 120)  # the frame rates that also exist at 1000/1001
-Track = tuple[tuple[int, float, float], ...]  # where a thing is: points of frame, x and y in pixels
+Track = tuple[tuple[int, float, float], ...]  # an object's path, as (frame, x, y) points in pixels
 
 
 @dataclass(frozen=True)
@@ -23,7 +26,7 @@ class VideoShape:
 
     @property
     def pixels(self) -> int:
-        """Count those of all frames together."""
+        """The number of pixels in all frames together."""
         return self.num_frames * self.height * self.width
 
     @property
@@ -36,7 +39,11 @@ class VideoShape:
 
 @dataclass(frozen=True)
 class LatentGrid:
-    """A family's latent space: frames and pixels per latent, channels, and audio latents per second (0: no sound)."""
+    """The geometry of a model's latent space.
+
+    `time` and `space` are the VAE's compression factors: frames and pixels per latent. `audio_rate` is in audio latents
+    per second (0: no audio).
+    """
 
     time: int
     space: int
@@ -60,7 +67,7 @@ class LatentGrid:
         return frames * height * width
 
     def audio_tokens_of(self, video: VideoShape) -> int:
-        """Return how many audio latents a video has: at least one in families with sound."""
+        """Return how many audio latents a video has: at least one in families with audio."""
         return max(round(video.seconds * self.audio_rate), 1) if self.audio_rate else 0
 
     def audio_latent(self, frame: int, *, frame_rate: float) -> int:
@@ -158,7 +165,7 @@ class Footage(Upload):
 
 @dataclass(frozen=True, repr=False)
 class InputAudio(Upload):
-    """An encoded sound. `seconds` and `tracks`, of which one is read, are set once the file has been checked."""
+    """An encoded audio file. `seconds` and `tracks`, of which one is read, are set once the file has been checked."""
 
     seconds: float | None = field(default=None, compare=False)
     tracks: int = field(default=1, compare=False)
@@ -171,7 +178,9 @@ class KeptPrompt(str):
 
 
 class Loss(str):
-    """A warning that part of a request's `field` is not used. It ends with the way out. A new request must allow it, or is refused."""
+    """A warning that part of a request's `field` is not used, ending with advice. A new request must allow it, or is
+    refused.
+    """
 
     field: str
 
@@ -181,7 +190,7 @@ class Loss(str):
         return loss
 
 
-AUDIO_TYPES = {"m4a": "audio/mp4", "wav": "audio/wav"}  # container of a sound file -> media type
+AUDIO_TYPES = {"m4a": "audio/mp4", "wav": "audio/wav"}  # media type of each audio container
 
 
 @dataclass(frozen=True)

@@ -1,6 +1,7 @@
-"""a loaded stage -> a small call through it, before any request
+"""Warm up a loaded stage with a small dummy call, before the first request.
 
-A GPU loads its kernels, and the compiler does its work, at the first call; what cannot work there shows then.
+The first call loads GPU kernels and triggers compilation. Making it at startup also reveals at once what cannot work on
+this device.
 """
 
 import logging
@@ -20,26 +21,27 @@ from aiprod_components.stages.distributed.rank_group import without_compiling
 
 log = logging.getLogger(__name__)
 
-STEPS = 3  # UniPC first solves a linear system, for which CUDA loads cuSOLVER, in its third
+STEPS = 3  # sampler steps to run: in its third, UniPC first solves a linear system, which loads cuSOLVER
 
 
 def warm_up(family: Family, name: str, stage: Any, *, device: torch.device) -> None:
-    """Run a call through a stage that is on a GPU or compiles. Raises ConfigError when that fails.
+    """Run a call through a stage that is on a GPU or is compiled. Raises ConfigError if that fails.
 
-    Compiled code is made for the shapes that it meets first, so a stage that compiles takes a step of the default video where that fits.
+    Compiled code is specialized for the first shapes that it sees, so a compiled stage warms up with the default video
+    if that fits in memory.
     """
     compiles = name in SAMPLING and getattr(family.options, "compile", False)
     if (device.type == "cpu" and not compiles) or family.architecture.outline is None:
         return
-    if family.missing_for(REFINING if name in REFINING else [name]):  # no request reaches it
+    if family.missing_for(REFINING if name in REFINING else [name]):  # no request can use this stage
         return
     try:
         if not (compiles and _fits(family, name, stage)):
             _try(family, name, stage, is_small=True)
         elif device.type != "cpu":
-            with without_compiling():  # or the blocks would be compiled for this size too
+            with without_compiling():  # otherwise the blocks would be compiled for this size too
                 _try(family, name, stage, is_small=True)
-    except Exception as error:  # a compiler or a kernel raises whatever it likes
+    except Exception as error:  # compilers and kernels raise errors of any type
         said = f"{type(error).__name__}: {' '.join(str(error).split())[:400]}"
         way_out = (
             "see `aiprod fit` for the memory that it needs"
@@ -48,7 +50,7 @@ def warm_up(family: Family, name: str, stage: Any, *, device: torch.device) -> N
         )
         raise ConfigError(f"stage {name} of {family.name} failed on {device.type} in its warm-up ({said}); {way_out}") from error
     if device.type != "cpu":
-        torch.get_device_module(device).empty_cache()  # other stages may share the card
+        torch.get_device_module(device).empty_cache()  # other stages may share the GPU
 
 
 def _fits(family: Family, name: str, stage: Any) -> bool:
@@ -66,7 +68,7 @@ def _try(family: Family, name: str, stage: Any, *, is_small: bool) -> None:
 
     try:
         call = trial_call(family, name, is_small=is_small)
-    except Exception:  # the stage is not at fault, and may serve
+    except Exception:  # the dummy call could not be built; the stage itself may still work
         log.exception("stage %s is not warmed up: no call could be made for it", name)
         return
     progress = _FirstSteps(STEPS if is_small else 1) if name in (*SAMPLING, "prompt_enhancer") else NoProgress()
@@ -79,7 +81,7 @@ def _try(family: Family, name: str, stage: Any, *, is_small: bool) -> None:
 
 @dataclass(frozen=True)
 class _FirstSteps:
-    """Stops a call after `count` steps, and before its end, which might refuse what comes of ones."""
+    """Stops a call after `count` steps, and before its end, where the result of dummy inputs might be refused."""
 
     count: int
 

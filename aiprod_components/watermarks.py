@@ -1,7 +1,7 @@
-"""Mark frames as generated: visibly, or invisibly for `detect`.
+"""Watermark generated frames, either visibly or invisibly. `detect` finds the invisible mark.
 
-A family's `watermark` is a name from `WATERMARKS`, or `package.module:factory` for an operator's own. The decoder applies it to raw frames,
-so it is in the frames' digest and in every file made from them.
+A family's `watermark` is a name from `WATERMARKS`, or `package.module:factory` for an operator's own. The decoder
+applies it to raw frames, so it is in the frames' digest and in every file made from them.
 """
 
 import hashlib
@@ -28,7 +28,7 @@ TEXT = "AI"
 OPACITY = 0.6
 
 KEY_VARIABLE, PUBLIC_KEY = "AIPROD_WATERMARK_KEY", "aiprod"
-BITS = 64  # per side of the pattern, which repeats over the frame
+BITS = 64  # cells per side of the invisible pattern, which repeats over the frame
 LEVELS = 2  # how much brighter or darker the mark makes a pixel, of 255
 FINE_BELOW = 256  # frames with a shorter side below this have cells of 2 pixels instead of 4: small frames need more cells
 CLIP = 4.0  # limits the influence of edges in the image on detection, in levels

@@ -1,22 +1,18 @@
-"""Every call that a pipeline can make.
+"""Define the calls that a pipeline can put into its plan.
 
-prompt --EncodePrompt--> prompt embeds --Denoise--> latents --Upsample--> latents --Refine--> latents --DecodeVideo--> video
-latents --DecodeTiny--> a video with less detail, in a fraction of DecodeVideo's time
-latents --DecodeAudio--> waveform, for DecodeVideo
-latents of drafts --ChooseByReward--> latents of the best; --ChooseDraft--> the same, in families without a reward model
-prompt, earlier prompts --EnhancePrompt--> prompt
-picture --EncodeImage--> latents of one frame: pinned in Denoise and Refine, or a guide for them
-footage --EncodeFootage--> latents of a reference video: a guide; tracks --EncodeTracks--> the same, of drawn motion
-picture, tracks --EncodeMoved--> latents of one frame, in which things have moved: a guide
-frames --EncodeFrames--> latents to train on
-latents --EncodeTail--> latents of a clip's last frames, pinned at the start of the next clip
-latents --DecodeClip--> a decoded clip, for DecodeVideo; --EncodeDecodedTail--> the same as EncodeTail, without decoding it again
-sound, footage --EncodeAudio--> audio latents, pinned in Denoise and Refine; --ReadAudio--> waveform, for DecodeVideo
-prompt embeds --DenoiseAudio--> audio latents --DecodeSound--> a sound alone
-prompt embeds, picture --EncodeFirstFrame--> latents, for Sample: prompt embeds --Sample--> latents, where a model has its own schedule
-Denoise, Sample --Pause--> the latents that their first steps head for, for the DecodeVideo of a draft
-footage --EstimateFlow--> optical flow --DrawFlow--> a video of the motion, to be shown or for EncodeFootage
-prompt, picture --RequestVideo--> a video from another server
+A call is a frozen dataclass that names a stage, holds its inputs, and estimates its cost. A two-stage video takes
+`EncodePrompt`, `Denoise`, `Upsample`, `Refine` and `DecodeVideo`, in this order. The modules group the calls:
+
+- `prompts`: rewrite and encode prompts.
+- `encoding`: turn images, videos, motion tracks and audio into latents. These are pinned in `Denoise` and `Refine`,
+  guide them, start the next clip of a long video, or are trained on.
+- `denoising`: sample latents with our samplers (`Denoise`) or the model's own (`Sample`), pause for a draft, choose the
+  best draft, upsample and refine.
+- `decoding`: turn latents into frames, audio and files. `DecodeTiny` is faster than `DecodeVideo`, with less detail.
+- `flow`: estimate and draw optical flow.
+- `stream`: encode one chunk of a long video for playback.
+- `checks`: moderate inputs and results.
+- `remote`: request a video from another server.
 """
 
 from aiprod_components.calls.costs import (

@@ -1,4 +1,7 @@
-"""Keep PyTorch from starting an OpenMP pool in a helper thread. It would compete with that of the thread that computes."""
+"""Make PyTorch single-threaded in one helper thread.
+
+Otherwise that thread would start its own OpenMP pool, which competes with the pool of the main compute thread.
+"""
 
 import threading
 
@@ -8,9 +11,9 @@ _starting = threading.Lock()
 
 
 def take_one_core() -> None:
-    """Set PyTorch's threads to one, for this thread alone.
+    """Set PyTorch's thread count to one, for the calling thread only.
 
-    `set_num_threads` also sets the count with which new threads begin. So a thread that ends at once sets that back.
+    `set_num_threads` also sets the default for new threads, so a short-lived thread restores that default.
     """
     with _starting:
         usual = torch.get_num_threads()

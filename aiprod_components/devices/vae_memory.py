@@ -1,6 +1,6 @@
-"""a device's total memory and the weights on it -> the room in which a VAE computes
+"""Compute the memory budget for a VAE's tiles from a device's total memory and the weights on it.
 
-Tiles change the frames, so their size never depends on the memory that is free at the moment.
+The tile size changes the output, so it must never depend on how much memory happens to be free.
 """
 
 import math
@@ -10,15 +10,17 @@ from dataclasses import dataclass
 
 from aiprod_components.devices.cores import memory_limits
 
-PROCESS_GB = 0.5  # that CUDA takes for each process
-MARGIN = 1.05  # memory that an allocator holds for each byte in use
-MIN_ROOM = 2e9  # bytes; with less beside all of its weights, a shared process has to move some for any large video
-CHANNEL_BYTES = 12 * 2**20  # of NCCL's buffers for one channel to another rank
+PROCESS_GB = 0.5  # GPU memory of each process's CUDA context
+MARGIN = 1.05  # bytes that the allocator reserves for each byte in use
+MIN_ROOM = 2e9  # bytes; with less than this beside its weights, a shared process must offload some for any large video
+CHANNEL_BYTES = 12 * 2**20  # NCCL's buffers for one channel to another rank
 
 
 @dataclass(frozen=True)
 class Room:
-    """Bytes beside the weights. Tiles grow to fill `planned`. With `most`, other stages have nothing left to compute in."""
+    """The bytes that a VAE may use besides the weights. Tiles grow to fill `planned`; the upper limit leaves nothing
+    for other stages.
+    """
 
     planned: float
     most: float
@@ -30,17 +32,17 @@ def exchange_bytes(ranks: int, *, has_nvlink: bool = True) -> float:
     return (ranks - 1) * channels * CHANNEL_BYTES
 
 
-NO_ROOM = Room(0.0, 0.0)  # for the smallest tiles
+NO_ROOM = Room(0.0, 0.0)  # selects the smallest tiles
 
 
 def room_in_pool(memory: float, *, weights: float, share: float = 1.0, processes: int = 1) -> Room:
-    """Return the room of a stage that has a share of a card. `weights` are those of all processes on it."""
+    """Return the budget of a stage that has a fraction of a GPU. `weights` are those of all processes on it."""
     left = max((memory - processes * PROCESS_GB * 1e9) / MARGIN - weights, 0.0)
     return Room(min(share, 1) * left, left)
 
 
 def room_in_shared_process(memory: float, *, weights: float, own: float) -> Room:
-    """Return the room of a stage for which the others can leave the card. `weights` include its `own`."""
+    """Return the budget of a stage whose process can offload the other stages. `weights` include its `own`."""
     beside = room_in_pool(memory, weights=weights)
     alone = room_in_pool(memory, weights=own)
     return alone if beside.most < MIN_ROOM else Room(beside.most, alone.most)

@@ -1,7 +1,7 @@
-"""Keep stored data from the other users of a machine.
+"""Set file permissions so that other users of a machine cannot read our stored data.
 
-A folder that is setgid and writable by its group is shared on purpose, as Kubernetes' fsGroup makes it.
-Inside it the group keeps its rights.
+A folder that is setgid and group-writable is shared on purpose, as with Kubernetes' fsGroup. Inside it the group keeps
+its permissions.
 """
 
 import os
@@ -30,9 +30,9 @@ def is_private(path: Path) -> bool:
 
 
 def make_private(path: Path) -> None:
-    """Take other users' rights from a file or folder that we have written, if it belongs to this user.
+    """Remove other users' permissions from a file or folder that we have written, if this user owns it.
 
-    A link stays as it is: it leads to a place that the user has chosen.
+    A symbolic link is left alone: it leads to a place that the user has chosen.
     """
     with suppress(OSError):  # it is gone, or its file system has no permissions
         found = path.lstat()

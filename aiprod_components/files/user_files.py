@@ -1,9 +1,9 @@
-"""Write a user's files whole and durably, and never over an input or over what somebody else wrote.
+"""Write a user's files atomically and durably, and never overwrite an input or somebody else's file.
 
 A command calls a `check_` function before it begins its work. Which one depends on who chose the name:
 
 - The user named that very file: `check_output`, then `write_file`.
-- People edit such a file, as a config or a model card: `check_unedited`, then `write_editable`.
+- People may edit the file, such as a config or a model card: `check_unedited`, then `write_editable`.
 - The user named a folder, and we name what is in it: `check_folder`, then `write_file` or `replacing`.
 - We chose the name, beside the user's files: `write_new`, which takes another name if it must.
 """
@@ -25,9 +25,9 @@ from aiprod_components.errors import InvalidRequestError
 PARTIAL = re.compile(r"\..*\.[0-9a-f]{8}\.partial", re.DOTALL)
 DESCRIPTOR = re.compile(r"/dev/std(out|err)|(/dev|/proc/[^/]+)/fd/\d+")
 CHECKSUM = "AIPROD replaces this file only while it is unedited. Checksum: "
-MAX_TEXT_BYTES = 20_000_000  # a larger file is none of our texts, and is not read
+MAX_TEXT_BYTES = 20_000_000  # a larger file cannot be one of our text files, and is not read
 MOVE_IT = "move it away, or name another file"
-COMMENTS = {".md": "<!-- {} -->", ".html": "<!-- {} -->"}  # by the end of a file's name; others have `#`
+COMMENTS = {".md": "<!-- {} -->", ".html": "<!-- {} -->"}  # comment syntax by file suffix; other files use `#`
 
 
 def check_output(path: Path, *, inputs: Iterable[Path | None] = (), field: str = "output") -> None:

@@ -1,6 +1,7 @@
-"""Fit what people write in files into pydantic models.
+"""Validate handwritten files, such as recipes, against pydantic models.
 
-What can mean one thing only is corrected: letter case, spaces and hyphens of keys and choices, numbers in quotes or with a decimal comma.
+Unambiguous slips are corrected: letter case, spaces and hyphens in keys and choices, and numbers in quotes or with a
+decimal comma.
 """
 
 import re
@@ -17,7 +18,7 @@ from aiprod_components.files.config_files import YamlFile, read_yaml
 from aiprod_components.files.text_files import Refusal, check_encoding, same_name
 
 M = TypeVar("M", bound=BaseModel)
-AROUND = " \t\n\u00a0\u202f'\"“”„‘’«»"  # what may stand around a value without meaning anything
+AROUND = " \t\n\u00a0\u202f'\"“”„‘’«»"  # whitespace and quotes that are stripped from a value
 NUMBER = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d+)?", re.IGNORECASE)
 DECIMAL_COMMA = re.compile(r"[+-]?(0|\d+),(\d+)")
 SWITCHES = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
@@ -26,18 +27,18 @@ EncodingName = Annotated[str, AfterValidator(check_encoding)]
 
 
 class Strict(BaseModel):
-    """What a file holds: it does not change, and unknown fields are errors."""
+    """The base of models for files: frozen, and unknown fields are errors."""
 
     model_config = ConfigDict(extra="forbid", frozen=True)
 
 
 def read_model(path: str | Path, model: type[M]) -> M:
-    """Read a YAML file into a model. Errors name file, line, field, value and way out."""
+    """Read a YAML file into a model. Errors name the file, line, field, value and fix."""
     return fit(read_yaml(path), model)
 
 
 def fit(file: YamlFile, model: type[M], *, refuse: Refusal = InvalidRequestError) -> M:
-    """Make the model of a file's content."""
+    """Validate a file's content as this model, after correcting unambiguous slips."""
     if not isinstance(file.content, Mapping):
         raise refuse(f"{file.path} must have the fields {', '.join(model.model_fields)}, got {shown(file.content)}", field=file.path)
     if errors := correct(file.content, model):
@@ -47,7 +48,7 @@ def fit(file: YamlFile, model: type[M], *, refuse: Refusal = InvalidRequestError
 
 
 def correct(content: Any, model: type[BaseModel], *, strict: bool = False) -> list[ErrorDetails]:
-    """Correct in place what can mean one thing only, and return the faults that are left."""
+    """Correct unambiguous slips in place, and return the errors that remain."""
     while True:
         try:
             model.model_validate(content, strict=strict)
@@ -72,7 +73,9 @@ def matching(pattern: str, *, words: str) -> AfterValidator:
 
 
 def describe(content: Any, error: ErrorDetails, model: type[BaseModel], *, at: str = "") -> tuple[str, str]:
-    """Return the field at fault, and one line that says what is wrong with it and what to do. `at` is the place of the content itself."""
+    """Return the invalid field, and one line that says what is wrong and what to do. `at` is the location of the
+    content itself.
+    """
     place, value = _walk(content, error["loc"])
     parts = [at] if at else []
     if error["type"] == "missing":
@@ -138,7 +141,7 @@ def _walk(content: Any, place: Iterable[int | str]) -> tuple[tuple[int | str, ..
 
 
 def _correct(content: Any, error: ErrorDetails, model: type[BaseModel]) -> bool:
-    """Correct what a fault is about, and tell whether that was possible."""
+    """Correct the value that an error is about, and return whether that was possible."""
     place, value = _walk(content, error["loc"])
     parent: Any = _walk(content, place[:-1])[1]
     key: Any = place[-1] if place else None

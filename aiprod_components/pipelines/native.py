@@ -1,4 +1,7 @@
-"""The model's own pipeline: text to a video or a picture in one stage, with the model's schedule and guidance."""
+"""Define the pipeline `native`, which runs a model as its own diffusers pipeline would.
+
+It generates a video or an image in one stage, with the model's own schedule and guidance.
+"""
 
 import math
 from collections.abc import Collection, Iterator
@@ -32,13 +35,13 @@ from aiprod_components.pipelines.request.video_request import (
 from aiprod_components.plan import PlanBuilder, Ref
 from aiprod_components.values import Footage, InputAudio, Loss
 
-SMALLEST_STEP = 1e-5  # between two sigmas: diffusers' samplers divide by it, in float32
-MAX_REFERENCES = {"reference_images": 9, "reference_videos": 3, "reference_sounds": 3}  # of any model
+SMALLEST_STEP = 1e-5  # min difference between two sigmas: diffusers' samplers divide by it in float32
+MAX_REFERENCES = {"reference_images": 9, "reference_videos": 3, "reference_sounds": 3}  # upper limits for all models
 NEED_GUIDANCE = ("negative_prompt", "guidance_interval", "guidance_reuse_after")
 
 
 class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True):
-    """Text (and a first frame) to a video or a picture, as the model's own pipeline makes it."""
+    """Text (and a first frame) to a video or an image, as the model's own pipeline makes it."""
 
     refines: ClassVar[bool] = False
     pipeline: Literal["native"] = "native"
@@ -83,7 +86,9 @@ class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True
 
     @classmethod
     def required_fields(cls, family: Family) -> frozenset[str]:
-        """Leave out reference pictures where videos can take their place. The family checks that there is one of them."""
+        """Do not require reference images where videos can replace them. The family checks that there is one of the
+        two.
+        """
         required = super().required_fields(family)
         return required if "reference_videos" in family.absent_fields else required - {"reference_images"}
 
@@ -176,7 +181,7 @@ class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True
         return said + self._mask_rate_warnings(footage) + (audio_warnings(footage) if self.has_audio_track else [])
 
     def effect_of_rate(self, trained: float) -> str:
-        """The model is not told the rate, so its frames are only shown sooner or later."""
+        """The model does not know the frame rate, so another rate only plays its frames faster or slower."""
         if self.reference_video is not None:
             return "it still follows reference_video, but what it adds moves at another speed"
         speed = f"{self.frame_rate / trained:.3g}"

@@ -1,4 +1,4 @@
-"""Show the motion of a video as colours."""
+"""Define the pipeline `optical_flow`, which estimates the motion in a video and shows it as colours."""
 
 import math
 from collections.abc import Mapping
@@ -22,7 +22,7 @@ from aiprod_components.values import Footage, InputAudio, VideoShape
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components import tensors
 
-PIXELS_AT_ONCE = 2**25  # in the frames of a step, whose result then has 128 MB at most
+PIXELS_AT_ONCE = 2**25  # max pixels in the frames of one step, which limits its result to 128 MB
 
 
 class OpticalFlow(AsMp4, frozen=True):

@@ -1,4 +1,6 @@
-"""A video that another server makes, with its model's own schedule and guidance."""
+"""Define the pipeline `remote`, which forwards a request to another server. That server's model uses its own schedule
+and guidance.
+"""
 
 from collections.abc import Collection, Mapping
 from typing import Any, ClassVar, Literal, Self
@@ -11,7 +13,7 @@ from aiprod_components.pipelines.request.mixins import AsMp4, FromImage, Prompte
 from aiprod_components.pipelines.request.video_request import check_steps, check_text
 from aiprod_components.plan import PlanBuilder
 
-# Stands for no negative prompt. Servers take an empty field of a form for a missing one, and so an empty text means the server's own.
+# Sent for "no negative prompt". Servers treat an empty form field as missing, and would use their own default.
 BLANK = " "
 
 
@@ -30,7 +32,7 @@ class Remote(AsMp4, FromImage, Prompted, frozen=True):
 
     @classmethod
     def derived_defaults(cls, given: Mapping[str, Any], family: Family) -> dict[str, Any]:
-        """What the server chooses."""
+        """Leave the sampling settings to the other server."""
         return {"negative_prompt": None, "num_inference_steps": None, "guidance_scale": None}
 
     def drop_unused_defaults(self, given: Collection[str]) -> Self:
@@ -42,7 +44,7 @@ class Remote(AsMp4, FromImage, Prompted, frozen=True):
         return self.negative_prompt
 
     def check_shape(self, family: Family) -> None:
-        """A job that was stored under a smaller `size_multiple` gets the nearest size."""
+        """Check the nearest supported shape, since a stored job may have been accepted under a smaller `size_multiple`."""
         super(Remote, self.fitted(family)).check_shape(family)
 
     def check(self, family: Family) -> None:

@@ -1,4 +1,7 @@
-"""Regenerate a span of a video. Outside of it the latents are pinned to the source's, and the frames and the audio are copied."""
+"""Define the pipeline `retake`, which regenerates a time span of an uploaded video.
+
+Outside the span, the latents are pinned to the source's, and its frames and audio are copied into the result.
+"""
 
 import math
 from collections.abc import Mapping
@@ -122,7 +125,9 @@ class Retake(GuidedVideo, frozen=True):
         return tuple((first, behind) for first, behind in spans if first < behind)
 
     def _kept_frames(self, grid: LatentGrid) -> KeptFrames | None:
-        """None are copied at a doubled rate, where they would flicker against the decoded frames between them."""
+        """Return the frames to copy from the source. At a doubled rate there are none: they would flicker against the
+        decoded ones.
+        """
         spans = self._around(*self.made_frames(grid))
         return KeptFrames(self.reference_video.footage, spans) if spans and not self.double_frame_rate else None
 
@@ -132,7 +137,9 @@ class Retake(GuidedVideo, frozen=True):
         return KeptAudio(self.reference_video.footage, seconds) if seconds else None
 
     def _audio(self, family: Family) -> AudioSource | None:
-        """The source's sound if it is kept or the family makes none; none for a silent source. None: decode it from the latents."""
+        """Return the source's audio if it is preserved or the family makes none; silence for a silent source. None:
+        decode it from the latents.
+        """
         if not has_readable_audio(self.reference_video.footage):
             return lambda steps: None
         if not family.makes_audio:

@@ -1,4 +1,4 @@
-"""Make a sound file from a prompt, without pictures."""
+"""Define the pipeline `text_to_audio`, which generates an audio file from a prompt, without video."""
 
 import math
 from collections.abc import Mapping
@@ -31,7 +31,7 @@ class TextToAudio(GuidedRequest, WithLoras, frozen=True):
 
     @classmethod
     def derived_defaults(cls, given: Mapping[str, Any], family: Family) -> dict[str, Any]:
-        """The family's guidance of sound."""
+        """Default to the family's audio guidance."""
         audio = family.sampling.audio_guidance
         return {"guidance_scale": audio.scale, "guidance_rescale": audio.rescale, "skip_guidance": SkipGuidance.of(audio)}
 
@@ -40,7 +40,7 @@ class TextToAudio(GuidedRequest, WithLoras, frozen=True):
         return VideoShape(self.num_frames, 0, 0, self.frame_rate)
 
     def lengths(self, family: Family) -> range:
-        """Any number of frames that lasts an audio latent at least, and one chunk at most."""
+        """Return the frame counts that last at least one audio latent, and at most one chunk."""
         longest = min(family.limits.max_seconds, family.chaining.seconds)
         maximum = min(family.limits.max_frames, int(longest * self.frame_rate + 1e-6))
         return range(math.ceil(self.frame_rate / family.grid.audio_rate), maximum + 1)
@@ -58,7 +58,7 @@ class TextToAudio(GuidedRequest, WithLoras, frozen=True):
 
     def record(self, steps: PlanBuilder, family: Family) -> None:
         (prompt,) = self.encode_texts(steps, self.texts(steps, family))
-        # Drafts of pictures and sound have noise levels that fit any length; so has sound alone.
+        # The noise levels of audio-video drafts fit any length, so audio alone uses them too.
         sampling = replace(self.sampling_of(family, is_draft=True)(self.video, self.seed), audio_guidance=Guidance())
         draft = steps.add("draft", DenoiseAudio(prompt, self.video, sampling, self.loras_of("denoiser", family)))
         steps.add("sound", DecodeSound(draft, self.video, self.output_format))

@@ -1,4 +1,6 @@
-"""A quick look: one stage at full size, without refinement."""
+"""Define the pipeline `ti2vid_one_stage`: text-to-video or image-to-video in one stage at full size, without
+refinement.
+"""
 
 from typing import ClassVar, Literal
 

@@ -1,4 +1,7 @@
-"""The recommended pipeline: a draft at half size, then upsampled and refined."""
+"""Define `ti2vid_two_stages`, the recommended pipeline for text-to-video and image-to-video.
+
+Stage 1 denoises at half size. Its latents are then upsampled, and stage 2 refines them.
+"""
 
 from typing import Literal
 

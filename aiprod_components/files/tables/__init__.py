@@ -10,11 +10,13 @@ from aiprod_components.files.text_files import read_user_text
 
 
 def read_table(path: str | Path, *, columns: Columns = (), encoding: str | None = None) -> Table:
-    """Read a table in JSON, JSON lines or CSV, with its faulty rows. Raises InvalidRequestError when it is no table, or is ambiguous.
+    """Read a table in JSON, JSON lines or CSV, including its invalid rows. Raises InvalidRequestError if it is no
+    table, or is ambiguous.
 
-    The content tells the format, not the file's name. `columns` has the names that each known column may have; a table needs the first.
-    They tell the header from titles above it, and are the keys and values of a JSON object such as {"a.mp4": "a caption"}.
-    Columns without a name are left out, as are empty cells, and columns with one name give a list.
+    The format is detected from the content, not from the file's name. `columns` lists the accepted names of each known
+    column; the first column is required. These names distinguish the header from title rows above it. They also name
+    the keys and values of a JSON object such as {"a.mp4": "a caption"}. Unnamed columns and empty cells are left out;
+    columns with the same name give a list.
     """
     text = read_user_text(path, encoding=encoding)
     if skip_to_value(text, 0) == len(text):

@@ -1,4 +1,4 @@
-"""Read the rows of a CSV file or of a workbook's sheet, below the header and any title above it."""
+"""Read the rows of a CSV file or a spreadsheet. The header row is detected, and title rows above it are skipped."""
 
 import csv
 import re
@@ -11,20 +11,20 @@ from aiprod_components.errors import InvalidRequestError, MissingColumnError, sh
 from aiprod_components.files.tables.records import Columns, Names, Record, Table, find_column
 from aiprod_components.files.text_files import same_name
 
-Sheet = list[tuple[int, dict[int, str]]]  # the filled rows by their numbers, each with its filled cells by column, from 1
+Sheet = list[tuple[int, dict[int, str]]]  # non-empty rows as (row number, cells by column), counted from 1
 
-# Lines of a table that have no record: comments, a Markdown fence or rule, and Excel's note of the separator.
+# Lines that hold no data: comments, a Markdown fence or rule, and Excel's `sep=` line.
 REMARK = re.compile(r"""\s*((#+|//)(\s|$)|```|"?sep=."?\W*$|\|[-:| ]+$)""", re.IGNORECASE)
-ROW_NAME = re.compile(r'"\d+"')  # R numbers its rows, and has no cell for that among the names
+ROW_NAME = re.compile(r'"\d+"')  # R writes a number before each row, but no header cell for it
 QUOTED_CELL = re.compile(r'\s*"([^"]|"")*+"\s*(,|$)')
 SEPARATORS = ",;\t|"
-HEAD = 100  # lines among which the names of the columns are looked for
+HEAD = 100  # the header is searched for in this many first lines
 NUMBER = re.compile(r"-?\d+([.,]\d+)?")
 FILE_ENDING = re.compile(r"\.[A-Za-z]\w{1,3}$")
 
 
 def read_csv(lines: Sequence[str], path: str | Path, columns: Columns) -> Table:
-    """Read a table with any of the `SEPARATORS`. Raises InvalidRequestError where it has no header, or rows above it."""
+    """Read a table with any of the `SEPARATORS`. Raises InvalidRequestError if it has no header, or data rows above it."""
     at, separator, names = _find_csv_header(lines, path, columns)
     records = list(_csv_records(lines, at, separator, names))
     titles = {number: line for number, line in enumerate(lines[:at], 1) if line.strip(f"{SEPARATORS} ") and not REMARK.match(line)}

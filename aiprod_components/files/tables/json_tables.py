@@ -9,11 +9,12 @@ from typing import Any
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.files.tables.records import Columns, Record, Table, find_column
 
-BETWEEN_VALUES = re.compile(r"([\s,]+|(#|//|```).*)*+")  # spaces, commas, comments and Markdown fences
+# What may separate values: spaces, commas, comments, Markdown fences.
+BETWEEN_VALUES = re.compile(r"([\s,]+|(#|//|```).*)*+")
 JSON_START = re.compile(r"""{|\[\s*([][{"\d]|//|#)""")
-JSON_LINES_START = re.compile(r"{.*\S")  # an indented object has its first brace alone on a line
+JSON_LINES_START = re.compile(r"{.*\S")  # a pretty-printed object, by contrast, has its first brace alone on a line
 
-KeyedRows = list[tuple[str, Any]]  # each with its key in an object of rows, or an empty one
+KeyedRows = list[tuple[str, Any]]  # (key, row); the key is empty unless the rows are the values of an object
 
 
 class _RepeatedNameError(ValueError):
@@ -42,7 +43,9 @@ def skip_to_value(text: str, at: int) -> int:
 
 
 def read_json_table(text: str, path: str | Path, columns: Columns) -> Table:
-    """Read a table. A broken line of JSON lines is a faulty record; other broken JSON raises InvalidRequestError."""
+    """Read a table. A broken line of JSON lines becomes a record with an error; other broken JSON raises
+    InvalidRequestError.
+    """
     begin = skip_to_value(text, 0)
     try:
         values = list(_values_in(text))
@@ -98,7 +101,7 @@ def _as_record(line: int, value: Any, columns: Columns, *, key: str = "") -> Rec
 
 
 def _read_object(line: int, whole: dict[str, Any], columns: Columns) -> Table:
-    """Read a file that is one object. A key beside the rows that may hold more prompts is a faulty record."""
+    """Read a file that is one object. A key beside the rows that may hold more prompts becomes a record with an error."""
     rows, others = _rows_of(whole, columns)
     records = [_as_record(line, row, columns, key=key) for key, row in rows]
     suspects = [name for name in others if len(columns) == 1 and _may_have_rows(whole[name], columns)]

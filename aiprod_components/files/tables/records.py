@@ -1,4 +1,4 @@
-"""Hold the rows of a table, and find a column by the names that it may have."""
+"""Define the rows of a table that was read from a file, and find a column by any of its accepted names."""
 
 import re
 from collections.abc import Iterable, Sequence
@@ -8,14 +8,17 @@ from typing import Any
 from aiprod_components.errors import shown
 from aiprod_components.files.text_files import bare_name
 
-Names = Sequence[str | re.Pattern[str]]  # that a column may have; the first is the usual one
+Names = Sequence[str | re.Pattern[str]]  # the accepted names of one column; the first is the usual one
 Columns = Sequence[Names]
 MAX_SHOWN_KEYS = 12
 
 
 @dataclass(frozen=True)
 class Record:
-    """A row of a table, and the line where it begins. `fault` says why it cannot be read. `key` is its name in a JSON object of rows."""
+    """A row of a table, with the line where it begins and the reason why it cannot be read, if any.
+
+    `key` is its key if the rows are the values of a JSON object.
+    """
 
     line: int
     fields: dict[str, Any]
@@ -25,7 +28,7 @@ class Record:
 
 @dataclass(frozen=True)
 class Table:
-    """The rows of a file, and what else it has: the titles above its header, or the keys beside its rows in a JSON object."""
+    """The rows of a file, and what was skipped: title lines above the header, or other keys of a JSON object."""
 
     records: list[Record]
     header_line: int = 0  # 0: it has no header

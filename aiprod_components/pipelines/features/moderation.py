@@ -1,6 +1,8 @@
-"""a plan -> the same with a check before all of its steps, and one after each step whose frames are shown
+"""Add moderation to a plan: a check of the request before all steps, and one after each step whose frames a client
+sees.
 
-The other steps keep their calls, and so their identities: the step cache serves them as before, and the checks run every time.
+The other steps keep their calls, and so their identities. The result cache still serves them, while the checks run
+every time.
 """
 
 from dataclasses import replace

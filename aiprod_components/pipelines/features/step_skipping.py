@@ -1,4 +1,4 @@
-"""the plan of an exact video -> the same with skipped passes; and a warning where `acceleration` changes nothing"""
+"""Add step skipping (MagCache) to a plan for `acceleration: regular`, and warn if nothing can be skipped."""
 
 from dataclasses import replace
 from typing import Any
@@ -10,7 +10,8 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.magnitudes import Magnitudes, find_table
 from aiprod_components.plan import Call, Plan, parts_of
 
-# These ask once in a step, and add no noise. What the blocks added for other noise would be of no use. None is a model's own sampler.
+# Samplers that allow skipping: they evaluate the network once per step and add no noise, which would invalidate a
+# stored residual. None stands for a model's own sampler.
 SAMPLERS = (None, "unipc", "euler", "dpmpp_2m", "gradient_estimation")
 
 

@@ -1,6 +1,6 @@
-"""the plan of a video in several chunks -> the same with a step aside for each chunk, which makes it a part of a stream
+"""Add streaming to the plan of a long video: one extra step per chunk encodes it for playback at once.
 
-The video's own steps stay as they are, so its file is the same with and without a stream.
+The video's own steps do not change, so its file is the same with and without a stream.
 """
 
 from dataclasses import replace
@@ -12,19 +12,22 @@ from aiprod_components.plan import Plan, Ref, Step
 
 
 def with_parts(plan: Plan) -> Plan:
-    """Add the parts. A video that is made in one piece gets none: it has nothing to show before its end."""
+    """Add the steps that encode the stream's parts. A video of one chunk gets none: it has nothing to show before its
+    end.
+    """
     calls = {step.name: step.call for step in plan.steps}
     video = calls[plan.output]
     if not isinstance(video, DecodeVideo) or len(video.clips) == 1:
         return plan
     whole_audio = calls[video.sound.step] if isinstance(video.sound, Ref) else None
     encode = EncodeTinyPart if isinstance(video, DecodeTiny) else EncodePart
-    steps, begins = list(plan.steps), [0]  # of each chunk its first frame in the video
+    steps, begins = list(plan.steps), [0]  # each chunk's first frame in the whole video
     for number, clip in enumerate(video.clips):
-        shape = cast(Refine, calls[cast(Ref[Any], clip).step]).video  # every call that yields a chunk says its shape
+        # Every call that yields a chunk has its shape in `video`.
+        shape = cast(Refine, calls[cast(Ref[Any], clip).step]).video
         name, audio, audio_start = f"part_{number + 1}", video.sound, 0.0
         if isinstance(whole_audio, DecodeAudio):
-            # With the chunk before: decoded alone, its sound would begin with a click.
+            # Decode the audio together with the previous chunk's. On its own it would start with a click.
             first = max(number - 1, 0)
             heard = replace(shape, num_frames=begins[number] + shape.num_frames - begins[first])
             decode = DecodeAudio(whole_audio.clips[first : number + 1], heard, (0, *whole_audio.heard[first + 1 : number + 1]))
@@ -37,5 +40,5 @@ def with_parts(plan: Plan) -> Plan:
         part = encode(number, chunk, begins[number] + repeated, 0 if chunk.decoded else repeated, audio_start, clip == video.clips[-1])
         steps.append(Step(name, part, is_aside=True))
         begins.append(begins[number] + shape.num_frames - video.overlap)
-    # The video stays the last step that is not aside.
+    # A plan's output is its last step without `is_aside`, so the video goes last.
     return replace(plan, steps=tuple(sorted(steps, key=lambda step: step.name == plan.output)))

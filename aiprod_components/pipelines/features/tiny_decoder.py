@@ -1,4 +1,4 @@
-"""a plan -> the same with the family's tiny decoder in the place of the VAE's, for the frames that are shown"""
+"""Make a plan decode its video with the family's tiny decoder (TAEHV), which is faster than the VAE."""
 
 from dataclasses import replace
 
@@ -8,9 +8,10 @@ from aiprod_components.plan import Plan
 
 
 def with_tiny_decoder(plan: Plan, family: Family) -> Plan:
-    """Return the plan as it is if the family has no tiny decoder, or its result has no pictures.
+    """Replace the final decoder, unless the family has no tiny decoder or the result has no frames.
 
-    The frames that a long video's next chunk begins with still come from the VAE. They are not shown, so that all chunks look alike.
+    The frames that a long video's next chunk starts from still come from the VAE. They are not shown, so that all
+    chunks look alike.
     """
     *earlier, last = plan.steps
     if family.tiny_decoder is None or not isinstance(last.call, DecodeVideo):

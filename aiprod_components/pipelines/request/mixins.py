@@ -1,7 +1,8 @@
-"""The groups of fields that a pipeline takes by inheriting from them, each with its checks.
+"""Define the mixins from which a pipeline inherits groups of request fields, each with its checks.
 
-A field is declared here, or in the one pipeline that has it. The schemas of HTTP and the playground's form follow from the declaration,
-whose `title` labels it in the form. gRPC (`settings`), the client (`more`) and the command line (`--set`) pass any field on by its name.
+A field is declared here, or in the one pipeline that has it. The HTTP schemas and the playground's form are generated
+from the declaration, whose `title` labels it in the form. gRPC (`settings`), the client (`more`) and the command line
+(`--set`) pass any field on by its name.
 """
 
 from collections.abc import Sequence
@@ -31,15 +32,15 @@ if TYPE_CHECKING:  # so that planning does not load torch
 
 MAX_LORAS = 8
 MAX_DRAFTS = 8
-RATE_SLACK = 0.02  # 23.976 counts as 24
-TEMPORAL = "temporal_upsampler"  # the network that puts frames between frames
+RATE_SLACK = 0.02  # tolerance for frame rates, so that 23.976 counts as 24
+TEMPORAL = "temporal_upsampler"  # the network that doubles the frame rate
 
 CONTAINERS = ("mp4", "png", "webp", "jpeg")
 AUDIO_ALONE = " (m4a and wav are made by pipeline text_to_audio)"
 
 
 class Sized(VideoRequest, frozen=True):
-    """The result has pictures."""
+    """Adds `height` and `width`, for results that have frames."""
 
     height: int = Field(description="Height in pixels.")
     width: int = Field(description="Width in pixels.")
@@ -50,7 +51,7 @@ class Sized(VideoRequest, frozen=True):
 
 
 class Prompted(VideoRequest, frozen=True):
-    """A model reads the prompt."""
+    """Adds prompt enhancement and `acceleration`, for pipelines in which a model reads the prompt."""
 
     enhance_prompt: bool = Field(default=False, description="Let a language model rewrite the prompt first.")
     acceleration: Annotated[str, OneOf(ACCELERATIONS)] = Field(
@@ -59,7 +60,7 @@ class Prompted(VideoRequest, frozen=True):
 
     @property
     def is_accelerated(self) -> bool:
-        """Whether the plan may approximate."""
+        """Whether the plan may trade exactness for speed."""
         return self.acceleration == FAST
 
     def plan(self, family: Family) -> Plan:
@@ -122,7 +123,7 @@ class Prompted(VideoRequest, frozen=True):
 
 
 class FromImage(Sized, frozen=True):
-    """The video can begin with a picture."""
+    """Adds a first frame, for image-to-video."""
 
     image: FirstFrame | None = Field(default=None, description="Image to use as the first frame.")
     first_frame_model: str | None = Field(
@@ -141,7 +142,7 @@ class FromImage(Sized, frozen=True):
 
 
 class WithLoras(VideoRequest, frozen=True):
-    """LoRAs change the pipeline's networks."""
+    """Adds the request's LoRAs."""
 
     loras: tuple[LoraChoice, ...] = Field(default=(), max_length=MAX_LORAS, description="LoRAs to apply, each with its scale.")
 
@@ -181,7 +182,7 @@ class WithLoras(VideoRequest, frozen=True):
 
 
 class WithCamera(WithLoras, frozen=True):
-    """A LoRA can move the camera."""
+    """Adds `camera`, which selects a LoRA that moves the camera."""
 
     camera: Annotated[str, OneOf(CAMERAS)] = Field(
         default="auto", description="How the camera moves, by a LoRA of the model. `auto`: as the prompt says. `none`: without such a LoRA."
@@ -210,7 +211,7 @@ class AsMp4(Sized, frozen=True):
 
 
 class WithFormat(Sized, frozen=True):
-    """A single frame can be a picture file."""
+    """Adds `output_format`, so that a single frame can be an image file."""
 
     output_format: Annotated[str, OneOf(CONTAINERS, AUDIO_ALONE)] = Field(
         default_factory=lambda fields: "png" if fields.get("num_frames") == 1 else "mp4",
@@ -231,7 +232,7 @@ class WithFormat(Sized, frozen=True):
 
 
 class WithDraft(Sized, frozen=True):
-    """The plan can end early, with a video to look at."""
+    """Adds `draft`, which ends the plan early with a preview video."""
 
     draft: bool = Field(default=False, description="Stop early with a rough video, at about a third of the cost. It can be finished later.")
 
@@ -241,7 +242,7 @@ class WithDraft(Sized, frozen=True):
 
 
 class Chunked(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True):
-    """`ChunkRecorder` plans the video: it has any length, and the best of several drafts."""
+    """The base of pipelines that `ChunkRecorder` plans: videos of any length, chosen from several drafts."""
 
     double_frame_rate: bool = Field(default=False, description="Insert a frame between every two: same duration, twice the frame rate.")
     next_prompts: tuple[Prompt, ...] = Field(
@@ -330,12 +331,12 @@ class Chunked(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=Tru
         return family.chaining.spans(self.num_frames, family.grid, frame_rate=self.frame_rate, extends=self.extends)
 
     def chunk_prompts(self, family: Family) -> list[str]:
-        """`prompt`, then `next_prompts` in turn. The last one applies to the end."""
+        """Return `prompt`, then `next_prompts` in order. The last one applies until the end."""
         return [self.prompts[min(index, len(self.next_prompts))] for index in range(len(self.spans(family)))]
 
 
 class Upscaled(Chunked, frozen=True):
-    """A draft is upsampled and refined."""
+    """The base of two-stage pipelines, which upsample and refine the result of stage 1."""
 
     upscale: Upscale = Field(default=2.0, description="Size of the video relative to its draft.")
 

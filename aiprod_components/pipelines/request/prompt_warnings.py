@@ -1,4 +1,4 @@
-"""Say what a model does not read of a request's texts, or reads otherwise than the tool that they were written for."""
+"""Warn about prompts that a model truncates, or that use another tool's syntax, such as `<lora:name>` or `--ar 16:9`."""
 
 import re
 from collections.abc import Iterator
@@ -10,7 +10,7 @@ from aiprod_components.values import Loss
 WEIGHTS = "weights are not supported; stress a thing in words"
 CHOICES = "choices are not supported; write one of them"
 SETTINGS = "give settings as fields, such as size, seconds or seed"
-# The syntax of other tools -> the way out. Lengths are bounded, so that no text makes a search slow.
+# Patterns of other tools' syntax, each with advice. Lengths are bounded, so that no text makes a search slow.
 SYNTAX = {
     r"(?i:<(lora|lyco|hypernet):[^<>]{1,200}>)": "name a LoRA in loras",
     r"\bembedding:[\w.-]+": "embeddings are not supported; describe it in words",
@@ -29,7 +29,7 @@ SYNTAX = {
     r"(?<=[a-z,.]\s)BREAK(?=\s[a-z(])": "leave it out",
 }
 PATTERNS = {re.compile(pattern): way_out for pattern, way_out in SYNTAX.items()}
-# Every pattern has one of these. Most prompts have none, and need no other search.
+# A quick filter: every pattern needs one of these, and most prompts have none.
 MARKS = re.compile(r"[<(（{\[:=—–]|--|__|BREAK")
 
 
@@ -43,6 +43,6 @@ def warn_of_syntax(text: str, *, field: str) -> Iterator[str]:
 
 
 def unread_end(text: str, *, field: str, family: Family) -> list[Loss]:
-    """Return the loss of a text that is longer than a model reads, if it is."""
+    """Return a warning if a text is longer than the model reads."""
     cut = family.truncation(text)
     return [] if cut is None else [Loss(f"{field}: {cut}: {text[:40]}…; shorten it", field=field)]

@@ -1,4 +1,6 @@
-"""Say how long a video may be for an uploaded clip or sound, and what becomes of a clip's sound."""
+"""Check that an uploaded clip is long enough for the requested video, and warn about the parts of its audio that are
+lost.
+"""
 
 import math
 
@@ -7,18 +9,20 @@ from aiprod_components.media.footage import probe_footage
 from aiprod_components.values import Footage, LatentGrid, Loss
 
 STEREO = 2
-SMALL_CUT = 0.1  # seconds by which encoders pad a sound; to cut them loses nothing
+SMALL_CUT = 0.1  # encoders pad audio by up to this many seconds, so cutting them loses nothing
 
 
 def covering_length(frames: int, grid: LatentGrid) -> int:
-    """Return the shortest length of a model's grid that has so many frames."""
+    """Return the smallest frame count on the latent grid that is at least `frames`."""
     minimum = grid.frames_in(1)
     return minimum + max(math.ceil((frames - minimum) / grid.time), 0) * grid.time
 
 
 def longest_for(footage: Footage, *, frame_rate: float, grid: LatentGrid) -> int:
-    """Return the most frames of a video for a clip. Its last frame is held up to the next length that the model makes."""
-    covered = probe_footage(footage).frames_at(frame_rate)  # one more than it has
+    """Return the max frame count of a video made from a clip. The clip's last frame is repeated up to the next valid
+    length.
+    """
+    covered = probe_footage(footage).frames_at(frame_rate)  # one more than its real frames
     return max(covered, covering_length(covered - 1, grid))
 
 
@@ -37,7 +41,7 @@ def has_readable_audio(footage: Footage) -> bool:
 
 
 def audio_warnings(footage: Footage, *, field: str = "reference_video") -> list[str]:
-    """Say what a video that keeps or follows a clip's sound loses of it."""
+    """Return warnings about what is lost of a clip's audio when a video keeps or follows it."""
     shape, name = probe_footage(footage), field.partition(".")[0]
     if shape.audio_tracks and not shape.audio_seconds:
         return [Loss(f"{field}: its sound cannot be decoded, so it counts as silent; save the clip with AAC sound", field=name)]

@@ -1,4 +1,4 @@
-"""Store requests as JSON with their media apart, and load them again."""
+"""Serialize requests to JSON for the job database, with their uploads stored separately, and load them again."""
 
 from collections.abc import Callable
 from functools import cache
@@ -19,7 +19,8 @@ IN_ANY_RECORD = (
     *("enhance_prompt", "best_of", "quality_threshold", "output_format", "modality_guidance_scale", "audio_guidance"),
     "acceleration",
 )
-# Left out at their defaults, so that a server without these fields can take the job during an upgrade.
+# Fields that are not stored while they have their defaults, so that an older server can take the job during a rolling
+# upgrade.
 STORED_IF_USED = (
     "draft",
     "guidance_interval",

@@ -1,4 +1,7 @@
-"""Tracks of a request: paths of things, as points of frame, x and y."""
+"""Validate the request field `tracks`, and plan its use as a guide.
+
+A track is the path that an object should follow, as a list of (frame, x, y) points.
+"""
 
 from collections import Counter
 from dataclasses import replace
@@ -12,7 +15,7 @@ from aiprod_components.pipelines.features.chunks import Chunk
 from aiprod_components.plan import PlanBuilder
 from aiprod_components.values import InputImage, Track, VideoShape
 
-MOVED = 4  # pictures in a chunk that show where things have moved
+MOVED = 4  # guide images per chunk, in which the objects have been moved along their tracks
 MAX_TRACKS, MAX_POINTS = 16, 1000
 
 Place = Annotated[float, Field(allow_inf_nan=False)]
@@ -20,7 +23,7 @@ Points = Annotated[tuple[tuple[Annotated[int, Field(ge=0)], Place, Place], ...],
 
 
 def check_tracks(tracks: tuple[Track, ...], video: VideoShape) -> None:
-    """Raises InvalidRequestError for a point outside of the video, and for a thing that is in two places."""
+    """Raise InvalidRequestError for a point outside the video, and for a track with two points in one frame."""
     bounds = {"frame": video.num_frames - 1, "x": video.width, "y": video.height}
     for number, track in enumerate(tracks):
         for point in track:

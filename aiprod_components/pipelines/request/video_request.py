@@ -1,4 +1,7 @@
-"""The fields that every request has, and how a request becomes a plan. Pipelines take further fields from `mixins.py`."""
+"""Define `VideoRequest`, the base class of all pipelines: the common request fields, and how a request becomes a plan.
+
+Pipelines inherit further fields from `mixins.py`.
+"""
 
 import math
 import random
@@ -21,15 +24,16 @@ MediaByField = dict[str, InputImage | Footage]
 
 
 class VideoRequest(BaseModel, frozen=True):
-    """A request for a video. Each pipeline has a subclass, with its name, its mixins, its own fields and `record`.
+    """A request for a video. Each pipeline is a subclass with its own name, mixins, fields and `record` method.
 
-    Defaults are filled in when a request is made. So it is complete, its seed included, and can be planned again after a crash.
+    Defaults, including the seed, are filled in when a request is created. So it can be planned again identically after
+    a crash.
     """
 
     model_config = ConfigDict(extra="forbid", hide_input_in_errors=True)  # a logged error must not quote the prompt
-    needs_audio: ClassVar[bool] = False  # whether only families with sound have it
-    has_images: ClassVar[bool] = True  # False: the result is a sound file
-    refines: ClassVar[bool] = True  # whether a draft is upsampled and refined
+    needs_audio: ClassVar[bool] = False  # whether the pipeline needs a family that generates audio
+    has_images: ClassVar[bool] = True  # False: the result is an audio file
+    refines: ClassVar[bool] = True  # whether stage 1's result is upsampled and refined
 
     pipeline: str
     prompt: Prompt = Field(description="What the video shows, in any language.")
@@ -73,7 +77,7 @@ class VideoRequest(BaseModel, frozen=True):
 
     @classmethod
     def absent_fields(cls, family: Family) -> Mapping[str, str]:
-        """Return the fields that a family refuses in this pipeline, each with the way out."""
+        """Return the fields that a family refuses in this pipeline, each with advice."""
         return family.absent_fields
 
     @classmethod
@@ -155,7 +159,7 @@ class VideoRequest(BaseModel, frozen=True):
         return {}
 
     def given_frames(self, family: Family) -> tuple[int, float]:
-        """The fewest and the most frames that the video may have for its keyframes, reference or sound to fit."""
+        """Return the min and max number of frames that fit the request's keyframes, reference or audio."""
         return 1, math.inf
 
     def fitted(self, family: Family, *, frames: float | None = None) -> Self:
@@ -219,7 +223,9 @@ class VideoRequest(BaseModel, frozen=True):
         return {}
 
     def warnings_for(self, family: Family) -> list[str]:
-        """Say in sentences what makes the result other than its client expects. Those on unused input are of the class `Loss`."""
+        """Return warnings about how the result will differ from what the client expects. Those about unused input are
+        of the class `Loss`.
+        """
         return []
 
 
