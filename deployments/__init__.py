@@ -1,3 +1,6 @@
-"""requests over HTTP -> plans walked over Ray Serve deployments: the only package that knows Ray and FastAPI"""
+"""Serve the pipelines on Ray Serve: the HTTP and gRPC API, the job queue, the dispatchers, and the stages' replicas.
 
-import aiprod_components as aiprod_components  # sets OpenMP's defaults before torch is loaded
+Start with `graph.py`, which builds the applications that serve_config.yaml names.
+"""
+
+import aiprod_components as aiprod_components  # importing it sets OpenMP's defaults, which must happen before torch is loaded

@@ -1,4 +1,4 @@
-"""Classify and write the addresses of hosts, in IPv4 and IPv6."""
+"""Classify and format host addresses, in IPv4 and IPv6."""
 
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
@@ -8,7 +8,7 @@ Address = tuple[str, int]  # host and port
 
 
 def parse_ip(host: str) -> IPv4Address | IPv6Address | None:
-    """Return None for a name. An IPv4 address that is written as one of IPv6 counts as IPv4."""
+    """Parse an IP address, or return None for a host name. An IPv4-mapped IPv6 address counts as IPv4."""
     try:
         address = ip_address(host.strip("[]"))
     except ValueError:
@@ -17,18 +17,18 @@ def parse_ip(host: str) -> IPv4Address | IPv6Address | None:
 
 
 def is_loopback(host: str) -> bool:
-    """Return whether an address is of this machine itself."""
+    """Return whether an IP address is a loopback address."""
     address = parse_ip(host)
     return address is not None and address.is_loopback
 
 
 def is_local_host(host: str) -> bool:
-    """Return whether an address or a name is of this machine itself."""
+    """Return whether an IP address or a host name means this machine."""
     return host == "localhost" or is_loopback(host)
 
 
 def is_wildcard(host: str) -> bool:
-    """Return whether an address stands for all of the machine's."""
+    """Return whether an address means all interfaces, as 0.0.0.0 does."""
     address = parse_ip(host)
     return address is not None and address.is_unspecified
 

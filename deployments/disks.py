@@ -1,4 +1,4 @@
-"""Measure the free space of a disk, and say how much of it is kept in reserve."""
+"""Measure the free space of a disk, and the reserve below which new work is refused."""
 
 import errno
 import os
@@ -8,14 +8,14 @@ from pathlib import Path
 from aiprod_components.errors import StorageFullError
 
 NO_SPACE = (errno.ENOSPC, errno.EDQUOT)
-RESERVE_SHARE = 0.1  # of the disk, by default
-LARGEST_RESERVE = 1_000_000_000  # by default
+RESERVE_SHARE = 0.1  # default reserve, as a fraction of the disk
+LARGEST_RESERVE = 1_000_000_000  # upper limit of the default reserve, in bytes
 WAY_OUT = "delete videos or files, or ask the server's operator for more space"
 
 
 @dataclass(frozen=True)
 class Space:
-    """The bytes of a disk. New work is refused while fewer are `free` than the `reserve`."""
+    """Holds a disk's sizes in bytes. New work is refused while less is `free` than the `reserve`."""
 
     total: int
     free: int
@@ -30,13 +30,13 @@ class Space:
 
 
 def measure_space(folder: Path, reserve_bytes: int | None = None) -> Space | None:
-    """Return the space of a folder's disk, or None if its file system does not tell."""
+    """Return the space of a folder's disk, or None if its file system does not report it."""
     try:
         disk = os.statvfs(folder)
     except OSError:
         return None
     total = disk.f_blocks * disk.f_frsize
-    if total == 0:  # as a bucket that is mounted as a folder may say
+    if total == 0:  # a bucket that is mounted as a folder may report this
         return None
     lacks_inodes = disk.f_files > 0 and disk.f_favail == 0
     free = 0 if lacks_inodes else disk.f_bavail * disk.f_frsize

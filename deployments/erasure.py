@@ -1,7 +1,7 @@
 """Erase a tenant, or some of its end users, from the database and the artifact store.
 
-The server may be running, so an erasure searches again until it finds nothing. Whatever leads to
-other data goes after that data, so an erasure that was interrupted can be repeated.
+The server may be running, so an erasure searches again until it finds nothing. Records that point to other data are
+deleted after that data, so an erasure that was interrupted can be repeated.
 """
 
 import hashlib
@@ -27,9 +27,10 @@ MAX_PASSES = 5
 
 @dataclass(frozen=True)
 class Found:
-    """What there is to erase. `jobs` has the newest first, and `derived` of them name no such end user.
+    """Lists what there is to erase.
 
-    `shared_files` stay, since other requests use them too.
+    `jobs` has the newest first. `derived` counts those that do not name the end user themselves, but were made from a
+    job that does. `shared_files` are not erased, since other requests use them too.
     """
 
     jobs: list[str]
@@ -46,7 +47,7 @@ class Found:
 
 
 class Erasure:
-    """The erasure of some `users` of a tenant, or without any of the whole tenant: `survey`, then `carry_out`."""
+    """Erases some `users` of a tenant, or the whole tenant if none are given. Call `survey`, then `carry_out`."""
 
     def __init__(self, storage: Storage, tenant: str, users: Sequence[str] = ()) -> None:
         self._storage = storage
@@ -60,9 +61,9 @@ class Erasure:
 
     def survey(self) -> Found:
         """Find what there is to erase. Raises ConfigError, or InvalidRequestError for a name without any record."""
-        Pairing(self._storage.database, self._storage.artifacts).check()  # else the rows would go, and the files stay
+        Pairing(self._storage.database, self._storage.artifacts).check()  # with the wrong store, the rows would go and the files stay
         found = self._find()
-        if not self._known.has("tenant", self._tenant):  # as `local` in a data folder that is not the server's
+        if not self._known.has("tenant", self._tenant):  # such as `local`, in a data folder that is not the server's
             way_out = "run this with the server's --config and AIPROD_DATA"
             raise InvalidRequestError(f"the database has nothing of tenant {shown(self._tenant)}; {way_out}", field="tenant")
         for user in sorted(self._users - found.lines.users):

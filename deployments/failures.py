@@ -1,4 +1,4 @@
-"""Say of every error whether it will pass. Dispatchers, batches and the API all ask this table."""
+"""Classify every error as permanent or transient. Dispatchers, batches and the API all use this table to decide on retries."""
 
 from collections.abc import Mapping
 from enum import Enum, auto
@@ -7,15 +7,15 @@ from aiprod_components import errors
 
 
 class Failure(Enum):
-    """What an error means for a later try. All kinds but the first are transient."""
+    """Says what an error means for a retry. All kinds but the first are transient."""
 
-    PERMANENT = auto()  # the same try would fail again
-    OUTAGE = auto()  # something is away or busy, and comes back by itself
-    OBSTACLE = auto()  # it takes hours or an operator: only a batch has the time to wait
+    PERMANENT = auto()  # a retry would fail again
+    OUTAGE = auto()  # something is down or busy, and recovers by itself
+    OBSTACLE = auto()  # lasts for hours, or until an operator acts: only a batch has the time to wait
     LOSS = auto()  # work was lost, perhaps because of the job itself
 
 
-# An error has the row of its nearest class. Errors of libraries are translated where they arise.
+# The most specific class of an error decides. Errors of libraries are translated where they arise.
 FAILURES: Mapping[type[BaseException], Failure] = {
     BaseException: Failure.PERMANENT,
     errors.QuotaTooSmallError: Failure.PERMANENT,

@@ -1,6 +1,7 @@
-"""The root deployment of a family's application.
+"""Define the root deployment of a model family's application.
 
-Serve wants one root for each application. It stands in a module of its own because its process imports whatever this file imports.
+Serve needs one root for each application. It has a module of its own, because its process imports whatever this file
+imports.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""Import large libraries at the start of a process without collecting garbage."""
+"""Speed up the import of large libraries at the start of a process, by pausing garbage collection."""
 
 import gc
 from collections.abc import Iterator
@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 @contextmanager
 def lasting_objects() -> Iterator[None]:
-    """Surround imports, whose objects last as long as the process. Python would search all of them for cycles, again and again."""
+    """Pause garbage collection during imports, then freeze their objects, which Python would otherwise scan again and again."""
     gc.disable()
     try:
         yield

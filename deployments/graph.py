@@ -1,8 +1,8 @@
-"""The Ray Serve applications: one for each model family, and one for the API.
+"""Build the Ray Serve applications: one for each model family, and one for the API.
 
     miniature: family ── text_encoder, vae_encoder, denoiser, upsampler, refiner, vae_decoder,
                          reward, optical_flow
-                         (prompt_enhancer where the family names a language model, two stages for sound with LTX-2)
+                         (prompt_enhancer where the family names a language model, two stages for audio with LTX-2)
     (or a shared process for some or all stages of one or more families: `shared`)
     api:       ingress ── dispatcher ── calls the stages by (application, deployment); they report to it
                                   └─ moderator, with `args.moderation`

@@ -1,11 +1,11 @@
-"""Tell without torch whether this machine has a GPU."""
+"""Detect whether this machine has a GPU, without importing torch."""
 
 import os
 import platform
 from pathlib import Path
 
 DEVICES = Path("/dev")
-FILES = ("nvidia[0-9]*", "kfd", "dxg")  # of NVIDIA, of AMD, and of Windows' subsystem for Linux
+FILES = ("nvidia[0-9]*", "kfd", "dxg")  # device files of NVIDIA, AMD and WSL
 
 
 def is_apple_silicon() -> bool:

@@ -1,7 +1,8 @@
-"""a URL that a client named -> resolved once -> every address checked -> one bounded request to a checked address
+"""Fetch from and post to URLs that clients name, with protection against server-side request forgery (SSRF).
 
-A client's URL must not lead into the server's own network. So the name is resolved only here, the connection goes to an address that was
-checked (a second answer of the name server cannot change it), and redirects are not followed.
+A client's URL must not lead into the server's own network. So its host name is resolved once, every address is checked,
+and the connection goes to a checked address, which a second DNS response cannot change. Redirects are not followed, and
+each request is limited in time and size.
 """
 
 import asyncio
@@ -26,14 +27,15 @@ Network = IPv4Network | IPv6Network
 Resolver = Callable[[str, int], Sequence[str]]
 
 PORTS = {"http": 80, "https": 443}
-FIRST_FREE_PORT, LAST_PORT = 1024, 65535  # below are services that could take a request for one of their own; 80 and 443 are the web's
+# lower ports are refused, except 80 and 443: their services could mistake a request for one of their own
+FIRST_FREE_PORT, LAST_PORT = 1024, 65535
 HOST_NAME = re.compile(r"[a-z0-9_]([a-z0-9_.-]{0,251}[a-z0-9_])?")
-RESOLVER_THREADS = 8  # only for names: a slow name server must not use up the threads that everything else runs in
-MAX_ADDRESSES = 4  # of one host that are tried
-CONNECT_SECONDS = 5.0  # for each address
+RESOLVER_THREADS = 8  # only for DNS: a slow name server must not use up the threads that everything else runs in
+MAX_ADDRESSES = 4  # addresses of one host that are tried
+CONNECT_SECONDS = 5.0  # timeout for each address
 
 NAT64, GLOBAL_UNICAST = IPv6Network("64:ff9b::/96"), IPv6Network("2000::/3")
-# Python calls them global, but they lead to neighbours: Azure's host agent, and relays and tunnels from IPv6 to any IPv4 address.
+# Python calls these networks global, but they lead to neighbours: Azure's host agent, and relays and tunnels from IPv6 to any IPv4 address.
 NEVER: tuple[Network, ...] = tuple(ip_network(network) for network in ("168.63.129.16/32", "192.88.99.0/24", "2002::/16", "2001::/32"))
 
 
@@ -73,7 +75,7 @@ def host_of(url: str, *, field: str) -> str:
 
 @dataclass(frozen=True)
 class Reply:
-    """The status of an answer, and the seconds for which it asks not to be called again."""
+    """Holds a response's status, and the seconds for which it asks not to be called again."""
 
     status: int
     retry_after: float
@@ -115,7 +117,7 @@ class Outgoing:
             raise _no_public_address(host, field=field)
 
     async def fetch(self, url: str, *, field: str, max_bytes: int, count: Callable[[int], None] = lambda size: None) -> bytes:
-        """Return the body of the URL's answer. `count` gets the size of each piece, and may raise.
+        """Return the body of the URL's response. `count` gets the size of each piece, and may raise.
 
         Raises InvalidRequestError, naming the field and the way out: a HostUnavailableError if a later try may succeed.
         """
@@ -127,7 +129,7 @@ class Outgoing:
                 return await _read(answer, field=field, most=maximum, count=count)
 
     async def post(self, url: str, *, body: bytes, headers: Mapping[str, str], field: str = "webhook_url") -> Reply:
-        """Post a body. That of the answer is not read. Raises InvalidRequestError like `fetch`."""
+        """Post a body. The response's body is not read. Raises InvalidRequestError like `fetch`."""
         async with self._in_time(url, field=field):
             target = await self._target(url, field=field)
             async with self._answer(target, "POST", field=field, headers=headers, body=body) as answer:
@@ -158,7 +160,7 @@ class Outgoing:
             found = await asyncio.get_running_loop().run_in_executor(self._threads, self._resolver, host, port)
         except (OSError, UnicodeError) as error:
             refusal = _no_public_address(host, field=field)
-            if isinstance(error, OSError) and error.errno == EAI_AGAIN:  # the name server is away
+            if isinstance(error, OSError) and error.errno == EAI_AGAIN:  # the name server is unreachable
                 raise HostUnavailableError(refusal.message, field=field, host=_host_and_port(parsed)) from error
             raise refusal from error
         addresses = tuple(dict.fromkeys(ip_address(address) for address in found))
@@ -224,7 +226,7 @@ def _is_outage(error: BaseException) -> bool:
 
 
 def _no_public_address(host: str, *, field: str) -> InvalidRequestError:
-    """The same message for an unknown name and a private one, so that clients learn nothing about the server's network."""
+    """Return the same message for an unknown name and a private one, so that clients learn nothing about the server's network."""
     return InvalidRequestError(
         f"{field} names {shown(host)}, which has no public address; name a host that the whole internet can reach", field=field
     )

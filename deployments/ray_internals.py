@@ -1,7 +1,8 @@
-"""Every private name of Ray that the product and its benchmarks use, each with the reason. Nothing of Ray is patched.
+"""List every private API of Ray that the product and its benchmarks use, each with the reason. Nothing of Ray is
+patched.
 
-A name is imported at its first use, since Serve takes seconds to import. `test_ray_internals.py` checks that each exists,
-and that no other module has one.
+A name is imported at its first use, since Serve takes seconds to import. `test_ray_internals.py` checks that each
+exists, and that no other module uses one.
 """
 
 from collections.abc import Callable
@@ -21,7 +22,8 @@ serve_client = Lazy[Callable[..., Any]]("ray.serve.context:_get_global_client")
 # Recorded at the start, it lets a dispatcher's first job run without the head.
 passed_response_tag = Lazy[Any]("ray.serve._private.usage:ServeUsageTag.DEPLOYMENT_HANDLE_TO_OBJECT_REF_API_USED")
 
-# Returns a call as a replica took it. Its end can be awaited without fetching its result, which a public `await` would do.
+# A method that returns a call once a replica has accepted it. Its end can be awaited without fetching its result, as a
+# public `await` would.
 accepted_call = "_fetch_future_result_async"
 
 # The attribute of a replica's context that has its options. Of these only `user_config` is public, and comes after the constructor.

@@ -1,6 +1,7 @@
-"""Tell `aiprod serve` what its terminal shows: stages that load, a start that waits, jobs that end.
+"""Send events to the terminal of `aiprod serve`: a stage is loading, the start is waiting, a job has ended.
 
-Each event is a line of JSON in a named pipe. A pipe never grows, and a server never waits for it: an event that nobody reads is dropped.
+Each event is a line of JSON in a named pipe. A pipe never grows, and the server never blocks on it: an event that
+nobody reads is dropped.
 """
 
 import json
@@ -12,14 +13,14 @@ from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-EVENTS_PIPE = "AIPROD_SERVER_EVENTS"  # the variable that names the pipe
-MAX_TEXT = 600  # characters; Linux keeps the writes of several processes apart up to 4096 bytes
+EVENTS_PIPE = "AIPROD_SERVER_EVENTS"  # the environment variable with the pipe's path
+MAX_TEXT = 600  # max characters of a text; Linux keeps concurrent writes to a pipe intact only up to 4096 bytes
 POLL_SECONDS = 0.25
 
 
 @dataclass(frozen=True)
 class StageState:
-    """A stage, named as FAMILY/STAGE, has begun to load or is ready."""
+    """Says that a stage, named as FAMILY/STAGE, has begun to load or is ready."""
 
     stage: str
     is_ready: bool
@@ -27,7 +28,7 @@ class StageState:
 
 @dataclass(frozen=True)
 class StartWaiting:
-    """The start waits for something that may return, such as the database."""
+    """Says that the start waits for something that may come back, such as the database."""
 
     reason: str
 
@@ -42,7 +43,7 @@ class JobEnded:
 
 @dataclass(frozen=True)
 class QueuePaused:
-    """Jobs wait, because an operator has paused the queue."""
+    """Says that jobs wait, because an operator has paused the queue."""
 
 
 Event = StageState | StartWaiting | JobEnded | QueuePaused

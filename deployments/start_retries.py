@@ -1,6 +1,6 @@
-"""Wait out a database, a bucket or a hub that is away, or a file that is being copied, while something starts.
+"""Retry during startup while a database, a bucket or a model hub is unreachable, or a file is still being copied.
 
-Serve tries a first start three times, and then never again.
+Serve itself tries a first start only three times, and then gives up for good.
 """
 
 import math
@@ -22,10 +22,11 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-FIRST_SECONDS = 1.0  # doubled for every try
+FIRST_SECONDS = 1.0  # first pause; it doubles with every retry
 MAX_SECONDS = 15.0
 COPYING = (FileChangingError, LoraChangingError)
-PASSING = (DatabaseAwayError, HubAwayError, StoreRefusedError, StoreUnavailableError, *COPYING)  # a bucket may be created meanwhile
+# errors that are retried; a missing bucket may be created meanwhile
+PASSING = (DatabaseAwayError, HubAwayError, StoreRefusedError, StoreUnavailableError, *COPYING)
 
 T = TypeVar("T")
 

@@ -1,8 +1,8 @@
-"""The release's number + the commit -> a version, such as 1.2.0+20270131093000.g1a2b3c4d
+"""Compute the version from the release number and the commit, such as 1.2.0+20270131093000.g1a2b3c4d.
 
-The commit's time orders the versions of one release, since a clone may lack tags and history.
-Both wheels' builds run this file, so it imports only the standard library. It lies outside
-aiprod_components, whose bytes are part of every fingerprint.
+The commit's time orders the versions of one release, since a clone may lack tags and history. Both wheels' builds run
+this file, so it imports only the standard library. It lies outside aiprod_components, whose bytes are part of every
+fingerprint.
 """
 
 import re
@@ -13,7 +13,7 @@ from pathlib import Path
 
 RELEASE = "0.5.0"  # `python release.py` copies it to the files that cannot import it
 ROOT = Path(__file__).parents[1]
-STAMP = ".commit"  # filled in by `git archive`; wheels do not have it
+STAMP = ".commit"  # a file that `git archive` fills in; wheels do not have it
 
 
 def find_version() -> str:

@@ -1,4 +1,4 @@
-"""Read the API key from HTTP's header or gRPC's metadata `authorization`."""
+"""Read the API key from `authorization`, which is a header in HTTP and metadata in gRPC."""
 
 
 def bearer_key(authorization: str | None) -> str | None:

@@ -1,4 +1,4 @@
-"""Drain the ingress's own cluster, and find out how far that has come."""
+"""Drain the cluster that this ingress runs in, and report the progress. A draining cluster finishes its jobs and starts no more."""
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
@@ -18,15 +18,15 @@ NO_ANSWER = (RayError, RayServeException, TimeoutError)
 
 
 class ClusterDrain:
-    """Writes and reads the note of `head/drain.py`."""
+    """Sets and reads the drain flag that `head/drain.py` stores on Ray's head."""
 
     def __init__(self, cluster: Cluster, dispatcher: DeploymentHandle) -> None:
         self._cluster = cluster
         self._dispatcher = dispatcher
-        self._thread = ThreadPoolExecutor(1, "drain")  # a call waits as long as the head is lost
+        self._thread = ThreadPoolExecutor(1, "drain")  # a call blocks for as long as the head is unreachable
 
     async def order(self, is_draining: bool) -> None:
-        """Store the order, which dispatchers read within seconds. Raises UnavailableError."""
+        """Set or clear the drain flag, which dispatchers read within seconds. Raises UnavailableError."""
         try:
             async with asyncio.timeout(ORDER_SECONDS):
                 await asyncio.wrap_future(self._thread.submit(self._cluster.set_draining, is_draining))
@@ -35,7 +35,7 @@ class ClusterDrain:
             raise UnavailableError(f"{fault}; try again, or pause the queue instead") from error
 
     async def progress(self) -> DrainProgress:
-        """Count the cluster's jobs, once every dispatcher follows the order."""
+        """Count the cluster's jobs, once every dispatcher has seen the flag."""
         is_draining = None
         try:
             async with asyncio.timeout(ANSWER_SECONDS):

@@ -1,4 +1,4 @@
-"""Ask the head, the dispatchers and the database for the graph, the metrics and jobs' steps."""
+"""Collect the live graph, the metrics and the steps of running jobs from Ray's head, the dispatchers and the database."""
 
 import asyncio
 from collections.abc import Mapping, Sequence
@@ -28,12 +28,12 @@ from deployments.messages.weights import StageWeights
 from deployments.service.reports.live_graph import ABSENT, Graph, Observed, describe_graph
 from deployments.storage.stores import Storage
 
-ANSWER_SECONDS = 1.5  # to wait for the answers of dispatchers or ingresses
+ANSWER_SECONDS = 1.5  # timeout for calls to dispatchers and ingresses
 
 
 @dataclass(frozen=True)
 class Known:
-    """What the head said last: the cluster, the weights by family and stage, and if it drains."""
+    """Caches the head's last report: the cluster's state, the weights by family and stage, and whether the cluster is draining."""
 
     survey: Survey = field(default_factory=Survey)
     weights: Mapping[str, Mapping[str, StageWeights]] = field(default_factory=dict)
@@ -41,7 +41,7 @@ class Known:
 
 
 class ClusterReport:
-    """Reports on the cluster for one ingress. Every ingress gets the same answers."""
+    """Reports on the cluster for one ingress. All ingresses report the same."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""an error that has ended a request by HTTP or gRPC -> a line in the log, and the client's problem"""
+"""Log the error that ended an HTTP or gRPC request, and turn it into the problem document that the client gets."""
 
 from ray.serve.exceptions import BackPressureError
 
@@ -11,7 +11,7 @@ log = logger(__name__)
 
 
 def report_error(error: Exception, *, request: str) -> Problem:
-    """Return what the client is told. The details of an unexpected error go to the log instead."""
+    """Return the problem to send to the client. The details of an unexpected error go only to the log."""
     if isinstance(error, BackPressureError):
         error = QueueFullError("the server has too many requests; try again in a few seconds")
     if is_unexpected(error):

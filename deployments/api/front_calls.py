@@ -1,4 +1,4 @@
-"""Answer the calls that the front in Serve's proxies makes to an ingress."""
+"""Answer the calls that an ingress gets from the front, our layer in Serve's proxies: look up tenants, read files, count refusals."""
 
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -14,7 +14,7 @@ from deployments.storage.threads import in_store_thread
 
 
 class FrontCalls:
-    """Only processes of the cluster can call these, so they check no caller."""
+    """Serves the front. Only processes of the cluster can call these methods, so they do not authorize the caller."""
 
     def __init__(self, storage: Storage, *, needs_keys: bool) -> None:
         self._storage = storage
@@ -26,7 +26,7 @@ class FrontCalls:
         return await in_database_thread(self._storage.keys.find_tenants, keys)
 
     async def read_file(self, part: FileRange) -> bytes:
-        """Return no bytes of a file that was deleted meanwhile: Serve would log an exception as an error."""
+        """Read a range of a file. If it was deleted meanwhile, return no bytes: Serve would log an exception as an error."""
         try:
             return await in_store_thread(partial(self._storage.artifacts.get_range, part.key, start=part.start, end=part.end))
         except MissingArtifactError:

@@ -1,7 +1,7 @@
-"""Keep a waiting stream from falling silent.
+"""Add heartbeats to a stream while it has nothing to send.
 
-Proxies end silent responses. gRPC's server ends a connection whose client sends keepalive pings
-while it gets no messages.
+Proxies close idle responses. And gRPC's server closes a connection whose client sends keepalive pings while it gets no
+messages.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""The deployment that answers HTTP and gRPC requests, and reports on the cluster."""
+"""Define the ingress: the Serve deployment that answers HTTP and gRPC requests, and reports on the cluster."""
 
 import asyncio
 from collections.abc import Mapping, Sequence
@@ -38,8 +38,9 @@ from deployments.telemetry.setup import start
 
 log = logger(__name__)
 
-CANCEL_SECONDS = 35.0  # to wait until a cancelled job's replica has finished its current step
-RAYS_CALLS, SPARE_CALLS = 1000, 100  # that Ray runs at once in any replica; that no stream may take
+CANCEL_SECONDS = 35.0  # how long a cancellation waits for the job's replica to finish its current step
+# Ray runs up to RAYS_CALLS calls at once in any replica. SPARE_CALLS are reserved for requests that are not streams.
+RAYS_CALLS, SPARE_CALLS = 1000, 100
 
 
 @serve.ingress()
@@ -90,13 +91,13 @@ class Ingress(Stoppable):
         return make_app(self._service, self._reader, cluster)
 
     async def check_health(self) -> None:
-        """Follow the cluster until it is ready: otherwise the last answer of a head that is lost later could be that it starts."""
+        """Poll the cluster until it is ready. Otherwise, if the head is lost later, its cached last report could say "starting"."""
         await super().check_health()
         if self._health_of(self._head.value)["status"] != "ready":
             self._head.refresh()
 
     async def look_at_jobs(self, ids: Sequence[str] = ()) -> None:
-        """Look at these jobs, if clients wait for them: a dispatcher has ended them."""
+        """Check these jobs, if clients wait for them: a dispatcher has ended them."""
         self._service.look_at_jobs(ids)
 
     async def figures(self) -> list[Metric]:

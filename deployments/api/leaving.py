@@ -1,8 +1,8 @@
-"""Move kept connections off a pod that is about to end, without cutting a call.
+"""Move keep-alive connections off a Kubernetes pod that is about to end, without cutting a call.
 
-A Service routes only new connections, and Serve kills its proxy with those that it has. So clients
-are told to connect again: by `Connection: close` in HTTP, and by GOAWAY in gRPC.
-k8s/drain.sh and the supervisor say when, by two files.
+A Service routes only new connections, and Serve kills its proxy with the connections still open. So clients are told to
+reconnect: by `Connection: close` in HTTP, and by GOAWAY in gRPC. k8s/drain.sh and the supervisor signal when, by
+creating two files.
 """
 
 import asyncio
@@ -12,12 +12,12 @@ from pathlib import Path
 import grpc
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-ENDING = Path("/tmp/aiprod-ending")  # the pod will end, and may still get new connections
-UNLISTED = Path("/tmp/aiprod-unlisted")  # the Service sends it no new connection
+ENDING = Path("/tmp/aiprod-ending")  # exists once the pod is about to end; it may still get new connections
+UNLISTED = Path("/tmp/aiprod-unlisted")  # exists once the Service sends the pod no new connections
 LOOK_SECONDS = 1.0
-LONGEST_CALL_SECONDS = 24 * 3600.0  # the pod's end comes first
+LONGEST_CALL_SECONDS = 24 * 3600.0  # grace period for open gRPC calls; in practice, the pod ends first
 
-_watchers: set[asyncio.Task[None]] = set()  # the loop holds its tasks only weakly
+_watchers: set[asyncio.Task[None]] = set()  # the event loop holds its tasks only weakly
 
 
 def is_in_pod() -> bool:
@@ -30,7 +30,7 @@ def is_behind_haproxy() -> bool:
 
 
 class CloseWhenEnding:
-    """Middleware that closes each HTTP connection after its answer, once the pod is ending."""
+    """Closes each HTTP connection after its response, once the pod is ending (ASGI middleware)."""
 
     def __init__(self, app: ASGIApp) -> None:
         self._app = app

@@ -1,4 +1,4 @@
-"""Answer only the server's own user, on this machine, where a server has no API keys."""
+"""Restrict a server without API keys to clients on this machine that run as the server's own user."""
 
 import re
 from collections.abc import Iterable
@@ -11,7 +11,7 @@ FORWARDED_FOR = re.compile(r'for=("[^"]*"|[^;,\s]*)', re.IGNORECASE)  # RFC 7239
 
 
 def _remote_clients(headers: Iterable[tuple[str, str]]) -> list[str]:
-    """Return the clients on other machines that a proxy says it sends a request for. One that it does not name counts as such."""
+    """Return the remote clients that a proxy's forwarding headers name. A client that the proxy does not identify counts as remote."""
     named: list[str] = []
     for name, value in headers:
         if name.lower() in ("x-forwarded-for", "x-real-ip"):
@@ -49,6 +49,6 @@ def check_owner(*, is_owner: bool) -> None:
 
 
 def check_exposure(*, needs_keys: bool) -> None:
-    """Raise ConfigError for an API without keys behind Ray's HAProxy, which seems to be every client."""
+    """Raise ConfigError for an API without keys behind Ray's HAProxy, which hides who the clients are."""
     if not needs_keys and is_behind_haproxy():
         raise ConfigError("behind HAProxy an API without keys cannot tell its own user from others; set keys: true in the api's args")

@@ -1,4 +1,4 @@
-"""Build the answer of GET /metrics: gauges from the database and the cluster, counters and histograms from dispatchers and ingresses."""
+"""Build the response to GET /metrics: gauges from the database and the cluster, the other metrics from dispatchers and ingresses."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
@@ -21,7 +21,7 @@ __all__ = ["CONTENT_TYPE_LATEST", "page"]
 
 VERSION = find_version()  # read at the start, since a checkout can change under a running server
 
-Values = Mapping[tuple[str, ...], float]  # by the labels' values
+Values = Mapping[tuple[str, ...], float]  # a metric's values, by the values of its labels
 
 
 def page(
@@ -49,7 +49,7 @@ def page(
 
 
 def _of_database(measured: Gauges, *, families: Sequence[str]) -> dict[Metric, Values]:
-    """Families without jobs get a zero, because a series that comes and goes has gaps in a graph."""
+    """Return the database's gauges. Families without jobs get a zero, because a series that comes and goes has gaps in a graph."""
     counts = {(family, status): 0 for family in families for status in (QUEUED, IN_PROGRESS)} | measured.jobs
     zeros = dict.fromkeys(families, 0.0)
     return {
@@ -91,7 +91,7 @@ def _family(metric: Metric, values: Values) -> Family:
 
 
 class _Page(Collector):
-    """A registry for `generate_latest`, which only calls `collect`."""
+    """Stands in as a registry for `generate_latest`, which only calls `collect`."""
 
     def __init__(self, families: Sequence[Family]) -> None:
         self._families = families

@@ -1,9 +1,9 @@
 """Find out whether a connection from this machine comes from the user who runs the server.
 
-Only Linux tells who owns a TCP socket. Elsewhere every client on the machine counts as that user, and under WSL too, where Windows'
-programs have no socket. Root always does, since it can read the data folder.
+Only Linux tells who owns a TCP socket. Elsewhere every client on the machine counts as that user, and under WSL too,
+where Windows' programs have no socket. Root always counts, since it can read the data folder.
 
-No answer is remembered: another user can take a client's port once its connection has ended.
+Nothing is cached: another user can take a client's port once its connection has ended.
 """
 
 import os
@@ -18,10 +18,10 @@ from urllib.parse import unquote
 
 from deployments.addresses import Address, is_loopback, parse_ip
 
-OWNER = "aiprod.owner"  # by which the front tells an ingress: in the scope of HTTP, and in the `auth_context` of gRPC
+OWNER = "aiprod.owner"  # key under which the front passes its verdict to an ingress: in the ASGI scope, and in gRPC's `auth_context`
 KNOWS_USERS = sys.platform == "linux" and "microsoft" not in platform.release().lower()
 
-# From sock_diag(7).
+# Constants and message layouts from sock_diag(7).
 NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST, NLM_F_DUMP = 4, 20, 0x1, 0x300
 HEADER = struct.Struct("=IHHII")  # length, type, flags, sequence, port
 QUESTION = struct.Struct("=BB2xI36sIQ")  # family, protocol, states, ports and addresses, interface, cookie
@@ -42,7 +42,7 @@ class _Socket(NamedTuple):
 
 
 def is_owners_request(scope: Mapping[str, Any]) -> bool:
-    """Return whether an ASGI request comes from the server's user. The front's answer holds, if it has given one."""
+    """Return whether an ASGI request comes from the server's user. The front's verdict counts, if it has given one."""
     if OWNER in scope:
         return scope[OWNER]
     # For this header uvicorn replaces the client's address by the one that it names.

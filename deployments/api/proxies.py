@@ -1,6 +1,6 @@
 """Serve under the address that clients see: `public_url`, or what a reverse proxy's headers say.
 
-Any client can send such headers. So they shape the URLs in its own answer, and never decide access.
+Any client can send such headers. So they shape the URLs in its own response, and never decide access.
 """
 
 import re
@@ -13,12 +13,12 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from deployments.config.settings import HOST, PREFIX
 
-PUBLIC_URL = "aiprod.public_url"  # its key in a request's scope
+PUBLIC_URL = "aiprod.public_url"  # key of the public URL in a request's ASGI scope
 FORMS = {"proto": re.compile("https?"), "host": re.compile(HOST), "prefix": re.compile(PREFIX)}
 
 
 class UnderPrefix:
-    """The ASGI middleware that makes the prefix a request's `root_path`."""
+    """Makes the public URL's path prefix a request's `root_path` (ASGI middleware)."""
 
     def __init__(self, app: ASGIApp, public_url: str | None) -> None:
         self._app = app
@@ -44,7 +44,7 @@ class UnderPrefix:
 
 
 class SlashRedirects:
-    """The ASGI middleware that redirects a path with a slash too many, or the prefix without one.
+    """Redirects a path with a slash too many, or the prefix without one (ASGI middleware).
 
     Its addresses are relative. The router's own would name the host behind the proxy.
     """

@@ -1,4 +1,7 @@
-"""Write docs/reference/api.md from the OpenAPI document: python -m deployments.api.reference > docs/reference/api.md"""
+"""Generate the API reference from the OpenAPI document.
+
+Run `python -m deployments.api.reference > docs/reference/api.md`.
+"""
 
 import json
 import sys
@@ -55,7 +58,7 @@ See [uploads](../videos/uploads.md) for their other limits, and for the ways to 
 
 
 def make_reference(document: Mapping[str, Any]) -> str:
-    """The OpenAPI document as a Markdown page."""
+    """Render the OpenAPI document as a Markdown page."""
     schemas = document["components"]["schemas"]
     requests = {name.partition(".")[2]: schema for name, schema in schemas.items() if "." in name}
     others = {name: schema for name, schema in schemas.items() if "." not in name and name != "VideoRequest"}
@@ -89,14 +92,14 @@ def _answers(responses: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _table(header: str, rows: Iterable[str]) -> Iterator[str]:
-    """A table, unless it has no rows."""
+    """Render a table, unless it has no rows."""
     if lines := list(rows):
         yield f"{header}\n{'|---' * (header.count('|') - 1)}|"
         yield from [*lines, ""]
 
 
 def _contents(content: Mapping[str, Any]) -> str:
-    """Media types, each with a link to its schema."""
+    """List media types, each with a link to its schema."""
     return " or ".join(f"`{kind}`{_schema_link(inner)}" for kind, inner in content.items())
 
 
@@ -111,7 +114,7 @@ def _link(reference: str) -> str:
 
 
 def _request_fields(pipelines: Mapping[str, Any]) -> Iterator[str]:
-    """One table for all pipelines: a row for each field, and for each default or description that a field has."""
+    """Render one table for all pipelines: a row for each field, and for each default or description that a field has."""
     yield f"{VIDEO_FIELDS}{UPLOADS}\n"
     rows: dict[str, list[str]] = {}
     for pipeline, schema in pipelines.items():
@@ -158,7 +161,7 @@ def _type(schema: Mapping[str, Any]) -> str:
 
 
 def describe_miniature() -> dict[str, Any]:
-    """The OpenAPI document of a server that serves only the miniature."""
+    """Return the OpenAPI document of a server that serves only the miniature."""
     miniature = make_family("miniature")
     reader = RequestReader({miniature.name: miniature})
     with TemporaryDirectory() as folder:
@@ -168,7 +171,7 @@ def describe_miniature() -> dict[str, Any]:
 
 
 async def _nothing(*arguments: Any) -> Any:
-    """Stands for the cluster, which is never asked here."""
+    """Stand in for the cluster, which is never queried here."""
 
 
 if __name__ == "__main__":

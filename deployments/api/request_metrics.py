@@ -17,7 +17,7 @@ from deployments.telemetry.metric_table import API_REFUSALS, API_REQUESTS, API_S
 from deployments.telemetry.registry import Registry
 
 CLIENT_LEFT = 499
-OTHER = "other"  # the operation of a request without a route: its path must not become a label
+OTHER = "other"  # the `operation` label of a request that matches no route; its path must not become a label
 LIMITS = (errors.RateLimitedError, errors.OverloadedError, errors.QueueFullError, errors.QuotaError, errors.StorageFullError)
 
 _registry = Registry(OF_INGRESSES, label=INGRESS)
@@ -27,14 +27,14 @@ _registry.start((API_REQUESTS, {"protocol": protocol, "operation": OTHER, "statu
 
 @dataclass
 class CountedRequest:
-    """A request that is being answered. Its status is HTTP's, also over gRPC."""
+    """Tracks a request while it is answered. Its status is an HTTP status, also over gRPC."""
 
     operation: str
     status: int = CLIENT_LEFT
     answered_at: float | None = None
 
     def answer(self, status: int) -> None:
-        """Note a part of the answer. The first ends the latency, and the last has the status."""
+        """Record a part of the response. The first part ends the latency, and the last one sets the status."""
         self.status = status
         if self.answered_at is None:
             self.answered_at = time.monotonic()
@@ -76,7 +76,7 @@ def collect_requests() -> list[Family]:
 
 
 class CountedRequests:
-    """The ASGI middleware that counts HTTP requests."""
+    """Counts HTTP requests (ASGI middleware)."""
 
     def __init__(self, app: ASGIApp) -> None:
         self._app = app

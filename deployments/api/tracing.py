@@ -1,4 +1,4 @@
-"""Trace requests that may create a video: a span in the client's trace, or the first of a new one."""
+"""Trace requests that may create a video. Each gets a span in the client's trace, or starts a new trace."""
 
 from typing import Any
 
@@ -10,7 +10,7 @@ from deployments.telemetry.span_names import HTTP_METHOD, HTTP_ROUTE, HTTP_STATU
 from deployments.telemetry.traces import answering
 
 TRACEPARENT = "traceparent"
-# Other routes are polled while a video is made, and would only add noise.
+# Only these POST routes are traced, except POLLED. The others are polled while a video is made, and would only add noise.
 METHOD, ROUTES, POLLED = "POST", ("/v1/videos", "/v1/images"), "/v1/videos/wait"
 RPCS = ("CreateVideo", "RemixVideo", "FinishVideo", "EditVideo", "ExtendVideo", "GenerateVideo", "GenerateImages", "CancelVideo")
 
@@ -23,7 +23,7 @@ def _is_traced(scope: Scope) -> bool:
 
 
 class TracedRequests:
-    """The ASGI middleware that traces them."""
+    """Opens a span for each traced HTTP request (ASGI middleware)."""
 
     def __init__(self, app: ASGIApp) -> None:
         self._app = app

@@ -1,12 +1,12 @@
-"""Batches: a file of requests -> a few jobs at a time, which yield to all others -> files of results.
+"""Run batches: turn a file of requests into jobs of the lowest priority, a few at a time, and write files of results.
 
-feeder.py    the part of every dispatcher that starts what is due, collects ends, and ends the batch
-lines.py     the file of requests, read a few lines at a time
-intake.py    a line gets a job, is refused or is deferred, or its whole batch waits
-pauses.py    how long a batch, a line and a host of media are left alone
-results.py   what became of each line, and the files that say so
-erasure.py   take an end user's lines out of all of these
-fair_queue.py     the order in which a feeder works on the batches of several tenants
+feeder.py    start here: runs in every dispatcher, creates jobs, collects their results, and ends the batch
+lines.py     reads the file of requests, a few lines at a time
+intake.py    gives a line its job, or refuses or defers it, or pauses its whole batch
+pauses.py    computes the backoff of a batch, a line or a media host
+results.py   builds each line's result, and the output and error files
+erasure.py   erases an end user's lines from all of these
+fair_queue.py     shares the feeder's time among tenants
 
 The rows are in `jobs/batches.py` and `jobs/files.py`, the API in `service/batches.py`.
 """

@@ -1,7 +1,7 @@
-"""Take end users' lines out of a tenant's batches, and leave all other lines as they are.
+"""Erase some end users' lines from a tenant's batches, and leave all other lines as they are.
 
-A request is overwritten with as many bytes, so a batch that is reading its file goes on.
-A result is replaced by an error, in the database and in the output and error files.
+A request is overwritten with as many bytes, so a batch that is reading its file keeps its offset. A result is replaced
+by an error, in the database and in the output and error files.
 """
 
 import json
@@ -27,10 +27,10 @@ LineNumbers = dict[str, set[int]]
 
 @dataclass
 class FoundLines:
-    """The end users' lines: `requests` and `results` by their files, and `rows` by their batches.
+    """Lists the lines to erase: `requests` and `results` by file, and database `rows` by batch.
 
-    `users` are those who have a request. `media` are the files that these name, and `others_media`
-    the files that the other requests name.
+    `users` are the end users who have a request. `media` are the files that their requests name, and `others_media` the
+    files that the other requests name.
     """
 
     requests: LineNumbers = field(default_factory=dict[str, set[int]])
@@ -46,7 +46,7 @@ class FoundLines:
 
 
 class LineEraser:
-    """Reads all of a tenant's files of requests and results."""
+    """Finds and erases lines, by reading all of a tenant's files of requests and results."""
 
     def __init__(self, storage: Storage, tenant: str) -> None:
         self._storage = storage
@@ -124,7 +124,7 @@ class LineEraser:
 
     @contextmanager
     def _opened(self, file_id: str) -> Iterator[IO[bytes]]:
-        """Give a copy of a file, which may be too large for memory. A lost one is empty."""
+        """Yield a copy of a file, which may be too large for memory. A lost file is empty."""
         artifacts = self._storage.artifacts
         key = batch_file_key(file_id)
         size = 0 if (stat := artifacts.stat(key)) is None else stat.size
@@ -137,7 +137,7 @@ class LineEraser:
 
 
 def _job_of(result: Result) -> str | None:
-    """Return the id of the video or the picture in a result."""
+    """Return the id of the video or the image in a result."""
     body = {} if result["response"] is None else result["response"]["body"]
     return (body["data"][0] if "data" in body else body).get("id")
 

@@ -1,4 +1,4 @@
-"""Share a kind of work on batches among tenants: one whose hundred batches wait for a slow host must not hold up the others."""
+"""Share the feeder's work fairly among tenants: one whose hundred batches wait for a slow host must not hold up the others."""
 
 import asyncio
 from collections import defaultdict
@@ -11,7 +11,7 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-AT_ONCE = 4  # batches, each of another tenant
+AT_ONCE = 4  # batches that are worked on at once, each of a different tenant
 
 Act = Callable[[], Awaitable[None]]
 
@@ -22,7 +22,7 @@ class Turns:
     def __init__(self, on_end: Callable[[], None]) -> None:
         self._on_end = on_end
         self._tasks: dict[str, asyncio.Task[None]] = {}
-        self._failures: dict[str, int] = {}  # in a row, by batch
+        self._failures: dict[str, int] = {}  # consecutive failures, by batch
         self._tenants = defaultdict[str, asyncio.Lock](asyncio.Lock)
         self._all = asyncio.Semaphore(AT_ONCE)
 
@@ -31,7 +31,7 @@ class Turns:
         self._tasks = {batch: task for batch, task in self._tasks.items() if not task.done()}
 
     def start(self, batch: Batch, acts: Sequence[Act]) -> None:
-        """Run the acts in the batch's turn, unless it has a task already."""
+        """Queue the actions for a batch, unless it has a task already."""
         if acts and batch.id not in self._tasks:
             self._tasks[batch.id] = asyncio.create_task(self._run(batch, acts))
 

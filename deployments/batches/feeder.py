@@ -1,7 +1,9 @@
-"""live batches -> their next lines as jobs, the ends of these as results, and at last their files
+"""Feed unfinished batches: create jobs for their next lines, collect the jobs' results, and finally write the result
+files.
 
-A batch has only a few jobs in the queue, so its length costs neither memory nor time. Every dispatcher feeds every batch:
-what another has done already changes nothing. While no batch is live, it does not ask the database.
+A batch has only a few jobs in the queue, so its length costs neither memory nor time. Every dispatcher feeds every
+batch, which is safe because repeating another's work changes nothing. While no batch is live (unfinished), the feeder
+does not query the database.
 """
 
 import asyncio
@@ -20,7 +22,7 @@ from deployments.jobs.db.threads import in_database_thread
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
 
-AHEAD = 8  # queued jobs of a batch; it gets more when half of them are claimed
+AHEAD = 8  # max queued jobs per batch; it is topped up when half of them are claimed
 POLL_SECONDS = 1.0
 
 
@@ -34,13 +36,13 @@ class Feeder:
         self._checks_frames = args.checks_frames
         self._taker = LineTaker(args, loaded, storage)
         self._wake = asyncio.Event()
-        # Apart: taking lines may wait minutes for their media, and results and cancellations must not wait for that.
+        # Two separate queues: taking lines may wait minutes for their media, and results and cancellations must not wait for that.
         self._taking = Turns(self._wake.set)
         self._ending = Turns(self._wake.set)
         self._is_live = False
 
     def notice(self) -> None:
-        """Begin to work, if it does not yet: a batch is live."""
+        """Start working, unless already at work: a batch is live."""
         if not self._is_live:
             self.wake()
 
@@ -77,7 +79,7 @@ class Feeder:
             self._ending.start(batch, self._endings(live))
 
     def _endings(self, live: LiveBatch) -> list[Act]:
-        """Return what is due to end a batch, or some of its lines."""
+        """Return the actions that are due to end a batch, or some of its lines."""
         batch = live.batch
         storage = self._storage
         if batch.is_settled:

@@ -1,10 +1,10 @@
-"""the next lines of a batch -> a job for each, or one of three answers to its error
+"""Create a job for each of a batch's next lines. If that fails, the kind of error decides what happens:
 
     a permanent error         the line is refused
-    its media's host is away  the line is deferred, and the others go on
+    its media's host is down  the line is deferred, and the others go on
     another transient error   the whole batch waits, since its next line would fare no better
 
-Each dispatcher keeps the last kind of wait to itself: another may have the model that it lacks.
+The last kind of wait holds only in this dispatcher: another may have the model that this one lacks.
 """
 
 import asyncio
@@ -49,18 +49,18 @@ log = logger(__name__)
 
 @dataclass
 class _Wait:
-    """What is known about the next line of a batch, as long as its row has this `version`."""
+    """Caches what is known about a batch's next line. It is valid while the batch's row has this `version`."""
 
     version: int
     until: float = 0.0  # by the monotonic clock
     failures: int = 0
-    cost: float | None = None  # once the line has been planned
+    cost: float | None = None  # known once the line has been planned
 
 
 class LineTaker:
-    """Takes each line in a transaction of its own.
+    """Takes lines into the job queue, each in its own transaction.
 
-    The methods that take one return the batch after it, or None if another process was first.
+    The methods that take a line return the updated batch, or None if another process was first.
     """
 
     def __init__(self, args: ApiArgs, loaded: LoadedFamilies, storage: Storage) -> None:

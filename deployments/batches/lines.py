@@ -1,4 +1,4 @@
-"""a stored file of requests -> its lines from any byte on -> the body of each line's request"""
+"""Read the lines of a batch's stored input file, starting at any byte offset, and parse each line's request."""
 
 import io
 import re
@@ -22,15 +22,15 @@ LONGEST_ID = 512
 CHUNK_BYTES = 1 << 18
 CUSTOM_ID = re.compile(rb'"custom_id"\s*:\s*("(?:[^"\\]|\\.){1,%d}")' % LONGEST_ID)
 USER = re.compile(rb"""["'](?:user|safety_identifier)["']\s*:\s*(?:("(?:[^"\\]|\\.)*+")|'([^']*+)')""")
-ERASED_LINE = b'"erased"'  # no line that names an end user is shorter
+ERASED_LINE = b'"erased"'  # overwrites an erased line; any line that names an end user is at least this long
 WAS_ERASED = "the line was erased with its end user's data"
 
 
 @dataclass(frozen=True)
 class Line:
-    """A line that is not blank. `number` counts all lines from 1.
+    """Holds a line that is not blank. `number` counts all lines from 1.
 
-    `start` is its first byte and `end` the byte after it. `tries` have failed to fetch its media.
+    `start` is its first byte and `end` the byte after it. `tries` counts the failed attempts to fetch its media.
     """
 
     number: int

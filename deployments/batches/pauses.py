@@ -1,27 +1,27 @@
-"""Decide how long a batch, one of its lines, or a host of its media is left alone after a failure."""
+"""Compute the exponential backoff after a failure: for a batch, for one of its lines, or for a host that serves its media."""
 
 from collections.abc import Mapping
 
 from aiprod_components.errors import HostUnavailableError
 from deployments.jobs.batches import FailingHost, Obstacle
 
-# Each pause is twice the one before, up to the longest. All are in seconds.
+# First and longest pauses, in seconds. Each pause is twice the one before.
 BATCH_PAUSE = 5.0
 LONGEST_BATCH_PAUSE = 300.0
 MEDIA_PAUSE = 15.0
 LONGEST_MEDIA_PAUSE = 1800.0
 
-DOWN_AFTER = 3  # failures in a row, after which the host is taken for the cause, and not the URL
-MAX_HOSTS = 32  # that a batch remembers
+DOWN_AFTER = 3  # after this many failures in a row, the whole host counts as down, and not only the URL
+MAX_HOSTS = 32  # failing hosts that a batch remembers
 
 
 def batch_pause(failures: int) -> float:
-    """Return the seconds for which a batch rests after so many failures in a row."""
+    """Return the seconds for which a batch pauses after this many failures in a row."""
     return min(BATCH_PAUSE * _doubling(failures), LONGEST_BATCH_PAUSE)
 
 
 def media_pause(failures: int, error: HostUnavailableError) -> float:
-    """Return the seconds until a URL or a host is asked again."""
+    """Return the seconds until a URL or a host is tried again."""
     own = min(MEDIA_PAUSE * _doubling(failures), LONGEST_MEDIA_PAUSE)
     return max(own, error.retry_after)
 

@@ -1,4 +1,4 @@
-"""a refused line, or the end of its job -> its result; all results of a batch -> its output file and its error file"""
+"""Build the result of each line of a batch, and write all results into the batch's output file and error file."""
 
 import base64
 import json
@@ -20,9 +20,9 @@ from deployments.service.problems import problem_of
 from deployments.storage.artifacts import batch_file_key
 from deployments.storage.stores import Storage
 
-MAX_INLINE_BYTES = 1_000_000_000  # of an output file with pictures: half of a tenant's default room
+MAX_INLINE_BYTES = 1_000_000_000  # max size of an output file with inline images: half of a tenant's default storage quota
 UNEXPECTED = "the server failed on this line; its log says why under the batch's id"
-# A batch's outcome -> the error of the lines that it has not finished.
+# The error of the lines that a batch has not finished, by the batch's outcome.
 UNFINISHED: dict[str | None, dict[str, Any]] = {
     None: {"code": "cancelled", "message": "the video was cancelled or deleted; send the line again if it is wanted"},
     CANCELLED: {"code": "batch_cancelled", "message": "the batch was cancelled before this video was made"},
@@ -46,7 +46,7 @@ def ended(batch: Batch, line: OpenLine, job: Job | None) -> Result:
 
 
 def _answer(batch: Batch, job: Job) -> dict[str, Any]:
-    """Describe a completed job. A picture's content stays out of the database."""
+    """Describe a completed job. An image's content stays out of the database."""
     if batch.endpoint == IMAGES_ENDPOINT:
         return dict(describe_images(job, [describe_image(job)]))
     return dict(video_object(job, position=None))
@@ -111,7 +111,7 @@ def _write_files(batch: Batch, storage: Storage, must_be_checked: bool) -> dict[
 
 
 def _add_image(result: Result, storage: Storage, must_be_checked: bool, *, has_room: bool) -> None:
-    """Put the picture into its result, or a warning that says why it is not there."""
+    """Put the image into its result, or a warning that says why it is not there."""
     assert result["response"] is not None, "the line was completed"
     answer = result["response"]["body"]
     (image,) = answer["data"]
@@ -129,7 +129,7 @@ def _add_image(result: Result, storage: Storage, must_be_checked: bool, *, has_r
 
 
 def _read_image(job_id: str, storage: Storage, must_be_checked: bool) -> bytes:
-    """Read a picture under the rules of a download. Raises what `find_content` raises."""
+    """Read an image under the rules of a download. Raises what `find_content` raises."""
     job = storage.jobs.get(job_id)
     if job is None:
         raise NotFoundError(f"picture {job_id} does not exist any more")

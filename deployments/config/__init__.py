@@ -1,1 +1,1 @@
-"""serve_config.yaml: its schema, its checks, and the options that it need not name."""
+"""Define and check serve_config.yaml. Start with `settings.py` for the schema, and `serve_config.py` for loading and checks."""

@@ -1,4 +1,4 @@
-"""Arguments of the autoscaling policy in serve_config.yaml.
+"""Define the arguments of the autoscaling policy in serve_config.yaml.
 
 The policy itself is in `deployments/autoscaling`, which Serve pickles by value; pydantic's classes do not survive that.
 """
@@ -11,11 +11,11 @@ POLICY = "deployments.autoscaling:WorkPolicy"
 
 
 class GPUsArgs(BaseModel):
-    """A fixed number of interchangeable GPUs, which the policy divides by the pending work.
+    """Describes a fixed pool of interchangeable GPUs, which the policy divides according to the pending work.
 
-    count          how many there are
+    count          the number of GPUs
     deployments    each APPLICATION.DEPLOYMENT on them, with the GPUs that one of its replicas takes
-    start_seconds  how long a replica takes to start; a GPU moves only when that is repaid
+    start_seconds  how long a replica takes to start; a GPU moves only when the gain outweighs this
     """
 
     model_config = ConfigDict(extra="forbid", frozen=True)
@@ -26,12 +26,12 @@ class GPUsArgs(BaseModel):
 
 
 class PolicyArgs(BaseModel):
-    """`policy_kwargs` of the policy. Delays before a change are Serve's own options of each deployment (`upscale_delay_s` …).
+    """Holds the policy's `policy_kwargs`. Delays before a change are Serve's options of each deployment (`upscale_delay_s` …).
 
     horizon_seconds    known work should be done within this time; not less than a replica takes to start
     smoothing_seconds  a falling need is followed this slowly; 0: at once
     stale_seconds      after so long without news from the dispatchers, Serve's count of ongoing requests decides
-    cards              sets of fixed GPUs; each stands in the policy of every application that it names
+    cards              sets of fixed GPUs; each is repeated in the policy of every application that it names
     """
 
     model_config = ConfigDict(extra="forbid", frozen=True)

@@ -1,4 +1,4 @@
-"""Build the configured families. One with a damaged folder is left out and reported; the others are served."""
+"""Build the model families that the config names. One with a damaged folder is left out and reported; the others are served."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -15,12 +15,12 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-HUB_SECONDS = 60.0  # for which the other families wait for one whose hub is away
+HUB_SECONDS = 60.0  # how long the other families wait for one whose model hub is unreachable
 
 
 @dataclass(frozen=True)
 class LoadedFamilies:
-    """Families by name, why others cannot be served, and the name that a request without `model` means."""
+    """Holds the families by name, the reasons why others cannot be served, and the default for a request without `model`."""
 
     families: Mapping[str, Family]
     faults: Mapping[str, str]
@@ -32,12 +32,12 @@ class LoadedFamilies:
 
 
 def load_families(args: ApiArgs) -> LoadedFamilies:
-    """Build all families that can be built. Raises the first one's AiprodError if there is none."""
+    """Build all families that can be built. If none can, raise the first one's AiprodError."""
     families: dict[str, Family] = {}
     errors: dict[str, AiprodError] = {}
     for family in args.families:
         try:
-            once_copied = partial(patiently, family.make, passing=COPYING)  # a copy ends by itself, and an outage may not
+            once_copied = partial(patiently, family.make, passing=COPYING)  # a copy in progress ends by itself, while an outage may not
             made = families[family.name] = patiently(once_copied, patience=HUB_SECONDS)
             if made.warning is not None:
                 log.warning("model %s: %s", family.name, made.warning)

@@ -1,4 +1,4 @@
-"""Check the fixed cards that the policies of several applications divide."""
+"""Check the fixed GPU pools (`cards` in serve_config.yaml) that the autoscaling policies of several applications share."""
 
 from collections.abc import Iterator, Mapping
 
@@ -11,7 +11,7 @@ DELAYS = ("upscale_delay_s", "downscale_delay_s", "downscale_to_zero_delay_s")
 
 
 def gpus_errors(config: ServeConfig) -> Iterator[str]:
-    """Check the `cards` of applications whose options are valid each alone."""
+    """Check that the `cards` of all applications agree. Each application's own options are already valid."""
     policies = {each.name: each.policy for each in (*config.pools, *config.shared, *config.apis) if each.policy}
     scaled = {each.place: each for each in config.deployments if each.application in policies and each.name != FAMILY}
     for application, policy in policies.items():

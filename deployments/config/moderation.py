@@ -1,4 +1,4 @@
-"""What the API's `args.moderation` can say."""
+"""Define the schema of the API's `args.moderation` in serve_config.yaml."""
 
 from typing import Annotated, Self
 
@@ -8,13 +8,13 @@ from aiprod_components.files.written_values import matching
 
 
 class ScorerArgs(BaseModel):
-    """What scores texts or images: a `transformers` classifier, or with `url` a server that answers as OpenAI's moderations do.
+    """Chooses what scores texts or images: a `transformers` classifier, or with `url` a server with OpenAI's moderations API.
 
     model         the classifier's folder, or ORG/NAME on the hub; with `url`, the model's name there
     refuse        labels, each with the score from which it is refused; with `url`, in addition to what the server flags
     url           the server's address up to /v1
     key_variable  the environment variable with its API key
-    timeout_s     for its whole answer on one text or image; a classifier counts as hung after ten times as long
+    timeout_s     for its whole response on one text or image; a classifier counts as hung after ten times as long
     """
 
     model_config = ConfigDict(extra="forbid", frozen=True)
@@ -33,7 +33,7 @@ class ScorerArgs(BaseModel):
 
 
 class ModerationArgs(BaseModel):
-    """[Moderation](../operating/moderation.md) of all jobs. What is left out is not checked.
+    """Configures [moderation](../operating/moderation.md) of all jobs. What is left out is not checked.
 
     text               scores prompts
     pictures           scores uploaded images and videos, and all frames before they are shown

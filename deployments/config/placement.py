@@ -1,7 +1,7 @@
-"""Checks of a deployment's placement group, in which several processes (ranks) share the work of one replica.
+"""Check a deployment's placement group, in which several processes (ranks) share the work of one replica.
 
-Serve puts the replica into the first bundle with the resources of its `ray_actor_options`, whatever the bundle has. Each other rank gets a
-whole bundle.
+Serve puts the replica into the first bundle with the resources of its `ray_actor_options`, whatever the bundle has.
+Each other rank gets a whole bundle.
 """
 
 from collections.abc import Iterator
@@ -11,7 +11,7 @@ from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes
 from deployments.config.view import ActorOptions, Deployment
 
 ONE_NODE = "STRICT_PACK"
-# Ray takes other spellings for custom resources, and waits for them forever.
+# Misspelt resource names, and the right ones. Ray takes a misspelt name for a custom resource, and waits for it forever.
 SPELLINGS = {"cpu": "CPU", "num_cpus": "CPU", "gpu": "GPU", "num_gpus": "GPU"}
 Bundle = dict[str, float]
 
@@ -32,13 +32,13 @@ def placement_errors(deployment: Deployment) -> Iterator[str]:
         if strategy != ONE_NODE:
             value = "missing, which means PACK" if strategy is None else strategy
             yield f"{at}.placement_group_strategy is {value}, but ranks must be on one node; set {ONE_NODE}"
-    min_ranks = deployment.user_config.get("min_ranks")  # whose type is checked elsewhere
+    min_ranks = deployment.user_config.get("min_ranks")  # its type is checked elsewhere
     if isinstance(min_ranks, int) and (error := min_ranks_error(min_ranks, stage=deployment.name, ranks=deployment.ranks)):
         yield f"{at}.user_config.{error}"
 
 
 def min_ranks_error(min_ranks: int | None, *, stage: str, ranks: int) -> str | None:
-    """Return why the videos in a stage with so many ranks cannot divide them into subgroups of `min_ranks`, or None."""
+    """Return why a stage with this many ranks cannot be divided into subgroups of `min_ranks`, or None."""
     if min_ranks is None:
         return None
     said = f"min_ranks is {min_ranks}, but"

@@ -1,4 +1,4 @@
-"""Check the autoscaling policy of an application."""
+"""Check an application's autoscaling policy in serve_config.yaml."""
 
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
@@ -9,7 +9,7 @@ from deployments.config.view import Application, Deployment, read_deployments
 
 
 def policy_errors(application: Mapping[str, Any], *, at: str, stages: Collection[str]) -> Iterator[str]:
-    """Check the policies of an application as it is written. `at` is its place, and `stages` name the deployments that are stages."""
+    """Check an application's policies as written. `at` is its path in the config, and `stages` names its stage deployments."""
     policy = application.get("autoscaling_policy")
     deployments = read_deployments(application)
     for deployment in deployments:
@@ -28,9 +28,11 @@ def policy_errors(application: Mapping[str, Any], *, at: str, stages: Collection
 
 
 def slot_errors(application: Application[Any], *, slots: float) -> Iterator[str]:
-    """Find stages with more replicas than the dispatchers have slots for jobs: a job keeps one replica busy, so the others never work.
+    """Find stages with more replicas than the dispatchers have slots for jobs: a job keeps one replica busy, so the
+    others never work.
 
-    Fewer slots than all stages' `max_replicas` together are no fault: stages seldom need their maximum at the same time.
+    Fewer slots than all stages' `max_replicas` together are not an error: stages seldom need their maximum at the same
+    time.
     """
     if application.policy is None:
         return
@@ -45,7 +47,8 @@ def _stage_errors(stages: list[Deployment], *, at: str) -> Iterator[str]:
         yield f"{at}.autoscaling_policy has nothing to scale; give the stages autoscaling_config, or remove the policy"
     for stage in stages:
         if not stage.is_autoscaled:
-            # Serve shows the policy only deployments with this option, and it would scale the others beyond what this one lets through.
+            # Serve shows the policy only the deployments that have this option, so the policy would scale the other
+            # stages beyond the throughput of this one.
             count = stage.first_replicas
             way_out = f"for a fixed number replace num_replicas by {{min_replicas: {count}, max_replicas: {count}}}"
             yield f"{at}.{stage.name}.autoscaling_config is missing, so the policy does not see the stage; {way_out}"

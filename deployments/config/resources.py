@@ -1,6 +1,6 @@
-"""a config and a cluster's resources -> what the config asks for and the cluster lacks
+"""Find the resources that a config asks for and the cluster lacks.
 
-Ray would wait for it without end, as it does for a node that an autoscaler might add.
+Ray would wait for them forever, expecting an autoscaler to add a node.
 """
 
 from collections.abc import Iterator, Mapping
@@ -11,7 +11,7 @@ NOUNS = {"CPU": "CPUs", "GPU": "GPUs"}
 
 
 def lacking_resources(config: ServeConfig, available: Mapping[str, float]) -> Iterator[str]:
-    """Describe each resource of which the first replicas need more than all that there is. Resources are named as Ray names them."""
+    """Describe each resource of which the initial replicas need more than the cluster has. Resources have Ray's names."""
     needs: dict[str, dict[str, float]] = {}
     for deployment in config.deployments:
         for resource, amount in deployment.needs.items():

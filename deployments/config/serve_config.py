@@ -1,7 +1,7 @@
 """Read serve_config.yaml and find its mistakes before anything starts.
 
-Ray Serve ignores misspelt options and fails late, or never, on values that do not fit together. Checks return messages that begin with the
-place, as in `miniature.denoiser.num_replicas`, and name the value and the way out.
+Ray Serve ignores misspelt options and fails late, or never, on values that do not fit together. Checks return messages
+that begin with the option's path, as in `miniature.denoiser.num_replicas`, and name the value and the way out.
 """
 
 import re
@@ -40,7 +40,7 @@ from deployments.config.view import Application, Deployment, ServeConfig, name_o
 
 PRETRAINED_FILES = ("config.json",)  # every model of `transformers` has it; its other files have many names
 
-# Builder -> the type of its args, and of the `user_config` of each of its deployments.
+# For each builder: the type of its args, and the type of each of its deployments' `user_config`.
 BUILDERS: dict[str, tuple[type[BaseModel], dict[str, type[BaseModel]]]] = {
     FAMILY_BUILDER: (FamilyArgs, {FAMILY: NoConfig, **dict.fromkeys(STAGES, StageConfig)}),
     SHARED_BUILDER: (SharedArgs, {SHARED: SharedConfig}),
@@ -51,7 +51,7 @@ BLOCKS: dict[str, type[BaseModel]] = {"ray_actor_options": RayActorOptionsSchema
 
 
 class _Replicas(BaseModel):
-    """The one number that Serve's schema does not take in quotes."""
+    """Parses `num_replicas`, the only number that Serve's schema does not accept in quotes."""
 
     num_replicas: int | Literal["auto"] | None = None
 
@@ -120,7 +120,7 @@ def _mappings(listed: Any) -> list[dict[str, Any]]:
 
 
 def _refuse(file: YamlFile, errors: Sequence[str]) -> None:
-    """Raise ConfigError if there are faults. Each begins with its place, which gives its line; the same one in other places adds theirs."""
+    """Raise ConfigError if there are errors. Each begins with its option's path, which gives its line; repeats add their paths."""
     found: dict[str, tuple[str, set[int]]] = {}
     for error in errors:
         place = re.split(r"[:\s]", error, maxsplit=1)[0].split(".")
@@ -237,7 +237,7 @@ def _is_same_family(
     own: FamilyArgs,
     built: Family | AiprodError | None,
 ) -> bool:
-    """Return whether `args` mean the family that was `built` of `own`. Its error is said elsewhere."""
+    """Return whether `args` mean the family that was `built` from `own`. A failed build is reported elsewhere."""
     if dict(args, shared_stages=None) == dict(own, shared_stages=None):
         return True
     # Other args can mean the same family, as when one side writes a default out.

@@ -1,4 +1,4 @@
-"""What serve_config.yaml can say: arguments (`args`) of the builders, and the `user_config` of their deployments."""
+"""Define the schema of serve_config.yaml: the builders' arguments (`args`), and the `user_config` of their deployments."""
 
 import math
 import os
@@ -20,12 +20,12 @@ from deployments.config.moderation import ModerationArgs
 from deployments.outgoing import OutgoingPolicy
 from deployments.scheduling.state import JOBS_PER_ROUND
 
-MAX_DAYS = 400  # of analytics
-MIN_DRAFT_HOURS = 168.0  # by default; somebody must choose among drafts before one is finished
+MAX_DAYS = 400  # longest period that analytics can cover
+MIN_DRAFT_HOURS = 168.0  # drafts are stored at least this long by default: somebody must choose among them before one is finished
 HOST_BYTES = 2_000_000_000
-HOST = r"(?:[A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(?::[0-9]{1,5})?"  # of a URL, with its port
+HOST = r"(?:[A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(?::[0-9]{1,5})?"  # a URL's host, with an optional port
 PREFIX = r"(?:/[A-Za-z0-9_~-][A-Za-z0-9._~:@-]*)*"  # a path under which a proxy serves the API
-OWN_FOLDERS = ("/v1/", "/docs/", "/playground/")  # the API could not tell these from a prefix
+OWN_FOLDERS = ("/v1/", "/docs/", "/playground/")  # the API's own paths, which it could not tell from a prefix
 ORIGIN = re.compile(r"https?://[^/\s?#@,*]+")
 
 
@@ -40,7 +40,7 @@ def _check_stages(named: list[str]) -> list[str]:
 
 
 class CommonArgs(_Strict):
-    """The args of a family in every architecture."""
+    """Holds the args that a family has in every architecture."""
 
     name: str = Field(description="The model's name in requests, and that of its application.")
     weights: str | None = Field(
@@ -124,7 +124,7 @@ class FamilyArgs(WithOptions):
 
 
 class SharedArgs(_Strict):
-    """A shared process: stages of one or more families on one device, or of one family on a group of ranks.
+    """Configures a shared process: stages of one or more families on one device, or of one family on a group of ranks.
 
     families  args of the families, as the API has them
     stages    those of their stages that it serves; default: all. The others belong to other applications
@@ -139,10 +139,10 @@ class SharedArgs(_Strict):
 
 
 class QueueArgs(_Strict):
-    """Limits of the job queue. `max_queued_of_all` for all tenants together, the others for each (see `aiprod tenants set`).
+    """Limits the job queue. `max_queued_of_all` is for all tenants together, the others for each (see `aiprod tenants set`).
 
     `seconds_per_priority` is the head start in the queue that one point of a job's priority gives. Costs are in thousands of token passes,
-    as in the answer of `POST /v1/plans`. A tenant may have `max_batches` that have not ended, and `max_file_bytes` in their files.
+    as in the response to `POST /v1/plans`. A tenant may have `max_batches` that have not ended, and `max_file_bytes` in their files.
     """
 
     max_queued_of_all: int = Field(default=10_000, ge=1)
@@ -155,7 +155,7 @@ class QueueArgs(_Strict):
 
 
 class CacheArgs(_Strict):
-    """The result cache: results of finished steps, kept for later requests in at most `max_bytes` of the artifact store.
+    """Configures the result cache: results of finished steps, stored for later requests in at most `max_bytes` of the artifact store.
 
     Each tenant has its own. `share_prompts` lets tenants share results that depend on text only.
     """
@@ -287,7 +287,7 @@ class ApiArgs(_Strict):
 
     @property
     def checks_frames(self) -> bool:
-        """Whether only frames that the moderator has passed may be shown."""
+        """Return whether only frames that the moderator has passed may be shown."""
         return self.moderation is not None and self.moderation.pictures is not None
 
     @property
@@ -304,7 +304,7 @@ class ApiArgs(_Strict):
 
     @property
     def fits_one_machine_only(self) -> str | None:
-        """Why this cannot run on several machines, and what to set instead; None if it can."""
+        """Return why this cannot run on several machines, and what to set instead; None if it can."""
         if self.database_url.startswith("sqlite"):
             return "the job database is SQLite, which serves one machine; set args.database (postgresql+psycopg://USER@HOST/DATABASE)"
         if self.artifacts_url.startswith("file://"):

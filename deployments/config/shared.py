@@ -1,4 +1,4 @@
-"""Checks of the applications in which several stages share a process."""
+"""Check the applications of serve_config.yaml in which several stages share one process."""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -11,7 +11,7 @@ from deployments.config.view import Application
 
 
 def shared_errors(application: Application[SharedArgs]) -> Iterator[str]:
-    """Find the options that only pools have."""
+    """Find options that a shared process cannot honour."""
     for deployment in application.deployments:
         place = deployment.place
         if deployment.stage_config.prompts and EncodePrompt.stage not in (application.args.stages or [EncodePrompt.stage]):
@@ -24,7 +24,7 @@ def shared_errors(application: Application[SharedArgs]) -> Iterator[str]:
 
 
 def group_errors(family: Family, stages: Sequence[str], *, at: str) -> Iterator[str]:
-    """Check that the ranks of a shared process have work: its samplers must take them, and without one another stage."""
+    """Check that a shared process can use its ranks: its denoiser and refiner must support them, or without these another stage."""
     needed = [stage for stage in stages if stage in SAMPLING] or stages_on_ranks(family, stages) or stages[:1]
     for error in dict.fromkeys(filter(None, map(family.sharing_error, needed))):
         yield f"{at}: {error}"
@@ -35,7 +35,8 @@ def coverage_errors(
     processes: Mapping[str, SharedArgs],
     pooled: FamilyArgs | None,
 ) -> Iterator[str]:
-    """Check that each stage of a family is in exactly one place, and that its processes have one.
+    """Check that each stage of a family is served by exactly one application, and that each of its shared processes
+    serves a stage.
 
     `pooled` are the args of the family's own application, if it has one.
     """

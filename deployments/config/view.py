@@ -1,6 +1,7 @@
-"""a serve config as its file has it -> typed applications and deployments, for everything that reads it
+"""Give typed, read-only access to the applications and deployments of a serve_config.yaml.
 
-`serve_config.py` checks a file before it becomes a view. What writes a config changes `content`, which keeps all of Serve's options.
+`serve_config.py` checks a file before it becomes such a view. Code that writes a config changes `content` instead,
+which has all of Serve's options.
 """
 
 import math
@@ -17,8 +18,8 @@ from deployments.config.defaults import API_BUILDER, DEFAULTS, DISPATCHER, FAMIL
 from deployments.config.settings import ApiArgs, DispatcherConfig, FamilyArgs, SharedArgs, SharedConfig, StageConfig
 
 UNNAMED = "default"  # Serve's name for an application without one
-MAX_AUTO = 100  # replicas that Serve allows with `num_replicas: auto`
-MIN_SHARE = 1e-3  # of an accelerator_type, which Ray counts so
+MAX_AUTO = 100  # max replicas that Serve allows with `num_replicas: auto`
+MIN_SHARE = 1e-3  # how much of an accelerator_type resource Ray reserves for a replica
 HTTP_PORT = 8000
 GRPC_PORT = 9000
 
@@ -27,9 +28,9 @@ Args = TypeVar("Args", bound=BaseModel)
 
 
 class _Options(BaseModel):
-    """Those of Serve's options that AIPROD reads, with Serve's defaults. One without a value counts as left out."""
+    """Parses those of Serve's options that AIPROD reads, with Serve's defaults. A null value counts as left out."""
 
-    model_config = ConfigDict(extra="ignore", frozen=True, defer_build=True)  # replicas import these, and use none
+    model_config = ConfigDict(extra="ignore", frozen=True, defer_build=True)  # built lazily: replicas import these models, but use none
 
     @model_validator(mode="before")
     @classmethod
@@ -157,7 +158,9 @@ class Deployment(_Options):
 
 @dataclass(frozen=True)
 class Application(Generic[Args]):
-    """`deployments` are those that the config lists. `policy` has the arguments of WorkPolicy, where that scales them."""
+    """Describes a Serve application. `deployments` are those that the config lists. `policy` has the arguments of
+    WorkPolicy, where that scales them.
+    """
 
     name: str
     args: Args

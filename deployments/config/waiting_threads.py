@@ -1,12 +1,13 @@
-"""How long a stage's threads spin before they sleep, when they wait for the next parallel operation."""
+"""Set how long a stage's OpenMP threads spin before they sleep, while they wait for the next parallel operation."""
 
 from deployments.config.view import ServeConfig
 
-# Turns of OpenMP's loop, a fraction of a millisecond: a virtual machine takes longer to wake a core than a small operation takes.
+# Iterations of OpenMP's spin loop, a fraction of a millisecond. A virtual machine takes longer to wake a core than to
+# run a small operation.
 SPINS = 10_000
 
 
 def spinning(config: ServeConfig) -> dict[str, str]:
-    """Return the environment in which threads spin briefly, unless a stage keeps several threads while it competes for the cores."""
+    """Return the environment variables that make threads spin briefly, unless a stage has a fixed number of threads above one."""
     threads = {each.stage_config.threads for each in config.deployments}
     return {"GOMP_SPINCOUNT": str(SPINS)} if threads - {1} == {"auto"} else {}

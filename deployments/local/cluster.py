@@ -1,4 +1,4 @@
-"""serve_config.yaml -> its applications on a Ray cluster of this machine alone, until they are interrupted
+"""Start a Ray cluster on this machine, and run the applications of a serve_config.yaml on it until interrupted.
 
 python -P -m deployments.local.cluster serve_config.yaml [--dashboard]
 """
@@ -34,18 +34,18 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-# Files beside the config, by which the process that started this one learns what is wrong: it makes the first, and reads the second.
+# Files beside the config. To learn why the start is stuck, the parent process creates the first and reads the second.
 QUESTION, REASON = "question", "reason"
-LOGS = "logs"  # beside the config too: a link to Ray's logs, once it runs
+LOGS = "logs"  # also beside the config: a link to Ray's logs, once Ray runs
 FITTING = "name a config that fits this machine, or have one made with: aiprod serve --model NAME --weights FOLDER"
 BUSY = "if the machine is busy or short of memory, stop other programs and start again"
 TARGETS = Path("/tmp/ray/prom_metrics_service_discovery.json")
-TARGETS_SECONDS = 5.0  # as often as Ray writes it
-STARTS = 3  # of Ray: a raylet gives up when its agents take more than 15 s to start, which a busy machine may need
+TARGETS_SECONDS = 5.0  # how often TARGETS is copied: as often as Ray writes it
+STARTS = 3  # attempts to start Ray: a raylet gives up when its agents take more than 15 s to start, as on a busy machine
 
 
 def start_ray(folder: Path | None = None, *, dashboard: bool = False, **options: Any) -> Path:
-    """Start a cluster, and return the folder of its logs. A dashboard is ten more processes.
+    """Start a cluster, and return the folder of its logs. The dashboard adds ten processes.
 
     Ray's files lie in `folder`, which needs a short path; None leaves them at Ray's usual place.
     """

@@ -1,7 +1,7 @@
-"""Tell `aiprod serve` that a replica is still loading, by touching a file.
+"""Tell `aiprod serve` that a replica is still making progress with loading, by touching a file.
 
-Fetching, reading, converting and compiling all move data through disk or memory, in libraries that
-report nothing. CPU time would not do as a sign: a thread that waits for a hung GPU spins.
+The libraries that fetch, read, convert and compile report no progress, but all move data through disk or memory, so
+that is measured. CPU time would not do: a thread that waits for a hung GPU spins.
 """
 
 import os
@@ -12,10 +12,10 @@ from contextlib import contextmanager, suppress
 
 from aiprod_components.files.digests import hashed_bytes
 
-PROGRESS_FILE = "AIPROD_START_PROGRESS"  # the variable that names the file
+PROGRESS_FILE = "AIPROD_START_PROGRESS"  # the environment variable with the file's path
 SECONDS = 5.0
-MIN_BYTES = 2_000_000  # in that time; a waiting process moves fewer
-BLOCK = 512  # bytes, in which the system counts reads and writes
+MIN_BYTES = 2_000_000  # bytes per interval that count as progress; a waiting process moves fewer
+BLOCK = 512  # bytes per block, the unit in which the system counts reads and writes
 
 
 @contextmanager

@@ -1,1 +1,1 @@
-"""The deployment `moderator`, which answers the checks of all families' plans."""
+"""Moderate prompts, uploads and generated frames for all model families. Start with `moderator.py`, the Serve deployment."""

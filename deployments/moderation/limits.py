@@ -1,18 +1,18 @@
-"""Compare scores with the operator's limits."""
+"""Decide which moderation labels are refused, by comparing their scores with the operator's thresholds."""
 
 from collections.abc import Mapping
 
 
 def refused_alone(scores: Mapping[str, float], limits: Mapping[str, float]) -> set[str]:
-    """Return the labels whose own score reaches their limit."""
+    """Return the labels whose own score reaches their threshold."""
     return {label for label, limit in limits.items() if scores[label] >= limit}
 
 
 def refused_together(scores: Mapping[str, float], limits: Mapping[str, float]) -> set[str]:
-    """Return the highest of exclusive labels whose sum reaches a limit.
+    """Return the top labels whose scores together reach a threshold, for a classifier with mutually exclusive labels.
 
-    Such scores share one probability, so a model that wavers between two refused labels gives
-    neither a high one. A limit counts the labels that are refused at least as strictly.
+    Such scores sum to 1, so a model that wavers between two refused labels gives neither a high score. Each threshold
+    is compared with the sum over the labels that are refused at least as strictly.
     """
     highest_first = sorted(limits, key=lambda label: -scores[label])
     refused: set[str] = set()

@@ -1,4 +1,4 @@
-"""a check of a plan -> its texts and sampled frames -> their scores -> a receipt with the verdict"""
+"""Define the moderator: the Serve deployment that scores a job's texts and sampled frames, and returns a verdict."""
 
 import asyncio
 import hashlib
@@ -23,13 +23,13 @@ from deployments.scheduling.job_priority import Standing
 from deployments.storage.artifacts import ArtifactStore, file_key
 from deployments.telemetry.setup import start
 
-Items = Iterator[tuple[str, Item]]  # each with what a message calls it
+Items = Iterator[tuple[str, Item]]  # texts or images, each with the name that messages give it
 
-MAX_REMEMBERED = 4096  # scored items
+MAX_REMEMBERED = 4096  # scores that are cached for retries
 
 
 class Moderator(Stoppable):
-    """Answers checks as a stage answers calls. It only says what it has found: the dispatcher ends the job."""
+    """Runs the moderation steps of a plan, as a stage runs the other steps. It only reports: the dispatcher ends a refused job."""
 
     def __init__(self, args: ApiArgs) -> None:
         start()
@@ -94,7 +94,7 @@ class Moderator(Stoppable):
         return {"flagged": False, "subject": None, "categories": [], "scores": highest, "checked": checked}
 
     async def _score(self, item: Item, standing: Standing, *, key: Hashable | None) -> Scores:
-        """Score an item in its job's turn, unless an earlier try of that job has.
+        """Score an item at its job's priority, unless an earlier try of that job has.
 
         If each try began anew, a video with more frames than a rate limit allows would never pass.
         """

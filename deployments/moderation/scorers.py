@@ -1,4 +1,4 @@
-"""a text or a picture -> its scores, from a classifier in this process or from a server in the shape of OpenAI's moderations"""
+"""Score a text or an image for moderation, with a classifier in this process or a server that has OpenAI's moderations API."""
 
 import asyncio
 import base64
@@ -25,12 +25,12 @@ log = logger(__name__)
 
 Item = str | Image.Image
 
-HUNG_TIMEOUTS = 10  # times `timeout_s` for one item: a classifier may share its cores or its card with stages
-NO_CREDIT = b"insufficient_quota"  # OpenAI's code in a 429 that no pause ends
+HUNG_TIMEOUTS = 10  # a classifier is hung after this many times `timeout_s`: it may share its cores or its GPU with stages
+NO_CREDIT = b"insufficient_quota"  # OpenAI's code for a 429 that waiting does not fix
 
 
 class Scores(BaseModel, strict=True):
-    """One result of OpenAI's moderations, as far as it is read."""
+    """Holds one result of OpenAI's moderations API: only the fields that we read."""
 
     flagged: bool
     categories: dict[str, bool | None]
@@ -43,12 +43,12 @@ class _Answer(BaseModel):
 
 
 class Scorer(Protocol):
-    """Scores texts, or pictures: up to `at_once` at a time."""
+    """Scores texts or images, up to `at_once` at a time."""
 
     at_once: int
 
     def check_health(self) -> None:
-        """Raises ModeratorError if only a new process can score again."""
+        """Raise ModeratorError if only a new process can score again."""
         ...
 
     async def score(self, item: Item) -> Scores:

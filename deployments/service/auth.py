@@ -18,19 +18,19 @@ from deployments.jobs.keys import SECRET, KeyStore
 READ = "read"
 WRITE = "write"
 METRICS = "metrics"
-ADMIN = "admin"  # the figures of all tenants, and none of their jobs
-OPERATOR = "operator"  # the jobs of all tenants, and none of their files; includes READ and ADMIN
+ADMIN = "admin"  # scope that reads the statistics of all tenants, but none of their jobs
+OPERATOR = "operator"  # scope for the jobs of all tenants, but none of their files; includes READ and ADMIN
 SCOPES = (READ, WRITE, METRICS, ADMIN, OPERATOR)
-POLLS_PER_MINUTE = 120  # for each job that may wait: twice as many as SGLang's client sends
+POLLS_PER_MINUTE = 120  # polls allowed for each job that may be queued: twice as many as SGLang's client sends
 LOCAL_TENANT = "local"  # owns everything on a server without keys
-LONGEST_WAIT = 120  # seconds that a caller is asked to wait, at most
-LOOK_SECONDS = 1.0  # between two looks of a server without keys for the first one
-LOOK_TIMEOUT = 0.5  # seconds; many requests need no database, and must not wait for one that is away
+LONGEST_WAIT = 120  # max seconds that a rate-limited caller is asked to wait
+LOOK_SECONDS = 1.0  # how often a server without keys checks whether the first key has been created
+LOOK_TIMEOUT = 0.5  # timeout of that check: many requests need no database, and must not wait for one that is down
 
 
 @dataclass(frozen=True)
 class Link:
-    """The video that a signed link opens, and until when."""
+    """Names the video that a signed link opens, and when the link expires."""
 
     video_id: str
     expires_at: int
@@ -38,12 +38,12 @@ class Link:
 
 @dataclass(frozen=True)
 class Caller:
-    """The caller of a request. A tenant sees only its own videos."""
+    """Identifies the caller of a request. A tenant sees only its own videos."""
 
     tenant: str
     scopes: frozenset[str]
     key_id: str | None = None
-    link: Link | None = None  # of a viewer, who holds that instead of a key
+    link: Link | None = None  # set for a viewer, who has a signed link instead of a key
     key_expires_at: int | None = None
 
 

@@ -1,4 +1,4 @@
-"""Copy an uploaded file of requests into UTF-8 with Unix line ends, and count its lines."""
+"""Copy a batch's uploaded file of requests, converting it to UTF-8 with Unix line ends, and count its lines."""
 
 import io
 from collections.abc import Iterator
@@ -10,7 +10,7 @@ from deployments.service.parsing.body import MAX_BYTES
 
 ENDPOINT = "/v1/videos"
 IMAGES_ENDPOINT = "/v1/images/generations"
-# The limits of a file, as with OpenAI.
+# The limits of a file, the same as OpenAI's.
 MAX_LINES = 50_000
 MOST_BYTES = 200_000_000
 MAX_BLANK = 4 * MAX_LINES

@@ -1,4 +1,4 @@
-"""Every operation on files and batches, for HTTP and gRPC. It only writes rows: dispatchers do the work (`deployments/batches`)."""
+"""Implement the operations on files and batches, for HTTP and gRPC. They only store records: `deployments/batches` runs the batches."""
 
 import io
 from collections import Counter
@@ -39,20 +39,20 @@ from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
 
 JSON_LINES, BYTES = "application/jsonl", "application/octet-stream"
-MAX_RESULTS = 100  # on a page
-MAX_UPLOADS = 16  # of a tenant at a time
-LONGEST_NAME = 255  # of a file
+MAX_RESULTS = 100  # results per page
+MAX_UPLOADS = 16  # concurrent uploads per tenant
+LONGEST_NAME = 255  # max characters of a file's name
 
 Fields = TypeVar("Fields", bound=BaseModel)
 
 
 class BatchService:
-    """Raises AiprodErrors only. `wake` tells a dispatcher that there is work."""
+    """Creates, lists and deletes files and batches. Raises only AiprodErrors. `wake` tells a dispatcher that there is work."""
 
     def __init__(self, storage: Storage, wake: Callable[[], Awaitable[None]], room: UploadRoom) -> None:
         self._room = room
         self._storage, self._wake = storage, wake
-        self._threads = BodyThreads()  # not the store's: copying 200 MB takes seconds, and downloads would wait
+        self._threads = BodyThreads()  # separate from the store's threads: copying 200 MB takes seconds, and downloads would wait
         self._uploads = Counter[str]()
 
     @contextmanager
@@ -87,7 +87,7 @@ class BatchService:
             self._storage.artifacts.put(batch_file_key(file.id), stored)
         try:
             return file_object(self._storage.files.create(file, self._seconds_of(form.expires_after)))
-        except (QuotaError, StorageFullError):  # another upload has taken the room
+        except (QuotaError, StorageFullError):  # another upload has taken the space
             self._storage.artifacts.delete(batch_file_key(file.id))
             raise
 

@@ -1,4 +1,4 @@
-"""the answers of `GET /v1/models` and `POST /v1/plans`"""
+"""Describe the served models, for `GET /v1/models`, and a request's plan, for `POST /v1/plans`."""
 
 from dataclasses import asdict
 from typing import Any
@@ -28,7 +28,8 @@ UPLOAD_LIMITS = {
 
 
 def list_models(reader: RequestReader) -> dict[str, Any]:
-    """OpenAI's list of models, with the pipelines, fields, defaults, limits and licence of each, and the LoRAs that there are now.
+    """Return OpenAI's list of models, with the pipelines, fields, defaults, limits and licence of each, and the LoRAs
+    that exist now.
 
     `unavailable` lists configured families that cannot be served, with the reason.
     """
@@ -37,7 +38,7 @@ def list_models(reader: RequestReader) -> dict[str, Any]:
 
 
 def name_only_model(reader: RequestReader) -> ModelInfo:
-    """Name no model of several: SGLang's benchmark would take it in place of its `--model`."""
+    """Return the server's only model, or no name if it has several: SGLang's benchmark would use that instead of its `--model`."""
     family, *others = reader.families.values()
     if others or reader.faults:
         return {"model_path": None}
@@ -70,7 +71,7 @@ def describe_family(family: Family, reader: RequestReader) -> Model:
 
 
 def _describe_lora(name: str, lora: LoraFile, family: Family) -> ModelLora:
-    """Say what a LoRA changes. What few have is left out of the others."""
+    """Say what a LoRA changes. Fields that few LoRAs have are left out where they do not apply."""
     stages = [] if lora.fault else list(lora.stages)
     described = ModelLora(name=name, component=lora.component, stages=stages, control=lora.control, fault=lora.fault)
     if family.has_two_transformers:
@@ -83,7 +84,7 @@ def _describe_lora(name: str, lora: LoraFile, family: Family) -> ModelLora:
 
 
 def _abilities(family: Family) -> Abilities:
-    """Optional features that this family supports."""
+    """Return the optional features that this family supports."""
     return {
         "upscale": [scale for scale, (_, _, network) in UPSCALES.items() if family.has(network)],
         "control": controls_of(family),

@@ -27,9 +27,10 @@ VARIANTS = ("video", "thumbnail", "spritesheet", "preview")
 
 @dataclass(frozen=True)
 class Content:
-    """A file to send, and its `name` for whoever saves it.
+    """Describes a file to send, with the `name` under which to save it.
 
-    `link`: a bucket's URL that serves it. `data`: the bytes of a preview, which may be overwritten at any moment.
+    `link` is a bucket's URL that serves it. `data` has the bytes of a preview, whose file may be overwritten at any
+    moment.
     """
 
     name: str
@@ -42,7 +43,7 @@ class Content:
     data: bytes | None = None
 
     def large_range(self, start: int, end: int) -> FileRange | None:
-        """Return these bytes as a range for the front to send, or None if the ingress should send them itself."""
+        """Return a large range for the front in Serve's proxy to send, or None if the ingress should send these bytes itself."""
         file = FileRange(self.key, start, end)
         return file if self.data is None and file.is_large else None
 
@@ -93,7 +94,8 @@ def _read_preview(name: str, key: str, media_type: str, store: ArtifactStore) ->
 
 def _locate(job: Job, variant: str, *, must_be_checked: bool) -> tuple[str, str]:
     if variant == "preview":
-        if job.error is not None and job.error["code"] == ModerationError.code:  # it has passed, but shows what was refused
+        # the preview has passed moderation, but shows what was refused later
+        if job.error is not None and job.error["code"] == ModerationError.code:
             raise not_completed(job, field="video_id")
         if not job.progress.get("preview"):
             raise ConflictError(

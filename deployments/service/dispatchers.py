@@ -1,4 +1,4 @@
-"""What the service needs of the dispatchers of its cluster."""
+"""Define the interface through which the service layer calls the dispatchers of its cluster."""
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -6,14 +6,14 @@ from typing import NamedTuple, Protocol
 
 
 class DrainProgress(NamedTuple):
-    """Whether a cluster is drained, and how many jobs it holds. None: that is not known now."""
+    """Says whether a cluster is draining, and how many jobs it still holds. None means unknown at the moment."""
 
     is_draining: bool | None = None
     jobs: int | None = None
 
 
 class Drain(Protocol):
-    """The switch that lets a cluster finish its jobs and claim no more."""
+    """Switches draining on or off. A draining cluster finishes its jobs and claims no more."""
 
     async def order(self, is_draining: bool) -> None: ...
 
@@ -22,7 +22,7 @@ class Drain(Protocol):
 
 @dataclass
 class Dispatchers:
-    """Messages to the dispatchers. `wake` and `cancel` may get lost: these read the database too."""
+    """Holds the calls to the dispatchers. `wake` and `cancel` may get lost, since dispatchers also poll the database."""
 
     wake: Callable[[], Awaitable[None]]
     cancel: Callable[[str], Awaitable[None]]

@@ -1,15 +1,18 @@
-"""How an ingress leaves a large file to the front (`api/front/downloads.py`): its answer names a range in the place of the bytes."""
+"""Describe a byte range of a stored file, which an ingress returns instead of the bytes of a large file.
+
+The front, our layer in Serve's proxy, then fetches and sends them (`api/front/downloads.py`).
+"""
 
 from dataclasses import dataclass
 
-FRONT = "aiprod-front"  # in a request's ASGI scope or gRPC metadata, if it has come through the front
-FILE = "aiprod-file"  # in an ASGI message: the range to send
-CHUNK_BYTES = 256 * 1024  # of a message to a client
+FRONT = "aiprod-front"  # key in a request's ASGI scope or gRPC metadata: the request has come through the front
+FILE = "aiprod-file"  # key in an ASGI message: the range to send
+CHUNK_BYTES = 256 * 1024  # size of one message to a client
 
 
 @dataclass(frozen=True)
 class FileRange:
-    """The bytes of a file in the artifact store, from `start` to before `end`."""
+    """Names the bytes of a file in the artifact store, from `start` up to `end` (excluded)."""
 
     key: str
     start: int
@@ -17,5 +20,5 @@ class FileRange:
 
     @property
     def is_large(self) -> bool:
-        """Return whether it is worth leaving to the front, which takes a further call."""
+        """Return whether the range is worth leaving to the front, which costs another call."""
         return self.end - self.start > CHUNK_BYTES

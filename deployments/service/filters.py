@@ -1,4 +1,4 @@
-"""Read the filters that lists of jobs and reports of usage share: a period, a model and a tenant."""
+"""Parse the filters that job lists and usage reports share: a period, a model and a tenant."""
 
 import calendar
 import re
@@ -21,7 +21,7 @@ FORMS = "a month (2026-11), a day (2026-11-30), a time (2026-11-30T08:00Z), seco
 
 # Never empty: an unset variable of a shell must not select everyone's jobs.
 Name = Annotated[str, Field(min_length=1, max_length=1000)]
-KeyId = Annotated[str, Field(pattern=r"^key_\w{1,60}$")]  # so that no secret gets into a log
+KeyId = Annotated[str, Field(pattern=r"^key_\w{1,60}$")]  # only a key's id, so that no secret gets into a log
 
 
 def stored_name(model: str | None, names: ModelNames) -> str | None:

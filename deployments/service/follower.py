@@ -1,4 +1,4 @@
-"""Follow many jobs to their ends. The watcher says which have ended, and only those are read."""
+"""Wait for many jobs to end, in one call. The watcher says which have ended, and only those are read from the database."""
 
 import asyncio
 import re
@@ -15,8 +15,8 @@ from deployments.jobs.store import JobStore
 from deployments.service.documents.videos import Video, video_object
 from deployments.service.watcher import Watcher
 
-MAX_IN_FLIGHT = 1000  # ids of one HTTP request; results that one gRPC stream may owe its client
-MAX_ANSWERED = 100  # videos in one answer: gRPC clients take 4 MB
+MAX_IN_FLIGHT = 1000  # max ids in one HTTP request, and max unread results of one gRPC stream
+MAX_ANSWERED = 100  # max videos in one response: gRPC clients accept 4 MB
 LONGEST_ID = 128
 VIDEO_ID = re.compile(r"video_\w{32}", re.ASCII)
 
@@ -31,7 +31,7 @@ class EndedVideos(TypedDict):
 
 
 class Followed:
-    """The jobs of one tenant that one call follows. Each is reported once, and then forgotten."""
+    """Tracks the jobs of one tenant that one call waits for. Each is reported once, and then forgotten."""
 
     def __init__(self, jobs: JobStore, watcher: Watcher, tenant: str) -> None:
         self._jobs = jobs
@@ -39,7 +39,7 @@ class Followed:
         self._tenant = tenant
         self._ids: dict[str, None] = {}  # in the order of their arrival
         self._due: set[str] = set()
-        self.has_news = asyncio.Event()  # `take` may find something
+        self.has_news = asyncio.Event()  # set when `take` may find something
 
     def __len__(self) -> int:
         return len(self._ids)

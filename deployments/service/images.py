@@ -1,4 +1,4 @@
-"""a request for images -> a job of one frame for each picture -> OpenAI's answer"""
+"""Serve a request for images: run a one-frame job for each image, and build OpenAI's response."""
 
 import base64
 import hashlib
@@ -15,7 +15,7 @@ from deployments.service.videos import VideoService
 
 
 async def make_images(service: VideoService, bodies: list[Body], *, caller: Caller, idempotency_key: str | None) -> list[Job]:
-    """Create the jobs, and return them when all have ended. Without a key, a refusal or a disconnect cancels them all."""
+    """Create the jobs, and return them when all have ended. Without an idempotency key, a refusal or a disconnect cancels them all."""
     async with AsyncExitStack() as stack:
         ids: list[str] = []
         for number, body in enumerate(bodies):

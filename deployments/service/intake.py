@@ -1,7 +1,7 @@
-"""body -> planned request -> stored uploads -> the job's row
+"""Turn a request's body into a stored job: plan it, store its uploads, then write the job's row.
 
-Requests by HTTP and gRPC take this path, and so do the lines of batches.
-The uploads come first, since a dispatcher may claim a job as soon as its row exists.
+Requests by HTTP and gRPC take this path, and so do the lines of batches. The uploads come first, since a dispatcher may
+claim a job as soon as its row exists.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ from deployments.storage.threads import in_store_thread
 
 @dataclass(frozen=True)
 class Origin:
-    """The fields of a NewJob that say who asks for it, and how."""
+    """Holds the fields of a NewJob that say who asks for it, and how."""
 
     tenant: str
     key_id: str | None = None
@@ -42,7 +42,7 @@ class Origin:
 
 @dataclass(frozen=True)
 class PreparedJob:
-    """A job that has no row yet, and the keys of its stored uploads."""
+    """Holds a job that has no row yet, and the keys of its stored uploads."""
 
     job: NewJob
     uploads: tuple[str, ...]
@@ -83,7 +83,7 @@ class Intake:
             is_used = not replayed
             return job, replayed
         except DatabaseUnavailableError:
-            is_used = True  # perhaps: only the answer to the commit may be lost
+            is_used = True  # the row may exist: perhaps only the commit's acknowledgement was lost
             raise
         finally:
             if not is_used:

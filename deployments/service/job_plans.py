@@ -1,4 +1,4 @@
-"""a job's row -> its request; a request's plan -> the plan with the operator's checks"""
+"""Load a stored job's request, and add the operator's moderation checks to a request's plan."""
 
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.features.moderation import with_checks
@@ -27,7 +27,7 @@ def load_job_request(job: Job, *, family: Family, storage: Storage, count: Count
 
 
 def read_counted(key: str, storage: Storage, count: CountBytes | None) -> bytes:
-    """Count a stored file, then read it. Raises MissingArtifactError."""
+    """Read a stored file, after counting its size towards the upload budget. Raises MissingArtifactError."""
     if count is not None and (stat := storage.artifacts.stat(key)) is not None:
         count(stat.size)
     return storage.artifacts.get(key)

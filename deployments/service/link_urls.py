@@ -1,4 +1,4 @@
-"""Write the URLs of signed links below the server's `base_url`."""
+"""Build the URLs of signed links, which open a video without an API key, below the server's `base_url`."""
 
 from urllib.parse import urlencode
 

@@ -1,4 +1,4 @@
-"""Sign and verify the tokens of links, each of which opens one target of one job without a key.
+"""Sign and verify the tokens of links. A link opens one file, stream or event feed of one job without an API key.
 
 A token is `EXPIRES_AT.KEY_ID.SIGNATURE`. Nothing is stored, so any ingress replica can verify it.
 """
@@ -61,7 +61,7 @@ class LinkedVideo(TypedDict):
 
 
 def linked_video(video: Video) -> LinkedVideo:
-    """Leave out all texts: the moderator may yet refuse a prompt, and sees no enhanced one."""
+    """Describe a video for a link's viewer, without any texts: the moderator may yet refuse a prompt, and sees no enhanced one."""
     error = video["error"]
     return LinkedVideo(
         id=video["id"],

@@ -1,7 +1,8 @@
-"""the names in a filter -> their whole forms, or an error for each that the server does not know
+"""Resolve the names in a filter (tenant, key, user, model, error) to their full forms, and report those that are
+unknown.
 
-Lists, cancellations and reports take an unknown name for an empty selection. A client that reads
-names from a person asks here first.
+Lists, cancellations and reports treat an unknown name as an empty selection. So a client that takes names from a person
+checks them here first.
 """
 
 from collections.abc import Collection, Iterable, Iterator
@@ -51,7 +52,7 @@ class NameService:
         self._queue = ReportQueue()
 
     async def resolve(self, asked: NameFields, *, caller: Caller) -> Names:
-        """Raises NotFoundError, which names all that are unknown."""
+        """Return the full names. Raises NotFoundError, which lists all that are unknown."""
         if asked.key is not None and SECRET.search(asked.key):
             message = "key must be a key's id, not its secret; `aiprod keys list` shows the ids"
             raise InvalidRequestError(message, field="key")

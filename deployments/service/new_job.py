@@ -1,4 +1,4 @@
-"""a planned request -> the job that is stored for it"""
+"""Build the job that is stored for a planned request."""
 
 import secrets
 from dataclasses import replace
@@ -35,7 +35,7 @@ def new_job(planned: PlannedRequest, *, tenant: str) -> tuple[NewJob, dict[str, 
         job = replace(job, shown={**job.shown, METADATA: dict(planned.metadata)})
     if planned.deadline_seconds is not None:
         job = replace(job, shown={**job.shown, DEADLINE_SECONDS: planned.deadline_seconds})
-    if any(loss.field != "size" for loss in planned.losses):  # a repeated request names its size
+    if any(loss.field != "size" for loss in planned.losses):  # a loss of size does not count: a repeated request names its size
         job = replace(job, shown={**job.shown, IS_PARTIAL: True})
     if planned.extends is not None:
         job = replace(job, shown={**job.shown, EXTENDED_FROM: planned.extends})
@@ -43,7 +43,7 @@ def new_job(planned: PlannedRequest, *, tenant: str) -> tuple[NewJob, dict[str, 
 
 
 def _finishing(job: NewJob, plan: Plan, draft_id: str, draft: Plan) -> NewJob:
-    """Return the job without the work that its draft has done."""
+    """Return the job that finishes a draft, without the work and cost of what the draft has done."""
     whole, lasting = graph_of(plan), {step.name for step in lasting_steps(draft)}
     done = {task.step: task.units for task in graph_of(draft).tasks if task.step in lasting}
     left = replace(whole, tasks=tuple(replace(task, units=task.units - done.get(task.step, 0.0)) for task in whole.tasks))

@@ -1,4 +1,4 @@
-"""Every operation of the scope `operator`. Each is logged with its key before it takes effect."""
+"""Implement the operations of the API key scope `operator`. Each goes into the audit log, with its key, before it takes effect."""
 
 import asyncio
 import json
@@ -43,11 +43,11 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 BULK_SECONDS = 30.0
-SAME_READ = RateLimitItemPerMinute(1, 10)  # is logged once in ten minutes, since pages poll
+SAME_READ = RateLimitItemPerMinute(1, 10)  # a repeated read is logged only once in ten minutes, since web pages poll
 
 
 class OperatorService:
-    """Raises AiprodErrors only. Routes check the scope; only `find_owner` does so itself."""
+    """Lists, cancels and retries any tenant's jobs. Raises only AiprodErrors. Routes check the scope, except for `find_owner`."""
 
     def __init__(
         self,
@@ -85,7 +85,7 @@ class OperatorService:
         return described
 
     async def find_owner(self, video_id: str, *, caller: Caller) -> Caller:
-        """Return as whom a tenant's route may show a job: for an operator's key, as its owner."""
+        """Return the caller as whom a tenant's route may show a job: for an operator's key, the job's owner."""
         if caller.key_id is None or OPERATOR not in caller.scopes:
             return caller
         job = await in_database_thread(self._storage.jobs.get, video_id)
@@ -191,7 +191,7 @@ class OperatorService:
         return [job_object(job, position=positions.get(job.id), hold=holds.of(job)) for job in jobs]
 
     async def _log(self, caller: Caller, action: Action, filters: dict[str, Any]) -> str:
-        """Log an act, and return its id."""
+        """Record an action in the audit log, and return its id."""
         act = NewAct(caller.tenant, caller.key_id, action, filters)
         even_if_full = self._storage.database.run_deletion
         act_id = await in_database_thread(even_if_full, self._acts.add, act)

@@ -1,4 +1,4 @@
-"""Check a request for a page of videos, files or batches, and make its answer."""
+"""Paginate lists of videos, files or batches: check the parameters, and build the response."""
 
 from collections.abc import Mapping
 from typing import Generic, Literal, TypeVar

@@ -1,6 +1,6 @@
-"""an error -> what its client is told: a status, a code, a message, and whether to try again
+"""Convert an error to the problem that its client gets: a status, a code, a message, and whether to retry.
 
-HTTP answers, gRPC's details and the result lines of batches all carry the same problem.
+HTTP responses, gRPC's error details and the result lines of batches all carry the same problem.
 """
 
 import math
@@ -17,7 +17,7 @@ from deployments.jobs.records import Job
 
 UNEXPECTED = "the server failed on this request; its log has the details under this request's id"
 
-# An error has the row of its nearest class.
+# The HTTP status of each error. Its most specific class decides.
 STATUS: Mapping[type[Exception], int] = {
     Exception: 500,
     errors.InvalidRequestError: 400,
@@ -34,7 +34,7 @@ STATUS: Mapping[type[Exception], int] = {
     errors.UnavailableError: 503,
     errors.StorageFullError: 507,
 }
-# The code in a failed job's row -> the status for a client that has waited for it. Others: 500.
+# The HTTP status for a client that has waited for a failed job, by the job's error code. Other codes give 500.
 JOB_STATUS: Mapping[str, int] = {
     errors.InvalidRequestError.code: 400,
     errors.InvalidMediaError.code: 400,
@@ -51,7 +51,7 @@ JOB_STATUS: Mapping[str, int] = {
     errors.WeightsChangedError.code: 503,
     errors.StorageFullError.code: 507,
 }
-# The seconds until another try, unless the error asks for its own.
+# Seconds to wait before a retry, unless the error names its own.
 PAUSES: Mapping[Failure, int] = {
     Failure.OUTAGE: 5,
     Failure.LOSS: 5,
@@ -160,7 +160,7 @@ def problem_of_job(job: Job) -> Problem:
 
 
 def is_unexpected(error: Exception) -> bool:
-    """Return whether an error is the server's own fault, whose details belong in the log alone."""
+    """Return whether an error is a bug of the server, whose details belong in the log alone."""
     return status_of(error) == 500 and not isinstance(error, errors.VideoFailedError)
 
 

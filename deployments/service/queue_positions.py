@@ -1,8 +1,8 @@
-"""The positions of waiting jobs in the queue, and the holds that keep them there.
+"""Compute the queue positions of waiting jobs, and the holds that keep them waiting.
 
-A position depends on the jobs of all tenants, so one costs as much to find as all. In a long queue requests share a count, which is renewed
-behind their backs: a request costs the same however long the queue is, and counting takes a small part of the time.
-One count runs at a time: those of many requests would take all threads of the database.
+A position depends on the jobs of all tenants, so finding one costs as much as counting the whole queue. The count of a
+long queue is therefore cached, and refreshed in the background: a request costs the same however long the queue is.
+Only one count runs at a time, or many requests would take all of the database's threads.
 """
 
 import asyncio
@@ -18,12 +18,12 @@ from deployments.jobs.records import QUEUED, Holds, Job
 from deployments.jobs.store import JobStore
 from deployments.scheduling.job_priority import JobClass
 
-SHORT = 200  # jobs, which are counted for each request: it takes no longer than reading a page of videos
-REUSE = 30  # a count of more is renewed after so many times as long as it took, and used until it is twice as old
+SHORT = 200  # a queue of up to this many jobs is counted for each request: that is as fast as reading a page of videos
+REUSE = 30  # a longer queue's count is refreshed after this many times its duration, and used until it is twice that old
 
 
 class QueuePositions:
-    """Counts the queue when somebody asks for a position in it. `holds` are those at the last count."""
+    """Counts the queue when somebody asks for a position in it. `holds` are the holds at the last count."""
 
     def __init__(self, jobs: JobStore) -> None:
         self._jobs = jobs

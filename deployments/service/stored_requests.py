@@ -1,4 +1,4 @@
-"""Describe a job as the request that makes its video again, and find the files that came with it."""
+"""Reconstruct the request that reproduces a job's video, and find the files that were uploaded with it."""
 
 import math
 from bisect import bisect_left
@@ -24,7 +24,7 @@ from deployments.service.parsing.job_options import inherited_options
 from deployments.service.parsing.request_reader import RENAMED, RequestReader
 from deployments.storage.artifacts import ArtifactStore, upload_key
 
-# Always named: left out, they would be drawn at random or follow from the media.
+# Always included: left out, they would be drawn at random or follow from the media.
 EXPLICIT = ("prompt", "seed", "num_frames", "frame_rate", "width", "height")
 STRENGTHS = {"image": "image_strength", "reference_video": "reference_strength"}
 KINDS = {"picture": "image", "footage": "video", "sound": "audio"}

@@ -1,6 +1,7 @@
-"""the parts of a job's stream in the artifact store -> its bytes from any offset on, as far as they are made, and then as they come
+"""Stream a video while it is generated: read its finished parts from the artifact store, and wait for the next ones.
 
-Only the store connects a client with the job. So no replica waits for a client, and nothing is read before the client asks for it.
+Only the store connects a client with the job. So no replica waits for a client, and nothing is read before the client
+asks for it.
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
@@ -15,12 +16,12 @@ from deployments.service.file_ranges import FileRange
 from deployments.storage.artifacts import ArtifactStore, part_key
 from deployments.storage.threads import in_store_thread
 
-HEADER_BYTES = 2048  # of a fragmented mp4, at most
+HEADER_BYTES = 2048  # max size of a fragmented mp4's header
 
 
 @dataclass(frozen=True)
 class Piece:
-    """Bytes of a stream, and their offset in it. A large piece may only name them as `file`."""
+    """Holds bytes of a stream, and their offset in it. A large piece may instead name them as a range in `file`."""
 
     data: bytes
     offset: int
@@ -29,7 +30,7 @@ class Piece:
 
 
 class Streams:
-    """Reads streams. That of a job without parts is its finished file, which `content_of` finds."""
+    """Reads jobs' streams. The stream of a job without parts is its finished file, which `content_of` finds."""
 
     def __init__(self, store: ArtifactStore, content_of: Callable[[Job], Awaitable[Content]], *, must_be_checked: bool) -> None:
         self._store, self._content_of, self._must_be_checked = store, content_of, must_be_checked

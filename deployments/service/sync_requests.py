@@ -1,4 +1,4 @@
-"""Create a video and wait for it in one call, so that a repeated call makes no second video."""
+"""Create a video for a client that waits for it in the same call. A repeated call makes no second video."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Coroutine

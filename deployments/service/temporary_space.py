@@ -1,4 +1,4 @@
-"""Say so when an upload finds no space in the folder for temporary files."""
+"""Report a clear error when an upload finds the folder for temporary files full."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,6 +1,6 @@
-"""Bound the bytes of uploads that a process holds at a time.
+"""Limit the bytes of uploads that a process holds in memory at a time.
 
-A request without room is refused at once. If it waited, Serve's proxy would still buffer its body.
+A request that exceeds the budget is refused at once. If it waited, Serve's proxy would still buffer its body.
 """
 
 from collections import Counter
@@ -11,12 +11,12 @@ from threading import Lock
 
 from aiprod_components.errors import InvalidRequestError, RateLimitedError
 
-MAX_BYTES = 2_200_000_000  # four of the largest bodies
-SMALL_BYTES = 1_000_000  # of a request that always has room
-SILENT_SECONDS = 120.0  # between two parts of an upload: a dead connection would hold its room for ever
+MAX_BYTES = 2_200_000_000  # the budget: four of the largest bodies
+SMALL_BYTES = 1_000_000  # requests up to this size are always accepted
+SILENT_SECONDS = 120.0  # timeout between two parts of an upload: a dead connection would hold its bytes forever
 
-# Counts bytes that are about to be held, in any thread. Raises RateLimitedError when they have
-# no room now, and InvalidRequestError when they never would.
+# Counts bytes that are about to be held, in any thread. Raises RateLimitedError when they do not fit now, and
+# InvalidRequestError when they never would.
 CountBytes = Callable[[int], None]
 
 
@@ -28,7 +28,7 @@ class _Hold:
 
 
 class UploadRoom:
-    """A tenant gets at most half of `max_bytes`. Requests up to `small_bytes` are never refused."""
+    """Tracks the budget. A tenant gets at most half of `max_bytes`. Requests up to `small_bytes` are never refused."""
 
     def __init__(self, max_bytes: int = MAX_BYTES, *, small_bytes: int = SMALL_BYTES) -> None:
         self.max_bytes = max_bytes
@@ -38,7 +38,7 @@ class UploadRoom:
 
     @contextmanager
     def hold(self, tenant: str) -> Iterator[CountBytes]:
-        """Give a function that counts one request's bytes until the block ends."""
+        """Yield a function that counts one request's bytes until the block ends."""
         hold = _Hold(tenant)
         try:
             yield lambda size: self._count(hold, size)

@@ -1,4 +1,4 @@
-"""Every operation on videos, for HTTP and gRPC: plan and store requests, show, watch, cancel and delete jobs."""
+"""Implement the operations on videos, for HTTP and gRPC: plan and store requests, and show, watch, cancel and delete jobs."""
 
 import asyncio
 import math
@@ -62,14 +62,14 @@ from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
 from deployments.telemetry.traces import current
 
-PREVIEW_SECONDS = 2.0  # to read one: the job's next status must not wait for a bucket that hangs
-CONTENT_SECONDS = 10.0  # to find a file, however many requests wait for a bucket that hangs
-MAX_STREAMS = 200  # of one tenant, with requests that wait for a video: each takes one of the ingress's concurrent requests
+PREVIEW_SECONDS = 2.0  # timeout for reading a preview: the job's next status must not wait for a bucket that hangs
+CONTENT_SECONDS = 10.0  # timeout for finding a file, however many requests wait for a bucket that hangs
+MAX_STREAMS = 200  # open streams and waiting requests per tenant: each occupies a request slot of the ingress
 
 
 @dataclass(frozen=True)
 class Created:
-    """A video job. `replayed`: an earlier request with the same idempotency key created it."""
+    """Holds a created video job. `replayed` says that an earlier request with the same idempotency key created it."""
 
     video: Video
     replayed: bool
@@ -77,7 +77,7 @@ class Created:
 
 @dataclass(frozen=True)
 class VideoEvent:
-    """A job's state after a change."""
+    """Carries a job's state after a change."""
 
     kind: ClassVar[str] = "video"
     data: Video
@@ -85,7 +85,7 @@ class VideoEvent:
 
 @dataclass(frozen=True)
 class PreviewEvent:
-    """A small picture of the unfinished video."""
+    """Carries a small image of the unfinished video."""
 
     kind: ClassVar[str] = "preview"
     data: bytes
@@ -98,7 +98,7 @@ Planned = tuple[PlannedRequest, Job | None]
 
 
 class VideoService:
-    """Every operation on videos. Raises AiprodErrors only. It holds at most `max_streams` of all tenants together."""
+    """Implements the operations on videos, and raises only AiprodErrors. It allows `max_streams` for all tenants together."""
 
     def __init__(
         self, args: ApiArgs, reader: RequestReader, storage: Storage, dispatchers: Dispatchers, *, max_streams: float = math.inf
@@ -376,7 +376,7 @@ class VideoService:
                 await in_writing_thread(self._storage.database, self._storage.jobs.watch, job.id)
 
     async def models(self) -> dict[str, Any]:
-        """The answer of `GET /v1/models`, made anew each time: LoRAs are trained while the server runs."""
+        """Return the body of `GET /v1/models`, made anew each time: LoRAs are trained while the server runs."""
         async with self._describing:
             return await asyncio.to_thread(list_models, self._reader)
 

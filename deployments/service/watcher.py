@@ -1,7 +1,7 @@
-"""Learn of changes of jobs, for all waiting clients of a process together.
+"""Detect changes of jobs, for all waiting clients of a process together.
 
-A job is watched, for every change, or followed, for its end alone. Notifications of the database
-and of dispatchers say which jobs to read, and a poll of all finds what they have missed.
+A client either watches a job, to see every change, or follows it, to see only its end. Notifications from the database
+and from dispatchers say which jobs to read. A poll of all jobs finds what they have missed.
 """
 
 import asyncio
@@ -23,19 +23,19 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-POLL_SECONDS = 0.25  # between two looks at all watched jobs, where the database does not say which have changed
+POLL_SECONDS = 0.25  # interval of polling all watched jobs, where the database does not say which have changed
 POLLS_PER_POSITION = 4
-POSITION_SHARE = 0.1  # by which a job must move to be shown again: in a long queue all move with each claim
-FOLLOWED_AT_ONCE = 5000  # ids in one poll: the others take turns, so that watched jobs do not wait
+POSITION_SHARE = 0.1  # a queue position is reported again when it changes by this fraction: in a long queue, all move with each claim
+FOLLOWED_AT_ONCE = 5000  # followed jobs per poll: the others wait for later polls, so that watched jobs are not delayed
 RETRY_SECONDS = 1.0
-TIMEOUT_SECONDS = 300.0  # for which clients wait while the database cannot be read
+TIMEOUT_SECONDS = 300.0  # how long clients keep waiting while the database cannot be read
 
-OnEnd = Callable[[str], None]  # gets a job's id
+OnEnd = Callable[[str], None]  # called with the id of a job that has ended
 
 
 @dataclass
 class _Watched:
-    """The latest that is known of a job (None: it was deleted), and an event for each watcher. A slow one skips versions."""
+    """Holds a job's latest known state (None if deleted), and an event for each watcher. A slow watcher skips versions."""
 
     job: Job | None
     position: int | None = None
@@ -56,9 +56,9 @@ class Watcher:
         self._positions = positions
         self._watched: dict[str, _Watched] = {}
         self._followed: dict[str, set[OnEnd]] = {}
-        self._due: set[str] = set()  # of the watched
-        self._notified: set[str] = set()  # of the followed
-        self._unpolled: set[str] = set()  # of the followed: those whose turn is still to come
+        self._due: set[str] = set()  # watched jobs to read next
+        self._notified: set[str] = set()  # followed jobs that a notification has named
+        self._unpolled: set[str] = set()  # followed jobs that this round of polls has not reached yet
         self._listener = Listener(storage.database, CHANGED, self._hear)
         self._polling: asyncio.Task[None] | None = None
         self._asked = asyncio.Event()

@@ -11,7 +11,7 @@ from deployments.config.defaults import API_BUILDER
 from deployments.config.settings import ApiArgs
 from deployments.storage.stores import Storage, find_or_create_storage, find_storage
 
-DATABASE = "AIPROD_ADMIN_DATABASE"  # set in containers, where the default config is not the server's
+DATABASE = "AIPROD_ADMIN_DATABASE"  # an environment variable, set in containers, where the default config is not the server's
 
 
 def open_admin(config: Path) -> Storage:
@@ -30,7 +30,7 @@ def _storage_args(config: Path) -> ApiArgs:
         args = args.model_copy(update={"database": os.environ.get(DATABASE) or None})
     is_in_kuberay = "KUBERAY_GEN_RAY_START_CMD" in os.environ
     if is_in_kuberay and not (args.database and os.environ.get("AIPROD_PEPPER")):
-        # A new database or pepper would be created, whose keys open nothing.
+        # Going on would create a new database or pepper (the server's secret), whose API keys would open nothing.
         lacking = "AIPROD_PEPPER" if args.database else DATABASE
         way_out = "run this in a pod with the label aiprod-api=yes"
         raise ConfigError(f"this pod has no {lacking}; {way_out}", field=lacking)

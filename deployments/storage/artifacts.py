@@ -1,11 +1,11 @@
-"""The artifact store: files by key, in a local folder or a bucket.
+"""Implement the artifact store, which holds files by key in a local folder or a bucket. The keys are:
 
     videos/{job}/{attempt}/…        finished files; the job's row names the attempt that completed it
     videos/{job}/uploads/{digest}   files that were sent with the request
     videos/{job}/stream/{number}    the parts of its stream; in `checked-stream` where the moderator has passed them
     videos/{job}/notes/{step}       what the next attempt at a step must know of the last one
     steps/{scope}/{identity}        results of finished steps, those of drafts too; `deployments.results` knows their owners
-    steps/{scope}/{identity}.state  how far a long step is, for a replica that goes on with it
+    steps/{scope}/{identity}.state  a long step's checkpoint, for the replica that resumes it
     files/{file}                    the requests or the results of a batch
     aiprod-database                 the identity of the job database that these files belong to
 
@@ -44,17 +44,17 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 CHUNK_BYTES = 1 << 20
-PARTS_AT_ONCE = 2  # of 5 MB: each has to arrive before the bucket counts as silent, over a slow line too
+PARTS_AT_ONCE = 2  # concurrent 5 MB parts of an upload: each must arrive within the bucket's timeout, also over a slow line
 LINK_SECONDS = 600
-PROBE_BYTES = 1 << 20  # an empty file fits into a full store
+PROBE_BYTES = 1 << 20  # size of the test file; an empty one would fit into a full store
 DELETES_AT_ONCE = 64
 CREATION_TRIES = 5
-UNFINISHED = re.compile(r"#\d+$")  # in a folder obstore writes KEY#1, and then renames it
-ABANDONED_SECONDS = 3600.0  # after which nobody writes to an unfinished file any more
+UNFINISHED = re.compile(r"#\d+$")  # an unfinished file: in a folder, obstore writes KEY#1 and then renames it
+ABANDONED_SECONDS = 3600.0  # an unfinished file of this age has no writer any more
 BATCH_FILES = "files"
 MARKER = "aiprod-database"
 JOB_ID = re.compile(r"video_[0-9a-f]{32}")
-# What any release has put directly into each folder.
+# The names that any release has put directly into each folder.
 OWN_ENTRIES = {
     "videos": JOB_ID,
     "steps": re.compile(r"shared|tenant-[0-9a-f]{32}|video_[0-9a-f]{32}"),

@@ -1,4 +1,4 @@
-"""Open a bucket, with limits on how long it may keep its callers waiting."""
+"""Open a cloud storage bucket with obstore, with timeouts and retry limits."""
 
 import os
 from collections.abc import Iterator
@@ -10,9 +10,9 @@ from typing import Any
 import obstore
 from obstore.store import ObjectStore, from_url
 
-# By kind of bucket: how its options begin in the environment, such as AWS_ALLOW_HTTP, and the option for its address.
+# For each kind of bucket: the prefix of its environment variables, as in AWS_ALLOW_HTTP, and the option for its address.
 KINDS = {"s3": ("AWS_", "endpoint"), "gcs": ("GOOGLE_", "base_url"), "azure": ("AZURE_", "endpoint")}
-S3_ADDRESS = "AWS_ENDPOINT_URL_S3"  # goes before the option in obstore, which does not take it as an option itself
+S3_ADDRESS = "AWS_ENDPOINT_URL_S3"  # obstore prefers this variable to the option, and does not accept it as an option
 
 CLIENT_OPTIONS = (
     "allow_http",
@@ -39,15 +39,15 @@ CLIENT_OPTIONS = (
 
 @dataclass(frozen=True)
 class Timeouts:
-    """`silent_seconds`: how long a bucket may send nothing before a try fails. `retry_seconds`: after them no further try begins."""
+    """Limits waiting: an attempt fails after `silent_seconds` without data, and no retry begins after `retry_seconds`."""
 
     silent_seconds: int
     retry_seconds: int
 
 
 BRIEF = Timeouts(silent_seconds=10, retry_seconds=1)  # for clients and dispatchers: a bucket that hangs is an error within 12 s
-LONG = Timeouts(silent_seconds=30, retry_seconds=60)  # for results, which would have to be made again
-# So that work goes on soon after a broken link has healed. On an old connection TCP waits ever longer before it sends again, while a new
+LONG = Timeouts(silent_seconds=30, retry_seconds=60)  # for results, which would have to be computed again
+# Chosen so that work resumes soon after a network outage. On an old connection TCP backs off ever longer, while a new
 # one is given up after 5 s; and obstore's own pauses grow to 15 s.
 IDLE_SECONDS, MAX_RETRIES = 5, 200
 BACKOFF = {"init_backoff": timedelta(seconds=0.1), "max_backoff": timedelta(seconds=0.5), "base": 2}
@@ -64,7 +64,7 @@ def open_bucket(url: str, *, patience: Timeouts, endpoint: str | None = None) ->
         **_client_options(prefix),
     }
     retries: Any = {"retry_timeout": timedelta(seconds=patience.retry_seconds), "max_retries": MAX_RETRIES, "backoff": BACKOFF}
-    # Not every store has S3's bulk deletion, and its refusals come inside an answer of 200.
+    # Not every store has S3's bulk deletion, and its refusals come inside a response with status 200.
     config = {"disable_bulk_delete": True} if kind == "s3" else {}
     if endpoint is None:
         return from_url(url, client_options=options, retry_config=retries, **config)  # type: ignore[call-overload]

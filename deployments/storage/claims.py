@@ -1,6 +1,6 @@
-"""Hold the data folder and the job database for one server of `aiprod serve`.
+"""Lock the data folder and the job database, so that only one `aiprod serve` uses them.
 
-Clusters hold neither: during an upgrade two of them share the database on purpose.
+Clusters lock neither: during an upgrade two of them share the database on purpose.
 """
 
 import json
@@ -22,7 +22,7 @@ WAY_OUT = "give this one a `database` of its own in the api's args"
 
 @contextmanager
 def claim_storage(args: ApiArgs, *, url: str) -> Iterator[None]:
-    """Hold what the args name for the server at `url`. Raises ConfigError if another server has any of it."""
+    """Lock the storage that the args name, for the server at `url`. Raises ConfigError if another server has any of it."""
     database = parse_url(args.database_url)
     with ExitStack() as held:
         if args.database is None or args.artifacts is None:

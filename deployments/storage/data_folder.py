@@ -1,4 +1,4 @@
-"""Make the folder of a server's database, files and secret, and hold it for that server alone."""
+"""Create the data folder, which has a server's database, files and secret, and lock it for that server."""
 
 import fcntl
 import os
@@ -9,12 +9,12 @@ from pathlib import Path
 from aiprod_components.errors import ConfigError
 from aiprod_components.files.private_files import make_private_folder
 
-OWNER = "server"  # the file that the server holds locked, with its URL
+OWNER = "server"  # name of the lock file, which contains the server's URL
 
 
 @contextmanager
 def data_errors(folder: Path) -> Iterator[None]:
-    """Turn what using the folder can raise into ConfigError."""
+    """Turn the errors of using the folder into ConfigError."""
     try:
         yield
     except OSError as error:
@@ -24,7 +24,7 @@ def data_errors(folder: Path) -> Iterator[None]:
 
 @contextmanager
 def claim_folder(folder: Path, *, url: str) -> Iterator[None]:
-    """Make the folder and hold it for the server at `url`. Raises ConfigError if another server has it."""
+    """Make the folder and lock it for the server at `url`. Raises ConfigError if another server has it."""
     with data_errors(folder):
         make_private_folder(folder)
     way_out = "give this one a folder and a port of its own: --data FOLDER --port PORT"

@@ -7,7 +7,8 @@ from aiprod_components.values import AUDIO_TYPES
 from aiprod_components.words import words_in
 
 LONGEST_WORDS, ID_DIGITS = 40, 6
-EXTENSIONS = {media_type: extension for extension, media_type in AUDIO_TYPES.items()}  # of others the type's own name
+# file extensions of audio types; other types use their subtype
+EXTENSIONS = {media_type: extension for extension, media_type in AUDIO_TYPES.items()}
 
 
 def name_file(prompt: str, *, video_id: str, variant: str, media_type: str) -> str:

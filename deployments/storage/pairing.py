@@ -1,7 +1,7 @@
 """Make sure that the artifact store and the job database belong together.
 
-Both have the database's identity: a row there, and the file MARKER here. Where one of them lacks it, as after an upgrade or a copy
-that left the marker out, the database's newest files show whether the store is its own.
+Both store the database's identity: the database in a row, and the store in the file MARKER. One may lack it, as after
+an upgrade or an incomplete copy. Then the store is accepted if it has the database's newest files.
 """
 
 import secrets
@@ -16,7 +16,7 @@ from deployments.jobs.records import COMPLETED
 from deployments.jobs.tables import database_identity, files, jobs
 from deployments.storage.artifacts import MARKER, ArtifactStore, batch_file_key, file_key
 
-PROBED_FILES = 10  # of videos, and of uploaded files
+PROBED_FILES = 10  # newest videos, and newest uploaded files, that are looked for in the store
 STORE_ERRORS = (StorageFullError, StoreRefusedError, StoreUnavailableError)
 
 ADD_IDENTITY = Upsert(database_identity, lambda new: {"name": database_identity.c.name}, returning=(database_identity.c.name,))
@@ -26,7 +26,7 @@ NEWEST_FILES = select(files.c.id).where(files.c.expires_at > Clock()).order_by(f
 
 
 class Pairing:
-    """The identities of a database and a store."""
+    """Compares and sets the identities of a database and a store."""
 
     def __init__(self, database: Database, artifacts: ArtifactStore) -> None:
         self._database = database
@@ -38,7 +38,7 @@ class Pairing:
         Raises ConfigError if they do not belong together, and the store's errors if it cannot be asked at the first start.
         """
         try:
-            marked = self._read_marker()  # first: whoever starts beside this process writes it last
+            marked = self._read_marker()  # read first: a process that starts at the same time writes it last
         except STORE_ERRORS:
             self._database.identity = self._database.read_identity()
             if self._database.identity is None:

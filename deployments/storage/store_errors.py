@@ -23,12 +23,12 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 OS_ERROR = re.compile(r"\(os error (\d+)\)")
-# These pass, although their status blames the client or their text names a quota.
+# Transient errors, although their status blames the client or their text names a quota.
 TRANSIENT = re.compile(r"code: (408|429|499)\b|\b(RequestTimeout|IncompleteBody|BadDigest|SlowDown)\b")
 FULL = re.compile(r"code: 507\b|QuotaExceeded|StorageFull|quota is reached|storage.cap.exceeded")
 REFUSAL = re.compile(
     r"status code: (40[0-35-7]|41[0134]|451|501|505)\b"
-    r"|\(code: (40[13]|AccessDenied)\)"  # of one file in a bulk deletion
+    r"|\(code: (40[13]|AccessDenied)\)"  # for one file in a bulk deletion
     r"|NoSuchBucket|ContainerNotFound|bucket does not exist|incorrectly configured region"
     r"|BlobImmutable|BlobArchived"  # Azure's, with the status of a conflict
     r"|InvalidCertificate|BadScheme"  # the latter: http:// without AWS_ALLOW_HTTP

@@ -31,13 +31,13 @@ from deployments.storage.data_folder import OWNER, data_errors
 from deployments.storage.pairing import Pairing
 
 PEPPER_BYTES = 32
-OWN_NAMES = ("artifacts", "loras", "pepper", OWNER)  # in a data folder, beside the database
-USUAL_MODE = 0o755  # of a folder that nobody has shared on purpose
+OWN_NAMES = ("artifacts", "loras", "pepper", OWNER)  # what we put into a data folder, beside the database
+USUAL_MODE = 0o755  # permissions of a folder that nobody has shared on purpose
 
 
 @dataclass(frozen=True)
 class Storage:
-    """The stores of one server. Their methods block: call them in a thread."""
+    """Holds the stores of one server. Their methods block: call them in a thread."""
 
     database: Database
     jobs: JobStore

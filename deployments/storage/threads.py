@@ -1,4 +1,4 @@
-"""Threads for calls that may wait for the artifact store, so that whoever asks only the database never waits behind them."""
+"""Run calls to the artifact store in threads of their own, so that database queries never wait behind a slow bucket."""
 
 import asyncio
 from collections.abc import Callable
@@ -9,8 +9,8 @@ from typing import TypeVar
 
 from aiprod_components.errors import StoreUnavailableError
 
-THREADS = 32  # they mostly wait
-WAIT_SECONDS = 120.0  # the largest upload, over a slow line
+THREADS = 32  # this many because they mostly wait
+WAIT_SECONDS = 120.0  # default timeout: enough for the largest upload over a slow line
 
 T = TypeVar("T")
 
@@ -18,7 +18,7 @@ _threads = ThreadPoolExecutor(THREADS, "artifact-store")
 
 
 async def in_store_thread(call: Callable[..., T], /, *arguments: object, seconds: float | None = WAIT_SECONDS) -> T:
-    """Like `asyncio.to_thread`, in threads of its own. Raises StoreUnavailableError after `seconds`, the wait for a thread included."""
+    """Call a function in one of these threads. Raises StoreUnavailableError after `seconds`, the wait for a thread included."""
     try:
         async with asyncio.timeout(seconds):
             return await asyncio.get_running_loop().run_in_executor(_threads, partial(copy_context().run, call, *arguments))

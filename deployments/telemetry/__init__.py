@@ -1,1 +1,1 @@
-"""Traces (OpenTelemetry), metrics (Prometheus) and log records of the server."""
+"""Provide the server's traces (OpenTelemetry), metrics (Prometheus) and logs. Start with `traces.py` or `metric_table.py`."""

@@ -1,7 +1,8 @@
-"""Loggers of the server's modules, and the fields that say which job a line is about.
+"""Create the loggers of the server's modules, and add the fields that say which job a line is about.
 
-Ray Serve writes JSON lines with `logging_config: {encoding: JSON}` or RAY_SERVE_LOG_ENCODING=JSON, including all extra attributes of a
-record. Here these are `job` (Serve removes `job_id`, which is Ray's), `attempt`, `trace_id` and `step`. Never log a prompt.
+Ray Serve writes JSON lines with `logging_config: {encoding: JSON}` or RAY_SERVE_LOG_ENCODING=JSON, including all extra
+attributes of a record. Here these are `job` (Serve removes `job_id`, which is Ray's), `attempt`, `trace_id` and `step`.
+Never log a prompt.
 """
 
 import logging

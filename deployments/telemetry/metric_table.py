@@ -1,12 +1,13 @@
-"""The table of all metrics. No label may contain a tenant or a prompt.
+"""Declare all Prometheus metrics. No label may contain a tenant or a prompt.
 
-They bypass Ray's exporter, which only estimates the sums of histograms, adds a prefix to names, and changes its ports.
+The metrics bypass Ray's exporter, which only estimates the sums of histograms, adds a prefix to names, and changes its
+ports.
 """
 
 from dataclasses import dataclass
 from typing import Literal
 
-# A further label names the process that keeps a metric.
+# Each series gets one of these labels, which names the process that counts it.
 DISPATCHER = "dispatcher"
 INGRESS = "ingress"
 SECONDS = (0.01, 0.03, 0.1, 0.3, 1.0, 3.0, 10.0, 30.0, 60.0, 120.0, 300.0, 600.0, 1800.0, 3600.0)
@@ -16,7 +17,7 @@ FINDING_KINDS = ("black", "no_motion", "flicker", "cut", "silence", "first_frame
 
 @dataclass(frozen=True)
 class Metric:
-    """A metric. The name of a counter ends in _total; a histogram has the series _bucket, _sum and _count."""
+    """Declares a metric. The name of a counter ends in _total; a histogram has the series _bucket, _sum and _count."""
 
     name: str
     kind: Literal["gauge", "counter", "histogram"]

@@ -1,4 +1,4 @@
-"""Counters and histograms that a dispatcher or an ingress keeps, and how those of several are joined.
+"""Hold the counters and histograms of one dispatcher or ingress, and merge those of several processes.
 
 Each series has its process's name as a label, since its values start at zero with that process.
 """
@@ -14,7 +14,7 @@ from deployments.telemetry.metric_table import UPTIME, Metric
 
 
 class Registry:
-    """Counters and histograms of one process. Thread-safe."""
+    """Holds the counters and histograms of one process. Thread-safe."""
 
     def __init__(self, metrics: Sequence[Metric], *, label: str) -> None:
         self._label = label

@@ -1,7 +1,7 @@
-"""Send spans to a collector with OTLP: a bounded queue, emptied in batches by a separate thread.
+"""Send spans to a collector with OTLP, through a bounded queue that a separate thread empties in batches.
 
-Off unless OTEL_EXPORTER_OTLP_ENDPOINT (or …_TRACES_ENDPOINT) names a collector; the SDK reads every other OTEL_* variable. When the queue
-is full spans are dropped, so that no job waits for the collector.
+Export is off unless OTEL_EXPORTER_OTLP_ENDPOINT (or …_TRACES_ENDPOINT) names a collector; the SDK reads every other
+OTEL_* variable. When the queue is full spans are dropped, so that no job waits for the collector.
 """
 
 import os
@@ -20,9 +20,9 @@ if TYPE_CHECKING:
 log = logger(__name__)
 
 ENDPOINTS = ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")
-PROTOCOLS = ("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "OTEL_EXPORTER_OTLP_PROTOCOL")  # the first that is set counts
+PROTOCOLS = ("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "OTEL_EXPORTER_OTLP_PROTOCOL")  # the first of these variables that is set counts
 NANO = 1_000_000_000
-FLUSH_SECONDS = 2.0  # for the remaining spans when a process ends
+FLUSH_SECONDS = 2.0  # time to send the remaining spans when a process ends
 
 _creating = threading.Lock()  # without it the cache lets two threads create an exporter each
 

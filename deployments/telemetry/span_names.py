@@ -1,6 +1,7 @@
-"""Names of all spans, attributes and events: those of OpenTelemetry's conventions for generative AI, otherwise with the prefix `aiprod.`
+"""Name all spans, attributes and events of the traces.
 
-A test compares the `gen_ai.` names with the conventions that the SDK ships. No value may contain a prompt or a tenant.
+Names follow OpenTelemetry's conventions for generative AI where those have one, and otherwise begin with `aiprod.`. A
+test compares the `gen_ai.` names with the conventions that the SDK ships. No value may contain a prompt or a tenant.
 """
 
 SERVICE = "aiprod"

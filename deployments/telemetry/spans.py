@@ -1,4 +1,4 @@
-"""A finished span, and the context that its children get."""
+"""Define a finished span, and the trace context that its children get."""
 
 import hashlib
 import secrets
@@ -12,7 +12,7 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 
 @dataclass(frozen=True)
 class TraceContext:
-    """The ids of a span, for its children. Spans that are not `sampled` are not exported."""
+    """Holds the ids of a span, for its children. Spans that are not `sampled` are not exported."""
 
     trace_id: str
     span_id: str
@@ -39,7 +39,7 @@ class TraceContext:
 
 @dataclass(frozen=True)
 class Span:
-    """A finished operation. `start` and `end` are in seconds since 1970; `error` is the error's type or code."""
+    """Describes a finished operation. `start` and `end` are in seconds since 1970; `error` is the error's type or code."""
 
     name: str
     context: TraceContext

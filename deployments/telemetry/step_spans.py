@@ -1,4 +1,4 @@
-"""Record the spans of one step on its stage: the step, and below it its wait and its phases."""
+"""Record the spans of one step on its stage: one for the step, with children for its wait and its phases."""
 
 import time
 from collections.abc import Iterator, Sequence
@@ -11,11 +11,11 @@ from deployments.telemetry import span_names
 from deployments.telemetry.spans import Span, TraceContext
 from deployments.telemetry.traces import is_recorded, record
 
-Mark = tuple[int, int, int, float]  # first and last of some denoising steps, number of all, time
+Mark = tuple[int, int, int, float]  # a run of denoising steps: its first, its last, the total number, and a timestamp
 
 
 class StepSpans:
-    """A context manager around the work on a step. It records the spans at its end, also after an error, if the trace is sampled."""
+    """Wraps the work on a step as a context manager. If the trace is sampled, it records the spans on exit, also after an error."""
 
     def __init__(self, traceparent: str | None, job: str, *, step: str, stage: str, replica: str) -> None:
         parent = TraceContext.parse(traceparent)

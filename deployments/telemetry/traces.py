@@ -1,7 +1,8 @@
-"""Trace contexts and spans. A job's row keeps the trace that it belongs to.
+"""Record the spans of requests and jobs. A job's row stores the trace that it belongs to.
 
-The ids of a job's span and of its attempts' spans are derived from the row, not random. So any process that continues a job after a crash
-adds to the same trace, and the job's own span is written once, at its end. OpenTelemetry's context managers could do neither.
+The ids of a job's span and of its attempts' spans are derived from the row, not random. So any process that continues a
+job after a crash adds to the same trace, and the job's own span is written once, at its end. OpenTelemetry's context
+managers could do neither.
 """
 
 import secrets

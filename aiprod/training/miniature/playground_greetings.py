@@ -1,7 +1,8 @@
-"""Write the greeting and the example prompts in each language of the miniature: python -m aiprod.training.miniature.playground_greetings
+"""Generate the playground's greeting and example prompts, in each language of the miniature (the small bundled model).
 
-The files are kept with the page's scripts, since the API's process does not import the lab, which finds the examples. The first
-example of each language is also the one that warnings recommend.
+Run `python -m aiprod.training.miniature.playground_greetings`. The output is stored with the page's scripts, since the
+API's process does not import the training code that finds the examples. The first example of each language is also the
+one that warnings recommend.
 """
 
 import json

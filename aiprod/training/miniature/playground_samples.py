@@ -1,4 +1,7 @@
-"""Render the pictures and clips that the page offers for its tasks: python -m aiprod.training.miniature.playground_samples"""
+"""Render the sample images and clips that the playground offers as inputs for its tasks.
+
+Run `python -m aiprod.training.miniature.playground_samples`.
+"""
 
 import json
 from dataclasses import replace
@@ -14,18 +17,18 @@ from deployments.api.playground import STATIC
 FOLDER = STATIC / "samples"
 FRAMES, RATE, SAMPLE_RATE = 33, 16.0, 48_000
 IMAGE_SIDE, CLIP_SIDE = 512, 256
-RETAKE_SIDE = 96  # a retake has its clip's size, and the miniature's outlines are cleanest at this one
+RETAKE_SIDE = 96  # a retake has the size of its input clip, and the miniature's outlines are cleanest at this size
 
 
 class Sample(TypedDict):
-    """What is given with the first idea: files by their fields, and paths in shares of the frame."""
+    """Holds the inputs for a task's first example: files by their request fields, and tracks in fractions of the frame."""
 
     files: NotRequired[dict[str, str]]
     keyframes: NotRequired[list[str]]
     tracks: NotRequired[list[list[tuple[float, float]]]]
 
 
-# By the tasks of tasks.js. tests/ci/deployments/playground/test_ideas.py has them judged.
+# The sample of each task in tasks.js. tests/ci/deployments/playground/test_ideas.py checks their results.
 SAMPLES: dict[str, Sample] = {
     "image": {"files": {"input_reference": "ball-left.png"}},
     "keyframes": {"keyframes": ["ball-left.png", "ball-right.png"]},

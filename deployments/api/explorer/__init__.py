@@ -1,4 +1,4 @@
-"""Serve /docs: a page to read the OpenAPI document and to try its routes. It is other people's code, and loads nothing from elsewhere."""
+"""Serve /docs, a page for reading the OpenAPI document and trying its routes. Its scripts are vendored, and load nothing remote."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -11,7 +11,7 @@ STATIC = Path(__file__).parent / "static"
 
 
 def mount(app: FastAPI, *, video_origins: Sequence[str] = ()) -> None:
-    """Add the page to an application. `video_origins`: as for the playground."""
+    """Add the page to an application. `video_origins` are other origins that videos are redirected to, such as a bucket's."""
     policy = {
         "default-src": "'none'",
         "script-src": "'self'",

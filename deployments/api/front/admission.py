@@ -1,7 +1,8 @@
-"""Pass a few requests at a time on to the ingresses, in turns between tenants, and refuse the excess of a tenant that floods them.
+"""Limit how many requests a proxy passes to the ingresses at once, share these slots fairly among tenants, and shed
+floods.
 
-A burst waits, and so do clients that send a request only when their last was answered: their backlog stops growing.
-A long backlog that goes on growing is cut to what can be answered soon.
+A burst waits for slots. So do clients that send a request only after their last response: their backlog stops growing.
+A long backlog that keeps growing is a flood, and is cut to what can be answered soon.
 """
 
 import asyncio
@@ -14,19 +15,19 @@ from functools import partial
 
 from aiprod_components.errors import OverloadedError
 
-MAX_TURNS = 16  # enough to keep an ingress busy, and few enough that it answers soon
+MAX_TURNS = 16  # concurrent requests: enough to keep an ingress busy, and few enough that it responds soon
 MAX_TURNS_OF_TENANT = 8
-MAX_WAITING = 3000  # of one tenant
-MAX_WAITING_BYTES = 2 * 10**9  # of one tenant
-TURN_SECONDS = 1.0  # after which a request is taken to wait for something else than the ingress's CPU
-# A request that is known to wait, as for its video, keeps its turn twice as long as quick answers take now, within these seconds.
+MAX_WAITING = 3000  # waiting requests per tenant
+MAX_WAITING_BYTES = 2 * 10**9  # memory of the waiting requests, per tenant
+TURN_SECONDS = 1.0  # a slot is freed after this time: the request then presumably waits for something other than the ingress's CPU
+# A request that is expected to block, as for its video, holds its slot for twice the current response time, within these seconds.
 SHORTEST_WAITING_TURN, LONGEST_WAITING_TURN = 0.03, 0.25
-SMOOTHING = 0.1  # the weight of the latest answer in that time
-PROMPT_SECONDS = 0.5  # a backlog whose requests wait less is no burst yet
-BURST_SECONDS = 5.0  # in which a burst may grow to any size
-GROWTH = 1.25  # beyond that size, which makes it a flood
-LATE_SECONDS = 6.0  # that a flood's oldest request has waited, at least
-KEPT_SECONDS = 2.0  # of a flood's backlog
+SMOOTHING = 0.1  # weight of the latest response in the moving average of response times
+PROMPT_SECONDS = 0.5  # a backlog becomes a burst once its oldest request has waited this long
+BURST_SECONDS = 5.0  # a burst may grow to any size for this long
+GROWTH = 1.25  # a burst that then grows by this factor is a flood, if it is also late
+LATE_SECONDS = 6.0  # a backlog is late once its oldest request has waited this long
+KEPT_SECONDS = 2.0  # a flood's backlog is cut to the number of requests that were admitted in this time
 REFUSAL = "you send more requests than this server can answer; try again in 5 s, and send fewer"
 
 
@@ -38,9 +39,10 @@ class _Waiter:
 
 @dataclass
 class _Backlog:
-    """A tenant's waiting requests.
+    """Holds a tenant's waiting requests.
 
-    `burst` is their greatest number in the first seconds `since` they began to wait long. `admitted` has the latest turns' times.
+    `since` is when they began to wait long, and `burst` is their peak number in the first seconds after that.
+    `admitted` has the times of the latest admissions.
     """
 
     since: float
@@ -67,7 +69,7 @@ class _Backlog:
 
 
 class Turn:
-    """A place among the requests under way, which it leaves at its `end`, or after some `seconds`. `ended` is called only at the end."""
+    """Holds a slot for one request, until `end` is called or `seconds` have passed. Only `end` calls `ended`."""
 
     def __init__(self, leave: Callable[[], None], seconds: float, ended: Callable[[], None] = lambda: None) -> None:
         self._leave = leave
@@ -90,23 +92,24 @@ class Turn:
 
 
 class Admission:
-    """The turns of one event loop. The next goes to the tenant with the fewest requests under way."""
+    """Hands out the slots of one event loop. The next goes to the tenant with the fewest active requests."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
         self._answer_seconds = 0.0
         self._inside: dict[str, int] = {}
-        self._backlogs: dict[str, _Backlog] = {}  # that of the latest turn is last
+        self._backlogs: dict[str, _Backlog] = {}  # the tenant that was admitted most recently comes last
         self._waiting_bytes = Counter[str]()
 
     def has_room(self, tenant: str) -> bool:
-        """Return whether a request of the tenant would get its turn at once."""
+        """Return whether a request of the tenant would get a slot at once."""
         return tenant not in self._backlogs and self._may_enter(tenant)
 
     async def enter(self, tenant: str, *, may_wait: bool = False, nbytes: int = 0) -> Turn:
-        """Wait for a turn, and end it when the answer begins. Raises OverloadedError.
+        """Wait for a slot, which the caller ends when the response begins. Raises OverloadedError.
 
-        `may_wait`: the answer may take long without any work. `nbytes`: the memory that the request holds while it waits.
+        `may_wait` says that the request may block for long without using the CPU. `nbytes` is the memory that it holds
+        while it waits.
         """
         if self.has_room(tenant):
             self._count(tenant, 1)
@@ -149,7 +152,7 @@ class Admission:
             raise
 
     def _withdraw(self, tenant: str, waiter: _Waiter) -> None:
-        """Take out a request whose client has left. It may just have got its turn."""
+        """Remove a request whose client has disconnected. It may just have got its slot."""
         if not waiter.admitted.cancelled():
             if waiter.admitted.exception() is None:
                 self._leave(tenant)

@@ -1,7 +1,7 @@
-"""a range of a file, which an ingress has named -> its bytes, fetched part by part as fast as the client takes them
+"""Send a file from the proxy, fetching it from an ingress part by part, as fast as the client reads it.
 
-Serve has no back-pressure from a client to a replica. A file that the ingress sent itself would lie
-whole in the object store, beside the latents, until its client had read it.
+Serve has no back-pressure from a client to a replica. If the ingress sent the file itself, all of it would stay in the
+object store, beside the latents, until the client had read it.
 """
 
 import asyncio
@@ -22,19 +22,19 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-BUDGET_BYTES = 128 * 2**20  # of parts that clients have not taken yet; a tenant gets half. Beyond it, a part is one chunk
+BUDGET_BYTES = 128 * 2**20  # memory for unsent parts; one tenant gets half. Over budget, a part is a single chunk
 FIRST_PART_BYTES = 2 * 2**20
 LARGEST_PART_BYTES = 8 * 2**20  # a call to an ingress costs as much as copying several megabytes
-HOLD_SECONDS = 2.0  # after which the rest of a part is dropped, and read again when its client goes on
-READS_AT_ONCE = 4  # so that downloads leave the ingress time for other requests
+HOLD_SECONDS = 2.0  # the unsent rest of a part is dropped after this time, and read again when the client resumes
+READS_AT_ONCE = 4  # limited so that downloads leave the ingress time for other requests
 
 ReadRange = Callable[[FileRange], Coroutine[Any, Any, bytes]]
-# Takes bytes and their offset in the file, and returns when the connection has room for more.
+# Writes bytes, given with their offset in the file, and returns when the connection can take more.
 WriteChunk = Callable[[bytes, int], Awaitable[None]]
 
 
 class _Part:
-    """Bytes that count towards the budget until they are dropped."""
+    """Holds a part of a file, which counts towards the budget until it is dropped."""
 
     def __init__(self, held: Counter[str], tenant: str, size: int) -> None:
         self._held = held
@@ -49,12 +49,12 @@ class _Part:
 
 
 class Downloads:
-    """Sends files. Each download holds one part at a time, of twice the size that its client took of the last."""
+    """Sends files. Each download holds one part at a time, twice as large as what its client read of the previous one."""
 
     def __init__(self, read: ReadRange) -> None:
         self._read = read
         self._reading = asyncio.Semaphore(READS_AT_ONCE)
-        self._next_of = WeakValueDictionary[str, asyncio.Lock]()  # one download of each tenant waits to read, so tenants take turns
+        self._next_of = WeakValueDictionary[str, asyncio.Lock]()  # only one download per tenant waits to read, so tenants alternate
         self._held = Counter[str]()
 
     async def send(self, file: FileRange, write: WriteChunk, *, tenant: str) -> None:
@@ -71,7 +71,7 @@ class Downloads:
             wanted = min(2 * sent, LARGEST_PART_BYTES)
 
     async def _send_part(self, file: FileRange, write: WriteChunk, turn: Turn, *, tenant: str) -> int:
-        """Return how many bytes the client has taken in time: at least one chunk."""
+        """Send a part, and return how many bytes the client has read in time: at least one chunk."""
         part = _Part(self._held, tenant, file.end - file.start)
         sent = 0
         with ExitStack() as held:

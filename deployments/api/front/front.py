@@ -1,4 +1,4 @@
-"""What HTTP and gRPC share in one proxy: the queues, the downloads, and the calls to the ingresses."""
+"""Hold what HTTP and gRPC share in one Serve proxy: the admission queues, the downloads, and the calls to the ingresses."""
 
 import asyncio
 from collections import Counter
@@ -18,15 +18,19 @@ from deployments.config.defaults import INGRESS
 from deployments.head.peer import Peer
 from deployments.service.file_ranges import FileRange
 
-# Each of these groups counts as one tenant.
+# Admission control treats each of these groups of requests as one tenant.
 ANONYMOUS, VIEWERS, PREFLIGHTS = "no valid key", "signed links", "preflights"
-KEYLESS = (ANONYMOUS, "tenant local")  # all that a server without keys has
-READ_SECONDS = 30.0  # for a part of a file
-TELLING_SECONDS = 1.0  # between two reports of refusals
+KEYLESS = (ANONYMOUS, "tenant local")  # the only tenants of a server without API keys
+READ_SECONDS = 30.0  # timeout for reading one part of a file
+TELLING_SECONDS = 1.0  # interval at which refused requests are reported to an ingress
 
 
 class Front:
-    """`ingress` returns a handle to the ingresses. Health checks take turns in `probes`, by their address and kind."""
+    """Admits requests and sends files for one proxy.
+
+    `ingress` returns a handle to the ingresses. Health checks have a separate queue, `probes`, by their address and
+    kind.
+    """
 
     def __init__(self, ingress: Callable[[], Awaitable[Any]]) -> None:
         self._ingress = ingress
@@ -63,7 +67,7 @@ class Front:
             async with asyncio.timeout(READ_SECONDS):
                 return await (await self._ingress()).read_file.remote(part)
 
-        with suppress(RayActorError, TimeoutError):  # its ingress is lost, and any other can read it too
+        with suppress(RayActorError, TimeoutError):  # that ingress has died, and any other can read the file too
             return await read()
         return await read()
 

@@ -1,4 +1,7 @@
-"""The front for gRPC: `add_video_service` stands in `grpc_servicer_functions`, in the place of the generated function."""
+"""Apply admission control to gRPC calls, and send their files, inside Serve's proxy.
+
+The config names `add_video_service` in `grpc_servicer_functions`, instead of the function that protoc generates.
+"""
 
 import asyncio
 import logging
@@ -30,8 +33,8 @@ from deployments.service.problems import problem_of
 
 SERVICE = pb.DESCRIPTOR.services_by_name["VideoService"]
 PROBE = "Health"
-WAITS = ("CancelVideo", "GenerateImages", "StreamVideo", "CreateVideos", "FollowVideos")  # before their first message
-# Whether the client streams, and whether the server does -> the kind of an RPC, as gRPC and Serve name it.
+WAITS = ("CancelVideo", "GenerateImages", "StreamVideo", "CreateVideos", "FollowVideos")  # may block before their first message
+# The kind of an RPC, as gRPC and Serve name it, by whether the client streams and whether the server does.
 KINDS = {
     (False, False): "unary_unary",
     (False, True): "unary_stream",
@@ -91,7 +94,7 @@ def _kind_of(rpc: MethodDescriptor) -> str:
 
 
 class _Rpc:
-    """Lets each call of an RPC wait for its turn, and sends the files that its answer names."""
+    """Makes each call of one RPC wait for a slot, and sends the files that its response names."""
 
     def __init__(self, rpc: MethodDescriptor, forward: Forward, front: Front, address: Address | None) -> None:
         self._address = address
@@ -129,7 +132,7 @@ class _Rpc:
             key = bearer_key(dict(context.invocation_metadata()).get("authorization"))
             admission, tenant = self._front.requests, await self._front.tenant_of(key)
         waits_with_message = isinstance(request, Message) and not admission.has_room(tenant)
-        nbytes = request.ByteSize() if waits_with_message else 0  # which copies it
+        nbytes = request.ByteSize() if waits_with_message else 0  # measuring copies the message
         try:
             turn = await admission.enter(tenant, may_wait=self._name in WAITS, nbytes=nbytes)
         except OverloadedError as error:
@@ -171,7 +174,7 @@ async def _cancelling(messages: AsyncIterator[bytes]) -> AsyncIterator[AsyncIter
 
 
 class _Marked:
-    """A call's context, whose metadata tells the ingress that it is behind the front."""
+    """Wraps a call's context, and adds metadata that tells the ingress that it is behind the front."""
 
     def __init__(self, context: Any, *, is_owner: bool) -> None:
         self._context = context

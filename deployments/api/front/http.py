@@ -1,4 +1,7 @@
-"""The front for HTTP: a middleware of Serve's proxy, which RAY_SERVE_HTTP_PROXY_CALLBACK_IMPORT_PATH names."""
+"""Apply admission control to HTTP requests, and send their files, as a middleware of Serve's proxy.
+
+Serve finds the middleware through RAY_SERVE_HTTP_PROXY_CALLBACK_IMPORT_PATH.
+"""
 
 import asyncio
 import re
@@ -20,11 +23,11 @@ from deployments.api.peer_users import OWNER, is_owners_request
 from deployments.service.file_ranges import FILE, FRONT
 from deployments.service.problems import problem_of
 
-# Paths may have a prefix.
+# Health checks, and requests that may block for long. Paths may have a prefix.
 PROBE = re.compile(r"(?!.*/v1/).*/(healthz|readyz|health)")
 WAITS = re.compile(r"/v1/(videos/(sync|wait|[^/]+/(stream|cancel))|images/generations)$")
-OF_SERVE = ("/-/healthz", "/-/routes")  # which the proxy answers itself
-READ_AHEAD_BYTES = 2**16  # of a waiting request's body
+OF_SERVE = ("/-/healthz", "/-/routes")  # paths that Serve's proxy answers itself
+READ_AHEAD_BYTES = 2**16  # how much of a waiting request's body is read, to notice a disconnect
 
 
 def middlewares() -> list[Middleware]:
@@ -32,7 +35,7 @@ def middlewares() -> list[Middleware]:
 
 
 class _Client:
-    """A request's connection. It can be watched for the client's leaving before the application reads from it."""
+    """Wraps a request's connection, so that a disconnect can be noticed before the application reads from it."""
 
     def __init__(self, receive: Receive) -> None:
         self._receive = receive
@@ -43,7 +46,7 @@ class _Client:
         return self._read_ahead.popleft() if self._read_ahead else await self._read()
 
     async def wait_until_gone(self) -> None:
-        """Return when the client has left. That is not seen behind a large body, which stays in the connection."""
+        """Return when the client has disconnected. A large body hides that, since it stays unread in the connection."""
         size = 0
         while not self.has_left:
             if size > READ_AHEAD_BYTES:
@@ -59,7 +62,7 @@ class _Client:
 
 
 class HttpFront:
-    """Lets each request wait for its turn, and sends the files that its answer names."""
+    """Makes each request wait for a slot, and sends the files that its response names."""
 
     def __init__(self, app: ASGIApp, front: Front) -> None:
         self._app = app
@@ -104,7 +107,7 @@ class HttpFront:
         async def send_with_files(message: Message) -> None:
             nonlocal is_broken
             turn.end()
-            if is_broken:  # the answer is left without its end, so that any client sees that it is cut off
+            if is_broken:  # the response is left without its end, so that any client sees that it is cut off
                 return
             if FILE not in message:
                 await send(message)
@@ -118,7 +121,7 @@ class HttpFront:
 
 
 async def _enter(admission: Admission, tenant: str, client: _Client, *, may_wait: bool) -> Turn | None:
-    """Wait for a turn. Return None if the client leaves first. Raises OverloadedError."""
+    """Wait for a slot. Return None if the client disconnects first. Raises OverloadedError."""
     if admission.has_room(tenant):
         return await admission.enter(tenant, may_wait=may_wait)
     entering = asyncio.create_task(admission.enter(tenant, may_wait=may_wait))

@@ -1,4 +1,4 @@
-"""an API key -> its tenant, as an ingress has last named it
+"""Look up the tenant of an API key at an ingress, and cache it in the proxy.
 
 This only chooses a request's queue. The ingress checks the key of every request itself.
 """
@@ -20,9 +20,9 @@ log = logger(__name__)
 MAX_KEYS = 100_000
 LONGEST_KEY = 100
 KEYS_AT_ONCE = 500
-FRESH_SECONDS = 60.0  # after which a key is looked up again, since it may have been revoked
+FRESH_SECONDS = 60.0  # a key is looked up again after this time, since it may have been revoked
 ANSWER_SECONDS = 2.0
-PAUSE_SECONDS = 0.05  # after a lookup, so that a flood of wrong keys shares the next one
+PAUSE_SECONDS = 0.05  # pause after each lookup, so that a flood of wrong keys is batched into the next one
 
 FindTenants = Callable[[Sequence[str]], Awaitable[Sequence[str | None]]]
 
@@ -34,7 +34,7 @@ class _Found:
 
 
 class Tenants:
-    """Remembers the tenants of valid keys, by the keys' hashes. It makes one lookup at a time, for all keys that came meanwhile."""
+    """Caches the tenants of valid keys, by the keys' hashes. It makes one lookup at a time, for all keys that came meanwhile."""
 
     def __init__(self, find: FindTenants) -> None:
         self._find = find
@@ -43,7 +43,7 @@ class Tenants:
         self._asking: asyncio.Task[None] | None = None
 
     async def tenant_of(self, key: str | None) -> str | None:
-        """Return None for a key that is missing or wrong, or that no ingress could look up."""
+        """Return the key's tenant, or None if the key is missing or wrong, or no ingress could look it up."""
         if not key or len(key) > LONGEST_KEY:
             return None
         found = self._found.get(_hash(key))

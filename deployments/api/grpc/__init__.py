@@ -1,1 +1,1 @@
-"""The gRPC API. Its messages are in `deployments.api.proto`."""
+"""Serve the gRPC API. Start with `servicer.py`; the messages are in `deployments.api.proto`."""

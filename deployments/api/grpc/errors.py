@@ -1,4 +1,4 @@
-"""a problem -> gRPC's status code, the problem document as its message, and google.rpc's details"""
+"""Convert a problem document (RFC 9457) to a gRPC error: a status code, the document as the message, and google.rpc details."""
 
 import json
 from dataclasses import replace
@@ -13,11 +13,11 @@ from aiprod_components.errors import VideoFailedError
 from deployments.api.proto.aiprod.v1.video_pb2 import Refusal
 from deployments.service.problems import Problem
 
-# Characters of a status message. The trailers have it twice, once in Base64, and clients take 8 KiB of them.
+# Max characters of a status message. The trailers contain it twice, once in Base64, and clients accept 8 KiB of trailers.
 MAX_DETAILS = 2700
 STATUS_TRAILER = "grpc-status-details-bin"
 ERROR_DOMAIN = "aiprod"
-LONGEST_NAME = 80  # of a field, and of a request's id
+LONGEST_NAME = 80  # max characters of a field's name, and of a request's id
 
 STATUS_CODES = {
     400: StatusCode.INVALID_ARGUMENT,
@@ -36,9 +36,10 @@ STATUS_CODES = {
 
 
 class EndedJobError(Exception):
-    """The job that a call waits for has failed or was cancelled. The client is told `problem`.
+    """Says that the job which a call waits for has failed or was cancelled. The client gets `problem`.
 
-    Metrics and spans take `status`, which HTTP would answer: a refused prompt is no server error.
+    Metrics and spans use `status`, the one that HTTP would send, so that a refused prompt does not count as a server
+    error.
     """
 
     def __init__(self, problem: Problem, *, status: int) -> None:

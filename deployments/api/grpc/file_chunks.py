@@ -1,4 +1,4 @@
-"""Make the chunks of a file, in the ingress or in the front."""
+"""Describe a file that is sent over gRPC in chunks. The front in Serve's proxy sends the chunks, or without it the ingress."""
 
 import json
 from dataclasses import asdict, dataclass
@@ -6,14 +6,15 @@ from dataclasses import asdict, dataclass
 from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.service.file_ranges import FileRange
 
-MARK = b"\0"  # no protobuf message begins with it
+MARK = b"\0"  # marks a serialized FileChunks: no protobuf message begins with this byte
 
 
 @dataclass(frozen=True)
 class FileChunks:
-    """A range, and the fields of its chunks. A chunk's offset is that in the file plus `shift`.
+    """Describes a byte range of a file, and the fields of its chunks. A chunk's offset is that in the file plus
+    `shift`.
 
-    The ingress yields it in the place of a message, and the front replaces it by the chunks.
+    The ingress yields it instead of a message, and the front replaces it by the chunks.
     """
 
     file: FileRange
@@ -30,7 +31,7 @@ class FileChunks:
 
     @classmethod
     def parse(cls, serialized: bytes) -> "FileChunks | None":
-        """Return None for an ordinary message."""
+        """Parse a serialized FileChunks. Return None for an ordinary message."""
         if not serialized.startswith(MARK):
             return None
         fields = json.loads(serialized.removeprefix(MARK))

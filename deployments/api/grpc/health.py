@@ -1,4 +1,4 @@
-"""gRPC's standard health service, for probes and load balancers. It answers as `/readyz` does."""
+"""Implement gRPC's standard health service, for probes and load balancers. It reports the same as `/readyz`."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
@@ -12,13 +12,13 @@ from aiprod_components.errors import NotFoundError, RateLimitedError, shown
 
 HEALTH_RPCS = health_pb2.DESCRIPTOR.services_by_name["Health"].methods
 POLL_SECONDS = 1.0
-# An endless call would keep its replica from draining. The protocol lets clients call again.
+# A Watch call ends after this many polls, since an endless one would keep its replica from draining. Clients may call again.
 POLLS_PER_WATCH = 60
-MAX_WATCHES = 32  # they need no key, and each takes one of the ingress's concurrent requests
+MAX_WATCHES = 32  # concurrent Watch calls: they need no API key, and each occupies a request slot of the ingress
 
 
 class HealthService:
-    """One method for each RPC. It knows the service `name`, and the empty name for the server."""
+    """Implements the health RPCs, for the service `name` and for the empty name, which means the whole server."""
 
     def __init__(self, name: str, health: Callable[[], Awaitable[dict[str, Any]]]) -> None:
         self._name = name

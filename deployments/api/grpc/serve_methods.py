@@ -1,9 +1,9 @@
 """Give the ingress the methods that Ray Serve's gRPC proxy calls: one with the name of each RPC.
 
-Each calls `self.grpc_service`, and gives every exception a status, since Serve would send the
-traceback. Serve sends trailers only together with a message. So a failed call with a single answer
-returns an empty one, which gRPC discards, and a failed stream ends with one, which the front discards.
-Without the front a failed stream raises, and has no standard details.
+Each method calls `self.grpc_service`, and gives every exception a status, since Serve would send the traceback. Serve
+sends trailers only together with a message. So a failed call with a single response returns an empty one, which gRPC
+discards, and a failed stream ends with one, which the front (our layer in Serve's proxy) discards. Without the front a
+failed stream raises, and has no standard details.
 """
 
 import asyncio
@@ -35,7 +35,7 @@ SERVICE = pb.DESCRIPTOR.services_by_name["VideoService"]
 RPCS = SERVICE.methods
 
 Deployment = TypeVar("Deployment", bound=type)
-FindMethod = Callable[[Any], Callable[..., Any]]  # a deployment -> what answers an RPC
+FindMethod = Callable[[Any], Callable[..., Any]]  # finds, in a deployment, the method that handles an RPC
 
 
 def add_grpc_methods(kind: Deployment) -> Deployment:

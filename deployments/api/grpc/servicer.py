@@ -1,4 +1,4 @@
-"""The gRPC service: a message of video.proto -> an operation of the video service -> a message"""
+"""Implement the gRPC service: convert each message of video.proto, call the service layer, and convert its result."""
 
 import asyncio
 import io
@@ -56,11 +56,11 @@ from deployments.service.sync_requests import created_for_waiting
 from deployments.service.temporary_space import temporary_space
 from deployments.service.videos import Created, Event, VideoEvent, VideoService
 
-STREAM_BYTES = 4 * 2**20  # of one call of StreamVideo: without the front, Serve's proxy would hold all that a slow client has not read
+STREAM_BYTES = 4 * 2**20  # max bytes per StreamVideo call: without the front, Serve's proxy buffers all that a slow client has not read
 
 
 class GrpcService:
-    """One method for each RPC. `health` returns the answer of `GET /readyz`.
+    """Implements the RPCs, one method each. `health` returns the body of `GET /readyz`.
 
     With `local_only` it answers only the server's own user on this machine, for as long as no keys are needed.
     """
@@ -351,7 +351,7 @@ class GrpcService:
 
 
 def is_local(peer: str) -> bool:
-    """Whether a client, as gRPC names it (ipv4:127.0.0.1:5000, ipv6:%5B::1%5D:5000, unix:…), is on this machine."""
+    """Return whether a client, as gRPC names it (ipv4:127.0.0.1:5000, ipv6:%5B::1%5D:5000, unix:…), is on this machine."""
     kind, _, address = unquote(peer).partition(":")
     return kind == "unix" or is_loopback(address.rpartition(":")[0])
 
@@ -403,7 +403,7 @@ def _failure(video: Video) -> EndedJobError:
 
 
 def _range(request: pb.DownloadVideoRequest, *, size: int) -> tuple[int, int]:
-    """The first byte to send, and the one after the last."""
+    """Return the first byte to send, and the one after the last."""
     if not 0 <= request.offset <= size:
         raise errors.UnsatisfiableRangeError(f"offset must be from 0 to {size}, the file's size, got {request.offset}", field="offset")
     if request.length < 0:

@@ -1,7 +1,8 @@
-"""The loops of CreateVideos and FollowVideos, whose requests and answers are both streams.
+"""Run the bidirectional streams of the RPCs CreateVideos and FollowVideos.
 
-Ray Serve's proxy reads a request only when the replica asks for it, so a loop that waits holds up the sender. But it takes every answer at
-once, and keeps it until the client reads it. So each request says how many results its client has read, and the rest is limited.
+Ray Serve's proxy reads a request only when the replica asks for it, so requests have back-pressure. Responses have
+none: the proxy buffers them until the client reads them. So each request says how many results its client has read, and
+the number of unread results is limited.
 """
 
 import asyncio
@@ -20,7 +21,8 @@ from deployments.service.follower import MAX_IN_FLIGHT, Followed, count_results
 from deployments.service.problems import problem_of
 
 FIRST_PAUSE = 0.1  # seconds before a request that met a limit is tried again; each further pause is twice as long
-OF_THE_STREAM = (errors.UnauthenticatedError, errors.ForbiddenError, errors.UnavailableError)  # the next request would fail too
+# end the stream: the next request would fail too
+OF_THE_STREAM = (errors.UnauthenticatedError, errors.ForbiddenError, errors.UnavailableError)
 
 # Checks the stream's key again, and counts a request towards its rate.
 Count = Callable[[], Awaitable[object]]

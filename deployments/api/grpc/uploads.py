@@ -1,4 +1,4 @@
-"""Receive a file that is too large for one message."""
+"""Receive a file that a gRPC client streams in pieces, because it is too large for one message."""
 
 import asyncio
 from collections.abc import AsyncIterator

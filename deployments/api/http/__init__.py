@@ -1,1 +1,1 @@
-"""The HTTP API: routes, their OpenAPI document, and errors as answers."""
+"""Serve the HTTP API: its routes, their OpenAPI document, and error responses. Start with `app.py` and `video_routes.py`."""

@@ -1,4 +1,4 @@
-"""Find out who sends an HTTP request, and whether they may."""
+"""Authenticate and authorize HTTP requests."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""The HTTP routes of files and batches, as OpenAI's API has them. Each calls one operation of the batch service."""
+"""Define the HTTP routes for files and batches, compatible with OpenAI's API. Each calls one operation of the batch service."""
 
 from collections.abc import AsyncGenerator
 from typing import Annotated, Literal
@@ -27,7 +27,7 @@ from deployments.service.upload_budget import CountBytes
 from deployments.storage.file_names import describe_name
 
 FORM = "multipart/form-data"
-FORM_BYTES = 10_000  # beside the file
+FORM_BYTES = 10_000  # allowance for the rest of an upload's form, beside the file
 
 FileId = Annotated[str, Path(description="The file's id.")]
 BatchId = Annotated[str, Path(description="The batch's id.")]
@@ -36,7 +36,7 @@ Key = Annotated[str | None, Header(min_length=1, max_length=LONGEST_KEY, descrip
 
 
 class BatchRoutes:
-    """One method for each route."""
+    """Handles the routes for files and batches, one method each."""
 
     def __init__(self, service: BatchService) -> None:
         self._service = service
@@ -66,7 +66,7 @@ class BatchRoutes:
         ]
 
     async def create_file(self, request: Request, caller: Authorized) -> Response:
-        """Upload a medium, or the requests of a batch: at most 50,000 JSON lines and 200 MB, stored in UTF-8 with Unix line ends."""
+        """Upload a media file, or the requests of a batch: at most 50,000 JSON lines and 200 MB, stored in UTF-8 with Unix line ends."""
         with self._service.reserve_upload(caller) as count:
             form = await _read_form(request, count)
             try:

@@ -15,12 +15,12 @@ from deployments.service.parsing.body import MAX_BYTES, MAX_WITH_FILES, Body, pa
 from deployments.service.temporary_space import temporary_space
 from deployments.service.upload_budget import SILENT_SECONDS, CountBytes, UploadRoom
 
-PARSED_AT_ONCE = 100_000  # bytes; larger bodies are parsed in a thread, so that other requests need not wait
+PARSED_AT_ONCE = 100_000  # max bytes parsed on the event loop; larger bodies are parsed in a thread, so that other requests need not wait
 FILE_KINDS = (b"image/", b"video/", b"audio/", b"application/octet-stream")
 
 
 async def receive_body(request: Request, room: UploadRoom, caller: Caller, *, may_be_empty: bool = False) -> Body:
-    """Read a body that may have large files. Once it is whole, the service counts it."""
+    """Read a body that may contain large files. Once it is complete, the service takes over accounting for its bytes."""
     with room.hold(caller.tenant) as count:
         return await read_body(request, may_be_empty=may_be_empty, count=count)
 
@@ -28,8 +28,8 @@ async def receive_body(request: Request, room: UploadRoom, caller: Caller, *, ma
 async def read_body(request: Request, *, may_be_empty: bool = False, count: CountBytes | None = None) -> Body:
     """Read a request's body. Raises InvalidRequestError, or HTTPException 408, 413 or 415.
 
-    JSON is told by its first byte under any other content type than multipart: `curl -d` calls it a form.
-    Only a form whose bytes are counted may have large files.
+    JSON is recognized by its first byte under any other content type than multipart: `curl -d` calls it a form. Only a
+    form whose bytes are counted may have large files.
     """
     kind, charset = _media_type(request)
     if charset not in ("utf-8", "us-ascii"):
@@ -52,7 +52,7 @@ async def read_body(request: Request, *, may_be_empty: bool = False, count: Coun
 
 
 class _PartsParser(MultiPartParser):
-    """Takes a part for a file if its type says so, also without a file name."""
+    """Treats a multipart part as a file if its content type says so, even without a file name."""
 
     def on_headers_finished(self) -> None:
         part = self._current_part

@@ -1,4 +1,4 @@
-"""The routes that send a job's files, its stream and its events, and that sign links to these."""
+"""Define the HTTP routes that send a job's files, stream and events, and the route that signs links to them."""
 
 from typing import Annotated, Literal
 
@@ -35,7 +35,7 @@ EVENT = {
 
 
 class ContentRoutes:
-    """One method for each route."""
+    """Handles the routes for a job's content, one method each."""
 
     def __init__(self, service: VideoService) -> None:
         self._service = service
@@ -115,10 +115,12 @@ class ContentRoutes:
         offset: Annotated[int, Query(ge=0, description="The first byte to send. At the stream's end the answer is empty.")] = 0,
         length: Annotated[int | None, Query(ge=1, description="Bytes to send at most.")] = None,
     ) -> Response:
-        """Play a video while it is made: a fragmented mp4, from its first finished chunk on. The answer begins with the first byte.
+        """Play a video while it is made: a fragmented mp4, from its first finished chunk on. The response begins with
+        the first byte.
 
-        Of a video without `stream`, or in one chunk, this is the finished file. If the job fails, the connection is broken off.
-        The same happens if the video's beginning had to be made anew (`stream_broken`). Asking again then answers 409.
+        For a video without `stream`, or with only one chunk, this is the finished file. If the job fails, the
+        connection is broken off. The same happens if the video's beginning had to be made anew (`stream_broken`).
+        Asking again then answers 409.
         """
         length = 1 if request.method == "HEAD" else length
         pieces = self._service.stream(video_id, caller=caller, offset=offset, length=length, names_files=FRONT in request.scope)

@@ -1,4 +1,4 @@
-"""End a request quietly when its client has left."""
+"""End a request quietly when its client has disconnected."""
 
 from contextlib import suppress
 
@@ -8,7 +8,7 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 
 class QuietDisconnects:
-    """The ASGI middleware that keeps a disconnect from being logged and traced as an error."""
+    """Keeps a disconnect from being logged and traced as an error (ASGI middleware)."""
 
     def __init__(self, app: ASGIApp) -> None:
         self._app = app

@@ -1,4 +1,4 @@
-"""Complete the OpenAPI document with the types of bodies and answers, and with the errors of each route."""
+"""Complete the OpenAPI document with the types of request and response bodies, and with the errors of each route."""
 
 from collections.abc import Mapping
 from typing import Annotated, Any, Literal, NotRequired
@@ -63,7 +63,7 @@ class Readiness(TypedDict):
 
 
 ANALYTICS = TypeAdapter(Analytics)
-# The types of bodies and answers, by their names in the document. Nested types have their own.
+# The types of request and response bodies, by their names in the document. Nested types have their own.
 SCHEMAS: Mapping[str, Any] = {
     "VideoPage": Page[Video],
     "VideoIds": VideoIds,
@@ -117,8 +117,8 @@ MEANINGS = {
     507: "The server's disk is nearly full, so it takes no new work. Deleting videos or files frees space.",
 }
 ALWAYS = (400, 401, 403, 429, 500, 503)
-OF_BODIES = (408, 413, 415)  # what any request with a body may be answered
-REFUSED = (*OF_BODIES, 404, 409, 422, 507)  # what a request that creates a job may be answered
+OF_BODIES = (408, 413, 415)  # error statuses of any request with a body
+REFUSED = (*OF_BODIES, 404, 409, 422, 507)  # error statuses of a request that creates a job
 TAGS = {
     "/v1/videos": "Videos",
     "/v1/plans": "Videos",
@@ -138,7 +138,7 @@ def ref(name: str) -> dict[str, Any]:
 
 
 def answers(media: dict[str, dict[str, Any]], *problems: int, headers: Mapping[str, str] | None = None) -> dict[int | str, dict[str, Any]]:
-    """Describe a route's answers: its content by media type, its headers, and the errors that it may answer besides those of ALWAYS."""
+    """Describe a route's responses: its content by media type, its headers, and its errors besides those of ALWAYS."""
     success: dict[str, Any] = {"description": "Success.", "content": {kind: {"schema": schema} for kind, schema in media.items()}}
     if headers:
         success["headers"] = {name: {"schema": {"type": "string"}, "description": text} for name, text in headers.items()}
@@ -151,7 +151,7 @@ def problem_answer(status: int) -> dict[str, Any]:
 
 
 def takes(schema: str, form: str | None = None, *, required: bool = True) -> dict[str, Any]:
-    """A route's body, as JSON and perhaps as a form."""
+    """Describe a route's request body, as JSON and optionally as a form."""
     content = {kind: {"schema": ref(name)} for kind, name in {"application/json": schema, "multipart/form-data": form}.items() if name}
     return {"requestBody": {"required": required, "content": content}}
 
@@ -162,7 +162,7 @@ def tag_of(path: str) -> str:
 
 
 def describe_api(app: FastAPI, reader: RequestReader) -> dict[str, Any]:
-    """The OpenAPI document of what is served here."""
+    """Return the OpenAPI document of this server."""
     document = get_openapi(title=app.title, version=app.version, description=app.description, routes=app.routes, servers=SERVERS)
     components: dict[str, Any] = document.setdefault("components", {})
     analytics = ANALYTICS.json_schema(ref_template=f"{REF}{{model}}", mode="serialization")
@@ -188,7 +188,7 @@ def _named_schemas() -> dict[str, Any]:
 
 
 def _request_schemas(reader: RequestReader) -> dict[str, Any]:
-    """The bodies that ask for a video: one for each pipeline of each family, and which of them may be sent."""
+    """Describe the bodies of video requests: one for each pipeline of each family, and which of them may be sent."""
     schemas: dict[str, Any] = {}
     for (family, pipeline), schema in reader.schemas.items():
         own = dict(schema)
@@ -235,7 +235,7 @@ def _extension() -> dict[str, Any]:
 
 
 def _at_components(schema: Any) -> Any:
-    """A model's references, to where the document has what they refer to. A default of null says only that a field may be absent."""
+    """Point a model's references at the document's components. A default of null says only that a field may be absent."""
     if isinstance(schema, dict):
         return {
             name: value.replace("#/$defs/", REF) if name == "$ref" else _at_components(value)

@@ -1,4 +1,4 @@
-"""Answer with a file, or with the range of it that the client asks for."""
+"""Respond with a file, or with the byte range of it that the client asks for."""
 
 import re
 from collections.abc import Mapping
@@ -15,7 +15,7 @@ RANGE = re.compile(r"bytes=(\d{0,18})-(\d{0,18})", re.ASCII | re.IGNORECASE)
 
 
 class ContentResponse(StreamingResponse):
-    """Sends a file's bytes from `start` to before `end`, or leaves that to the front."""
+    """Sends a file's bytes from `start` up to `end` (excluded), or leaves the sending to the front in Serve's proxy."""
 
     def __init__(self, content: Content, headers: Mapping[str, str], *, start: int = 0, end: int, status: int = 200) -> None:
         super().__init__(content.read(start, end), status, headers, media_type=content.media_type)
@@ -31,7 +31,7 @@ class ContentResponse(StreamingResponse):
 
 
 def cache_headers(tag: str) -> dict[str, str]:
-    """Headers for a client's cache: it keeps the file, and asks each time whether it is current."""
+    """Return the headers that let a client cache the file, and revalidate it each time."""
     return {"etag": tag, "cache-control": "private, max-age=0, must-revalidate"}
 
 

@@ -1,6 +1,7 @@
-"""Turn errors into HTTP answers. `service/problems.py` has their statuses.
+"""Turn errors into HTTP responses. `service/problems.py` has their statuses.
 
-The body is an RFC 9457 document with OpenAI's error object under `error`. Serve's proxy adds `x-request-id` to every answer.
+The body is an RFC 9457 document with OpenAI's error object under `error`. Serve's proxy adds `x-request-id` to every
+response.
 """
 
 from collections.abc import Mapping
@@ -30,7 +31,7 @@ CODES = {
 }
 LORAS = "each request names its own LoRAs in `loras`, and GET /v1/models lists them"
 IMAGES = "no served model changes a given picture; POST /v1/images/generations makes new ones"
-# Routes of OpenAI, SGLang and vLLM-Omni that this server lacks -> the way out.
+# Routes of OpenAI, SGLang and vLLM-Omni that this server lacks, each with advice on what to do instead.
 UNSUPPORTED = {
     "/v1/images/edits": IMAGES,
     "/v1/images/variations": IMAGES,
@@ -49,7 +50,7 @@ UNSUPPORTED = {
 
 
 def respond(problem: Problem, *, headers: Mapping[str, str] | None = None) -> JSONResponse:
-    """Make an error answer, whose headers say whether and when to try again."""
+    """Make an error response, whose headers say whether and when to try again."""
     headers = dict(headers or {})
     if problem.status == HTTPStatus.UNAUTHORIZED:
         headers["www-authenticate"] = "Bearer"
@@ -61,7 +62,7 @@ def respond(problem: Problem, *, headers: Mapping[str, str] | None = None) -> JS
 
 
 def respond_to_job(job: Job) -> JSONResponse:
-    """Make the answer for a client that has waited for a job which failed or was cancelled."""
+    """Make the response for a client that has waited for a job which failed or was cancelled."""
     return respond(problem_of_job(job), headers={"x-aiprod-video-id": job.id})
 
 
@@ -71,7 +72,7 @@ def install(api: FastAPI) -> None:
     api.add_exception_handler(BackPressureError, _error)
     api.add_exception_handler(HTTPException, _http_error)
     api.add_exception_handler(RequestValidationError, _invalid_parameter)
-    # As middleware, not as a handler: those run outside all middleware, and a page of another site could not read their answer.
+    # As middleware, not as a handler: those run outside all middleware, and a page of another site could not read their response.
     api.add_middleware(ServerErrorMiddleware, handler=_error)
 
 
@@ -83,7 +84,7 @@ def _error(request: Request, error: Exception) -> JSONResponse:
 
 
 def _invalid_parameter(request: Request, error: Exception) -> JSONResponse:
-    """An invalid path, query or header parameter: bodies are read by `request_reader`."""
+    """Handle an invalid path, query or header parameter. Bodies are validated by `request_reader`."""
     assert isinstance(error, RequestValidationError)
     first = error.errors()[0]
     name = str(first["loc"][-1])

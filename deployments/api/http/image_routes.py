@@ -1,4 +1,4 @@
-"""The routes that make pictures, as OpenAI's images API has them."""
+"""Define the HTTP routes that generate images, compatible with OpenAI's images API."""
 
 from functools import partial
 from typing import Annotated
@@ -23,7 +23,7 @@ ImageId = Annotated[str, Path(description="The image's id.")]
 
 
 class ImageRoutes:
-    """One method for each route."""
+    """Handles the routes for images, one method each."""
 
     def __init__(self, service: VideoService) -> None:
         self._service = service

@@ -1,4 +1,4 @@
-"""Recognize the requests that come by a signed link."""
+"""Recognize requests that use a signed link: a URL with a token, which opens a video without an API key."""
 
 import re
 from dataclasses import dataclass
@@ -19,7 +19,7 @@ TOKEN_PARAMETER = {
 
 @dataclass(frozen=True)
 class SentLink:
-    """What a request asks for, and its token, which is not verified yet."""
+    """Holds what a request by link asks for, and its token, which is not verified yet."""
 
     video_id: str
     target: str

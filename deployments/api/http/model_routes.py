@@ -1,4 +1,4 @@
-"""The routes that describe the served models."""
+"""Define the HTTP routes that describe the served models."""
 
 from typing import Annotated
 
@@ -16,7 +16,7 @@ ModelName = Annotated[str, Path(description="Any of the model's names, also one 
 
 
 class ModelRoutes:
-    """One method for each route."""
+    """Handles the routes for models, one method each."""
 
     def __init__(self, service: VideoService, reader: RequestReader) -> None:
         self._service = service

@@ -1,6 +1,7 @@
-"""The routes for OpenRouter's clients: the same jobs as under /v1/videos, in OpenRouter's answers.
+"""Define the HTTP routes for OpenRouter's clients: the same jobs as under /v1/videos, in OpenRouter's response format.
 
-Those clients insist on status 202, and on an `error` that is a text or absent. OpenAI's need others.
+The routes are separate because those clients require status 202, and an `error` that is a string or absent. OpenAI's
+clients need another status and format.
 """
 
 from typing import Annotated
@@ -22,7 +23,7 @@ VIDEOS = "/v1/openrouter/videos"
 
 
 class OpenRouterRoutes:
-    """One method for each route."""
+    """Handles the routes for OpenRouter's clients, one method each."""
 
     def __init__(self, service: VideoService) -> None:
         self._service = service
@@ -71,7 +72,7 @@ class OpenRouterRoutes:
             warnings=video["warnings"],
         )
         if status == "completed":
-            # Signed all the same: Vercel's AI SDK downloads without a key.
+            # Signed despite the field's name: Vercel's AI SDK downloads without a key.
             answer["unsigned_urls"] = [file_url(base_url(request), self._service.links, video["id"], caller=caller)]
         if video["error"] is not None:
             answer["error"] = video["error"]["message"]

@@ -1,4 +1,4 @@
-"""The routes of the scope `operator`. Each calls one operation of the operator's service."""
+"""Define the HTTP routes that need the API key scope `operator`. Each calls one operation of the operator service."""
 
 from typing import Annotated
 
@@ -23,7 +23,7 @@ ROOT = "/v1/operator"
 
 
 class OperatorRoutes:
-    """One method for each route."""
+    """Handles the operator's routes, one method each."""
 
     def __init__(self, service: OperatorService) -> None:
         self._service = service

@@ -13,14 +13,14 @@ from deployments.api.http import errors
 from deployments.api.http.link_urls import read_link
 from deployments.service.problems import Problem
 
-PREFLIGHT_SECONDS = 600  # for which a browser may remember what it was answered
+PREFLIGHT_SECONDS = 600  # how long a browser may cache the response to a preflight
 
 
 class OtherSites:
-    """The ASGI middleware that lets pages of `origins` call the API, and any page open a link.
+    """Lets pages of `origins` call the API, and any page open a signed link (ASGI middleware).
 
-    Pages send an API key in `authorization`, so cookies are never needed. They may send and read
-    all headers: clients such as OpenAI's have many of their own.
+    Pages send an API key in `authorization`, so cookies are never needed. They may send and read all headers: clients
+    such as OpenAI's have many of their own.
     """
 
     def __init__(self, app: ASGIApp, origins: Sequence[str]) -> None:

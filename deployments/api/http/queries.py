@@ -1,7 +1,7 @@
-"""Refuse the mistakes in a query that FastAPI would ignore.
+"""Refuse mistakes in a query string that FastAPI would silently ignore.
 
-A parameter that is named like a field or filter of this API would seem to have an effect, such as
-`user` on a list. Any other unknown parameter is the client's own, such as `t`, `api-version` or `utm_source`.
+An unknown parameter that is named like a field or filter of this API, such as `user` on a list, is refused: the client
+would believe that it has an effect. Other unknown parameters are allowed, such as `t`, `api-version` or `utm_source`.
 """
 
 import re
@@ -13,8 +13,8 @@ from starlette.datastructures import QueryParams
 from aiprod_components.errors import InvalidRequestError, shown
 
 LISTED = ("Video", "File", "Batch")  # clients expect to filter a list by the fields of its items
-OWNERS = ("tenant", "key", "user", "model", "batch")  # also written with `_id` or `_name`
-CREDENTIAL = "token"  # of signed links, and of many gateways
+OWNERS = ("tenant", "key", "user", "model", "batch")  # likely filters, also written with `_id` or `_name`
+CREDENTIAL = "token"  # never taken for a filter: signed links and many gateways use it
 
 
 def check_query(query: QueryParams, *, known: Mapping[str, Any], of_body: Collection[str], of_api: Callable[[], Collection[str]]) -> None:
@@ -69,7 +69,7 @@ def _is_named_like(name: str, fields: Collection[str]) -> bool:
 def is_misspelling(name: str, known: str) -> bool:
     """Return whether one letter is missing, added, wrong or swapped, apart from case and separators.
 
-    A share of equal letters would take `order_id` for `order`.
+    A similarity ratio would take `order_id` for `order`.
     """
     name, known = _letters(name), _letters(known)
     if len(known) < 3:  # `cid`, `uid` and `ip` are all one letter from `id`

@@ -1,4 +1,4 @@
-"""Declare a route with its scope, answers and body, and add it to the application.
+"""Declare a route with its required scope, responses and body, and add it to the application.
 
 Before a route's function runs, its caller is authorized and its query is checked.
 """
@@ -24,11 +24,10 @@ POLLED_PATHS = ("/v1/videos", "/v1/images", "/v1/batches", "/v1/files", "/v1/ope
 
 @dataclass(frozen=True)
 class Route:
-    """A route. The signature of `act` declares its parameters, and the docstring describes it.
+    """Declares a route. The signature of `act` declares its parameters, and the docstring describes it.
 
-    `scope` is what a key needs; None opens the route to everyone.
-    `responses` come from `documents.answers`. `extra` is added to its OpenAPI operation: mostly a
-    body, from `documents.takes`.
+    `scope` is what a key needs; None opens the route to everyone. `responses` come from `documents.answers`. `extra` is
+    added to its OpenAPI operation: mostly a body, from `documents.takes`.
     """
 
     method: str
@@ -40,12 +39,12 @@ class Route:
 
     @property
     def is_poll(self) -> bool:
-        """Return whether it reads the caller's own work, and so counts towards `read_rate`."""
+        """Return whether the route only reads the caller's own work, and so counts towards `read_rate`."""
         return self.scope == READ and self.path.startswith(POLLED_PATHS)
 
     @property
     def body_filters(self) -> Collection[str]:
-        """Return the names that limit an operator's act. To ignore one in the query would widen it."""
+        """Return the body's filters, which narrow an operator's action. Ignoring one in the query would widen the action."""
         is_act = self.scope == OPERATOR and self.method != "GET"
         return BulkFields.model_fields if is_act else ()
 

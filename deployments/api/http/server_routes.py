@@ -1,4 +1,4 @@
-"""The routes that report on the server: its graph, timelines, analytics, metrics and health."""
+"""Define the HTTP routes that report on the server: its graph, timelines, analytics, metrics and health."""
 
 from collections.abc import Awaitable, Callable, Container, Sequence
 from dataclasses import dataclass
@@ -25,9 +25,11 @@ USUAL_DAYS = 30
 
 @dataclass(frozen=True)
 class ClusterStatus:
-    """Questions of the routes to the cluster: the answer of `/readyz`, the graph, the metrics, the steps of live jobs.
+    """Holds the functions by which routes query the cluster: readiness, the graph, the metrics, and the steps of live
+    jobs.
 
-    `allowed_origins` says whose pages are answered (`access.py`), and `public_url` where (`proxies.py`).
+    `allowed_origins` says which sites may call the API (`access.py`), and `public_url` where clients reach it
+    (`proxies.py`).
     """
 
     readiness: Callable[[], Awaitable[dict[str, Any]]]
@@ -40,7 +42,7 @@ class ClusterStatus:
 
 
 class ServerRoutes:
-    """One method for each route."""
+    """Handles the routes that report on the server, one method each."""
 
     def __init__(self, service: VideoService, cluster: ClusterStatus) -> None:
         self._service = service
@@ -66,7 +68,7 @@ class ServerRoutes:
         ]
 
     async def get_graph(self, caller: Authorized) -> Response:
-        """Get each model's stages with their replicas, busy shares, queues and waits, and its bottleneck."""
+        """Get each model's stages with their replicas, utilization, queues and waits, and its bottleneck."""
         graph: TenantGraph = {**await self._cluster.graph(), "held": await self._service.is_held(caller=caller)}
         return JSONResponse(graph)
 
@@ -133,6 +135,6 @@ def _count_days(days: int | None, since: date | None, until: date | None) -> int
 
 
 def health_of(applications: dict[str, str], *, weakened: Container[str] = ()) -> dict[str, Any]:
-    """The answer of `/readyz`, from Ray Serve's status of each application. Those that are `weakened` serve with fewer replicas."""
+    """Return the body of `/readyz`, from Ray Serve's status of each application. Those that are `weakened` serve with fewer replicas."""
     is_ready = all(status == "RUNNING" or name in weakened for name, status in applications.items())
     return {"status": "ready" if is_ready else "starting", "applications": applications}

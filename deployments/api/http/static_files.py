@@ -1,4 +1,4 @@
-"""Serve the files of a folder, each with its type, a tag and the headers of its page."""
+"""Serve the files of a folder, each with its media type, an ETag and its page's security headers."""
 
 import hashlib
 from collections.abc import Iterable, Mapping

@@ -1,4 +1,4 @@
-"""Answer while a job runs: with its events, or with the bytes of its video."""
+"""Stream a response while a job runs: its events, or the bytes of its video."""
 
 import base64
 import json
@@ -18,7 +18,7 @@ from deployments.service.videos import Event, VideoEvent
 
 
 class StreamResponse(StreamingResponse):
-    """Sends pieces. If their source fails, the answer is left without its end: any client then sees that the video is cut off."""
+    """Streams a body. If its source fails, the response is left unterminated, so that any client sees that the video is cut off."""
 
     def __init__(self, first: Piece, rest: AsyncGenerator[Piece, None]) -> None:
         super().__init__((), media_type=first.media_type, headers={"cache-control": "no-store", "x-accel-buffering": "no"})
@@ -33,7 +33,7 @@ class StreamResponse(StreamingResponse):
                 await send({"type": "http.response.body", "body": piece.data, "more_body": True, **named})
                 try:
                     piece = await anext(rest, None)
-                except AiprodError:  # whoever asks again is told why
+                except AiprodError:  # a client that retries gets the error
                     return
         await send({"type": "http.response.body", "body": b"", "more_body": False})
 
@@ -50,7 +50,7 @@ async def event_stream(
     """
     async with aclosing(events), aclosing(with_heartbeats(events)) as rest:
         yield _format_event(first, is_linked=is_linked)
-        with suppress(AiprodError):  # whoever asks again is told why
+        with suppress(AiprodError):  # a client that retries gets the error
             async for event in rest:
                 yield _format_event(event, is_linked=is_linked)
 

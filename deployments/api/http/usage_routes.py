@@ -1,4 +1,4 @@
-"""The routes that report usage, and look up the names by which it is filtered."""
+"""Define the HTTP routes that report usage, and that look up the names by which it is filtered."""
 
 import asyncio
 import json
@@ -17,7 +17,7 @@ CSV = "text/csv"
 
 
 class UsageRoutes:
-    """One method for each route."""
+    """Handles the routes for usage, one method each."""
 
     def __init__(self, service: UsageService, names: NameService) -> None:
         self._service = service

@@ -1,4 +1,4 @@
-"""a Video -> the headers that describe it, where the answer's body is its file"""
+"""Describe a video in HTTP headers, for responses whose body is the video file."""
 
 import json
 from collections.abc import Sequence
@@ -18,7 +18,7 @@ FILE_HEADERS = {
     "x-inference-time-s": "Seconds that the whole request took.",
     "x-stage-durations": "Seconds of work by stage, as a JSON object.",
 }
-MAX_WARNINGS = 2000  # characters: proxies refuse an answer whose headers exceed some kilobytes
+MAX_WARNINGS = 2000  # max characters of the warnings header: proxies refuse a response whose headers exceed a few kilobytes
 
 
 def video_headers(video: Video, *, seconds: float) -> dict[str, str]:
@@ -52,7 +52,7 @@ def _worked(receipt: StageLine) -> float:
 
 
 def _server_timing(receipts: Sequence[StageLine], *, seconds: float) -> str:
-    """A `server-timing` header in milliseconds: each step, the time that steps waited for a replica, and the whole request."""
+    """Return a `server-timing` header in milliseconds: each step, the time that steps waited for a replica, and the whole request."""
     steps = [f'{receipt["step"]};dur={_worked(receipt) * 1000:.1f};desc="{receipt["stage"]}"' for receipt in receipts]
     queue = sum(receipt["queued_seconds"] for receipt in receipts)
     return ", ".join([*steps, f"queue;dur={queue * 1000:.1f}", f"total;dur={seconds * 1000:.1f}"])

@@ -1,4 +1,4 @@
-"""The routes that create, show and delete video jobs, as OpenAI's video API has them."""
+"""Define the HTTP routes that create, show and delete video jobs, compatible with OpenAI's video API."""
 
 import time
 from collections.abc import Awaitable, Callable
@@ -25,12 +25,12 @@ from deployments.service.sync_requests import created_for_waiting
 from deployments.service.videos import Created, VideoService
 from deployments.storage.file_names import describe_name
 
-MAX_WAIT = 300.0  # seconds that a GET may wait
+MAX_WAIT = 300.0  # max seconds that a GET may wait for its video
 NO_CHARACTERS = Problem(404, "characters are not supported; describe them in the prompt, or use a LoRA", code="not_supported")
 
 
 class VideoRoutes:
-    """One method for each route. Fixed paths come before those with an id in the same place."""
+    """Handles the routes for videos, one method each. Fixed paths come before those with an id in the same position."""
 
     def __init__(self, service: VideoService, *, cancelled_as: str) -> None:
         self._service = service

@@ -1,6 +1,7 @@
-"""Serve the playground: its page at /, its scripts and styles under /playground/, with headers that forbid code from other sites.
+"""Serve the playground, the web UI: its page at /, and its scripts and styles under /playground/.
 
-It runs in the API's process: one address, no cross-origin rules, and no more rights than any client.
+Its headers forbid code from other sites. It is served by the API's process, so it shares the API's address and needs no
+cross-origin rules. It has no more rights than any client.
 """
 
 from collections.abc import Sequence

@@ -1,1 +1,1 @@
-"""The gRPC messages that are generated from video.proto, and their conversion."""
+"""Hold the gRPC messages that are generated from video.proto, and convert them (`messages.py`)."""

@@ -1,4 +1,4 @@
-"""Convert gRPC requests to the bodies that HTTP would have read, and JSON records to gRPC messages."""
+"""Convert gRPC requests to the equivalent HTTP bodies, and JSON responses to gRPC messages."""
 
 import json
 from collections.abc import Mapping
@@ -64,7 +64,7 @@ def read_body(request: Message) -> Body:
 
 
 def _check_size(settings: Struct) -> None:
-    """Raises InvalidRequestError for too many values, before they are converted: millions would block the event loop."""
+    """Raise InvalidRequestError for too many values, before they are converted: millions would block the event loop."""
     tracks = _nested(settings.fields[TRACKS]) if TRACKS in settings.fields else None
     of_tracks = 0 if tracks is None else _count(tracks, most=MAX_TRACK_VALUES)
     if of_tracks > MAX_TRACK_VALUES:

@@ -1,4 +1,4 @@
-"""The bodies and answers of the routes of files and batches: OpenAI's objects. Times are in seconds since 1970."""
+"""Define the request and response bodies for files and batches, as in OpenAI's API. Times are in seconds since 1970."""
 
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Any, Literal, cast
@@ -31,7 +31,7 @@ Lifetime = Annotated[ExpiresAfter | None, Field(description="By default until it
 
 
 class FileForm(BaseModel, extra="forbid"):
-    """A file of requests for a batch, or a medium for requests."""
+    """A file of requests for a batch, or a media file for requests."""
 
     file: Annotated[Any, WithJsonSchema({"type": "string", "format": "binary"})] = Field(description="JSON lines, or a medium.")
     purpose: Literal["batch", "vision", "user_data"] = Field(description='Requests name a medium as `{"file_id": ID}`.')
@@ -60,7 +60,7 @@ class BatchFields(BaseModel, extra="forbid"):
 
 
 class File(TypedDict):
-    """The requests or the results of a batch, or a medium."""
+    """The requests or the results of a batch, or a media file."""
 
     id: str
     object: Literal["file"]

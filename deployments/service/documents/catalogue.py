@@ -1,4 +1,4 @@
-"""The types of the answers that describe models and plans. They are also the API's reference."""
+"""Define the types of the responses that describe models and plans. The API's reference is generated from them."""
 
 from typing import Annotated, Any, Literal, NotRequired
 

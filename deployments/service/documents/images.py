@@ -1,4 +1,4 @@
-"""completed jobs of one frame -> OpenAI's answer to a request for pictures"""
+"""Describe completed one-frame jobs in the response format of OpenAI's images API."""
 
 from typing import Annotated, NotRequired
 
@@ -32,14 +32,14 @@ class Images(TypedDict):
 
 
 def describe_image(job: Job) -> Image:
-    """Describe a job's picture. The caller adds its content or its URL."""
+    """Describe a job's image. The caller adds its content or its URL."""
     texts = (each.get("text") for each in job.receipts if each["stage"] == "prompt_enhancer")
     made = video_object(job, position=None)
     return Image(revised_prompt=next(texts, None), id=job.id, seed=made["seed"], warnings=made["warnings"])
 
 
 def describe_images(first: Job, images: list[Image]) -> Images:
-    """Describe the pictures of one request by the `first` of their jobs."""
+    """Describe the images of one request by the `first` of their jobs."""
     requested = requested_of(first)
     assert requested["size"] is not None, "only a sound has no size"
     return {

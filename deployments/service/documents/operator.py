@@ -1,4 +1,4 @@
-"""The requests and answers of the operator's routes."""
+"""Define the request and response bodies of the operator's routes."""
 
 from typing import Annotated, Any, Literal
 

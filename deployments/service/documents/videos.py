@@ -1,6 +1,6 @@
-"""a job -> the Video that its client gets: OpenAI's object, extended
+"""Describe a job as the `Video` object that its client gets: OpenAI's object, with more fields.
 
-The types here are also the API's reference. They are typed dictionaries, so a poll validates nothing.
+The API's reference is generated from these types. They are typed dictionaries, so that polls cost no validation.
 """
 
 import math
@@ -19,7 +19,7 @@ from aiprod_components.plan import Plan
 from aiprod_components.values import VideoShape
 from deployments.jobs.records import COMPLETED, IN_PROGRESS, IS_PARTIAL, QUEUED, Hold, Job
 
-RATE_SLACK = 0.0005  # a file has 23.976 as 24000/1001
+RATE_SLACK = 0.0005  # tolerance between frame rates: a file stores 23.976 as 24000/1001
 
 
 class JobError(TypedDict):

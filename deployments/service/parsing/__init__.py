@@ -1,1 +1,5 @@
-"""a body -> its media, fetched and decoded -> a validated request and its plan. Nothing here stores anything."""
+"""Turn a request's body into a validated request and its plan, fetching and decoding its media. Nothing here stores
+anything.
+
+Start with `request_reader.py`.
+"""

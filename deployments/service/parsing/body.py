@@ -1,4 +1,4 @@
-"""Parse a body, JSON or form, into fields and files. Bodies are limited in bytes and in values."""
+"""Parse a request's body, JSON or form, into fields and files. Both its bytes and its number of values are limited."""
 
 import re
 from codecs import BOM_UTF8
@@ -14,24 +14,25 @@ from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.media.readers import video_probe
 from aiprod_components.pipelines.request.tracks import MAX_POINTS, MAX_TRACKS
 
-MAX_BYTES = 35_000_000  # of JSON, a gRPC message or a form's texts, which are copied many times
+MAX_BYTES = 35_000_000  # max size of JSON, a gRPC message or a form's texts, all of which are copied many times
 MAX_WITH_FILES = MAX_BYTES + video_probe.MAX_BYTES
-MAX_VALUES = 2000  # in a body beside its tracks, at any depth; real requests have far fewer
+MAX_VALUES = 2000  # max values in a body at any depth, not counting its tracks; real requests have far fewer
 TRACKS, MAX_TRACK_VALUES = "tracks", MAX_TRACKS * (1 + 4 * MAX_POINTS)  # a point is a list of three numbers
-MAX_MARKS = 3 * MAX_VALUES + MAX_TRACK_VALUES + 1  # texts, commas, lists and objects that JSON of so many values can have
+MAX_MARKS = 3 * MAX_VALUES + MAX_TRACK_VALUES + 1  # strings, commas and opening brackets that JSON with this many values can have
 MARK = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"?|[,\[{]', re.DOTALL)
-EXACT = 2**53  # larger doubles do not hold every integer
+EXACT = 2**53  # above this, a double cannot hold every integer
 BRACKETED = re.compile(r"[^\[\]]+(\[[^\[\]]*\]){1,4}")
 JSON_BEGINS = ("[", "{")
 JSON_NUMBER = re.compile(r"-?(0|[1-9]\d{0,30})(\.\d{1,30})?([eE][+-]?\d{1,4})?", re.ASCII)
-BOOLEANS = {"true": True, "false": False, "True": True, "False": False}  # JSON's and Python's
-# Fields whose empty value is not their default: no negative prompt in place of the model's, and guidance with its own default settings.
+BOOLEANS = {"true": True, "false": False, "True": True, "False": False}  # as JSON and Python spell them
+# Fields where an empty value differs from leaving them out: it means no negative prompt instead of the model's, or
+# guidance with its default settings.
 EMPTY_VALUES: Mapping[str, object] = {"negative_prompt": "", "projected_guidance": {}, "audio_guidance": {}}
 
 
 @dataclass(frozen=True)
 class Body:
-    """What the client sent, under its names. A form's values are texts.
+    """Holds the fields and files that a client sent. A form's values are strings.
 
     `sent_as` has the client's names of the fields that were translated (`other_clients.py`).
     """
@@ -41,7 +42,7 @@ class Body:
     is_json: bool = False
     sent_as: Mapping[str, str] = field(default_factory=dict[str, str])
     is_edit: bool = False  # whether its reference video gives the default length
-    ends_with_keyframe: bool = False  # whether its one keyframe is for the last frame, whichever that is
+    ends_with_keyframe: bool = False  # whether its only keyframe is meant for the last frame, whatever the length
     hashed_fields: Mapping[str, Any] | None = None  # what an idempotency key compares; None: fields
 
     def with_files(self, files: Mapping[str, bytes]) -> "Body":
@@ -141,7 +142,7 @@ def whole_numbers(value: Any) -> Any:
 
 
 def check_marks(*texts: bytes) -> None:
-    """Raises InvalidRequestError for JSON texts with too many values together, before they are parsed.
+    """Raise InvalidRequestError for JSON texts with too many values together, before they are parsed.
 
     Parsing ten million values takes seconds and a gigabyte. Commas and brackets inside of strings do not count.
     """
@@ -154,7 +155,7 @@ def check_marks(*texts: bytes) -> None:
 
 
 def check_count(fields: Any) -> None:
-    """Raises InvalidRequestError for too many values (pydantic needs minutes to report a million faults) and for NUL.
+    """Raise InvalidRequestError for too many values (pydantic needs minutes to report a million errors) and for NUL.
 
     PostgreSQL cannot store NUL.
     """

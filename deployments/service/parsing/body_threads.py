@@ -1,4 +1,7 @@
-"""Threads that read request bodies. Decoding media may take a minute, so each tenant has a limit and texts have threads of their own."""
+"""Run the parsing of request bodies in threads.
+
+Decoding media may take a minute, so each tenant has a limit, and bodies without media have threads of their own.
+"""
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
@@ -15,8 +18,8 @@ from deployments.service.parsing.other_clients import MAY_HOLD_MEDIA
 from deployments.service.parsing.uploads import MEDIA_NAMES
 
 TEXT_THREADS, MEDIA_THREADS = 2, 3
-MEDIA_PER_TENANT = 2  # bodies with media that are read at a time: one thread is always left for other tenants
-WAITING_PER_TENANT = 128  # bodies with media that are read or wait; `UploadRoom` bounds their bytes
+MEDIA_PER_TENANT = 2  # a tenant's bodies with media that are parsed at once: one thread is always left for other tenants
+WAITING_PER_TENANT = 128  # a tenant's bodies with media that are being parsed or wait; `UploadRoom` bounds their bytes
 
 T = TypeVar("T")
 
@@ -29,14 +32,14 @@ class RunInThread(Protocol):
 
 @dataclass
 class _MediaQueue:
-    """A tenant's bodies with media: `length` counts those that are read and those that wait."""
+    """Tracks a tenant's bodies with media. `length` counts those that are being parsed and those that wait."""
 
     slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(MEDIA_PER_TENANT))
     length: int = 0
 
 
 class BodyThreads:
-    """Apart from the threads that ask the database, so that slow uploads hold up nobody else's requests."""
+    """Holds the threads for bodies, separate from the database's, so that slow uploads hold up nobody else's requests."""
 
     def __init__(self) -> None:
         self._text = ThreadPoolExecutor(TEXT_THREADS, "text-reader")
@@ -45,7 +48,7 @@ class BodyThreads:
 
     @asynccontextmanager
     async def reserve(self, tenant: str, *, media: bool) -> AsyncGenerator[RunInThread, None]:
-        """Wait for the tenant's turn and give a function that runs others in a thread. Raises RateLimitedError when too many wait."""
+        """Wait for a slot of the tenant, and yield a function that runs others in a thread. Raises RateLimitedError when too many wait."""
         if not media:
             yield partial(_run, self._text)
             return
@@ -63,7 +66,7 @@ class BodyThreads:
 
 
 def has_media(body: Body) -> bool:
-    """Whether a body may have pictures, videos or sounds, or URLs of them."""
+    """Return whether a body may have images, videos or audio, or URLs of them."""
     return bool(body.files) or any(body.fields.get(name) is not None for name in MEDIA_NAMES | MAY_HOLD_MEDIA)
 
 

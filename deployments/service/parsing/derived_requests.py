@@ -1,4 +1,4 @@
-"""Requests that build on a finished video: remixes, extensions, edits, and the video of a draft."""
+"""Plan requests that build on a finished video: remixes, extensions, edits, and the finishing of a draft."""
 
 import json
 import math
@@ -39,14 +39,14 @@ from deployments.storage.artifacts import file_key
 from deployments.storage.stores import Storage
 
 REFERENCE = "reference_video"
-# An edit has these fields of its source, unless the body has them, or others that say the same.
+# An edit inherits each of these fields from its source, unless its body has that field or one of those listed with it.
 INHERITED = {"size": ("width", "height", *SHAPE_FIELDS), "num_frames": ("seconds", "fps", "model"), "fps": ()}
 
-Changed = tuple[VideoRequest, list[str]]  # a new request, and what its client should know
+Changed = tuple[VideoRequest, list[str]]  # a new request, and warnings for its client
 
 
 class FinishFields(JobFields):
-    """The body of a finish. It may be left out."""
+    """The body of a request to finish a draft. It may be left out."""
 
 
 class RemixFields(JobFields):

@@ -1,4 +1,4 @@
-"""the body of a request for pictures -> the body of a job of one frame for each"""
+"""Convert the body of a request for images into one body per image, each for a job of one frame."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -44,7 +44,7 @@ class ImageFields(BaseModel, extra="allow", hide_input_in_errors=True):
 
 
 def read_images(body: Body) -> tuple[ImageFields, list[Body]]:
-    """Return the route's own fields, and the body of each picture's job. Raises InvalidRequestError."""
+    """Return the route's own fields, and the body of each image's job. Raises InvalidRequestError."""
     sent = drop_blanks(body)
     body = translate(body, keep=("n",))
     if length := next((name for name in OF_VIDEOS if name in body.fields), None):
@@ -55,7 +55,7 @@ def read_images(body: Body) -> tuple[ImageFields, list[Body]]:
     # Stored hashes cover the untranslated fields, without `user`.
     hashed = _job_fields(sent, asked)
     if asked.user is not None:
-        passed["user"] = asked.user[:LONGEST_USER]  # this route is released without a limit
+        passed["user"] = asked.user[:LONGEST_USER]  # cut, not refused: this route was released without a limit
 
     def body_of(number: int) -> Body:
         own = {"num_frames": 1} | ({} if asked.seed < 0 else {"seed": (asked.seed + number) % (MAX_SEED + 1)})
@@ -66,7 +66,7 @@ def read_images(body: Body) -> tuple[ImageFields, list[Body]]:
 
 
 def _job_fields(body: Body, asked: ImageFields) -> dict[str, Any]:
-    """Return the fields of a body that describe all its pictures."""
+    """Return the fields of a body that describe all its images."""
     own = ImageFields.model_fields
     fields = {name: value for name, value in body.fields.items() if name not in own}
     for name in ("model", "size"):
@@ -81,7 +81,7 @@ def image_errors() -> Iterator[None]:
     try:
         yield
     except InvalidRequestError as error:
-        # These two are valid for every model that makes pictures.
+        # These two are valid for every model that makes images.
         if error.field not in ("output_format", "num_frames"):
             raise
         message = "model: this model or pipeline makes no single pictures; name another"

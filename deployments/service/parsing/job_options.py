@@ -1,4 +1,4 @@
-"""The options of a job, and which of them a job takes from the one that it is made from."""
+"""Define the options of a job, and which of them a derived job (a remix, edit or extension) inherits from its source."""
 
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -36,9 +36,9 @@ class JobFields(BaseModel):
     )
 
 
-# Each field of JobFields -> its value in a stored job, or None if derived jobs do not inherit it.
+# For each field of JobFields: how to read it from the source job, or None if derived jobs do not inherit it.
 FROM_SOURCE: Mapping[str, Callable[[Job], Any] | None] = {
-    "priority": None,  # it says how urgent one request is
+    "priority": None,  # urgency belongs to one request
     "deadline_seconds": None,
     "webhook_url": None,  # its receiver expects one event
     "stream": lambda job: job.is_streamed,

@@ -16,7 +16,7 @@ from deployments.service.parsing.uploads import LISTS, URL_KEYS, large_media, pl
 from deployments.service.upload_budget import CountBytes
 
 WEB_URL = re.compile("https?://", re.IGNORECASE)
-MAX_DOWNLOADS, AT_ONCE = 3 + MAX_KEYFRAMES, 4  # for one body
+MAX_DOWNLOADS, AT_ONCE = 3 + MAX_KEYFRAMES, 4  # URLs per body, and how many are fetched at once
 
 
 async def download_media(body: Body, outgoing: Outgoing, count: CountBytes) -> Body:
@@ -48,7 +48,7 @@ async def download_media(body: Body, outgoing: Outgoing, count: CountBytes) -> B
 
 
 def web_urls(fields: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
-    """Yield each field that names its medium by a web URL, with the URL."""
+    """Yield each field that names its media file by a web URL, with the URL."""
     for field, medium in placed_media(fields).items():
         for name in URL_KEYS.values():
             url = medium.get(name) if isinstance(medium, Mapping) else None

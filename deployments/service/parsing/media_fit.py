@@ -1,4 +1,4 @@
-"""Give a request the length and rate of its clip, and say what its media lose to its size, length and rate."""
+"""Give a request the length and frame rate of its input clip, and warn about what is cropped or cut from its media."""
 
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -17,13 +17,13 @@ from aiprod_components.values import Footage, InputAudio, InputImage, Loss
 from deployments.service.parsing.body import Body
 from deployments.service.parsing.shapes import Change
 
-SAME_RATE = 0.002  # as 29.97 and 30 are
-SMALL_MOVE = 0.2  # seconds by which a span may grow without a warning
+SAME_RATE = 0.002  # relative tolerance within which frame rates count as equal, such as 29.97 and 30
+SMALL_MOVE = 0.2  # seconds by which a retake's span may grow without a warning
 CUT_IT = "cut it, or set seconds to use its beginning"
 
 
 def large_crops(request: VideoRequest, family: Family) -> Iterator[tuple[str, str]]:
-    """Yield the field of each medium of which much is cut off, and a sentence on it."""
+    """Yield a field and a warning for each image or video of which much is cropped."""
     video, framed = request.video, request.framed_media()
     if isinstance(request, Native) and family.crops_references:
         framed |= _reference_images(request)
@@ -39,9 +39,9 @@ def large_crops(request: VideoRequest, family: Family) -> Iterator[tuple[str, st
 
 
 def unread_parts(request: VideoRequest) -> Iterator[tuple[str, str]]:
-    """Yield the field of each image with further frames and each sound with further tracks, and a sentence on it."""
+    """Yield a field and a warning for each animated image, and for each audio file with several tracks."""
     for field, medium in {**request.framed_media(), **_reference_images(request), **request.timed_media()}.items():
-        if isinstance(medium, InputImage) and medium.is_animated and field != "mask":  # which is judged when it is read
+        if isinstance(medium, InputImage) and medium.is_animated and field != "mask":  # a mask is checked when it is read
             yield field, "it is animated, and only its first frame is used; send a still image"
         if isinstance(medium, InputAudio) and medium.tracks > 1:
             yield field, f"only one of its {medium.tracks} sound tracks is used, the first that can be decoded; remove the others"

@@ -1,4 +1,4 @@
-"""what a client calls a model -> the name under which it is served"""
+"""Resolve what a client calls a model, such as an alias or a hub name, to the name under which it is served."""
 
 from collections.abc import Iterable, Mapping
 
@@ -6,7 +6,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.hub.catalogue import CATALOGUE, short_name
 from aiprod_components.pipelines import PIPELINES
 
-DEFAULT = "default"  # what the benchmarks of SGLang and vLLM-Omni send, unless they are told a name
+DEFAULT = "default"  # the model name that the benchmarks of SGLang and vLLM-Omni send by default
 
 
 class ModelNames:

@@ -1,7 +1,8 @@
-"""a body for SGLang, vLLM-Omni, LiteLLM, OpenRouter or OpenAI -> the same in this API's fields
+"""Translate a request body that was written for SGLang, vLLM-Omni, LiteLLM, OpenRouter or OpenAI into this API's
+fields.
 
-`FIELDS` has a rule for each of their fields that is not ours. Other fields pass unchanged, so a
-misspelt one is refused later, by its name. docs/moving.md shows the table to users.
+`FIELDS` has a rule for each of their fields that is not ours. Other fields pass unchanged, so a misspelt one is refused
+later, by its name. docs/moving.md shows the table to users.
 """
 
 from collections.abc import Callable, Container, Iterator, Mapping
@@ -25,7 +26,7 @@ LORA_SCALES = ("scale", "lora_scale")
 LORA_KEYS = (*LORA_NAMES, *LORA_PATHS, *LORA_SCALES, "target", "int_id", "lora_int_id")
 LORA_TARGETS = {"high": "transformer", "low": "transformer_2"}
 IMAGES = ("input_reference", "first_frame_model", "last_frame", "keyframes", "reference_images")
-# A `task_type` -> the fields of which it needs one, and those that contradict it.
+# For each `task_type`: the fields of which it needs one, and the fields that contradict it.
 TASKS: Mapping[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
     "T2V": ((), ("input_reference", "reference_video", "sound")),
     "I2V": (IMAGES, ()),
@@ -34,9 +35,9 @@ TASKS: Mapping[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
     "V2V": (("reference_video", "reference_videos"), ()),
     "T2I": ((), ("input_reference", "reference_video", "sound", "seconds")),
 }
-# The types of OpenRouter's references, other than pictures -> our field.
+# Our field for each type of OpenRouter's references, other than images.
 REFERENCE_TYPES = {"video_url": "reference_video", "audio_url": "sound"}
-# Our field for one video or sound -> that for several.
+# Our fields for one video or audio file, and their counterparts for several.
 SEVERAL = {"reference_video": "reference_videos", "sound": "reference_sounds"}
 
 Quality = Literal[
@@ -53,7 +54,7 @@ Quality = Literal[
     "exact",
     "extra-high",
 ]
-# A `quality` -> its `acceleration`. The other levels have the model's default.
+# The `acceleration` that each `quality` means. The other levels have the model's default.
 QUALITIES = {
     **dict.fromkeys(("low", "medium"), FAST),
     **dict.fromkeys(("high", "xhigh", "extra-high", "max", "hd", "lossless", "exact"), EXACT),
@@ -90,7 +91,7 @@ class Synonym:
 
 @dataclass(frozen=True)
 class References(Synonym):
-    """A list of media. One picture alone is the field `ours`; else they are OpenRouter's references."""
+    """A list of media. One image alone is the field `ours`; else they are OpenRouter's references."""
 
     def apply(self, name: str, value: Any, rest: Body) -> Body:
         media = _listed(value, field=name)
@@ -148,12 +149,12 @@ def _read_references(name: str, media: list[Any], rest: Body) -> Body:
 
 
 def _reference_field(medium: Any) -> str | None:
-    """Return our field for a reference, or None for a picture."""
+    """Return our field for a reference, or None for an image."""
     return REFERENCE_TYPES.get(str(medium.get("type"))) if isinstance(medium, Mapping) else None
 
 
 def _read_frames(name: str, value: Any, rest: Body, family: Family) -> Body:
-    """Read OpenRouter's pictures for the first and the last frame."""
+    """Read OpenRouter's images for the first and the last frame."""
     unused = ["first_frame", "last_frame"]
     for each in _listed(value, field=name):
         image = dict(_read_object(each, field=name))
@@ -335,7 +336,7 @@ FIELDS: Mapping[str, Wrapper | Synonym | Neutral | Ignored | ByValue | ByModel] 
     "generate_sound": ByModel(_read_audio),
     "generate_audio": ByModel(_read_audio),
 }
-# Our own fields that some models lack -> the values that ask nothing of them.
+# Our own fields that some models lack, each with the values that turn it off.
 TURNED_OFF: Mapping[str, tuple[object, ...]] = {
     "guidance_scale": (0, 1),
     "guidance_rescale": (0,),
@@ -362,7 +363,7 @@ def translate(body: Body, *, keep: Container[str] = ()) -> Body:
 
 
 def translate_references(body: Body) -> Body:
-    """Read `input_references` as OpenRouter does, where even one picture is not the first frame."""
+    """Read `input_references` as OpenRouter does, where even one image is not the first frame."""
     name = "input_references"
     if body.fields.get(name) is None:
         return body
@@ -370,9 +371,10 @@ def translate_references(body: Body) -> Body:
 
 
 def list_references(family: Family, body: Body) -> Body:
-    """Read `reference_video` and `sound` as lists of one, for a model that takes several. An edit keeps its own meaning.
+    """Read `reference_video` and `sound` as lists of one, for a model that takes several. An edit keeps its own
+    meaning.
 
-    One picture in `input_references` is a reference too, if the model needs references.
+    One image in `input_references` is a reference too, if the model needs references.
     """
     is_listed = body.sent_as.get("input_reference") == "input_references" and "input_reference" in body.fields
     if is_listed and "reference_images" in family.required_fields:

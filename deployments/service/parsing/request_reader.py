@@ -1,8 +1,9 @@
-"""request body -> validated fields -> a pipeline's request and its plan
+"""Validate a request's body, and turn it into a pipeline's request and its plan.
 
-A body is validated by `body_model`: a pydantic model of the request's own fields and OpenAI's. OpenAI's clients send `seconds`,
-`size`, `input_reference` and `fps` where a request has num_frames, height and width, image and frame_rate. Media come as data URLs or
-files (`uploads.py`). All other fields have the same names in both, so a new pipeline needs no change here.
+A body is validated by `body_model`: a pydantic model of the request's own fields and OpenAI's. OpenAI's clients send
+`seconds`, `size`, `input_reference` and `fps` where a request has num_frames, height and width, image and frame_rate.
+Media come as data URLs or files (`uploads.py`). All other fields have the same names in both, so a new pipeline needs
+no change here.
 """
 
 import json
@@ -74,11 +75,11 @@ from deployments.service.parsing.other_clients import errors_as_sent, list_refer
 from deployments.service.parsing.shapes import Change, Shape, split_shape
 from deployments.service.parsing.uploads import MEDIA, MEDIA_NAMES, Uploads, unwrap_media
 
-# A request's field -> the client's field, where they differ.
+# The client's names for a request's fields, where they differ.
 RENAMED = {"frame_rate": "fps", "image": "input_reference", "extends": "video"}
 PART_OF = {"height": "size", "width": "size"}
-INTERNAL = ("extends",)  # set by extensions, not by clients
-AUTO = "auto"  # as a size: the same as none
+INTERNAL = ("extends",)  # request fields that only extensions set, and clients cannot
+AUTO = "auto"  # a `size` that means the same as leaving it out
 SIZE_HELP = "WIDTHxHEIGHT in pixels. Left out or `auto`: the shape of a given image or video, at the default's area."
 SIZE = re.compile(r"\s*(\d{1,5})(?:\.0+)?\s*[xX×*]\s*(\d{1,5})(?:\.0+)?\s*")
 
@@ -149,7 +150,7 @@ class PlannedRequest:
 def plan_request(
     request: VideoRequest, *, family: Family, families: Mapping[str, Family], options: JobFields, warnings: Iterable[str] = ()
 ) -> PlannedRequest:
-    """Plan a request, and add what its client should know of it to the `warnings`. May decode its pictures.
+    """Plan a request, and add what its client should know of it to the `warnings`. May decode its images.
 
     One of the `families` may make its first frame.
     """
@@ -263,7 +264,7 @@ class RequestReader:
 
     @property
     def schemas(self) -> dict[Offer, dict[str, Any]]:
-        """The JSON schema of each pipeline of each family."""
+        """Return the JSON schema of each pipeline of each family."""
         return {key: self._schema_of(key) for key in self._offered}
 
     def _model_of(self, key: Offer) -> type[VideoFields]:
@@ -282,7 +283,7 @@ class RequestReader:
         return self._schemas[key]
 
     def as_json(self, body: Body) -> Body:
-        """Return a body in our own words, and a form's texts as the values that JSON has. Raises what `plan` raises."""
+        """Return a body with our field names, and a form's texts as the values that JSON has. Raises what `plan` raises."""
         body = translate(body)
         body = list_references(self._family_of(body), body)
         family, pipeline = self._choose(body)
@@ -367,7 +368,7 @@ class RequestReader:
         return f"the models are {', '.join(self.families)}"
 
     def check_error(self, name: str) -> None:
-        """Raises UnavailableError for a configured family that could not be loaded."""
+        """Raise UnavailableError for a configured family that could not be loaded."""
         if name in self.faults:
             raise UnavailableError(f"model {name} cannot be served now: {self.faults[name]}", field="model")
 
@@ -383,7 +384,7 @@ class RequestReader:
 
 
 def _absent_fields(family: Family, pipeline: str) -> dict[str, str]:
-    """The fields that a model has no use for, by the client's names, with the way out."""
+    """Return the fields that a model has no use for, by the client's names, with the way out."""
     absent = PIPELINES[pipeline].absent_fields(family)
     return {name: way_out for own, way_out in absent.items() for name in MEDIA.get(own, [RENAMED.get(own, own)])}
 
@@ -447,7 +448,7 @@ def _check_seconds(seconds: float, request: VideoRequest, *, strict: bool) -> li
 
 
 def _schema(model: type[VideoFields], family: Family, *, pipeline: type[VideoRequest]) -> dict[str, Any]:
-    """The model's JSON schema, with the pipeline's media marked as required. The model itself accepts them as files, too."""
+    """Return the model's JSON schema, with the pipeline's media marked as required. The model itself accepts them as files, too."""
     schema, own = model.model_json_schema(), pipeline.model_fields
     required = pipeline.required_fields(family) | {name for name, info in own.items() if info.is_required()}
     needed = [next(iter(fields)) for name, fields in MEDIA.items() if name in required]
@@ -481,7 +482,7 @@ def _is_text(schema: Mapping[str, Any]) -> bool:
 
 
 def _json_texts(value: Any) -> Iterator[str]:
-    """The texts in a form's value, however nested, that hold a JSON list or object."""
+    """Find the texts in a form's value, however nested, that hold a JSON list or object."""
     if isinstance(value, str) and value[:1] in JSON_BEGINS:
         yield value
     for inner in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():

@@ -1,4 +1,4 @@
-"""`aspect_ratio` and `resolution` of a body -> the nearest size that a pipeline can make"""
+"""Convert a body's `aspect_ratio` and `resolution` to the nearest size that a pipeline can make."""
 
 import math
 import re
@@ -18,7 +18,7 @@ Change = tuple[str, str, str]  # a field, what was asked for, and the nearest th
 
 @dataclass(frozen=True)
 class Shape:
-    """What a body asks of its size: width over height, and the pixels of the shorter side."""
+    """Holds the shape that a body asks for: `aspect` is width over height, and `lines` the pixels of the shorter side."""
 
     aspect: float | None
     lines: int | None
@@ -36,7 +36,7 @@ class Shape:
         return on_grid if is_possible else sizes.nearest(width, height)
 
     def changes(self, size: Size, *, slack: float = 0.0) -> list[Change]:
-        """Return the fields that a size does not meet. Its lines may differ by the share `slack`."""
+        """Return the fields that a size does not meet. Its shorter side may differ by the fraction `slack`."""
         width, height = size
         missed: list[str] = []
         if self.aspect and not math.isclose(width, self.aspect * height, rel_tol=SAME_SHAPE):

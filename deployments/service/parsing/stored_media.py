@@ -28,7 +28,7 @@ def _names_file(medium: Any) -> bool:
 
 
 class _StoredMedia:
-    """The files of one body. Together they may be as large as a body."""
+    """Reads the files of one body. Together they may be as large as a body."""
 
     def __init__(self, storage: Storage, tenant: str, count: CountBytes) -> None:
         self._storage = storage
@@ -37,7 +37,7 @@ class _StoredMedia:
         self._bytes = 0
 
     def put_into(self, body: Body) -> Body:
-        """Turn pictures into data URLs, then videos and sounds into files."""
+        """Turn images into data URLs, then videos and audio into files."""
         large = large_media(body.fields, key=FILE_ID)
         fields = body.fields
         media = {name: self._with_url(fields[name], key, at=name) for name, key in URL_KEYS.items() if name in fields and name not in large}

@@ -1,4 +1,4 @@
-"""Decode and check the pictures, videos and sounds of a request body.
+"""Decode and check the images, videos and audio of a request body.
 
 They come as files of a multipart body or as data URLs. Media behind web URLs or file ids have become one of these
 (`media_downloads.py`, `stored_media.py`).
@@ -20,7 +20,7 @@ from aiprod_components.pipelines.request.field_errors import near_fields
 from aiprod_components.pipelines.request.field_types import FirstFrame, GivenAudio, Keyframe, Reference, Strength
 from deployments.service.parsing.body import Body
 
-# A client's field for a medium -> the key of its URL.
+# For each media field of a body: the key that holds its URL.
 URL_KEYS = {
     **dict.fromkeys(("input_reference", "last_frame", "mask"), "image_url"),
     **dict.fromkeys(("reference_video", "mask_video"), "video_url"),
@@ -28,9 +28,10 @@ URL_KEYS = {
 }
 # The same for the fields that are lists of media.
 LISTS = {"keyframes": "image_url", "reference_images": "image_url", "reference_videos": "video_url", "reference_sounds": "audio_url"}
-LARGE_MEDIA = tuple(name for name, key in (URL_KEYS | LISTS).items() if key != "image_url")  # they may be too large for a data URL
+# video and audio fields, which may be too large for a data URL
+LARGE_MEDIA = tuple(name for name, key in (URL_KEYS | LISTS).items() if key != "image_url")
 URL = re.compile(r"(data|https?):", re.IGNORECASE)
-# How files of the kinds that are taken begin, some of them after four bytes of length.
+# Magic bytes of the accepted file formats. Some follow four bytes of length.
 BEGINNINGS = re.compile(rb"\x89PNG|\xff\xd8\xff|RIFF|....ftyp|\x1a\x45\xdf\xa3|ID3|\xff[\xe2-\xff]|fLaC|OggS", re.DOTALL)
 
 
@@ -73,7 +74,7 @@ def unwrap_medium(medium: Any, key: str) -> Any:
 
 
 def placed_media(fields: Mapping[str, Any]) -> dict[str, Any]:
-    """Return what a body has for each medium by its place, such as `sound` or `keyframes.0`."""
+    """Return a body's media by their paths, such as `sound` or `keyframes.0`."""
     media = {name: fields[name] for name in URL_KEYS if name in fields}
     for name in LISTS:
         if isinstance(listed := fields.get(name), list):
@@ -82,7 +83,7 @@ def placed_media(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def large_media(fields: Mapping[str, Any], *, key: str | None = None) -> dict[str, Any]:
-    """Return by place what names a video or a sound: the value of its only key, `key` or its URL's."""
+    """Return what names each video or audio file, by its path: the value of its only key, `key` or its URL's."""
     found: dict[str, Any] = {}
     for at, medium in placed_media(fields).items():
         name = at.partition(".")[0]
@@ -93,7 +94,7 @@ def large_media(fields: Mapping[str, Any], *, key: str | None = None) -> dict[st
 
 
 def with_large_files(body: Body, files: Mapping[str, bytes]) -> Body:
-    """Return the body with files at these places. A list names each by its place. Raises InvalidRequestError."""
+    """Return the body with files at these paths. A list names each by its path. Raises InvalidRequestError."""
     lists = {
         name: [{"file": at} if (at := f"{name}.{index}") in files else each for index, each in enumerate(listed)]
         for name in LISTS
@@ -110,7 +111,7 @@ class _Sent(BaseModel):
 
 
 class ImageReference(_Sent):
-    """A picture as a data URL."""
+    """An image as a data URL."""
 
     image_url: DataUrl = Field(description="data:image/png;base64,… (or JPEG, HEIC, WebP, AVIF, GIF)")
 
@@ -122,13 +123,13 @@ class FootageReference(_Sent):
 
 
 class AudioReference(_Sent):
-    """A sound as a data URL."""
+    """Audio as a data URL."""
 
     audio_url: DataUrl = Field(description="data:audio/wav;base64,… (or mp3, aac, flac, m4a, ogg, aiff, caf, mp4, webm)")
 
 
 class SentImage(_Sent):
-    """A picture: as a data URL, or as a file of the same multipart body."""
+    """An image: as a data URL, or as a file of the same multipart body."""
 
     image_url: DataUrl | None = Field(default=None, description="data:image/png;base64,… (or JPEG, HEIC, WebP, AVIF, GIF)")
     file: str | None = Field(default=None, description="Name of a file in the same multipart body.")
@@ -142,7 +143,7 @@ class SentFootage(_Sent):
 
 
 class SentAudio(_Sent):
-    """A sound: as a data URL, or as a file of the same multipart body."""
+    """Audio: as a data URL, or as a file of the same multipart body."""
 
     audio_url: DataUrl | None = Field(default=None, description=AudioReference.model_fields["audio_url"].description)
     file: str | None = Field(default=None, description="Name of a file in the same multipart body.")
@@ -175,7 +176,7 @@ def _references(name: str, sent: type[_Sent], description: str) -> dict[str, Any
     return {name: Annotated[tuple[sent, ...] | None, Field(None, max_length=MAX_REFERENCES[name], description=description)]}
 
 
-# A request's media field -> the client's fields for it.
+# The client's fields for each media field of a request.
 MEDIA: dict[str, dict[str, Any]] = {
     "image": {
         "input_reference": _medium(ImageReference, "image/png", "Image to use as the first frame."),
@@ -261,7 +262,7 @@ class Uploads:
         return {} if data is None else {name: data}
 
     def _listed(self, name: str) -> dict[str, bytes]:
-        """Return the media of a list by their places in the body."""
+        """Return the media of a list by their paths in the body."""
         sent = {f"{name}.{index}": each for index, each in enumerate(self._given.get(name) or ())}
         return {at: self._listed_bytes(each, LISTS[name], at=at) for at, each in sent.items()}
 

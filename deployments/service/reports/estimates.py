@@ -1,6 +1,6 @@
-"""a plan, and the receipts of the latest completed jobs -> the time and price to expect
+"""Estimate a plan's time and price from the measured steps of recently completed jobs.
 
-Attention's time grows faster than its work. So a step is compared with those of the nearest size,
+The time of attention grows faster than a step's work units. So a step is compared with steps of the nearest size, and
 not with the mean rate of its stage, which is enough for autoscaling.
 """
 
@@ -20,13 +20,13 @@ from deployments.jobs.live import CompletedJob, LiveJobs
 from deployments.jobs.work import Task, from_text, graph_of
 from deployments.service.documents.catalogue import Expected
 
-READ_JOBS = 200  # at a time, the latest
+READ_JOBS = 200  # recent jobs that are read per query
 READ_SECONDS = 2.0
-KEPT_STEPS = 50  # of each stage
+KEPT_STEPS = 50  # measured steps that are remembered per stage
 
 
 class Sample(NamedTuple):
-    """What a step took for so many units of work."""
+    """Records how long a step took for this many units of work."""
 
     units: float
     seconds: float
@@ -43,7 +43,7 @@ class Estimator:
         self._learned_at = 0.0
 
     async def expect(self, plan: Plan) -> Expected | None:
-        """Return None until the stages that take most of the plan's time have been measured."""
+        """Estimate a plan. Return None until the stages that take most of its time have been measured."""
         read = partial(self._jobs.completed_since, self._learned_at, limit=READ_JOBS)
         with suppress(DatabaseUnavailableError):  # a plan needs no database
             self._learn(await in_database_thread(read, seconds=READ_SECONDS))

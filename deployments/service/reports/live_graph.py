@@ -1,4 +1,7 @@
-"""the cluster's survey, the dispatchers' activity and the queue -> the answer of GET /v1/graph"""
+"""Build the response to GET /v1/graph: each model's stages with their replicas, load and bottleneck.
+
+It is computed from the cluster's state, the dispatchers' activity and the job queue.
+"""
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
@@ -15,10 +18,10 @@ from deployments.messages.activity import WINDOW_SECONDS, Activity, StageActivit
 from deployments.messages.weights import StageWeights
 
 ABSENT = "ABSENT"  # the status of an application that Serve does not know
-DIGITS = 12  # of a fingerprint
+DIGITS = 12  # digits of a weights fingerprint that are shown
 UNSERVED = "this server's config has no such model; its queued jobs will fail"
-WITHOUT_DEVICE = (MODERATOR, "engine")  # these take many calls at once, and have no busy share
-# A pool holds jobs up from this busy share on, or from this mean wait.
+WITHOUT_DEVICE = (MODERATOR, "engine")  # these take many calls at once, so they have no utilization
+# A pool counts as delaying jobs from this utilization on, or from this mean wait.
 SATURATED = 0.85
 LONG_WAIT_SECONDS = 1.0
 

@@ -1,4 +1,4 @@
-"""Run the queries that may read millions of rows: one at a time, with the tenants taking turns."""
+"""Run report queries, which may read millions of rows, one at a time and fairly among tenants."""
 
 import asyncio
 from collections import defaultdict
@@ -7,13 +7,13 @@ from typing import TypeVar
 
 from deployments.jobs.db.threads import database_limit, in_database_thread
 
-REPORT_SECONDS = 60.0  # to wait and to run
+REPORT_SECONDS = 60.0  # timeout for waiting and running together
 
 T = TypeVar("T")
 
 
 class ReportQueue:
-    """Lets a query wait for at most one of each other tenant, however many these have sent."""
+    """Queues queries, so that each waits for at most one query of each other tenant, however many those have sent."""
 
     def __init__(self) -> None:
         self._of_tenant = defaultdict[str, asyncio.Lock](asyncio.Lock)

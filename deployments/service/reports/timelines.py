@@ -1,4 +1,7 @@
-"""a job's receipts, and the steps that its dispatcher has sent -> when each step waited and ran"""
+"""Build a job's timeline, which says when each step waited and ran.
+
+Finished steps come from the receipts in the job's row, and the others from its dispatcher.
+"""
 
 import re
 import time

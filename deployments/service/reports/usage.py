@@ -1,4 +1,4 @@
-"""a request for usage -> the report that its caller may see, as an object or as CSV"""
+"""Report the usage that a caller may see, as JSON or as CSV."""
 
 import csv
 import io

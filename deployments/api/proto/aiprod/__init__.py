@@ -1,1 +1,1 @@
-"""The package of video.proto"""
+"""Mirror the protobuf package `aiprod`. Its messages are in `v1`."""

@@ -1,1 +1,1 @@
-"""The first version of the API over gRPC: `video.proto`, and what protoc makes of it"""
+"""Hold version 1 of the gRPC API: `video.proto`, and the code that protoc generates from it."""
